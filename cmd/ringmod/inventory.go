@@ -1,6 +1,9 @@
 package main
 
 import (
+	"errors"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -9,6 +12,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/inventory"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/rules"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
 const inventoryConnection = `The command queries --gateway or --addr if one is set, otherwise the first ringmod gateway
@@ -88,7 +92,7 @@ does not count for the exit status.
 ` + inventoryConnection + `
 
 Exit status: 3 if there are findings and 0 if there are none. It is 1 if the query fails,
-a partial result has no findings, PATTERN matches no module in use, or the database is
+a partial result has no findings, a pattern matches no module in use, or the database is
 older than --max-db-age.`,
 		Example: "  ringmod vuln\n" +
 			"  ringmod vuln CVE-2023-45288\n" +
@@ -137,8 +141,14 @@ Exit status: 1 if the query fails or the result is partial, 0 otherwise.`,
 		Args: requireModule,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := admincmd.OneModule(cmd.Use, args)
+			if e, ok := errors.AsType[*modname.Error](err); ok {
+				e.Suggestions = slices.DeleteFunc(e.Suggestions, func(s string) bool { return strings.HasSuffix(s, "/...") })
+				if len(e.Suggestions) == 0 {
+					return settings.Usagef("%w; specify one module; to find its path, use 'ringmod list'", e)
+				}
+			}
 			if err != nil {
-				return err
+				return settings.Usagef("%w", err)
 			}
 			return c.Uses(cmd.Context(), n, allVersions)
 		},

@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -37,6 +38,14 @@ func TestVulnAcceptsFindingsOnlyWithRulesOnTheCommandLine(t *testing.T) {
 	for want, flags := range map[int][]string{3: nil, 0: {"--rules", file}, 2: {"--rules", file + ".missing"}} {
 		if exit, stdout, stderr := runCLI(t, append([]string{"vuln", "--addr", addr}, flags...)...); exit != want {
 			t.Errorf("%q: exit status %d, want %d: %s%s", flags, exit, want, stdout, stderr)
+		}
+	}
+}
+
+func TestUsesRejectsAnInvalidModuleAsAUsageError(t *testing.T) {
+	for _, arg := range []string{"a.test/x/*", "a.test/x/...", "a.test/x@0.3.7"} {
+		if exit, _, stderr := runCLI(t, "uses", arg); exit != 2 || strings.Contains(stderr, "mean a.test/x/...") {
+			t.Errorf("%s: got exit status %d, %q", arg, exit, stderr)
 		}
 	}
 }

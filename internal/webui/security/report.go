@@ -29,6 +29,8 @@ type report struct {
 	Omitted   int
 	Withdrawn bool
 	Coverage  *ringmodv1.Coverage
+	// Unused has the patterns for which nothing was checked, because they match no version in use.
+	Unused []string
 }
 
 // version is a module version with its findings.

@@ -111,5 +111,14 @@ func (r *reports) query(ctx context.Context, db *vulndb.Snapshot, f filter) (*re
 		}
 	}
 	found.group(findings, db)
+	var err error
+	found.Unused, _, err = catalog.Unused(f.Pattern, findings, found.Coverage, func(req *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error) {
+		result, err := r.catalog.ListVersions(ctx, req)
+		resp, _ := result.Partial() // Unused reads the coverage
+		return resp, err
+	})
+	if err != nil {
+		return nil, err
+	}
 	return found, nil
 }

@@ -42,6 +42,7 @@ const (
 // Catalog answers queries for the viewer in the context.
 type Catalog interface {
 	Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (coverage.Result[*ringmodv1.VulnsResponse], error)
+	ListVersions(ctx context.Context, req *ringmodv1.ListVersionsRequest) (coverage.Result[*ringmodv1.ListVersionsResponse], error)
 	Decisions(ctx context.Context, pattern string, limit int) *ringmodv1.ListDecisionsResponse
 }
 

@@ -31,6 +31,7 @@ type fakeCatalog struct {
 	findings           []*ringmodv1.VulnFinding
 	decisions          []*ringmodv1.PolicyDecision
 	partial, withdrawn bool
+	empty, partialList bool
 	hasRules, panics   bool
 	err, databaseErr   error
 	databaseAge        time.Duration
@@ -51,6 +52,14 @@ func (c *fakeCatalog) Vulns(_ context.Context, req *ringmodv1.VulnsRequest) (cov
 		resp.NextPageToken = strconv.Itoa(end)
 	}
 	return coverage.Of(resp), c.err
+}
+
+func (c *fakeCatalog) ListVersions(context.Context, *ringmodv1.ListVersionsRequest) (coverage.Result[*ringmodv1.ListVersionsResponse], error) {
+	resp := &ringmodv1.ListVersionsResponse{Coverage: &ringmodv1.Coverage{Partial: c.partialList}}
+	if !c.empty {
+		resp.Versions = []*ringmodv1.InventoryVersion{{Module: "example.com/m"}}
+	}
+	return coverage.Of(resp), nil
 }
 
 func (c *fakeCatalog) Decisions(context.Context, string, int) *ringmodv1.ListDecisionsResponse {
@@ -86,23 +95,28 @@ func manyFindings(n int) (all []*ringmodv1.VulnFinding) {
 
 func TestOnlyACompleteCheckReportsNoVulnerabilities(t *testing.T) {
 	t.Parallel()
-	stateID := regexp.MustCompile(`id="(old-database|omitted|problem|withdrawn|inconclusive|no-findings|no-rules|no-decisions)"`)
+	stateID := regexp.MustCompile(`id="(old-database|omitted|problem|withdrawn|inconclusive|unchecked|no-findings|no-rules|no-decisions)"`)
 	for name, tc := range map[string]struct {
 		catalog     fakeCatalog
 		query, want string
 		status      int
 	}{
-		"nothing found": {catalog: fakeCatalog{hasRules: true}, want: "no-findings no-decisions"},
-		"old":           {catalog: fakeCatalog{databaseAge: 2 * oldDatabase}, want: "old-database no-findings no-rules"},
-		"partial":       {catalog: fakeCatalog{partial: true}, want: "inconclusive no-rules"},
-		"withdrawn":     {catalog: fakeCatalog{withdrawn: true}, want: "withdrawn no-rules"},
-		"too many":      {catalog: fakeCatalog{findings: manyFindings(maxFindings + 1)}, want: "omitted no-rules"},
-		"off":           {catalog: fakeCatalog{databaseErr: vulndb.ErrDisabled}, want: "problem no-rules"},
-		"not loaded":    {catalog: fakeCatalog{databaseErr: vulndb.ErrNotLoaded}, want: "problem no-rules"},
-		"no node":       {catalog: fakeCatalog{err: status.Error(codes.Unavailable, "down")}, want: "problem no-rules"},
-		"panic":         {catalog: fakeCatalog{panics: true}, want: "problem no-rules"},
-		"bad pattern":   {query: "pattern=%5B", want: "problem no-rules", status: http.StatusBadRequest},
-		"bad ID":        {query: "id=%ff", want: "problem no-rules", status: http.StatusBadRequest},
+		"nothing found":  {catalog: fakeCatalog{hasRules: true}, want: "no-findings no-decisions"},
+		"old":            {catalog: fakeCatalog{databaseAge: 2 * oldDatabase}, want: "old-database no-findings no-rules"},
+		"partial":        {catalog: fakeCatalog{partial: true}, want: "inconclusive no-rules"},
+		"nothing in use": {catalog: fakeCatalog{empty: true}, want: "unchecked no-rules"},
+		"used pattern":   {query: "pattern=example.com/m.git", want: "no-findings no-rules"},
+		"package path":   {query: "pattern=example.com/m/p", want: "unchecked no-rules"},
+		"one typo":       {query: "pattern=example.com,typo.example", want: "unchecked no-rules"},
+		"partial list":   {catalog: fakeCatalog{partialList: true}, query: "pattern=typo.example", want: "inconclusive no-rules"},
+		"withdrawn":      {catalog: fakeCatalog{withdrawn: true}, want: "withdrawn no-rules"},
+		"too many":       {catalog: fakeCatalog{findings: manyFindings(maxFindings + 1)}, want: "omitted no-rules"},
+		"off":            {catalog: fakeCatalog{databaseErr: vulndb.ErrDisabled}, want: "problem no-rules"},
+		"not loaded":     {catalog: fakeCatalog{databaseErr: vulndb.ErrNotLoaded}, want: "problem no-rules"},
+		"no node":        {catalog: fakeCatalog{err: status.Error(codes.Unavailable, "down")}, want: "problem no-rules"},
+		"panic":          {catalog: fakeCatalog{panics: true}, want: "problem no-rules"},
+		"bad pattern":    {query: "pattern=%5B", want: "problem no-rules", status: http.StatusBadRequest},
+		"bad ID":         {query: "id=%ff", want: "problem no-rules", status: http.StatusBadRequest},
 	} {
 		code, body := get(t, tc.catalog.handler(t), viewer.Unrestricted(), tc.query, false)
 		var states []string

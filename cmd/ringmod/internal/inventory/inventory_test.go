@@ -35,6 +35,7 @@ type fakeNode struct {
 	listGaps  []*ringmodv1.Gap
 	partial   bool
 	unchecked uint32
+	affected  string // if set, only requests that name this module have findings
 }
 
 func (f *fakeNode) Vulns(_ context.Context, req *ringmodv1.VulnsRequest) (*ringmodv1.VulnsResponse, error) {
@@ -44,6 +45,9 @@ func (f *fakeNode) Vulns(_ context.Context, req *ringmodv1.VulnsRequest) (*ringm
 		Findings:  f.findings[i:min(i+1, len(f.findings))],
 		Coverage:  &ringmodv1.Coverage{Partial: f.partial && i == 0},
 		Database:  &ringmodv1.VulnDBInfo{Sources: []string{"module"}, Age: durationpb.New(48 * time.Hour)},
+	}
+	if f.affected != "" && !slices.Contains(names(req.GetVersions(), (*ringmodv1.ModuleVersion).GetPath), f.affected) {
+		resp.Findings = nil
 	}
 	if i+1 < len(f.findings) {
 		resp.NextPageToken = strconv.Itoa(i + 1)
@@ -95,6 +99,9 @@ func TestVulnSucceedsOnlyOnACompleteCleanResult(t *testing.T) {
 		"partial":               {node: fakeNode{partial: true}, arg: "a.test", want: coverage.ErrPartial},
 		"unreadable version":    {node: fakeNode{unchecked: 1}, arg: "a.test/a@v1.0.0", want: coverage.ErrPartial},
 		"unused pattern":        {arg: "a.test", want: ErrNoMatch},
+		"one unused pattern":    {node: fakeNode{inUse: inUse}, arg: "a.test,typo.test", want: coverage.ErrPartial},
+		"package path":          {node: fakeNode{findings: one, affected: "a.test/a"}, arg: "a.test/a/p/q@v1.0.0", want: coverage.ErrPartial},
+		"nested module":         {node: fakeNode{findings: one, affected: "a.test", inUse: inUse}, arg: "a.test/a@v1.0.0"},
 		"old database":          {node: fakeNode{inUse: inUse}, arg: "a.test", maxAge: time.Hour, want: ErrStale},
 		"missing file":          {node: fakeNode{inUse: inUse}, arg: "app/go.mod", want: os.ErrNotExist},
 		"no requirements":       {node: fakeNode{findings: one}, arg: "-", stdin: "module m.test/m\n"},

@@ -23,6 +23,7 @@ type subject struct {
 
 	name     string // of the file or MODULE@VERSION that versions come from
 	versions []*ringmodv1.ModuleVersion
+	typed    bool // the only version is the argument, whose path may be that of a package
 	gaps     []*ringmodv1.Gap
 	notes    []string
 	// goReleases has the versions of the toolchain that stand for the standard library of a program.
@@ -44,7 +45,7 @@ func parseSubject(arg string, stdin io.Reader) (*subject, error) {
 		name = strings.TrimSuffix(arg, "/...") // as in "govulncheck ./..."
 	}
 	if _, err := os.Stat(name); err == nil || name == "-" {
-		s, err := readSubject(name, stdin)
+		s, err := readSubject(arg, stdin)
 		// A directory such as github.com/org may exist by coincidence.
 		if host, _, _ := strings.Cut(filepath.ToSlash(arg), "/"); !errors.Is(err, modlist.ErrNoProject) || fileName.MatchString(arg) || !strings.Contains(host, ".") {
 			return s, err
@@ -64,7 +65,7 @@ func parseSubject(arg string, stdin io.Reader) (*subject, error) {
 		return nil, fmt.Errorf("no such file, and not a module pattern: %w", err)
 	}
 	if version != nil {
-		return &subject{name: versionName(version), versions: []*ringmodv1.ModuleVersion{version}}, nil
+		return &subject{name: versionName(version), versions: []*ringmodv1.ModuleVersion{version}, typed: true}, nil
 	}
 	return &subject{pattern: pattern}, nil
 }
@@ -74,7 +75,7 @@ func readSubject(name string, stdin io.Reader) (*subject, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &subject{name: name, gaps: sources.Gaps, notes: sources.Notes, goReleases: map[string]bool{}}
+	s := &subject{name: strings.TrimSuffix(name, "/..."), gaps: sources.Gaps, notes: sources.Notes, goReleases: map[string]bool{}}
 	if name == "-" {
 		s.name = "standard input"
 	}

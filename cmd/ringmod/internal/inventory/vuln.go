@@ -62,13 +62,13 @@ func (c *Client) Vuln(ctx context.Context, args []string, stdin io.Reader, o Vul
 		return err
 	}
 	empty := sub.name != "" && len(sub.versions) == 0
-	if len(result.GetFindings()) == 0 && sub.name == "" && !result.GetCoverage().GetPartial() {
-		if empty, err = noneInUse(ctx, s, sub.pattern, result.GetCoverage()); err != nil {
-			return err
-		}
-		if empty && sub.pattern != "" {
-			return fmt.Errorf("%w: %q is not a file, and matches no module in use; see 'ringmod list --in-use'", ErrNoMatch, sub.pattern)
-		}
+	if sub.name == "" {
+		empty, err = checkPatterns(ctx, s, sub.pattern, result)
+	} else if sub.typed && len(result.GetFindings()) == 0 {
+		err = checkPackagePath(ctx, s, sub.versions[0], result)
+	}
+	if err != nil {
+		return err
 	}
 	found := applyExceptions(result.GetFindings(), o.Rules, time.Now())
 	if err := c.output(result, func() [][]string { return findingRows(result) }, func() { c.showFindings(result, sub) }); err != nil {
@@ -135,24 +135,6 @@ func findings(ctx context.Context, s service, sub *subject) (*ringmodv1.VulnsRes
 		return cmp.Or(unfixed(a)-unfixed(b), cmp.Compare(day(b.GetLastUsed()), day(a.GetLastUsed())), cmp.Compare(a.GetModule(), b.GetModule()))
 	})
 	return result, nil
-}
-
-// noneInUse reports whether it is certain that no version in use matches pattern, in which case
-// nothing was checked. If gaps leave that open, it adds them to covered.
-func noneInUse(ctx context.Context, s service, pattern string, covered *ringmodv1.Coverage) (bool, error) {
-	req, listed := &ringmodv1.ListVersionsRequest{Pattern: pattern, InUse: true, PageSize: 1}, coverage.New()
-	for {
-		p, err := s.versions(ctx, req)
-		if err != nil || len(p.GetVersions()) > 0 {
-			return false, err
-		}
-		coverage.Merge(listed, p.GetCoverage())
-		if p.GetNextPageToken() == "" || p.GetNextPageToken() == req.GetPageToken() {
-			coverage.Merge(covered, listed)
-			return !listed.GetPartial(), nil
-		}
-		req.PageToken = p.GetNextPageToken()
-	}
 }
 
 func findingRows(r *ringmodv1.VulnsResponse) [][]string {

@@ -67,6 +67,7 @@ func (l *List) addText(text string) error {
 
 // addObject adds the modules in a JSON object that describes a module, package, binary or go.mod.
 func (l *List) addObject(o map[string]any) error {
+	l.noteError(o)
 	_, hasMain := o["Main"].(map[string]any)
 	_, hasModule := o["Module"].(map[string]any)
 	switch {
@@ -85,6 +86,7 @@ func (l *List) addObject(o map[string]any) error {
 	replacement, replaced := o["Replace"].(map[string]any)
 	if replaced {
 		o = replacement
+		l.noteError(o)
 	}
 	switch m := (module.Version{Path: firstString(o, "Path", "path", "module"), Version: firstString(o, "Version", "version")}); {
 	case m.Path == "":
@@ -113,6 +115,14 @@ func (l *List) addObject(o map[string]any) error {
 		}
 	}
 	return nil
+}
+
+// noteError adds a gap if "go list -e" or "go mod download" could not load a module or package,
+// because the output may then lack its dependencies.
+func (l *List) noteError(o map[string]any) {
+	if o["Error"] != nil || o["DepsErrors"] != nil || o["Incomplete"] == true {
+		l.sources.addGap("%s reports an error for %s, so dependencies may be missing: correct the error", l.file, firstString(o, "ImportPath", "Path"))
+	}
 }
 
 // addPackage records a package from "go list -json", which names the modules of its dependencies

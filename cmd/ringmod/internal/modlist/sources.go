@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
@@ -64,13 +65,19 @@ func (s *Sources) skipDirectory(path, dir string) { s.skip(path, "the directory 
 var ErrNoProject = errors.New("the directory has no go.mod or go.work")
 
 // ReadSources reads a project directory, any file that [List.Add] accepts, or stdin if name is "-".
-// It uses no network, and omits versions for which only the go.mod is needed.
+// It uses no network, and omits versions for which only the go.mod is needed. For "DIR/...", it
+// reads DIR and adds a gap for each nested module that it omits.
 func ReadSources(name string, stdin io.Reader) (*Sources, error) {
+	name, recursive := strings.CutSuffix(name, "/...")
 	name, data, err := ReadInput(name, stdin)
 	if err != nil {
 		return nil, err
 	}
-	return parseSources(name, data)
+	s, err := parseSources(name, data)
+	if err == nil && recursive {
+		s.addNested(name, textfile.Decode(data))
+	}
+	return s, err
 }
 
 // downloading matches the lines that the go command prints to standard error when it fetches a module.

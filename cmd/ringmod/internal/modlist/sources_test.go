@@ -23,12 +23,13 @@ func TestReadSourcesReturnsOnlyVersionsWhoseSourceCodeIsNeeded(t *testing.T) {
 		"nosum/go.mod": "module m.test/nosum\nrequire a.test/a v1.0.0\n",
 		"replace/go.mod": "module m.test/replace\ngo 1.21\nrequire (\na.test/a v1.1.0\na.test/b v1.0.0\na.test/c v1.0.0\nm.test/new v1.0.0\n)\n" +
 			"replace a.test/a => fork.test/a v0.1.0\nreplace a.test/b v0.9.0 => a.test/b v1.9.0\nreplace a.test/c => ../c\n",
-		"solo/go.mod":    "module m.test/solo\n",
-		"solo/list":      "m.test/solo\n",
-		"alone/go.sum":   sums,
-		"outside/go.mod": "module m.test/outside\ngo 1.21\nrequire a.test/a v1.1.0\n",
-		"go.work.sum":    "a.test/b v0.1.0 h1:x=\na.test/b v1.3.0 h1:x=\na.test/b v1.4.0/go.mod h1:x=\n",
-		"go.work":        "go 1.21\nuse ./new\nuse ./replace\nreplace a.test/a v1.1.0 => a.test/a v1.7.0\n",
+		"solo/go.mod":         "module m.test/solo\n",
+		"new/testdata/go.mod": "module m.test/fixture\n",
+		"solo/list":           "m.test/solo\n",
+		"alone/go.sum":        sums,
+		"outside/go.mod":      "module m.test/outside\ngo 1.21\nrequire a.test/a v1.1.0\n",
+		"go.work.sum":         "a.test/b v0.1.0 h1:x=\na.test/b v1.3.0 h1:x=\na.test/b v1.4.0/go.mod h1:x=\n",
+		"go.work":             "go 1.21\nuse ./new\nuse ./replace\nreplace a.test/a v1.1.0 => a.test/a v1.7.0\n",
 	} {
 		name = filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
@@ -54,6 +55,12 @@ func TestReadSourcesReturnsOnlyVersionsWhoseSourceCodeIsNeeded(t *testing.T) {
 		}
 		if got := fmt.Sprint(s.Versions, len(s.Gaps) > 0); got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)
+		}
+	}
+	// The workspace includes two of the six modules.
+	for name, gaps := range map[string]int{"": 4, "new": 0} {
+		if s, err := ReadSources(filepath.Join(dir, name)+"/...", nil); err != nil || len(s.Gaps) != gaps {
+			t.Errorf("%s/...: got %+v, %v, want %d gaps", name, s, err, gaps)
 		}
 	}
 	t.Setenv("GOWORK", "")
@@ -106,6 +113,9 @@ var outputs = map[string]struct {
 	"JSON without a version":   {`[{"module":"a.test/a","version":"v1.0.0"},{"module":"a.test/b"}]`, "a.test/a@v1.0.0", "", 1, 0},
 	"packages":                 {`{"ImportPath":"a.test/a","Module":{"Path":"a.test/a","Version":"v1.0.0"}}{"ImportPath":"app","Module":{"Path":"app","Main":true},"Deps":["a.test/a","fmt"]}`, "a.test/a@v1.0.0", "", 0, 0},
 	"packages without -deps":   {`{"ImportPath":"app","Module":{"Path":"app","Main":true},"Deps":["a.test/a"]}`, "", "", 1, 0},
+	"module with an error":     {`{"Path":"a.test/a","Version":"v1.0.0","Error":{"Err":"disabled"}}`, "a.test/a@v1.0.0", "", 1, 0},
+	"failed download":          {`{"Path":"a.test/a","Version":"v1.0.0","Error":"not found"}`, "a.test/a@v1.0.0", "", 1, 0},
+	"package with an error":    {`{"ImportPath":"app","Module":{"Path":"app","Main":true},"DepsErrors":[{"Err":"missing"}]}`, "", "", 1, 0},
 	"graph":                    {"tool a.test/a@v1.0.0\ntool lib@v0.0.0\n", "a.test/a@v1.0.0", "", 1, 0},
 	"graph without modules":    {"app go@1.26\ngo@1.26 toolchain@go1.26\n", "", "", 0, 0},
 	"checksums":                {"a.test/a v1.0.0 h1:x=\n", "a.test/a@v1.0.0", "", 1, 0},

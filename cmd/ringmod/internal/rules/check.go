@@ -103,9 +103,6 @@ func readProject(project string, stdin io.Reader) (*modlist.Sources, error) {
 	if path, version, ok := strings.Cut(project, "@"); ok && module.Check(path, version) == nil && module.CanonicalVersion(version) == version {
 		return &modlist.Sources{Versions: []module.Version{{Path: path, Version: version}}}, nil
 	}
-	if project != "-" {
-		project = strings.TrimSuffix(project, "/...") // as in "go build ./..."
-	}
 	return modlist.ReadSources(project, stdin)
 }
 
