@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
@@ -60,7 +61,7 @@ func responseFor(t target.Target, err error) errorResponse {
 		return errorResponse{http.StatusForbidden, "", name + ": denied: " + msg, 0}
 	case cache.Busy:
 		retryHint := "; try again in " + inSeconds(retry) + " s"
-		if e.Source == "" { // not an upstream failure; the message explains the cause
+		if e.Source == "" || errors.Is(e.Err, privacy.ErrOtherNode) { // not an upstream failure; the message explains the cause
 			return errorResponse{http.StatusServiceUnavailable, "", name + ": " + msg + retryHint, retry}
 		}
 		return errorResponse{http.StatusServiceUnavailable, "", name + ": " + source + " is overloaded" + retryHint + ": " + detail, retry}

@@ -15,6 +15,8 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
 // errorCase is a Cache error and the response that it must produce.
@@ -380,3 +382,14 @@ func TestNilObjectFromTheCacheReturns500(t *testing.T) {
 }
 
 var errUnexpected = errors.New("an error of the test")
+
+func TestNodeThatLacksAPrivatePatternIsNotCalledOverloaded(t *testing.T) {
+	t.Parallel()
+	c := newFakeCache(t)
+	c.fail(modName, wire.FromStatus(wire.Status(&cache.Error{Reason: cache.Busy, Text: "the patterns differ", Err: privacy.ErrOtherNode}), "n2"))
+	resp := do(newGateway(t, gateway.Config{Cache: c}), "GET", "/"+modName)
+	checkHeaders(t, resp, "Retry-After", "1")
+	if got := body(t, resp); strings.Contains(got, "overloaded") || !strings.Contains(got, "the patterns differ") {
+		t.Errorf("got %q", got)
+	}
+}

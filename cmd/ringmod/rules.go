@@ -26,8 +26,8 @@ With --rules, it uses that file instead. If the file has min-age or vulnerable r
 is sent to the gateway for evaluation. With --rules and no PROJECT, the command only
 validates the file.
 
-Exit status: 3 if a version is denied, 2 if the rules file is invalid, 1 if the check
-fails or is incomplete or the gateway has no rules, 0 otherwise.`,
+Exit status: 3 if a version is denied, 2 if the rules file is invalid or PROJECT is missing,
+1 if the check fails or is incomplete or the gateway has no rules file, 0 otherwise.`,
 		Example: "  ringmod rules check\n" +
 			"  ringmod rules check --rules rules.yaml\n" +
 			"  ringmod rules check --rules rules.yaml go.mod --json",

@@ -21,9 +21,10 @@ func (b *base) openPolicy(ages *age.Client, nodes *nodeClient, inventory *api.Cl
 		Stored: func(ctx context.Context, paths []string) ([]module.Version, error) {
 			return b.storedVersions(ctx, inventory, paths)
 		},
-		Private: b.private.Contains,
-		Metrics: b.Metrics,
-		Logger:  b.log,
+		Private:        b.private.Contains,
+		PrivateOnNodes: b.private.OnNodes,
+		Metrics:        b.Metrics,
+		Logger:         b.log,
 	})
 	if err != nil {
 		return nil, settings.Usagef("--rules: %w", err)

@@ -94,3 +94,19 @@ func FuzzJoinReversesSplit(f *testing.F) {
 		}
 	})
 }
+
+func TestEverySpellingOfAPrivatePatternIsKept(t *testing.T) {
+	t.Parallel()
+	for _, s := range []goenv.Settings{
+		{"GONOSUMDB": "*,secret.test"},
+		{"GONOSUMDB": "secret.test, *,*/*"},
+		{"GOPRIVATE": "a.test, secret.test"},
+		{"GOPRIVATE": `"secret.test"`},
+		{"GOPRIVATE": `["a.test","secret.test"]`},
+		{"GONOPROXY": `'local,secret.test/...'`},
+	} {
+		if p := s.Private(); !p.Match("secret.test/m") || p.Match("public.test/m") {
+			t.Errorf("%v: got %q", s, p)
+		}
+	}
+}

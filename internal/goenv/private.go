@@ -6,7 +6,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"unicode"
 
+	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/privacy"
 )
 
@@ -18,15 +20,30 @@ func (s Settings) VerifiesNothing() bool {
 }
 
 // Private returns the patterns of the modules whose names a command must not cause to reach a public
-// host: those of GOPRIVATE, GONOPROXY and GONOSUMDB.
+// host: those of GOPRIVATE, GONOPROXY and GONOSUMDB, except the patterns that turn verification off.
 func (s Settings) Private() privacy.Patterns {
-	list := s["GOPRIVATE"] + "," + s["GONOPROXY"]
-	if !s.VerifiesNothing() {
-		list += "," + s["GONOSUMDB"]
+	unverified := spellings(s["GONOSUMDB"])
+	if (Settings{"GONOSUMDB": strings.Join(unverified, ",")}).VerifiesNothing() {
+		unverified = slices.DeleteFunc(unverified, func(p string) bool {
+			return privacy.Patterns(p).Match("example.com/a/b") || privacy.Patterns(p).Match("golang.org/a/b")
+		})
 	}
-	all := slices.DeleteFunc(strings.Split(list, ","), func(p string) bool { return p == "" || p == "none" })
+	all := slices.Concat(spellings(s["GOPRIVATE"]), spellings(s["GONOPROXY"]), unverified)
 	slices.Sort(all)
 	return privacy.Patterns(strings.Join(slices.Compact(all), ","))
+}
+
+// spellings returns the patterns of a list both as the go command reads them and as --private does.
+// Each word is also parsed alone, so that an invalid one does not hide the others.
+func spellings(list string) []string {
+	all := strings.Split(list, ",")
+	words := strings.FieldsFunc(list, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`,;"'`, r) })
+	for _, text := range append(words, list) {
+		if parsed, err := patterns.Parse(text); err == nil {
+			all = append(all, strings.Split(parsed, ",")...)
+		}
+	}
+	return slices.DeleteFunc(all, func(p string) bool { return p == "" || p == "none" })
 }
 
 // addSavedPrivate adds the private patterns that 'go env -w' has saved, unless they are set in s.

@@ -51,12 +51,15 @@ func (c *ruleCheck) blockedRequirements(ctx context.Context, fix module.Version)
 	})
 	upgraded := *c
 	upgraded.build = []module.Version{fix}
+	if c.Private.Contains(fix.Path) || c.private.Match(fix.Path) {
+		upgraded.private = "*" // any requirement of a private module may be private too
+	}
 	for _, m := range required {
 		have := c.versions[m.Path]
 		if len(have) > 0 && semver.Compare(have[len(have)-1], m.Version) >= 0 || !c.viewer.CanRead(m.Path) || module.Check(m.Path, m.Version) != nil {
 			continue
 		}
-		if d, err := upgraded.decide(ctx, m.Path, m.Version); err == nil && d[0].Denied {
+		if d, err := upgraded.decide(ctx, m.Path, m.Version); err == nil && d[0].Denied && (!d[0].Undated() || !upgraded.withholds(m.Path)) {
 			blocked = append(blocked, &ringmodv1.BlockedFix{Fix: &ringmodv1.ModuleVersion{Path: fix.Path, Version: fix.Version}, Requirement: d[0].Proto(m)})
 		}
 	}

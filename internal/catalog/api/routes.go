@@ -103,12 +103,13 @@ func parseCheckRules(c *Client, r *http.Request) (operation, error) {
 
 		Rules   string `json:"rules"`
 		Private string `json:"private"`
+		Direct  string `json:"direct"`
 	}
 	if err := decodeBody(r.Body, &doc); err != nil {
 		return nil, err
 	}
 	versions, err := doc.parse()
-	req := &ringmodv1.CheckRulesRequest{Versions: versions, Rules: doc.Rules, Private: doc.Private}
+	req := &ringmodv1.CheckRulesRequest{Versions: versions, Rules: doc.Rules, Private: doc.Private, Direct: doc.Direct}
 	return func(ctx context.Context) (proto.Message, error) { return c.CheckRules(ctx, req) }, err
 }
 

@@ -63,6 +63,7 @@ type ruleCheck struct {
 	viewer   viewer.Viewer
 	rules    *policy.Rules       // nil for the gateway's own
 	private  privacy.Patterns    // the client's
+	direct   privacy.Patterns    // of the modules that the client downloads without the gateway
 	versions map[string][]string // by module path, ascending; only those that the viewer can read
 	build    []module.Version    // the same versions, unless they are withheld
 }
@@ -77,6 +78,10 @@ func (c *Client) CheckRules(ctx context.Context, req *ringmodv1.CheckRulesReques
 	}
 	if resp.HasRules = check.rules != nil || c.Policy.HasRules(); !resp.GetHasRules() {
 		return resp, nil
+	}
+	if check.rules == nil {
+		own := c.Policy.Status()
+		resp.RulesEmpty, resp.ReloadFailed = own.GetCount() == 0, own.GetError() != ""
 	}
 	if check.rules.UsesVulnDB() {
 		_, err := c.VulnDB(ctx) // the gateway's own rules may not have loaded it
@@ -108,8 +113,9 @@ func (c *ruleCheck) parse(req *ringmodv1.CheckRulesRequest) (unchecked uint32, e
 	if n := len(req.GetVersions()); n > maxChecked {
 		return 0, status.Errorf(codes.InvalidArgument, "found %d versions: send at most %d per request", n, maxChecked)
 	}
-	if c.private = privacy.Patterns(req.GetPrivate()); len(c.private) > maxPrivate {
-		return 0, status.Errorf(codes.InvalidArgument, "private: send at most %d bytes of patterns", maxPrivate)
+	c.private, c.direct = privacy.Patterns(req.GetPrivate()), privacy.Patterns(req.GetDirect())
+	if max(len(c.private), len(c.direct)) > maxPrivate {
+		return 0, status.Errorf(codes.InvalidArgument, "private and direct: send at most %d bytes of patterns in each", maxPrivate)
 	}
 	if text := req.GetRules(); text != "" {
 		if c.rules, err = policy.Parse([]byte(text)); err != nil {
@@ -157,7 +163,9 @@ func (c *ruleCheck) dropUndated(resp *ringmodv1.CheckRulesResponse) (denial bool
 
 func (c *ruleCheck) decide(ctx context.Context, path string, versions ...string) ([]policy.Decision, error) {
 	withheld := c.withholds(path)
-	return c.Policy.Decide(ctx, engine.Query{Path: path, Versions: versions, Rules: c.rules, Private: withheld, CachedOnly: withheld, Build: c.build})
+	return c.Policy.Decide(ctx, engine.Query{
+		Path: path, Versions: versions, Rules: c.rules, Private: withheld && c.direct.Match(path), CachedOnly: withheld, Build: c.build,
+	})
 }
 
 // decideAll returns the denials, dry runs, grace periods and exceptions.

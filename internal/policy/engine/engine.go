@@ -48,8 +48,10 @@ type Config struct {
 	VulnDB VulnDB
 	// Private reports whether a module is private. After a change, call Engine.Drop.
 	Private func(path string) bool
-	Metrics prometheus.Registerer
-	Logger  *slog.Logger
+	// PrivateOnNodes reports whether the nodes keep a module's name from public hosts.
+	PrivateOnNodes func(path string) bool
+	Metrics        prometheus.Registerer
+	Logger         *slog.Logger
 }
 
 // Engine evaluates the current rules. It is safe for concurrent use.
@@ -96,6 +98,9 @@ func New(cfg Config) (*Engine, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Private == nil {
 		cfg.Private = func(string) bool { return false }
+	}
+	if cfg.PrivateOnNodes == nil {
+		cfg.PrivateOnNodes = func(string) bool { return false }
 	}
 	e := &Engine{cfg: cfg, metrics: newMetrics(), recent: newRecent(), listing: make(chan struct{}, 1), warnMissing: rate.Sometimes{Interval: time.Hour}}
 	e.state.Store(&state{})

@@ -132,7 +132,7 @@ func (e *Engine) startNewest(ctx context.Context, ev *evaluation) {
 func (e *Engine) startRequirements(ctx context.Context, ev *evaluation, m module.Version) {
 	ctx, cancel := context.WithTimeout(ctx, walkTimeout)
 	defer cancel()
-	for _, r := range mapEach(ctx, e.requirements(ctx, m, false), func(m module.Version) requirement { return e.decideRequirement(ctx, ev, m) }) {
+	for _, r := range e.decideRequirements(ctx, ev, e.requiredBy(ctx, ev, requirement{module: m})) {
 		if r.decision.Undated() {
 			e.startAging(ev, r.module)
 		}

@@ -27,7 +27,8 @@ type cluster struct {
 	since    map[string]time.Time // zero if undated
 	stored   []string
 	started  []string
-	calls    int // that read a go.mod or the inventory
+	fetched  []string // the paths of the requests that may go upstream
+	calls    int      // that read a go.mod or the inventory
 }
 
 func versionOf(name string) module.Version {
@@ -38,6 +39,11 @@ func versionOf(name string) module.Version {
 func nameOf(m module.Version) string { return strings.TrimPrefix(m.String(), "example.com/") }
 
 func (c *cluster) Ages(_ context.Context, q policy.AgeQuery) (all []policy.Age, _ error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !q.CachedOnly {
+		c.fetched = append(c.fetched, q.Path)
+	}
 	for _, version := range q.Versions {
 		since, ok := c.since[nameOf(module.Version{Path: q.Path, Version: version})]
 		if !ok {
@@ -52,6 +58,9 @@ func (c *cluster) get(_ context.Context, req cache.Request) (*cache.Object, erro
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.calls++
+	if req.Mode != cache.OnlyIfCached {
+		c.fetched = append(c.fetched, req.Target.Path)
+	}
 	var text strings.Builder
 	for name := range strings.FieldsSeq(c.requires[nameOf(req.Target.Module())]) {
 		fmt.Fprintln(&text, "require", versionOf(name).Path, versionOf(name).Version)
@@ -67,8 +76,9 @@ func (c *cluster) gateway(t *testing.T, rules string) *engine.Engine {
 		vulndbtest.Record{ID: "GO-2000-1", Module: "example.com/lib", Fixed: "v1.0.1"}, vulndbtest.Record{ID: "MAL-2000-1", Module: "example.com/evil"}))
 	e, _ := open(t, rules, engine.Config{
 		Ages: c, VulnDB: d, Get: c.get,
-		Private:    func(path string) bool { return strings.HasPrefix(path, "example.com/private") },
-		StartAging: func(m module.Version) { c.started = append(c.started, nameOf(m)) },
+		Private:        func(path string) bool { return strings.HasPrefix(path, "example.com/private") },
+		PrivateOnNodes: func(path string) bool { return path == "example.com/private" || path == "example.com/private2" },
+		StartAging:     func(m module.Version) { c.started = append(c.started, nameOf(m)) },
 		Stored: func(context.Context, []string) (versions []module.Version, _ error) {
 			c.calls++
 			for _, name := range c.stored {
@@ -191,6 +201,28 @@ func TestExemptVersionIsHiddenUntilItsRequirementsAreAllowed(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestRequirementsOfAPrivateModuleAreFetchedOnlyIfTheNodesKeepThemPrivate(t *testing.T) {
+	t.Parallel()
+	for rules, listed := range map[string]int{minAge: 1, "rules: [{modules: example.com/private, min-age: 1d}, {modules: '*', min-age: 7d}]\n": 0} {
+		c := &cluster{
+			requires: map[string]string{
+				"private@v1.0.0":  "secret@v1.0.0 private2@v1.0.0 private-on-gateway@v1.0.0",
+				"private2@v1.0.0": "secret2@v1.0.0", "private-on-gateway@v1.0.0": "secret3@v1.0.0",
+			},
+			since: map[string]time.Time{"private@v1.0.0": {}, "secret@v1.0.0": {}, "secret2@v1.0.0": {}},
+		}
+		got := offered(t, c.gateway(t, rules), engine.Query{Path: "example.com/private", Versions: []string{"v1.0.0"}, Offer: true})
+		if len(got) != listed || listed == 1 && !slices.Contains(c.fetched, "example.com/private2") {
+			t.Errorf("%s: listed %v after fetching %v", rules, got, c.fetched)
+		}
+		for _, name := range slices.Concat(c.fetched, c.started) {
+			if strings.Contains(name, "secret") || strings.Contains(name, "on-gateway") {
+				t.Errorf("%s: fetched %s", rules, name)
+			}
+		}
 	}
 }
 

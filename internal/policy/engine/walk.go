@@ -22,7 +22,10 @@ const (
 
 // requirement is a version that a walk has reached.
 type requirement struct {
-	module   module.Version
+	module module.Version
+	// withheld forbids upstream requests for a version that a private module requires, directly or
+	// indirectly. The version may be private too, although no pattern of the nodes covers it.
+	withheld bool
 	decision policy.Decision // zero if a fact is unavailable
 	recent   bool
 }
@@ -31,34 +34,47 @@ type requirement struct {
 // denied versions, or those that are too old to require a young one.
 func (e *Engine) walk(ctx context.Context, ev *evaluation, root module.Version, visit func(*requirement) bool) {
 	seen, files := map[module.Version]bool{root: true}, 0
-	for parents := []module.Version{root}; len(parents) > 0 && ctx.Err() == nil; {
+	for parents := []requirement{{module: root}}; len(parents) > 0 && ctx.Err() == nil; {
 		parents = parents[:min(len(parents), maxWalkedFiles-files)]
 		files += len(parents)
-		var level []module.Version
-		for _, m := range slices.Concat(mapEach(ctx, parents, func(m module.Version) []module.Version { return e.requirements(ctx, m, ev.CachedOnly) })...) {
-			if !seen[m] && len(seen) < maxWalked {
-				seen[m], level = true, append(level, m)
+		var level []requirement
+		for _, r := range slices.Concat(mapEach(ctx, parents, func(r requirement) []requirement { return e.requiredBy(ctx, ev, r) })...) {
+			if !seen[r.module] && len(seen) < maxWalked {
+				seen[r.module], level = true, append(level, r)
 			}
 		}
 		parents = nil
-		for _, r := range mapEach(ctx, level, func(m module.Version) requirement { return e.decideRequirement(ctx, ev, m) }) {
+		for _, r := range e.decideRequirements(ctx, ev, level) {
 			if !visit(&r) {
 				return
 			}
 			if r.recent && !r.decision.Denied {
-				parents = append(parents, r.module)
+				parents = append(parents, r)
 			}
 		}
 	}
 }
 
-// decideRequirement ignores the minimum age in the URL, which refuses no zips.
-func (e *Engine) decideRequirement(ctx context.Context, parent *evaluation, m module.Version) requirement {
-	ev := e.evaluationIn(parent.state, Query{Path: m.Path, Versions: []string{m.Version}, CachedOnly: parent.CachedOnly})
-	if e.decide(ctx, ev, policy.AgeQuery{}) != nil {
-		return requirement{}
+// requiredBy returns the undecided requirements of parent.
+func (e *Engine) requiredBy(ctx context.Context, ev *evaluation, parent requirement) (all []requirement) {
+	private := parent.withheld || e.cfg.Private(parent.module.Path)
+	for _, m := range e.requirements(ctx, parent.module, ev.CachedOnly || parent.withheld) {
+		all = append(all, requirement{module: m, withheld: private && !e.cfg.PrivateOnNodes(m.Path)})
 	}
-	return requirement{m, ev.decisions[0], ev.ages == nil || ev.state.isRecent(ev.ages[0])}
+	return all
+}
+
+// decideRequirements ignores the minimum age in the URL, which refuses no zips. A withheld version
+// without a cached date gets no decision, because the version may be old.
+func (e *Engine) decideRequirements(ctx context.Context, parent *evaluation, all []requirement) []requirement {
+	return mapEach(ctx, all, func(r requirement) requirement {
+		ev := e.evaluationIn(parent.state, Query{Path: r.module.Path, Versions: []string{r.module.Version}, CachedOnly: parent.CachedOnly || r.withheld})
+		if e.decide(ctx, ev, policy.AgeQuery{}) != nil || r.withheld && ev.decisions[0].Undated() {
+			return requirement{}
+		}
+		r.decision, r.recent = ev.decisions[0], ev.ages == nil || ev.state.isRecent(ev.ages[0])
+		return r
+	})
 }
 
 // isRecent reports whether a version of some age may require a young one. Requirements are published
@@ -68,11 +84,11 @@ func (s *state) isRecent(age policy.Age) bool {
 }
 
 // mapEach returns the results of concurrent calls. Those that did not start before ctx ended are zero.
-func mapEach[T any](ctx context.Context, versions []module.Version, do func(module.Version) T) []T {
-	results, indexes := make([]T, len(versions)), make([]int, len(versions))
+func mapEach[T any](ctx context.Context, all []requirement, do func(requirement) T) []T {
+	results, indexes := make([]T, len(all)), make([]int, len(all))
 	for i := range indexes {
 		indexes[i] = i
 	}
-	work.Each(ctx, walkCalls, indexes, func(i int) { results[i] = do(versions[i]) })
+	work.Each(ctx, walkCalls, indexes, func(i int) { results[i] = do(all[i]) })
 	return results
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -119,6 +120,7 @@ func Detail(e *cache.Error) *ringmodv1.ErrorDetail {
 		text = e.Err.Error()
 	}
 	detail := &ringmodv1.ErrorDetail{Reason: reasons[knownReason(e.Reason)].wire, Source: Line(e.Source), Text: Line(text), Unreachable: e.Unreachable}
+	detail.PrivateOnOtherNode = errors.Is(e.Err, privacy.ErrOtherNode)
 	detail.MissingProof, detail.MissingProofDatabase = ringmodv1.ProofPart(e.MissingProof.Part), Line(e.MissingProof.Database)
 	if e.RetryAfter > 0 {
 		detail.RetryAfter = durationpb.New(e.RetryAfter)
@@ -149,6 +151,9 @@ func FromStatus(err error, node string) error {
 func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	e := &cache.Error{Reason: cache.Internal, Source: Line(d.GetSource()), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
 	e.Source, e.MissingProof, e.Unreachable = cmp.Or(e.Source, node), MissingProof(d), d.GetUnreachable()
+	if d.GetPrivateOnOtherNode() {
+		e.Err = privacy.ErrOtherNode
+	}
 	for reason, row := range reasons {
 		if row.wire == d.GetReason() {
 			e.Reason = cache.Reason(reason)

@@ -213,9 +213,12 @@ type ErrorDetail struct {
 	MissingProofDatabase string `protobuf:"bytes,9,opt,name=missing_proof_database,json=missingProofDatabase,proto3" json:"missing_proof_database,omitempty"`
 	// Whether the responder cannot reach the source at all, so that a node with another
 	// route may succeed. Older nodes leave it unset.
-	Unreachable   bool `protobuf:"varint,10,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Unreachable bool `protobuf:"varint,10,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
+	// With REASON_BUSY: the node is not overloaded, but lacks another node's private pattern for
+	// the module.
+	PrivateOnOtherNode bool `protobuf:"varint,11,opt,name=private_on_other_node,json=privateOnOtherNode,proto3" json:"private_on_other_node,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ErrorDetail) Reset() {
@@ -318,12 +321,19 @@ func (x *ErrorDetail) GetUnreachable() bool {
 	return false
 }
 
+func (x *ErrorDetail) GetPrivateOnOtherNode() bool {
+	if x != nil {
+		return x.PrivateOnOtherNode
+	}
+	return false
+}
+
 var File_ringmod_v1_error_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/error.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\x9a\x03\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\xcd\x03\n" +
 	"\vErrorDetail\x12*\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x12.ringmod.v1.ReasonR\x06reason\x12:\n" +
 	"\vretry_after\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -337,7 +347,8 @@ const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\rmissing_proof\x18\b \x01(\x0e2\x15.ringmod.v1.ProofPartR\fmissingProof\x124\n" +
 	"\x16missing_proof_database\x18\t \x01(\tR\x14missingProofDatabase\x12 \n" +
 	"\vunreachable\x18\n" +
-	" \x01(\bR\vunreachable*\x94\x02\n" +
+	" \x01(\bR\vunreachable\x121\n" +
+	"\x15private_on_other_node\x18\v \x01(\bR\x12privateOnOtherNode*\x94\x02\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fREASON_INTERNAL\x10\x01\x12\x14\n" +

@@ -29,9 +29,12 @@ type CheckRulesRequest struct {
 	Versions []*ModuleVersion `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
 	// The text of a rules file to evaluate instead of the gateway's rules.
 	Rules string `protobuf:"bytes,2,opt,name=rules,proto3" json:"rules,omitempty"`
-	// Comma-separated GOPRIVATE patterns of the modules that the client treats as private. They are
-	// evaluated as private, and cause no request to a public host. Older gateways reject this field.
-	Private       string `protobuf:"bytes,3,opt,name=private,proto3" json:"private,omitempty"`
+	// Comma-separated GOPRIVATE patterns of the modules that the client treats as private. They cause
+	// no request to a public host. Older gateways reject this field.
+	Private string `protobuf:"bytes,3,opt,name=private,proto3" json:"private,omitempty"`
+	// The client's GONOPROXY patterns. The modules in private that match them bypass the gateway, so
+	// they are exempt like the cluster's private modules. Older gateways reject this field.
+	Direct        string `protobuf:"bytes,4,opt,name=direct,proto3" json:"direct,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -87,6 +90,13 @@ func (x *CheckRulesRequest) GetPrivate() string {
 	return ""
 }
 
+func (x *CheckRulesRequest) GetDirect() string {
+	if x != nil {
+		return x.Direct
+	}
+	return ""
+}
+
 // CheckRulesResponse has the versions that a gateway's rules refuse, or would refuse.
 type CheckRulesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -105,7 +115,11 @@ type CheckRulesResponse struct {
 	// Whether the rules need the vulnerability database and were evaluated without it.
 	DatabaseMissing bool `protobuf:"varint,7,opt,name=database_missing,json=databaseMissing,proto3" json:"database_missing,omitempty"`
 	// How complete the check is.
-	Coverage      *Coverage `protobuf:"bytes,8,opt,name=coverage,proto3" json:"coverage,omitempty"`
+	Coverage *Coverage `protobuf:"bytes,8,opt,name=coverage,proto3" json:"coverage,omitempty"`
+	// Whether the rules file is valid but lists no rules.
+	RulesEmpty bool `protobuf:"varint,9,opt,name=rules_empty,json=rulesEmpty,proto3" json:"rules_empty,omitempty"`
+	// Whether the gateway evaluated its previous rules, because it cannot load the current file.
+	ReloadFailed  bool `protobuf:"varint,10,opt,name=reload_failed,json=reloadFailed,proto3" json:"reload_failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -194,6 +208,20 @@ func (x *CheckRulesResponse) GetCoverage() *Coverage {
 		return x.Coverage
 	}
 	return nil
+}
+
+func (x *CheckRulesResponse) GetRulesEmpty() bool {
+	if x != nil {
+		return x.RulesEmpty
+	}
+	return false
+}
+
+func (x *CheckRulesResponse) GetReloadFailed() bool {
+	if x != nil {
+		return x.ReloadFailed
+	}
+	return false
 }
 
 // HiddenRetraction is a retraction in the go.mod of a version that the rules omit from lists.
@@ -547,11 +575,12 @@ var File_ringmod_v1_policy_proto protoreflect.FileDescriptor
 const file_ringmod_v1_policy_proto_rawDesc = "" +
 	"\n" +
 	"\x17ringmod/v1/policy.proto\x12\n" +
-	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/admin.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x1aringmod/v1/inventory.proto\x1a\x17ringmod/v1/vulndb.proto\"z\n" +
+	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/admin.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x1aringmod/v1/inventory.proto\x1a\x17ringmod/v1/vulndb.proto\"\x92\x01\n" +
 	"\x11CheckRulesRequest\x125\n" +
 	"\bversions\x18\x01 \x03(\v2\x19.ringmod.v1.ModuleVersionR\bversions\x12\x14\n" +
 	"\x05rules\x18\x02 \x01(\tR\x05rules\x12\x18\n" +
-	"\aprivate\x18\x03 \x01(\tR\aprivate\"\x97\x03\n" +
+	"\aprivate\x18\x03 \x01(\tR\aprivate\x12\x16\n" +
+	"\x06direct\x18\x04 \x01(\tR\x06direct\"\xdd\x03\n" +
 	"\x12CheckRulesResponse\x128\n" +
 	"\tdecisions\x18\x01 \x03(\v2\x1a.ringmod.v1.PolicyDecisionR\tdecisions\x122\n" +
 	"\bdatabase\x18\x02 \x01(\v2\x16.ringmod.v1.VulnDBInfoR\bdatabase\x12\x1b\n" +
@@ -560,7 +589,11 @@ const file_ringmod_v1_policy_proto_rawDesc = "" +
 	"\vretractions\x18\x05 \x03(\v2\x1c.ringmod.v1.HiddenRetractionR\vretractions\x12;\n" +
 	"\rblocked_fixes\x18\x06 \x03(\v2\x16.ringmod.v1.BlockedFixR\fblockedFixes\x12)\n" +
 	"\x10database_missing\x18\a \x01(\bR\x0fdatabaseMissing\x120\n" +
-	"\bcoverage\x18\b \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"e\n" +
+	"\bcoverage\x18\b \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\x12\x1f\n" +
+	"\vrules_empty\x18\t \x01(\bR\n" +
+	"rulesEmpty\x12#\n" +
+	"\rreload_failed\x18\n" +
+	" \x01(\bR\freloadFailed\"e\n" +
 	"\x10HiddenRetraction\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1f\n" +

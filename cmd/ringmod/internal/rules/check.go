@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +24,7 @@ import (
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/goenv"
 	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -70,6 +73,7 @@ func (c *Checker) Check(ctx context.Context, project string, stdin io.Reader) er
 	} else if result, err = c.askGateway(ctx, rules, text, sources.Versions); err != nil {
 		return err
 	}
+	c.warnOfRulesFile(result)
 	result.Coverage = coverageOf(result, sources)
 	if err := c.Print(result, func() { c.show(result, len(sources.Versions)) }); err != nil {
 		return err
@@ -103,12 +107,15 @@ func readProject(project string, stdin io.Reader) (*modlist.Sources, error) {
 	if path, version, ok := strings.Cut(project, "@"); ok && module.Check(path, version) == nil && module.CanonicalVersion(version) == version {
 		return &modlist.Sources{Versions: []module.Version{{Path: path, Version: version}}}, nil
 	}
+	if _, err := os.Stat(strings.TrimSuffix(project, "/...")); project != "-" && errors.Is(err, fs.ErrNotExist) {
+		return nil, settings.Usagef("cannot read %s: %w", project, errors.Unwrap(err))
+	}
 	return modlist.ReadSources(project, stdin)
 }
 
 // evaluate applies rules that need neither ages nor vulnerability records.
 func evaluate(rules *policy.Rules, versions []module.Version) *ringmodv1.CheckRulesResponse {
-	result, facts := &ringmodv1.CheckRulesResponse{HasRules: true}, policy.Facts{Now: time.Now()}
+	result, facts := &ringmodv1.CheckRulesResponse{HasRules: true, RulesEmpty: rules.Len() == 0}, policy.Facts{Now: time.Now()}
 	for _, m := range versions {
 		if d := rules.For(m.Path).Decide(m.Version, facts); d.Kind != 0 {
 			result.Decisions = append(result.Decisions, d.Proto(m))
@@ -131,15 +138,18 @@ func (c *Checker) askGateway(ctx context.Context, rules *policy.Rules, text stri
 	defer gateway.Close()
 	env, _ := goenv.Current(ctx)
 	c.warnOfBypasses(env, gateway.URL(), versions)
-	patterns := env.Private()
+	patterns, direct := env.Private(), privacy.Patterns(env["GONOPROXY"])
 	public := slices.DeleteFunc(slices.Clone(versions), func(m module.Version) bool { return patterns.Match(m.Path) })
 	private := slices.DeleteFunc(slices.Clone(versions), func(m module.Version) bool { return !patterns.Match(m.Path) })
 
 	// The public versions go first, because the response shows whether the gateway keeps names private.
 	req := &ringmodv1.CheckRulesRequest{Rules: text, Private: string(patterns)}
+	if patterns != "" {
+		req.Direct = string(direct)
+	}
 	result, err := c.checkAll(ctx, gateway, req, public)
 	if isInvalid(err) && patterns != "" {
-		req.Private = ""
+		req.Private, req.Direct = "", ""
 		result, err = c.checkAll(ctx, gateway, req, public)
 	}
 	if err != nil || len(private) == 0 {
@@ -159,7 +169,7 @@ func (c *Checker) askGateway(ctx context.Context, rules *policy.Rules, text stri
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	for _, m := range private {
-		if err := (oldGateway{gateway, rules, result}).check(ctx, m); err != nil {
+		if err := (oldGateway{gateway, rules, direct, result}).check(ctx, m); err != nil {
 			return nil, err
 		}
 	}
@@ -227,7 +237,8 @@ func coverageOf(result *ringmodv1.CheckRulesResponse, sources *modlist.Sources) 
 		add(ringmodv1.GapReason_GAP_REASON_FEED, "the gateway has no vulnerability database; ask its operator to check --vulndb")
 	}
 	if slices.ContainsFunc(gaps, func(g *ringmodv1.Gap) bool { return g.GetReason() == ringmodv1.GapReason_GAP_REASON_PRIVATE }) {
-		add(ringmodv1.GapReason_GAP_REASON_PRIVATE, "a rule needs facts that could reveal their names to public hosts; add them to --private on the nodes")
+		add(ringmodv1.GapReason_GAP_REASON_PRIVATE, "a rule needs facts that could reveal their names to public hosts; "+
+			"add them to --private on the nodes or, if they are public, remove them from GOPRIVATE and GONOSUMDB")
 	}
 	all := coverage.New(gaps...)
 	all.Partial = all.GetPartial() || result.GetCoverage().GetPartial()

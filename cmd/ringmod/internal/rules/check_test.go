@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 	"unicode"
 
@@ -22,6 +23,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
@@ -198,5 +200,36 @@ func TestResponseCannotControlTheTerminal(t *testing.T) {
 	out, _, err := check(t, s.URL, "", oldLib, false)
 	if !errors.Is(err, rules.ErrDenied) || strings.ContainsFunc(out, func(r rune) bool { return r != '\n' && unicode.IsControl(r) }) {
 		t.Errorf("got %v, %q", err, out)
+	}
+}
+
+func TestEmptyRulesAndAFailedReloadAreReportedButPass(t *testing.T) {
+	t.Parallel()
+	out, _, err := check(t, gateway(t, "rules: []"), "", oldLib, true)
+	r := &ringmodv1.CheckRulesResponse{}
+	if err != nil || protojson.Unmarshal([]byte(out), r) != nil || !r.GetRulesEmpty() || r.GetReloadFailed() {
+		t.Errorf("empty rules: got %v and %s", err, out)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		file := writeRules(t, denyOld)
+		e, err := engine.New(engine.Config{File: file})
+		if err = errors.Join(err, os.WriteFile(file, []byte("rules: [{secret: 1}]"), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		for range 3 { // the file must settle
+			time.Sleep(time.Minute)
+			r, err = (&api.Client{Policy: e}).CheckRules(t.Context(), &ringmodv1.CheckRulesRequest{})
+		}
+		if err != nil || !r.GetReloadFailed() || r.GetRulesEmpty() || strings.Contains(r.String(), "secret") {
+			t.Errorf("failed reload: got %v and %v", err, r)
+		}
+	})
+}
+
+func TestMissingProjectIsAUsageError(t *testing.T) {
+	t.Parallel()
+	err := (&rules.Checker{}).Check(t.Context(), filepath.Join(t.TempDir(), "go.mod"), nil)
+	if _, ok := errors.AsType[*settings.UsageError](err); !ok {
+		t.Errorf("got %v", err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -26,7 +27,8 @@ const maxRecord = 4 << 20
 type oldGateway struct {
 	*gatewayclient.Client
 
-	rules  *policy.Rules // nil for the gateway's own
+	rules  *policy.Rules    // nil for the gateway's own
+	direct privacy.Patterns // GONOPROXY
 	result *ringmodv1.CheckRulesResponse
 }
 
@@ -84,13 +86,16 @@ func (g oldGateway) decideByRequest(ctx context.Context, m module.Version) (_ *r
 
 // decideLocally evaluates g.rules with the gateway's vulnerability records.
 func (g oldGateway) decideLocally(ctx context.Context, m module.Version) (_ *ringmodv1.PolicyDecision, known bool, err error) {
-	rules, facts := g.rules.For(m.Path), policy.Facts{Now: time.Now(), Private: true}
+	rules, facts := g.rules.For(m.Path), policy.Facts{Now: time.Now(), Private: g.direct.Match(m.Path)}
 	known = true
 	if g.rules.UsesVulnDB() && !g.result.GetDatabaseMissing() {
 		if facts.Vulns, known, err = g.matches(ctx, m); err != nil {
 			return nil, false, err
 		}
 		known = known || !rules.NeedsVulns(m.Version)
+	}
+	if !facts.Private && rules.NeedsAge(m.Version, facts) {
+		facts.Private = g.storesAsPrivate(ctx, m.Path)
 	}
 	switch d := rules.Decide(m.Version, facts); {
 	case d.Kind == policy.MinAge && d.Exception == "":
@@ -100,6 +105,13 @@ func (g oldGateway) decideLocally(ctx context.Context, m module.Version) (_ *rin
 	default:
 		return d.Proto(m), known || d.Denied, nil
 	}
+}
+
+// storesAsPrivate reports whether the inventory shows that the cluster treats a module as private.
+func (g oldGateway) storesAsPrivate(ctx context.Context, path string) bool {
+	resp := &ringmodv1.ListModulesResponse{}
+	return g.Call(ctx, "modules", map[string]string{"pattern": path}, nil, resp) == nil &&
+		slices.ContainsFunc(resp.GetModules(), func(m *ringmodv1.InventoryModule) bool { return m.GetModule() == path && m.GetPrivate() })
 }
 
 // matches returns the records that affect m, and reports whether these are all of them.

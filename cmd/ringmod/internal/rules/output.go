@@ -12,6 +12,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
 	"github.com/ringmod/ringmod/internal/goenv"
+	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -48,6 +49,9 @@ func (c *Checker) show(r *ringmodv1.CheckRulesResponse, versions int) {
 			fmt.Fprintln(c.Out, indent+admincmd.Sanitize(line))
 			indent = "  "
 		}
+		if d.GetKind() == policy.MinAge.String() && d.GetUntil() == nil && d.GetException() == "" {
+			fmt.Fprintln(c.Out, indent+admincmd.Sanitize("One download starts its age, even if it is refused: go mod download "+d.GetModule()+"@"+d.GetVersion()))
+		}
 		fmt.Fprintln(c.Out)
 	}
 	for _, b := range r.GetBlockedFixes() {
@@ -72,6 +76,16 @@ func until(d *ringmodv1.PolicyDecision) string {
 		return ""
 	}
 	return d.GetUntil().AsTime().Format(time.RFC3339)
+}
+
+// warnOfRulesFile warns if the rules that were evaluated may not be those that the operator intended.
+func (c *Checker) warnOfRulesFile(r *ringmodv1.CheckRulesResponse) {
+	if r.GetReloadFailed() {
+		c.Warn("the gateway cannot load its rules file, so it used the previous rules; ask its operator to run 'ringmod status'")
+	}
+	if r.GetRulesEmpty() {
+		c.Warn("the list of rules is empty, so every version is allowed")
+	}
 }
 
 // warnOfBypasses warns about settings with which the go command would not obey the gateway's rules.

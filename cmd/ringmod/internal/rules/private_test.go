@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -42,13 +43,18 @@ func (c emptyCluster) get(_ context.Context, req cache.Request) (*cache.Object, 
 // emptyGateway serves the API for an emptyCluster. An old one rejects the field private.
 func emptyGateway(t *testing.T, text string, old bool) string {
 	t.Helper()
-	e, err := engine.New(engine.Config{File: writeRules(t, text), Ages: emptyCluster{t}})
+	private := privacy.New("a.example/own")
+	e, err := engine.New(engine.Config{File: writeRules(t, text), Ages: emptyCluster{t}, Private: private.Contains})
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := api.NewHandler(&api.Client{Policy: e, Get: emptyCluster{t}.get})
+	h := api.NewHandler(&api.Client{Policy: e, Get: emptyCluster{t}.get, Private: private})
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Status", "ringmod")
+		if strings.HasSuffix(r.URL.Path, "/modules") {
+			_, _ = io.WriteString(w, `{"modules":[{"module":"a.example/own","private":true}]}`)
+			return
+		}
 		if body, _ := io.ReadAll(r.Body); old {
 			r.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(body, []byte(`"private"`), []byte(`"unknown"`))))
 		} else {
@@ -77,6 +83,24 @@ func TestPrivateModulesAreCheckedWithoutAFetchOrReportedAsAGap(t *testing.T) {
 			if private := len(gaps) == 1 && gaps[0].GetReason() == ringmodv1.GapReason_GAP_REASON_PRIVATE; private != errors.Is(want, coverage.ErrPartial) {
 				t.Errorf("%s, old gateway = %v: got the gaps %v", text, old, gaps)
 			}
+		}
+	}
+}
+
+func TestClientSettingsExemptNoModuleThatComesThroughTheGateway(t *testing.T) {
+	t.Setenv("GONOPROXY", "none")
+	for _, env := range [][2]string{{"", "a.example"}, {"*", ""}} {
+		t.Setenv("GOPRIVATE", env[0])
+		t.Setenv("GONOSUMDB", env[1])
+		for list, want := range map[string]error{oldLib: coverage.ErrPartial, "a.example/own v1.0.0": nil} {
+			for _, old := range []bool{false, true} {
+				if _, _, err := check(t, emptyGateway(t, "", old), minAge, list, false); !errors.Is(err, want) {
+					t.Errorf("%q, %s, old gateway = %v: got %v, want %v", env, list, old, err, want)
+				}
+			}
+		}
+		if _, _, err := check(t, gateway(t, minAge), "", "a.example/lib v1.9.0", false); !errors.Is(err, rules.ErrDenied) {
+			t.Errorf("%q: got %v for a version that is known to be young", env, err)
 		}
 	}
 }
