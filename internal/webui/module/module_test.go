@@ -405,6 +405,20 @@ func TestVersionsArePagedWithTheirStatus(t *testing.T) {
 	}
 }
 
+func TestIncompleteDatabaseDoesNotClearAVersion(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.add(lib, "v1.0.0", "")
+	w.database = vulndbtest.Snapshot(t, time.Now(), vulndbtest.Record{ID: "GO-2026-0001", Module: "example.com/other"})
+	w.want(t, lib+"?tab=vulnerabilities", 200, "No known vulnerability")
+	unread := new(vulndb.Database).WithSource(vulndb.Source{Name: "file:///feed", Unread: true})
+	var err error
+	if w.database, err = vulndb.Merge(time.Now(), w.database.Databases()[0], unread); err != nil {
+		t.Fatal(err)
+	}
+	w.want(t, lib+"?tab=vulnerabilities", 200, "!No known vulnerability")
+}
+
 func TestRetractionReasonsAndDeprecationsStayText(t *testing.T) {
 	t.Parallel()
 	for name, text := range map[string]string{
