@@ -21,6 +21,8 @@ type Facts struct {
 	Age Age
 	// Vulns is the result of vulndb.Snapshot.Affecting.
 	Vulns []vulndb.Match
+	// Database is the source of Vulns. It selects the version to upgrade to, and may be nil.
+	Database *vulndb.Snapshot
 	// Fix is the result of vulndb.Snapshot.Fixes. A fix is exempt from minimum ages.
 	Fix bool
 	// MinAge is the minimum age in the request's URL. It applies in addition to the rules.
@@ -53,6 +55,9 @@ func (m Module) Decide(version string, f Facts) Decision {
 			d = dry
 			d.Denied, d.DryRun = false, true
 		}
+	}
+	if d.Kind == Vulnerable && d.Exception == "" {
+		d.Fixed = f.Database.Upgrade(m.path, d.Fixed)
 	}
 	d.Recheck = e.recheck
 	return d
@@ -182,7 +187,7 @@ func (e *evaluation) vulnerable(r *match) Decision {
 	var result Decision
 	fixed := ""
 	for _, v := range e.Vulns {
-		if v.Malware || !v.Reviewed || v.Uncertain || v.Fixed == "" {
+		if v.Malware || !v.Enforceable() {
 			continue
 		}
 		if fixed == "" || semver.Compare(fixed, v.Fixed) < 0 || goversion.Compare(fixed, v.Fixed) < 0 {

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 )
 
 var now = time.Date(2030, 1, 15, 12, 0, 0, 0, time.UTC)
@@ -178,6 +179,32 @@ func TestMessageKeepsTheWayForward(t *testing.T) {
 			if !strings.Contains(text, formatTime(days(6))) || strings.Contains(text, formatTime(days(-1))) != gap {
 				t.Errorf("not before %s: %s", notBefore, text)
 			}
+		}
+	}
+}
+
+func TestDenialRecommendsAVersionThatNoRecordDenies(t *testing.T) {
+	t.Parallel()
+	var records []vulndbtest.Record
+	for _, path := range []string{"a.com/m", "a.com/bad", "stdlib"} {
+		id := "GO-" + strings.ReplaceAll(path, "/", "-")
+		records = append(records,
+			vulndbtest.Record{ID: id + "1", Module: path, Fixed: "1.2.0"},
+			vulndbtest.Record{ID: id + "2", Module: path, Introduced: "1.1.0", Fixed: "1.3.0"},
+			vulndbtest.Record{ID: id + "3", Module: path, Introduced: "1.3.0", Fixed: "1.10.0"},
+			vulndbtest.Record{ID: id + "4", Module: path, Fixed: "1.11.0", Unreviewed: true},
+			vulndbtest.Record{ID: id + "5", Module: path})
+	}
+	db := vulndbtest.Snapshot(t, days(-100), append(records, vulndbtest.Record{ID: "MAL-1", Module: "a.com/bad", Introduced: "1.10.0"})...)
+	rules := mustParse(t, `rules: [{modules: [a.com, golang.org/toolchain], vulnerable: deny}]`)
+	for m, want := range map[module.Version]string{
+		{Path: "a.com/m", Version: "v1.0.0"}:                   "v1.10.0",
+		{Path: "a.com/bad", Version: "v1.0.0"}:                 "",
+		{Path: toolchainModule, Version: toolchain("go1.0.1")}: "go1.10.0",
+	} {
+		d := rules.For(m.Path).Decide(m.Version, Facts{Now: now, Database: db, Vulns: db.Affecting(m.Path, m.Version)})
+		if !d.Denied || d.Fixed != want {
+			t.Errorf("%s: got %+v, want an upgrade to %q", m, d, want)
 		}
 	}
 }

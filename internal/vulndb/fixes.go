@@ -2,6 +2,7 @@ package vulndb
 
 import (
 	"cmp"
+	goversion "go/version"
 	"slices"
 
 	"golang.org/x/mod/semver"
@@ -28,6 +29,35 @@ func (s *Snapshot) Fixes(path, version string) bool {
 		}
 	}
 	return false
+}
+
+// Enforceable reports whether the match is certain, reviewed and has a fix.
+func (m Match) Enforceable() bool { return m.Reviewed && !m.Uncertain && m.Fixed != "" }
+
+// Upgrade returns the lowest version, starting at the [Match.Fixed] value fixed, that has no
+// enforceable match and is not malware. It returns "" if the records name none.
+func (s *Snapshot) Upgrade(path, fixed string) string {
+	for fixed != "" {
+		version := fixed
+		if path == toolchainModule {
+			version = "v0.0.1-" + fixed + ".linux-amd64"
+		}
+		next := fixed
+		for _, m := range s.Affecting(path, version) {
+			switch {
+			case m.Malware && m.Fixed == "":
+				return ""
+			case !m.Malware && !m.Enforceable():
+			case cmp.Or(semver.Compare(next, m.Fixed), goversion.Compare(next, m.Fixed)) < 0: // one of them applies
+				next = m.Fixed
+			}
+		}
+		if next == fixed {
+			break
+		}
+		fixed = next
+	}
+	return fixed
 }
 
 // fix returns the lowest version above version that the record lists as fixed and that the module

@@ -328,3 +328,12 @@ func TestUndatedRecordIsNewOnlyIfItsSourceLackedItBefore(t *testing.T) {
 		}
 	}
 }
+
+func TestRangeOfCommitsIsUncertainUnlessItHasAllOfThem(t *testing.T) {
+	t.Parallel()
+	for list, want := range map[string]string{`{"introduced":"0"},{"fixed":"abc"}`: "MAL-1?", `{"introduced":"0"}`: "MAL-1"} {
+		if s, err := build([]byte(document(events("GIT", list)))); err != nil || ids(s, mod, "v1.0.0") != want {
+			t.Errorf("%s: want %s, error %v", list, want, err)
+		}
+	}
+}

@@ -23,6 +23,9 @@ var ErrOtherEcosystem = errors.New("the record names no Go module")
 // An ID becomes a file name and a URL path element.
 var validID = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`)
 
+// goEcosystem matches "Go" and the names that other formats have for it.
+var goEcosystem = regexp.MustCompile(`(?i)^\s*go(lang)?[-_ ]?(mod|modules?)?\s*(:|$)`)
+
 // osvRecord is the part of https://ossf.github.io/osv-schema/ that govulncheck decodes. The unused
 // fields are type-checked because one record that govulncheck cannot decode fails its whole scan.
 type osvRecord struct {
@@ -165,8 +168,10 @@ func (e *entry) addAffected(raw json.RawMessage) (json.RawMessage, error) {
 		return nil, nil
 	case head.Package.Ecosystem == "":
 		return nil, errors.New(`package.ecosystem is missing: set it to "Go"`)
-	case !strings.EqualFold(head.Package.Ecosystem, "Go"):
+	case !goEcosystem.MatchString(head.Package.Ecosystem):
 		return nil, nil
+	case !strings.EqualFold(head.Package.Ecosystem, "Go"):
+		return nil, fmt.Errorf(`invalid package.ecosystem %q: set it to "Go"`, short(head.Package.Ecosystem))
 	}
 	path := head.Package.Name
 	if module.CheckImportPath(path) != nil {

@@ -1,9 +1,11 @@
 package vulndb
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"golang.org/x/mod/semver"
 )
@@ -54,13 +56,14 @@ func contains(intervals []interval, version string) bool {
 // intervals returns the affected versions. rewrite reports that they depend on something
 // govulncheck ignores: it reads only the introduced and fixed events of SEMVER ranges.
 func (a *osvAffected) intervals() (all []interval, rewrite bool, err error) {
-	found, events := false, len(a.Versions)
+	found, commits, events := false, false, len(a.Versions)
 	for _, r := range a.Ranges {
 		if events += 1 + len(r.Events); events > maxEvents {
 			break
 		}
 		switch r.Type {
 		case "GIT":
+			commits = commits || slices.ContainsFunc(r.Events, func(e osvEvent) bool { return e.Introduced != "0" })
 			continue
 		case "SEMVER", "ECOSYSTEM":
 		default:
@@ -77,6 +80,7 @@ func (a *osvAffected) intervals() (all []interval, rewrite bool, err error) {
 	if events > maxEvents {
 		return nil, false, fmt.Errorf("more than %d versions and range events", maxEvents)
 	}
+	rewrite = a.endAtLastKnown(all) || rewrite
 	ranges := all
 	for _, text := range a.Versions {
 		// The list may also have tags that are not module versions.
@@ -90,7 +94,30 @@ func (a *osvAffected) intervals() (all []interval, rewrite bool, err error) {
 	case len(a.Versions) > 0:
 		return []interval{{unreadable: true}}, true, nil
 	}
-	return []interval{{}}, false, nil // as in govulncheck, no range means every version
+	return []interval{{unreadable: commits}}, false, nil // as in govulncheck, no range means every version
+}
+
+// endAtLastKnown ends the open intervals where a GitHub advisory says that the affected versions end,
+// and reports whether there were any. GitHub uses the field if it knows of no fixed release.
+func (a *osvAffected) endAtLastKnown(intervals []interval) (ended bool) {
+	var specific struct {
+		Range string `json:"last_known_affected_version_range"`
+	}
+	if len(a.Database) == 0 || json.Unmarshal(a.Database, &specific) != nil {
+		return false
+	}
+	_, bound, _ := strings.Cut(strings.ReplaceAll(specific.Range, " ", ""), "<")
+	event := osvEvent{Limit: bound}
+	if last, ok := strings.CutPrefix(bound, "="); ok {
+		event = osvEvent{LastAffected: last}
+	}
+	to := new(osvRange).boundary(event).version // empty if there is no readable bound
+	for n, i := range intervals {
+		if i.to == "" && semver.Compare(i.from, to) < 0 {
+			intervals[n].to, ended = to, true
+		}
+	}
+	return ended
 }
 
 // boundary is an event with a parsed version.

@@ -34,6 +34,10 @@ func events(kind, list string) string {
 	return `,"ranges":[{"type":"` + kind + `","events":[` + list + `]}]`
 }
 
+func lastKnown(bound string) string {
+	return `,"database_specific":{"last_known_affected_version_range":"` + bound + `"}`
+}
+
 func build(data []byte) (*vulndb.Snapshot, error) {
 	b := vulndb.NewBuilder(nil, day1)
 	if err := b.Add(data, day1); err != nil {
@@ -98,6 +102,14 @@ var rangeTests = []struct {
 	{"series", events("ECOSYSTEM", `{"introduced":"1.2.x"},{"last_affected":"1.3.x"}`), map[string]string{"v1.2.0": "", "v1.3.9": ""}, "v1.1.9 v1.4.0"},
 	{"unreadable end", events("SEMVER", `{"introduced":"1.0.0"},{"fixed":"soon"}`), map[string]string{"v1.9.0": ""}, "v0.9.0"},
 	{"unreadable start", events("SEMVER", `{"introduced":"main"},{"fixed":"1.1.0"}`), map[string]string{"v0.1.0": "v1.1.0"}, "v1.1.0"},
+	{"below the last known version", events("ECOSYSTEM", `{"introduced":"0"}`) + lastKnown("< 0.9.0"), map[string]string{"v0.8.9": ""}, "v0.9.0"},
+	{"up to the last known version", events("SEMVER", `{"introduced":"0"}`) + lastKnown("<= 0.9.0"), map[string]string{"v0.9.0": ""}, "v0.9.1"},
+	{"unreadable last known version", events("SEMVER", `{"introduced":"0"}`) + lastKnown("< main"), map[string]string{"v1.0.0": ""}, ""},
+	{
+		"fix after the last known version", events("SEMVER", `{"introduced":"0"},{"fixed":"1.1.0"}`) + lastKnown("<= 0.9.0"),
+		map[string]string{"v1.0.0": "v1.1.0"},
+		"v1.1.0",
+	},
 	{"unreadable versions", `,"versions":["main"]`, map[string]string{"v1.0.0": ""}, ""},
 }
 

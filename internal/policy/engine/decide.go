@@ -124,7 +124,8 @@ func (e *Engine) decide(ctx context.Context, ev *evaluation, query policy.AgeQue
 // facts returns the facts of a version, with an unknown age.
 func (ev *evaluation) facts(version string) policy.Facts {
 	f := ev.base
-	f.Vulns, f.Fix = ev.state.database.Affecting(ev.Path, version), ev.state.database.Fixes(ev.Path, version)
+	f.Database = ev.state.database
+	f.Vulns, f.Fix = f.Database.Affecting(ev.Path, version), f.Database.Fixes(ev.Path, version)
 	return f
 }
 

@@ -106,6 +106,7 @@ func (v *version) findUpgrade(db *vulndb.Snapshot) {
 			v.Upgrade = f.GetFixed()
 		}
 	}
+	v.Upgrade = db.Upgrade(v.Module, v.Upgrade)
 	// An advisory with several ranges can affect a version above its own fix.
 	remaining := db.Affecting(v.Module, v.Upgrade)
 	for _, f := range v.Findings {
