@@ -230,6 +230,32 @@ func Supersede(previous Meta, checked time.Time, databases []*Database) (*Snapsh
 	return s, nil
 }
 
+// Retain returns s, or a newer snapshot in which each unread source without records has those of
+// previous, which may be nil. The sources stay unread.
+func (s *Snapshot) Retain(previous *Snapshot) *Snapshot {
+	databases := s.Databases()
+	for i, d := range s.databases {
+		if !d.source.Unread || len(d.entries) > 0 {
+			continue
+		}
+		for _, old := range previous.Databases() {
+			if len(old.entries) > 0 && (old.source.Name == d.source.Name || d.source.Key != "" && old.source.Key == d.source.Key) {
+				databases[i] = old.WithSource(d.source)
+			}
+		}
+	}
+	if slices.Equal(databases, s.databases) {
+		return s
+	}
+	// If the records do not fit, the gap remains. If other sources have them all, nodes must not take
+	// turns at superseding the snapshot.
+	next, err := Supersede(s.meta, s.meta.Checked, databases)
+	if err != nil || next.meta.Records == s.meta.Records {
+		return s
+	}
+	return next
+}
+
 func newestCopies(databases []*Database) map[string]*entry {
 	newest := map[string]*entry{}
 	for _, d := range databases {

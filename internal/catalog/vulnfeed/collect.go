@@ -8,9 +8,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"path"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -23,15 +20,6 @@ const (
 	// maxSourceSize limits the records of a source, including those of other ecosystems.
 	maxSourceSize = 4 << 30
 )
-
-func isRecordFile(name string) bool {
-	return strings.EqualFold(path.Ext(strings.TrimSuffix(name, ".gz")), ".json")
-}
-
-func isIndexFile(name string) bool {
-	dir, file := path.Split(strings.TrimSuffix(name, ".gz"))
-	return path.Base(dir) == "index" && slices.Contains([]string{"db.json", "modules.json", "vulns.json"}, file)
-}
 
 // readAll returns up to limit bytes. It recognizes gzip by the content, because HTTP may or may not
 // have decoded a .gz file.
@@ -76,7 +64,11 @@ func (c *collector) add(ctx context.Context, name string, modified time.Time, op
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	name = textfmt.Line(name, 300)
+	kind, name := kindOf(name), textfmt.Line(name, 300)
+	if kind == archiveFile {
+		c.skip(ctx, name, errFormat)
+		return nil
+	}
 	f, err := open()
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
@@ -89,18 +81,28 @@ func (c *collector) add(ctx context.Context, name string, modified time.Time, op
 	if c.size += int64(len(data)); c.size > maxSourceSize {
 		return fmt.Errorf("%w: the source exceeds %s", vulndb.ErrTooLarge, textfmt.Size(maxSourceSize))
 	}
+	if kind == textFile {
+		if containsRecord(data) {
+			c.skip(ctx, name, errFormat)
+		}
+		return nil
+	}
 	switch err := c.builder.Add(data, modified); {
 	case errors.Is(err, vulndb.ErrTooLarge):
 		return fmt.Errorf("%s: %w", name, err)
-	case err != nil && !errors.Is(err, vulndb.ErrOtherEcosystem):
-		if c.skipped++; c.skipped == 1 {
-			c.first = fmt.Errorf("%s: %w", name, err)
-		}
-		if c.skipped <= maxReported {
-			c.log.WarnContext(ctx, "skipped a malformed vulnerability record", "file", name, "err", err)
-		}
+	case err != nil && !errors.Is(err, vulndb.ErrOtherEcosystem) && !isOtherJSON(name, data):
+		c.skip(ctx, name, err)
 	}
 	return nil
+}
+
+func (c *collector) skip(ctx context.Context, name string, err error) {
+	if c.skipped++; c.skipped == 1 {
+		c.first = fmt.Errorf("%s: %w", name, err)
+	}
+	if c.skipped <= maxReported {
+		c.log.WarnContext(ctx, "skipped a malformed vulnerability record", "file", name, "err", err)
+	}
 }
 
 func (c *collector) database(ctx context.Context, src vulndb.Source) (*vulndb.Database, error) {

@@ -1,6 +1,7 @@
 package vulnfeed
 
 import (
+	"archive/zip"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	gomodule "golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
@@ -85,8 +87,11 @@ func (w *walker) dir(ctx context.Context, dir string) error {
 	}
 	for _, e := range entries {
 		name := path.Join(dir, e.Name())
-		if strings.HasPrefix(e.Name(), ".") || isIndexFile(name) {
+		if isHidden(e.Name()) {
 			continue
+		}
+		if err := checkIndex(os.DirFS(w.root), name); err != nil {
+			return err
 		}
 		if err := w.entry(ctx, name, e.Type()&fs.ModeSymlink != 0); err != nil {
 			return err
@@ -112,7 +117,7 @@ func (w *walker) entry(ctx context.Context, name string, isLink bool) error {
 			w.visited[target] = true
 		}
 		return w.dir(ctx, name)
-	case !info.Mode().IsRegular() || !isRecordFile(name):
+	case !info.Mode().IsRegular() || kindOf(name) == ignoredFile:
 		return nil
 	}
 	if plain, ok := strings.CutSuffix(file, ".gz"); ok {
@@ -124,5 +129,31 @@ func (w *walker) entry(ctx context.Context, name string, isLink bool) error {
 	if modified.After(w.now) {
 		modified = w.now
 	}
+	if strings.EqualFold(path.Ext(name), ".zip") {
+		if err := w.zip(ctx, name, info.Size(), modified); err != nil {
+			return fmt.Errorf("%s: %w", textfmt.Line(name, 300), err)
+		}
+		return nil
+	}
 	return w.add(ctx, name, modified, func() (io.ReadCloser, error) { return sysfile.Open(file) })
+}
+
+// zip adds the records in a zip, unless that is a mirror's copy of the files beside it.
+func (w *walker) zip(ctx context.Context, name string, size int64, modified time.Time) error {
+	if dir, base := path.Split(name); base == "vulndb.zip" && hasJSONFile(os.DirFS(w.root), dir+modulesFile) {
+		return nil
+	}
+	if size > vulndb.MaxSize {
+		return errFileSize(vulndb.MaxSize)
+	}
+	f, err := sysfile.Open(filepath.Join(w.root, name))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+	z, err := zip.NewReader(f, size)
+	if err != nil {
+		return err
+	}
+	return w.addZip(ctx, z, "", modified)
 }

@@ -95,7 +95,7 @@ func (f *Feed) Fetch(ctx context.Context, previous *vulndb.Snapshot, plan Plan) 
 	var errs []error
 	for n, s := range f.slots {
 		i := f.find(r.databases, s)
-		if !all && !s.waits(r.databases[i]) {
+		if !all && !s.waits(r.databases[i], plan) {
 			continue
 		}
 		d, err := r.read(ctx, s, i)

@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path"
 	"regexp"
+	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
@@ -54,6 +57,38 @@ func parseModules(data []byte) (map[string]time.Time, error) {
 		}
 	}
 	return records, nil
+}
+
+// checkIndex fails if the file name is the index/modules.json of a database that lacks a listed record.
+func checkIndex(fsys fs.FS, name string) error {
+	root, ok := strings.CutSuffix(strings.TrimSuffix(path.Clean(name), ".gz"), modulesFile)
+	if !ok || !isIndexFile(name) || kindOf(root+"ID/record.json") == ignoredFile {
+		return nil
+	}
+	data, err := readJSONFile(fsys, root+modulesFile, maxModulesSize)
+	if err != nil {
+		return err
+	}
+	records, err := parseModules(data)
+	missing := 0
+	for id := range records {
+		if !hasJSONFile(fsys, root+"ID/"+id+".json") {
+			missing++
+		}
+	}
+	if missing > 0 {
+		return fmt.Errorf("%s lists %s that the source lacks: copy the database again", textfmt.Line(name, 300), textfmt.Number(missing, "record", "records"))
+	}
+	return err
+}
+
+// hasJSONFile reports whether name or name.gz exists.
+func hasJSONFile(fsys fs.FS, name string) bool {
+	_, err := fs.Stat(fsys, name)
+	if err != nil {
+		_, err = fs.Stat(fsys, name+".gz")
+	}
+	return err == nil
 }
 
 // readIndexFile returns the time of the database in the directory root, which is empty or ends in a slash.

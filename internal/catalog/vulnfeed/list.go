@@ -41,6 +41,8 @@ type Plan struct {
 	Others [][]string
 	// Complete is set if Others covers all nodes. Only then can a source be removed.
 	Complete bool
+	// Restarted selects the file sources, because they were last read before the node started.
+	Restarted bool
 }
 
 // find returns the index of the database of s, or -1. A main database without a key stands in for
@@ -85,9 +87,9 @@ func (f *Feed) fill(databases, previous []*vulndb.Database, due time.Time) []*vu
 
 // waits reports whether d, the database of s, must be read before the next scheduled refresh. A copy
 // of files without a key may be from another cluster.
-func (s slot) waits(d *vulndb.Database) bool {
+func (s slot) waits(d *vulndb.Database, plan Plan) bool {
 	src := d.Source()
-	return src.Unread || !src.Due.IsZero() || src.Key == "" && !s.isRemote()
+	return src.Unread || !src.Due.IsZero() || !s.isRemote() && (src.Key == "" || src.Skipped > 0 || plan.Restarted)
 }
 
 // Adopt returns s if it has all of the feed's sources, and otherwise a newer snapshot in which the
@@ -134,7 +136,7 @@ func (f *Feed) Pending(s *vulndb.Snapshot, plan Plan) bool {
 		return false
 	}
 	databases := f.fill(s.Databases(), nil, time.Time{})
-	return slices.ContainsFunc(f.slots, func(s slot) bool { return s.waits(databases[f.find(databases, s)]) }) || f.outdated(databases, plan)
+	return slices.ContainsFunc(f.slots, func(s slot) bool { return s.waits(databases[f.find(databases, s)], plan) }) || f.outdated(databases, plan)
 }
 
 // outdated reports whether databases has a source that no node lists, or another order than all nodes.

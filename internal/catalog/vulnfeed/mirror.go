@@ -23,7 +23,7 @@ const (
 	recordAttempts = 3
 )
 
-// readMirror reads a server without vulndb.zip. It requests every record that has changed, whether or
+// readMirror reads a server without a current vulndb.zip. It requests every changed record, whether or
 // not the cluster uses the module, so the requests reveal nothing. A missing record fails the source.
 //
 // The result has no revision, because index/db.json may be copied to a mirror before the other files.
@@ -48,7 +48,7 @@ func (r *refresh) readMirror(ctx context.Context, src source, modified time.Time
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			return c.add(groupCtx, id+".json", cmp.Or(records[id], modified), func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(data)), nil })
+			return c.add(groupCtx, "ID/"+id+".json", cmp.Or(records[id], modified), func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(data)), nil })
 		})
 	}
 	if err := group.Wait(); err != nil {

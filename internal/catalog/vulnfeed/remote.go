@@ -45,7 +45,13 @@ func (r *refresh) readServer(ctx context.Context, src source) (*vulndb.Database,
 	if err != nil {
 		return nil, fmt.Errorf("vulndb.zip: %w", err)
 	}
-	return r.readZip(ctx, src, bytes.NewReader(file.data), int64(len(file.data)), vulndb.Source{Revision: revision, Modified: modified})
+	d, err := r.readZip(ctx, src, bytes.NewReader(file.data), int64(len(file.data)), vulndb.Source{Revision: revision, Modified: modified})
+	if errors.Is(err, errStaleZip) {
+		if d, err = r.readMirror(ctx, src, modified); err != nil {
+			err = fmt.Errorf("%w, and the other files cannot be read: %w", errStaleZip, err)
+		}
+	}
+	return d, err
 }
 
 // readZipURL reads a zip, unless the server reports that it has not changed.

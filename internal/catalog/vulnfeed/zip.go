@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +14,8 @@ import (
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
+
+var errStaleZip = errors.New("vulndb.zip is older than " + indexFile)
 
 // readZip reads vulndb.zip, or any zip of OSV records. want has the revision and the time that the
 // server stated, if any.
@@ -30,11 +31,11 @@ func (r *refresh) readZip(ctx context.Context, src source, file io.ReaderAt, siz
 	var prefix string
 	if root, ok := databaseRoot(z); ok {
 		modified, err := readIndexFile(z, root)
-		if err := cmp.Or(err, checkComplete(z, root)); err != nil {
+		if err != nil {
 			return nil, err
 		}
-		if modified.Before(want.Modified) { // a cache served an old zip, so download it again next time
-			want.Revision, want.Modified = "", modified
+		if modified.Before(want.Modified) {
+			return nil, errStaleZip
 		}
 		prefix, want.Modified = root+"ID/", cmp.Or(want.Modified, modified)
 	}
@@ -61,25 +62,6 @@ func databaseRoot(z *zip.Reader) (string, bool) {
 	return "", false
 }
 
-// checkComplete fails if the zip lacks a record that its index lists.
-func checkComplete(z *zip.Reader, root string) error {
-	data, err := readJSONFile(z, root+modulesFile, maxModulesSize)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	missing, err := parseModules(data)
-	for _, f := range z.File {
-		delete(missing, strings.TrimSuffix(strings.TrimSuffix(strings.TrimPrefix(f.Name, root+"ID/"), ".gz"), ".json"))
-	}
-	if len(missing) > 0 {
-		return fmt.Errorf("the zip lacks %d of the records in %s: create it again from a complete copy", len(missing), modulesFile)
-	}
-	return err
-}
-
 // addZip adds the records whose names have a prefix. Undated ones that are new get the time modified.
 func (c *collector) addZip(ctx context.Context, z *zip.Reader, prefix string, modified time.Time) error {
 	// archive/zip fails if a file is larger than declared, so the declared sizes can be trusted.
@@ -89,7 +71,10 @@ func (c *collector) addZip(ctx context.Context, z *zip.Reader, prefix string, mo
 	)
 	names := map[string]bool{}
 	for _, f := range z.File {
-		if name, ok := strings.CutPrefix(f.Name, prefix); ok && isRecordFile(name) && !isIndexFile(name) && !strings.Contains("/"+strings.TrimPrefix(name, "./"), "/.") {
+		if err := checkIndex(z, f.Name); err != nil {
+			return err
+		}
+		if name, ok := strings.CutPrefix(f.Name, prefix); ok && !f.FileInfo().IsDir() && kindOf(name) != ignoredFile {
 			files, names[f.Name] = append(files, f), true
 			total += min(f.UncompressedSize64, vulndb.MaxDecompressedSize+1)
 		}
@@ -102,7 +87,7 @@ func (c *collector) addZip(ctx context.Context, z *zip.Reader, prefix string, mo
 		return fmt.Errorf("%w: the zip has more than %d records or %s", vulndb.ErrTooLarge, vulndb.MaxRecords, textfmt.Size(vulndb.MaxDecompressedSize))
 	}
 	for _, f := range files {
-		if err := c.add(ctx, strings.TrimPrefix(f.Name, prefix), modified, f.Open); err != nil {
+		if err := c.add(ctx, f.Name, modified, f.Open); err != nil {
 			return err
 		}
 	}

@@ -92,12 +92,22 @@ func (f *Follower) addUnreadSources(peers []peer) {
 	}
 }
 
+// install makes s the copy unless it is not newer, and keeps the records of the sources that s lacks.
+func (f *Follower) install(s *vulndb.Snapshot) bool {
+	result := s.Retain(f.Current())
+	if !f.accepts(s.Meta()) || !f.replace(result) {
+		return false
+	}
+	f.amended.Store(&amendment{original: s, result: result})
+	return true
+}
+
 func isUnread(d *vulndb.Database) bool { return d.Source().Unread }
 
 // follow copies a newer snapshot, and reports whether the first one is still loading.
 func (f *Follower) follow(ctx context.Context) (loading bool) {
 	enough := func(p peer) bool { return hasSnapshot(p) || p.Value.GetLoading() }
-	peers := f.cluster.sync(ctx, &f.replica, f.cluster.choose(f.Current() == nil), &ringmodv1.GetVulnDBRequest{Used: true}, enough, f.replace)
+	peers := f.cluster.sync(ctx, &f.replica, f.cluster.choose(f.Current() == nil), &ringmodv1.GetVulnDBRequest{Used: true}, enough, f.install)
 	var enabled, hasSources bool
 	for _, p := range peers {
 		if p.Err == nil {

@@ -61,6 +61,7 @@ type Keeper struct {
 	replica
 
 	cfg      Config
+	started  time.Time
 	joinedBy time.Time // until then, a poll of no nodes says nothing about the cluster
 	failures prometheus.Counter
 	fetching atomic.Bool
@@ -68,6 +69,8 @@ type Keeper struct {
 
 	// Only Run uses these, for scheduled refreshes and for the work that is pending between them.
 	scheduled, pending retry
+	// reread is set once the node has read its files as a member of its cluster. Only Run uses it.
+	reread bool
 	// withheld is a first snapshot that lacks a source, until no other node can have a better one. Only
 	// Run uses it.
 	withheld *vulndb.Snapshot
@@ -96,7 +99,7 @@ func (r *retry) postpone(b work.Backoff) {
 // NewKeeper returns a Keeper with the stored snapshot, if there is a valid one.
 func NewKeeper(cfg Config) *Keeper {
 	cfg.Interval = cmp.Or(cfg.Interval, time.Hour)
-	k := &Keeper{replica: replica{wake: work.NewSignal()}, cfg: cfg}
+	k := &Keeper{replica: replica{wake: work.NewSignal()}, cfg: cfg, started: time.Now()}
 	k.registerMetrics()
 	k.failed.Store(cfg.Reluctant)
 	if cfg.Seeded {
@@ -150,8 +153,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	if k.cfg.Disabled {
 		return nil
 	}
-	if k.cfg.Feed.Pending(k.baseline(), vulnfeed.Plan{Complete: true}) {
-		k.wake.Notify() // --vulndb may have changed
+	if k.cfg.Feed.Pending(k.baseline(), vulnfeed.Plan{Complete: true, Restarted: k.restarted()}) {
+		k.wake.Notify() // --vulndb or its files may have changed
 	}
 	// The first delay lets a restarted node find its peers, which may have refreshed already.
 	for delay := takeoverInterval; ; {
@@ -189,7 +192,8 @@ func (k *Keeper) round(ctx context.Context, woken bool) time.Duration {
 	}
 	plan := k.plan(peers)
 	plan.Scheduled = k.mayRefresh() && !k.defers(peers, true)
-	if plan.Scheduled || k.cfg.Feed.Pending(k.baseline(), plan) && k.pending.allowed() && !k.defers(peers, false) {
+	if plan.Scheduled || k.cfg.Feed.Pending(k.baseline(), plan) && k.pending.allowed() && (plan.Restarted || !k.defers(peers, false)) {
+		k.reread = k.reread || !k.joining() && (plan.Scheduled || plan.Restarted)
 		err := k.refresh(ctx, plan)
 		peers = k.exchange(ctx, true, err != nil)
 	}
@@ -236,7 +240,7 @@ func (k *Keeper) exchange(ctx context.Context, all, failed bool) []peer {
 // plan returns the sources of the other nodes. Those of a node that does not respond, or that runs an
 // older release, are unknown.
 func (k *Keeper) plan(peers []peer) vulnfeed.Plan {
-	plan := vulnfeed.Plan{Complete: !k.joining()}
+	plan := vulnfeed.Plan{Complete: !k.joining(), Restarted: k.restarted()}
 	for _, id := range k.cfg.Members() {
 		switch i := slices.IndexFunc(peers, func(p peer) bool { return p.ID == id }); {
 		case i >= 0 && len(peers[i].Value.GetSources()) > 0:
@@ -252,6 +256,11 @@ func (k *Keeper) plan(peers []peer) vulnfeed.Plan {
 func (k *Keeper) due() bool {
 	s := k.baseline()
 	return k.used.Load() && (s == nil || time.Since(s.Meta().Checked) >= k.cfg.Interval)
+}
+
+// restarted reports whether the files were last read before the node started, and no refresh is due.
+func (k *Keeper) restarted() bool {
+	return !k.reread && !k.due() && !k.baseline().Meta().Checked.After(k.started)
 }
 
 func (k *Keeper) mayRefresh() bool { return k.hasSources() && k.due() && k.scheduled.allowed() }
@@ -335,12 +344,12 @@ func (k *Keeper) store(ctx context.Context, next func(old *vulndb.Snapshot) (*vu
 	defer k.storeMu.Unlock()
 	old := k.baseline()
 	s, err := next(old)
-	if err != nil || s == old || !k.replace(s) {
+	if err != nil || s == old || !k.replace(s.Retain(old)) {
 		return false, err
 	}
 	k.used.Store(true)
 	k.save(ctx)
-	if m := s.Meta(); old.Meta().Digest != m.Digest {
+	if m := k.Current().Meta(); old.Meta().Digest != m.Digest {
 		k.cfg.Logger.InfoContext(ctx, "updated the vulnerability database", "sources", m.Sources, "modified", m.Modified, "records", m.Records, "skipped", m.Skipped)
 	}
 	return true, nil

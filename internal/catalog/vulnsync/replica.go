@@ -42,6 +42,7 @@ var (
 // replica is one member's copy of the database.
 type replica struct {
 	current atomic.Pointer[vulndb.Snapshot]
+	amended atomic.Pointer[amendment]
 	used    atomic.Bool
 	absent  atomic.Bool // every other node has said that it has no snapshot
 	off     atomic.Bool // every other node has said that it has --vulndb off
@@ -54,6 +55,10 @@ type replica struct {
 	failureAt time.Time
 	said      map[string]peer // the last response of each other node
 }
+
+// amendment is a snapshot to which a gateway has added records. No node copies the result, so the
+// original keeps its place in the order of snapshots.
+type amendment struct{ original, result *vulndb.Snapshot }
 
 // Current returns the snapshot, or nil. It does not block and does not count as use.
 func (r *replica) Current() *vulndb.Snapshot { return r.current.Load() }
@@ -136,7 +141,11 @@ func (r *replica) setLoadFailure(err error) {
 // baseline returns the snapshot that a replacement must be newer than. One that is dated in the
 // future, because the clock was set back, is still served but blocks nothing.
 func (r *replica) baseline() *vulndb.Snapshot {
-	if s := r.Current(); s != nil && !inFuture(s.Meta()) {
+	s := r.Current()
+	if a := r.amended.Load(); a != nil && a.result == s {
+		s = a.original
+	}
+	if s != nil && !inFuture(s.Meta()) {
 		return s
 	}
 	return nil

@@ -164,7 +164,7 @@ func TestIncompleteFirstSnapshotWaitsForANodeThatMayHaveABetterOne(t *testing.T)
 			}
 			c.down.Delete("a")
 			c.restart(nodes, "a", "X", "Y")
-			converge(t, nodes, 0, "X-1", "Y-1")
+			converge(t, nodes, 1, "X-1", "Y-1") // the restarted node finds the directory missing
 		})
 	}
 }
@@ -253,5 +253,69 @@ func TestImportKeepsLocalDirectoriesUntilTheyAreRemoved(t *testing.T) {
 		converge(t, nodes, 0, "GO-2000-0001", "X-1")
 		c.restart(nodes, "b", "default")
 		converge(t, nodes, 0, "GO-2000-0001")
+	})
+}
+
+func TestFilesAreReadAgainAfterARestartAndWhileARecordIsMalformed(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
+		c.write("X-1", 1)
+		nodes := map[string]*vulnsync.Keeper{}
+		c.restart(nodes, "a", "X")
+		c.restart(nodes, "b", "X")
+		converge(t, nodes, 0, "X-1")
+		c.write("X-2", 1)
+		if err := os.WriteFile(filepath.Join(c.dir, "osv", "X", "X-3.json"), []byte("{"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		c.restart(nodes, "b", "X")
+		converge(t, nodes, 1, "X-1", "X-2")
+		time.Sleep(10 * time.Minute)
+		c.write("X-3", 1)
+		time.Sleep(time.Minute)
+		converge(t, nodes, 0, "X-1", "X-2", "X-3")
+		before := c.fetches.Load()
+		if time.Sleep(10 * time.Minute); c.fetches.Load() != before {
+			t.Error("the nodes keep reading a healthy source")
+		}
+	})
+}
+
+func TestMembersKeepTheRecordsOfASourceThatANewerSnapshotLacks(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
+		c.write("X-1", 1)
+		c.write("Y-1", 1)
+		nodes, g := map[string]*vulnsync.Keeper{}, c.gateway()
+		c.restart(nodes, "a", "X", "Y")
+		use(t, g)
+		check := func(m interface{ Current() *vulndb.Snapshot }, gaps int, ids ...string) {
+			t.Helper()
+			time.Sleep(2 * time.Minute)
+			if s := m.Current(); !slices.Equal(idsOf(s), ids) || len(s.Gaps()) != gaps {
+				t.Fatalf("got %v and gaps %v, want %v and %d gaps", idsOf(s), s.Gaps(), ids, gaps)
+			}
+		}
+		c.stops["a"]()
+		c.mu.Lock()
+		delete(c.conns, "a")
+		c.mu.Unlock()
+		if err := os.RemoveAll(filepath.Join(c.dir, "osv", "Y")); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		c.restart(nodes, "b", "X", "Y")
+		check(g, 1, "X-1", "Y-1")
+		before := c.transfers.Load()
+		if check(nodes["b"], 1, "X-1"); c.transfers.Load() != before {
+			t.Error("the gateway keeps copying the same snapshot")
+		}
+		c.restart(nodes, "a", "X", "Y")
+		check(nodes["b"], 1, "X-1", "Y-1")
+		c.write("Y-2", 1)
+		check(g, 0, "X-1", "Y-2")
 	})
 }
