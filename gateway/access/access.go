@@ -103,8 +103,15 @@ func (l *List) MayPublish(ctx context.Context, h http.Header, path string) Verdi
 }
 
 // Viewer returns the permissions of a request: those of the anonymous entry, plus those of its
-// token if the token is known. The verdict says why it is not; only Unknown and Err are set.
-func (l *List) Viewer(ctx context.Context, h http.Header) (v viewer.Viewer, verdict Verdict) {
+// token if the token is known.
+func (l *List) Viewer(ctx context.Context, h http.Header) viewer.Viewer {
+	v, _ := l.Identify(ctx, h)
+	return v
+}
+
+// Identify is like [List.Viewer], and also reports why a token is not accepted. Only Unknown and
+// Err are set in the verdict.
+func (l *List) Identify(ctx context.Context, h http.Header) (v viewer.Viewer, verdict Verdict) {
 	t := l.file.Current(ctx)
 	if token, present := tokenOf(h); present {
 		id, err := l.identify(ctx, t, token)

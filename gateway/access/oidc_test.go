@@ -150,7 +150,7 @@ func TestClaimValuesAreSubstitutedLiterallyIntoOIDCGrants(t *testing.T) {
 	l, issuer, _ := startList(t, strings.Replace(trustLine, "*", "git.test/{repository_owner}", 1)+" claim.repository_owner_id=42\n"+
 		strings.Replace(trustLine, "*", "other.test", 1)+" claim.repository_owner_id=42 claim.ref=refs/tags/* publish=git.test/{repository}\n")
 	branch, tag := basic(issuer.Token(nil)), basic(issuer.Token(oidctest.Claims{"ref": "refs/tags/v1.0.0"}))
-	if v, _ := l.Viewer(t.Context(), tag); v.Name != "ci:acme/app" || v.Admin || !v.CanRead("git.test/acme/lib") || !v.CanRead("other.test/m") || v.CanRead("git.test/other/lib") {
+	if v := l.Viewer(t.Context(), tag); v.Name != "ci:acme/app" || v.Admin || !v.CanRead("git.test/acme/lib") || !v.CanRead("other.test/m") || v.CanRead("git.test/other/lib") {
 		t.Errorf("got viewer %+v", v)
 	}
 	for path, want := range map[string]bool{"git.test/acme/app": true, "git.test/acme/app/v2": true, "git.test/acme/app2": false, "git.test/acme": false} {
@@ -181,7 +181,7 @@ func TestAccessEndsWhenTheOIDCTokenOrItsTokenFileLineExpires(t *testing.T) {
 				t.Errorf("before %v: got %+v", tt.until, v)
 			}
 			time.Sleep(time.Second)
-			client, _ := l.Viewer(t.Context(), h)
+			client := l.Viewer(t.Context(), h)
 			if v := l.Judge(t.Context(), h, "a.test/m"); v.Allowed || v.Err == nil || l.MayPublish(t.Context(), h, "a.test/m").Allowed || client.CanRead("a.test/m") {
 				t.Errorf("at %v: got %+v", tt.until, v)
 			}

@@ -23,7 +23,7 @@ func TestAdminGrantDoesNotWidenReadOrPublishAccess(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
-		v, _ := l.Viewer(t.Context(), basic(ciToken))
+		v := l.Viewer(t.Context(), basic(ciToken))
 		if v.Admin != admin || v.Name != strings.Fields(line)[0] || !v.CanRead("a.example/m") || !v.CanRead("public.example/m") || v.CanRead("b.example/m") {
 			t.Errorf("%s: got %+v", line, v)
 		}
@@ -31,7 +31,7 @@ func TestAdminGrantDoesNotWidenReadOrPublishAccess(t *testing.T) {
 			t.Errorf("%s: read or publish access changed", line)
 		}
 		for _, h := range []http.Header{{}, basic("wrong")} {
-			if v, verdict := l.Viewer(t.Context(), h); verdict.Unknown != (len(h) > 0) || v.Admin || v.Name != "" || v.CanRead("a.example/m") || !v.CanRead("public.example/m") {
+			if v, verdict := l.Identify(t.Context(), h); verdict.Unknown != (len(h) > 0) || v.Admin || v.Name != "" || v.CanRead("a.example/m") || !v.CanRead("public.example/m") {
 				t.Errorf("%s: got %+v without a known token", line, v)
 			}
 		}

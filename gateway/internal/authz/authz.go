@@ -109,6 +109,6 @@ func (a *Authorizer) Viewer(ctx context.Context, h http.Header) (viewer.Viewer, 
 	if a.Tokens == nil {
 		return viewer.Unrestricted(), nil
 	}
-	v, verdict := a.Tokens.Viewer(ctx, h)
+	v, verdict := a.Tokens.Identify(ctx, h)
 	return v, rejection(verdict)
 }
