@@ -32,8 +32,7 @@ type Cluster struct {
 	View   func() *ring.View
 	Conns  fanout.Conns // should fail immediately for nodes that are known to be down
 	Logger *slog.Logger // may be nil
-	// JoinError, if set, returns an error while this node cannot reach its cluster.
-	JoinError func() error
+	Roster *Roster      // may be nil
 
 	skipped sync.Map // node ID to the time.Time until which it is skipped
 }
@@ -60,11 +59,7 @@ func All[T any](ctx context.Context, c *Cluster, local func(context.Context) (T,
 	if !ok {
 		timedOut = new(sync.Map)
 	}
-	if len(c.Nodes()) == 1 && c.JoinError != nil {
-		if err := c.JoinError(); err != nil { // there may be nodes that this one does not know
-			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Detail: c.Self + " has not found its cluster: " + err.Error()})
-		}
-	}
+	gaps = c.Roster.Gaps()
 	ids := slices.DeleteFunc(c.Nodes(), func(id string) bool {
 		until, _ := c.skipped.Load(id)
 		if until, ok := until.(time.Time); ok && time.Now().Before(until) {

@@ -47,9 +47,14 @@ func (h usageHandover) Left() (objects, bytes int64, known bool) {
 	return objects, bytes, known && (objects > 0 || h.usage.HandedOver())
 }
 
-func (b *base) serveInventory(services grpc.ServiceRegistrar, disk Disk, pending listing.Pending, a nodeArchive, downloads *usage.Replicator) *listing.Service {
+// serveQueries serves the queries about the whole cluster's versions, findings and users.
+func (b *base) serveQueries(services grpc.ServiceRegistrar, disk Disk, pending listing.Pending, a nodeArchive,
+	downloads *usage.Replicator, vulns impact.Database,
+) {
+	roster := catalog.OpenRoster(b.ID, b.Membership, disk.Tables())
+	b.run(roster.Run)
 	cfg := listing.Config{
-		Cluster:   &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log, JoinError: b.Membership.JoinError},
+		Cluster:   &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log, Roster: roster},
 		Disk:      disk,
 		Pending:   pending,
 		Private:   b.private,
@@ -68,12 +73,9 @@ func (b *base) serveInventory(services grpc.ServiceRegistrar, disk Disk, pending
 	if a.keeper != nil {
 		cfg.Archive, cfg.ArchiveURL = a.keeper.Contents(), b.Archive
 	}
-	service := listing.New(cfg)
-	ringmodv1.RegisterInventoryServiceServer(services, service)
-	return service
-}
+	versions := listing.New(cfg)
+	ringmodv1.RegisterInventoryServiceServer(services, versions)
 
-func (b *base) serveImpact(services grpc.ServiceRegistrar, disk Disk, vulns impact.Database, versions impact.Inventory) {
 	service := impact.New(impact.Config{
 		Self:      b.ID,
 		View:      b.members.View,
@@ -83,7 +85,7 @@ func (b *base) serveImpact(services grpc.ServiceRegistrar, disk Disk, vulns impa
 		Objects:   disk,
 		Tables:    disk.Tables(),
 		Private:   b.private,
-		JoinError: b.Membership.JoinError,
+		Roster:    roster,
 		Purged:    b.Purges.CheckVersion,
 		Metrics:   b.Metrics,
 		Logger:    b.log,

@@ -94,8 +94,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		return nil, err
 	}
 	downloads := b.serveUsage(server.services, stored.disk)
-	versions := b.serveInventory(server.services, stored.disk, later.writes, archived, downloads)
-	b.serveImpact(server.services, stored.disk, vulnDB, versions)
+	b.serveQueries(server.services, stored.disk, later.writes, archived, downloads, vulnDB)
 	later.ages.Store(b.serveAges(server.services, stored.disk, cached, routes.peers))
 
 	n := &NodeRole{

@@ -7,9 +7,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/node/member"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -97,7 +99,7 @@ func TestUsesIsPartialOnANodeThatCannotFindItsCluster(t *testing.T) {
 	c := newCluster(t)
 	c.view = ringtest.View(t, ringtest.Node("n1", "r"))
 	cfg := c.nodes["n1"].cfg
-	cfg.JoinError = func() error { return errors.New("no seed responds") }
+	cfg.Roster = catalog.OpenRoster(cfg.Self, isolated{}, cfg.Tables)
 	resp, err := New(cfg).Uses(t.Context(), &ringmodv1.UsesRequest{Viewer: restricted("example.com"), Module: "example.com/a"})
 	if err != nil || !resp.GetCoverage().GetPartial() {
 		t.Errorf("got %v, %v", resp, err)
@@ -144,3 +146,12 @@ func FuzzDirectivesCanBeSent(f *testing.F) {
 		}
 	})
 }
+
+// isolated is the member table of a node that cannot reach its seeds.
+type isolated struct{}
+
+func (isolated) Changed() <-chan struct{} { return nil }
+
+func (isolated) Members() []member.Status { return nil }
+
+func (isolated) JoinError() error { return errors.New("no seed responds") }
