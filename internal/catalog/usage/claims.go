@@ -1,13 +1,50 @@
 package usage
 
 import (
+	"bytes"
+	"compress/flate"
 	"context"
+	"encoding/binary"
+	"io"
 	"slices"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
+
+// maxClaimsSize limits decompressed claims: a varint for each partition, and the field's header.
+const maxClaimsSize = binary.MaxVarintLen64 * (ring.Partitions + 1)
+
+// packClaims returns the value of RecordUsageRequest.claims. Claims have few distinct values, so
+// they compress well.
+func packClaims(claims []int64) []byte {
+	if claims == nil {
+		return nil
+	}
+	// None of these steps can fail for a valid message, level and buffer.
+	data, _ := proto.Marshal(&ringmodv1.DownloadLedger{CompleteSince: claims})
+	var packed bytes.Buffer
+	w, _ := flate.NewWriter(&packed, flate.BestSpeed)
+	_, _ = w.Write(data)
+	_ = w.Close()
+	return packed.Bytes()
+}
+
+// unpackClaims is the inverse of packClaims. Invalid data claims nothing, which can only add a gap.
+func unpackClaims(packed []byte) []int64 {
+	if len(packed) == 0 {
+		return nil
+	}
+	var l ringmodv1.DownloadLedger
+	data, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), maxClaimsSize))
+	if err != nil || proto.Unmarshal(data, &l) != nil {
+		return nil
+	}
+	return l.GetCompleteSince()
+}
 
 // replicasOf returns the nodes that should store the records of a partition, in all regions.
 func replicasOf(t *ring.Table, p int) (ids []string) {

@@ -128,7 +128,7 @@ func (s *sender) sendTo(ctx context.Context, id string, deliveries []*delivery) 
 }
 
 func (s *sender) call(ctx context.Context, id string, batch []*ringmodv1.Download, claims []int64) error {
-	req := &ringmodv1.RecordUsageRequest{Downloads: batch, Ledger: withClaims(s.ledger.get(), claims), Retry: s.retry}
+	req := &ringmodv1.RecordUsageRequest{Downloads: batch, Ledger: withClaims(s.ledger.get(), nil), Claims: packClaims(claims), Retry: s.retry}
 	if s.dated {
 		req.SentUnix = time.Now().Unix()
 	}

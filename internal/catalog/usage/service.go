@@ -35,7 +35,7 @@ func (r *Replicator) RecordUsage(ctx context.Context, req *ringmodv1.RecordUsage
 	changed, err := r.cfg.Store.merge(ctx, added)
 	r.markChanged(changed)
 	if err == nil {
-		err = r.receive(req.GetLedger())
+		err = r.receive(withClaims(req.GetLedger(), unpackClaims(req.GetClaims())))
 	}
 	if err != nil {
 		if req.GetRetry() && len(added) > 0 {

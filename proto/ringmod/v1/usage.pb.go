@@ -29,11 +29,13 @@ type RecordUsageRequest struct {
 	// A gateway's clock, in seconds since the Unix epoch. The node shifts the days by the difference
 	// from its own clock, rounded to whole days. Zero in requests from nodes.
 	SentUnix int64 `protobuf:"varint,2,opt,name=sent_unix,json=sentUnix,proto3" json:"sent_unix,omitempty"`
-	// The sender's ledger. A node sets complete_since only for the partitions whose records it has
-	// all sent to the receiver.
+	// The sender's ledger, without complete_since.
 	Ledger *DownloadLedger `protobuf:"bytes,3,opt,name=ledger,proto3" json:"ledger,omitempty"`
 	// Whether no node stored some of the downloads of the gateway's previous attempt.
-	Retry         bool `protobuf:"varint,4,opt,name=retry,proto3" json:"retry,omitempty"`
+	Retry bool `protobuf:"varint,4,opt,name=retry,proto3" json:"retry,omitempty"`
+	// A node's claims to the partitions whose records it has all sent to the receiver: a DownloadLedger
+	// with only complete_since, compressed with DEFLATE. Uncompressed, it would take 24 KiB.
+	Claims        []byte `protobuf:"bytes,5,opt,name=claims,proto3" json:"claims,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -94,6 +96,13 @@ func (x *RecordUsageRequest) GetRetry() bool {
 		return x.Retry
 	}
 	return false
+}
+
+func (x *RecordUsageRequest) GetClaims() []byte {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
 }
 
 // Download records that a client downloaded a zip.
@@ -285,12 +294,13 @@ var File_ringmod_v1_usage_proto protoreflect.FileDescriptor
 const file_ringmod_v1_usage_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/usage.proto\x12\n" +
-	"ringmod.v1\x1a\x1aringmod/v1/inventory.proto\"\xaf\x01\n" +
+	"ringmod.v1\x1a\x1aringmod/v1/inventory.proto\"\xc7\x01\n" +
 	"\x12RecordUsageRequest\x122\n" +
 	"\tdownloads\x18\x01 \x03(\v2\x14.ringmod.v1.DownloadR\tdownloads\x12\x1b\n" +
 	"\tsent_unix\x18\x02 \x01(\x03R\bsentUnix\x122\n" +
 	"\x06ledger\x18\x03 \x01(\v2\x1a.ringmod.v1.DownloadLedgerR\x06ledger\x12\x14\n" +
-	"\x05retry\x18\x04 \x01(\bR\x05retry\"h\n" +
+	"\x05retry\x18\x04 \x01(\bR\x05retry\x12\x16\n" +
+	"\x06claims\x18\x05 \x01(\fR\x06claims\"h\n" +
 	"\bDownload\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12*\n" +
