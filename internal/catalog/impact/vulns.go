@@ -68,7 +68,9 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 		}
 	}
 	if len(req.GetVersions()) > 0 {
-		resp.Unchecked = q.eachGiven(req.GetVersions(), add)
+		if resp.Unchecked = q.eachGiven(req.GetVersions(), add); resp.GetUnchecked() > 0 {
+			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_NO_ACCESS})
+		}
 	} else if err := s.eachInUse(ctx, q, resp.GetCoverage(), func(m module.Version, _ bool) { add(m) }); err != nil {
 		return nil, err
 	}

@@ -94,8 +94,8 @@ func TestVulnsNeverLooksUnaffectedByMistake(t *testing.T) {
 		}
 	}
 	resp, err := n.Vulns(t.Context(), &ringmodv1.VulnsRequest{Viewer: restricted("example.com"), Versions: secret})
-	if err != nil || resp.GetUnchecked() != 1 || resp.GetTotal() != 0 {
-		t.Errorf("got %v, %v, want one unchecked version", resp, err)
+	if err != nil || resp.GetUnchecked() != 1 || resp.GetTotal() != 0 || !resp.GetCoverage().GetPartial() {
+		t.Errorf("got %v, %v, want a partial result with one unchecked version", resp, err)
 	}
 }
 
