@@ -43,6 +43,7 @@ func TestVulnAcceptsFindingsOnlyWithRulesOnTheCommandLine(t *testing.T) {
 }
 
 func TestUsesRejectsAnInvalidModuleAsAUsageError(t *testing.T) {
+	t.Parallel()
 	for _, arg := range []string{"a.test/x/*", "a.test/x/...", "a.test/x@0.3.7"} {
 		if exit, _, stderr := runCLI(t, "uses", arg); exit != 2 || strings.Contains(stderr, "mean a.test/x/...") {
 			t.Errorf("%s: got exit status %d, %q", arg, exit, stderr)
