@@ -256,7 +256,10 @@ type StatusResponse struct {
 	// The regions, sorted by name. Empty for a local request.
 	Regions []*RegionStatus `protobuf:"bytes,4,rep,name=regions,proto3" json:"regions,omitempty"`
 	// The cluster's health. Unset for a local request, and by older members.
-	Health        *Health `protobuf:"bytes,5,opt,name=health,proto3" json:"health,omitempty"`
+	Health *Health `protobuf:"bytes,5,opt,name=health,proto3" json:"health,omitempty"`
+	// The keys that members use and trust, with one entry for each kind of key in the
+	// cluster. Empty for a local request, and from older members.
+	Rotations     []*Rotation `protobuf:"bytes,6,rep,name=rotations,proto3" json:"rotations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -326,6 +329,216 @@ func (x *StatusResponse) GetHealth() *Health {
 	return nil
 }
 
+func (x *StatusResponse) GetRotations() []*Rotation {
+	if x != nil {
+		return x.Rotations
+	}
+	return nil
+}
+
+// Rotation compares the keys of one kind across all members and reporting gateways.
+type Rotation struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The kind of key: "cluster-key", "ca" or "gossip-key".
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The members, grouped by the keys that they use and trust.
+	Groups []*RotationGroup `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
+	// The members whose keys are unknown, because they did not respond or run an older
+	// release.
+	Unknown []string `protobuf:"bytes,3,rep,name=unknown,proto3" json:"unknown,omitempty"`
+	// Whether the keys of all members are known and the same, so that the last step of a
+	// rotation is complete.
+	NextStepSafe bool `protobuf:"varint,4,opt,name=next_step_safe,json=nextStepSafe,proto3" json:"next_step_safe,omitempty"`
+	// The state of the rotation and what to do next, in a few sentences.
+	Advice        string `protobuf:"bytes,5,opt,name=advice,proto3" json:"advice,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Rotation) Reset() {
+	*x = Rotation{}
+	mi := &file_ringmod_v1_admin_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Rotation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Rotation) ProtoMessage() {}
+
+func (x *Rotation) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_admin_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
+func (*Rotation) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Rotation) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Rotation) GetGroups() []*RotationGroup {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *Rotation) GetUnknown() []string {
+	if x != nil {
+		return x.Unknown
+	}
+	return nil
+}
+
+func (x *Rotation) GetNextStepSafe() bool {
+	if x != nil {
+		return x.NextStepSafe
+	}
+	return false
+}
+
+func (x *Rotation) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
+}
+
+// RotationGroup lists members that use and trust the same keys.
+type RotationGroup struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The IDs of the members, sorted.
+	Members []string `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
+	// The key with which they authenticate or encrypt.
+	Uses *RotationKey `protobuf:"bytes,2,opt,name=uses,proto3" json:"uses,omitempty"`
+	// The keys that they accept, including the one in use.
+	Trusts        []*RotationKey `protobuf:"bytes,3,rep,name=trusts,proto3" json:"trusts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RotationGroup) Reset() {
+	*x = RotationGroup{}
+	mi := &file_ringmod_v1_admin_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RotationGroup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RotationGroup) ProtoMessage() {}
+
+func (x *RotationGroup) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_admin_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RotationGroup.ProtoReflect.Descriptor instead.
+func (*RotationGroup) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *RotationGroup) GetMembers() []string {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *RotationGroup) GetUses() *RotationKey {
+	if x != nil {
+		return x.Uses
+	}
+	return nil
+}
+
+func (x *RotationGroup) GetTrusts() []*RotationKey {
+	if x != nil {
+		return x.Trusts
+	}
+	return nil
+}
+
+// RotationKey identifies a generation of the cluster key, a CA or a gossip key.
+type RotationKey struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// CertificateStatus.id, or an element of KeyStatus.gossip_keys.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// CertificateStatus.generation. Always 0 for gossip keys.
+	Generation    uint32 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RotationKey) Reset() {
+	*x = RotationKey{}
+	mi := &file_ringmod_v1_admin_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RotationKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RotationKey) ProtoMessage() {}
+
+func (x *RotationKey) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_admin_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RotationKey.ProtoReflect.Descriptor instead.
+func (*RotationKey) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RotationKey) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *RotationKey) GetGeneration() uint32 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
 // Health is the health assessment of a cluster or a member.
 type Health struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -339,7 +552,7 @@ type Health struct {
 
 func (x *Health) Reset() {
 	*x = Health{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[3]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -351,7 +564,7 @@ func (x *Health) String() string {
 func (*Health) ProtoMessage() {}
 
 func (x *Health) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[3]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -364,7 +577,7 @@ func (x *Health) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Health.ProtoReflect.Descriptor instead.
 func (*Health) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Health) GetVerdict() HealthVerdict {
@@ -403,7 +616,7 @@ type HealthReason struct {
 
 func (x *HealthReason) Reset() {
 	*x = HealthReason{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[4]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -415,7 +628,7 @@ func (x *HealthReason) String() string {
 func (*HealthReason) ProtoMessage() {}
 
 func (x *HealthReason) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[4]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -428,7 +641,7 @@ func (x *HealthReason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthReason.ProtoReflect.Descriptor instead.
 func (*HealthReason) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *HealthReason) GetCode() string {
@@ -495,7 +708,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[5]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -507,7 +720,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[5]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -520,7 +733,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MemberStatus) GetMember() *Member {
@@ -646,14 +859,16 @@ type MemberReport struct {
 	// DrainResponse.waiting of a leaving node. Older nodes leave it empty.
 	DrainWaiting string `protobuf:"bytes,42,opt,name=drain_waiting,json=drainWaiting,proto3" json:"drain_waiting,omitempty"`
 	// The node's routes to upstream. Older nodes leave it empty.
-	Routes        []*UpstreamRoute `protobuf:"bytes,31,rep,name=routes,proto3" json:"routes,omitempty"`
+	Routes []*UpstreamRoute `protobuf:"bytes,31,rep,name=routes,proto3" json:"routes,omitempty"`
+	// The state of the member's key files. Unset by older releases.
+	Keys          *KeyStatus `protobuf:"bytes,43,opt,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MemberReport) Reset() {
 	*x = MemberReport{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[6]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -665,7 +880,7 @@ func (x *MemberReport) String() string {
 func (*MemberReport) ProtoMessage() {}
 
 func (x *MemberReport) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[6]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -678,7 +893,7 @@ func (x *MemberReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberReport.ProtoReflect.Descriptor instead.
 func (*MemberReport) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *MemberReport) GetVersion() string {
@@ -919,6 +1134,13 @@ func (x *MemberReport) GetRoutes() []*UpstreamRoute {
 	return nil
 }
 
+func (x *MemberReport) GetKeys() *KeyStatus {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
 // ArchiveReport is the status of a node's archive.
 type ArchiveReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -955,7 +1177,7 @@ type ArchiveReport struct {
 
 func (x *ArchiveReport) Reset() {
 	*x = ArchiveReport{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[7]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -967,7 +1189,7 @@ func (x *ArchiveReport) String() string {
 func (*ArchiveReport) ProtoMessage() {}
 
 func (x *ArchiveReport) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[7]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -980,7 +1202,7 @@ func (x *ArchiveReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveReport.ProtoReflect.Descriptor instead.
 func (*ArchiveReport) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ArchiveReport) GetUrl() string {
@@ -1094,7 +1316,7 @@ type ClosedPort struct {
 
 func (x *ClosedPort) Reset() {
 	*x = ClosedPort{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[8]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1328,7 @@ func (x *ClosedPort) String() string {
 func (*ClosedPort) ProtoMessage() {}
 
 func (x *ClosedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[8]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1341,7 @@ func (x *ClosedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClosedPort.ProtoReflect.Descriptor instead.
 func (*ClosedPort) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ClosedPort) GetMember() string {
@@ -1183,7 +1405,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[9]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1195,7 +1417,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[9]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1208,7 +1430,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HostReport) GetHost() string {
@@ -1295,7 +1517,7 @@ type ChecksumDatabase struct {
 
 func (x *ChecksumDatabase) Reset() {
 	*x = ChecksumDatabase{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[10]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1307,7 +1529,7 @@ func (x *ChecksumDatabase) String() string {
 func (*ChecksumDatabase) ProtoMessage() {}
 
 func (x *ChecksumDatabase) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[10]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1320,7 +1542,7 @@ func (x *ChecksumDatabase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumDatabase.ProtoReflect.Descriptor instead.
 func (*ChecksumDatabase) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ChecksumDatabase) GetName() string {
@@ -1398,7 +1620,7 @@ type RegionStatus struct {
 
 func (x *RegionStatus) Reset() {
 	*x = RegionStatus{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[11]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1410,7 +1632,7 @@ func (x *RegionStatus) String() string {
 func (*RegionStatus) ProtoMessage() {}
 
 func (x *RegionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[11]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1423,7 +1645,7 @@ func (x *RegionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegionStatus.ProtoReflect.Descriptor instead.
 func (*RegionStatus) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RegionStatus) GetRegion() string {
@@ -1477,7 +1699,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[12]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1489,7 +1711,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[12]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1502,7 +1724,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExplainRequest) GetSubject() isExplainRequest_Subject {
@@ -1579,7 +1801,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[13]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1591,7 +1813,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[13]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1604,7 +1826,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExplainResponse) GetObjects() []*Explanation {
@@ -1686,7 +1908,7 @@ type HeldModule struct {
 
 func (x *HeldModule) Reset() {
 	*x = HeldModule{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[14]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1698,7 +1920,7 @@ func (x *HeldModule) String() string {
 func (*HeldModule) ProtoMessage() {}
 
 func (x *HeldModule) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[14]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1711,7 +1933,7 @@ func (x *HeldModule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldModule.ProtoReflect.Descriptor instead.
 func (*HeldModule) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HeldModule) GetVersions() []*HeldVersion {
@@ -1761,7 +1983,7 @@ type HeldVersion struct {
 
 func (x *HeldVersion) Reset() {
 	*x = HeldVersion{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[15]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1773,7 +1995,7 @@ func (x *HeldVersion) String() string {
 func (*HeldVersion) ProtoMessage() {}
 
 func (x *HeldVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[15]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1786,7 +2008,7 @@ func (x *HeldVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldVersion.ProtoReflect.Descriptor instead.
 func (*HeldVersion) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *HeldVersion) GetVersion() string {
@@ -1857,7 +2079,7 @@ type Advice struct {
 
 func (x *Advice) Reset() {
 	*x = Advice{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[16]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1869,7 +2091,7 @@ func (x *Advice) String() string {
 func (*Advice) ProtoMessage() {}
 
 func (x *Advice) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[16]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1882,7 +2104,7 @@ func (x *Advice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Advice.ProtoReflect.Descriptor instead.
 func (*Advice) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Advice) GetLatest() string {
@@ -1928,7 +2150,7 @@ type Retraction struct {
 
 func (x *Retraction) Reset() {
 	*x = Retraction{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[17]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1940,7 +2162,7 @@ func (x *Retraction) String() string {
 func (*Retraction) ProtoMessage() {}
 
 func (x *Retraction) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[17]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1953,7 +2175,7 @@ func (x *Retraction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retraction.ProtoReflect.Descriptor instead.
 func (*Retraction) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Retraction) GetLow() string {
@@ -1998,7 +2220,7 @@ type Explanation struct {
 
 func (x *Explanation) Reset() {
 	*x = Explanation{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[18]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2010,7 +2232,7 @@ func (x *Explanation) String() string {
 func (*Explanation) ProtoMessage() {}
 
 func (x *Explanation) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[18]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2023,7 +2245,7 @@ func (x *Explanation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Explanation.ProtoReflect.Descriptor instead.
 func (*Explanation) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Explanation) GetTarget() string {
@@ -2090,7 +2312,7 @@ type Rank struct {
 
 func (x *Rank) Reset() {
 	*x = Rank{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[19]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2102,7 +2324,7 @@ func (x *Rank) String() string {
 func (*Rank) ProtoMessage() {}
 
 func (x *Rank) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[19]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2115,7 +2337,7 @@ func (x *Rank) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rank.ProtoReflect.Descriptor instead.
 func (*Rank) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Rank) GetRegion() string {
@@ -2195,7 +2417,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[20]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2207,7 +2429,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[20]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2220,7 +2442,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DrainRequest) GetNodeId() string {
@@ -2266,7 +2488,7 @@ type DrainResponse struct {
 
 func (x *DrainResponse) Reset() {
 	*x = DrainResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[21]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2278,7 +2500,7 @@ func (x *DrainResponse) String() string {
 func (*DrainResponse) ProtoMessage() {}
 
 func (x *DrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[21]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2291,7 +2513,7 @@ func (x *DrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResponse.ProtoReflect.Descriptor instead.
 func (*DrainResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DrainResponse) GetState() MemberState {
@@ -2372,7 +2594,7 @@ type SetStateRequest struct {
 
 func (x *SetStateRequest) Reset() {
 	*x = SetStateRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[22]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2384,7 +2606,7 @@ func (x *SetStateRequest) String() string {
 func (*SetStateRequest) ProtoMessage() {}
 
 func (x *SetStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[22]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2397,7 +2619,7 @@ func (x *SetStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetStateRequest.ProtoReflect.Descriptor instead.
 func (*SetStateRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SetStateRequest) GetMemberId() string {
@@ -2432,7 +2654,7 @@ type SetStateResponse struct {
 
 func (x *SetStateResponse) Reset() {
 	*x = SetStateResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[23]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2444,7 +2666,7 @@ func (x *SetStateResponse) String() string {
 func (*SetStateResponse) ProtoMessage() {}
 
 func (x *SetStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[23]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2457,7 +2679,7 @@ func (x *SetStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetStateResponse.ProtoReflect.Descriptor instead.
 func (*SetStateResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SetStateResponse) GetMember() *Member {
@@ -2478,7 +2700,7 @@ type ReplicasRequest struct {
 
 func (x *ReplicasRequest) Reset() {
 	*x = ReplicasRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2490,7 +2712,7 @@ func (x *ReplicasRequest) String() string {
 func (*ReplicasRequest) ProtoMessage() {}
 
 func (x *ReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2503,7 +2725,7 @@ func (x *ReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReplicasRequest) GetReplicas() uint32 {
@@ -2528,7 +2750,7 @@ type ReplicasResponse struct {
 
 func (x *ReplicasResponse) Reset() {
 	*x = ReplicasResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2540,7 +2762,7 @@ func (x *ReplicasResponse) String() string {
 func (*ReplicasResponse) ProtoMessage() {}
 
 func (x *ReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2553,7 +2775,7 @@ func (x *ReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReplicasResponse) GetReplicas() uint32 {
@@ -2596,7 +2818,7 @@ type NodeReplicas struct {
 
 func (x *NodeReplicas) Reset() {
 	*x = NodeReplicas{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2608,7 +2830,7 @@ func (x *NodeReplicas) String() string {
 func (*NodeReplicas) ProtoMessage() {}
 
 func (x *NodeReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2621,7 +2843,7 @@ func (x *NodeReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReplicas.ProtoReflect.Descriptor instead.
 func (*NodeReplicas) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *NodeReplicas) GetId() string {
@@ -2684,7 +2906,7 @@ type PurgeRequest struct {
 
 func (x *PurgeRequest) Reset() {
 	*x = PurgeRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2696,7 +2918,7 @@ func (x *PurgeRequest) String() string {
 func (*PurgeRequest) ProtoMessage() {}
 
 func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2709,7 +2931,7 @@ func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PurgeRequest) GetSubject() isPurgeRequest_Subject {
@@ -2813,7 +3035,7 @@ type PurgeResponse struct {
 
 func (x *PurgeResponse) Reset() {
 	*x = PurgeResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2825,7 +3047,7 @@ func (x *PurgeResponse) String() string {
 func (*PurgeResponse) ProtoMessage() {}
 
 func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2838,7 +3060,7 @@ func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeResponse.ProtoReflect.Descriptor instead.
 func (*PurgeResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PurgeResponse) GetTombstones() []*Tombstone {
@@ -2885,7 +3107,7 @@ type PurgesRequest struct {
 
 func (x *PurgesRequest) Reset() {
 	*x = PurgesRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2897,7 +3119,7 @@ func (x *PurgesRequest) String() string {
 func (*PurgesRequest) ProtoMessage() {}
 
 func (x *PurgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2910,7 +3132,7 @@ func (x *PurgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgesRequest.ProtoReflect.Descriptor instead.
 func (*PurgesRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 // PurgesResponse is one page in the response stream of AdminService.Purges. At least
@@ -2927,7 +3149,7 @@ type PurgesResponse struct {
 
 func (x *PurgesResponse) Reset() {
 	*x = PurgesResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2939,7 +3161,7 @@ func (x *PurgesResponse) String() string {
 func (*PurgesResponse) ProtoMessage() {}
 
 func (x *PurgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2952,7 +3174,7 @@ func (x *PurgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgesResponse.ProtoReflect.Descriptor instead.
 func (*PurgesResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PurgesResponse) GetPurges() []*PurgeRecord {
@@ -2993,7 +3215,7 @@ type PurgeRecord struct {
 
 func (x *PurgeRecord) Reset() {
 	*x = PurgeRecord{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3005,7 +3227,7 @@ func (x *PurgeRecord) String() string {
 func (*PurgeRecord) ProtoMessage() {}
 
 func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3018,7 +3240,7 @@ func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRecord.ProtoReflect.Descriptor instead.
 func (*PurgeRecord) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PurgeRecord) GetName() string {
@@ -3081,7 +3303,7 @@ type ScrubRequest struct {
 
 func (x *ScrubRequest) Reset() {
 	*x = ScrubRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3093,7 +3315,7 @@ func (x *ScrubRequest) String() string {
 func (*ScrubRequest) ProtoMessage() {}
 
 func (x *ScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3106,7 +3328,7 @@ func (x *ScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubRequest.ProtoReflect.Descriptor instead.
 func (*ScrubRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ScrubRequest) GetNodeIds() []string {
@@ -3163,7 +3385,7 @@ type ScrubResponse struct {
 
 func (x *ScrubResponse) Reset() {
 	*x = ScrubResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3175,7 +3397,7 @@ func (x *ScrubResponse) String() string {
 func (*ScrubResponse) ProtoMessage() {}
 
 func (x *ScrubResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3188,7 +3410,7 @@ func (x *ScrubResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubResponse.ProtoReflect.Descriptor instead.
 func (*ScrubResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ScrubResponse) GetNodeId() string {
@@ -3263,7 +3485,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3275,7 +3497,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3288,7 +3510,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ScrubFinding) GetTarget() string {
@@ -3329,7 +3551,7 @@ type AuditRequest struct {
 
 func (x *AuditRequest) Reset() {
 	*x = AuditRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3341,7 +3563,7 @@ func (x *AuditRequest) String() string {
 func (*AuditRequest) ProtoMessage() {}
 
 func (x *AuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3354,7 +3576,7 @@ func (x *AuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRequest.ProtoReflect.Descriptor instead.
 func (*AuditRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AuditRequest) GetModules() []string {
@@ -3406,7 +3628,7 @@ type AuditResponse struct {
 
 func (x *AuditResponse) Reset() {
 	*x = AuditResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3418,7 +3640,7 @@ func (x *AuditResponse) String() string {
 func (*AuditResponse) ProtoMessage() {}
 
 func (x *AuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3431,7 +3653,7 @@ func (x *AuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditResponse.ProtoReflect.Descriptor instead.
 func (*AuditResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AuditResponse) GetNodeId() string {
@@ -3527,7 +3749,7 @@ type AuditFinding struct {
 
 func (x *AuditFinding) Reset() {
 	*x = AuditFinding{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3539,7 +3761,7 @@ func (x *AuditFinding) String() string {
 func (*AuditFinding) ProtoMessage() {}
 
 func (x *AuditFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3552,7 +3774,7 @@ func (x *AuditFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFinding.ProtoReflect.Descriptor instead.
 func (*AuditFinding) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *AuditFinding) GetTarget() string {
@@ -3668,7 +3890,7 @@ type HeldRequest struct {
 
 func (x *HeldRequest) Reset() {
 	*x = HeldRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3680,7 +3902,7 @@ func (x *HeldRequest) String() string {
 func (*HeldRequest) ProtoMessage() {}
 
 func (x *HeldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3693,7 +3915,7 @@ func (x *HeldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldRequest.ProtoReflect.Descriptor instead.
 func (*HeldRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *HeldRequest) GetName() string {
@@ -3760,7 +3982,7 @@ type HeldResponse struct {
 
 func (x *HeldResponse) Reset() {
 	*x = HeldResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3772,7 +3994,7 @@ func (x *HeldResponse) String() string {
 func (*HeldResponse) ProtoMessage() {}
 
 func (x *HeldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3785,7 +4007,7 @@ func (x *HeldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldResponse.ProtoReflect.Descriptor instead.
 func (*HeldResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *HeldResponse) GetVersions() []string {
@@ -3848,7 +4070,7 @@ type SetSpecRequest struct {
 
 func (x *SetSpecRequest) Reset() {
 	*x = SetSpecRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3860,7 +4082,7 @@ func (x *SetSpecRequest) String() string {
 func (*SetSpecRequest) ProtoMessage() {}
 
 func (x *SetSpecRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3873,7 +4095,7 @@ func (x *SetSpecRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSpecRequest.ProtoReflect.Descriptor instead.
 func (*SetSpecRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SetSpecRequest) GetSpec() *RingSpec {
@@ -3897,7 +4119,7 @@ type SetSpecResponse struct {
 
 func (x *SetSpecResponse) Reset() {
 	*x = SetSpecResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3909,7 +4131,7 @@ func (x *SetSpecResponse) String() string {
 func (*SetSpecResponse) ProtoMessage() {}
 
 func (x *SetSpecResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3922,7 +4144,7 @@ func (x *SetSpecResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSpecResponse.ProtoReflect.Descriptor instead.
 func (*SetSpecResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetSpecResponse) GetView() *View {
@@ -3970,7 +4192,7 @@ type ImportRequest struct {
 
 func (x *ImportRequest) Reset() {
 	*x = ImportRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3982,7 +4204,7 @@ func (x *ImportRequest) String() string {
 func (*ImportRequest) ProtoMessage() {}
 
 func (x *ImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3995,7 +4217,7 @@ func (x *ImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRequest.ProtoReflect.Descriptor instead.
 func (*ImportRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{42}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ImportRequest) GetTarget() string {
@@ -4067,7 +4289,7 @@ type ImportResponse struct {
 
 func (x *ImportResponse) Reset() {
 	*x = ImportResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4079,7 +4301,7 @@ func (x *ImportResponse) String() string {
 func (*ImportResponse) ProtoMessage() {}
 
 func (x *ImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4092,7 +4314,7 @@ func (x *ImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportResponse.ProtoReflect.Descriptor instead.
 func (*ImportResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ImportResponse) GetTarget() string {
@@ -4140,7 +4362,7 @@ type PublishRequest struct {
 
 func (x *PublishRequest) Reset() {
 	*x = PublishRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4152,7 +4374,7 @@ func (x *PublishRequest) String() string {
 func (*PublishRequest) ProtoMessage() {}
 
 func (x *PublishRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4165,7 +4387,7 @@ func (x *PublishRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest.ProtoReflect.Descriptor instead.
 func (*PublishRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PublishRequest) GetModule() *ModuleVersion {
@@ -4211,7 +4433,7 @@ type PublishResponse struct {
 
 func (x *PublishResponse) Reset() {
 	*x = PublishResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4223,7 +4445,7 @@ func (x *PublishResponse) String() string {
 func (*PublishResponse) ProtoMessage() {}
 
 func (x *PublishResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4236,7 +4458,7 @@ func (x *PublishResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResponse.ProtoReflect.Descriptor instead.
 func (*PublishResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{45}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PublishResponse) GetOutcome() PublishOutcome {
@@ -4295,7 +4517,7 @@ type PublishedFile struct {
 
 func (x *PublishedFile) Reset() {
 	*x = PublishedFile{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4307,7 +4529,7 @@ func (x *PublishedFile) String() string {
 func (*PublishedFile) ProtoMessage() {}
 
 func (x *PublishedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4320,7 +4542,7 @@ func (x *PublishedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedFile.ProtoReflect.Descriptor instead.
 func (*PublishedFile) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{46}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PublishedFile) GetPath() string {
@@ -4354,7 +4576,7 @@ type RefreshRequest struct {
 
 func (x *RefreshRequest) Reset() {
 	*x = RefreshRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4366,7 +4588,7 @@ func (x *RefreshRequest) String() string {
 func (*RefreshRequest) ProtoMessage() {}
 
 func (x *RefreshRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4379,7 +4601,7 @@ func (x *RefreshRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshRequest.ProtoReflect.Descriptor instead.
 func (*RefreshRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{47}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RefreshRequest) GetSubject() isRefreshRequest_Subject {
@@ -4461,7 +4683,7 @@ type RefreshResponse struct {
 
 func (x *RefreshResponse) Reset() {
 	*x = RefreshResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4473,7 +4695,7 @@ func (x *RefreshResponse) String() string {
 func (*RefreshResponse) ProtoMessage() {}
 
 func (x *RefreshResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4486,7 +4708,7 @@ func (x *RefreshResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshResponse.ProtoReflect.Descriptor instead.
 func (*RefreshResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{48}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RefreshResponse) GetObjects() []*Refreshed {
@@ -4530,7 +4752,7 @@ type Refreshed struct {
 
 func (x *Refreshed) Reset() {
 	*x = Refreshed{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4542,7 +4764,7 @@ func (x *Refreshed) String() string {
 func (*Refreshed) ProtoMessage() {}
 
 func (x *Refreshed) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4555,7 +4777,7 @@ func (x *Refreshed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refreshed.ProtoReflect.Descriptor instead.
 func (*Refreshed) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{49}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Refreshed) GetTarget() string {
@@ -4603,13 +4825,29 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05local\x18\x01 \x01(\bR\x05local\"\xe7\x01\n" +
+	"\x05local\x18\x01 \x01(\bR\x05local\"\x9b\x02\n" +
 	"\x0eStatusResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\tR\bmemberId\x12$\n" +
 	"\x04view\x18\x02 \x01(\v2\x10.ringmod.v1.ViewR\x04view\x122\n" +
 	"\amembers\x18\x03 \x03(\v2\x18.ringmod.v1.MemberStatusR\amembers\x122\n" +
 	"\aregions\x18\x04 \x03(\v2\x18.ringmod.v1.RegionStatusR\aregions\x12*\n" +
-	"\x06health\x18\x05 \x01(\v2\x12.ringmod.v1.HealthR\x06health\"q\n" +
+	"\x06health\x18\x05 \x01(\v2\x12.ringmod.v1.HealthR\x06health\x122\n" +
+	"\trotations\x18\x06 \x03(\v2\x14.ringmod.v1.RotationR\trotations\"\xa9\x01\n" +
+	"\bRotation\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x121\n" +
+	"\x06groups\x18\x02 \x03(\v2\x19.ringmod.v1.RotationGroupR\x06groups\x12\x18\n" +
+	"\aunknown\x18\x03 \x03(\tR\aunknown\x12$\n" +
+	"\x0enext_step_safe\x18\x04 \x01(\bR\fnextStepSafe\x12\x16\n" +
+	"\x06advice\x18\x05 \x01(\tR\x06advice\"\x87\x01\n" +
+	"\rRotationGroup\x12\x18\n" +
+	"\amembers\x18\x01 \x03(\tR\amembers\x12+\n" +
+	"\x04uses\x18\x02 \x01(\v2\x17.ringmod.v1.RotationKeyR\x04uses\x12/\n" +
+	"\x06trusts\x18\x03 \x03(\v2\x17.ringmod.v1.RotationKeyR\x06trusts\"=\n" +
+	"\vRotationKey\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\rR\n" +
+	"generation\"q\n" +
 	"\x06Health\x123\n" +
 	"\averdict\x18\x01 \x01(\x0e2\x19.ringmod.v1.HealthVerdictR\averdict\x122\n" +
 	"\areasons\x18\x02 \x03(\v2\x18.ringmod.v1.HealthReasonR\areasons\"\xb1\x01\n" +
@@ -4626,7 +4864,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\x92\v\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xbd\v\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -4665,7 +4903,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"join_error\x18( \x01(\tR\tjoinError\x12)\n" +
 	"\x10ignored_replicas\x18) \x01(\rR\x0fignoredReplicas\x12#\n" +
 	"\rdrain_waiting\x18* \x01(\tR\fdrainWaiting\x121\n" +
-	"\x06routes\x18\x1f \x03(\v2\x19.ringmod.v1.UpstreamRouteR\x06routesB\x12\n" +
+	"\x06routes\x18\x1f \x03(\v2\x19.ringmod.v1.UpstreamRouteR\x06routes\x12)\n" +
+	"\x04keys\x18+ \x01(\v2\x15.ringmod.v1.KeyStatusR\x04keysB\x12\n" +
 	"\x10_moved_per_mille\"\xc1\x03\n" +
 	"\rArchiveReport\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x18\n" +
@@ -4997,190 +5236,199 @@ func file_ringmod_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
 var file_ringmod_v1_admin_proto_goTypes = []any{
 	(HealthVerdict)(0),            // 0: ringmod.v1.HealthVerdict
 	(PublishOutcome)(0),           // 1: ringmod.v1.PublishOutcome
 	(*ModuleVersion)(nil),         // 2: ringmod.v1.ModuleVersion
 	(*StatusRequest)(nil),         // 3: ringmod.v1.StatusRequest
 	(*StatusResponse)(nil),        // 4: ringmod.v1.StatusResponse
-	(*Health)(nil),                // 5: ringmod.v1.Health
-	(*HealthReason)(nil),          // 6: ringmod.v1.HealthReason
-	(*MemberStatus)(nil),          // 7: ringmod.v1.MemberStatus
-	(*MemberReport)(nil),          // 8: ringmod.v1.MemberReport
-	(*ArchiveReport)(nil),         // 9: ringmod.v1.ArchiveReport
-	(*ClosedPort)(nil),            // 10: ringmod.v1.ClosedPort
-	(*HostReport)(nil),            // 11: ringmod.v1.HostReport
-	(*ChecksumDatabase)(nil),      // 12: ringmod.v1.ChecksumDatabase
-	(*RegionStatus)(nil),          // 13: ringmod.v1.RegionStatus
-	(*ExplainRequest)(nil),        // 14: ringmod.v1.ExplainRequest
-	(*ExplainResponse)(nil),       // 15: ringmod.v1.ExplainResponse
-	(*HeldModule)(nil),            // 16: ringmod.v1.HeldModule
-	(*HeldVersion)(nil),           // 17: ringmod.v1.HeldVersion
-	(*Advice)(nil),                // 18: ringmod.v1.Advice
-	(*Retraction)(nil),            // 19: ringmod.v1.Retraction
-	(*Explanation)(nil),           // 20: ringmod.v1.Explanation
-	(*Rank)(nil),                  // 21: ringmod.v1.Rank
-	(*DrainRequest)(nil),          // 22: ringmod.v1.DrainRequest
-	(*DrainResponse)(nil),         // 23: ringmod.v1.DrainResponse
-	(*SetStateRequest)(nil),       // 24: ringmod.v1.SetStateRequest
-	(*SetStateResponse)(nil),      // 25: ringmod.v1.SetStateResponse
-	(*ReplicasRequest)(nil),       // 26: ringmod.v1.ReplicasRequest
-	(*ReplicasResponse)(nil),      // 27: ringmod.v1.ReplicasResponse
-	(*NodeReplicas)(nil),          // 28: ringmod.v1.NodeReplicas
-	(*PurgeRequest)(nil),          // 29: ringmod.v1.PurgeRequest
-	(*PurgeResponse)(nil),         // 30: ringmod.v1.PurgeResponse
-	(*PurgesRequest)(nil),         // 31: ringmod.v1.PurgesRequest
-	(*PurgesResponse)(nil),        // 32: ringmod.v1.PurgesResponse
-	(*PurgeRecord)(nil),           // 33: ringmod.v1.PurgeRecord
-	(*ScrubRequest)(nil),          // 34: ringmod.v1.ScrubRequest
-	(*ScrubResponse)(nil),         // 35: ringmod.v1.ScrubResponse
-	(*ScrubFinding)(nil),          // 36: ringmod.v1.ScrubFinding
-	(*AuditRequest)(nil),          // 37: ringmod.v1.AuditRequest
-	(*AuditResponse)(nil),         // 38: ringmod.v1.AuditResponse
-	(*AuditFinding)(nil),          // 39: ringmod.v1.AuditFinding
-	(*HeldRequest)(nil),           // 40: ringmod.v1.HeldRequest
-	(*HeldResponse)(nil),          // 41: ringmod.v1.HeldResponse
-	(*SetSpecRequest)(nil),        // 42: ringmod.v1.SetSpecRequest
-	(*SetSpecResponse)(nil),       // 43: ringmod.v1.SetSpecResponse
-	(*ImportRequest)(nil),         // 44: ringmod.v1.ImportRequest
-	(*ImportResponse)(nil),        // 45: ringmod.v1.ImportResponse
-	(*PublishRequest)(nil),        // 46: ringmod.v1.PublishRequest
-	(*PublishResponse)(nil),       // 47: ringmod.v1.PublishResponse
-	(*PublishedFile)(nil),         // 48: ringmod.v1.PublishedFile
-	(*RefreshRequest)(nil),        // 49: ringmod.v1.RefreshRequest
-	(*RefreshResponse)(nil),       // 50: ringmod.v1.RefreshResponse
-	(*Refreshed)(nil),             // 51: ringmod.v1.Refreshed
-	(*View)(nil),                  // 52: ringmod.v1.View
-	(*Member)(nil),                // 53: ringmod.v1.Member
-	(*durationpb.Duration)(nil),   // 54: google.protobuf.Duration
-	(*CertificateStatus)(nil),     // 55: ringmod.v1.CertificateStatus
-	(*timestamppb.Timestamp)(nil), // 56: google.protobuf.Timestamp
-	(*GatewayReport)(nil),         // 57: ringmod.v1.GatewayReport
-	(*UpstreamRoute)(nil),         // 58: ringmod.v1.UpstreamRoute
-	(HostState)(0),                // 59: ringmod.v1.HostState
-	(*Coverage)(nil),              // 60: ringmod.v1.Coverage
-	(*Tombstone)(nil),             // 61: ringmod.v1.Tombstone
-	(MemberState)(0),              // 62: ringmod.v1.MemberState
-	(*Holding)(nil),               // 63: ringmod.v1.Holding
-	(*ErrorDetail)(nil),           // 64: ringmod.v1.ErrorDetail
-	(*ReplicaSetting)(nil),        // 65: ringmod.v1.ReplicaSetting
-	(*RingSpec)(nil),              // 66: ringmod.v1.RingSpec
+	(*Rotation)(nil),              // 5: ringmod.v1.Rotation
+	(*RotationGroup)(nil),         // 6: ringmod.v1.RotationGroup
+	(*RotationKey)(nil),           // 7: ringmod.v1.RotationKey
+	(*Health)(nil),                // 8: ringmod.v1.Health
+	(*HealthReason)(nil),          // 9: ringmod.v1.HealthReason
+	(*MemberStatus)(nil),          // 10: ringmod.v1.MemberStatus
+	(*MemberReport)(nil),          // 11: ringmod.v1.MemberReport
+	(*ArchiveReport)(nil),         // 12: ringmod.v1.ArchiveReport
+	(*ClosedPort)(nil),            // 13: ringmod.v1.ClosedPort
+	(*HostReport)(nil),            // 14: ringmod.v1.HostReport
+	(*ChecksumDatabase)(nil),      // 15: ringmod.v1.ChecksumDatabase
+	(*RegionStatus)(nil),          // 16: ringmod.v1.RegionStatus
+	(*ExplainRequest)(nil),        // 17: ringmod.v1.ExplainRequest
+	(*ExplainResponse)(nil),       // 18: ringmod.v1.ExplainResponse
+	(*HeldModule)(nil),            // 19: ringmod.v1.HeldModule
+	(*HeldVersion)(nil),           // 20: ringmod.v1.HeldVersion
+	(*Advice)(nil),                // 21: ringmod.v1.Advice
+	(*Retraction)(nil),            // 22: ringmod.v1.Retraction
+	(*Explanation)(nil),           // 23: ringmod.v1.Explanation
+	(*Rank)(nil),                  // 24: ringmod.v1.Rank
+	(*DrainRequest)(nil),          // 25: ringmod.v1.DrainRequest
+	(*DrainResponse)(nil),         // 26: ringmod.v1.DrainResponse
+	(*SetStateRequest)(nil),       // 27: ringmod.v1.SetStateRequest
+	(*SetStateResponse)(nil),      // 28: ringmod.v1.SetStateResponse
+	(*ReplicasRequest)(nil),       // 29: ringmod.v1.ReplicasRequest
+	(*ReplicasResponse)(nil),      // 30: ringmod.v1.ReplicasResponse
+	(*NodeReplicas)(nil),          // 31: ringmod.v1.NodeReplicas
+	(*PurgeRequest)(nil),          // 32: ringmod.v1.PurgeRequest
+	(*PurgeResponse)(nil),         // 33: ringmod.v1.PurgeResponse
+	(*PurgesRequest)(nil),         // 34: ringmod.v1.PurgesRequest
+	(*PurgesResponse)(nil),        // 35: ringmod.v1.PurgesResponse
+	(*PurgeRecord)(nil),           // 36: ringmod.v1.PurgeRecord
+	(*ScrubRequest)(nil),          // 37: ringmod.v1.ScrubRequest
+	(*ScrubResponse)(nil),         // 38: ringmod.v1.ScrubResponse
+	(*ScrubFinding)(nil),          // 39: ringmod.v1.ScrubFinding
+	(*AuditRequest)(nil),          // 40: ringmod.v1.AuditRequest
+	(*AuditResponse)(nil),         // 41: ringmod.v1.AuditResponse
+	(*AuditFinding)(nil),          // 42: ringmod.v1.AuditFinding
+	(*HeldRequest)(nil),           // 43: ringmod.v1.HeldRequest
+	(*HeldResponse)(nil),          // 44: ringmod.v1.HeldResponse
+	(*SetSpecRequest)(nil),        // 45: ringmod.v1.SetSpecRequest
+	(*SetSpecResponse)(nil),       // 46: ringmod.v1.SetSpecResponse
+	(*ImportRequest)(nil),         // 47: ringmod.v1.ImportRequest
+	(*ImportResponse)(nil),        // 48: ringmod.v1.ImportResponse
+	(*PublishRequest)(nil),        // 49: ringmod.v1.PublishRequest
+	(*PublishResponse)(nil),       // 50: ringmod.v1.PublishResponse
+	(*PublishedFile)(nil),         // 51: ringmod.v1.PublishedFile
+	(*RefreshRequest)(nil),        // 52: ringmod.v1.RefreshRequest
+	(*RefreshResponse)(nil),       // 53: ringmod.v1.RefreshResponse
+	(*Refreshed)(nil),             // 54: ringmod.v1.Refreshed
+	(*View)(nil),                  // 55: ringmod.v1.View
+	(*Member)(nil),                // 56: ringmod.v1.Member
+	(*durationpb.Duration)(nil),   // 57: google.protobuf.Duration
+	(*CertificateStatus)(nil),     // 58: ringmod.v1.CertificateStatus
+	(*timestamppb.Timestamp)(nil), // 59: google.protobuf.Timestamp
+	(*GatewayReport)(nil),         // 60: ringmod.v1.GatewayReport
+	(*UpstreamRoute)(nil),         // 61: ringmod.v1.UpstreamRoute
+	(*KeyStatus)(nil),             // 62: ringmod.v1.KeyStatus
+	(HostState)(0),                // 63: ringmod.v1.HostState
+	(*Coverage)(nil),              // 64: ringmod.v1.Coverage
+	(*Tombstone)(nil),             // 65: ringmod.v1.Tombstone
+	(MemberState)(0),              // 66: ringmod.v1.MemberState
+	(*Holding)(nil),               // 67: ringmod.v1.Holding
+	(*ErrorDetail)(nil),           // 68: ringmod.v1.ErrorDetail
+	(*ReplicaSetting)(nil),        // 69: ringmod.v1.ReplicaSetting
+	(*RingSpec)(nil),              // 70: ringmod.v1.RingSpec
 }
 var file_ringmod_v1_admin_proto_depIdxs = []int32{
-	52, // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
-	7,  // 1: ringmod.v1.StatusResponse.members:type_name -> ringmod.v1.MemberStatus
-	13, // 2: ringmod.v1.StatusResponse.regions:type_name -> ringmod.v1.RegionStatus
-	5,  // 3: ringmod.v1.StatusResponse.health:type_name -> ringmod.v1.Health
-	0,  // 4: ringmod.v1.Health.verdict:type_name -> ringmod.v1.HealthVerdict
-	6,  // 5: ringmod.v1.Health.reasons:type_name -> ringmod.v1.HealthReason
-	0,  // 6: ringmod.v1.HealthReason.verdict:type_name -> ringmod.v1.HealthVerdict
-	53, // 7: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
-	54, // 8: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
-	54, // 9: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
-	8,  // 10: ringmod.v1.MemberStatus.report:type_name -> ringmod.v1.MemberReport
-	54, // 11: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
-	54, // 12: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
-	11, // 13: ringmod.v1.MemberReport.hosts:type_name -> ringmod.v1.HostReport
-	12, // 14: ringmod.v1.MemberReport.checksum_databases:type_name -> ringmod.v1.ChecksumDatabase
-	54, // 15: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
-	55, // 16: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	56, // 17: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
-	10, // 18: ringmod.v1.MemberReport.closed_ports:type_name -> ringmod.v1.ClosedPort
-	57, // 19: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
-	9,  // 20: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
-	58, // 21: ringmod.v1.MemberReport.routes:type_name -> ringmod.v1.UpstreamRoute
-	54, // 22: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
-	54, // 23: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
-	54, // 24: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
-	54, // 25: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
-	59, // 26: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
-	54, // 27: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
-	54, // 28: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
-	54, // 29: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
-	54, // 30: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
-	2,  // 31: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
-	20, // 32: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
-	39, // 33: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
-	18, // 34: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
-	16, // 35: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
-	60, // 36: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
-	17, // 37: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
-	54, // 38: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
-	19, // 39: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
-	21, // 40: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
-	61, // 41: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
-	62, // 42: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
-	63, // 43: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
-	64, // 44: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
-	54, // 45: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
-	54, // 46: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
-	62, // 47: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
-	62, // 48: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
-	53, // 49: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
-	65, // 50: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
-	28, // 51: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
-	2,  // 52: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
-	61, // 53: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	41, // 54: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
-	33, // 55: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
-	60, // 56: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
-	54, // 57: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
-	54, // 58: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
-	36, // 59: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
-	64, // 60: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
-	39, // 61: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
-	64, // 62: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,  // 63: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
-	54, // 64: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
-	54, // 65: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
-	54, // 66: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
-	54, // 67: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
-	17, // 68: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
-	60, // 69: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
-	66, // 70: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
-	52, // 71: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
-	64, // 72: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,  // 73: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
-	1,  // 74: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
-	48, // 75: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
-	48, // 76: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
-	2,  // 77: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
-	51, // 78: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
-	64, // 79: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
-	3,  // 80: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
-	14, // 81: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
-	22, // 82: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
-	24, // 83: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
-	26, // 84: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
-	29, // 85: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
-	31, // 86: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
-	34, // 87: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
-	37, // 88: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
-	40, // 89: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
-	42, // 90: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
-	44, // 91: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
-	49, // 92: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
-	46, // 93: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
-	4,  // 94: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
-	15, // 95: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
-	23, // 96: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
-	25, // 97: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
-	27, // 98: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
-	30, // 99: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
-	32, // 100: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
-	35, // 101: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
-	38, // 102: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
-	41, // 103: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
-	43, // 104: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
-	45, // 105: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
-	50, // 106: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
-	47, // 107: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
-	94, // [94:108] is the sub-list for method output_type
-	80, // [80:94] is the sub-list for method input_type
-	80, // [80:80] is the sub-list for extension type_name
-	80, // [80:80] is the sub-list for extension extendee
-	0,  // [0:80] is the sub-list for field type_name
+	55, // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
+	10, // 1: ringmod.v1.StatusResponse.members:type_name -> ringmod.v1.MemberStatus
+	16, // 2: ringmod.v1.StatusResponse.regions:type_name -> ringmod.v1.RegionStatus
+	8,  // 3: ringmod.v1.StatusResponse.health:type_name -> ringmod.v1.Health
+	5,  // 4: ringmod.v1.StatusResponse.rotations:type_name -> ringmod.v1.Rotation
+	6,  // 5: ringmod.v1.Rotation.groups:type_name -> ringmod.v1.RotationGroup
+	7,  // 6: ringmod.v1.RotationGroup.uses:type_name -> ringmod.v1.RotationKey
+	7,  // 7: ringmod.v1.RotationGroup.trusts:type_name -> ringmod.v1.RotationKey
+	0,  // 8: ringmod.v1.Health.verdict:type_name -> ringmod.v1.HealthVerdict
+	9,  // 9: ringmod.v1.Health.reasons:type_name -> ringmod.v1.HealthReason
+	0,  // 10: ringmod.v1.HealthReason.verdict:type_name -> ringmod.v1.HealthVerdict
+	56, // 11: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
+	57, // 12: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
+	57, // 13: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
+	11, // 14: ringmod.v1.MemberStatus.report:type_name -> ringmod.v1.MemberReport
+	57, // 15: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
+	57, // 16: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
+	14, // 17: ringmod.v1.MemberReport.hosts:type_name -> ringmod.v1.HostReport
+	15, // 18: ringmod.v1.MemberReport.checksum_databases:type_name -> ringmod.v1.ChecksumDatabase
+	57, // 19: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
+	58, // 20: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
+	59, // 21: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
+	13, // 22: ringmod.v1.MemberReport.closed_ports:type_name -> ringmod.v1.ClosedPort
+	60, // 23: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
+	12, // 24: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
+	61, // 25: ringmod.v1.MemberReport.routes:type_name -> ringmod.v1.UpstreamRoute
+	62, // 26: ringmod.v1.MemberReport.keys:type_name -> ringmod.v1.KeyStatus
+	57, // 27: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
+	57, // 28: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
+	57, // 29: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
+	57, // 30: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
+	63, // 31: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
+	57, // 32: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
+	57, // 33: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
+	57, // 34: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
+	57, // 35: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
+	2,  // 36: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
+	23, // 37: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
+	42, // 38: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
+	21, // 39: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
+	19, // 40: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
+	64, // 41: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
+	20, // 42: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
+	57, // 43: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
+	22, // 44: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
+	24, // 45: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
+	65, // 46: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
+	66, // 47: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
+	67, // 48: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
+	68, // 49: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
+	57, // 50: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
+	57, // 51: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
+	66, // 52: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
+	66, // 53: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
+	56, // 54: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
+	69, // 55: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
+	31, // 56: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
+	2,  // 57: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
+	65, // 58: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	44, // 59: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
+	36, // 60: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
+	64, // 61: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
+	57, // 62: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
+	57, // 63: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
+	39, // 64: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
+	68, // 65: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
+	42, // 66: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
+	68, // 67: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,  // 68: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
+	57, // 69: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
+	57, // 70: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
+	57, // 71: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
+	57, // 72: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
+	20, // 73: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
+	64, // 74: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
+	70, // 75: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
+	55, // 76: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
+	68, // 77: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,  // 78: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
+	1,  // 79: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
+	51, // 80: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
+	51, // 81: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
+	2,  // 82: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
+	54, // 83: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
+	68, // 84: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
+	3,  // 85: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
+	17, // 86: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
+	25, // 87: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
+	27, // 88: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
+	29, // 89: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
+	32, // 90: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
+	34, // 91: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
+	37, // 92: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
+	40, // 93: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
+	43, // 94: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
+	45, // 95: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
+	47, // 96: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
+	52, // 97: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
+	49, // 98: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
+	4,  // 99: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
+	18, // 100: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
+	26, // 101: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
+	28, // 102: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
+	30, // 103: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
+	33, // 104: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
+	35, // 105: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
+	38, // 106: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
+	41, // 107: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
+	44, // 108: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
+	46, // 109: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
+	48, // 110: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
+	53, // 111: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
+	50, // 112: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
+	99, // [99:113] is the sub-list for method output_type
+	85, // [85:99] is the sub-list for method input_type
+	85, // [85:85] is the sub-list for extension type_name
+	85, // [85:85] is the sub-list for extension extendee
+	0,  // [0:85] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_admin_proto_init() }
@@ -5194,32 +5442,32 @@ func file_ringmod_v1_admin_proto_init() {
 	file_ringmod_v1_error_proto_init()
 	file_ringmod_v1_inventory_proto_init()
 	file_ringmod_v1_peer_proto_init()
-	file_ringmod_v1_admin_proto_msgTypes[6].OneofWrappers = []any{}
-	file_ringmod_v1_admin_proto_msgTypes[12].OneofWrappers = []any{
+	file_ringmod_v1_admin_proto_msgTypes[9].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[15].OneofWrappers = []any{
 		(*ExplainRequest_Module)(nil),
 		(*ExplainRequest_Target)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[15].OneofWrappers = []any{}
-	file_ringmod_v1_admin_proto_msgTypes[19].OneofWrappers = []any{}
-	file_ringmod_v1_admin_proto_msgTypes[24].OneofWrappers = []any{}
-	file_ringmod_v1_admin_proto_msgTypes[27].OneofWrappers = []any{
+	file_ringmod_v1_admin_proto_msgTypes[18].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[22].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[27].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[30].OneofWrappers = []any{
 		(*PurgeRequest_Module)(nil),
 		(*PurgeRequest_Target)(nil),
 		(*PurgeRequest_Prefix)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[47].OneofWrappers = []any{
+	file_ringmod_v1_admin_proto_msgTypes[50].OneofWrappers = []any{
 		(*RefreshRequest_Module)(nil),
 		(*RefreshRequest_Target)(nil),
 		(*RefreshRequest_Prefix)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[49].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[52].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_admin_proto_rawDesc), len(file_ringmod_v1_admin_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   50,
+			NumMessages:   53,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1277,7 +1277,9 @@ type GatewayReport struct {
 	// Whether the gateway records downloads. False for older releases.
 	RecordsUsage bool `protobuf:"varint,15,opt,name=records_usage,json=recordsUsage,proto3" json:"records_usage,omitempty"`
 	// The gateway's rules. Absent if it runs a release without rules.
-	Rules         *RulesStatus `protobuf:"bytes,16,opt,name=rules,proto3" json:"rules,omitempty"`
+	Rules *RulesStatus `protobuf:"bytes,16,opt,name=rules,proto3" json:"rules,omitempty"`
+	// The state of the gateway's key files. Unset by older releases.
+	Keys          *KeyStatus `protobuf:"bytes,17,opt,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1424,6 +1426,13 @@ func (x *GatewayReport) GetRules() *RulesStatus {
 	return nil
 }
 
+func (x *GatewayReport) GetKeys() *KeyStatus {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
 // RulesStatus describes the rules that a gateway enforces.
 type RulesStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1515,18 +1524,27 @@ func (x *RulesStatus) GetDatabaseGaps() string {
 	return ""
 }
 
-// CertificateStatus describes a certificate's validity period.
+// CertificateStatus describes a certificate that a process presents or trusts.
 type CertificateStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The purpose: "member" (--peer-cert), "authority" (--peer-ca) or "https"
-	// (--tls-cert).
+	// The purpose: "member" (presented to other members), "authority" (a trusted CA or
+	// generation of the cluster key) or "https" (--tls-cert). The authority in use is
+	// listed before the others. Older releases list no other authority.
 	Use string `protobuf:"bytes,1,opt,name=use,proto3" json:"use,omitempty"`
 	// The file that the certificate was read from.
 	File string `protobuf:"bytes,2,opt,name=file,proto3" json:"file,omitempty"`
 	// When the certificate expires.
 	NotAfter *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
 	// When the certificate becomes valid. Unset if not reported.
-	NotBefore     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=not_before,json=notBefore,proto3" json:"not_before,omitempty"`
+	NotBefore *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=not_before,json=notBefore,proto3" json:"not_before,omitempty"`
+	// For an authority: the first 8 hex digits of its SHA-256 fingerprint. Older releases
+	// leave it empty.
+	Id string `protobuf:"bytes,5,opt,name=id,proto3" json:"id,omitempty"`
+	// The generation of the cluster key that the certificate belongs to, or 0 without a
+	// cluster key. While a cluster moves to keys, its previous CAs are generation 1.
+	Generation uint32 `protobuf:"varint,6,opt,name=generation,proto3" json:"generation,omitempty"`
+	// For an authority: whether the process's own certificate chains to it.
+	InUse         bool `protobuf:"varint,7,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1587,6 +1605,84 @@ func (x *CertificateStatus) GetNotBefore() *timestamppb.Timestamp {
 		return x.NotBefore
 	}
 	return nil
+}
+
+func (x *CertificateStatus) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *CertificateStatus) GetGeneration() uint32 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *CertificateStatus) GetInUse() bool {
+	if x != nil {
+		return x.InUse
+	}
+	return false
+}
+
+// KeyStatus describes the keys that a process has loaded, apart from its certificates.
+type KeyStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first 8 hex digits of the SHA-256 hash of each gossip key. The first key
+	// encrypts, and all of them decrypt. Empty if the process has no gossip key.
+	GossipKeys []string `protobuf:"bytes,1,rep,name=gossip_keys,json=gossipKeys,proto3" json:"gossip_keys,omitempty"`
+	// Why a changed key or certificate file was not loaded, in one line. Empty if the
+	// process uses the current files.
+	ReloadError   string `protobuf:"bytes,2,opt,name=reload_error,json=reloadError,proto3" json:"reload_error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyStatus) Reset() {
+	*x = KeyStatus{}
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyStatus) ProtoMessage() {}
+
+func (x *KeyStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyStatus.ProtoReflect.Descriptor instead.
+func (*KeyStatus) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *KeyStatus) GetGossipKeys() []string {
+	if x != nil {
+		return x.GossipKeys
+	}
+	return nil
+}
+
+func (x *KeyStatus) GetReloadError() string {
+	if x != nil {
+		return x.ReloadError
+	}
+	return ""
 }
 
 var File_ringmod_v1_cluster_proto protoreflect.FileDescriptor
@@ -1681,7 +1777,7 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\aarchive\x18\x06 \x01(\bR\aarchive\"I\n" +
 	"\x14ReportGatewayRequest\x121\n" +
 	"\x06report\x18\x01 \x01(\v2\x19.ringmod.v1.GatewayReportR\x06report\"\x17\n" +
-	"\x15ReportGatewayResponse\"\xbd\x04\n" +
+	"\x15ReportGatewayResponse\"\xe8\x04\n" +
 	"\rGatewayReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x18\n" +
@@ -1700,20 +1796,30 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\aaddress\x18\r \x01(\tR\aaddress\x12?\n" +
 	"\x0elast_error_age\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\flastErrorAge\x12#\n" +
 	"\rrecords_usage\x18\x0f \x01(\bR\frecordsUsage\x12-\n" +
-	"\x05rules\x18\x10 \x01(\v2\x17.ringmod.v1.RulesStatusR\x05rules\"\xe1\x01\n" +
+	"\x05rules\x18\x10 \x01(\v2\x17.ringmod.v1.RulesStatusR\x05rules\x12)\n" +
+	"\x04keys\x18\x11 \x01(\v2\x15.ringmod.v1.KeyStatusR\x04keys\"\xe1\x01\n" +
 	"\vRulesStatus\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12)\n" +
 	"\x10database_missing\x18\x04 \x01(\bR\x0fdatabaseMissing\x12>\n" +
 	"\runchanged_for\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\funchangedFor\x12#\n" +
-	"\rdatabase_gaps\x18\x06 \x01(\tR\fdatabaseGaps\"\xad\x01\n" +
+	"\rdatabase_gaps\x18\x06 \x01(\tR\fdatabaseGaps\"\xf4\x01\n" +
 	"\x11CertificateStatus\x12\x10\n" +
 	"\x03use\x18\x01 \x01(\tR\x03use\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x127\n" +
 	"\tnot_after\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x129\n" +
 	"\n" +
-	"not_before\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tnotBefore*\xab\x01\n" +
+	"not_before\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tnotBefore\x12\x0e\n" +
+	"\x02id\x18\x05 \x01(\tR\x02id\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x06 \x01(\rR\n" +
+	"generation\x12\x15\n" +
+	"\x06in_use\x18\a \x01(\bR\x05inUse\"O\n" +
+	"\tKeyStatus\x12\x1f\n" +
+	"\vgossip_keys\x18\x01 \x03(\tR\n" +
+	"gossipKeys\x12!\n" +
+	"\freload_error\x18\x02 \x01(\tR\vreloadError*\xab\x01\n" +
 	"\vMemberState\x12\x1c\n" +
 	"\x18MEMBER_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14MEMBER_STATE_JOINING\x10\x01\x12\x17\n" +
@@ -1743,7 +1849,7 @@ func file_ringmod_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_ringmod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_ringmod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_ringmod_v1_cluster_proto_goTypes = []any{
 	(MemberState)(0),              // 0: ringmod.v1.MemberState
 	(Role)(0),                     // 1: ringmod.v1.Role
@@ -1764,8 +1870,9 @@ var file_ringmod_v1_cluster_proto_goTypes = []any{
 	(*GatewayReport)(nil),         // 16: ringmod.v1.GatewayReport
 	(*RulesStatus)(nil),           // 17: ringmod.v1.RulesStatus
 	(*CertificateStatus)(nil),     // 18: ringmod.v1.CertificateStatus
-	(*durationpb.Duration)(nil),   // 19: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
+	(*KeyStatus)(nil),             // 19: ringmod.v1.KeyStatus
+	(*durationpb.Duration)(nil),   // 20: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
 }
 var file_ringmod_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: ringmod.v1.RingSpec.home_weights:type_name -> ringmod.v1.HomeWeight
@@ -1776,32 +1883,33 @@ var file_ringmod_v1_cluster_proto_depIdxs = []int32{
 	2,  // 5: ringmod.v1.View.spec:type_name -> ringmod.v1.RingSpec
 	2,  // 6: ringmod.v1.View.next_spec:type_name -> ringmod.v1.RingSpec
 	4,  // 7: ringmod.v1.View.members:type_name -> ringmod.v1.Member
-	19, // 8: ringmod.v1.Tombstone.age:type_name -> google.protobuf.Duration
-	19, // 9: ringmod.v1.RefreshOrder.age:type_name -> google.protobuf.Duration
+	20, // 8: ringmod.v1.Tombstone.age:type_name -> google.protobuf.Duration
+	20, // 9: ringmod.v1.RefreshOrder.age:type_name -> google.protobuf.Duration
 	7,  // 10: ringmod.v1.GetViewResponse.view:type_name -> ringmod.v1.View
 	7,  // 11: ringmod.v1.WatchViewResponse.view:type_name -> ringmod.v1.View
 	8,  // 12: ringmod.v1.WatchViewResponse.tombstones:type_name -> ringmod.v1.Tombstone
 	9,  // 13: ringmod.v1.WatchViewResponse.refreshes:type_name -> ringmod.v1.RefreshOrder
 	16, // 14: ringmod.v1.ReportGatewayRequest.report:type_name -> ringmod.v1.GatewayReport
 	18, // 15: ringmod.v1.GatewayReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	20, // 16: ringmod.v1.GatewayReport.clock:type_name -> google.protobuf.Timestamp
-	19, // 17: ringmod.v1.GatewayReport.age:type_name -> google.protobuf.Duration
-	19, // 18: ringmod.v1.GatewayReport.last_error_age:type_name -> google.protobuf.Duration
+	21, // 16: ringmod.v1.GatewayReport.clock:type_name -> google.protobuf.Timestamp
+	20, // 17: ringmod.v1.GatewayReport.age:type_name -> google.protobuf.Duration
+	20, // 18: ringmod.v1.GatewayReport.last_error_age:type_name -> google.protobuf.Duration
 	17, // 19: ringmod.v1.GatewayReport.rules:type_name -> ringmod.v1.RulesStatus
-	19, // 20: ringmod.v1.RulesStatus.unchanged_for:type_name -> google.protobuf.Duration
-	20, // 21: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
-	20, // 22: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
-	10, // 23: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
-	12, // 24: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
-	14, // 25: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
-	11, // 26: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
-	13, // 27: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
-	15, // 28: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
-	26, // [26:29] is the sub-list for method output_type
-	23, // [23:26] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	19, // 20: ringmod.v1.GatewayReport.keys:type_name -> ringmod.v1.KeyStatus
+	20, // 21: ringmod.v1.RulesStatus.unchanged_for:type_name -> google.protobuf.Duration
+	21, // 22: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
+	21, // 23: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
+	10, // 24: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
+	12, // 25: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
+	14, // 26: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
+	11, // 27: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
+	13, // 28: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
+	15, // 29: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
+	27, // [27:30] is the sub-list for method output_type
+	24, // [24:27] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_cluster_proto_init() }
@@ -1815,7 +1923,7 @@ func file_ringmod_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_cluster_proto_rawDesc), len(file_ringmod_v1_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
