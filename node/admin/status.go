@@ -45,7 +45,7 @@ func (s *service) Status(ctx context.Context, req *ringmodv1.StatusRequest) (_ *
 	}
 	s.addReports(ctx, resp.GetMembers())
 	if !req.GetLocal() {
-		resp.Health = health.Judge(resp, time.Now())
+		resp.Health, resp.Rotations = health.Judge(resp, time.Now()), health.Rotations(resp)
 	}
 	return resp, nil
 }

@@ -64,11 +64,14 @@ func (c *Client) Watch(ctx context.Context) error {
 	return nil
 }
 
-// status requests the cluster status, and computes its Health if an older release omits that field.
+// status requests the cluster status, and computes the fields that an older release omits.
 func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) {
 	r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{})
 	if err == nil && r.GetHealth() == nil {
 		r.Health = health.Judge(r, time.Now())
+	}
+	if err == nil && len(r.GetRotations()) == 0 {
+		r.Rotations = health.Rotations(r)
 	}
 	return r, err
 }
