@@ -104,7 +104,7 @@ func (h memberCert) expiresSoon(left time.Duration) bool {
 func (c *cluster) certificates(match func(h memberCert, left time.Duration) bool) []finding {
 	var expiring []memberCert
 	for _, h := range c.allCerts() {
-		if match(h, h.GetNotAfter().AsTime().Sub(c.now)) {
+		if !isClusterKey(h.CertificateStatus) && match(h, h.GetNotAfter().AsTime().Sub(c.now)) {
 			expiring = append(expiring, h)
 		}
 	}
@@ -146,12 +146,16 @@ func withExpiry(w placeholders, n int, expired bool, when string) placeholders {
 	return w
 }
 
-// allCerts returns the certificates of all members and gateways. Of the CAs in one file, it returns
-// only the last to expire, because the older ones are kept only until a CA rotation completes.
+// allCerts returns the certificates of all members and gateways, except for self-issued ones and
+// authorities that are not in use. Older releases do not say which CA in a file is in use, so the
+// last to expire is assumed.
 func (c *cluster) allCerts() []memberCert {
 	var all []memberCert
 	add := func(id string, certs []*ringmodv1.CertificateStatus) {
 		for _, t := range certs {
+			if t.GetUse() == "authority" && t.GetId() != "" && !t.GetInUse() || isSelfIssued(t, certs) {
+				continue
+			}
 			i := slices.IndexFunc(all, func(h memberCert) bool {
 				return t.GetUse() == "authority" && h.id == id && h.GetUse() == t.GetUse() && h.GetFile() == t.GetFile()
 			})

@@ -118,6 +118,16 @@ func reasons() []reason {
 			effect: "After expiry, {refused}. Nothing fails before then.",
 			cure:   "Replace the files with new certificates[ from {issuer}]. They are reloaded without a restart.",
 		}, {
+			code: "cluster-key-expiring", verdict: degraded, find: clusterKeyExpiring,
+			text:   "The cluster key of {who} {end}.",
+			effect: "After expiry, members reject each other's connections. Nothing fails before then.",
+			cure:   "Run `ringmod rotate` three times, and copy the key files to all machines after each step.",
+		}, {
+			code: "key-file-invalid", verdict: degraded, find: keyFileInvalid,
+			text:   "{Who} could not reload a key or certificate file[ ({error})].",
+			effect: "The previous keys stay in use, but a restart with this file fails.",
+			cure:   "Correct or replace the file. It is reloaded without a restart.",
+		}, {
 			code: "host-down", verdict: degraded, find: hostDown, causes: []string{"upstream-down"},
 			text:   "{Who} cannot be reached[ from {seers}][: {error}].",
 			effect: "Cached modules are still served; new versions from there may fail.",

@@ -9,6 +9,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
+const unlistedAdvice = "Operators, stopped gateways and forgotten nodes are not listed: update their files too."
+
 // rotationAdvice describes the state of a rotation and what to do next.
 func rotationAdvice(r *ringmodv1.Rotation) string {
 	var sentences []string
@@ -28,7 +30,8 @@ func rotationAdvice(r *ringmodv1.Rotation) string {
 		return spareKeysAdvice(r.GetKind(), groups[0])
 	}
 	if unknown := r.GetUnknown(); len(unknown) > 0 {
-		sentences = append(sentences, fmt.Sprintf("The keys of %s are unknown. Start or upgrade each such member, or run `ringmod forget` if it is permanently lost.", textfmt.List(unknown)))
+		sentences = append(sentences, fmt.Sprintf("The keys of %s are unknown.", textfmt.List(unknown)),
+			"Start or upgrade each such member, or run `ringmod forget` if it is permanently lost.")
 	}
 	return strings.Join(sentences, " ")
 }
@@ -58,7 +61,7 @@ func finishedStepAdvice(g *ringmodv1.RotationGroup) string {
 	if step > 1 {
 		next = fmt.Sprintf("stop trusting generation %d", generations(g)[2])
 	}
-	return fmt.Sprintf("Step %d of 3 is complete. Operators and stopped gateways are not listed: make sure that they have the current key files too. Then run `ringmod rotate DIR` to %s.", step, next)
+	return fmt.Sprintf("Step %d of 3 is complete. %s Then run `ringmod rotate DIR` to %s.", step, unlistedAdvice, next)
 }
 
 func unfinishedStepAdvice(groups []*ringmodv1.RotationGroup) []string {
@@ -68,7 +71,10 @@ func unfinishedStepAdvice(groups []*ringmodv1.RotationGroup) []string {
 		switch {
 		case g == newest:
 		case slices.Equal(generations(g), generations(newest)):
-			return []string{"Members at the same step have different keys. Copy the key files from one directory to all of them. During a move from certificates, they also need the same CAs."}
+			return []string{
+				"Members at the same step have different keys. Copy the key files from one directory to all of them.",
+				"During a move from certificates, they also need the same CAs.",
+			}
 		case generations(g)[0] == 0:
 			keyless = append(keyless, g.GetMembers()...)
 		default:
@@ -95,7 +101,7 @@ func spareKeysAdvice(kind string, g *ringmodv1.RotationGroup) string {
 	}
 	advice := fmt.Sprintf("All members trust %s, which none uses. A new key may now be used, and an old one removed.", textfmt.List(spare))
 	if kind == KindCA {
-		advice += " Operators and stopped gateways are not listed: update their files too."
+		advice += " " + unlistedAdvice
 	}
 	return advice
 }

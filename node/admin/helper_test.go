@@ -128,6 +128,9 @@ func (c *cluster) config(id string) admin.Config {
 		Reporter: &admin.Local{
 			Version: "v1-" + id, Started: time.Now(), View: c.View, Fills: func() int { return len(id) },
 			Gateways: func() []*ringmodv1.GatewayReport { return c.gateways[id] },
+			Certificates: func() []*ringmodv1.CertificateStatus {
+				return []*ringmodv1.CertificateStatus{{Use: "authority", Id: "3f2a91bc", Generation: 1, InUse: true}}
+			},
 		},
 	}
 	if _, ok := c.view.Find(id); ok {

@@ -72,6 +72,18 @@ func TestStatusListsAllMembersPromptlyDespiteFaultyNodes(t *testing.T) {
 	}
 }
 
+func TestStatusReportsTheKeysOfFaultyNodesAsUnknown(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, entry("n1", "eu", ""), entry("n2", "eu", ""), entry("n3", "eu", ""), entry("n4", "eu", ""))
+		c.behaviors, c.down = map[string]behavior{"n3": dead, "n4": hanging}, []string{"n3"}
+		resp, err := c.operator("n1").Status(t.Context(), &ringmodv1.StatusRequest{})
+		if all := resp.GetRotations(); err != nil || len(all) != 1 || all[0].GetNextStepSafe() || fmt.Sprint(all[0].GetUnknown()) != "[n3 n4]" {
+			t.Errorf("got %v, %v", all, err)
+		}
+	})
+}
+
 func TestStatusKeepsOnlyTheNewestReportOfEachGateway(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

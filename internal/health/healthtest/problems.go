@@ -112,6 +112,17 @@ var problems = []struct { //nolint:gochecknoglobals // constant
 			m.Gateways[0].Certificates[1].NotAfter = timestamppb.New(Now.AddDate(0, 0, 12))
 		}
 	}},
+	{"cluster-key-expiring", func(r *ringmodv1.StatusResponse) {
+		SetKeys(r, "1", "e")
+		for _, cert := range Certificates(r) {
+			if cert.GetInUse() {
+				cert.NotAfter = timestamppb.New(Now.AddDate(0, 0, 300))
+			}
+		}
+	}},
+	{"key-file-invalid", func(r *ringmodv1.StatusResponse) {
+		reports(r)[1].Keys = &ringmodv1.KeyStatus{ReloadError: "open /etc/ringmod/node.key: permission denied"}
+	}},
 	{"host-down", func(r *ringmodv1.StatusResponse) {
 		m := reports(r)[2]
 		m.Hosts = append(m.Hosts, &ringmodv1.HostReport{

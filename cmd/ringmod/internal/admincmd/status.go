@@ -86,6 +86,7 @@ func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 			t.Print(out, "")
 		}
 	}
+	printRotations(out, r, width)
 	printHealth(out, r, width)
 }
 

@@ -18,7 +18,6 @@ var verdicts = regexp.MustCompile(`(?m)^(ok|degraded|failing) `)
 
 func TestStatusOutputForEachHealthProblemMatchesGoldenFile(t *testing.T) {
 	t.Parallel()
-	const file = "testdata/troubles/status.txtar"
 	archive := &txtar.Archive{Comment: []byte("What status prints of a well cluster, and of the same in each kind of trouble.\n\n")}
 	for _, state := range append([]healthtest.State{{Name: "ok", Status: healthtest.Healthy()}}, healthtest.States()...) {
 		var out bytes.Buffer
@@ -38,6 +37,11 @@ func TestStatusOutputForEachHealthProblemMatchesGoldenFile(t *testing.T) {
 			}
 		}
 	}
+	checkGolden(t, "testdata/troubles/status.txtar", archive)
+}
+
+func checkGolden(t *testing.T, file string, archive *txtar.Archive) {
+	t.Helper()
 	got := txtar.Format(archive)
 	if *update {
 		if err := os.WriteFile(file, got, 0o666); err != nil {
