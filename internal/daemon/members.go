@@ -95,9 +95,7 @@ func (b *base) openMembership(ctx context.Context) (err error) {
 		Seeded:  len(b.Join) > 0,
 	}
 	b.run(b.conns.Run, b.sync.Run, b.checkRegion)
-	if b.Node {
-		b.learnPrivate(ctx)
-	} else {
+	if !b.Node {
 		b.followNodes()
 	}
 	return nil

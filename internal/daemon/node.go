@@ -64,6 +64,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	if err := b.openMember(ctx, log); err != nil {
 		return nil, err
 	}
+	b.learnPrivate(ctx, stored.disk.Tables())
 	vcs, err := b.openDirect(later)
 	if err != nil {
 		return nil, err

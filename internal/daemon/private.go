@@ -13,17 +13,19 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
 	"github.com/ringmod/ringmod/internal/egress"
 	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// learnPrivate makes a node follow the private patterns of the other nodes.
-func (b *base) learnPrivate(ctx context.Context) {
+// learnPrivate makes a node follow the private patterns of the other nodes, also across restarts.
+func (b *base) learnPrivate(ctx context.Context, tables table.DB) {
 	state := clusterstate.Open(ctx, clusterstate.Config{
-		Cluster: b.Cluster, Self: b.ID, Joined: b.Membership.Joined(), Private: b.private, Logger: b.log,
+		Cluster: b.Cluster, Self: b.ID, Tables: tables, Joined: b.Membership.Joined(), Private: b.private, Logger: b.log,
 	})
-	b.run(func(ctx context.Context) error { return state.Survey(ctx, b.members, b.conns) })
+	b.run(func(ctx context.Context) error { return state.Survey(ctx, b.members, b.conns) },
+		func(ctx context.Context) error { return state.Save(ctx, b.members) })
 }
 
 // dropReclassified evicts the responses for modules that become private or public, because their

@@ -98,8 +98,11 @@ type saver struct {
 	stuck   bool     // an outdated file that cannot be discarded has been logged
 }
 
-// Save keeps the file current until ctx is done.
+// Save keeps the file or table current until ctx is done.
 func (s *State) Save(ctx context.Context, members Members) error {
+	if s.cfg.Tables != nil {
+		s.saveTable(ctx, members)
+	}
 	if s.file == nil {
 		return nil
 	}

@@ -3,7 +3,8 @@
 //
 // Saved purges merge with received ones as if the gateway had not restarted. They never reach another
 // member, because a gateway has no gRPC server and gossip carries no purges. A private pattern applies
-// until every node has responded without it. Nodes use the package only to learn those patterns.
+// until every node has responded without it. Nodes use the package only to learn those patterns, and
+// save them in a table.
 package clusterstate
 
 import (
@@ -20,6 +21,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/purge"
@@ -54,9 +56,10 @@ type Config struct {
 	Gossip   bool // Seeds and the saved addresses are for gossip, not gRPC
 	HTTPAddr string
 
-	// Self and Joined are set for a node, which only calls Survey. Joined is closed once the node
-	// knows the members of its cluster.
+	// Self, Tables and Joined are set for a node, which only calls Survey and Save. Joined is closed
+	// once the node knows the members of its cluster.
 	Self   string
+	Tables table.DB
 	Joined <-chan struct{}
 
 	Private *privacy.Modules // if set, learns the nodes' patterns
@@ -66,9 +69,11 @@ type Config struct {
 
 // State is safe for concurrent use.
 type State struct {
-	cfg   Config
-	file  *file // nil if nothing is saved
-	dirty work.Signal
+	cfg    Config
+	file   *file    // nil if there is no Config.Dir
+	rows   nodeRows // what a node's table is known to contain
+	dirty  work.Signal
+	opened time.Time
 
 	restored snapshot                 // the state after Open
 	settings atomic.Pointer[settings] // of all nodes; written with mu held
@@ -77,6 +82,7 @@ type State struct {
 	followed settings  // in the latest message
 	contact  time.Time // of the latest message, possibly before a restart
 	live     time.Time // when a node first sent all of its purges; zero until then
+	missing  []string  // see missingNodes
 }
 
 // settings are the settings of one or more nodes.
@@ -106,11 +112,14 @@ func (s settings) union(other settings) settings {
 	return settings{strings.Join(slices.Compact(list), ","), s.archive || other.archive}
 }
 
-// Open returns the state of a starting gateway. It logs any problem with the file and continues without it.
+// Open returns the state of a starting member. It logs any problem with the saved state and continues without it.
 func Open(ctx context.Context, cfg Config) *State {
 	cfg.Private = cmp.Or(cfg.Private, privacy.New(""))
-	s := &State{cfg: cfg, dirty: work.NewSignal()}
+	s := &State{cfg: cfg, dirty: work.NewSignal(), opened: time.Now()}
 	s.setSettings(settings{})
+	if cfg.Tables != nil {
+		s.restoreTable(ctx)
+	}
 	if cfg.Dir != "" {
 		s.file = findFile(cfg)
 		nodes := s.restore(ctx)

@@ -105,10 +105,13 @@ func (s *State) isOtherNode(m member.Status) bool { return isNode(m) && m.Entry.
 
 // hasDiscovered reports whether members can be taken as the whole cluster. It requires s.mu.
 func (s *State) hasDiscovered(members []member.Status) bool {
+	if s.cfg.Self != "" {
+		return len(s.missingNodes(members)) == 0
+	}
 	isMissing := func(addr string) bool {
 		return !slices.ContainsFunc(members, func(m member.Status) bool { return s.address(m) == addr })
 	}
-	return s.cfg.Self != "" || !s.live.IsZero() && (time.Since(s.live) >= discoveryTime || !slices.ContainsFunc(s.SavedNodes(), isMissing))
+	return !s.live.IsZero() && (time.Since(s.live) >= discoveryTime || !slices.ContainsFunc(s.SavedNodes(), isMissing))
 }
 
 // request returns the settings in the first message of a watch.
