@@ -29,6 +29,7 @@ func (b *base) openPolicy(ages *age.Client, nodes *nodeClient, inventory *api.Cl
 	if err != nil {
 		return nil, settings.Usagef("--rules: %w", err)
 	}
+	b.persistVulnDB(nodes.vulnDB, rules)
 	b.run(rules.Run)
 	return rules, nil
 }

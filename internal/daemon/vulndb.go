@@ -71,6 +71,13 @@ func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vul
 	return keeper, nil
 }
 
+// persistVulnDB makes a gateway without a node keep its copy in --cache-dir while a rule uses it.
+func (b *base) persistVulnDB(source vulnDBSource, rules *engine.Engine) {
+	if follower, ok := source.(*vulnsync.Follower); ok && b.CacheDir != "" {
+		follower.Persist(b.state.FilePath("."+vulnDBFile), rules.UsesDatabase)
+	}
+}
+
 func (b *base) vulnDBCluster() vulnsync.Cluster {
 	members := func() []string { return peersync.IDs(b.peers.Others()) }
 	return vulnsync.Cluster{Nodes: b.peers.UsableIDs, Members: members, Conns: b.conns, Logger: b.log}

@@ -20,6 +20,7 @@ type coveragePlan struct {
 	*plan
 
 	archive    bool
+	cacheDirs  bool        // gateways have a cache directory
 	advisories []*advisory // in the sources from the start
 	failing    []string    // feeds that fail from the start
 	world      *coverageWorld

@@ -2,12 +2,10 @@ package sim
 
 import (
 	"fmt"
-	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
 
-	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/node/member/membertest"
 )
 
@@ -34,28 +32,24 @@ func TestNodeThatCannotFindItsClusterMarksItsAnswersPartial(t *testing.T) {
 // Random plans rarely combine the faults of these cases.
 func TestAnswersAreRightOrPartialWhenADiskIsLostDuringAnotherFault(t *testing.T) {
 	t.Parallel()
+	// Here n2 starts a new cluster without the malware record, which only the gateway still has.
+	const newCluster = "the other node is down and a directory is missing"
 	for name, fault := range map[string]func(w *coverageWorld){
 		"the other node is down": func(w *coverageWorld) { w.kill(w.machines["n1"]) },
 		"the node is partitioned": func(w *coverageWorld) {
 			w.addCut(cut{from: w.machinesByID([]string{"n2"}), to: w.machinesByID([]string{"n1", "g1"}), both: true, kind: membertest.All})
 		},
 		"a directory is missing": func(w *coverageWorld) { w.setFailing(firstFeed, true) },
-		"the other node is down and a directory is missing": func(w *coverageWorld) {
+		newCluster: func(w *coverageWorld) {
 			w.kill(w.machines["n1"])
 			w.setFailing(firstFeed, true)
-			// If its only seed refused the connection, n2 would start a new cluster and not know of n1.
-			configure, seed := w.configure, netip.AddrPortFrom(w.machines["g1"].host, gossipPort).String()
-			w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
-				if configure(p, o, m); o.Node {
-					o.Join = append(o.Join, seed)
-				}
-			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			g := newCoverageGenerator(1)
 			g.p.replicas, g.p.advisories = 2, []*advisory{g.advisory(mainFeed, false), g.advisory(firstFeed, true)}
+			g.p.cacheDirs = name == newCluster
 			for _, gateway := range []bool{false, false, true} {
 				g.p.addMember(0, gateway, false)
 			}

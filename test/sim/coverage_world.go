@@ -70,6 +70,9 @@ func newCoverageWorld(t *testing.T, p *coveragePlan) *coverageWorld {
 		withArchive(proc, o, m)
 		if w.booted[proc] = time.Now(); !o.Node {
 			o.RulesFile = filepath.Join(w.dir, "rules")
+			if p.cacheDirs {
+				o.CacheDir = proc.m.disk.dir
+			}
 			return
 		}
 		if !p.archive {

@@ -5,26 +5,33 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"log/slog"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
-// load reads the file. Its existence records that the database has been used, so it is empty until
-// the first snapshot arrives.
-func (k *Keeper) load() {
-	s, err := readFile(k.cfg.File)
+// snapshotFile stores a snapshot. It is not safe for concurrent use.
+type snapshotFile struct {
+	path string
+	log  *slog.Logger
+
+	saved  *vulndb.Snapshot // the content; nil if the file has no snapshot
+	exists bool
+	warned bool // the last write failed
+}
+
+// load returns the stored snapshot, or nil.
+func (f *snapshotFile) load() *vulndb.Snapshot {
+	s, err := readFile(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return
+		return nil
 	}
 	if err != nil && !errors.Is(err, errEmpty) {
-		k.cfg.Logger.Warn("cannot read the stored vulnerability database, loading it again", "path", k.cfg.File, "err", err)
+		f.log.Warn("cannot read the stored vulnerability database, loading it again", "path", f.path, "err", err)
 	}
-	k.saved, k.exists = s, true
-	if s != nil {
-		k.current.Store(k.adopt(context.Background(), s, nil))
-	}
-	k.used.Store(true)
+	f.saved, f.exists = s, true
+	return s
 }
 
 var errEmpty = errors.New("the file is empty")
@@ -45,24 +52,35 @@ func readFile(name string) (*vulndb.Snapshot, error) {
 	return vulndb.Decode(data)
 }
 
-// save brings the file up to date. After an error the snapshot is only in memory, and the next round
-// tries again.
-func (k *Keeper) save(ctx context.Context) {
-	k.fileMu.Lock()
-	defer k.fileMu.Unlock()
-	s := k.Current()
-	if k.exists && s == k.saved {
+// save stores s, or an empty file if s is nil. After an error, the next call tries again.
+func (f *snapshotFile) save(ctx context.Context, s *vulndb.Snapshot) {
+	if f.exists && s == f.saved {
 		return
 	}
 	var data []byte
 	if s != nil {
 		data = s.Bytes()
 	}
-	err := sysfile.WriteAtomic(k.cfg.File, data, 0o600)
+	err := sysfile.WriteAtomic(f.path, data, 0o600)
 	if err == nil {
-		k.saved, k.exists = s, true
-	} else if !k.warned {
-		k.cfg.Logger.WarnContext(ctx, "cannot store the vulnerability database, keeping it in memory", "path", k.cfg.File, "err", err)
+		f.saved, f.exists = s, true
+	} else if !f.warned {
+		f.log.WarnContext(ctx, "cannot store the vulnerability database, keeping it in memory", "path", f.path, "err", err)
 	}
-	k.warned = err != nil
+	f.warned = err != nil
+}
+
+// load reads the node's file. Its existence records that the database has been used, so it is empty
+// until the first snapshot arrives.
+func (k *Keeper) load() {
+	if s := k.file.load(); s != nil {
+		k.current.Store(k.adopt(context.Background(), s, nil))
+	}
+	k.used.Store(k.file.exists)
+}
+
+func (k *Keeper) save(ctx context.Context) {
+	k.fileMu.Lock()
+	defer k.fileMu.Unlock()
+	k.file.save(ctx, k.Current())
 }

@@ -17,20 +17,26 @@ const (
 	catchUpInterval = 2 * time.Second
 )
 
-// Follower keeps a gateway's copy of the database in memory.
+// Follower keeps a gateway's copy of the database in memory and, after Persist, in a file.
 type Follower struct {
 	replica
 
 	cluster Cluster
+	file    snapshotFile
+	needed  func() bool // nil without a file
+	// Until caughtUp opens, a restored copy is withheld, because a node may have a newer one.
+	caughtUp *work.Latch
 }
 
 // NewFollower returns a Follower that loads nothing until the first call of Snapshot.
 func NewFollower(c Cluster) *Follower {
-	return &Follower{replica: replica{wake: work.NewSignal()}, cluster: c}
+	f := &Follower{replica: replica{wake: work.NewSignal()}, cluster: c, caughtUp: work.NewLatch()}
+	f.caughtUp.Open()
+	return f
 }
 
 // Absent reports whether every node, including those that are down now, has said that it has no snapshot.
-func (f *Follower) Absent() bool { return f.absent.Load() && f.Current() == nil }
+func (f *Follower) Absent() bool { return f.absent.Load() && f.current.Load() == nil }
 
 // Disabled reports whether every node has said that it has --vulndb off.
 func (f *Follower) Disabled() bool { return f.off.Load() }
@@ -51,20 +57,24 @@ func (f *Follower) Notice(ctx context.Context, id string) error {
 
 // Run follows the nodes until ctx ends.
 func (f *Follower) Run(ctx context.Context) error {
-	select {
-	case <-f.wake:
-	case <-ctx.Done():
+	if f.caughtUp.IsOpen() {
+		select {
+		case <-f.wake:
+		case <-ctx.Done():
+		}
 	}
+	defer time.AfterFunc(catchUpWait, f.caughtUp.Open).Stop()
 	for polls := 0; ctx.Err() == nil; polls++ {
 		var delay time.Duration
 		switch loading := f.follow(ctx); {
 		case loading:
 			delay = loadingDelay(polls)
-		case f.Current() == nil && !f.Absent() || slices.ContainsFunc(f.Current().Databases(), isUnread):
+		case f.current.Load() == nil && !f.Absent() || slices.ContainsFunc(f.current.Load().Databases(), isUnread):
 			delay, polls = work.Jitter(catchUpInterval, 0.2), -1
 		default:
 			delay, polls = work.Jitter(followInterval, 0.2), -1
 		}
+		f.save(ctx)
 		f.sleep(ctx, delay)
 	}
 	return nil
@@ -73,7 +83,7 @@ func (f *Follower) Run(ctx context.Context) error {
 // addUnreadSources adds a gap to the copy for each source that it lacks, if the nodes that list the
 // source have lost their snapshot and so cannot add it.
 func (f *Follower) addUnreadSources(peers []peer) {
-	s := f.Current()
+	s := f.current.Load()
 	databases := slices.Clone(s.Databases())
 	if slices.ContainsFunc(peers, hasSnapshot) || databases[0].Source().Key == "" { // an import has no keys
 		return
@@ -94,7 +104,7 @@ func (f *Follower) addUnreadSources(peers []peer) {
 
 // install makes s the copy unless it is not newer, and keeps the records of the sources that s lacks.
 func (f *Follower) install(s *vulndb.Snapshot) bool {
-	result := s.Retain(f.Current())
+	result := s.Retain(f.current.Load())
 	if !f.accepts(s.Meta()) || !f.replace(result) {
 		return false
 	}
@@ -108,19 +118,23 @@ func isUnread(d *vulndb.Database) bool { return d.Source().Unread }
 func (f *Follower) follow(ctx context.Context) (loading bool) {
 	enough := func(p peer) bool { return hasSnapshot(p) || p.Value.GetLoading() }
 	peers := f.cluster.sync(ctx, &f.replica, f.cluster.choose(f.Current() == nil), &ringmodv1.GetVulnDBRequest{Used: true}, enough, f.install)
-	var enabled, hasSources bool
+	var enabled, offered, hasSources bool
 	for _, p := range peers {
 		if p.Err == nil {
 			enabled = true
+			offered = offered || hasSnapshot(p)
 			hasSources = hasSources || p.Value.GetHasSources()
 			loading = loading || p.Value.GetLoading()
 		}
+	}
+	if offered || f.Disabled() {
+		defer f.caughtUp.Open()
 	}
 	switch {
 	case f.Disabled():
 		f.current.Store(nil)
 		f.setLoadFailure(vulndb.ErrDisabled)
-	case f.Current() != nil:
+	case f.current.Load() != nil:
 		f.addUnreadSources(peers)
 	case loading:
 		f.setLoadFailure(nil)

@@ -78,9 +78,7 @@ type Keeper struct {
 	storeMu sync.Mutex // held to derive the next snapshot from the current one
 
 	fileMu sync.Mutex
-	saved  *vulndb.Snapshot // the content of the file; nil if it has no snapshot
-	exists bool             // the file exists
-	warned bool             // the last write failed
+	file   snapshotFile
 }
 
 // retry delays the attempts at some work until it is done.
@@ -99,7 +97,7 @@ func (r *retry) postpone(b work.Backoff) {
 // NewKeeper returns a Keeper with the stored snapshot, if there is a valid one.
 func NewKeeper(cfg Config) *Keeper {
 	cfg.Interval = cmp.Or(cfg.Interval, time.Hour)
-	k := &Keeper{replica: replica{wake: work.NewSignal()}, cfg: cfg, started: time.Now()}
+	k := &Keeper{replica: replica{wake: work.NewSignal()}, cfg: cfg, started: time.Now(), file: snapshotFile{path: cfg.File, log: cfg.Logger}}
 	k.registerMetrics()
 	k.failed.Store(cfg.Reluctant)
 	if cfg.Seeded {

@@ -12,8 +12,8 @@ import (
 // Snapshot, it never starts the first load from the sources. Errors wrap [vulndb.ErrNotLoaded],
 // [vulndb.ErrUnavailable] or [vulndb.ErrDisabled].
 func (f *Follower) Peek(ctx context.Context) (*vulndb.Snapshot, error) {
-	if s := f.Current(); s != nil {
-		return s, nil
+	if f.current.Load() != nil {
+		return f.Snapshot(ctx)
 	}
 	peers := f.cluster.peek(ctx, &f.replica)
 	switch {

@@ -36,6 +36,9 @@ func (e *Engine) Database() *vulndb.Snapshot {
 	return e.cfg.VulnDB.Current()
 }
 
+// UsesDatabase reports whether a rule in the rules file uses the vulnerability database.
+func (e *Engine) UsesDatabase() bool { return e.current(context.Background()).usesDatabase }
+
 // DatabaseGaps returns the reasons why rules, or the rules file if rules is nil, are evaluated
 // without some vulnerability records. It waits for a database that is loading.
 func (e *Engine) DatabaseGaps(ctx context.Context, rules *policy.Rules) []*ringmodv1.Gap {

@@ -114,6 +114,15 @@ func findFile(cfg Config) *file {
 	return found
 }
 
+// FilePath returns the path of another file of this gateway, which ends in suffix. It returns "" if
+// nothing is saved.
+func (s *State) FilePath(suffix string) string {
+	if s.file == nil {
+		return ""
+	}
+	return strings.TrimSuffix(s.file.path, fileSuffix) + suffix
+}
+
 func shortHash(text string) string {
 	sum := sha256.Sum256([]byte(text))
 	return hex.EncodeToString(sum[:6])
