@@ -42,3 +42,19 @@ func TestSavedGOPROXYIsPlacedBeforeTheOtherProxies(t *testing.T) {
 		}
 	}
 }
+
+func TestDefaultPrivateOmitsOnlyTheGONOSUMDBPatternsThatMatchEverything(t *testing.T) {
+	t.Setenv("GOENV", "off")
+	t.Setenv("GOPRIVATE", "")
+	for list, want := range map[string]string{
+		"*":                     "",
+		"*,corp.test":           "corp.test",
+		"*, *,*/*, *.corp.test": "*.corp.test",
+		"*,corp.test,bad.test[": "corp.test",
+	} {
+		t.Setenv("GONOSUMDB", list)
+		if got, err := Private(t.Context()); got != want || err != nil {
+			t.Errorf("GONOSUMDB=%q: got %q, %v, want %q", list, got, err, want)
+		}
+	}
+}

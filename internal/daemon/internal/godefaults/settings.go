@@ -31,11 +31,16 @@ func Sumdb(ctx context.Context) string {
 	return s["GOSUMDB"]
 }
 
-// Private returns the patterns of GOPRIVATE, plus those of GONOSUMDB unless it matches everything.
+// Private returns the patterns of GOPRIVATE, plus those of GONOSUMDB that do not just turn verification off.
 func Private(ctx context.Context) (list string, err error) {
 	s := current(ctx)
 	if s.VerifiesNothing() {
-		delete(s, "GONOSUMDB")
+		// Private returns several spellings of each pattern, and only the normalized one is wanted.
+		named := strings.Split(string(goenv.Settings{"GONOSUMDB": s["GONOSUMDB"]}.Private()), ",")
+		s["GONOSUMDB"] = strings.Join(slices.DeleteFunc(named, func(pattern string) bool {
+			parsed, err := patterns.Parse(pattern)
+			return err != nil || parsed != pattern
+		}), ",")
 	}
 	for _, name := range []string{"GOPRIVATE", "GONOSUMDB"} {
 		if list, err = patterns.Parse(list + "," + withHost(s[name])); err != nil {
