@@ -156,3 +156,8 @@ func (d Decision) Proto(m module.Version) *ringmodv1.PolicyDecision {
 	}
 	return p
 }
+
+// IsUndated is like [Decision.Undated], for a decision in an API response.
+func IsUndated(d *ringmodv1.PolicyDecision) bool {
+	return d.GetKind() == MinAge.String() && d.GetUntil() == nil && d.GetException() == ""
+}

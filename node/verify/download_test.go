@@ -9,6 +9,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -185,13 +186,19 @@ func TestStreamingDoesNotChangeTheVerificationResultForRandomZips(t *testing.T) 
 	}
 }
 
-// The test uses up to eight golang.org/x zips from the local module cache, if there are any.
+// The test uses up to eight golang.org/x zips from the module cache, which has this module's dependencies.
 func TestStreamedHashOfRealZipsMatchesTheGoCommand(t *testing.T) {
 	t.Parallel()
-	home, _ := os.UserHomeDir()
-	names, _ := filepath.Glob(filepath.Join(home, "go/pkg/mod/cache/download/golang.org/x/*/@v/*.zip"))
+	out, err := exec.CommandContext(t.Context(), "go", "env", "GOMODCACHE").Output()
+	if errors.Is(err, exec.ErrNotFound) {
+		t.Skip("the go command is not installed")
+	} else if err != nil {
+		t.Fatal(err)
+	}
+	cache := strings.TrimSpace(string(out))
+	names, _ := filepath.Glob(filepath.Join(cache, "cache/download/golang.org/x/*/@v/*.zip"))
 	if len(names) == 0 {
-		t.Skip("the default module cache has no golang.org/x zips")
+		t.Fatalf("%s has no golang.org/x zips", cache)
 	}
 	v := New(2)
 	for _, name := range names[:min(len(names), 8)] {

@@ -154,7 +154,7 @@ func (c *ruleCheck) withholds(path string) bool {
 // reports whether a denial was among them.
 func (c *ruleCheck) dropUndated(resp *ringmodv1.CheckRulesResponse) (denial bool) {
 	resp.Decisions = slices.DeleteFunc(resp.GetDecisions(), func(d *ringmodv1.PolicyDecision) bool {
-		undated := d.GetKind() == policy.MinAge.String() && d.GetUntil() == nil && d.GetException() == "" && c.withholds(d.GetModule())
+		undated := policy.IsUndated(d) && c.withholds(d.GetModule())
 		denial = denial || undated && d.GetDenied()
 		return undated
 	})

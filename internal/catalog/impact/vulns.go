@@ -49,7 +49,7 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 	if id := req.GetId(); id != "" {
 		if q.records = s.lookup(q, id); len(q.records) == 0 {
 			if err := coverage.Check(resp.GetCoverage()); err != nil {
-				return nil, status.Errorf(codes.Unavailable, "cannot tell whether there is a record %.100q: %v", id, err)
+				return nil, status.Errorf(codes.Unavailable, "record %.100q was not found, but the vulnerability database is incomplete: %v", id, err)
 			}
 			return nil, status.Errorf(codes.NotFound, "the vulnerability database (modified %s) has no record %.100q: check the identifier; a recent advisory may not be included yet",
 				q.db.Meta().Modified.UTC().Format(time.DateOnly), id)

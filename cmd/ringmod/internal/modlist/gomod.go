@@ -169,6 +169,7 @@ func (l *List) addWork(name string, data []byte) error {
 	}
 	l.builds = append(l.builds, workspace)
 	for _, m := range members {
+		l.sources.addMember(m.dir)
 		alone := newBuild().addMain(m.dir, m.file)
 		alone.optional = true // a member may fail to build outside its workspace
 		l.builds = append(l.builds, alone)

@@ -10,14 +10,10 @@ import (
 
 // addNested adds a gap for each module below the project file name that the file does not include.
 // It skips the directories that the go command omits from "./...".
-func (s *Sources) addNested(name string, data []byte) {
+func (s *Sources) addNested(name string) {
 	root, included := filepath.Dir(name), []string{filepath.Dir(name)}
 	if filepath.Base(name) == "go.work" {
-		_, _, members, _ := readWorkspace(name, data) // the caller has reported any error
-		included = nil
-		for _, m := range members {
-			included = append(included, m.dir)
-		}
+		included = s.memberDirs
 	}
 	_ = fs.WalkDir(os.DirFS(root), ".", func(path string, d fs.DirEntry, err error) error {
 		path = filepath.Join(root, filepath.FromSlash(path))

@@ -34,13 +34,21 @@ type Sources struct {
 	// Notes holds messages for the user that do not make a result partial.
 	Notes []string
 
-	hasOwnCode bool // the input describes a build, so it is valid even without versions
+	hasOwnCode bool     // the input describes a build, so it is valid even without versions
+	memberDirs []string // of the modules in a workspace
 }
 
 // addGap records what the input hides. The message must name the fix.
 func (s *Sources) addGap(format string, args ...any) {
 	if s != nil {
 		s.Gaps = append(s.Gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_INPUT, Detail: fmt.Sprintf(format, args...)})
+	}
+}
+
+// addMember records the directory of a module in a workspace.
+func (s *Sources) addMember(dir string) {
+	if s != nil {
+		s.memberDirs = append(s.memberDirs, dir)
 	}
 }
 
@@ -75,7 +83,7 @@ func ReadSources(name string, stdin io.Reader) (*Sources, error) {
 	}
 	s, err := parseSources(name, data)
 	if err == nil && recursive {
-		s.addNested(name, textfile.Decode(data))
+		s.addNested(name)
 	}
 	return s, err
 }

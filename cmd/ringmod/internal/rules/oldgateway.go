@@ -78,7 +78,7 @@ func (g oldGateway) decideByRequest(ctx context.Context, m module.Version) (_ *r
 	}
 	d := recent.GetDecisions()[i]
 	d.Time, d.Count, d.Reader = nil, 0, ""
-	if d.GetKind() == policy.MinAge.String() && d.GetUntil() == nil && d.GetException() == "" { // the version is undated
+	if policy.IsUndated(d) {
 		return nil, !denied, nil
 	}
 	return d, true, nil

@@ -49,7 +49,7 @@ func (c *Checker) show(r *ringmodv1.CheckRulesResponse, versions int) {
 			fmt.Fprintln(c.Out, indent+admincmd.Sanitize(line))
 			indent = "  "
 		}
-		if d.GetKind() == policy.MinAge.String() && d.GetUntil() == nil && d.GetException() == "" {
+		if policy.IsUndated(d) {
 			fmt.Fprintln(c.Out, indent+admincmd.Sanitize("One download starts its age, even if it is refused: go mod download "+d.GetModule()+"@"+d.GetVersion()))
 		}
 		fmt.Fprintln(c.Out)
