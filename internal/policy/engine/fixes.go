@@ -12,13 +12,20 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// fixesInterval is how long a list of the stored fixes serves dry runs and the web UI.
-const fixesInterval = time.Minute
+const (
+	// fixesInterval is how long a list of the stored fixes serves dry runs and the web UI.
+	fixesInterval = time.Minute
+	// A refusal cannot reuse an earlier list, because the same build may have just stored a fix. Instead,
+	// a listing is followed by a pause of pauseFactor times its duration, up to maxPause.
+	pauseFactor = 4
+	maxPause    = time.Second
+)
 
 // storedFixes is a result of Config.Stored, reduced to the fixes in a database.
 type storedFixes struct {
 	database *vulndb.Snapshot
 	listed   time.Time // when the listing started
+	next     time.Time // when the pause ends
 	versions []module.Version
 }
 
@@ -105,26 +112,40 @@ func (e *Engine) listFixes(ctx context.Context, s *state, since time.Time) []mod
 	if e.cfg.Stored == nil {
 		return nil
 	}
+	for {
+		versions, pause := e.tryListFixes(ctx, s, since)
+		if pause <= 0 || work.Sleep(ctx, pause) != nil {
+			return versions
+		}
+	}
+}
+
+// tryListFixes is like listFixes, but returns the rest of a pause instead of waiting for it.
+func (e *Engine) tryListFixes(ctx context.Context, s *state, since time.Time) (_ []module.Version, pause time.Duration) {
 	select {
 	case e.listing <- struct{}{}:
 		defer func() { <-e.listing }()
 	case <-ctx.Done():
-		return nil
+		return nil, 0
 	}
 	if e.fixes.database != s.database || !e.fixes.listed.After(since) {
+		if pause = time.Until(e.fixes.next); pause > 0 {
+			return nil, pause
+		}
 		start := time.Now()
 		paths, _ := s.database.Modules(nil)
 		if len(paths) == 0 {
-			return nil
+			return nil, 0
 		}
 		versions, err := e.cfg.Stored(ctx, paths)
 		if err != nil {
 			e.cfg.Logger.DebugContext(ctx, "cannot list all stored fixes", "err", err)
 		}
 		if ctx.Err() != nil {
-			return nil
+			return nil, 0
 		}
-		e.fixes = storedFixes{s.database, start, slices.Clone(s.fixesAmong(versions))}
+		next := time.Now().Add(min(pauseFactor*time.Since(start), maxPause))
+		e.fixes = storedFixes{s.database, start, next, slices.Clone(s.fixesAmong(versions))}
 	}
-	return e.fixes.versions
+	return e.fixes.versions, 0
 }

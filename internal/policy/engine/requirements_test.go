@@ -27,8 +27,9 @@ type cluster struct {
 	since    map[string]time.Time // zero if undated
 	stored   []string
 	started  []string
-	fetched  []string // the paths of the requests that may go upstream
-	calls    int      // that read a go.mod or the inventory
+	fetched  []string      // the paths of the requests that may go upstream
+	listTime time.Duration // of the inventory
+	calls    int           // that read a go.mod or the inventory
 }
 
 func versionOf(name string) module.Version {
@@ -81,6 +82,7 @@ func (c *cluster) gateway(t *testing.T, rules string) *engine.Engine {
 		StartAging:     func(m module.Version) { c.started = append(c.started, nameOf(m)) },
 		Stored: func(context.Context, []string) (versions []module.Version, _ error) {
 			c.calls++
+			time.Sleep(c.listTime)
 			for _, name := range c.stored {
 				versions = append(versions, versionOf(name))
 			}
@@ -171,6 +173,27 @@ func TestRequirementOfAFixIsServedOnceTheFixIsStoredButIsNotListed(t *testing.T)
 	if serves(t, e, "dep@v1.1.0") {
 		t.Error("the exemption outlived the purge of the fix")
 	}
+}
+
+func TestRepeatedRefusalsListTheInventoryAFractionOfTheTimeAndSeeNewFixes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{requires: map[string]string{"lib@v1.0.1": "dep@v1.1.0"}, since: youngVersions("lib@v1.0.1 dep@v1.1.0"), listTime: 100 * time.Millisecond}
+		e := c.gateway(t, fixRules)
+		var clients sync.WaitGroup
+		for range 100 {
+			clients.Go(func() { serves(t, e, "dep@v1.1.0") })
+			time.Sleep(c.listTime)
+		}
+		clients.Wait()
+		if c.calls > 21 {
+			t.Errorf("100 refusals caused %d listings", c.calls)
+		}
+		c.stored = []string{"lib@v1.0.1"}
+		if !serves(t, e, "dep@v1.1.0") {
+			t.Error("a requirement of the new fix was refused")
+		}
+	})
 }
 
 func TestExemptVersionIsHiddenUntilItsRequirementsAreAllowed(t *testing.T) {
