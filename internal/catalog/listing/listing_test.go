@@ -304,3 +304,28 @@ func FuzzParseToken(f *testing.F) {
 		}
 	})
 }
+
+// fixedView is a cluster that never changes.
+type fixedView struct {
+	usage.Cluster
+
+	view *ring.View
+}
+
+func (c fixedView) View() *ring.View { return c.view }
+
+func TestLedgerIsCompressedOnlyForNodesThatAcceptThat(t *testing.T) {
+	t.Parallel()
+	n := newCluster(t, "a")["a"]
+	n.cfg.Downloads = usage.NewReplicator(usage.ReplicatorConfig{Self: "a", Store: usage.NewStore(n.disk.Tables()), Cluster: fixedView{view: n.cfg.Cluster.View()}})
+	for _, accept := range []bool{false, true} {
+		resp, err := n.ScanInventory(t.Context(), &ringmodv1.ScanInventoryRequest{Query: &ringmodv1.ListVersionsRequest{InUse: true}, AcceptClaims: accept})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ledger := usage.UnpackLedger(resp.GetLedger(), resp.GetClaims())
+		if !proto.Equal(ledger, n.cfg.Downloads.Ledger()) || (proto.Size(resp) < 1<<10) != accept {
+			t.Errorf("accept_claims %v: got %d claims in %d bytes", accept, len(ledger.GetCompleteSince()), proto.Size(resp))
+		}
+	}
+}

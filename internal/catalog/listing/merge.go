@@ -28,7 +28,7 @@ func (s *Service) walk(ctx context.Context, req *ringmodv1.ScanInventoryRequest,
 	admin := viewer.FromProto(query.GetViewer()).Admin
 	for {
 		// A local scan that timed out may still be reading the previous request.
-		round := &ringmodv1.ScanInventoryRequest{Query: query, Versions: req.GetVersions(), Private: req.GetPrivate(), After: after.proto()}
+		round := &ringmodv1.ScanInventoryRequest{Query: query, Versions: req.GetVersions(), Private: req.GetPrivate(), After: after.proto(), AcceptClaims: true}
 		results, failed := catalog.All(ctx, s.cfg.Cluster,
 			func(ctx context.Context) (*ringmodv1.ScanInventoryResponse, error) {
 				return s.ScanInventory(ctx, round)
@@ -81,7 +81,7 @@ func lostDownloads(results []scanResult, failed int) (gaps []*ringmodv1.Gap) {
 	ledgers := slices.Repeat([]*ringmodv1.DownloadLedger{nil}, failed)
 	var archived int64
 	for _, r := range results {
-		ledgers = append(ledgers, r.Value.GetLedger())
+		ledgers = append(ledgers, usage.UnpackLedger(r.Value.GetLedger(), r.Value.GetClaims()))
 		if t := r.Value.GetOldestArchived(); t != 0 {
 			archived = min(t, cmp.Or(archived, t))
 		}

@@ -60,6 +60,9 @@ func (s *Service) ScanInventory(ctx context.Context, req *ringmodv1.ScanInventor
 	// The ledger is read before the records, so that it claims none that arrive later.
 	if s.cfg.Downloads != nil && needsRecords(req.GetQuery()) {
 		resp.Ledger, resp.RecordsRefused = s.cfg.Downloads.Ledger(), s.cfg.Downloads.Refusing()
+		if req.GetAcceptClaims() {
+			resp.Ledger, resp.Claims = usage.PackLedger(resp.GetLedger())
+		}
 	}
 	db := s.cfg.Disk.Tables()
 	// Pending writes are read before the disk, so that none is missed on its way there.

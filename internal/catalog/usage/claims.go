@@ -46,6 +46,22 @@ func unpackClaims(packed []byte) []int64 {
 	return l.GetCompleteSince()
 }
 
+// PackLedger returns l without its claims, and the claims in compressed form.
+func PackLedger(l *ringmodv1.DownloadLedger) (rest *ringmodv1.DownloadLedger, claims []byte) {
+	if len(l.GetCompleteSince()) == 0 {
+		return l, nil
+	}
+	return withClaims(l, nil), packClaims(l.GetCompleteSince())
+}
+
+// UnpackLedger is the inverse of PackLedger. Without claims, it returns rest unchanged.
+func UnpackLedger(rest *ringmodv1.DownloadLedger, claims []byte) *ringmodv1.DownloadLedger {
+	if len(claims) == 0 {
+		return rest
+	}
+	return withClaims(rest, unpackClaims(claims))
+}
+
 // replicasOf returns the nodes that should store the records of a partition, in all regions.
 func replicasOf(t *ring.Table, p int) (ids []string) {
 	for _, region := range t.Regions() {

@@ -999,7 +999,9 @@ type ScanInventoryRequest struct {
 	// Exact versions, as MODULE@VERSION. Empty matches all versions.
 	Versions []string `protobuf:"bytes,3,rep,name=versions,proto3" json:"versions,omitempty"`
 	// Whether to return only private modules.
-	Private       bool `protobuf:"varint,4,opt,name=private,proto3" json:"private,omitempty"`
+	Private bool `protobuf:"varint,4,opt,name=private,proto3" json:"private,omitempty"`
+	// Whether the node may send claims instead of ledger.complete_since.
+	AcceptClaims  bool `protobuf:"varint,5,opt,name=accept_claims,json=acceptClaims,proto3" json:"accept_claims,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1058,6 +1060,13 @@ func (x *ScanInventoryRequest) GetVersions() []string {
 func (x *ScanInventoryRequest) GetPrivate() bool {
 	if x != nil {
 		return x.Private
+	}
+	return false
+}
+
+func (x *ScanInventoryRequest) GetAcceptClaims() bool {
+	if x != nil {
+		return x.AcceptClaims
 	}
 	return false
 }
@@ -1139,8 +1148,10 @@ type ScanInventoryResponse struct {
 	// When the oldest version with an archived zip among the scanned modules was archived, in Unix
 	// seconds. 0 if there is none.
 	OldestArchived int64 `protobuf:"varint,8,opt,name=oldest_archived,json=oldestArchived,proto3" json:"oldest_archived,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The complete_since of the ledger, encoded like RecordUsageRequest.claims.
+	Claims        []byte `protobuf:"bytes,9,opt,name=claims,proto3" json:"claims,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScanInventoryResponse) Reset() {
@@ -1227,6 +1238,13 @@ func (x *ScanInventoryResponse) GetOldestArchived() int64 {
 		return x.OldestArchived
 	}
 	return 0
+}
+
+func (x *ScanInventoryResponse) GetClaims() []byte {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
 }
 
 // DownloadLedger tracks which download records may be missing. Times are in Unix milliseconds, and
@@ -1388,15 +1406,16 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\bversions\x18\x02 \x01(\rR\bversions\x12\x16\n" +
 	"\x06latest\x18\x03 \x01(\tR\x06latest\x127\n" +
 	"\tlast_used\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\blastUsed\x12\x18\n" +
-	"\aprivate\x18\x05 \x01(\bR\aprivate\"\xb8\x01\n" +
+	"\aprivate\x18\x05 \x01(\bR\aprivate\"\xdd\x01\n" +
 	"\x14ScanInventoryRequest\x125\n" +
 	"\x05query\x18\x01 \x01(\v2\x1f.ringmod.v1.ListVersionsRequestR\x05query\x123\n" +
 	"\x05after\x18\x02 \x01(\v2\x1d.ringmod.v1.InventoryPositionR\x05after\x12\x1a\n" +
 	"\bversions\x18\x03 \x03(\tR\bversions\x12\x18\n" +
-	"\aprivate\x18\x04 \x01(\bR\aprivate\"E\n" +
+	"\aprivate\x18\x04 \x01(\bR\aprivate\x12#\n" +
+	"\raccept_claims\x18\x05 \x01(\bR\facceptClaims\"E\n" +
 	"\x11InventoryPosition\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\tR\aversion\"\xf4\x02\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\"\x8c\x03\n" +
 	"\x15ScanInventoryResponse\x128\n" +
 	"\bversions\x18\x01 \x03(\v2\x1c.ringmod.v1.InventoryVersionR\bversions\x127\n" +
 	"\athrough\x18\x02 \x01(\v2\x1d.ringmod.v1.InventoryPositionR\athrough\x12\x18\n" +
@@ -1405,7 +1424,8 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\fold_gateways\x18\x05 \x03(\tR\voldGateways\x122\n" +
 	"\x06ledger\x18\x06 \x01(\v2\x1a.ringmod.v1.DownloadLedgerR\x06ledger\x12'\n" +
 	"\x0frecords_refused\x18\a \x01(\bR\x0erecordsRefused\x12'\n" +
-	"\x0foldest_archived\x18\b \x01(\x03R\x0eoldestArchived\"\xaa\x01\n" +
+	"\x0foldest_archived\x18\b \x01(\x03R\x0eoldestArchived\x12\x16\n" +
+	"\x06claims\x18\t \x01(\fR\x06claims\"\xaa\x01\n" +
 	"\x0eDownloadLedger\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\x03R\x06origin\x12#\n" +
 	"\rstarted_empty\x18\x02 \x01(\bR\fstartedEmpty\x12\x18\n" +
