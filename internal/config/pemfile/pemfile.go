@@ -114,12 +114,28 @@ func encode(kind string, der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 }
 
-func parseFile(name string, data []byte) (*file, error) {
+// Blocks returns the content of each block in data that has the given type, such as CERTIFICATE.
+func Blocks(data []byte, kind string) ([][]byte, error) {
+	blocks, err := parseBlocks(decodeText(data))
+	var all [][]byte
+	for _, b := range blocks {
+		if b.kind == kind {
+			all = append(all, b.data)
+		}
+	}
+	return all, err
+}
+
+func decodeText(data []byte) []byte {
 	text := textfile.Decode(data)
 	if inner, err := base64.StdEncoding.DecodeString(string(bytes.TrimSpace(text))); err == nil && markerPattern.Match(inner) {
-		text = textfile.Decode(inner) // Kubernetes prints Secrets in base64
+		return textfile.Decode(inner) // Kubernetes prints Secrets in base64
 	}
-	blocks, err := parseBlocks(text)
+	return text
+}
+
+func parseFile(name string, data []byte) (*file, error) {
+	blocks, err := parseBlocks(decodeText(data))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
