@@ -43,6 +43,8 @@ type Config struct {
 	Tally        func() gateway.Tally
 	Reachable    func() int // number of usable nodes
 	Certificates func() []*ringmodv1.CertificateStatus
+	// Keys returns the state of the gateway's key files. It may be nil.
+	Keys func() *ringmodv1.KeyStatus
 	// Rules returns the state of the gateway's rules. It may be nil.
 	Rules func() *ringmodv1.RulesStatus
 
@@ -83,6 +85,9 @@ func (r *Reporter) Now() *ringmodv1.GatewayReport {
 	report.Requests, report.Failures = now.Requests-before.Requests, now.Failures-before.Failures
 	if report.GetFailures() > 0 {
 		report.LastError, report.LastErrorAge = now.LastError, durationpb.New(time.Since(now.Failed))
+	}
+	if r.cfg.Keys != nil {
+		report.Keys = r.cfg.Keys()
 	}
 	report.Rules = r.rules()
 	return report

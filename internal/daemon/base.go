@@ -69,12 +69,11 @@ type base struct {
 func (b *base) run(tasks ...func(context.Context) error) { b.tasks = append(b.tasks, tasks...) }
 
 func (b *base) openMember(ctx context.Context, log *slog.Logger) (err error) {
-	if b.creds, err = b.OpenCertificate(log); err != nil {
+	if err := b.openMTLS(ctx, log); err != nil {
 		return err
 	}
-	if b.creds != nil {
-		b.NodeID = b.creds.Self().ID
-		b.run(b.creds.Run)
+	if err := b.findAdvertiseAddr(ctx, log); err != nil {
+		return err
 	}
 	if b.ID, err = b.identity(); err != nil {
 		return err

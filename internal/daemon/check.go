@@ -57,16 +57,16 @@ func (o *Options) checkSecurity() error {
 	if err != nil {
 		return settings.Usagef("%w", err)
 	}
-	if o.Insecure {
+	if o.Insecure || o.ClusterKeyFile != "" {
 		return nil
 	}
 	if o.Node && !hasCerts && !IsLoopback(o.GRPCAddr) {
-		return settings.Usagef("--grpc-addr %s is reachable from other machines: enable mTLS with --peer-cert, --peer-key and --peer-ca "+
-			"(see 'ringmod certs'), use a loopback address, or set --insecure", o.GRPCAddr)
+		return settings.Usagef("--grpc-addr %s is reachable from other machines: enable mTLS with --cluster-key-file (see 'ringmod init') "+
+			"or --peer-cert, --peer-key and --peer-ca, use a loopback address, or set --insecure", o.GRPCAddr)
 	}
 	if o.Gossips() && o.GossipKeyFile == "" && !IsLoopback(o.GossipAddr) {
-		return settings.Usagef("--gossip-addr %s is reachable from other machines: encrypt gossip with --gossip-key-file "+
-			"(see 'ringmod certs'), use a loopback address, or set --insecure", o.GossipAddr)
+		return settings.Usagef("--gossip-addr %s is reachable from other machines: encrypt gossip with --cluster-key-file (see 'ringmod init') "+
+			"or --gossip-key-file, use a loopback address, or set --insecure", o.GossipAddr)
 	}
 	return nil
 }
@@ -90,6 +90,9 @@ func (o *Options) checkAdvertise() error {
 		}
 		return nil
 	}
+	if o.ClusterKeyFile != "" { // see findAdvertiseAddr
+		return nil
+	}
 	for _, l := range []struct {
 		used       bool
 		flag, addr string
@@ -110,14 +113,14 @@ func (o *Options) advertise() netip.Addr {
 }
 
 func (o *Options) checkSeeds() error {
-	for flag, seeds := range map[string][]string{"join": o.Join, "view-from": o.ViewFrom} {
-		for _, seed := range seeds {
+	for _, s := range []struct {
+		flag, port string
+		seeds      []string
+	}{{"join", settings.GossipPort, o.Join}, {"view-from", settings.GRPCPort, o.ViewFrom}} {
+		for _, seed := range s.seeds {
 			host, port, err := net.SplitHostPort(seed)
 			if number, portErr := strconv.ParseUint(port, 10, 16); err != nil || host == "" || portErr != nil || number == 0 {
-				return settings.Usagef("--%s %q must be host:port, such as %s", flag, seed, map[string]string{
-					"join":      "n1.example.com:8083",
-					"view-from": "n1.example.com:8082",
-				}[flag])
+				return settings.Usagef("--%s %q must be host:port, such as n1.example.com:%s", s.flag, seed, s.port)
 			}
 		}
 	}

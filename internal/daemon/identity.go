@@ -9,6 +9,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/ring"
 )
 
 const nodeIDFile = "node-id"
@@ -53,7 +54,8 @@ func (o *Options) newIdentity() (string, error) {
 			return "", settings.Usagef("cannot read the host name (%w); set --node-id", err)
 		}
 		if id = host; !o.Node {
-			id += "-gateway-" + strings.ToLower(rand.Text()[:6])
+			suffix := "-gateway-" + strings.ToLower(rand.Text()[:6])
+			id = host[:min(len(host), ring.MaxIDLen-len(suffix))] + suffix
 		}
 	}
 	if err := o.member(id, "127.0.0.1:1").Check(); err != nil {

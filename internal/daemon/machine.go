@@ -46,6 +46,8 @@ type Machine struct {
 	PullRate int64 // bytes per second; 0 means copies.DefaultRate
 	Memory   int64 // size of the gateway's memory cache in bytes; 0 means 64 MiB
 
+	CertificateLifetime time.Duration // of self-issued certificates; 0 means identity.DefaultLifetime
+
 	VulnDBTransport http.RoundTripper
 	VulnDBInterval  time.Duration // time between updates of the vulnerability database; 0 means one hour
 }

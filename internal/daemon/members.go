@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"log/slog"
 	"path/filepath"
 	"time"
 
@@ -32,22 +31,6 @@ type members interface {
 	Changed() <-chan struct{}
 	// Run keeps the view current. With gossip, it announces the shutdown before it returns.
 	Run(ctx context.Context) error
-}
-
-// OpenCertificate loads the mTLS certificate of the process. It returns nil if none is configured.
-func (o *Options) OpenCertificate(log *slog.Logger) (*identity.Credentials, error) {
-	if o.PeerCert == "" {
-		return nil, nil //nolint:nilnil // the methods of Credentials accept a nil receiver
-	}
-	self := identity.Identity{Cluster: o.Cluster, Role: identity.Gateway, ID: o.NodeID}
-	if o.Node {
-		self.Role = identity.Node
-	}
-	creds, err := identity.Open(identity.Config{Cert: o.PeerCert, Key: o.PeerKey, CA: o.PeerCA, Self: self, Logger: log})
-	if err != nil {
-		return nil, settings.Usagef("%w", err)
-	}
-	return creds, nil
 }
 
 func (b *base) openMembership(ctx context.Context) (err error) {
@@ -155,6 +138,9 @@ func (b *base) newMembership() (*member.Membership, error) {
 		NewView:    b.machine.NewView,
 		Logger:     b.log,
 	}
+	if b.ClusterKeyFile != "" {
+		cfg.Keys = b.clusterGossipKeys
+	}
 	addr := ""
 	if b.Node {
 		addr = advertisedAddr(b.Listeners.GRPC, cfg.Advertise)
@@ -195,11 +181,15 @@ func (b *base) AwaitNodes(ctx context.Context, n int) error {
 	}
 }
 
-// caller returns the ID of the member that made a gRPC call, or "" if it is unknown.
+// caller returns the ID of the node that made a gRPC call, or "" if it is unknown. For other roles
+// it returns a name that is not a valid ID, because the holder of a cluster key can claim any ID.
 func (b *base) caller(ctx context.Context) string {
 	if b.machine.Caller != nil {
 		return b.machine.Caller(ctx)
 	}
-	id, _ := identity.Caller(ctx)
+	id, known := identity.Caller(ctx)
+	if known && id.Role != identity.Node {
+		return id.String()
+	}
 	return id.ID
 }

@@ -151,6 +151,7 @@ func (n *NodeRole) newReporter(replicas replication, r routes, a nodeArchive, db
 		Databases:    dbs,
 		Replicas:     n.Replicas,
 		Certificates: n.certificates,
+		Keys:         n.keyStatus,
 		Gateways:     n.gateways,
 		ClosedPorts:  n.closedPorts,
 		Upstreams:    n.upstream.Hosts(),

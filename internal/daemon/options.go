@@ -34,11 +34,13 @@ type Options struct {
 	Join          []string
 	ViewFrom      []string
 	AdvertiseAddr string
-	GossipKeyFile string
-	PeerCert      string
-	PeerKey       string
-	PeerCA        string
-	Insecure      bool
+	// ClusterKeyFile is a key from 'ringmod init'. With it, Cluster may be empty.
+	ClusterKeyFile string
+	GossipKeyFile  string
+	PeerCert       string
+	PeerKey        string
+	PeerCA         string
+	Insecure       bool
 	// GossipPortFallback lets the process use a free loopback port if GossipAddr is in use. Set it
 	// only if no other member was configured with that address.
 	GossipPortFallback bool
@@ -88,6 +90,7 @@ type derived struct {
 	public         *url.URL         // nil without PublicURL
 	upstreamFromGo bool             // Upstream is the go command's GOPROXY
 	privateFromGo  bool             // Private is from the go command's GOPRIVATE and GONOSUMDB
+	followsJoin    bool             // ViewFrom is derived from Join
 	clients        int              // maximum concurrent clients; 0 means no limit
 	fills          int              // limit on concurrent fills; 0 means node.DefaultFills
 }
@@ -98,6 +101,9 @@ const DefaultDiskLimit = "90%"
 // Resolve fills in the defaults that depend on the machine and validates the options, without using
 // the network.
 func (o *Options) Resolve() error {
+	if err := o.resolveKey(); err != nil {
+		return err
+	}
 	if (o.TLSCert == "") != (o.TLSKey == "") {
 		return settings.Usagef("--tls-cert and --tls-key must be set together")
 	}

@@ -24,6 +24,9 @@ func (o *Options) seeds() (addrs []string, flag string) {
 	if o.Gossips() {
 		return o.Join, "--join"
 	}
+	if o.followsJoin {
+		return o.ViewFrom, "--join"
+	}
 	return o.ViewFrom, "--view-from"
 }
 

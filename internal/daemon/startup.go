@@ -43,7 +43,7 @@ func (p *Process) logStartup(ctx context.Context) {
 	} else {
 		p.log.InfoContext(ctx, "no private modules are configured")
 	}
-	if p.joinsItself() {
+	if p.joinsItself() && p.ClusterKeyFile == "" { // with a key, all members get the same --join
 		p.log.WarnContext(ctx, "--join names only this process: add the --gossip-addr of another member", "gossip", p.Join[0])
 	}
 	if p.isGatewayWithoutSeeds() {

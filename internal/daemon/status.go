@@ -132,6 +132,7 @@ func (b *base) reportGateway(front *gateway.Gateway, nodes *nodeClient, rules *e
 		Tally:        front.Tally,
 		Reachable:    nodes.cluster.Reachable,
 		Certificates: b.certificates,
+		Keys:         b.keyStatus,
 		View:         b.members.View,
 		Rules:        rules.Status,
 		Nodes:        nodes.reportTo,

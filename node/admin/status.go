@@ -179,9 +179,10 @@ type Local struct {
 	Archive func() *ringmodv1.ArchiveReport
 
 	Certificates func() []*ringmodv1.CertificateStatus // certificates that the member presents or trusts
-	Gateways     func() []*ringmodv1.GatewayReport     // reports received from gateways
-	ClosedPorts  func() []*ringmodv1.ClosedPort        // unreachable ports of members that are up
-	JoinError    func() error                          // why the node cannot reach its cluster, or nil
+	Keys         func() *ringmodv1.KeyStatus
+	Gateways     func() []*ringmodv1.GatewayReport // reports received from gateways
+	ClosedPorts  func() []*ringmodv1.ClosedPort    // unreachable ports of members that are up
+	JoinError    func() error                      // why the node cannot reach its cluster, or nil
 }
 
 // Copies reports the replication backlog. *copies.Keeper implements it.
@@ -204,6 +205,9 @@ func (l *Local) Report() *ringmodv1.MemberReport {
 	}
 	if l.Routes != nil {
 		r.Routes = l.Routes()
+	}
+	if l.Keys != nil {
+		r.Keys = l.Keys()
 	}
 	if l.Certificates != nil {
 		r.Certificates = l.Certificates()

@@ -46,12 +46,11 @@ func (s *seedReport) err() error {
 }
 
 func (r *rejoiner) publish(wanted []netip.AddrPort) {
-	isOwn := func(a netip.AddrPort) bool { return slices.Contains(r.own, a) }
-	s := &seedReport{resolved: true, addrs: r.seedAddrs, outcomes: make(map[netip.AddrPort]outcome), self: slices.ContainsFunc(r.seedAddrs, isOwn)}
+	s := &seedReport{resolved: true, addrs: r.seedAddrs, outcomes: make(map[netip.AddrPort]outcome), self: slices.ContainsFunc(r.seedAddrs, r.isOwn)}
 	if len(r.seeds.all) > 0 {
 		addrs := r.seeds.all[0].addrs
-		s.first = slices.ContainsFunc(addrs, isOwn) && !slices.ContainsFunc(addrs, func(a netip.AddrPort) bool {
-			return !isOwn(a) && a.Addr().Is4() == r.own[0].Addr().Is4()
+		s.first = slices.ContainsFunc(addrs, r.isOwn) && !slices.ContainsFunc(addrs, func(a netip.AddrPort) bool {
+			return !r.isOwn(a) && a.Addr().Is4() == r.advertise.Addr().Is4()
 		})
 	}
 	for _, addr := range slices.SortedFunc(slices.Values(wanted), netip.AddrPort.Compare) {

@@ -22,7 +22,7 @@ import (
 const (
 	gatewayReportTTL = time.Minute
 	maxGateways      = 1024
-	maxCertificates  = 8 // maximum number of certificates kept from one gateway report
+	maxCertificates  = 8 // maximum number of certificates, and of gossip keys, kept from one gateway report
 )
 
 type gatewayReports struct {
@@ -61,6 +61,12 @@ func (g *gatewayReports) add(r *ringmodv1.GatewayReport) bool {
 	}
 	if rules := r.GetRules(); rules != nil {
 		rules.Digest, rules.Error = wire.Line(rules.GetDigest()), wire.Line(rules.GetError())
+	}
+	if r.GetKeys() != nil {
+		r.Keys = &ringmodv1.KeyStatus{
+			GossipKeys:  r.GetKeys().GetGossipKeys()[:min(len(r.GetKeys().GetGossipKeys()), maxCertificates)],
+			ReloadError: wire.Line(r.GetKeys().GetReloadError()),
+		}
 	}
 	r.Certificates = r.Certificates[:min(len(r.Certificates), maxCertificates)]
 	key := gatewayKey{r.GetId(), r.GetHost(), r.GetAddress()}

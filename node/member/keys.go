@@ -3,75 +3,96 @@ package member
 import (
 	"bytes"
 	"context"
-	"encoding/base64"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/config/gossipkey"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// keyring keeps a memberlist.Keyring in sync with a key file.
+// keyring keeps a memberlist.Keyring in sync with the source of the keys.
 type keyring struct {
-	path string
+	load func() ([][]byte, error)
 	log  *slog.Logger
 	ring *memberlist.Keyring
 
-	mu      sync.Mutex // guards the text field and serializes changes to k.ring
-	text    []byte     // the file content that was last applied
-	lastErr string     // kept so that an error is logged only once; used only by refresh
+	mu      sync.Mutex // guards the fields below and serializes changes to k.ring
+	ids     []string   // identifies the keys that were last applied
+	failure string     // the error of the last periodic reload, or ""
 }
 
-func openKeyring(path string, log *slog.Logger) (*keyring, error) {
-	ring, err := memberlist.NewKeyring(nil, nil)
-	if err != nil {
+// openKeyring loads the keys that cfg configures. It returns nil if there are none.
+func openKeyring(cfg Config) (*keyring, error) {
+	k := &keyring{load: cfg.Keys, log: cfg.Logger}
+	if k.load == nil {
+		if cfg.KeyFile == "" {
+			return nil, nil //nolint:nilnil // gossip is not encrypted
+		}
+		k.load = func() ([][]byte, error) { return gossipkey.Read(cfg.KeyFile) }
+	}
+	var err error
+	if k.ring, err = memberlist.NewKeyring(nil, nil); err != nil {
 		return nil, err
 	}
-	k := &keyring{path: path, log: log, ring: ring}
 	return k, k.reload()
 }
 
+// KeyStatus identifies the gossip keys that are loaded.
+func (m *Membership) KeyStatus() *ringmodv1.KeyStatus {
+	if m.keys == nil {
+		return &ringmodv1.KeyStatus{}
+	}
+	m.keys.mu.Lock()
+	defer m.keys.mu.Unlock()
+	return &ringmodv1.KeyStatus{GossipKeys: m.keys.ids, ReloadError: m.keys.failure}
+}
+
+// refresh reloads the keys, and logs each new error once.
 func (k *keyring) refresh(ctx context.Context) {
-	before := k.primary()
 	err := k.reload()
+	k.mu.Lock()
+	defer k.mu.Unlock()
 	switch {
 	case err == nil:
-		k.lastErr = ""
-		if !bytes.Equal(before, k.primary()) {
-			k.log.InfoContext(ctx, "gossip key changed", "file", k.path)
-		}
-	case err.Error() != k.lastErr:
-		k.lastErr = err.Error()
+		k.failure = ""
+	case err.Error() != k.failure:
+		k.failure = err.Error()
 		k.log.ErrorContext(ctx, "failed to reload gossip keys, keeping the previous ones", "err", err)
 	}
 }
 
-func (k *keyring) primary() []byte { return k.ring.GetPrimaryKey() }
-
 func (k *keyring) reload() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	text, err := textfile.PEM.ReadFile(k.path)
+	keys, err := k.load()
 	if err != nil {
-		return fmt.Errorf("--gossip-key-file: %w", err)
+		return err
 	}
-	if k.text != nil && bytes.Equal(text, k.text) {
+	if len(keys) == 0 {
+		return errors.New("the list of gossip keys is empty")
+	}
+	var ids []string
+	for _, key := range keys {
+		if id := identity.Fingerprint(key); !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	if slices.Equal(ids, k.ids) {
 		return nil
-	}
-	keys, err := parseKeys(string(textfile.Decode(text)))
-	if err != nil {
-		return fmt.Errorf("--gossip-key-file: %s: %w", k.path, err)
 	}
 	if err := k.apply(keys); err != nil {
 		return fmt.Errorf("changing gossip keys: %w", err)
 	}
-	k.text = text
+	if k.ids != nil {
+		k.log.Info("gossip keys changed", "uses", ids[0], "trusts", ids)
+	}
+	k.ids = ids
 	return nil
 }
 
@@ -98,42 +119,4 @@ func (k *keyring) addAll(keys [][]byte) error {
 		}
 	}
 	return nil
-}
-
-func parseKeys(text string) ([][]byte, error) {
-	var keys [][]byte
-	n := 0
-	for line := range strings.Lines(text) {
-		n++
-		line = strings.Trim(line, "[], \t\n") // also accept the JSON lists of Consul and Serf keyrings
-		if line == "" || strings.HasPrefix(line, "#") {
-			continue
-		}
-		key, err := parseKey(textfile.Value(line))
-		if err != nil {
-			return nil, fmt.Errorf("line %d %w", n, err)
-		}
-		keys = append(keys, key)
-	}
-	if len(keys) == 0 {
-		return nil, errors.New("no key found: copy the file from another member, or run 'ringmod certs DIR' for a new cluster")
-	}
-	return keys, nil
-}
-
-// parseKey decodes a key in standard or URL-safe base64, with optional padding, or else in hex.
-func parseKey(text string) ([]byte, error) {
-	digits := strings.NewReplacer("-", "+", "_", "/").Replace(strings.TrimRight(text, "="))
-	key, base64Err := base64.RawStdEncoding.DecodeString(digits)
-	if base64Err == nil && memberlist.ValidateKey(key) == nil {
-		return key, nil
-	}
-	if fromHex, err := hex.DecodeString(text); err == nil && memberlist.ValidateKey(fromHex) == nil {
-		return fromHex, nil
-	}
-	problem := "is not base64"
-	if base64Err == nil {
-		problem = fmt.Sprintf("decodes to %d bytes, not 16, 24 or 32", len(key))
-	}
-	return nil, fmt.Errorf("%s: the key is corrupt or truncated; copy it from another member, because a new key would not match theirs", problem)
 }

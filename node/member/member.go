@@ -98,6 +98,8 @@ type Config struct {
 	// bytes in base64. The first key encrypts, and all of them decrypt. The file is reloaded when
 	// it changes. If empty, gossip is neither encrypted nor authenticated.
 	KeyFile string
+	// Keys, if set, supplies the keys in place of KeyFile. It is called every 5 s.
+	Keys func() ([][]byte, error)
 	// Seeds are the gossip addresses (host:port) to join. If empty, others must join this process.
 	Seeds []string
 	// Resolver resolves the host names in Seeds. If nil, net.DefaultResolver is used.
@@ -149,7 +151,7 @@ type Membership struct {
 
 	cfg       Config
 	advertise netip.AddrPort
-	keys      *keyring // nil without KeyFile
+	keys      *keyring // nil if gossip is not encrypted
 	rejoin    *rejoiner
 	fatal     chan error  // capacity 1; an error sent on it makes Run return
 	announce  work.Signal // notified when the metadata has changed and must be broadcast
@@ -193,10 +195,8 @@ func New(cfg Config) (*Membership, error) {
 		fatal: make(chan error, 1), announce: work.NewSignal(), joined: work.NewLatch(), stopped: work.NewLatch(),
 		updating: make(chanMutex, 1), leaving: make(chanMutex, 1), persister: persister{state: cfg.State, replicasFlag: cfg.Spec.Replicas, log: cfg.Logger},
 	}
-	if cfg.KeyFile != "" {
-		if m.keys, err = openKeyring(cfg.KeyFile, cfg.Logger); err != nil {
-			return nil, err
-		}
+	if m.keys, err = openKeyring(cfg); err != nil {
+		return nil, err
 	}
 	m.newView = func() (*ring.View, error) { return cfg.NewView(cfg.Spec, m.clone()) }
 	if err := m.build(context.Background()); err != nil {
@@ -276,7 +276,7 @@ func (m *Membership) Stats() Stats {
 	return s
 }
 
-// ReloadKeys reloads the key file, as Run does every 5 s. An invalid file changes nothing.
+// ReloadKeys reloads the gossip keys, as Run does every 5 s. An invalid file changes nothing.
 func (m *Membership) ReloadKeys() error {
 	if m.keys == nil {
 		return errors.New("no gossip key file is configured")

@@ -22,12 +22,12 @@ const (
 
 // rejoiner periodically tries to join the seeds and known members that do not appear to be alive.
 type rejoiner struct {
-	table    *table
-	seeds    *seeds
-	own      []netip.AddrPort
-	joins    atomic.Uint64
-	failures atomic.Uint64
-	report   atomic.Pointer[seedReport] // never nil
+	table             *table
+	seeds             *seeds
+	advertise, listen netip.AddrPort
+	joins             atomic.Uint64
+	failures          atomic.Uint64
+	report            atomic.Pointer[seedReport] // never nil
 
 	// The remaining fields are used only by the run method.
 	seedAddrs  []netip.AddrPort // the latest resolved addresses of the seeds
@@ -46,7 +46,7 @@ type attempt struct {
 func newRejoiner(m *Membership) (*rejoiner, error) {
 	seeds, err := newSeeds(m.cfg.Seeds, m.cfg.Resolver, m.log)
 	r := &rejoiner{
-		table: m.table, seeds: seeds, own: []netip.AddrPort{m.advertise, m.cfg.Transport.Addr()}, attempts: make(map[netip.AddrPort]attempt),
+		table: m.table, seeds: seeds, advertise: m.advertise, listen: m.cfg.Transport.Addr(), attempts: make(map[netip.AddrPort]attempt),
 	}
 	r.report.Store(&seedReport{})
 	return r, err
@@ -146,9 +146,15 @@ func (r *rejoiner) wanted(ctx context.Context) []netip.AddrPort {
 		r.savedAddrs = nil
 	}
 	all := slices.Concat(r.seedAddrs, r.table.downAddrs(), r.savedAddrs)
-	present := append(r.table.liveAddrs(), r.own...)
+	present := r.table.liveAddrs()
 	slices.SortFunc(all, netip.AddrPort.Compare)
-	return slices.DeleteFunc(slices.Compact(all), func(a netip.AddrPort) bool { return slices.Contains(present, a) })
+	return slices.DeleteFunc(slices.Compact(all), func(a netip.AddrPort) bool { return r.isOwn(a) || slices.Contains(present, a) })
+}
+
+// isOwn reports whether addr leads to this process. Loopback addresses matter for a process that
+// listens on all addresses, because many systems resolve their own host name to 127.0.1.1.
+func (r *rejoiner) isOwn(addr netip.AddrPort) bool {
+	return addr == r.advertise || addr == r.listen || r.listen.Addr().IsUnspecified() && addr.Addr().IsLoopback() && addr.Port() == r.listen.Port()
 }
 
 func (r *rejoiner) addSaved(saved []string) {

@@ -3,8 +3,11 @@ package reload
 import (
 	"bytes"
 	"context"
+	"errors"
+	"io/fs"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/config/textfile"
@@ -20,12 +23,23 @@ type Files struct {
 	Names []string
 	// WrapError adds context to an error from reading Names[i].
 	WrapError func(i int, err error) error
+	// Optional is the number of files at the end of Names that may be missing, with nil as content.
+	Optional int
 	// Apply receives the contents of the files, in the order of Names. If it returns an error, it
 	// must keep the previous contents in use.
 	Apply func(contents [][]byte) error
 
 	mu       sync.Mutex // held while Apply runs
 	contents [][]byte   // the contents that Apply last accepted
+	failure  atomic.Pointer[string]
+}
+
+// Failure returns the last error that Watch has passed on, or "" if a reload has since succeeded.
+func (f *Files) Failure() string {
+	if text := f.failure.Load(); text != nil {
+		return *text
+	}
+	return ""
 }
 
 // Reload applies the contents of the files if they have changed, and reports whether it did.
@@ -34,7 +48,8 @@ func (f *Files) Reload() (changed bool, err error) {
 	defer f.mu.Unlock()
 	contents := make([][]byte, len(f.Names))
 	for i, name := range f.Names {
-		if contents[i], err = textfile.PEM.ReadFile(name); err != nil {
+		contents[i], err = textfile.PEM.ReadFile(name)
+		if err != nil && (i < len(f.Names)-f.Optional || !errors.Is(err, fs.ErrNotExist)) {
 			return false, f.WrapError(i, err)
 		}
 	}
@@ -58,6 +73,7 @@ func (f *Files) Watch(ctx context.Context, notify func(changed bool, err error))
 		switch {
 		case err == nil:
 			lastErr = ""
+			f.failure.Store(nil)
 		case err.Error() != lastErr:
 			lastErr, count = err.Error(), 1
 		default:
@@ -65,6 +81,9 @@ func (f *Files) Watch(ctx context.Context, notify func(changed bool, err error))
 		}
 		if count != 2 {
 			err = nil
+		}
+		if err != nil {
+			f.failure.Store(new(lastErr))
 		}
 		notify(changed, err)
 	}

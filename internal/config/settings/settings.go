@@ -47,6 +47,24 @@ func Complete(flags *pflag.FlagSet, others []string, environ []string) (*Origins
 	return o, o.fromEnvironment(flags, others, environ, defaultPrefix)
 }
 
+// FromProfile sets the flags listed in use, if they are still unset, from a YAML file. Keys listed
+// in ignore have no effect, and any other key is an error.
+func (o *Origins) FromProfile(flags *pflag.FlagSet, use, ignore []string, file string) error {
+	subset := pflag.NewFlagSet("", pflag.ContinueOnError)
+	for _, name := range use {
+		subset.AddFlag(flags.Lookup(name))
+	}
+	if err := o.fromFile(subset, ignore, file); err != nil {
+		return fmt.Errorf("profile %s: %w", file, err)
+	}
+	return nil
+}
+
+// IsDefault reports whether a flag got its value from a variable such as RINGMOD_DEFAULT_HTTP_ADDR.
+func (o *Origins) IsDefault(flag string) bool {
+	return o.sources[flag] == variableName(defaultPrefix, flag)
+}
+
 // set assigns a non-empty value to f and records its source.
 func (o *Origins) set(f *pflag.Flag, text, source string) error {
 	if list, ok := f.Value.(pflag.SliceValue); ok {

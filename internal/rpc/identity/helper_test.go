@@ -81,7 +81,11 @@ func (ca *CA) forge(t testing.TB, edit func(*x509.Certificate), uris ...string) 
 	if edit != nil {
 		edit(template)
 	}
-	cert, key, err := ca.sign(template)
+	der, signer, err := ca.sign(template)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cert, key, err := encodePair(der, signer)
 	if err != nil {
 		t.Fatal(err)
 	}

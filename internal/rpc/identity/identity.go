@@ -12,18 +12,25 @@
 // them, with no empty label between dots. Host names and IP addresses in certificates are
 // ignored. A process that is both node and gateway has the role node.
 //
+// # Credentials
+//
+// A process either reads its certificate from files, or issues one to itself with a cluster key
+// (see package clusterkey) and renews it in memory. While a cluster moves from files to keys, it
+// has both, and the key decides which it presents.
+//
 // # Verification
 //
-// Both sides require TLS 1.3 and a certificate that chains to the CA file, is currently valid,
-// permits its use as client or server, and belongs to the same cluster. A client also checks
-// that the server is the member that it dialed, because anyone with the gossip key can forge
-// addresses. An operator is never a server.
+// Both sides require TLS 1.3 and a certificate that chains to a trusted root, is currently valid,
+// permits its use as client or server, and belongs to the same cluster. A certificate from a
+// cluster key must have the role of that key. A client also checks that the server is the member
+// that it dialed, because anyone with the gossip key can forge addresses. An operator is never a
+// server.
 //
 // # Reloading
 //
-// The files are reloaded every 5 s and apply to new connections. Invalid or mismatched files
-// leave the previous ones in use. To replace a CA, add the new one to every member's CA file,
-// replace the certificates, and then remove the old CA.
+// The files are reloaded every 5 s. Invalid or mismatched files leave the previous ones in use.
+// When its certificate changes, a process drains the connections that it opened with the previous
+// one. It closes a connection as soon as the peer's certificate would no longer be accepted.
 //
 // # Authorization
 //
@@ -37,17 +44,18 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 	"github.com/ringmod/ringmod/ring"
 )
 
 // Role determines which methods the holder of a certificate may call.
-type Role string
+type Role = clusterkey.Role
 
 // Values of Role.
 const (
-	Node     Role = "node"
-	Gateway  Role = "gateway"
-	Operator Role = "operator" // a person using the CLI
+	Node     = clusterkey.Node
+	Gateway  = clusterkey.Gateway
+	Operator = clusterkey.Operator // a person using the CLI
 )
 
 const (
@@ -125,4 +133,26 @@ func CheckFiles(cert, key, ca string) (given bool, err error) {
 		return false, errors.New("--peer-cert, --peer-key and --peer-ca must be set together")
 	}
 	return given, nil
+}
+
+// matches returns an error if i differs from the non-empty fields of want.
+func (i Identity) matches(want Identity) error {
+	switch {
+	case want.Cluster != "" && i.Cluster != want.Cluster:
+		return fmt.Errorf("%s belongs to cluster %s, not %s", i, i.Cluster, want.Cluster)
+	case want.Role != "" && i.Role != want.Role, want.ID != "" && i.ID != want.ID:
+		return fmt.Errorf("issued to %s, not %s", i, want.describe())
+	}
+	return nil
+}
+
+// describe is like String, but allows an empty role or ID.
+func (i Identity) describe() string {
+	switch {
+	case i.Role == "":
+		return i.ID
+	case i.ID == "":
+		return "a " + string(i.Role)
+	}
+	return i.String()
 }

@@ -91,13 +91,21 @@ func (ca *CA) PEM() (cert, key []byte, err error) { return encodePair(ca.cert.Ra
 // Issue creates a key and a certificate for both client and server authentication. It is valid for
 // a year, or until the CA expires if that is sooner.
 func (ca *CA) Issue(id Identity) (cert, key []byte, err error) {
-	if err := id.Check(); err != nil {
-		return nil, nil, err
-	}
 	now := time.Now()
 	end := now.Add(certLifetime)
 	if end.After(ca.cert.NotAfter) {
 		end = ca.cert.NotAfter
+	}
+	der, signer, err := ca.issue(id, now.Add(-backdate), end)
+	if err != nil {
+		return nil, nil, err
+	}
+	return encodePair(der, signer)
+}
+
+func (ca *CA) issue(id Identity, from, to time.Time) (der []byte, key crypto.Signer, err error) {
+	if err := id.Check(); err != nil {
+		return nil, nil, err
 	}
 	uri, err := url.Parse(id.URI())
 	if err != nil {
@@ -106,24 +114,20 @@ func (ca *CA) Issue(id Identity) (cert, key []byte, err error) {
 	return ca.sign(&x509.Certificate{
 		Subject:               pkix.Name{CommonName: id.String(), Organization: []string{id.Cluster}},
 		URIs:                  []*url.URL{uri},
-		NotBefore:             now.Add(-backdate),
-		NotAfter:              end,
+		NotBefore:             from,
+		NotAfter:              to,
 		KeyUsage:              x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		BasicConstraintsValid: true,
 	})
 }
 
-func (ca *CA) sign(template *x509.Certificate) (cert, key []byte, err error) {
-	signer, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
+func (ca *CA) sign(template *x509.Certificate) (der []byte, key crypto.Signer, err error) {
+	if key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
 		return nil, nil, err
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, ca.cert, signer.Public(), ca.key)
-	if err != nil {
-		return nil, nil, err
-	}
-	return encodePair(der, signer)
+	der, err = x509.CreateCertificate(rand.Reader, template, ca.cert, key.Public(), ca.key)
+	return der, key, err
 }
 
 func encodePair(der []byte, signer crypto.Signer) (cert, key []byte, err error) {

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/peer"
 
+	"github.com/ringmod/ringmod/internal/rpc/goaway"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -46,7 +47,7 @@ func (c *Credentials) transport(usage x509.ExtKeyUsage, want Identity) credentia
 	if c == nil {
 		return insecure.NewCredentials()
 	}
-	return &transport{c: c, TransportCredentials: credentials.NewTLS(&tls.Config{
+	return &transport{c: c, usage: usage, TransportCredentials: credentials.NewTLS(&tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		ClientAuth:             tls.RequireAnyClientCert, // VerifyConnection checks the certificate against the current CAs
 		InsecureSkipVerify:     true,                     // VerifyConnection checks the identity instead of a host name
@@ -64,7 +65,7 @@ func (c *Credentials) verify(s tls.ConnectionState, usage x509.ExtKeyUsage, want
 		return errors.New("the peer presented no certificate")
 	}
 	m := c.current.Load()
-	id, err := m.identify(s.PeerCertificates, usage)
+	id, _, err := m.trust.verify(s.PeerCertificates, usage)
 	if err == nil {
 		want.Cluster = m.self.Cluster
 		err = id.matches(want)
@@ -82,7 +83,8 @@ func (c *Credentials) verify(s tls.ConnectionState, usage x509.ExtKeyUsage, want
 type transport struct {
 	credentials.TransportCredentials
 
-	c *Credentials
+	c     *Credentials
+	usage x509.ExtKeyUsage // what the peer's certificate must permit
 }
 
 // authInfo makes the peer's identity available through a call's context.
@@ -106,38 +108,42 @@ func Caller(ctx context.Context) (Identity, bool) {
 // ServerHandshake runs the TLS handshake. It logs why a handshake fails, because TLS does not give
 // the client the reason.
 func (t *transport) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	own := t.c.fresh()
 	conn, info, err := t.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
 		t.c.logRejected(raw, err)
 		return nil, nil, err
 	}
-	return withIdentity(conn, info)
+	return t.accept(&connection{Conn: goaway.Server(conn), raw: raw, own: own.cert.Leaf}, info)
 }
 
 func (t *transport) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	own := t.c.fresh()
 	conn, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, raw)
 	if err != nil {
 		return nil, nil, err
 	}
-	return withIdentity(conn, info)
+	return t.accept(&connection{Conn: goaway.Client(conn), raw: raw, own: own.cert.Leaf}, info)
 }
 
 func (t *transport) Clone() credentials.TransportCredentials {
-	return &transport{TransportCredentials: t.TransportCredentials.Clone(), c: t.c}
+	return &transport{TransportCredentials: t.TransportCredentials.Clone(), c: t.c, usage: t.usage}
 }
 
-// withIdentity adds the peer's identity, which the handshake has verified, to info.
-func withIdentity(conn net.Conn, info credentials.AuthInfo) (net.Conn, credentials.AuthInfo, error) {
+// accept starts to track conn, and adds the peer's identity, which the handshake has verified, to info.
+func (t *transport) accept(conn *connection, info credentials.AuthInfo) (net.Conn, credentials.AuthInfo, error) {
 	tlsInfo, ok := info.(credentials.TLSInfo)
 	if !ok || len(tlsInfo.State.PeerCertificates) == 0 {
-		conn.Close()
+		conn.raw.Close()
 		return nil, nil, errors.New("the connection has no certificate")
 	}
 	id, err := Of(tlsInfo.State.PeerCertificates[0])
 	if err != nil {
-		conn.Close()
+		conn.raw.Close()
 		return nil, nil, err
 	}
+	conn.peer, conn.usage = tlsInfo.State.PeerCertificates, t.usage
+	t.c.conns.add(conn)
 	return conn, authInfo{tlsInfo, id}, nil
 }
 

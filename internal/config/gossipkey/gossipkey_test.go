@@ -1,10 +1,9 @@
-package member
+package gossipkey
 
 import (
 	"bytes"
 	"encoding/base64"
 	"encoding/hex"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -36,9 +35,9 @@ func TestGossipKeyFileAcceptsCommonFormats(t *testing.T) {
 		if err := os.WriteFile(path, []byte(saved), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		ring, err := openKeyring(path, slog.New(slog.DiscardHandler))
-		if err != nil || !bytes.Equal(ring.primary(), key) {
-			t.Errorf("%s: got %x, %v", name, ring.primary(), err)
+		keys, err := Read(path)
+		if err != nil || len(keys) != 1 || !bytes.Equal(keys[0], key) {
+			t.Errorf("%s: got %x, %v", name, keys, err)
 		}
 	}
 }
