@@ -35,7 +35,8 @@ func certsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "certs DIR",
 		Short: "Generate a CA, mTLS certificates and a gossip key",
-		Long: `Generate the files that secure a cluster, in DIR:
+		Long: `Generate certificate files for each member of a cluster, in DIR. For a new cluster, prefer
+'ringmod init', whose keys need no renewal.
 
   ca.pem, ca-key.pem             private CA
   node-n1.pem, node-n1-key.pem   certificate and key, one pair per member or operator
@@ -47,15 +48,14 @@ restart. Anyone who has ca-key.pem can impersonate any member, so do not store i
 cluster machines.
 
 --folders also creates a directory for each member (DIR/n1), with the file names that
-the systemd units expect. Copy its contents to /etc/ringmod on that member's machine.`,
+the systemd units expect. Copy its contents to /etc/ringmod on that member's machine.
+Directories that already exist are updated even without --folders.`,
 		Example: "  ringmod certs certs --node n1 --node n2 --node n3 --gateway g1 --operator me\n" +
 			"  ringmod certs certs --node n4\n" +
 			"  ringmod certs certs --node n1 --renew\n" +
 			"  ringmod certs certs --node n1 --node n2 --folders && scp certs/n1/* root@n1.example.com:/etc/ringmod/",
+		Args: requireDirectory,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) != 1 || args[0] == "" {
-				return settings.Usagef("specify one directory: ringmod certs DIR")
-			}
 			c.dir = args[0]
 			return c.generate(cmd.OutOrStdout())
 		},
@@ -112,11 +112,9 @@ func (c *certGenerator) generate(out io.Writer) error {
 			return fmt.Errorf("writing %s: %w", c.path(f.name), err)
 		}
 	}
-	if c.memberDirs {
-		for _, ident := range idents {
-			if err := c.writeMemberDir(ident); err != nil {
-				return err
-			}
+	for _, ident := range idents {
+		if err := c.writeMemberDir(ident); err != nil {
+			return err
 		}
 	}
 	c.report.Print(out, "")
@@ -132,16 +130,19 @@ func (c *certGenerator) generate(out io.Writer) error {
 }
 
 // writeMemberDir copies a member's files to DIR/ID, under the names that its systemd unit expects.
-// They are group-readable so that the service can read them in /etc/ringmod. Operators are skipped.
+// They are group-readable so that the service can read them in /etc/ringmod. Operators are skipped,
+// and without --folders so are members that have no such directory.
 func (c *certGenerator) writeMemberDir(ident identity.Identity) error {
-	if ident.Role == identity.Operator {
+	dir, role, verb := c.path(ident.ID), string(ident.Role), "updated"
+	if _, err := os.Stat(filepath.Join(dir, role+".pem")); err != nil {
+		verb = "created"
+	}
+	if ident.Role == identity.Operator || verb == "created" && !c.memberDirs {
 		return nil
 	}
-	dir := c.path(ident.ID)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	role := string(ident.Role)
 	files := [][2]string{{caFile, caFile}, {certFile(ident), role + ".pem"}, {keyFile(ident), role + "-key.pem"}}
 	if ident.Role == identity.Node {
 		files = append(files, [2]string{gossipFile, gossipFile})
@@ -155,7 +156,7 @@ func (c *certGenerator) writeMemberDir(ident identity.Identity) error {
 			return fmt.Errorf("writing %s: %w", filepath.Join(dir, names[1]), err)
 		}
 	}
-	c.addRow("created", ident.ID, "/etc/ringmod files for "+ident.String())
+	c.addRow(verb, ident.ID, "/etc/ringmod files for "+ident.String())
 	return nil
 }
 

@@ -25,6 +25,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv("IN_GUIDE") != "" {
 		main()
 	}
+	_ = os.Setenv("RINGMOD_PROFILE", "off") // the user's profile may name a real cluster
 	os.Exit(m.Run())
 }
 

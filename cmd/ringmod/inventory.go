@@ -15,9 +15,9 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
-const inventoryConnection = `The command queries --gateway or --addr if one is set, otherwise the first ringmod gateway
-in GOPROXY, otherwise the node on this machine. For a gateway, it takes the token from
---token-file, RINGMOD_TOKEN, your netrc file or GOAUTH.`
+const inventoryConnection = `The command queries --gateway or --addr if one is set, also in your profile, otherwise the
+first ringmod gateway in GOPROXY, otherwise the node on this machine. For a gateway, it
+takes the token from --token-file, RINGMOD_TOKEN, your netrc file or GOAUTH.`
 
 func bindInventory(cmd *cobra.Command, c *inventory.Client) *cobra.Command {
 	bindClient(cmd, &c.Client)
@@ -39,7 +39,7 @@ func bindInventory(cmd *cobra.Command, c *inventory.Client) *cobra.Command {
 		if c.JSON && c.CSV {
 			return settings.Usagef("use either --json or --csv")
 		}
-		c.UseNode = c.Gateway == "" && (flags.Changed("addr") || c.PeerCert != "")
+		c.UseNode = c.Gateway == "" && (flags.Changed("addr") || flags.Changed("cluster-key-file") || c.PeerCert != "")
 		return nil
 	}
 	return cmd

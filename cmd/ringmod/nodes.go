@@ -12,27 +12,6 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// bindClient adds c's flags to cmd, and a PreRunE that reads the environment and validates c.
-func bindClient(cmd *cobra.Command, c *admincmd.Client) *cobra.Command {
-	flags := cmd.Flags()
-	flags.SortFlags = false
-	flags.StringVar(&c.Addr, "addr", "127.0.0.1:8082", "gRPC `host:port` of any cluster member, or a comma-separated list; the first to respond is used")
-	flags.BoolVar(&c.JSON, "json", false, "print output as JSON")
-	flags.DurationVar(&c.Timeout, "timeout", 10*time.Second, "maximum time to wait for a response")
-	flags.Var(settings.Path(&c.PeerCert), "peer-cert", "mTLS certificate `file` of an operator or member; see 'ringmod certs'")
-	flags.Var(settings.Path(&c.PeerKey), "peer-key", "private key `file` for --peer-cert")
-	flags.Var(settings.Path(&c.PeerCA), "peer-ca", "CA certificate `file` for verifying members")
-	cmd.PreRunE = func(*cobra.Command, []string) error {
-		c.Out, c.ErrOut = cmd.OutOrStdout(), cmd.ErrOrStderr()
-		origins, err := completeFlags(cmd)
-		if err != nil {
-			return err
-		}
-		return origins.Explain(c.Check())
-	}
-	return cmd
-}
-
 func statusCommand() *cobra.Command {
 	c := &admincmd.Client{}
 	watch := false
@@ -51,7 +30,7 @@ Each problem is listed with its health code, its impact and the fix.
 Exit status: 1 if the cluster is failing or no member responds, 0 otherwise.`,
 		Example: "  ringmod status\n" +
 			"  ringmod status --watch --addr n1.example.com:8082,n2.example.com:8082\n" +
-			"  ringmod status --addr n1.example.com:8082 --peer-cert operator-me.pem --peer-key operator-me-key.pem --peer-ca ca.pem\n" +
+			"  ringmod status --addr n1.example.com --cluster-key-file operator.key\n" +
 			"  ringmod status --json | jq '.health.reasons[] | select(.verdict == \"HEALTH_VERDICT_FAILING\")'",
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {

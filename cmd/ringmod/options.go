@@ -66,30 +66,31 @@ func (o *options) bindAddrs(flags *pflag.FlagSet) {
 		flags.StringVar(&o.HTTPAddr, "http-addr", "127.0.0.1:8080", "listen `address` for the GOPROXY protocol, /healthz, /readyz and the web UI")
 	}
 	if o.Node {
-		flags.StringVar(&o.GRPCAddr, "grpc-addr", "127.0.0.1:8082", "listen `address` for gRPC requests from members and operators")
+		flags.StringVar(&o.GRPCAddr, "grpc-addr", "127.0.0.1:8082", "listen `address` for gRPC requests from members and operators; with a cluster key, the default is :8082")
 	}
 	flags.StringVar(&o.AdminAddr, "admin-addr", "127.0.0.1:8081", "listen `address` for /metrics, /debug/pprof, /healthz and /readyz")
 }
 
 func (o *options) bindMember(flags *pflag.FlagSet) {
-	flags.StringVar(&o.GossipAddr, "gossip-addr", "127.0.0.1:8083", "listen `address` for membership gossip (UDP and TCP)")
-	flags.StringVar(&o.AdvertiseAddr, "advertise-addr", "", "`IP` address that other members use to reach this one (default: the listen address)")
-	flags.Var(settings.Words(&o.Join), "join", "gossip `host:port` of a cluster member; DNS names are resolved on every attempt (repeatable)")
+	flags.StringVar(&o.GossipAddr, "gossip-addr", "127.0.0.1:8083", "listen `address` for membership gossip (UDP and TCP); with a cluster key, the default is :8083")
+	flags.StringVar(&o.AdvertiseAddr, "advertise-addr", "", "`IP` address that other members use to reach this one (default: the listen address, or with a cluster key the address of the route to --join)")
+	flags.Var(settings.Words(&o.Join), "join", "gossip `host:port` of a cluster member, or with a cluster key just the host of a node; DNS names are resolved on every attempt (repeatable)")
 	if o.Gateway && !o.Node {
 		flags.Var(settings.Words(&o.ViewFrom), "view-from", "gRPC `host:port` of a node to get the membership from instead of gossip; overrides --join (repeatable)")
 	}
 	flags.StringVar(&o.NodeID, "node-id", "", "unique `name` of this member (default: the name in its certificate, or else the host name, which a node saves in --data-dir)")
 	flags.StringVar(&o.Region, "region", "default", "`name` of the region this member is in")
 	flags.StringVar(&o.Zone, "zone", "", "`name` of the availability zone within the region")
+	flags.Var(settings.Path(&o.ClusterKeyFile), "cluster-key-file", "key `file` from 'ringmod init' (node.key or gateway.key), which enables mTLS and gossip encryption")
 	flags.Var(settings.Path(&o.GossipKeyFile), "gossip-key-file", "`file` of gossip encryption keys, the first of which encrypts; see 'ringmod certs'")
-	flags.Var(settings.Path(&o.PeerCert), "peer-cert", "mTLS certificate `file` of this member; see 'ringmod certs'")
+	flags.Var(settings.Path(&o.PeerCert), "peer-cert", "mTLS certificate `file` of this member, instead of a cluster key; see 'ringmod certs'")
 	flags.Var(settings.Path(&o.PeerKey), "peer-key", "private key `file` for --peer-cert")
 	flags.Var(settings.Path(&o.PeerCA), "peer-ca", "CA certificate `file` for verifying members and operators")
 	flags.BoolVar(&o.Insecure, "insecure", false, "allow non-loopback addresses without mTLS or a gossip key; peers are not authenticated")
 }
 
 func (o *options) bindRing(flags *pflag.FlagSet) {
-	flags.StringVar(&o.Cluster, "cluster", defaultCluster, "cluster `name`; members of other clusters are rejected")
+	flags.StringVar(&o.Cluster, "cluster", defaultCluster, "cluster `name`; members of other clusters are rejected; with a cluster key, the default is the key's")
 	flags.IntVar(&o.Replicas, "replicas", ring.DefaultSpec().Replicas, "replication factor per region, 1 to 5, capped at the number of nodes; the cluster uses the value of most nodes, until 'ringmod replicas' overrides it")
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"os/signal"
 	"runtime/debug"
@@ -48,8 +49,30 @@ func (o *options) read(cmd *cobra.Command) (err error) {
 	if err := o.defaultSumdb(cmd); err != nil {
 		return err
 	}
-	o.GossipPortFallback = o.Node && o.Gateway && !cmd.Flags().Changed("gossip-addr")
+	flags := cmd.Flags()
+	dropUnusedDefaults(flags, o.origins)
+	if o.ClusterKeyFile != "" {
+		o.useKeyDefaults(flags)
+	} else {
+		o.GossipPortFallback = o.Node && o.Gateway && !flags.Changed("gossip-addr")
+	}
 	return o.origins.Explain(o.Resolve())
+}
+
+// useKeyDefaults replaces the defaults that differ with a cluster key. The name of the cluster comes
+// from the key. The listeners for cluster traffic use all addresses, or the host of the one that is set.
+func (o *options) useKeyDefaults(flags *pflag.FlagSet) {
+	if !flags.Changed("cluster") {
+		o.Cluster = ""
+	}
+	switch grpc, gossip := flags.Changed("grpc-addr"), flags.Changed("gossip-addr"); {
+	case !grpc && !gossip:
+		o.GRPCAddr, o.GossipAddr = ":"+settings.GRPCPort, ":"+settings.GossipPort
+	case !grpc:
+		o.GRPCAddr = net.JoinHostPort(settings.Host(o.GossipAddr), settings.GRPCPort)
+	case !gossip:
+		o.GossipAddr = net.JoinHostPort(settings.Host(o.GRPCAddr), settings.GossipPort)
+	}
 }
 
 func (o *options) defaultSumdb(cmd *cobra.Command) error {
@@ -178,12 +201,13 @@ func nodeCommand() *cobra.Command {
 		Long: `Run a cache node, which stores its share of the cluster's modules in --data-dir and
 fetches missing modules from upstream.
 
-The first node of a cluster needs no --join. For every other node, set --join to the
-gossip address of at least one member.
+For a cluster on several machines, give every node the node.key from 'ringmod init' and
+the same --join, with the host names of a few nodes. The first node needs no --join.
 
 Stopping a node with SIGTERM does not rebalance data, because the cluster expects the
 node to return. To remove a node, use 'ringmod drain'.`,
-		Example: "  ringmod node --node-id n1\n" +
+		Example: "  ringmod node --cluster-key-file node.key --join n1.example.com,n2.example.com --region eu\n" +
+			"  ringmod node --node-id n1\n" +
 			"  ringmod node --node-id n2 --join 127.0.0.1:8083 --grpc-addr 127.0.0.1:8182 --gossip-addr 127.0.0.1:8183 \\\n" +
 			"      --admin-addr 127.0.0.1:8181 --data-dir /var/cache/ringmod-n2",
 	}, daemon.Roles{Node: true})
@@ -198,9 +222,9 @@ those in its own --region. Gateways store no modules, so you can run any number
 of them.
 Each saves the known nodes, purges and private patterns in --cache-dir.
 
-A gateway discovers the cluster by gossip (--join). If it must not have the gossip key,
-use --view-from to get the membership from a node instead.`,
-		Example: "  ringmod gateway --join 127.0.0.1:8083 --gossip-addr 127.0.0.1:0 --admin-addr 127.0.0.1:0\n" +
-			"  ringmod gateway --view-from node.example.com:8082 --region eu --peer-cert gw.pem --peer-key gw-key.pem --peer-ca ca.pem",
+With the gateway.key from 'ringmod init', a gateway gets the membership from the nodes in
+--join. Without a cluster key, --join uses gossip, and --view-from asks a node instead.`,
+		Example: "  ringmod gateway --cluster-key-file gateway.key --join n1.example.com,n2.example.com --region eu --http-addr :8080\n" +
+			"  ringmod gateway --join 127.0.0.1:8083 --gossip-addr 127.0.0.1:0 --admin-addr 127.0.0.1:0",
 	}, daemon.Roles{Gateway: true})
 }

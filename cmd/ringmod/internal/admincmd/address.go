@@ -12,22 +12,27 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-// Addrs splits c.Addr into its host:port addresses.
+// Addrs splits c.Addr, which Check must have accepted, into its host:port addresses.
 func (c *Client) Addrs() []string {
-	return strings.FieldsFunc(c.Addr, func(r rune) bool { return r == ',' || r == ' ' })
+	addrs, _ := ParseAddrs(c.Addr, c.ClusterKeyFile != "")
+	return addrs
 }
 
-func (c *Client) checkAddrs() error {
-	addrs := c.Addrs()
+// ParseAddrs splits the value of --addr into host:port addresses. With a cluster key, ports are optional.
+func ParseAddrs(list string, hasKey bool) ([]string, error) {
+	addrs := strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' || r == '\n' })
+	if hasKey {
+		addrs = settings.WithPort(addrs, settings.GRPCPort)
+	}
 	for _, addr := range addrs {
-		if _, _, err := net.SplitHostPort(addr); err != nil {
-			return settings.Usagef("--addr %q must be host:port", addr)
+		if _, port, err := net.SplitHostPort(addr); err != nil || strings.HasPrefix(port, "//") {
+			return nil, settings.Usagef("--addr %q must be host:port", addr)
 		}
 	}
 	if len(addrs) == 0 {
-		return settings.Usagef("--addr %q must be host:port", c.Addr)
+		return nil, settings.Usagef("--addr %q must be host:port", list)
 	}
-	return nil
+	return addrs, nil
 }
 
 // connect returns a lazy connection to the first member that responds. gRPC gives each address a

@@ -3,12 +3,17 @@ package admincmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"os"
+	"os/user"
+	"regexp"
+	"strings"
 	"sync/atomic"
 	"time"
 	"unicode"
@@ -26,12 +31,14 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // Client runs admin commands against a cluster through one of its members.
 type Client struct {
 	Addr                      string // gRPC host:port of a member, or a comma-separated list
-	PeerCert, PeerKey, PeerCA string // mTLS files; if empty, the connection is neither encrypted nor authenticated
+	ClusterKeyFile            string // key from 'ringmod init'
+	PeerCert, PeerKey, PeerCA string // mTLS files; without them or a key, the connection is neither encrypted nor authenticated
 	Timeout                   time.Duration
 	JSON                      bool // print results as JSON
 
@@ -41,7 +48,7 @@ type Client struct {
 
 // Check validates the client's settings and returns a usage error if one is invalid.
 func (c *Client) Check() error {
-	if err := c.checkAddrs(); err != nil {
+	if _, err := ParseAddrs(c.Addr, c.ClusterKeyFile != ""); err != nil {
 		return err
 	}
 	if c.Timeout <= 0 {
@@ -53,16 +60,39 @@ func (c *Client) Check() error {
 	return nil
 }
 
-// Credentials loads the mTLS files. If none are set, it returns nil, which selects plaintext.
+// HasCredentials reports whether a cluster key or a certificate is configured.
+func (c *Client) HasCredentials() bool { return c.ClusterKeyFile != "" || c.PeerCert != "" }
+
+// Credentials loads the cluster key or mTLS files. If none are set, it returns nil, which selects
+// plaintext.
 func (c *Client) Credentials() (*identity.Credentials, error) {
-	if c.PeerCert == "" {
+	if !c.HasCredentials() {
 		return nil, nil //nolint:nilnil // nil credentials are valid
 	}
-	creds, err := identity.Open(identity.Config{Cert: c.PeerCert, Key: c.PeerKey, CA: c.PeerCA})
-	if err != nil {
+	creds, err := identity.Open(identity.Config{
+		Cert: c.PeerCert, Key: c.PeerKey, CA: c.PeerCA, KeyFile: c.ClusterKeyFile,
+		DefaultID: func() (string, error) { return operatorName(), nil },
+	})
+	switch {
+	case err == nil:
+		return creds, nil
+	case c.ClusterKeyFile != "":
+		return nil, settings.Usagef("--cluster-key-file: %w", err)
+	default:
 		return nil, settings.Usagef("--peer-cert, --peer-key, --peer-ca: %w", err)
 	}
-	return creds, nil
+}
+
+var notInName = regexp.MustCompile(`[^A-Za-z0-9._-]+`)
+
+// operatorName returns the name under which nodes log the commands of a key's holder.
+func operatorName() string {
+	name := cmp.Or(os.Getenv("USER"), os.Getenv("USERNAME"))
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	name = strings.Trim(notInName.ReplaceAllString(name, "_"), "._-")
+	return cmp.Or(name[:min(len(name), ring.MaxIDLen)], "unknown")
 }
 
 // Conn is a gRPC connection to a member at one of the Client's addresses.
@@ -104,8 +134,14 @@ func (c *Conn) Explain(err error) error {
 	switch {
 	case dialErr != nil && *dialErr != nil:
 		return fmt.Errorf("cannot connect to %s: %w; set --addr to the gRPC address of a running node", addr, *dialErr)
-	case peerErr.Code == codes.Unavailable && c.client.PeerCert == "":
-		return fmt.Errorf("%s closed the connection; set --addr to the gRPC address of a running node, and --peer-cert, --peer-key and --peer-ca if the cluster uses mTLS", addr)
+	case peerErr.Code == codes.Unavailable && !c.client.HasCredentials():
+		return fmt.Errorf("%s closed the connection; set --addr to the gRPC address of a running node, and --cluster-key-file, "+
+			"or --peer-cert, --peer-key and --peer-ca, if the cluster uses mTLS", addr)
+	case peerErr.Code == codes.Unavailable && c.client.ClusterKeyFile != "":
+		return fmt.Errorf("cannot connect to %s with the key %s: %s; check that --addr is a node of the key's cluster, that the key is current "+
+			"and that the clock is right (for a cluster without keys, use --profile off)", addr, c.client.ClusterKeyFile, message)
+	case peerErr.Code == codes.PermissionDenied && c.client.ClusterKeyFile != "":
+		return fmt.Errorf("%s returned an error: %s; %s has the wrong role for this command, so use operator.key", addr, message, c.client.ClusterKeyFile)
 	case peerErr.Code == codes.Unavailable:
 		return fmt.Errorf("cannot connect to %s: %s; set --addr to the gRPC address of a running node", addr, message)
 	case peerErr.Code == codes.DeadlineExceeded:

@@ -19,9 +19,9 @@ func (s Shell) pick(sh, powerShell string) string {
 	return sh
 }
 
-// quote wraps text in single quotes if it contains a space or a common shell metacharacter. It does
+// Quote wraps text in single quotes if it contains a space or a common shell metacharacter. It does
 // not escape quotes in text.
-func (s Shell) quote(text string) string {
+func (s Shell) Quote(text string) string {
 	if strings.ContainsAny(text, s.pick(" |*?[&;$", " |*?[&;$,(){}@#")) {
 		return "'" + text + "'"
 	}
@@ -47,7 +47,7 @@ func (s Shell) GoEnv(settings ...string) string { return "go env -w " + s.quoteA
 func (s Shell) quoteAll(all []string) string {
 	quoted := make([]string, len(all))
 	for i, word := range all {
-		quoted[i] = s.quote(word)
+		quoted[i] = s.Quote(word)
 	}
 	return strings.Join(quoted, " ")
 }

@@ -1,0 +1,68 @@
+package admincmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/textfmt"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// CheckRotation returns an error unless every member is known to be at the same step as key.
+func (c *Client) CheckRotation(ctx context.Context, key *clusterkey.Key) error {
+	r, err := c.status(ctx)
+	if err != nil {
+		return err
+	}
+	return checkRotation(r.GetRotations(), key)
+}
+
+func checkRotation(rotations []*ringmodv1.Rotation, key *clusterkey.Key) error {
+	var behind, unknown []string
+	checked := false
+	for _, r := range rotations {
+		if r.GetKind() == health.KindGossipKey {
+			continue
+		}
+		checked, unknown = true, append(unknown, r.GetUnknown()...)
+		for _, g := range r.GetGroups() {
+			if !isAtStep(g, key) {
+				behind = append(behind, g.GetMembers()...)
+			}
+		}
+	}
+	var problems []string
+	if len(behind) > 0 {
+		problems = append(problems, "the current key file is not loaded on "+Sanitize(textfmt.List(behind))+": copy it there, and allow 20 seconds")
+	}
+	if len(unknown) > 0 {
+		problems = append(problems, "no keys are reported by "+Sanitize(textfmt.List(unknown))+": start or upgrade those members, or remove them with 'ringmod forget'")
+	}
+	if !checked {
+		problems = append(problems, "the cluster reports no keys: upgrade its members")
+	}
+	if len(problems) > 0 {
+		return fmt.Errorf("%w: %s", ErrRotationUnsafe, strings.Join(problems, "; "))
+	}
+	return nil
+}
+
+// ErrRotationUnsafe is returned by CheckRotation if the next step could cut a member off.
+var ErrRotationUnsafe = errors.New("the next step is not safe")
+
+// isAtStep reports whether the members in g use and trust the same generations as key.
+func isAtStep(g *ringmodv1.RotationGroup, key *clusterkey.Key) bool {
+	oldest, newest := uint32(key.Generations[0].Number), identity.Fingerprint(key.Newest().Root.Raw)
+	trusts := func(match func(*ringmodv1.RotationKey) bool) bool { return slices.ContainsFunc(g.GetTrusts(), match) }
+	return g.GetUses().GetGeneration() == uint32(key.Active.Number) &&
+		trusts(func(k *ringmodv1.RotationKey) bool { return k.GetId() == newest }) &&
+		!trusts(func(k *ringmodv1.RotationKey) bool {
+			return k.GetId() != newest && (key.Step() == clusterkey.Settled || k.GetGeneration() != oldest)
+		})
+}

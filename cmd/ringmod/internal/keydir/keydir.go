@@ -1,0 +1,86 @@
+// Package keydir reads and writes the directory that holds a cluster's key files.
+package keydir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
+	"github.com/ringmod/ringmod/internal/sysfile"
+)
+
+// The files must change together, because a new generation cannot be derived from a part of it. They
+// are first written with stagedSuffix, and then renamed. The node's file comes first both times, so
+// a write is committed once other staged files exist without it.
+const stagedSuffix = ".next"
+
+// ErrEmpty is returned by Read for a directory without key files.
+var ErrEmpty = errors.New("contains no cluster keys: use the directory that 'ringmod init' created")
+
+// Path returns the name of a role's key file.
+func Path(dir string, role clusterkey.Role) string { return filepath.Join(dir, string(role)+".key") }
+
+// Read returns the keys in dir, after completing a Write that was interrupted.
+func Read(dir string) (clusterkey.Set, error) {
+	if _, err := os.Stat(Path(dir, clusterkey.Node) + stagedSuffix); errors.Is(err, fs.ErrNotExist) {
+		if err := commit(dir); err != nil {
+			return nil, err
+		}
+	}
+	set := make(clusterkey.Set)
+	for _, role := range clusterkey.Roles() {
+		key, err := clusterkey.Read(Path(dir, role))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		set[role] = key
+	}
+	if len(set) == 0 {
+		return nil, fmt.Errorf("%s %w", dir, ErrEmpty)
+	}
+	if err := set.Check(); err != nil {
+		return nil, fmt.Errorf("%s: %w: restore the file from a backup, or from a machine that uses it", dir, err)
+	}
+	return set, nil
+}
+
+// Write replaces the key files in dir, and creates dir if necessary.
+func Write(dir string, set clusterkey.Set) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	// scp preserves the mode, and a service reads the copy through its group.
+	mode := fs.FileMode(0o640)
+	if info, err := os.Stat(dir); err != nil || info.Mode()&0o010 != 0 { // the group can reach the files here
+		mode = 0o600
+	}
+	for _, role := range clusterkey.Roles() {
+		text, err := set[role].Encode()
+		if err == nil {
+			err = sysfile.WriteAtomic(Path(dir, role)+stagedSuffix, text, mode)
+		}
+		if err != nil {
+			return fmt.Errorf("writing %s: %w", Path(dir, role), err)
+		}
+	}
+	return commit(dir)
+}
+
+func commit(dir string) error {
+	for _, role := range clusterkey.Roles() {
+		name := Path(dir, role)
+		if _, err := os.Stat(name + stagedSuffix); err != nil {
+			continue
+		}
+		if err := os.Rename(name+stagedSuffix, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
