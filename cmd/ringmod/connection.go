@@ -58,7 +58,7 @@ func bindConnection(cmd *cobra.Command, c *admincmd.Client) (read func(override 
 func dropUnusedDefaults(flags *pflag.FlagSet, origins *settings.Origins) {
 	absent := func(name string) bool {
 		file := flags.Lookup(name).Value.String()
-		return file == "" || origins.IsDefault(name) && !exists(file)
+		return file == "" || origins.IsDefault(name) && !mayExist(file)
 	}
 	drop := func(names ...string) {
 		for _, name := range names {
@@ -80,7 +80,8 @@ func dropUnusedDefaults(flags *pflag.FlagSet, origins *settings.Origins) {
 	}
 }
 
-func exists(file string) bool {
+// mayExist returns false only if file is known to be missing.
+func mayExist(file string) bool {
 	_, err := os.Stat(file)
 	return !errors.Is(err, fs.ErrNotExist)
 }
@@ -142,7 +143,7 @@ func saveProfile(report *admincmd.Table, addrs []string, keyFile string) (bool, 
 	if err != nil {
 		return false, err
 	}
-	if exists(file) {
+	if mayExist(file) {
 		old, err := os.ReadFile(file)
 		same, description := err == nil && string(old) == string(text), "your profile, for admin commands"
 		if !same {

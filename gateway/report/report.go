@@ -144,7 +144,7 @@ func (r *Reporter) send(ctx context.Context) bool {
 	if err == nil {
 		r.lastNode = id
 	}
-	return len(nodes) > 0
+	return len(nodes) > 0 && req.GetReport().GetNodes() > 0
 }
 
 // choose returns the usable nodes: the one that received the last report, then those of the local

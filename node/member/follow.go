@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -152,6 +153,8 @@ func (f *Follower) attempt(ctx context.Context, r *race, c candidate, t *followA
 	followed, err := f.follow(ctx, r, c)
 	switch {
 	case ctx.Err() != nil, errors.Is(err, errLostRace):
+	case errors.Is(err, errDrained):
+		t.err = ""
 	case followed:
 		t.err = ""
 		f.log.WarnContext(ctx, "lost connection to the followed member", "addr", c.addr, "err", err)
@@ -209,6 +212,8 @@ func (f *Follower) follow(ctx context.Context, r *race, c candidate) (followed b
 		return false, err
 	}
 	defer func() { _ = conn.Close() }() // Close fails only if the connection is already closed
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	ws := watchState{started: time.Now()}
 	err = Watch(ctx, conn, f.cfg.Self, func(msg *ringmodv1.WatchViewResponse) error {
 		apply := func() error { return f.applyMessage(&ws, msg) }
@@ -226,10 +231,24 @@ func (f *Follower) follow(ctx context.Context, r *race, c candidate) (followed b
 			followed = true
 			f.log.InfoContext(ctx, "following a member", "addr", c.addr)
 			f.markJoined(ctx)
+			go cancelIfDrained(ctx, conn, cancel)
 		}
 		return nil
 	})
+	if errors.Is(context.Cause(ctx), errDrained) {
+		err = errDrained
+	}
 	return followed, err
+}
+
+var errDrained = errors.New("the connection is being drained")
+
+// cancelIfDrained ends a watch that outlives the readiness of its connection. Such a connection is
+// being drained after a change of certificate, and would later be closed as if it had failed.
+func cancelIfDrained(ctx context.Context, conn *grpc.ClientConn, cancel context.CancelCauseFunc) {
+	if conn.WaitForStateChange(ctx, connectivity.Ready) && work.Sleep(ctx, time.Second) == nil {
+		cancel(errDrained)
+	}
 }
 
 // markJoined publishes the first view before it closes Joined, so that waiters see that view.

@@ -96,14 +96,14 @@ func (ca *CA) Issue(id Identity) (cert, key []byte, err error) {
 	if end.After(ca.cert.NotAfter) {
 		end = ca.cert.NotAfter
 	}
-	der, signer, err := ca.issue(id, now.Add(-backdate), end)
+	der, signer, err := ca.certify(id, now.Add(-backdate), end)
 	if err != nil {
 		return nil, nil, err
 	}
 	return encodePair(der, signer)
 }
 
-func (ca *CA) issue(id Identity, from, to time.Time) (der []byte, key crypto.Signer, err error) {
+func (ca *CA) certify(id Identity, from, to time.Time) (der []byte, key crypto.Signer, err error) {
 	if err := id.Check(); err != nil {
 		return nil, nil, err
 	}

@@ -46,7 +46,7 @@ func (m *material) needsRenewal() bool {
 // issue gives m a new certificate from the active generation of its key.
 func (m *material) issue(lifetime time.Duration) error {
 	g, from := m.key.Active, time.Now().Add(-lifetime/3)
-	der, signer, err := (&CA{cert: g.Issuer, key: g.Signer}).issue(m.self, from, from.Add(lifetime))
+	der, signer, err := (&CA{cert: g.Issuer, key: g.Signer}).certify(m.self, from, from.Add(lifetime))
 	if err != nil {
 		return err
 	}

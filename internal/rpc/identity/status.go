@@ -67,7 +67,8 @@ func (c *Credentials) Status() []*ringmodv1.CertificateStatus {
 	all := []*ringmodv1.CertificateStatus{own}
 	for _, root := range append([]*x509.Certificate{ownRoot}, others[:min(len(others), maxAuthorities-1)]...) {
 		s := &ringmodv1.CertificateStatus{
-			Use: "authority", File: c.cfg.CA, NotAfter: timestamppb.New(root.NotAfter), Id: Fingerprint(root.Raw), InUse: root == ownRoot,
+			Use: "authority", File: c.cfg.CA, Id: Fingerprint(root.Raw), InUse: root == ownRoot,
+			NotBefore: timestamppb.New(root.NotBefore), NotAfter: timestamppb.New(root.NotAfter),
 		}
 		if g := m.trust.generation(root); g != nil {
 			s.File, s.Generation = c.cfg.KeyFile, uint32(g.Number)
