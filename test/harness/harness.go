@@ -68,7 +68,8 @@ func Dev(t testing.TB, tmp string, flags ...string) *Process {
 
 // Run executes a ringmod command that is expected to exit, and returns its exit status and output.
 // The serve, node and gateway commands default to free ports and a temporary data directory, so
-// that they fail for the expected reason even if another ringmod is running.
+// that they fail for the expected reason even if another ringmod is running. The user's profile is
+// disabled, unless env sets RINGMOD_PROFILE.
 func Run(t testing.TB, env []string, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
 	if len(args) > 0 && slices.Contains([]string{"serve", "node", "gateway"}, args[0]) {
@@ -106,7 +107,7 @@ func (p *Process) Command(ctx context.Context, args ...string) (status int, text
 
 func run(ctx context.Context, binary string, host Host, env, args []string) (status int, stdout, stderr string, err error) {
 	cmd := exec.CommandContext(ctx, binary, args...)
-	cmd.Env = append(os.Environ(), env...)
+	cmd.Env = slices.Concat(os.Environ(), []string{"RINGMOD_PROFILE=off"}, env)
 	var out, errOut strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &errOut
 	if err = startCommand(cmd, host); err == nil {

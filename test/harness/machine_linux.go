@@ -53,7 +53,9 @@ exec setpriv --pdeathsig KILL --reuid "$user" --regid "$user" --init-groups $(va
 func NewMachine(t testing.TB, name string, host Host, files map[string]string, env ...string) *Machine {
 	t.Helper()
 	m := &Machine{Host: host, Dir: t.TempDir(), Units: map[string]*Process{}, t: t, name: name, root: t.TempDir()}
-	m.env = append([]string{"MACHINE=" + name, "ROOT=" + m.root, "HOME=" + m.root, "XDG_CACHE_HOME=", "GOPROXY=", "GOCACHE=" + buildCache(t)}, env...)
+	m.env = append([]string{
+		"MACHINE=" + name, "ROOT=" + m.root, "HOME=" + m.root, "XDG_CACHE_HOME=", "XDG_CONFIG_HOME=", "RINGMOD_PROFILE=", "GOPROXY=", "GOCACHE=" + buildCache(t),
+	}, env...)
 	if out, err := exec.CommandContext(t.Context(), "cp", "-a", "/etc", m.root).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
