@@ -20,6 +20,7 @@ var arguments = map[string][]string{ //nolint:gochecknoglobals // never modified
 	"forget": {"n3", "--force"}, "import": {os.DevNull}, "purge": {"example.com/b@v1.0.0"}, "refresh": {"example.com/a"}, "scrub": {}, "status": {},
 	"publish": {os.DevNull, published + "@v1.0.0"}, "warm": {"example.com/a@v1.0.0"},
 	"list": {}, "replicas": {}, "rules": {"check", "example.com/a@v1.0.0"}, "uses": {"example.com/a"}, "vuln": {},
+	"rotate": {os.DevNull},
 }
 
 // option is a flag as described in a command's help.
@@ -158,10 +159,10 @@ func TestReleasedEnvironmentVariablesAreStillRecognized(t *testing.T) {
 	defer unresponsive.Close() // a command that connects to this listener gets no response
 	for command, options := range helpOf(t, released(t)) {
 		args := append([]string{command}, arguments[command]...)
-		if _, hasAddr := options["addr"]; hasAddr {
+		if _, hasAddr := options["addr"]; hasAddr && command != "init" {
 			args = append(args, "--addr", unresponsive.Addr().String(), "--timeout", "1s")
 		} else if _, configured := options["config"]; !configured {
-			continue // skip commands without --addr or --config, such as certs and version
+			continue // commands such as certs, init and version read no variables
 		}
 		var env []string
 		old, now := names{}, names{}
