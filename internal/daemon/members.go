@@ -46,6 +46,7 @@ func (b *base) openMembership(ctx context.Context) (err error) {
 			From:        b.ViewFrom,
 			Saved:       b.state.SavedNodes(),
 			Credentials: b.creds.Client,
+			Dial:        b.machine.Dial,
 			OnMessage:   b.follower.OnMessage,
 			Self:        b.ID,
 			Logger:      b.log,
