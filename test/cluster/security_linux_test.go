@@ -39,17 +39,6 @@ func TestClusterServesModulesWithMutualTLS(t *testing.T) {
 	systest.WantFetchedOnce(t, c, fake, objects)
 }
 
-// makeCerts returns a directory with a CA, a gossip key and certificates for n1, n2, g1 and g2.
-func makeCerts(t *testing.T) string {
-	t.Helper()
-	dir := filepath.Join(t.TempDir(), "certs")
-	status, _, stderr := harness.Run(t, nil, "certs", dir, "--cluster", "safe", "--node", "n1", "--node", "n2", "--gateway", "g1", "--gateway", "g2")
-	if status != 0 {
-		t.Fatalf("ringmod certs exited with status %d: %s", status, stderr)
-	}
-	return dir
-}
-
 func TestMemberExitsIfItsCertificateDoesNotMatchItsIDOrRole(t *testing.T) {
 	t.Parallel()
 	certs := makeCerts(t)
