@@ -3,6 +3,7 @@ package daemon
 import (
 	"runtime"
 
+	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/ring"
@@ -12,9 +13,9 @@ func (b *base) collectMetrics(emit promutil.Emit) {
 	emit("ringmod_build_info", "Always 1. Labels give the ringmod version and the Go version that built it.",
 		1, "version", "goversion", Version(), runtime.Version())
 	emit("ringmod_process_info", "Always 1. Labels give the member ID and its region.", 1, "node", "region", b.ID, b.Region)
-	for _, c := range b.certificates() {
+	for _, c := range health.MonitoredCertificates(b.certificates()) {
 		emit("ringmod_certificate_expiry_timestamp_seconds",
-			"Expiry time of a loaded certificate in Unix seconds, by use: member (--peer-cert), authority (--peer-ca), https (--tls-cert).",
+			"Expiry time of a loaded certificate in Unix seconds, by use: member (--peer-cert), authority (the CA or cluster key in use), https (--tls-cert).",
 			float64(c.GetNotAfter().GetSeconds()), "use", c.GetUse())
 	}
 	for _, r := range admin.Regions(b.members.View(), b.members.Up) {

@@ -3,11 +3,15 @@ package daemon
 import (
 	"log/slog"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 )
 
 func TestGaugesAndCountersAreExportedBeforeTheFirstRequest(t *testing.T) {
@@ -44,6 +48,43 @@ func TestGaugesAndCountersAreExportedBeforeTheFirstRequest(t *testing.T) {
 		if len(found) != 1 || got[found[0]] != want {
 			t.Errorf("%s: got %v %v, want %v", name, found, got[name], want)
 		}
+	}
+}
+
+func TestOnlyTheGenerationInUseHasAnExpiryMetricDuringARotation(t *testing.T) {
+	t.Parallel()
+	keys, err := clusterkey.New("test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if keys, err = keys.Rotate(); err != nil {
+		t.Fatal(err)
+	}
+	text, err := keys[clusterkey.Node].Encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	o := &Options{
+		Roles: Roles{Node: true}, Bootstrap: true, Cluster: "test", NodeID: "n1", Region: "berlin", Weight: 1, Replicas: 2, Durability: 1,
+		GRPCAddr: "127.0.0.1:0", AdminAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0", ClusterKeyFile: filepath.Join(t.TempDir(), "node.key"),
+		DataDir: t.TempDir(), Offline: true, Upstream: "off", HostRate: 1, HostRequests: 1,
+	}
+	if err := os.WriteFile(o.ClusterKeyFile, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := o.Check(); err != nil {
+		t.Fatal(err)
+	}
+	p, err := New(t.Context(), o, Machine{}, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	const name = "ringmod_certificate_expiry_timestamp_seconds"
+	got := gather(t, p.Metrics)
+	maps.DeleteFunc(got, func(series string, _ float64) bool { return !strings.HasPrefix(series, name) })
+	if want := map[string]float64{name + `{use="authority"}`: float64(keys[clusterkey.Node].Active.Root.NotAfter.Unix())}; !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 

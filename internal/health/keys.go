@@ -39,6 +39,14 @@ func isClusterKey(cert *ringmodv1.CertificateStatus) bool {
 	return cert.GetUse() == "authority" && cert.GetGeneration() > 0
 }
 
+// MonitoredCertificates returns those of a process's certificates whose expiry needs an operator's
+// attention. It omits a self-issued certificate, and authorities that are known not to be in use.
+func MonitoredCertificates(certs []*ringmodv1.CertificateStatus) []*ringmodv1.CertificateStatus {
+	return slices.DeleteFunc(slices.Clone(certs), func(cert *ringmodv1.CertificateStatus) bool {
+		return cert.GetUse() == "authority" && cert.GetId() != "" && !cert.GetInUse() || isSelfIssued(cert, certs)
+	})
+}
+
 // isSelfIssued reports whether a process issued cert, one of its certs, from its cluster key.
 func isSelfIssued(cert *ringmodv1.CertificateStatus, certs []*ringmodv1.CertificateStatus) bool {
 	return cert.GetUse() == "member" && slices.ContainsFunc(certs, func(key *ringmodv1.CertificateStatus) bool {

@@ -146,16 +146,12 @@ func withExpiry(w placeholders, n int, expired bool, when string) placeholders {
 	return w
 }
 
-// allCerts returns the certificates of all members and gateways, except for self-issued ones and
-// authorities that are not in use. Older releases do not say which CA in a file is in use, so the
-// last to expire is assumed.
+// allCerts returns the monitored certificates of all members and gateways. Older releases do not
+// say which CA in a file is in use, so the last to expire is assumed.
 func (c *cluster) allCerts() []memberCert {
 	var all []memberCert
 	add := func(id string, certs []*ringmodv1.CertificateStatus) {
-		for _, t := range certs {
-			if t.GetUse() == "authority" && t.GetId() != "" && !t.GetInUse() || isSelfIssued(t, certs) {
-				continue
-			}
+		for _, t := range MonitoredCertificates(certs) {
 			i := slices.IndexFunc(all, func(h memberCert) bool {
 				return t.GetUse() == "authority" && h.id == id && h.GetUse() == t.GetUse() && h.GetFile() == t.GetFile()
 			})

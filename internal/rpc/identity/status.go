@@ -73,7 +73,8 @@ func (c *Credentials) Status() []*ringmodv1.CertificateStatus {
 		if g := m.trust.generation(root); g != nil {
 			s.File, s.Generation = c.cfg.KeyFile, uint32(g.Number)
 		} else if m.key != nil {
-			s.Generation = uint32(m.key.Generations[0].Number)
+			// The lifetime keeps a short-lived CA from being reported as a cluster key in its last year.
+			s.Generation, s.NotBefore = uint32(m.key.Generations[0].Number), timestamppb.New(root.NotBefore)
 		}
 		all = append(all, s)
 	}
