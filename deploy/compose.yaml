@@ -3,60 +3,70 @@
 #   docker compose -f deploy/compose.yaml up
 #   go env -w GOPROXY=http://127.0.0.1:8080
 #   docker compose -f deploy/compose.yaml exec n1 ringmod status
+#   docker compose -f deploy/compose.yaml run --rm operator replicas 3
 #
 # To use another upstream, run GOPROXY=https://mirror.example.com docker compose up.
-# mTLS is off, so do not expose the nodes outside this network. Alerts are at http://127.0.0.1:9090/alerts.
+# Alerts are at http://127.0.0.1:9090/alerts.
 
 name: ringmod
 
-x-ringmod: &ringmod
-  image: ghcr.io/ringmod/ringmod-direct
+x-member: &member
+  image: &image ghcr.io/ringmod/ringmod-direct
   user: "65534:65534"
+  depends_on: {init: {condition: service_completed_successfully}}
   restart: unless-stopped
   stop_grace_period: 45s # downloads have 30 s to finish
 
 x-node: &node
-  <<: *ringmod
-  command:
-    - node
-    - --insecure
-    - --join=n1:8083
-    - --join=n2:8083
-    - --join=n3:8083
-    - --admin-addr=:8081
-    - --data-dir=/var/lib/ringmod
+  <<: *member
+  environment: {GOPROXY: "${GOPROXY:-}", RINGMOD_CLUSTER_KEY_FILE: /etc/ringmod/node.key}
+  command: [node, --join=n1, --join=n2, --join=n3, "--admin-addr=:8081", --data-dir=/var/lib/ringmod]
 
 services:
+  # Creates the cluster keys unless they exist, and gives each role a volume with only its own key.
+  init:
+    image: *image
+    build: {context: .., dockerfile: deploy/compose.Containerfile} # builds the shared image if it cannot be pulled
+    user: "0:65534" # new volumes belong to root, and members read the copies through the group
+    network_mode: none
+    entrypoint: [/bin/sh, -ec]
+    command:
+      - |
+        ringmod init /var/lib/keys
+        umask 027
+        for role in node gateway; do # the image has no cp
+          while read -r line; do printf '%s\n' "$$line"; done </var/lib/keys/$$role.key >/var/lib/$$role-key/$$role.key
+        done
+    volumes: ["keys:/var/lib/keys", "node-key:/var/lib/node-key", "gateway-key:/var/lib/gateway-key"]
+
   n1:
     <<: *node
-    build: {context: .., dockerfile: deploy/compose.Containerfile} # builds the shared image if it cannot be pulled
     hostname: n1
-    environment: {GOPROXY: "${GOPROXY:-}", RINGMOD_GRPC_ADDR: "n1:8082", RINGMOD_GOSSIP_ADDR: "n1:8083", RINGMOD_ADDR: "n1:8082"}
-    volumes: ["n1:/var/lib/ringmod"]
+    volumes: ["n1:/var/lib/ringmod", "node-key:/etc/ringmod:ro"]
   n2:
     <<: *node
     hostname: n2
-    environment: {GOPROXY: "${GOPROXY:-}", RINGMOD_GRPC_ADDR: "n2:8082", RINGMOD_GOSSIP_ADDR: "n2:8083", RINGMOD_ADDR: "n2:8082"}
-    volumes: ["n2:/var/lib/ringmod"]
+    volumes: ["n2:/var/lib/ringmod", "node-key:/etc/ringmod:ro"]
   n3:
     <<: *node
     hostname: n3
-    environment: {GOPROXY: "${GOPROXY:-}", RINGMOD_GRPC_ADDR: "n3:8082", RINGMOD_GOSSIP_ADDR: "n3:8083", RINGMOD_ADDR: "n3:8082"}
-    volumes: ["n3:/var/lib/ringmod"]
+    volumes: ["n3:/var/lib/ringmod", "node-key:/etc/ringmod:ro"]
 
   gateway:
-    <<: *ringmod
-    environment: {GOPROXY: "${GOPROXY:-}"}
-    command:
-      - gateway
-      - --view-from=n1:8082
-      - --view-from=n2:8082
-      - --view-from=n3:8082
-      - --http-addr=:8080
-      - --admin-addr=:8081
-      - --cache-dir=/var/lib/ringmod
-    volumes: ["gateway:/var/lib/ringmod"]
+    <<: *member
+    environment: {GOPROXY: "${GOPROXY:-}", RINGMOD_CLUSTER_KEY_FILE: /etc/ringmod/gateway.key}
+    command: [gateway, --join=n1, --join=n2, --join=n3, "--http-addr=:8080", "--admin-addr=:8081", --cache-dir=/var/lib/ringmod]
+    volumes: ["gateway:/var/lib/ringmod", "gateway-key:/etc/ringmod:ro"]
     ports: ["127.0.0.1:8080:8080"]
+
+  # Runs admin commands. The profile keeps "up" from starting it.
+  operator:
+    image: *image
+    profiles: [operator]
+    user: "0:65534"
+    environment: {RINGMOD_ADDR: "n1,n2,n3", RINGMOD_CLUSTER_KEY_FILE: /var/lib/keys/operator.key}
+    command: [status]
+    volumes: ["keys:/var/lib/keys"]
 
   prometheus:
     image: prom/prometheus
@@ -65,4 +75,4 @@ services:
       - prometheus:/prometheus
     ports: ["127.0.0.1:9090:9090"]
 
-volumes: {n1: {}, n2: {}, n3: {}, gateway: {}, prometheus: {}}
+volumes: {keys: {}, node-key: {}, gateway-key: {}, n1: {}, n2: {}, n3: {}, gateway: {}, prometheus: {}}

@@ -151,6 +151,11 @@ func (d *deployment) checkStatus(c container) error {
 			command += " " + arg
 		}
 	}
+	for _, variable := range c.env {
+		if strings.HasPrefix(variable, "RINGMOD_CLUSTER_KEY_FILE=") {
+			command = variable + " " + command
+		}
+	}
 	out, err := d.machines[c.machine()].Run(command)
 	if err == nil && !strings.Contains(out, "\nok ") {
 		err = errors.New("status is not ok")

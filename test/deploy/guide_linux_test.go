@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"encoding/pem"
 	"fmt"
 	"net/http"
@@ -10,11 +11,15 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/encoding/protojson"
+
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 	"github.com/ringmod/ringmod/test/wan"
@@ -29,18 +34,17 @@ type guide struct {
 	t        *testing.T
 	fake     *upstreamtest.Server
 	machines map[string]*harness.Machine
-	members  []member // from the page's table, or passed to newGuide
+	members  []member
 	page     string
 }
 
-// member is a row in the table of machines on a documentation page.
+// member is a machine that runs a node or gateway.
 type member struct{ role, name, region, addr string }
 
 // guideUpstream is the fake upstream's IP address. No machine in the manual has this address.
 const guideUpstream = "198.18.0.1"
 
-// newGuide creates the machines for a page of the manual. members may be nil if the page lists its
-// machines in a table.
+// newGuide creates the machines for a page of the manual.
 func newGuide(t *testing.T, page string, members []member) *guide {
 	t.Helper()
 	if _, err := exec.LookPath("nft"); err != nil && os.Getenv("CI") != "true" {
@@ -48,9 +52,6 @@ func newGuide(t *testing.T, page string, members []member) *guide {
 	}
 	g := &guide{t: t, machines: map[string]*harness.Machine{}, members: members, page: readPage(t, page)}
 	g.fake = upstreamtest.NewUnstarted(t, officeModules("first", "during", "alone")...)
-	for _, m := range regexp.MustCompile(`(?m)^\| (node|gateway) (\S+) \| (\S+) \| ([0-9.]+) \|$`).FindAllStringSubmatch(g.page, -1) {
-		g.members = append(g.members, member{m[1], m[2], m[3], m[4]})
-	}
 	hosts := []string{"berlin developer 192.0.2.100", "lisbon developer 198.51.100.100", "upstream upstream " + guideUpstream}
 	var names []string
 	var addrs []netip.Addr
@@ -68,7 +69,7 @@ func newGuide(t *testing.T, page string, members []member) *guide {
 	}
 	for i, site := range g.Sites {
 		g.machines[names[i]] = harness.NewMachine(t, strings.Fields(names[i])[0], site, files,
-			"RINGMOD_SUMDB="+g.fake.SumdbKey(), "GOSUMDB="+g.fake.SumdbKey(), "PROGRAM="+harness.Binary(t))
+			"RINGMOD_SUMDB="+g.fake.SumdbKey(), "GOSUMDB="+g.fake.SumdbKey(), "PROGRAM="+harness.Binary(t), "XDG_CONFIG_HOME=")
 	}
 	return g
 }
@@ -100,19 +101,45 @@ func (g *guide) serveUpstream() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 }
 
-// follow runs each shell block of page that is preceded by a "<!-- run by TestX at PLACE -->"
-// comment, on the machines that PLACE names.
-func (g *guide) follow(page string) {
+// prepare puts ringmod on the operator's workstation and gives each member the host name
+// NAME.example.com. As on Debian, a machine resolves its own name to 127.0.1.1.
+func (g *guide) prepare() {
 	g.t.Helper()
+	g.runOn("berlin developer", `install -D "$PROGRAM" bin/ringmod; install "$PROGRAM" /usr/local/bin/ringmod`)
+	for name := range g.machines {
+		script := "cat >>/etc/hosts <<END\n"
+		for _, m := range g.members {
+			if name == m.name+" "+m.role {
+				m.addr = "127.0.1.1"
+			}
+			script += fmt.Sprintf("%s %[2]s.example.com %[2]s\n", m.addr, m.name)
+		}
+		g.runOn(name, script+"END\n")
+	}
+}
+
+// step is a shell block that is preceded by a "<!-- run by TestX at PLACE -->" comment.
+type step struct{ place, text string }
+
+func steps(page string) (all []step) {
 	block := regexp.MustCompile("(?ms)^<!-- run by Test\\w+ at (\\w+) -->\n```sh\n(.*?)^```$")
 	for _, m := range block.FindAllStringSubmatch(page, -1) {
-		switch place, text := m[1], m[2]; place {
+		all = append(all, step{m[1], m[2]})
+	}
+	return all
+}
+
+// follow runs each step of page on the machines that its place names.
+func (g *guide) follow(page string) {
+	g.t.Helper()
+	for _, s := range steps(page) {
+		switch s.place {
 		case "admin":
-			g.runOn("berlin developer", `make() { install -D "$PROGRAM" bin/ringmod; }`+"\nPATH=bin:$PATH\n"+text)
+			g.runOn("berlin developer", s.text)
 		case "berlin", "lisbon":
-			g.runOn(place+" developer", text)
+			g.runOn(s.place+" developer", s.text)
 		default:
-			g.runOnMembers(place, text)
+			g.runOnMembers(s.place, s.text)
 		}
 	}
 }
@@ -127,28 +154,31 @@ func (g *guide) runOn(name, text string) string {
 	return out
 }
 
-// runOnMembers runs a shell block from the manual on each member with the given role, or on every
-// member if role is "all". It replaces the block's example region, address and certificates with
-// the member's own, as the manual instructs the reader to do.
+// runOnMembers calls runOnMember for each member.
 func (g *guide) runOnMembers(role, text string) {
 	g.t.Helper()
 	for _, m := range g.members {
-		if role != m.role && role != "all" {
-			continue
-		}
-		machine := g.machines[m.name+" "+m.role]
-		for _, dir := range []string{"bin", "deploy", "certs"} {
-			from := filepath.Join(g.machines["berlin developer"].Dir, dir)
-			if dir == "deploy" {
-				from, _ = filepath.Abs("../../deploy")
-			}
-			if err := os.Symlink(from, filepath.Join(machine.Dir, dir)); err != nil && !os.IsExist(err) {
-				g.t.Fatal(err)
-			}
-		}
-		script := regexp.MustCompile(`(?m)^(region=\S+ )?address=.*$`).ReplaceAllString(text, fmt.Sprintf("region=%s address=%s", m.region, m.addr))
-		g.runOn(m.name+" "+m.role, regexp.MustCompile(`scp certs/\w+/\* \S+:`).ReplaceAllString(script, "cp certs/"+m.name+"/* "))
+		g.runOnMember(m, role, text)
 	}
+}
+
+// runOnMember runs a shell block from the manual on m, if m has the given role or role is "all". As
+// the manual instructs the reader to do, it sets the member's own region and copies only the key
+// for its role.
+func (g *guide) runOnMember(m member, role, text string) {
+	g.t.Helper()
+	if role != m.role && role != "all" {
+		return
+	}
+	deploy, err := filepath.Abs("../../deploy")
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	script := fmt.Sprintf(`WORKSTATION=%s
+ln -sfn "$WORKSTATION/bin" %s .
+scp() { [ "$1" != keys/%s.key ] || cp "$WORKSTATION/$1" "${2#*:}"; }
+`, g.machines["berlin developer"].Dir, deploy, m.role)
+	g.runOn(m.name+" "+m.role, script+regexp.MustCompile(`(?m)^region: .*$`).ReplaceAllString(text, "region: "+m.region))
 }
 
 // build builds a program that imports example.com/name on the office's developer machine, with an
@@ -198,17 +228,46 @@ func (g *guide) failovers() (n int) {
 
 // checkHealthy returns an error unless "ringmod status" reports the cluster as ok.
 func (g *guide) checkHealthy() error {
-	if out := g.status(); !strings.Contains(out, "\nok ") {
+	if out := g.runOn("berlin developer", "ringmod status"); !strings.Contains(out, "\nok ") {
 		return fmt.Errorf("status printed %s", out)
 	}
 	return nil
 }
 
-func (g *guide) status() string {
-	g.t.Helper()
-	_, script, _ := strings.Cut(readPage(g.t, "deploy/systemd.md"), "export RINGMOD_ADDR")
-	script, _, _ = strings.Cut(script, "```")
-	return g.runOn("berlin developer", "PATH=bin:$PATH\nexport RINGMOD_ADDR"+script)
+// checkComplete is checkMembers for an operator who relies on the profile.
+func (g *guide) checkComplete() error { return g.checkMembers("ringmod status") }
+
+// checkMembers runs a status command as the operator. It returns an error unless the cluster is ok,
+// every gateway reports, and every node is active in its region and at its machine's address.
+func (g *guide) checkMembers(command string) error {
+	out := g.runOn("berlin developer", command+" --json")
+	var status ringmodv1.StatusResponse
+	if err := protojson.Unmarshal([]byte(out), &status); err != nil {
+		return fmt.Errorf("%w: %s", err, out)
+	}
+	var got, want []string
+	for _, s := range status.GetMembers() {
+		if m := s.GetMember(); s.GetUp() && m.GetState() == ringmodv1.MemberState_MEMBER_STATE_ACTIVE {
+			got = append(got, m.GetId()+" in "+m.GetRegion()+" at "+m.GetGrpcAddress())
+		}
+		for _, gateway := range s.GetReport().GetGateways() {
+			got = append(got, "gateway in "+gateway.GetRegion())
+		}
+	}
+	for _, m := range g.members {
+		if region := cmp.Or(m.region, "default"); m.role == "gateway" {
+			want = append(want, "gateway in "+region)
+		} else {
+			want = append(want, m.name+" in "+region+" at "+m.addr+":8082")
+		}
+	}
+	slices.Sort(got)
+	slices.Sort(want)
+	got = slices.Compact(got) // a restarted gateway may be listed twice
+	if !slices.Equal(got, want) || status.GetHealth().GetVerdict() != ringmodv1.HealthVerdict_HEALTH_VERDICT_OK {
+		return fmt.Errorf("health %v, members %q, want %q", status.GetHealth(), got, want)
+	}
+	return nil
 }
 
 func (g *guide) eventually(what string, check func() error) {

@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"errors"
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -9,19 +10,27 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// TestMultiRegionGuideWorks runs the commands of docs/deploy/multi-region.md and then checks how
-// the cluster copes with a partition, stopped members and blocked ports.
+// TestMultiRegionGuideWorks runs the commands of docs/deploy/multi-region.md, checks how the cluster
+// copes with a partition, stopped members and blocked ports, and then adds a node.
 func TestMultiRegionGuideWorks(t *testing.T) {
 	t.Parallel()
-	g := newGuide(t, "deploy/multi-region.md", nil)
-	g.installManually()
+	added := member{"node", "l4", "lisbon", "198.51.100.4"}
+	g := newGuide(t, "deploy/multi-region.md", []member{
+		{"node", "b1", "berlin", "192.0.2.1"}, {"node", "b2", "berlin", "192.0.2.2"}, {"node", "b3", "berlin", "192.0.2.3"},
+		{"node", "l1", "lisbon", "198.51.100.1"}, {"node", "l2", "lisbon", "198.51.100.2"}, {"node", "l3", "lisbon", "198.51.100.3"},
+		{"gateway", "berlin", "berlin", "192.0.2.10"}, {"gateway", "lisbon", "lisbon", "198.51.100.10"}, added,
+	})
+	g.prepare()
+	g.members = g.members[:len(g.members)-1]
+	g.runOnMembers("all", g.manualInstallation())
 	g.follow(g.page)
-	g.eventually("a healthy cluster", g.checkHealthy)
+	g.eventually("a complete cluster", g.checkComplete)
 	fetches := g.buildUncachedModule()
 	g.partitionOffices(fetches)
 	g.loseNodes(fetches)
 	g.loseGateway()
 	g.closePorts()
+	g.addNode(added)
 }
 
 // TestSystemdGuideWorks runs the commands of docs/deploy/systemd.md and builds through the
@@ -29,11 +38,12 @@ func TestMultiRegionGuideWorks(t *testing.T) {
 func TestSystemdGuideWorks(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t, "deploy/systemd.md", []member{
-		{"node", "n1", "", "192.0.2.1"}, {"node", "n2", "", "192.0.2.2"}, {"node", "n3", "", "192.0.2.3"}, {"gateway", "ringmod", "", "192.0.2.10"},
+		{"node", "n1", "", "192.0.2.1"}, {"node", "n2", "", "192.0.2.2"}, {"node", "n3", "", "192.0.2.3"}, {"gateway", "go", "", "192.0.2.10"},
 	})
+	g.prepare()
 	g.follow(g.page)
-	g.eventually("a healthy cluster", g.checkHealthy)
-	g.runOn("berlin developer", "go env -w GOPROXY=http://192.0.2.10:8080")
+	g.eventually("a complete cluster", g.checkComplete)
+	g.runOn("berlin developer", "go env -w GOPROXY=http://go.example.com:8080")
 	g.build("berlin", "first")
 	g.fetchedOnce("first")
 	g.addSecrets()
@@ -41,15 +51,52 @@ func TestSystemdGuideWorks(t *testing.T) {
 	g.build("berlin", "during")
 }
 
-// installManually runs the commands in docs/deploy/systemd.md for installing without a package.
-func (g *guide) installManually() {
+// Installations from before cluster keys have these files and settings, and get the current units
+// with a package upgrade.
+func TestSystemdUnitsWorkWithCertificatesInsteadOfAClusterKey(t *testing.T) {
+	t.Parallel()
+	g := newGuide(t, "deploy/systemd.md", []member{{"node", "n1", "", "192.0.2.1"}, {"node", "n2", "", "192.0.2.2"}, {"gateway", "go", "", "192.0.2.10"}})
+	g.prepare()
+	g.runOn("berlin developer", "ringmod certs certs --node n1 --node n2 --gateway go --operator me --folders")
+	g.runOnMembers("all", g.manualInstallation())
+	for _, m := range g.members {
+		g.runOnMember(m, m.role, fmt.Sprintf(`cp "$WORKSTATION"/certs/%s/* /etc/ringmod/
+install -g ringmod -m 640 /dev/stdin /etc/ringmod/config.yaml <<END
+advertise-addr: %s
+join: ["192.0.2.1:8083", "192.0.2.2:8083"]
+view-from: ["192.0.2.1:8082", "192.0.2.2:8082"]
+upstream: https://mirror.example.com
+END
+systemctl enable --now ringmod-%s`, m.name, m.addr, m.role))
+	}
+	g.eventually("a complete cluster", func() error {
+		return g.checkMembers("ringmod status --addr 192.0.2.1:8082 --peer-ca certs/ca.pem --peer-cert certs/operator-me.pem --peer-key certs/operator-me-key.pem")
+	})
+	g.runOn("berlin developer", "go env -w GOPROXY=http://go.example.com:8080")
+	g.build("berlin", "first")
+	g.fetchedOnce("first")
+}
+
+// manualInstallation returns the commands in docs/deploy/systemd.md for installing without a
+// package.
+func (g *guide) manualInstallation() string {
 	g.t.Helper()
 	block := regexp.MustCompile("(?s)```sh\n(id -u ringmod .*?)```").FindStringSubmatch(readPage(g.t, "deploy/systemd.md"))
 	if block == nil {
 		g.t.Fatal("the page has no commands for a manual installation")
 	}
-	g.runOn("berlin developer", `install -D "$PROGRAM" bin/ringmod`)
-	g.runOnMembers("all", block[1])
+	return block[1]
+}
+
+// addNode runs the page's steps for a node on m, and nothing on any other machine. It waits until m
+// is an active member.
+func (g *guide) addNode(m member) {
+	g.runOnMember(m, "all", g.manualInstallation())
+	for _, s := range steps(g.page) {
+		g.runOnMember(m, s.place, s.text)
+	}
+	g.members = append(g.members, m)
+	g.eventually("a complete cluster with the new node", g.checkComplete)
 }
 
 // addSecrets runs the systemd instructions in docs/guides/private-modules.md.

@@ -28,10 +28,10 @@ func TestComposeFileMatchesSchema(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if names := project.ServiceNames(); len(names) != 5 {
-		t.Errorf("services %q, want three nodes, a gateway and Prometheus", names)
+	if names := project.ServiceNames(); len(names) != 6 {
+		t.Errorf("services %q, want init, three nodes, a gateway and Prometheus", names)
 	}
-	build := project.Services["n1"].Build
+	build := project.Services["init"].Build
 	if _, err := os.Stat(filepath.Join(build.Context, build.Dockerfile)); err != nil || build.DockerfileInline != "" {
 		t.Errorf("%v; want a Dockerfile, because only BuildKit supports inline ones", err)
 	}

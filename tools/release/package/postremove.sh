@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs after removal. Keeps configuration and data, because certificates cannot be recreated.
+# Runs after removal. Keeps configuration and data, because keys cannot be recreated.
 set -e
 case $1 in remove | 0) ;; *) exit 0 ;; esac
 if [ -d /run/systemd/system ]; then
