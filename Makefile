@@ -67,7 +67,7 @@ test: ## run the unit and smoke tests; needs only Go and git
 
 # The test cache cannot tell when a program is installed, and would repeat a result with skipped tests.
 .PHONY: test-system
-test-system: $(BIN)/govulncheck ## run the remaining short tests; installs the programs that they need
+test-system: $(BIN)/govulncheck $(BIN)/helm ## run the remaining short tests; installs the programs that they need
 	@.ci/need git git ca-certificates
 	@.ci/need curl curl ca-certificates
 	@.ci/need zip zip
@@ -102,7 +102,7 @@ race: ## run the short tests with the race detector, except the system tests
 # their measurements, especially of memory. The SYSTEM packages measure latency, so they run one at a time.
 LONG = go test -count=1 -pgo=off -timeout 60m -skip '^TestReal'
 .PHONY: test-long
-test-long: $(BIN)/govulncheck $(BIN)/versitygw $(BIN)/pkgsite ## run all tests, including the long suites; needs no network
+test-long: $(BIN)/govulncheck $(BIN)/helm $(BIN)/versitygw $(BIN)/pkgsite ## run all tests, including the long suites; needs no network
 	@.ci/need gcc gcc libc6-dev
 	@$(need-prometheus)
 	status=0; $(LONG) $(OTHERS) || status=$$?; $(LONG) -p 1 $(addprefix ./,$(SYSTEM)) || status=$$?; exit $$status

@@ -8,7 +8,7 @@ image:
 # Settings for both nodes and gateways. Keys are flag names without the leading dashes;
 # see docs/reference/configuration.md.
 settings:
-  cluster: ringmod
+  cluster: ringmod # must match the cluster name in the keys or certificates
   upstream: "" # if empty, nodes run the -direct image and use its go command's default
 
 # Each region gets its own nodes and gateways, and can override settings, node, gateway and ingress.
@@ -48,12 +48,14 @@ gateway:
     type: ClusterIP
     annotations: {}
 
-# Certificates for mTLS between members. See docs/deploy/kubernetes.md.
+# Credentials for mTLS between members. See docs/deploy/kubernetes.md.
 certificates:
-  # secret:       you create the Secrets RELEASE-node and RELEASE-gateway
+  # keys:         recommended; you create the Secrets RELEASE-node-key and RELEASE-gateway-key from 'ringmod init'
+  # secret:       you create the Secrets RELEASE-node and RELEASE-gateway, with a certificate for each node
   # cert-manager: cert-manager issues the certificates; you create RELEASE-node with only the gossip key
   # none:         mTLS is off, and peers are not authenticated
   from: secret
+  previous: "" # secret or cert-manager: with "from: keys", pods keep those certificates during the move
   issuer: {} # cert-manager issuer (name, kind, group); defaults to a CA created for this release
 
 # Names of existing Secrets.

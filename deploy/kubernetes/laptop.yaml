@@ -1,4 +1,4 @@
-# For kind, minikube and k3d: one node, one gateway, no certificates.
+# For kind, minikube and k3d: one node, one gateway, no keys.
 #
 # Generated from deploy/helm by make generate.
 
@@ -76,7 +76,7 @@ spec:
       containers:
         - name: ringmod
           image: ghcr.io/ringmod/ringmod:0.1.0
-          args: # --view-from instead of --join, so that all gateways can share one certificate
+          args: # --view-from instead of --join, so that gateways need no gossip key
             - gateway
             - --view-from=ringmod-node:8082
             - --region=default

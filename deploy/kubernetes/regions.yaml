@@ -1,5 +1,5 @@
-# Three regions in one Kubernetes cluster, with cert-manager, an Ingress per region, private modules,
-# token authentication, an archive and alerts.
+# Three regions in one Kubernetes cluster, with an Ingress per region, private modules, token authentication,
+# an archive and alerts. All regions use the Secrets ringmod-node-key and ringmod-gateway-key.
 #
 # Generated from deploy/helm by make generate.
 
@@ -173,7 +173,7 @@ spec:
       containers:
         - name: ringmod
           image: ghcr.io/ringmod/ringmod:0.1.0
-          args: # --view-from instead of --join, so that all gateways can share one certificate
+          args: # --view-from instead of --join, so that gateways need no gossip key
             - gateway
             - --view-from=ringmod-node-berlin:8082
             - --view-from=ringmod-node-lisbon:8082
@@ -181,9 +181,7 @@ spec:
             - --region=berlin
             - --http-addr=:8080
             - --admin-addr=:8081
-            - --peer-ca=/etc/ringmod/ca.pem
-            - --peer-cert=/etc/ringmod/gateway-ringmod.pem
-            - --peer-key=/etc/ringmod/gateway-ringmod-key.pem
+            - --cluster-key-file=/etc/ringmod-key/gateway.key
             - --auth-file=/etc/ringmod-tokens/tokens
             - --public-url=https://go.berlin.example.com
             - --cluster=ringmod
@@ -218,23 +216,15 @@ spec:
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             - {name: state, mountPath: /var/lib/ringmod}
-            - {name: certs, mountPath: /etc/ringmod, readOnly: true}
+            - {name: cluster-key, mountPath: /etc/ringmod-key, readOnly: true}
             - {name: tokens, mountPath: /etc/ringmod-tokens, readOnly: true}
       volumes:
         - name: tmp
           emptyDir: {}
         - name: state
           emptyDir: {}
-        - name: certs
-          projected:
-            defaultMode: 0440
-            sources:
-              - secret:
-                  name: ringmod-gateway-cert
-                  items:
-                    - {key: ca.crt, path: ca.pem}
-                    - {key: tls.crt, path: gateway-ringmod.pem}
-                    - {key: tls.key, path: gateway-ringmod-key.pem}
+        - name: cluster-key
+          secret: {secretName: ringmod-gateway-key, items: [{key: gateway.key, path: gateway.key}], defaultMode: 0440}
         - name: tokens
           secret: {secretName: ringmod-tokens, defaultMode: 0440}
 ---
@@ -273,7 +263,7 @@ spec:
       containers:
         - name: ringmod
           image: ghcr.io/ringmod/ringmod:0.1.0
-          args: # --view-from instead of --join, so that all gateways can share one certificate
+          args: # --view-from instead of --join, so that gateways need no gossip key
             - gateway
             - --view-from=ringmod-node-berlin:8082
             - --view-from=ringmod-node-lisbon:8082
@@ -281,9 +271,7 @@ spec:
             - --region=lisbon
             - --http-addr=:8080
             - --admin-addr=:8081
-            - --peer-ca=/etc/ringmod/ca.pem
-            - --peer-cert=/etc/ringmod/gateway-ringmod.pem
-            - --peer-key=/etc/ringmod/gateway-ringmod-key.pem
+            - --cluster-key-file=/etc/ringmod-key/gateway.key
             - --auth-file=/etc/ringmod-tokens/tokens
             - --public-url=https://go.lisbon.example.com
             - --cluster=ringmod
@@ -318,23 +306,15 @@ spec:
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             - {name: state, mountPath: /var/lib/ringmod}
-            - {name: certs, mountPath: /etc/ringmod, readOnly: true}
+            - {name: cluster-key, mountPath: /etc/ringmod-key, readOnly: true}
             - {name: tokens, mountPath: /etc/ringmod-tokens, readOnly: true}
       volumes:
         - name: tmp
           emptyDir: {}
         - name: state
           emptyDir: {}
-        - name: certs
-          projected:
-            defaultMode: 0440
-            sources:
-              - secret:
-                  name: ringmod-gateway-cert
-                  items:
-                    - {key: ca.crt, path: ca.pem}
-                    - {key: tls.crt, path: gateway-ringmod.pem}
-                    - {key: tls.key, path: gateway-ringmod-key.pem}
+        - name: cluster-key
+          secret: {secretName: ringmod-gateway-key, items: [{key: gateway.key, path: gateway.key}], defaultMode: 0440}
         - name: tokens
           secret: {secretName: ringmod-tokens, defaultMode: 0440}
 ---
@@ -373,7 +353,7 @@ spec:
       containers:
         - name: ringmod
           image: ghcr.io/ringmod/ringmod:0.1.0
-          args: # --view-from instead of --join, so that all gateways can share one certificate
+          args: # --view-from instead of --join, so that gateways need no gossip key
             - gateway
             - --view-from=ringmod-node-berlin:8082
             - --view-from=ringmod-node-lisbon:8082
@@ -381,9 +361,7 @@ spec:
             - --region=oslo
             - --http-addr=:8080
             - --admin-addr=:8081
-            - --peer-ca=/etc/ringmod/ca.pem
-            - --peer-cert=/etc/ringmod/gateway-ringmod.pem
-            - --peer-key=/etc/ringmod/gateway-ringmod-key.pem
+            - --cluster-key-file=/etc/ringmod-key/gateway.key
             - --auth-file=/etc/ringmod-tokens/tokens
             - --public-url=https://go.oslo.example.com
             - --cluster=ringmod
@@ -418,23 +396,15 @@ spec:
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             - {name: state, mountPath: /var/lib/ringmod}
-            - {name: certs, mountPath: /etc/ringmod, readOnly: true}
+            - {name: cluster-key, mountPath: /etc/ringmod-key, readOnly: true}
             - {name: tokens, mountPath: /etc/ringmod-tokens, readOnly: true}
       volumes:
         - name: tmp
           emptyDir: {}
         - name: state
           emptyDir: {}
-        - name: certs
-          projected:
-            defaultMode: 0440
-            sources:
-              - secret:
-                  name: ringmod-gateway-cert
-                  items:
-                    - {key: ca.crt, path: ca.pem}
-                    - {key: tls.crt, path: gateway-ringmod.pem}
-                    - {key: tls.key, path: gateway-ringmod-key.pem}
+        - name: cluster-key
+          secret: {secretName: ringmod-gateway-key, items: [{key: gateway.key, path: gateway.key}], defaultMode: 0440}
         - name: tokens
           secret: {secretName: ringmod-tokens, defaultMode: 0440}
 ---
@@ -493,10 +463,7 @@ spec:
             - --gossip-addr=:8083
             - --admin-addr=:8081
             - --data-dir=/var/lib/ringmod
-            - --peer-ca=/etc/ringmod/ca.pem
-            - --peer-cert=/etc/ringmod/node-$(POD_NAME).pem
-            - --peer-key=/etc/ringmod/node-$(POD_NAME)-key.pem
-            - --gossip-key-file=/etc/ringmod/gossip.key
+            - --cluster-key-file=/etc/ringmod-key/node.key
             - --credentials=/etc/ringmod-credentials/credentials.yaml
             - --archive=s3://modules/go
             - --cluster=ringmod
@@ -532,27 +499,13 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/ringmod}
             - {name: tmp, mountPath: /tmp}
-            - {name: certs, mountPath: /etc/ringmod, readOnly: true}
+            - {name: cluster-key, mountPath: /etc/ringmod-key, readOnly: true}
             - {name: credentials, mountPath: /etc/ringmod-credentials, readOnly: true}
       volumes:
         - name: tmp
           emptyDir: {}
-        - name: certs
-          projected:
-            defaultMode: 0440
-            sources:
-              - secret: {name: ringmod-node, items: [{key: gossip.key, path: gossip.key}]}
-              - secret:
-                  name: ringmod-node-berlin-0-cert
-                  items:
-                    - {key: ca.crt, path: ca.pem}
-                    - {key: tls.crt, path: node-ringmod-node-berlin-0.pem}
-                    - {key: tls.key, path: node-ringmod-node-berlin-0-key.pem}
-              - secret:
-                  name: ringmod-node-berlin-1-cert
-                  items:
-                    - {key: tls.crt, path: node-ringmod-node-berlin-1.pem}
-                    - {key: tls.key, path: node-ringmod-node-berlin-1-key.pem}
+        - name: cluster-key
+          secret: {secretName: ringmod-node-key, items: [{key: node.key, path: node.key}], defaultMode: 0440}
         - name: credentials
           secret: {secretName: ringmod-credentials, defaultMode: 0440}
   volumeClaimTemplates:
@@ -618,10 +571,7 @@ spec:
             - --gossip-addr=:8083
             - --admin-addr=:8081
             - --data-dir=/var/lib/ringmod
-            - --peer-ca=/etc/ringmod/ca.pem
-            - --peer-cert=/etc/ringmod/node-$(POD_NAME).pem
-            - --peer-key=/etc/ringmod/node-$(POD_NAME)-key.pem
-            - --gossip-key-file=/etc/ringmod/gossip.key
+            - --cluster-key-file=/etc/ringmod-key/node.key
             - --credentials=/etc/ringmod-credentials/credentials.yaml
             - --archive=s3://modules/go
             - --cluster=ringmod
@@ -657,27 +607,13 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/ringmod}
             - {name: tmp, mountPath: /tmp}
-            - {name: certs, mountPath: /etc/ringmod, readOnly: true}
+            - {name: cluster-key, mountPath: /etc/ringmod-key, readOnly: true}
             - {name: credentials, mountPath: /etc/ringmod-credentials, readOnly: true}
       volumes:
         - name: tmp
           emptyDir: {}
-        - name: certs
-          projected:
-            defaultMode: 0440
-            sources:
-              - secret: {name: ringmod-node, items: [{key: gossip.key, path: gossip.key}]}
-              - secret:
-                  name: ringmod-node-lisbon-0-cert
-                  items:
-                    - {key: ca.crt, path: ca.pem}
-                    - {key: tls.crt, path: node-ringmod-node-lisbon-0.pem}
-                    - {key: tls.key, path: node-ringmod-node-lisbon-0-key.pem}
-              - secret:
-                  name: ringmod-node-lisbon-1-cert
-                  items:
-                    - {key: tls.crt, path: node-ringmod-node-lisbon-1.pem}
-                    - {key: tls.key, path: node-ringmod-node-lisbon-1-key.pem}
+        - name: cluster-key
+          secret: {secretName: ringmod-node-key, items: [{key: node.key, path: node.key}], defaultMode: 0440}
         - name: credentials
           secret: {secretName: ringmod-credentials, defaultMode: 0440}
   volumeClaimTemplates:
@@ -743,10 +679,7 @@ spec:
             - --gossip-addr=:8083
             - --admin-addr=:8081
             - --data-dir=/var/lib/ringmod
-            - --peer-ca=/etc/ringmod/ca.pem
-            - --peer-cert=/etc/ringmod/node-$(POD_NAME).pem
-            - --peer-key=/etc/ringmod/node-$(POD_NAME)-key.pem
-            - --gossip-key-file=/etc/ringmod/gossip.key
+            - --cluster-key-file=/etc/ringmod-key/node.key
             - --credentials=/etc/ringmod-credentials/credentials.yaml
             - --archive=s3://modules/go
             - --cluster=ringmod
@@ -783,22 +716,13 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/ringmod}
             - {name: tmp, mountPath: /tmp}
-            - {name: certs, mountPath: /etc/ringmod, readOnly: true}
+            - {name: cluster-key, mountPath: /etc/ringmod-key, readOnly: true}
             - {name: credentials, mountPath: /etc/ringmod-credentials, readOnly: true}
       volumes:
         - name: tmp
           emptyDir: {}
-        - name: certs
-          projected:
-            defaultMode: 0440
-            sources:
-              - secret: {name: ringmod-node, items: [{key: gossip.key, path: gossip.key}]}
-              - secret:
-                  name: ringmod-node-oslo-0-cert
-                  items:
-                    - {key: ca.crt, path: ca.pem}
-                    - {key: tls.crt, path: node-ringmod-node-oslo-0.pem}
-                    - {key: tls.key, path: node-ringmod-node-oslo-0-key.pem}
+        - name: cluster-key
+          secret: {secretName: ringmod-node-key, items: [{key: node.key, path: node.key}], defaultMode: 0440}
         - name: credentials
           secret: {secretName: ringmod-credentials, defaultMode: 0440}
   volumeClaimTemplates:
@@ -871,116 +795,6 @@ spec:
           - path: /
             pathType: Prefix
             backend: {service: {name: ringmod-oslo, port: {name: http}}}
----
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata:
-  name: ringmod-ca
-spec:
-  isCA: true
-  commonName: ringmod
-  duration: 87600h
-  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Never}
-  secretName: ringmod-ca
-  issuerRef: {name: ringmod-self}
----
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata:
-  name: ringmod-gateway
-spec:
-  uris: [spiffe://ringmod/gateway/ringmod]
-  usages: [digital signature, client auth, server auth]
-  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
-  secretName: ringmod-gateway-cert
-  issuerRef:
-    name: ringmod-ca
----
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata:
-  name: ringmod-node-berlin-0
-spec:
-  uris: [spiffe://ringmod/node/ringmod-node-berlin-0]
-  usages: [digital signature, client auth, server auth]
-  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
-  secretName: ringmod-node-berlin-0-cert
-  issuerRef:
-    name: ringmod-ca
----
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata:
-  name: ringmod-node-berlin-1
-spec:
-  uris: [spiffe://ringmod/node/ringmod-node-berlin-1]
-  usages: [digital signature, client auth, server auth]
-  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
-  secretName: ringmod-node-berlin-1-cert
-  issuerRef:
-    name: ringmod-ca
----
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata:
-  name: ringmod-node-lisbon-0
-spec:
-  uris: [spiffe://ringmod/node/ringmod-node-lisbon-0]
-  usages: [digital signature, client auth, server auth]
-  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
-  secretName: ringmod-node-lisbon-0-cert
-  issuerRef:
-    name: ringmod-ca
----
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata:
-  name: ringmod-node-lisbon-1
-spec:
-  uris: [spiffe://ringmod/node/ringmod-node-lisbon-1]
-  usages: [digital signature, client auth, server auth]
-  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
-  secretName: ringmod-node-lisbon-1-cert
-  issuerRef:
-    name: ringmod-ca
----
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata:
-  name: ringmod-node-oslo-0
-spec:
-  uris: [spiffe://ringmod/node/ringmod-node-oslo-0]
-  usages: [digital signature, client auth, server auth]
-  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
-  secretName: ringmod-node-oslo-0-cert
-  issuerRef:
-    name: ringmod-ca
----
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata:
-  name: ringmod-operator
-spec:
-  uris: [spiffe://ringmod/operator/ringmod]
-  usages: [digital signature, client auth]
-  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
-  secretName: ringmod-operator-cert
-  issuerRef:
-    name: ringmod-ca
----
-apiVersion: cert-manager.io/v1
-kind: Issuer
-metadata:
-  name: ringmod-self
-spec:
-  selfSigned: {}
----
-apiVersion: cert-manager.io/v1
-kind: Issuer
-metadata:
-  name: ringmod-ca
-spec:
-  ca: {secretName: ringmod-ca}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

@@ -1,4 +1,4 @@
-# Three nodes with persistent volumes, and two gateways. First create the Secrets ringmod-node and ringmod-gateway
+# Three nodes with persistent volumes, and two gateways. First create the Secrets ringmod-node-key and ringmod-gateway-key
 # (see docs/deploy/kubernetes.md), and adjust the image, upstream, storage size and replica counts.
 #
 # Generated from deploy/helm by make generate.
@@ -77,18 +77,23 @@ spec:
       containers:
         - name: ringmod
           image: ghcr.io/ringmod/ringmod:0.1.0
-          args: # --view-from instead of --join, so that all gateways can share one certificate
+          args: # --view-from instead of --join, so that gateways need no gossip key
             - gateway
             - --view-from=ringmod-node:8082
             - --region=default
             - --http-addr=:8080
             - --admin-addr=:8081
-            - --peer-ca=/etc/ringmod/ca.pem
-            - --peer-cert=/etc/ringmod/gateway-ringmod.pem
-            - --peer-key=/etc/ringmod/gateway-ringmod-key.pem
             - --cluster=ringmod
             - --upstream=https://mirror.example.com
           env: # CACHE_DIRECTORY is the default of --cache-dir, for the saved state and the keys of OIDC issuers
+            - name: RINGMOD_DEFAULT_CLUSTER_KEY_FILE
+              value: /etc/ringmod-key/gateway.key
+            - name: RINGMOD_DEFAULT_PEER_CA
+              value: /etc/ringmod/ca.pem
+            - name: RINGMOD_DEFAULT_PEER_CERT
+              value: /etc/ringmod/gateway-ringmod.pem
+            - name: RINGMOD_DEFAULT_PEER_KEY
+              value: /etc/ringmod/gateway-ringmod-key.pem
             - name: CACHE_DIRECTORY
               value: "/var/lib/ringmod"
           ports:
@@ -117,14 +122,17 @@ spec:
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             - {name: state, mountPath: /var/lib/ringmod}
+            - {name: cluster-key, mountPath: /etc/ringmod-key, readOnly: true}
             - {name: certs, mountPath: /etc/ringmod, readOnly: true}
       volumes:
         - name: tmp
           emptyDir: {}
         - name: state
           emptyDir: {}
+        - name: cluster-key
+          secret: {secretName: ringmod-gateway-key, items: [{key: gateway.key, path: gateway.key}], defaultMode: 0440, optional: true}
         - name: certs
-          secret: {secretName: ringmod-gateway, defaultMode: 0440}
+          secret: {secretName: ringmod-gateway, defaultMode: 0440, optional: true}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -177,10 +185,6 @@ spec:
             - --gossip-addr=:8083
             - --admin-addr=:8081
             - --data-dir=/var/lib/ringmod
-            - --peer-ca=/etc/ringmod/ca.pem
-            - --peer-cert=/etc/ringmod/node-$(POD_NAME).pem
-            - --peer-key=/etc/ringmod/node-$(POD_NAME)-key.pem
-            - --gossip-key-file=/etc/ringmod/gossip.key
             - --cluster=ringmod
             - --upstream=https://mirror.example.com
           env:
@@ -188,6 +192,16 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: RINGMOD_DEFAULT_CLUSTER_KEY_FILE
+              value: /etc/ringmod-key/node.key
+            - name: RINGMOD_DEFAULT_PEER_CA
+              value: /etc/ringmod/ca.pem
+            - name: RINGMOD_DEFAULT_PEER_CERT
+              value: /etc/ringmod/node-$(POD_NAME).pem
+            - name: RINGMOD_DEFAULT_PEER_KEY
+              value: /etc/ringmod/node-$(POD_NAME)-key.pem
+            - name: RINGMOD_DEFAULT_GOSSIP_KEY_FILE
+              value: /etc/ringmod/gossip.key
           ports:
             - {name: admin, containerPort: 8081}
             - {name: grpc, containerPort: 8082}
@@ -211,12 +225,15 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/ringmod}
             - {name: tmp, mountPath: /tmp}
+            - {name: cluster-key, mountPath: /etc/ringmod-key, readOnly: true}
             - {name: certs, mountPath: /etc/ringmod, readOnly: true}
       volumes:
         - name: tmp
           emptyDir: {}
+        - name: cluster-key
+          secret: {secretName: ringmod-node-key, items: [{key: node.key, path: node.key}], defaultMode: 0440, optional: true}
         - name: certs
-          secret: {secretName: ringmod-node, defaultMode: 0440}
+          secret: {secretName: ringmod-node, defaultMode: 0440, optional: true}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -34,6 +34,8 @@ type container struct {
 type mount struct {
 	path, source string
 	files        [][2]string // pairs of source and destination names; if nil, all files
+	mode         int
+	optional     bool // the directory is empty if the Secret does not exist
 }
 
 // machine returns the container's key in guide.machines.
@@ -45,6 +47,7 @@ type deployment struct {
 
 	containers []container
 	sources    string // directory with a subdirectory for each Secret
+	adminFlags string // the operator's credentials
 }
 
 // newDeployment creates a machine for each container and adds their names to every /etc/hosts.
@@ -93,11 +96,14 @@ func (d *deployment) run() {
 func (d *deployment) install(c container) (script string) {
 	for _, m := range c.mounts {
 		script += "install -d -o 65534 -g 65534 " + m.path + "\n"
+		if _, err := os.Stat(filepath.Join(d.sources, m.source)); err != nil && m.optional {
+			continue
+		}
 		if m.source != "" && m.files == nil {
 			m.files = [][2]string{{"*", ""}}
 		}
 		for _, f := range m.files {
-			script += fmt.Sprintf("install -g 65534 -m 440 %s/%s/%s %s/%s\n", d.sources, m.source, f[0], m.path, f[1])
+			script += fmt.Sprintf("install -g 65534 -m %o %s/%s/%s %s/%s\n", m.mode, d.sources, m.source, f[0], m.path, f[1])
 		}
 	}
 	return script
@@ -142,15 +148,10 @@ func (d *deployment) probe(c container, path string) error {
 	return nil
 }
 
-// checkStatus runs "ringmod status" with the node's own --peer-* flags. It returns an error unless
-// the output reports the cluster as ok and lists every node.
+// checkStatus runs "ringmod status" against a node. It returns an error unless the output reports
+// the cluster as ok and lists every node.
 func (d *deployment) checkStatus(c container) error {
-	command := fmt.Sprintf("ringmod status --addr %s:%d", c.addr, c.ports["grpc"])
-	for _, arg := range c.args {
-		if strings.HasPrefix(arg, "--peer-") {
-			command += " " + arg
-		}
-	}
+	command := fmt.Sprintf("ringmod status --addr %s:%d %s", c.addr, c.ports["grpc"], d.adminFlags)
 	for _, variable := range c.env {
 		if strings.HasPrefix(variable, "RINGMOD_CLUSTER_KEY_FILE=") {
 			command = variable + " " + command

@@ -1,13 +1,17 @@
 package deploy
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,9 +21,7 @@ import (
 	"github.com/ringmod/ringmod/node/archive/archivetest"
 )
 
-// The test starts the pods of each manifest with the Secrets that they need, creating the members'
-// certificates as docs/deploy/kubernetes.md describes. Both the pods and a developer's build
-// connect through Service names.
+// The test starts the pods of each manifest with the Secrets that docs/deploy/kubernetes.md creates.
 func TestKubernetesManifestsFormAWorkingCluster(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("../../deploy/kubernetes/*.yaml")
@@ -29,24 +31,92 @@ func TestKubernetesManifestsFormAWorkingCluster(t *testing.T) {
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			t.Parallel()
-			all := readManifest(t, file)
-			d := newDeployment(t, all.containers())
-			d.makeSecrets(all)
-			d.run()
-			for _, c := range d.containers {
-				if c.args[0] == "gateway" {
-					d.runOn("berlin developer", "go env -w GOPROXY=http://"+c.names[0]+":8080")
-					d.build("berlin", "first")
-				}
-			}
-			d.wantFetches("first", 1)
+			runManifest(t, readText(t, file), withKeys)
 		})
 	}
 }
 
+func TestKubernetesManifestKeepsWorkingWithCertificateSecrets(t *testing.T) {
+	t.Parallel()
+	runManifest(t, readText(t, "../../deploy/kubernetes/ringmod.yaml"), withCertificates)
+}
+
+func TestChartPodsFormAClusterWithEachKindOfCredentials(t *testing.T) {
+	t.Parallel()
+	const longName = "a-region-with-the-longest-name-0" // the gateway must shorten its host name to form an ID
+	for name, tt := range map[string]struct {
+		values  string
+		secrets credentials
+	}{
+		"default":          {"", withCertificates},
+		"cert-manager":     {"certificates.from=cert-manager", withCertificates},
+		"secret and keys":  {"certificates.from=keys,certificates.previous=secret", withBoth},
+		"issuer and keys":  {"certificates.from=keys,certificates.previous=cert-manager", withBoth},
+		"keys, long names": {"certificates.from=keys,regions[0].name=" + longName, withKeys},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runManifest(t, renderChart(t, "settings.upstream=https://mirror.example.com,node.replicas=2,gateway.replicas=1,"+tt.values), tt.secrets)
+		})
+	}
+}
+
+// renderChart returns the chart's manifest for the given --set argument.
+func renderChart(t *testing.T, values string) string {
+	t.Helper()
+	helm, err := exec.LookPath("../../.tmp/bin/helm")
+	if err != nil && os.Getenv("CI") != "true" {
+		t.Skipf("%v: make test-system installs it", err)
+	}
+	cmd := exec.CommandContext(t.Context(), helm, "template", "ringmod", "../../deploy/helm", "--set", values)
+	cmd.Stderr = t.Output()
+	text, err := cmd.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// runManifest starts the pods of a manifest and builds through each gateway. Both the pods and the
+// builds connect through Service names.
+func runManifest(t *testing.T, text string, secrets credentials) {
+	t.Helper()
+	all := parseManifest(t, text)
+	d := newDeployment(t, all.containers())
+	d.makeSecrets(all, secrets)
+	d.run()
+	for _, c := range d.containers {
+		for _, key := range strings.Fields(d.runOn(c.machine(), "ls -A /etc/ringmod-key 2>/dev/null || true")) {
+			if key != c.args[0]+".key" {
+				t.Errorf("%s mounts %s", c.name, key)
+			}
+		}
+		if c.args[0] == "gateway" {
+			d.runOn("berlin developer", "go env -w GOPROXY=http://"+c.names[0]+":8080")
+			d.build("berlin", "first")
+		}
+	}
+	d.wantFetches("first", 1)
+}
+
+// credentials selects the Secrets that exist in an installation.
+type credentials int
+
+const (
+	withKeys credentials = iota
+	withCertificates
+	withBoth // at the first step of the move to keys
+)
+
+// certificateSecrets is a script that creates the Secrets for certificates.from=secret.
+const certificateSecrets = `ringmod certs certs --node ringmod-node-0 --node ringmod-node-1 --node ringmod-node-2 --gateway ringmod --operator me
+install -D -t sources/ringmod-node certs/{ca.pem,gossip.key,node-*}
+install -D -t sources/ringmod-gateway certs/{ca.pem,gateway-*}
+`
+
 // fakeKubectl defines a kubectl shell function that writes each Secret to a directory, with one
 // file per key.
-const fakeKubectl = `install -D "$PROGRAM" bin/ringmod; PATH=bin:$PATH
+const fakeKubectl = `install -D "$PROGRAM" bin/ringmod; PATH=bin:$PATH XDG_CONFIG_HOME=$HOME/.config
 kubectl() {
 	if [ "$*" = "apply -f -" ]; then return; fi
 	[ "$1 $2 $3" = "create secret generic" ]
@@ -58,12 +128,23 @@ kubectl() {
 `
 
 // makeSecrets creates the Secrets that the pods of a manifest use.
-func (d *deployment) makeSecrets(all manifest) {
+func (d *deployment) makeSecrets(all manifest, secrets credentials) {
 	d.t.Helper()
-	script := fakeKubectl
-	for _, line := range regexp.MustCompile(`(?m)^(ringmod certs .* --operator me|secret.*)$`).FindAllString(d.page, -1) {
-		script += line + "\n"
+	dir := d.machines["berlin developer"].Dir
+	script, flags := fakeKubectl, ""
+	if secrets != withKeys {
+		script += certificateSecrets
+		flags += fmt.Sprintf(" --peer-ca %[1]s/ca.pem --peer-cert %[1]s/operator-me.pem --peer-key %[1]s/operator-me-key.pem", dir+"/certs")
 	}
+	if secrets != withCertificates {
+		start := map[credentials]string{withKeys: `ringmod init keys --addr .*`, withBoth: `ringmod init keys --from-certs .*`}[secrets]
+		script += regexp.MustCompile(`(?ms)^store_keys\(\).*?^}\n`).FindString(d.page) + regexp.MustCompile(start).FindString(d.page) + "\nstore_keys\n"
+		flags += " --cluster-key-file " + dir + "/keys/operator.key"
+	}
+	if slices.Contains(d.containers[0].args, "--insecure") {
+		flags = ""
+	}
+	d.adminFlags = flags
 	for _, o := range all { // issue a certificate for each Certificate object, as cert-manager would
 		for _, uri := range o.Spec.URIs {
 			id := strings.Split(strings.TrimPrefix(uri, "spiffe://"), "/")
@@ -98,7 +179,7 @@ func (d *deployment) startBucket() []string {
 	return s.Environ()
 }
 
-// manifest is a file in deploy/kubernetes.
+// manifest is a file in deploy/kubernetes, or the rendered chart.
 type manifest []object
 
 // object holds the relevant fields of any Kubernetes object in a manifest.
@@ -149,26 +230,40 @@ type podSpec struct {
 	Volumes []struct {
 		Name   string
 		Secret struct {
-			Name string `yaml:"secretName"`
+			Name     string `yaml:"secretName"`
+			Mode     int    `yaml:"defaultMode"`
+			Items    items
+			Optional bool
 		}
 		Projected struct {
+			Mode    int `yaml:"defaultMode"`
 			Sources []struct {
 				Secret struct {
 					Name  string
-					Items []struct{ Key, Path string }
+					Items items
 				}
 			}
 		}
 	}
 }
 
+// items selects and renames the keys of a Secret.
+type items []struct{ Key, Path string }
+
+func (all items) files() (files [][2]string) {
+	for _, item := range all {
+		files = append(files, [2]string{item.Key, item.Path})
+	}
+	return files
+}
+
 type probe struct {
 	HTTPGet struct{ Path, Port string } `yaml:"httpGet"`
 }
 
-func readManifest(t *testing.T, file string) (all manifest) {
+func parseManifest(t *testing.T, text string) (all manifest) {
 	t.Helper()
-	for d := yaml.NewDecoder(strings.NewReader(readText(t, file))); ; {
+	for d := yaml.NewDecoder(strings.NewReader(text)); ; {
 		var o object
 		err := d.Decode(&o)
 		if errors.Is(err, io.EOF) {
@@ -217,7 +312,7 @@ func (o object) container(name, addr string) container {
 	fields := map[string]string{"metadata.name": name, "status.podIP": addr}
 	var expand []string
 	for _, e := range first.Env {
-		value := e.Value + fields[e.ValueFrom.FieldRef.FieldPath]
+		value := strings.NewReplacer(expand...).Replace(e.Value) + fields[e.ValueFrom.FieldRef.FieldPath]
 		c.env, expand = append(c.env, e.Name+"="+value), append(expand, "$("+e.Name+")", value)
 	}
 	for _, arg := range first.Args {
@@ -243,15 +338,12 @@ func (spec podSpec) mounts(volume, path string) (all []mount) {
 		if v.Name != volume {
 			continue
 		}
-		if v.Secret.Name != "" {
-			return []mount{{path: path, source: v.Secret.Name}}
+		const defaultMode = 0o644
+		if s := v.Secret; s.Name != "" {
+			return []mount{{path: path, source: s.Name, files: s.Items.files(), mode: cmp.Or(s.Mode, defaultMode), optional: s.Optional}}
 		}
 		for _, source := range v.Projected.Sources {
-			m := mount{path: path, source: source.Secret.Name}
-			for _, item := range source.Secret.Items {
-				m.files = append(m.files, [2]string{item.Key, item.Path})
-			}
-			all = append(all, m)
+			all = append(all, mount{path: path, source: source.Secret.Name, files: source.Secret.Items.files(), mode: cmp.Or(v.Projected.Mode, defaultMode)})
 		}
 		return all
 	}

@@ -16,6 +16,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -31,6 +32,7 @@ type operator struct {
 	t            *testing.T
 	dir          string
 	page         string
+	env          []string
 	fake         *upstreamtest.Server
 	placeholders *strings.Replacer // replaces the page's example values
 }
@@ -71,15 +73,15 @@ gateway: {resources: {requests: {cpu: 10m}}}
 }
 
 // follow runs the shell block of kubernetes.md that follows the comment "<!-- run by
-// TestKubernetesGuideWorks at PLACE -->". It first defines the shell function "secret" from the
-// same page.
+// TestKubernetesGuideWorks at PLACE -->". It first defines the shell function "store_keys" from
+// the same page.
 func (o *operator) follow(place string) {
 	o.t.Helper()
 	block := regexp.MustCompile("(?s)<!-- run by TestKubernetesGuideWorks at " + place + " -->\n```sh\n(.*?)```").FindStringSubmatch(o.page)
 	if block == nil {
 		o.t.Fatalf("the page has no block for %s", place)
 	}
-	o.run(regexp.MustCompile(`(?m)^secret\(\).*\n`).FindString(o.page) + block[1])
+	o.run(regexp.MustCompile(`(?ms)^store_keys\(\).*?^}\n`).FindString(o.page) + block[1])
 }
 
 // run executes commands in bash.
@@ -88,8 +90,7 @@ func (o *operator) run(script string) string {
 	repo, _ := filepath.Abs("../..")
 	cmd := exec.CommandContext(o.t.Context(), "bash", "-c", "set -eu -o pipefail\nPATH=bin:$PATH\n"+o.placeholders.Replace(script))
 	cmd.Dir = o.dir
-	cmd.Env = append(os.Environ(), "REPO="+repo, "PROGRAM="+harness.Binary(o.t),
-		"RINGMOD_PEER_CA=certs/ca.pem", "RINGMOD_PEER_CERT=certs/operator-me.pem", "RINGMOD_PEER_KEY=certs/operator-me-key.pem")
+	cmd.Env = slices.Concat(os.Environ(), o.env, []string{"REPO=" + repo, "PROGRAM=" + harness.Binary(o.t), "XDG_CONFIG_HOME=" + o.dir + "/config"})
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		pods, _ := exec.CommandContext(o.t.Context(), "kubectl", "describe", "pods").Output()
@@ -98,10 +99,11 @@ func (o *operator) run(script string) string {
 	return string(out)
 }
 
-// ready waits until the gateway and node rollouts are complete.
+// ready waits until the gateway and node rollouts are complete and the Service responds.
 func (o *operator) ready() {
 	o.t.Helper()
 	o.run("for each in deployment/ringmod-gateway statefulset/ringmod-node; do kubectl rollout status --timeout=5m $each; done")
+	o.run("until curl -fs " + o.service() + "/healthz; do sleep 0.2; done") // kube-proxy may not route to the Service yet
 }
 
 // during runs action while a client repeatedly downloads a zip through the Service, with a new
@@ -126,16 +128,40 @@ func (o *operator) during(what string, action func()) {
 	}
 }
 
-// forward forwards a pod's port to this machine until the test ends, and waits until "ringmod
-// status" succeeds.
-func (o *operator) forward(pod, port string) {
+// forward forwards a pod's port to this machine until stop is called or the test ends, and waits
+// until "ringmod status" succeeds.
+func (o *operator) forward(pod, port string) (stop func()) {
 	o.t.Helper()
-	cmd := exec.CommandContext(o.t.Context(), "kubectl", "port-forward", pod, port)
+	ctx, cancel := context.WithCancel(o.t.Context())
+	cmd := exec.CommandContext(ctx, "kubectl", "port-forward", pod, port)
+	stop = func() {
+		cancel()
+		_ = cmd.Wait()
+	}
+	o.t.Cleanup(stop)
 	if err := cmd.Start(); err != nil {
 		o.t.Fatal(err)
 	}
-	o.t.Cleanup(func() { _ = cmd.Wait() }) // canceling the test's context kills kubectl
-	o.run("until ringmod status; do sleep 0.2; done")
+	o.await("ringmod status")
+	return stop
+}
+
+// await repeats a command until it succeeds, for at most three minutes.
+func (o *operator) await(command string) {
+	o.t.Helper()
+	o.run("until " + command + "; do ((SECONDS < 180)); sleep 1; done")
+}
+
+// rotate performs steps of a key rotation. After each, it waits until all members have the new
+// files, by rotating a copy of the keys.
+func (o *operator) rotate(steps int) {
+	o.t.Helper()
+	const confirmed = "rm -rf trial && cp -a keys trial && ringmod rotate trial"
+	o.await(confirmed)
+	for range steps {
+		o.follow("rotate")
+		o.await(confirmed)
+	}
 }
 
 func download(ctx context.Context, url string, want []byte) error {
@@ -162,14 +188,14 @@ func (o *operator) service() string {
 	return "http://" + strings.TrimSpace(o.run("kubectl get service ringmod -o jsonpath='{.spec.clusterIP}'")) + ":8080"
 }
 
-// TestKubernetesGuideWorks installs, upgrades, resizes and uninstalls the chart as
-// docs/deploy/kubernetes.md describes. Marker comments in that page refer to this test by name.
+// TestKubernetesGuideWorks installs, upgrades, resizes and uninstalls the chart, rotates its keys
+// and moves it from certificates, as docs/deploy/kubernetes.md describes. Marker comments in that
+// page refer to this test by name.
 func TestKubernetesGuideWorks(t *testing.T) {
 	t.Parallel()
 	o := newOperator(t)
 	o.follow("install")
 	o.ready()
-	o.run("until curl -fs " + o.service() + "/healthz; do sleep 0.2; done") // kube-proxy may not route to the Service yet
 	g := harness.NewGo(t, "GOPROXY="+o.service(), "GOSUMDB="+o.fake.SumdbKey())
 	g.Must("mod", "download", "example.com/first@v1.0.0")
 
@@ -189,14 +215,41 @@ func TestKubernetesGuideWorks(t *testing.T) {
 		o.follow("grow")
 		o.ready()
 	})
-	o.forward("ringmod-node-0", "8082")
+	stop := o.forward("ringmod-node-0", "8082")
+	o.during("rotating the keys", func() { o.rotate(3) })
 	o.during("removing nodes", func() {
 		o.follow("shrink")
 		o.ready()
 	})
+	stop()
 	o.run("helm uninstall ringmod && kubectl wait --for=delete pod --all --timeout=2m")
 	o.run("kubectl apply --dry-run=server -f deploy/kubernetes/laptop.yaml -f deploy/kubernetes/ringmod.yaml")
-	if left := o.run("kubectl get all,pdb,pvc,secret -o name | grep ringmod | grep -v data-ringmod-node"); left != "secret/ringmod-gateway\nsecret/ringmod-node\n" {
+	if left := o.run("kubectl get all,pdb,pvc,secret -o name | grep ringmod | grep -v data-ringmod-node"); left != "secret/ringmod-gateway-key\nsecret/ringmod-node-key\n" {
 		t.Errorf("got remaining objects %s, want only the Secrets and the nodes' volumes", left)
 	}
+	o.moveFromCertificates()
+}
+
+// moveFromCertificates installs the chart with certificates on the existing volumes, and moves it
+// to new keys.
+func (o *operator) moveFromCertificates() {
+	o.t.Helper()
+	o.run(`rm -r keys config && kubectl delete secret ringmod-node-key ringmod-gateway-key
+ringmod certs certs --node ringmod-node-0 --node ringmod-node-1 --node ringmod-node-2 --gateway ringmod --operator me
+kubectl create secret generic ringmod-node $(printf ' --from-file=%s' certs/{ca.pem,gossip.key,node-*})
+kubectl create secret generic ringmod-gateway $(printf ' --from-file=%s' certs/{ca.pem,gateway-*})
+helm install ringmod deploy/helm --set settings.upstream=https://mirror.example.com`)
+	o.env = []string{"RINGMOD_PEER_CA=certs/ca.pem", "RINGMOD_PEER_CERT=certs/operator-me.pem", "RINGMOD_PEER_KEY=certs/operator-me-key.pem"}
+	o.ready()
+	o.during("moving from certificates", func() {
+		o.follow("move")
+		o.ready()
+		stop := o.forward("ringmod-node-0", "8082")
+		o.rotate(2)
+		stop()
+		o.follow("finish")
+		o.ready()
+	})
+	o.env = nil
+	o.forward("ringmod-node-0", "8082")
 }

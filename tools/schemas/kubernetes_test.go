@@ -89,6 +89,8 @@ func TestChartRendersValidValuesAndRejectsInvalidOnes(t *testing.T) {
 	for _, tt := range []struct{ set, errText string }{
 		{set: "monitoring.enabled=true,monitoring.dashboard=true"},
 		{set: "certificates.from=cert-manager,certificates.issuer.name=company,certificates.issuer.kind=ClusterIssuer"},
+		{set: "certificates.from=keys,certificates.previous=cert-manager"},
+		{set: "certificates.from=keys,certificates.previous=null"},
 		{set: "node.storage.class=fast,secrets.hooks=hooks,gateway.env.GOGC=100,node.settings.join={a.example.com:8083}"},
 		{set: "node.volumes[0].name=ca,node.volumes[0].configMap.name=ca,node.volumeMounts[0].name=ca,node.volumeMounts[0].mountPath=/ca"},
 		{set: "gateway.service.type=LoadBalancer,gateway.pod.priorityClassName=high,node.pod.serviceAccountName=bucket"},
@@ -100,6 +102,7 @@ func TestChartRendersValidValuesAndRejectsInvalidOnes(t *testing.T) {
 		{set: "settings.upstraem=off", errText: "'upstraem' not allowed"},
 		{set: "gateway.settings.archive=s3://modules", errText: "'archive' not allowed"},
 		{set: "regions[0].nodes=3", errText: "'nodes' not allowed"},
+		{set: "certificates.previous=none", errText: "'cert-manager'"},
 		{set: "certificates.from=vault", errText: "'none'"},
 	} {
 		manifest, errText := render(t, "--set", tt.set)

@@ -76,6 +76,9 @@ func (p pods) checkReferences(services map[string]*core.Service) (problems []str
 		if !volumes[m.Name] {
 			problems = append(problems, fmt.Sprintf("%s mounts the undefined volume %s", p.owner, m.Name))
 		}
+		if m.SubPath != "" {
+			problems = append(problems, fmt.Sprintf("%s never sees updates of %s, which it mounts with a subPath", p.owner, m.Name))
+		}
 		delete(volumes, m.Name)
 	}
 	for name := range volumes {

@@ -1,4 +1,4 @@
-# For kind, minikube and k3d: one node, one gateway, no certificates.
+# For kind, minikube and k3d: one node, one gateway, no keys.
 
 node:
   replicas: 1

@@ -1,5 +1,5 @@
-# Three regions in one Kubernetes cluster, with cert-manager, an Ingress per region, private modules,
-# token authentication, an archive and alerts.
+# Three regions in one Kubernetes cluster, with an Ingress per region, private modules, token authentication,
+# an archive and alerts. All regions use the Secrets ringmod-node-key and ringmod-gateway-key.
 
 settings:
   upstream: https://mirror.example.com
@@ -25,7 +25,7 @@ node:
     archive: s3://modules/go
 
 certificates:
-  from: cert-manager
+  from: keys
 
 secrets:
   tokens: ringmod-tokens

@@ -19,14 +19,62 @@
 {{- end }}
 {{- end }}
 
-{{/* mTLS flags, with the file names that 'ringmod certs' uses. */}}
+{{/*
+Interprets the "certificates" value. "keys" is true if pods mount a cluster key, and "files" is the source of their
+certificate files. If "optional" is true, pods start with either kind of Secret, or with both.
+*/}}
+{{- define "ringmod.trust" -}}
+{{- $keys := eq .from "keys" }}
+{{- $files := ternary (.previous | default "none") .from $keys }}
+{{- toYaml (dict "keys" $keys "files" $files "optional" (and $keys (eq $files "secret"))) }}
+{{- end }}
+
+{{/* Flags that name a member's credentials, with the file names that 'ringmod init' and 'ringmod certs' use. */}}
 {{- define "ringmod.identity" -}}
-{{- if eq .from "none" }}
+{{- if .trust.keys }}
+- --cluster-key-file=/etc/ringmod-key/{{ .role }}.key
+{{- else if eq .trust.files "none" }}
 - --insecure
-{{- else }}
+{{- end }}
+{{- if ne .trust.files "none" }}
 - --peer-ca=/etc/ringmod/ca.pem
-- --peer-cert=/etc/ringmod/{{ .file }}.pem
-- --peer-key=/etc/ringmod/{{ .file }}-key.pem
+- --peer-cert=/etc/ringmod/{{ .role }}-{{ .id }}.pem
+- --peer-key=/etc/ringmod/{{ .role }}-{{ .id }}-key.pem
+{{- if eq .role "node" }}
+- --gossip-key-file=/etc/ringmod/gossip.key
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Converts a list of flags to RINGMOD_DEFAULT_ variables. Unlike flags, these may name missing credential files. */}}
+{{- define "ringmod.defaults" -}}
+{{- range fromYamlArray . }}
+{{- $flag := trimPrefix "--" . | splitn "=" 2 }}
+- name: RINGMOD_DEFAULT_{{ $flag._0 | replace "-" "_" | upper }}
+  value: {{ $flag._1 }}
+{{- end }}
+{{- end }}
+
+{{/* Mounts of the credentials. They have no subPath, because the kubelet would not update the files. */}}
+{{- define "ringmod.identityMounts" -}}
+{{- if .keys }}
+- {name: cluster-key, mountPath: /etc/ringmod-key, readOnly: true}
+{{- end }}
+{{- if ne .files "none" }}
+- {name: certs, mountPath: /etc/ringmod, readOnly: true}
+{{- end }}
+{{- end }}
+
+{{/* Volumes for the Secrets that the user creates for one role. */}}
+{{- define "ringmod.identityVolumes" -}}
+{{- $optional := ternary ", optional: true" "" .trust.optional }}
+{{- if .trust.keys }}
+- name: cluster-key
+  secret: {secretName: {{ .release }}-{{ .role }}-key, items: [{key: {{ .role }}.key, path: {{ .role }}.key}], defaultMode: 0440{{ $optional }}}
+{{- end }}
+{{- if eq .trust.files "secret" }}
+- name: certs
+  secret: {secretName: {{ .release }}-{{ .role }}, defaultMode: 0440{{ $optional }}}
 {{- end }}
 {{- end }}
 

@@ -1,4 +1,4 @@
-{{- if eq .Values.certificates.from "cert-manager" }}
+{{- if eq (include "ringmod.trust" .Values.certificates | fromYaml).files "cert-manager" }}
 {{- $root := printf "spiffe://%s" .Values.settings.cluster }}
 {{- $issuer := .Values.certificates.issuer }}
 {{- if not $issuer }}

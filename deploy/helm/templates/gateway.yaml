@@ -12,6 +12,8 @@ data:
 {{- $suffix := include "ringmod.suffix" . }}
 {{- $name := printf "%s-gateway%s" $.Release.Name $suffix }}
 {{- $settings := mergeOverwrite (dict) $v.settings $v.gateway.settings }}
+{{- $trust := include "ringmod.trust" $v.certificates | fromYaml }}
+{{- $identity := include "ringmod.identity" (dict "trust" $trust "role" "gateway" "id" $.Release.Name) }}
 ---
 apiVersion: v1
 kind: Service
@@ -52,7 +54,7 @@ spec:
       containers:
         - name: ringmod
           image: {{ $v.image.repository }}:{{ $v.image.tag | default $.Chart.AppVersion }}
-          args: # --view-from instead of --join, so that all gateways can share one certificate
+          args: # --view-from instead of --join, so that gateways need no gossip key
             - gateway
             {{- range $.Values.regions }}
             - --view-from={{ $.Release.Name }}-node{{ include "ringmod.suffix" . }}:8082
@@ -60,7 +62,9 @@ spec:
             - --region={{ .name }}
             - --http-addr=:8080
             - --admin-addr=:8081
-            {{- include "ringmod.identity" (dict "from" $v.certificates.from "file" (printf "gateway-%s" $.Release.Name)) | indent 12 }}
+            {{- if not $trust.optional }}
+            {{- $identity | indent 12 }}
+            {{- end }}
             {{- if $v.secrets.tokens }}
             - --auth-file=/etc/ringmod-tokens/tokens
             {{- end }}
@@ -75,6 +79,9 @@ spec:
             {{- end }}
             {{- include "ringmod.flags" $settings | indent 12 }}
           env: # CACHE_DIRECTORY is the default of --cache-dir, for the saved state and the keys of OIDC issuers
+            {{- if $trust.optional }}
+            {{- include "ringmod.defaults" $identity | indent 12 }}
+            {{- end }}
             {{- include "ringmod.env" (merge (dict) ($v.gateway.env | default dict) (dict "CACHE_DIRECTORY" "/var/lib/ringmod")) | indent 12 }}
           ports:
             - {name: http, containerPort: 8080}
@@ -91,9 +98,7 @@ spec:
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             - {name: state, mountPath: /var/lib/ringmod}
-            {{- if ne $v.certificates.from "none" }}
-            - {name: certs, mountPath: /etc/ringmod, readOnly: true}
-            {{- end }}
+            {{- include "ringmod.identityMounts" $trust | indent 12 }}
             {{- range $kind := list "tokens" "hooks" }}
             {{- if index $v.secrets $kind }}
             - {name: {{ $kind }}, mountPath: /etc/ringmod-{{ $kind }}, readOnly: true}
@@ -110,10 +115,8 @@ spec:
           emptyDir: {}
         - name: state
           emptyDir: {}
-        {{- if eq $v.certificates.from "secret" }}
-        - name: certs
-          secret: {secretName: {{ $.Release.Name }}-gateway, defaultMode: 0440}
-        {{- else if eq $v.certificates.from "cert-manager" }}
+        {{- include "ringmod.identityVolumes" (dict "trust" $trust "role" "gateway" "release" $.Release.Name) | indent 8 }}
+        {{- if eq $trust.files "cert-manager" }}
         - name: certs
           projected:
             defaultMode: 0440

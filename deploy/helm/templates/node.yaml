@@ -2,6 +2,8 @@
 {{- $v := mergeOverwrite (deepCopy $.Values) (omit . "name") }}
 {{- $name := printf "%s-node%s" $.Release.Name (include "ringmod.suffix" .) }}
 {{- $settings := mergeOverwrite (dict) $v.settings $v.node.settings }}
+{{- $trust := include "ringmod.trust" $v.certificates | fromYaml }}
+{{- $identity := include "ringmod.identity" (dict "trust" $trust "role" "node" "id" "$(POD_NAME)") }}
 {{- $upstream := $settings.upstream | default "direct" | toString }}
 {{- $git := or $v.secrets.credentials $settings.private (contains "direct" $upstream) }}
 ---
@@ -63,9 +65,8 @@ spec:
             - --gossip-addr=:8083
             - --admin-addr=:8081
             - --data-dir=/var/lib/ringmod
-            {{- include "ringmod.identity" (dict "from" $v.certificates.from "file" "node-$(POD_NAME)") | indent 12 }}
-            {{- if ne $v.certificates.from "none" }}
-            - --gossip-key-file=/etc/ringmod/gossip.key
+            {{- if not $trust.optional }}
+            {{- $identity | indent 12 }}
             {{- end }}
             {{- if $v.secrets.credentials }}
             - --credentials=/etc/ringmod-credentials/credentials.yaml
@@ -76,6 +77,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            {{- if $trust.optional }}
+            {{- include "ringmod.defaults" $identity | indent 12 }}
+            {{- end }}
             {{- include "ringmod.env" $v.node.env | indent 12 }}
           {{- with $v.secrets.archive }}
           envFrom:
@@ -93,9 +97,7 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/ringmod}
             - {name: tmp, mountPath: /tmp}
-            {{- if ne $v.certificates.from "none" }}
-            - {name: certs, mountPath: /etc/ringmod, readOnly: true}
-            {{- end }}
+            {{- include "ringmod.identityMounts" $trust | indent 12 }}
             {{- if $v.secrets.credentials }}
             - {name: credentials, mountPath: /etc/ringmod-credentials, readOnly: true}
             {{- end }}
@@ -105,10 +107,8 @@ spec:
       volumes:
         - name: tmp
           emptyDir: {}
-        {{- if eq $v.certificates.from "secret" }}
-        - name: certs
-          secret: {secretName: {{ $.Release.Name }}-node, defaultMode: 0440}
-        {{- else if eq $v.certificates.from "cert-manager" }}
+        {{- include "ringmod.identityVolumes" (dict "trust" $trust "role" "node" "release" $.Release.Name) | indent 8 }}
+        {{- if eq $trust.files "cert-manager" }}
         - name: certs
           projected:
             defaultMode: 0440
