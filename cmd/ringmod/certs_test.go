@@ -198,7 +198,7 @@ func TestCertsWritesMemberDirectoriesThatMatchTheSystemdUnits(t *testing.T) {
 		var want []string
 		_, environ, _ := readUnit(t, "ringmod-"+command)
 		for _, variable := range environ {
-			if _, name, ok := strings.Cut(variable, "=/etc/ringmod/"); ok && name != "config.yaml" {
+			if _, name, ok := strings.Cut(variable, "=/etc/ringmod/"); ok && name != "config.yaml" && name != command+".key" {
 				want = append(want, name)
 			}
 		}
