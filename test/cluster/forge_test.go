@@ -87,7 +87,7 @@ func forgeries(t *testing.T, keys, foreign keyDir, id string, claimed identity.R
 	t.Helper()
 	genuine, stranger := keys.issuer(t, claimed), foreign.issuer(t, claimed)
 	all := map[string]tls.Certificate{
-		"a foreign key":                           stranger.leaf(id, claimed),
+		"a foreign key": stranger.leaf(id, claimed),
 		"a foreign key behind the genuine issuer": stranger.behind(genuine).leaf(id, claimed),
 		"a CA below the genuine issuer":           genuine.imitate(genuine).leaf(id, claimed),
 	}
