@@ -31,12 +31,20 @@ func newCluster(r *ringmodv1.StatusResponse, now time.Time) *cluster {
 		c.gateways[g.GetId()] = true
 	}
 	for _, m := range r.GetMembers() {
-		if m.GetMember().GetState() != left && m.GetMember().GetState() != forgotten {
+		if m.GetMember().GetState() != left && m.GetMember().GetState() != forgotten && !c.nowFollows(m) {
 			c.current = append(c.current, m)
 			c.gateways[m.GetMember().GetId()] = !isNode(m)
 		}
 	}
 	return c
+}
+
+// nowFollows reports whether m is the old entry of a gateway that has stopped gossiping and follows a
+// node instead, as every gateway does when it gets a cluster key.
+func (c *cluster) nowFollows(m *ringmodv1.MemberStatus) bool {
+	return !isNode(m) && !isUp(m) && slices.ContainsFunc(c.reports, func(g *ringmodv1.GatewayReport) bool {
+		return g.GetFollows() && g.GetId() == m.GetMember().GetId()
+	})
 }
 
 // Gateways returns the newest report of each gateway, sorted by ID. Gateways with --view-from and
@@ -56,6 +64,12 @@ func Gateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayReport {
 			if old == nil || g.GetAge().AsDuration() < old.GetAge().AsDuration() {
 				newest[key] = g
 			}
+		}
+	}
+	for _, g := range newest {
+		if gossiping := newest[g.GetId()]; gossiping != nil && g.GetAge().AsDuration() < gossiping.GetAge().AsDuration() {
+			delete(newest, g.GetId()) // the gateway has been restarted without gossip
+			idCount[g.GetId()]--
 		}
 	}
 	var all []*ringmodv1.GatewayReport

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/internal/health"
@@ -94,6 +95,13 @@ func TestNextStepIsSafeOnlyIfAllMembersAreKnownToHaveTheSameKeys(t *testing.T) {
 		{"last report of a gateway that left", "1", "x", func(r status) {
 			addGossipingGateway(r, ringmodv1.MemberState_MEMBER_STATE_LEFT, false)
 		}, "cluster-key 1/1:" + all + " safe"},
+		{"gateway that has stopped gossiping", "1", "x", func(r status) {
+			addGossipingGateway(r, active, false)
+			node := r.Members[0].Report
+			old := node.Gateways[len(node.Gateways)-1]
+			node.Gateways = append(node.Gateways, &ringmodv1.GatewayReport{Id: "g", Follows: true, Certificates: old.GetCertificates()})
+			old.Age = durationpb.New(time.Second)
+		}, "cluster-key 1/1:eu-1,eu-2,g,gw-eu,gw-us,us-1,us-2 safe"},
 		{"gateway of a node", "1", "x", func(r status) {
 			r.Members[0].Report.Gateways = append(r.Members[0].Report.Gateways, &ringmodv1.GatewayReport{Id: "eu-1", Follows: true})
 		}, "cluster-key 1/1:" + all + " safe"},
