@@ -54,29 +54,29 @@ func bindConnection(cmd *cobra.Command, c *admincmd.Client) (read func(override 
 }
 
 // dropUnusedDefaults lets a service unit or an image name default files for both kinds of
-// credentials. If one kind is present, the missing default files of the other are ignored.
+// credentials, and ignores the kind that is missing. If both are, the key is kept for the error.
 func dropUnusedDefaults(flags *pflag.FlagSet, origins *settings.Origins) {
-	absent := func(name string) bool {
-		file := flags.Lookup(name).Value.String()
-		return file == "" || origins.IsDefault(name) && !mayExist(file)
-	}
+	missing := func(name string) bool { return origins.IsDefault(name) && !mayExist(flags.Lookup(name).Value.String()) }
 	drop := func(names ...string) {
 		for _, name := range names {
-			if f := flags.Lookup(name); f != nil && origins.IsDefault(name) {
+			if origins.IsDefault(name) {
+				f := flags.Lookup(name)
 				_ = f.Value.Set("") // a path can be empty
 				f.Changed = false
 			}
 		}
 	}
-	switch {
-	case flags.Lookup("cluster-key-file").Value.String() == "":
-	case absent("peer-cert"):
-		drop("peer-cert", "peer-key", "peer-ca")
-		if flags.Lookup("gossip-key-file") != nil && absent("gossip-key-file") {
-			drop("gossip-key-file")
-		}
-	case absent("cluster-key-file"):
+	if missing("cluster-key-file") && !missing("peer-cert") {
 		drop("cluster-key-file")
+	}
+	if flags.Lookup("cluster-key-file").Value.String() == "" {
+		return
+	}
+	if missing("peer-cert") {
+		drop("peer-cert", "peer-key", "peer-ca")
+	}
+	if missing("gossip-key-file") {
+		drop("gossip-key-file")
 	}
 }
 

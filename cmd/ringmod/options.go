@@ -32,7 +32,7 @@ func (o *options) bind(flags *pflag.FlagSet) {
 	if o.Node {
 		o.bindNode(flags)
 	} else {
-		flags.Var(settings.Path(&o.CacheDir), "cache-dir", "`directory` for a disposable copy of the known nodes, purges and private patterns, or 'off' (default: $CACHE_DIRECTORY, or else ringmod-gateway in the user's cache directory)")
+		flags.Var(settings.Path(&o.CacheDir), "cache-dir", "`directory` for a disposable copy of the known nodes, purges, private patterns and vulnerability database, or 'off' (default: $CACHE_DIRECTORY, or else ringmod-gateway in the user's cache directory)")
 	}
 	o.bindSources(flags)
 	if o.Gateway {

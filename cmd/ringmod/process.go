@@ -218,9 +218,8 @@ func gatewayCommand() *cobra.Command {
 		Use:   "gateway",
 		Short: "Run an HTTP gateway",
 		Long: `Run a gateway, which serves the GOPROXY protocol from the cluster's nodes and prefers
-those in its own --region. Gateways store no modules, so you can run any number
-of them.
-Each saves the known nodes, purges and private patterns in --cache-dir.
+those in its own --region. Gateways store no modules, so you can run any number of them.
+Each saves what it needs to restart without a node in --cache-dir.
 
 With the gateway.key from 'ringmod init', a gateway gets the membership from the nodes in
 --join. Without a cluster key, --join uses gossip, and --view-from asks a node instead.`,

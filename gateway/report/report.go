@@ -130,7 +130,8 @@ func (r *Reporter) sample() {
 	r.samples = append(slices.DeleteFunc(r.samples, func(s sample) bool { return now.at.Sub(s.at) > window }), now)
 }
 
-// send delivers a report to the first node that accepts it. It returns false if no node is usable.
+// send delivers a report to the first node that accepts it. It returns false if no node is serving,
+// so that the report of that problem is replaced as soon as it has ended.
 func (r *Reporter) send(ctx context.Context) bool {
 	nodes := r.choose()
 	req := &ringmodv1.ReportGatewayRequest{Report: r.Now()}

@@ -207,3 +207,21 @@ func TestUnresolvableSeedCausesOneWarningEvenIfTheErrorChanges(t *testing.T) {
 		}
 	})
 }
+
+func TestLoopbackSeedIsThisProcessOnlyIfItListensOnAllAddresses(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		listen, seed string
+		own          bool
+	}{
+		{"[::]:8083", "127.0.1.1:8083", true},
+		{"[::]:8083", "127.0.1.1:8183", false},
+		{"[::]:8083", "192.0.2.2:8083", false},
+		{"192.0.2.1:8083", "127.0.1.1:8083", false},
+	} {
+		r := &rejoiner{advertise: netip.MustParseAddrPort("192.0.2.1:8083"), listen: netip.MustParseAddrPort(test.listen)}
+		if got := r.isOwn(netip.MustParseAddrPort(test.seed)); got != test.own {
+			t.Errorf("%+v: got %t", test, got)
+		}
+	}
+}

@@ -217,7 +217,7 @@ func TestClusterStaysConnectedDuringKeyRotation(t *testing.T) {
 	inBubble(t, func(w *world) {
 		t := w.t
 		all := w.startAll(3, func(c *Config) { c.KeyFile = path })
-		for _, keys := range [][]byte{{1, 2}, {2, 1}, {2}, {3, 2, 4}, {4}} {
+		for step, keys := range [][]byte{{1, 2}, {2, 1}, {2}, {3, 2, 4}, {4}} {
 			if len(keys) == 1 && keys[0] == 4 {
 				write(4, 2, 3)
 				time.Sleep(10 * time.Second)
@@ -227,6 +227,9 @@ func TestClusterStaysConnectedDuringKeyRotation(t *testing.T) {
 			for _, p := range all {
 				if got := p.keys.ring.GetKeys(); len(got) != len(keys) || got[0][0] != keys[0] {
 					t.Errorf("keys %v: got %v", keys, got)
+				}
+				if ids := p.KeyStatus().GetGossipKeys(); len(ids) != len(keys) || p.logs.count("gossip keys changed") <= step {
+					t.Errorf("keys %v: reported as %v, with %d log lines", keys, ids, p.logs.count("gossip keys changed"))
 				}
 			}
 			if !converged(all...) {
@@ -240,7 +243,7 @@ func TestClusterStaysConnectedDuringKeyRotation(t *testing.T) {
 		if err := all[0].ReloadKeys(); err == nil || !strings.Contains(err.Error(), "line 1") {
 			t.Errorf("reloading an invalid key file: %v", err)
 		}
-		if !converged(all...) || all[0].logs.count("failed to reload") != 1 {
+		if !converged(all...) || all[0].logs.count("failed to reload") != 1 || all[0].KeyStatus().GetReloadError() == "" {
 			t.Error("an invalid key file disrupted gossip or was not logged exactly once")
 		}
 	})

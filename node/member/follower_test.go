@@ -432,3 +432,10 @@ func TestFollowerLimitsTheSizeOfItsMemberTable(t *testing.T) {
 		t.Errorf("got %d members, want %d", got, maxEntries)
 	}
 }
+
+func TestRejectedCertificateIsNotBlamedOnThePort(t *testing.T) {
+	t.Parallel()
+	if got := explainFollowError("error reading server preface: remote error: tls: bad certificate"); strings.Contains(got, "--grpc-addr") {
+		t.Errorf("got %q", got)
+	}
+}

@@ -211,7 +211,9 @@ func TestStatusReportsTheCertificateAndCAInUse(t *testing.T) {
 			t.Helper()
 			var got []string
 			for _, s := range c.Status() {
-				got = append(got, s.GetUse(), s.GetFile(), s.GetNotAfter().AsTime().String())
+				if s.GetUse() != "authority" || s.GetInUse() {
+					got = append(got, s.GetUse(), s.GetFile(), s.GetNotAfter().AsTime().String())
+				}
 			}
 			want := []string{"member", cfg.Cert, member.UTC().String(), "authority", cfg.CA, authority.Expires().UTC().String()}
 			if !slices.Equal(got, want) {

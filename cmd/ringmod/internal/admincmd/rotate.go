@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/health"
@@ -25,12 +24,13 @@ func (c *Client) CheckRotation(ctx context.Context, key *clusterkey.Key) error {
 
 func checkRotation(rotations []*ringmodv1.Rotation, key *clusterkey.Key) error {
 	var behind, unknown []string
-	checked := false
+	checked, gossipDiffers := false, false
 	for _, r := range rotations {
 		if r.GetKind() == health.KindGossipKey {
+			gossipDiffers = len(r.GetGroups()) > 1
 			continue
 		}
-		checked, unknown = true, append(unknown, r.GetUnknown()...)
+		checked, unknown = true, r.GetUnknown()
 		for _, g := range r.GetGroups() {
 			if !isAtStep(g, key) {
 				behind = append(behind, g.GetMembers()...)
@@ -43,6 +43,9 @@ func checkRotation(rotations []*ringmodv1.Rotation, key *clusterkey.Key) error {
 	}
 	if len(unknown) > 0 {
 		problems = append(problems, "no keys are reported by "+Sanitize(textfmt.List(unknown))+": start or upgrade those members, or remove them with 'ringmod forget'")
+	}
+	if gossipDiffers {
+		problems = append(problems, "the nodes have different gossip keys: see 'ringmod status'")
 	}
 	if !checked {
 		problems = append(problems, "the cluster reports no keys: upgrade its members")
@@ -58,11 +61,19 @@ var ErrRotationUnsafe = errors.New("the next step is not safe")
 
 // isAtStep reports whether the members in g use and trust the same generations as key.
 func isAtStep(g *ringmodv1.RotationGroup, key *clusterkey.Key) bool {
-	oldest, newest := uint32(key.Generations[0].Number), identity.Fingerprint(key.Newest().Root.Raw)
-	trusts := func(match func(*ringmodv1.RotationKey) bool) bool { return slices.ContainsFunc(g.GetTrusts(), match) }
-	return g.GetUses().GetGeneration() == uint32(key.Active.Number) &&
-		trusts(func(k *ringmodv1.RotationKey) bool { return k.GetId() == newest }) &&
-		!trusts(func(k *ringmodv1.RotationKey) bool {
-			return k.GetId() != newest && (key.Step() == clusterkey.Settled || k.GetGeneration() != oldest)
-		})
+	newest := identity.Fingerprint(key.Newest().Root.Raw)
+	var hasNewest, hasOld bool
+	for _, k := range g.GetTrusts() {
+		switch {
+		case k.GetId() == newest:
+			hasNewest = true
+		case k.GetGeneration() == uint32(key.Newest().Number-1): // an external generation can have several CAs
+			hasOld = true
+		default:
+			return false
+		}
+	}
+	// A member that was started without the old certificates has no reason to trust them.
+	oldMatches := hasOld == (key.Step() != clusterkey.Settled) || key.TrustsExternal() && key.Step() == clusterkey.Switched
+	return hasNewest && oldMatches && g.GetUses().GetGeneration() == uint32(key.Active.Number)
 }
