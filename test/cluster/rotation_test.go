@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -195,7 +196,9 @@ func TestKeyRotationFailsNoRequestsAndLocksOutTheOldKeys(t *testing.T) {
 	stale := r.StartGateway(keyedGateway("stale", oldKeys, nodeAddrs(r.Cluster)...))
 	stale.WaitReady(time.Minute)
 	systest.ReadAll(t, stale, mix.hits)
+	streamEnded := openStream(t, r.Member("n1"), oldKeys)
 	r.deliver("n1", "n2", "n3", "g1", "g2")
+	systest.EventuallyWithin(t, time.Minute, "the stream with the old key to end", streamEnded.Load)
 	systest.Within(t, time.Minute, "the gateway with the old key to lose its connections", func() error {
 		name, _ := mix.miss(".mod")
 		if status, _, err := systest.Get(stale, name); err != nil || status < http.StatusInternalServerError {
@@ -207,6 +210,28 @@ func TestKeyRotationFailsNoRequestsAndLocksOutTheOldKeys(t *testing.T) {
 	load.More(t, 50)
 	load.Finish(t)
 	r.wantNoBrokenCalls(g1, broken)
+}
+
+// openStream watches a node's view with a gateway key, and records when the stream ends. Draining the
+// connection does not end it, and neither does the client.
+func openStream(t *testing.T, node *harness.Process, keys keyDir) (ended *atomic.Bool) {
+	t.Helper()
+	conn := dialWith(t, node.GRPC, keys.issuer(t, identity.Gateway).leaf("watcher", identity.Gateway))
+	stream, err := ringmodv1.NewClusterServiceClient(conn).WatchView(t.Context(), &ringmodv1.WatchViewRequest{})
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended = new(atomic.Bool)
+	go func() {
+		for err == nil {
+			_, err = stream.Recv()
+		}
+		ended.Store(true)
+	}()
+	return ended
 }
 
 // wantAllRefused waits until each node refuses each role's key, although it accepts the current one.
