@@ -243,6 +243,7 @@ helm install ringmod deploy/helm --set settings.upstream=https://mirror.example.
 	o.ready()
 	o.during("moving from certificates", func() {
 		o.follow("move")
+		o.env = append(o.env, "RINGMOD_CLUSTER_KEY_FILE=keys/operator.key")
 		o.ready()
 		stop := o.forward("ringmod-node-0", "8082")
 		o.rotate(2)
