@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -113,8 +114,12 @@ func readProfile(file string, flags *pflag.FlagSet, origins *settings.Origins, c
 		use, ignore = append(use, ignore...), nil
 	}
 	if _, err := os.Stat(file); err == nil || required {
+		before := *c
 		if err := origins.FromProfile(flags, use, ignore, file); err != nil {
 			return err
+		}
+		if c.Addr != before.Addr || c.HasCredentials() != before.HasCredentials() {
+			c.Profile = file
 		}
 	}
 	for _, name := range files {
@@ -124,7 +129,7 @@ func readProfile(file string, flags *pflag.FlagSet, origins *settings.Origins, c
 	}
 	key := filepath.Join(filepath.Dir(file), "operator.key")
 	if _, err := os.Stat(key); err == nil && !c.HasCredentials() {
-		c.ClusterKeyFile = key
+		c.ClusterKeyFile, c.Profile = key, cmp.Or(c.Profile, key)
 	}
 	return nil
 }

@@ -131,7 +131,7 @@ func (c *keyGenerator) printStart(out io.Writer, hasProfile bool) {
 	fmt.Fprintf(out, `
 Copy node.key to each node and gateway.key to each gateway, and start them:
   ringmod node    --cluster-key-file node.key    --join %[1]s --region REGION
-  ringmod gateway --cluster-key-file gateway.key --join %[1]s --region REGION --http-addr :8080
+  ringmod gateway --cluster-key-file gateway.key --join %[1]s --region REGION --http-addr :8080 --admin-addr 127.0.0.1:8084
 Then check the cluster from this machine:
   %[2]s
 `, join, status)

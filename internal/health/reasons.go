@@ -181,17 +181,17 @@ func reasons() []reason {
 			code: "grpc-port-closed", verdict: degraded, find: portClosed("grpc"),
 			text:   "{Who} cannot reach {others} over TCP[ at {addresses}][: {error}].",
 			effect: "Replication between them fails; downloads use other nodes.",
-			cure:   "Open the --grpc-addr port in the firewalls between them.",
+			cure:   "Open the --grpc-addr port in the firewalls between them. If the address is wrong, set --advertise-addr on the node that cannot be reached.",
 		}, {
 			code: "gossip-tcp-closed", verdict: degraded, find: portClosed("gossip-tcp"),
 			text:   "{Who} cannot reach the gossip port of {others} over TCP[ at {addresses}][: {error}].",
 			effect: "Membership changes spread slowly, and nodes may disagree on where modules are stored.",
-			cure:   "Open the --gossip-addr port for TCP in the firewalls between them.",
+			cure:   "Open the --gossip-addr port for TCP in the firewalls between them. If the address is wrong, set --advertise-addr on the node that cannot be reached.",
 		}, {
 			code: "gossip-udp-closed", verdict: degraded, find: portClosed("gossip-udp"),
 			text:   "{Who} cannot reach the gossip port of {others} over UDP[ at {addresses}][: {error}].",
 			effect: "Node failures are detected late, which delays downloads.",
-			cure:   "Open the --gossip-addr port for UDP in the firewalls between them.",
+			cure:   "Open the --gossip-addr port for UDP in the firewalls between them. If the address is wrong, set --advertise-addr on the node that cannot be reached.",
 		}, {
 			code: "member-silent", verdict: degraded, find: memberUnresponsive, causes: []string{"grpc-port-closed"},
 			text:   "{Who} {is} up, but did not respond within 2 seconds.",

@@ -34,9 +34,9 @@ var hints = [...]struct{ substr, hint string }{
 	{"broken pipe", hintPeerClosed},
 }
 
-const hintSameKey = ": all members need the same --gossip-key-file"
+const hintSameKey = ": all nodes need the current node.key from the same 'ringmod init', or the same --gossip-key-file"
 
-const hintPeerClosed = "the peer closed the connection: its --cluster or --gossip-key-file differs"
+const hintPeerClosed = "the peer closed the connection: its --cluster, node.key or --gossip-key-file differs"
 
 func explain(text string) string {
 	for _, h := range hints {

@@ -25,6 +25,8 @@ type Files struct {
 	WrapError func(i int, err error) error
 	// Optional is the number of files at the end of Names that may be missing, with nil as content.
 	Optional int
+	// Check, if set, runs on every reload, even if the contents are unchanged. An error prevents Apply.
+	Check func() error
 	// Apply receives the contents of the files, in the order of Names. If it returns an error, it
 	// must keep the previous contents in use.
 	Apply func(contents [][]byte) error
@@ -51,6 +53,11 @@ func (f *Files) Reload() (changed bool, err error) {
 		contents[i], err = textfile.PEM.ReadFile(name)
 		if err != nil && (i < len(f.Names)-f.Optional || !errors.Is(err, fs.ErrNotExist)) {
 			return false, f.WrapError(i, err)
+		}
+	}
+	if f.Check != nil {
+		if err := f.Check(); err != nil {
+			return false, err
 		}
 	}
 	if slices.EqualFunc(contents, f.contents, bytes.Equal) {

@@ -10,10 +10,11 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"os"
+	"runtime"
 	"slices"
 
 	"github.com/ringmod/ringmod/internal/config/pemfile"
-	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
@@ -38,12 +39,12 @@ type generationDER struct {
 	GossipKey    []byte
 }
 
-// Errors that Parse and Load wrap.
+// Errors that Parse and CheckMode wrap.
 var (
 	ErrNotKey        = errors.New("is not a cluster key: use node.key, gateway.key or operator.key from 'ringmod init'")
 	ErrDamaged       = errors.New("is damaged: copy it again from the directory of 'ringmod init'")
 	ErrNewerFormat   = errors.New("was written by a newer release: upgrade ringmod on this machine")
-	ErrWorldReadable = errors.New("is readable by all users: run chmod o= on it, or set defaultMode: 0440 for a Kubernetes Secret")
+	ErrWorldReadable = errors.New("is accessible to all users: run chmod o= on it, or set defaultMode: 0440 for a Kubernetes Secret")
 )
 
 // Encode returns the text of k's file.
@@ -73,22 +74,25 @@ func seal(data []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: blockType, Bytes: slices.Concat(data, sum[:])})
 }
 
-// Read reads a key file like Load.
+// Read parses a key file, and checks its mode.
 func Read(name string) (*Key, error) {
 	text, err := textfile.PEM.ReadFile(name)
 	if err != nil {
 		return nil, err
 	}
-	return Load(name, text)
+	k, err := Parse(name, text)
+	if err != nil {
+		return nil, err
+	}
+	return k, CheckMode(name)
 }
 
-// Load is like Parse, but also refuses a file that all users can read.
-func Load(name string, text []byte) (*Key, error) {
-	k, err := Parse(name, text)
-	if err == nil && reload.ReadableByAll(name) {
-		return nil, fmt.Errorf("%s %w", name, ErrWorldReadable)
+// CheckMode returns an error if users outside the file's group have access to it.
+func CheckMode(name string) error {
+	if info, err := os.Stat(name); err == nil && runtime.GOOS != "windows" && info.Mode()&0o006 != 0 {
+		return fmt.Errorf("%s %w", name, ErrWorldReadable)
 	}
-	return k, err
+	return nil
 }
 
 // Parse parses the text of a key file, with the tolerance of package pemfile. name is the file name
@@ -97,7 +101,7 @@ func Parse(name string, text []byte) (*Key, error) {
 	blocks, err := pemfile.Blocks(text, blockType)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("%s %w (%w)", name, ErrDamaged, err)
+		return nil, fmt.Errorf("%s %w (it is truncated, or not valid base64)", name, ErrDamaged)
 	case len(blocks) == 0:
 		return nil, fmt.Errorf("%s %w", name, ErrNotKey)
 	case len(blocks) > 1:

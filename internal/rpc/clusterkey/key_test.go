@@ -168,7 +168,7 @@ func TestReadRefusesAWorldReadableFile(t *testing.T) {
 	}
 	name := filepath.Join(t.TempDir(), "node.key")
 	text := must(must(New("test"))[Node].Encode())
-	for mode, want := range map[os.FileMode]error{0o600: nil, 0o640: nil, 0o644: ErrWorldReadable} {
+	for mode, want := range map[os.FileMode]error{0o600: nil, 0o640: nil, 0o644: ErrWorldReadable, 0o602: ErrWorldReadable} {
 		if err := errors.Join(os.WriteFile(name, text, mode), os.Chmod(name, mode)); err != nil {
 			t.Fatal(err)
 		}

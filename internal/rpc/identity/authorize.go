@@ -94,7 +94,7 @@ func authorize(ctx context.Context, method string) error {
 		return status.Error(codes.Unauthenticated, "no certificate")
 	}
 	if !slices.Contains(callers[method], id.Role) {
-		return status.Errorf(codes.PermissionDenied, "%s may not call %s", id, method)
+		return status.Errorf(codes.PermissionDenied, "%s may not call %s, which is for the roles %v", id, method, callers[method])
 	}
 	return nil
 }

@@ -67,6 +67,7 @@ func Open(cfg Config) (*Credentials, error) {
 		c.files.Names = []string{cfg.Cert, cfg.Key, cfg.CA}
 	}
 	if cfg.KeyFile != "" {
+		c.files.Check = func() error { return clusterkey.CheckMode(cfg.KeyFile) }
 		c.files.Optional = len(c.files.Names) // the files can be deleted once the key no longer needs them
 		c.files.Names = append([]string{cfg.KeyFile}, c.files.Names...)
 	}

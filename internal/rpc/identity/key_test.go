@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -316,4 +317,16 @@ func TestKeyOfAnotherClusterIsNotReloaded(t *testing.T) {
 			t.Errorf("got the key %v and the error %q", node.ClusterKey(), node.ReloadError())
 		}
 	})
+}
+
+func TestKeyThatBecomesWorldReadableIsReported(t *testing.T) {
+	t.Parallel()
+	if runtime.GOOS == "windows" {
+		t.Skip("Windows has no permission bits")
+	}
+	cfg := withKey(t, Config{}, newKeys(t, clusterkey.New)[Node])
+	node := open(t, cfg)
+	if err := errors.Join(os.Chmod(cfg.KeyFile, 0o644), node.Reload()); !errors.Is(err, clusterkey.ErrWorldReadable) {
+		t.Errorf("got %v", err)
+	}
 }

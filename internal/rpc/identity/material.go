@@ -93,7 +93,7 @@ func (cfg *Config) loadCertificate(files [][]byte, t *trust) (*material, error) 
 // loadKey parses a cluster key. certFiles is empty or as for loadCertificate, with nil for a missing
 // file. previous is the material in use, or nil at startup.
 func (cfg *Config) loadKey(text []byte, certFiles [][]byte, previous *material) (*material, error) {
-	key, err := clusterkey.Load(cfg.KeyFile, text)
+	key, err := clusterkey.Parse(cfg.KeyFile, text)
 	if err == nil {
 		err = cfg.checkKey(key, previous)
 	}

@@ -26,6 +26,9 @@ const (
 	rejectLogMaxHosts     = 256         // maximum number of hosts whose last log time is kept
 )
 
+// ErrRejected is wrapped by the error of a handshake in which this process refused the peer's certificate.
+var ErrRejected = errors.New("peer rejected")
+
 // Server returns server credentials that require a client certificate from the same cluster.
 func (c *Credentials) Server() credentials.TransportCredentials {
 	return c.transport(x509.ExtKeyUsageClientAuth, Identity{})
@@ -74,7 +77,7 @@ func (c *Credentials) verify(s tls.ConnectionState, usage x509.ExtKeyUsage, want
 		err = fmt.Errorf("%s cannot be a member", id)
 	}
 	if err != nil {
-		return fmt.Errorf("peer rejected: %w", err)
+		return fmt.Errorf("%w: %w", ErrRejected, err)
 	}
 	return nil
 }

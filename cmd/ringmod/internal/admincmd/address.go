@@ -26,6 +26,9 @@ func ParseAddrs(list string, hasKey bool) ([]string, error) {
 	}
 	for _, addr := range addrs {
 		if _, port, err := net.SplitHostPort(addr); err != nil || strings.HasPrefix(port, "//") {
+			if !hasKey && !strings.Contains(addr, ":") {
+				return nil, settings.Usagef("--addr %q must be host:port, because no cluster key is set: add the port, or set --cluster-key-file to operator.key", addr)
+			}
 			return nil, settings.Usagef("--addr %q must be host:port", addr)
 		}
 	}

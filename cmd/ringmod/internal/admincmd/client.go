@@ -22,6 +22,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -39,6 +40,7 @@ type Client struct {
 	Addr                      string // gRPC host:port of a member, or a comma-separated list
 	ClusterKeyFile            string // key from 'ringmod init'
 	PeerCert, PeerKey, PeerCA string // mTLS files; without them or a key, the connection is neither encrypted nor authenticated
+	Profile                   string // the profile that supplied any of the above, or ""; named in errors
 	Timeout                   time.Duration
 	JSON                      bool // print results as JSON
 
@@ -77,10 +79,18 @@ func (c *Client) Credentials() (*identity.Credentials, error) {
 	case err == nil:
 		return creds, nil
 	case c.ClusterKeyFile != "":
-		return nil, settings.Usagef("--cluster-key-file: %w", err)
+		return nil, c.withProfile(settings.Usagef("--cluster-key-file: %w", err))
 	default:
-		return nil, settings.Usagef("--peer-cert, --peer-key, --peer-ca: %w", err)
+		return nil, c.withProfile(settings.Usagef("--peer-cert, --peer-key, --peer-ca: %w", err))
 	}
+}
+
+// withProfile adds to err where the settings came from, because the user did not type them.
+func (c *Client) withProfile(err error) error {
+	if c.Profile == "" {
+		return err
+	}
+	return fmt.Errorf("%w (settings come from %s; --profile off ignores it)", err, c.Profile)
 }
 
 var notInName = regexp.MustCompile(`[^A-Za-z0-9._-]+`)
@@ -101,6 +111,21 @@ type Conn struct {
 
 	client  *Client
 	dialErr atomic.Pointer[error] // error of the latest dial, saved because gRPC reports it only as text
+	tlsErr  atomic.Pointer[error] // likewise for the latest handshake
+}
+
+// recordingCreds saves the result of each handshake.
+type recordingCreds struct {
+	credentials.TransportCredentials
+
+	result *atomic.Pointer[error]
+}
+
+// ClientHandshake implements credentials.TransportCredentials.
+func (c recordingCreds) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, info, err := c.TransportCredentials.ClientHandshake(ctx, authority, raw)
+	c.result.Store(&err)
+	return conn, info, err
 }
 
 // Dial returns a connection to a member. It does not connect until the first RPC.
@@ -115,7 +140,8 @@ func (c *Client) Dial() (*Conn, error) {
 		conn.dialErr.Store(&err)
 		return netConn, err
 	}
-	conn.ClientConn, err = c.connect(dial, append(wire.DialOptions(new(wire.Pool), wire.Near), grpc.WithTransportCredentials(creds.Client("", 0)))...)
+	transport := grpc.WithTransportCredentials(recordingCreds{creds.Client("", 0), &conn.tlsErr})
+	conn.ClientConn, err = c.connect(dial, append(wire.DialOptions(new(wire.Pool), wire.Near), transport)...)
 	return conn, err
 }
 
@@ -130,26 +156,39 @@ func (c *Conn) Explain(err error) error {
 		return err
 	}
 	addr, message := c.client.Addr, Sanitize(status.Convert(peerErr.Err).Message())
-	dialErr := c.dialErr.Load()
-	switch {
+	switch dialErr := c.dialErr.Load(); {
 	case dialErr != nil && *dialErr != nil:
-		return fmt.Errorf("cannot connect to %s: %w; set --addr to the gRPC address of a running node", addr, *dialErr)
-	case peerErr.Code == codes.Unavailable && !c.client.HasCredentials():
-		return fmt.Errorf("%s closed the connection; set --addr to the gRPC address of a running node, and --cluster-key-file, "+
-			"or --peer-cert, --peer-key and --peer-ca, if the cluster uses mTLS", addr)
-	case peerErr.Code == codes.Unavailable && c.client.ClusterKeyFile != "":
-		return fmt.Errorf("cannot connect to %s with the key %s: %s; check that --addr is a node of the key's cluster, that the key is current "+
-			"and that the clock is right (for a cluster without keys, use --profile off)", addr, c.client.ClusterKeyFile, message)
+		return c.client.withProfile(fmt.Errorf("cannot connect to %s: %w; set --addr to the gRPC address of a running node", addr, *dialErr))
+	case peerErr.Code == codes.Unavailable:
+		return c.client.withProfile(c.explainUnavailable(message))
 	case peerErr.Code == codes.PermissionDenied && c.client.ClusterKeyFile != "":
 		return fmt.Errorf("%s returned an error: %s; %s has the wrong role for this command, so use operator.key", addr, message, c.client.ClusterKeyFile)
-	case peerErr.Code == codes.Unavailable:
-		return fmt.Errorf("cannot connect to %s: %s; set --addr to the gRPC address of a running node", addr, message)
 	case peerErr.Code == codes.DeadlineExceeded:
-		return fmt.Errorf("no response from %s within %v; check --addr or increase --timeout", addr, c.client.Timeout)
+		return c.client.withProfile(fmt.Errorf("no response from %s within %v; check --addr or increase --timeout", addr, c.client.Timeout))
 	case peerErr.Code == codes.Unimplemented:
 		return fmt.Errorf("%s is not a ringmod member or runs a different version: %w; check --addr", addr, errUnsupported)
 	default:
 		return fmt.Errorf("%s returned an error: %s", addr, message)
+	}
+}
+
+// explainUnavailable explains why a connection that was accepted could not be used.
+func (c *Conn) explainUnavailable(message string) error {
+	addr, keyFile := c.client.Addr, c.client.ClusterKeyFile
+	if tlsErr := c.tlsErr.Load(); tlsErr != nil && *tlsErr != nil {
+		if message = Sanitize((*tlsErr).Error()); errors.Is(*tlsErr, identity.ErrRejected) { // the message has the fix
+			return fmt.Errorf("cannot connect to %s: %s", addr, message)
+		}
+	}
+	switch {
+	case !c.client.HasCredentials():
+		return fmt.Errorf("%s closed the connection; set --addr to the gRPC address of a running node, and --cluster-key-file, "+
+			"or --peer-cert, --peer-key and --peer-ca, if the cluster uses mTLS", addr)
+	case keyFile != "":
+		return fmt.Errorf("cannot connect to %s with the key %s: %s; check that --addr is the gRPC address of a node that uses keys, "+
+			"that this key is current and that the clock is right", addr, keyFile, message)
+	default:
+		return fmt.Errorf("cannot connect to %s: %s; set --addr to the gRPC address of a running node", addr, message)
 	}
 }
 
