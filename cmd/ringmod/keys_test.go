@@ -112,6 +112,7 @@ func TestClusterKeySuppliesTheNamePortsAndListenAddresses(t *testing.T) {
 	}
 }
 
+//nolint:paralleltest // it sets variables
 func TestDefaultCredentialFilesAreUsedOnlyIfTheyExist(t *testing.T) {
 	dir := t.TempDir()
 	for name, file := range map[string]string{"CLUSTER_KEY_FILE": "node.key", "PEER_CERT": "cert", "PEER_KEY": "key", "PEER_CA": "ca", "GOSSIP_KEY_FILE": "gossip"} {

@@ -86,7 +86,8 @@ func (o *Options) checkAdvertise() error {
 	if o.AdvertiseAddr != "" {
 		ip, err := netip.ParseAddr(o.AdvertiseAddr)
 		if err != nil || ip.IsUnspecified() || ip.IsMulticast() {
-			return settings.Usagef("--advertise-addr %q must be an IP address, without brackets or a port, at which other members can reach this machine", o.AdvertiseAddr)
+			return settings.Usagef("--advertise-addr %q must be an IP address, without brackets or a port, at which other members can reach this machine",
+				o.AdvertiseAddr)
 		}
 		return nil
 	}

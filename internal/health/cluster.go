@@ -31,7 +31,7 @@ func newCluster(r *ringmodv1.StatusResponse, now time.Time) *cluster {
 		c.gateways[g.GetId()] = true
 	}
 	for _, m := range r.GetMembers() {
-		if m.GetMember().GetState() != left && m.GetMember().GetState() != forgotten && !c.nowFollows(m) {
+		if m.GetMember().GetState() != left && m.GetMember().GetState() != forgotten && !NowFollows(m, c.reports) {
 			c.current = append(c.current, m)
 			c.gateways[m.GetMember().GetId()] = !isNode(m)
 		}
@@ -39,10 +39,10 @@ func newCluster(r *ringmodv1.StatusResponse, now time.Time) *cluster {
 	return c
 }
 
-// nowFollows reports whether m is the old entry of a gateway that has stopped gossiping and follows a
+// NowFollows reports whether m is the old entry of a gateway that has stopped gossiping and follows a
 // node instead, as every gateway does when it gets a cluster key.
-func (c *cluster) nowFollows(m *ringmodv1.MemberStatus) bool {
-	return !isNode(m) && !isUp(m) && slices.ContainsFunc(c.reports, func(g *ringmodv1.GatewayReport) bool {
+func NowFollows(m *ringmodv1.MemberStatus, reports []*ringmodv1.GatewayReport) bool {
+	return !isNode(m) && !isUp(m) && slices.ContainsFunc(reports, func(g *ringmodv1.GatewayReport) bool {
 		return g.GetFollows() && g.GetId() == m.GetMember().GetId()
 	})
 }

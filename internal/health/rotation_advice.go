@@ -99,7 +99,8 @@ func spareKeysAdvice(kind string, g *ringmodv1.RotationGroup) string {
 			spare = append(spare, k.GetId())
 		}
 	}
-	advice := fmt.Sprintf("All members trust %s, which none uses. A new key may now be used, and an old one removed.", textfmt.List(spare))
+	advice := fmt.Sprintf("All members use %s: keep it. They also trust %s: use that next if it is new, or remove it if it is old.",
+		g.GetUses().GetId(), textfmt.List(spare))
 	if kind == KindCA {
 		advice += " " + unlistedAdvice
 	}

@@ -86,7 +86,7 @@ func runManifest(t *testing.T, text string, secrets credentials) {
 	d.makeSecrets(all, secrets)
 	d.run()
 	for _, c := range d.containers {
-		for _, key := range strings.Fields(d.runOn(c.machine(), "ls -A /etc/ringmod-key 2>/dev/null || true")) {
+		for key := range strings.FieldsSeq(d.runOn(c.machine(), "ls -A /etc/ringmod-key 2>/dev/null || true")) {
 			if key != c.args[0]+".key" {
 				t.Errorf("%s mounts %s", c.name, key)
 			}

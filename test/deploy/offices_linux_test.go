@@ -16,9 +16,15 @@ func TestMultiRegionGuideWorks(t *testing.T) {
 	t.Parallel()
 	added := member{"node", "l4", "lisbon", "198.51.100.4"}
 	g := newGuide(t, "deploy/multi-region.md", []member{
-		{"node", "b1", "berlin", "192.0.2.1"}, {"node", "b2", "berlin", "192.0.2.2"}, {"node", "b3", "berlin", "192.0.2.3"},
-		{"node", "l1", "lisbon", "198.51.100.1"}, {"node", "l2", "lisbon", "198.51.100.2"}, {"node", "l3", "lisbon", "198.51.100.3"},
-		{"gateway", "berlin", "berlin", "192.0.2.10"}, {"gateway", "lisbon", "lisbon", "198.51.100.10"}, added,
+		{"node", "b1", "berlin", "192.0.2.1"},
+		{"node", "b2", "berlin", "192.0.2.2"},
+		{"node", "b3", "berlin", "192.0.2.3"},
+		{"node", "l1", "lisbon", "198.51.100.1"},
+		{"node", "l2", "lisbon", "198.51.100.2"},
+		{"node", "l3", "lisbon", "198.51.100.3"},
+		{"gateway", "berlin", "berlin", "192.0.2.10"},
+		{"gateway", "lisbon", "lisbon", "198.51.100.10"},
+		added,
 	})
 	g.prepare()
 	g.members = g.members[:len(g.members)-1]

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/hashicorp/memberlist"
-
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
@@ -51,10 +49,10 @@ func parseKeys(text string) ([][]byte, error) {
 func parseKey(text string) ([]byte, error) {
 	digits := strings.NewReplacer("-", "+", "_", "/").Replace(strings.TrimRight(text, "="))
 	key, base64Err := base64.RawStdEncoding.DecodeString(digits)
-	if base64Err == nil && memberlist.ValidateKey(key) == nil {
+	if base64Err == nil && isAESKey(key) {
 		return key, nil
 	}
-	if fromHex, err := hex.DecodeString(text); err == nil && memberlist.ValidateKey(fromHex) == nil {
+	if fromHex, err := hex.DecodeString(text); err == nil && isAESKey(fromHex) {
 		return fromHex, nil
 	}
 	problem := "is not base64"
@@ -63,3 +61,5 @@ func parseKey(text string) ([]byte, error) {
 	}
 	return nil, fmt.Errorf("%s: the key is corrupt or truncated; copy it from another member, because a new key would not match theirs", problem)
 }
+
+func isAESKey(key []byte) bool { return len(key) == 16 || len(key) == 24 || len(key) == 32 }

@@ -2,14 +2,13 @@ package gossipkey
 
 import (
 	"bytes"
+	"crypto/aes"
 	"encoding/base64"
 	"encoding/hex"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/hashicorp/memberlist"
 )
 
 func TestGossipKeyFileAcceptsCommonFormats(t *testing.T) {
@@ -68,12 +67,12 @@ func FuzzParseKeys(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		keys, err := parseKeys(text)
 		for _, key := range keys {
-			if memberlist.ValidateKey(key) != nil {
+			if _, err := aes.NewCipher(key); err != nil {
 				t.Errorf("%q: got a key of %d bytes", text, len(key))
 			}
 		}
 		line := strings.TrimSpace(text)
-		if key, decodeErr := base64.StdEncoding.DecodeString(line); decodeErr == nil && !strings.ContainsAny(line, "\r\n") && memberlist.ValidateKey(key) == nil &&
+		if key, decodeErr := base64.StdEncoding.DecodeString(line); decodeErr == nil && !strings.ContainsAny(line, "\r\n") && isAESKey(key) &&
 			(err != nil || !bytes.Equal(keys[0], key)) {
 			t.Errorf("%q: got %x, %v, want %x", text, keys, err, key)
 		}

@@ -18,6 +18,7 @@ import (
 	"crypto/x509/pkix"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 )
@@ -88,7 +89,7 @@ func (k *Key) GossipKeys(external [][]byte) [][]byte {
 			others = keys
 		}
 	}
-	return append(active[:len(active):len(active)], others...)
+	return slices.Concat(active, others)
 }
 
 // String describes k without revealing a secret.

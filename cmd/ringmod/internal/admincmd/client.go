@@ -188,7 +188,7 @@ func (c *Conn) explainUnavailable(message string) error {
 		return fmt.Errorf("cannot connect to %s with the key %s: %s; check that --addr is the gRPC address of a node that uses keys, "+
 			"that this key is current and that the clock is right", addr, keyFile, message)
 	default:
-		return fmt.Errorf("cannot connect to %s: %s; set --addr to the gRPC address of a running node", addr, message)
+		return fmt.Errorf("cannot connect to %s: %s; check that --addr is the gRPC address of a running node, and that it trusts --peer-cert", addr, message)
 	}
 }
 

@@ -27,7 +27,7 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 		}
 		return []string{health.RulesLabel(g)}
 	}
-	for _, m := range r.GetMembers() {
+	for _, m := range listedMembers(r) {
 		e, state := m.GetMember(), stateName(m.GetMember().GetState())+rebalanceProgress(m)
 		if e.GetReadOnly() || m.GetReport().GetDiskReadOnly() {
 			state += ", read-only"
@@ -49,6 +49,12 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 		t.Row(slices.Concat(row, storageCells(nil), trafficCells(g), rules(g))...)
 	}
 	return t.Compact()
+}
+
+// listedMembers omits the old entries of gateways that are now listed as following.
+func listedMembers(r *ringmodv1.StatusResponse) []*ringmodv1.MemberStatus {
+	reports := health.Gateways(r)
+	return slices.DeleteFunc(slices.Clone(r.GetMembers()), func(m *ringmodv1.MemberStatus) bool { return health.NowFollows(m, reports) })
 }
 
 // backlogTable lists members with a differing view, quarantined files, or data to copy or archive.

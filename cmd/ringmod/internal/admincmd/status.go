@@ -117,7 +117,7 @@ func printVerdict(out io.Writer, v ringmodv1.HealthVerdict, width int, sentences
 
 func healthySummary(r *ringmodv1.StatusResponse) []string {
 	up := len(*membersTable(r)) - 1
-	for _, m := range r.GetMembers() {
+	for _, m := range listedMembers(r) {
 		if !m.GetUp() || ring.State(m.GetMember().GetState()).IsTombstone() { // down, or has left the cluster
 			up--
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -65,5 +66,17 @@ func TestStatusExcludesADepartedNodeFromTheMemberCount(t *testing.T) {
 	printStatus(&out, r, 0)
 	if !strings.Contains(out.String(), "6 members are up,") { // four nodes, two gateways
 		t.Errorf("got\n%s", &out)
+	}
+}
+
+func TestGatewayThatStoppedGossipingIsListedOnceAsFollowing(t *testing.T) {
+	t.Parallel()
+	report := &ringmodv1.MemberReport{Gateways: []*ringmodv1.GatewayReport{{Id: "g1", Follows: true}}}
+	r := &ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{
+		{Member: &ringmodv1.Member{Id: "n1", Role: ringmodv1.Role_ROLE_NODE}, Up: true, Report: report},
+		{Member: &ringmodv1.Member{Id: "g1", Role: ringmodv1.Role_ROLE_GATEWAY}},
+	}}
+	if rows := *membersTable(r); len(rows) != 3 || !slices.Contains(rows[2], "following") {
+		t.Errorf("got %q", rows)
 	}
 }

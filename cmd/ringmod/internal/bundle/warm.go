@@ -236,7 +236,7 @@ func (w *Warmer) join(ctx context.Context) (_ objectGetter, stop func(), err err
 	w.members, w.peers = follower, peers
 	runCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var group errgroup.Group
-	for _, run := range []func(context.Context) error{follower.Run, peers.Run, nodes.Run} {
+	for _, run := range []func(context.Context) error{creds.Run, follower.Run, peers.Run, nodes.Run} {
 		group.Go(func() error { return run(runCtx) })
 	}
 	stop = func() {
