@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"io"
-	"sync"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/verified"
 )
 
 // get calls Cache.Get. It wraps a body from the store so that reads can recover from corruption.
@@ -74,12 +74,5 @@ func (b *reopeningBody) replace() error {
 	return nil
 }
 
-// copyBuffers match the store's chunk size, so the store can verify data without copying it.
-var copyBuffers = sync.Pool{New: func() any { return new([128 << 10]byte) }}
-
 // WriteTo implements io.WriterTo.
-func (b *reopeningBody) WriteTo(w io.Writer) (int64, error) {
-	buf, _ := copyBuffers.Get().(*[128 << 10]byte)
-	defer copyBuffers.Put(buf)
-	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{b}, buf[:])
-}
+func (b *reopeningBody) WriteTo(w io.Writer) (int64, error) { return verified.Copy(w, b) }

@@ -221,15 +221,16 @@ func (c *Cluster) getZip(ctx context.Context, req cache.Request) (*cache.Object,
 	var obj *cache.Object
 	var joined bool
 	var err error
+	src := spool.Source{
+		Open: func(ctx context.Context, slow bool) (*cache.Object, error) {
+			return c.getUnspooled(ctx, query{req: req, slow: slow})
+		},
+		Rest: func(size int64, at spool.Position) (io.ReadCloser, error) { return c.openAt(ctx, own, size, at) },
+	}
 	if req.Whole {
-		obj, err = c.spools.Whole(ctx, req)
+		obj, err = c.spools.Whole(ctx, req, src)
 	} else {
-		obj, joined, err = c.spools.Get(ctx, req, spool.Source{
-			Open: func(ctx context.Context, slow bool) (*cache.Object, error) {
-				return c.getUnspooled(ctx, query{req: req, slow: slow})
-			},
-			Rest: func(size int64, at spool.Position) (io.ReadCloser, error) { return c.openAt(ctx, own, size, at) },
-		})
+		obj, joined, err = c.spools.Get(ctx, req, src)
 	}
 	switch {
 	case obj == nil && err == nil:

@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -281,49 +280,4 @@ func TestConcurrentClientsGetCorrectDataWhileNodesFail(t *testing.T) {
 		}
 		wait.Wait()
 	})
-}
-
-func TestSpoolReachesTheWriterAsAFileToAllowSendfile(t *testing.T) {
-	t.Parallel()
-	if runtime.GOOS != "linux" {
-		t.Skip("descriptors are opened again through /proc")
-	}
-	data := pattern(1 << 20)
-	synctest.Test(t, func(t *testing.T) {
-		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].objects[zipName] = data
-		c := newCluster(t, f, nil)
-		primeSpool(t, f, c, request(t, zipName))
-		for range 2 { // the first request starts the spool, and the second reuses it
-			obj := open(t, c, request(t, zipName))
-			to := &sendfileWriter{t: t}
-			if _, err := obj.Body.(io.WriterTo).WriteTo(to); err != nil || !bytes.Equal(to.got.Bytes(), data) {
-				t.Errorf("got %d bytes, %v", to.got.Len(), err)
-			}
-			obj.Body.Close()
-		}
-	})
-}
-
-// sendfileWriter fails the test unless its data arrives through ReadFrom as a file. A TCP
-// connection can use sendfile only in that case.
-type sendfileWriter struct {
-	t   *testing.T
-	got bytes.Buffer
-}
-
-func (w *sendfileWriter) Write(p []byte) (int, error) {
-	w.t.Errorf("%d bytes were written", len(p))
-	return w.got.Write(p)
-}
-
-func (w *sendfileWriter) ReadFrom(r io.Reader) (int64, error) {
-	limited, ok := r.(*io.LimitedReader)
-	if !ok {
-		w.t.Fatalf("got a %T, want an *io.LimitedReader of a file", r)
-	}
-	if _, ok := limited.R.(*os.File); !ok {
-		w.t.Errorf("got a %T, want an *os.File", limited.R)
-	}
-	return w.got.ReadFrom(r)
 }

@@ -133,7 +133,7 @@ func (d *Disk) verifyFile(ctx context.Context, name, path string, pace func(int,
 	defer f.Close() //nolint:errcheck // read-only file
 	readOnce(f)
 	sum, start := sha256.New(), time.Now()
-	err = d.buffers.check(ctx, f, r, func(chunk []byte) error {
+	err = checkChunks(ctx, f, r, func(chunk []byte) error {
 		sum.Write(chunk)
 		err := pace(len(chunk), time.Since(start))
 		start = time.Now()

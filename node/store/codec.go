@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/ringmod/ringmod/internal/table/codec"
+	"github.com/ringmod/ringmod/internal/verified"
 )
 
 // Index values are sealed: the payload is followed by the CRC-32C (4 bytes, little endian) of
@@ -26,11 +27,11 @@ const (
 	objectVersion   = 2
 )
 
-const chunkSize = 128 << 10
+const chunkSize = verified.ChunkSize
 
 var errCodec = errors.New("invalid index entry")
 
-func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
+func castagnoli() *crc32.Table { return verified.Table() }
 
 // record is an object's full index entry.
 type record struct {

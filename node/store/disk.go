@@ -103,7 +103,6 @@ type Disk struct {
 	dirs       *dirs
 	checked    checkedFiles
 	small      *smallFiles
-	buffers    buffers
 	quarantine quarantine
 	hot        *HotArea
 	temps      atomic.Uint64                           // counter for naming temporary files

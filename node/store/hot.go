@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/verified"
 )
 
 // The hot area is limited to 1/hotShare of the disk limit and to maxHot objects.
@@ -75,7 +76,7 @@ func (h *HotArea) Open(ctx context.Context, name string) (*Object, error) {
 		h.drop(name, o)
 	}
 	if err = h.check(ctx, f, o); err == nil {
-		return &Object{Entry: o.record.Entry, File: &verifiedFile{file: f, want: o.record, buffers: &h.disk.buffers, corrupt: corrupt}}, nil
+		return &Object{Entry: o.record.Entry, File: &verifiedFile{verified.NewReader(f, o.record, corrupt), f}}, nil
 	}
 	f.Close() //nolint:errcheck // read-only file
 	if ctx.Err() != nil {
@@ -100,7 +101,7 @@ func (h *HotArea) check(ctx context.Context, f *os.File, o *hotObject) error {
 	if id, err := stat(f); err != nil || id == o.id && time.Since(o.at) < checkTTL {
 		return err
 	}
-	return h.disk.buffers.check(ctx, f, o.record, nil)
+	return checkChunks(ctx, f, o.record, nil)
 }
 
 // Remove drops the copy of an object, if there is one.

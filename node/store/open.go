@@ -262,7 +262,7 @@ func (d *Disk) verifyOrAdoptOnce(ctx context.Context, name string, f *os.File, i
 	r, err := d.record(name)
 	switch {
 	case err == nil:
-		return r, d.buffers.check(ctx, f, r, nil)
+		return r, checkChunks(ctx, f, r, nil)
 	case !errors.Is(err, fs.ErrNotExist) && (d.inspect == nil || errors.Is(err, fs.ErrClosed)):
 		return nil, fmt.Errorf("reading the entry of %s: %w", name, err)
 	default: // no entry, or the index is unavailable: verify the content itself
@@ -276,7 +276,7 @@ func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) 
 		return nil, &badCopyError{errNoEntry}
 	}
 	sum := newHasher()
-	err := d.buffers.read(ctx, f, id.size, func(_ int, chunk []byte) error {
+	err := readChunks(ctx, f, id.size, func(_ int, chunk []byte) error {
 		sum.add(chunk)
 		return nil
 	})

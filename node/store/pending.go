@@ -21,14 +21,12 @@ type pending struct {
 	name string
 	path string // final path; for a hot copy, empty until the commit
 
-	// Only the writer uses these fields, except that readers may access sum while holding sumMu.
+	// Only the writer uses these fields, except that readers use sum.chunks.
 	sum      *hasher
 	failed   error       // first error from Write or Reserve
 	reserved int64       // bytes reserved in the budget; 0 once released
 	written  int64       // reserved bytes that have been written
 	survives atomic.Bool // set by Survive; if this process is killed, the next one commits the file
-
-	sumMu sync.Mutex // held to modify sum, and by readers to access it
 
 	mu        sync.Mutex
 	file      *os.File // nil after Commit or Abort
@@ -112,9 +110,7 @@ func (p *pending) Write(b []byte) (int, error) {
 	if err == nil {
 		n, err = f.Write(b)
 	}
-	p.sumMu.Lock()
 	p.sum.add(b[:n])
-	p.sumMu.Unlock()
 	p.written += int64(n)
 	p.disk.budget.wrote(int64(n))
 	if err != nil {
@@ -144,7 +140,7 @@ func (p *pending) Open() (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p.disk.verified(p.name, f, p), nil
+	return p.disk.verified(p.name, f, &p.sum.chunks), nil
 }
 
 func (p *pending) open() (*os.File, error) {

@@ -90,7 +90,7 @@ func (d *Disk) recoverTempFile(path string) error {
 	d.uses.pin(r.Name)
 	defer p.release()
 	defer p.drop()
-	if err = d.buffers.check(context.Background(), p.file, r, nil); err == nil {
+	if err = checkChunks(context.Background(), p.file, r, nil); err == nil {
 		err = p.commit(p.file, r)
 	}
 	return err

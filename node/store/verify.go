@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/verified"
+
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
@@ -24,53 +26,36 @@ func (e *badCopyError) Unwrap() error { return e.err }
 
 var (
 	errChanging = errors.New("file is being modified by another process")
-	errSize     = errors.New("wrong size")
-	errSum      = errors.New("wrong checksum")
+	errSize     = verified.ErrSize
+	errSum      = verified.ErrSum
 )
 
 type hasher struct {
 	size   int64
 	sha256 hash.Hash
-	sums   []uint32
+	chunks verified.Growing
 }
 
 func newHasher() *hasher { return &hasher{sha256: sha256.New()} }
 
 func (s *hasher) add(p []byte) {
 	s.sha256.Write(p)
-	for rest := p; len(rest) > 0; {
-		at := int(s.size % chunkSize)
-		if at == 0 {
-			s.sums = append(s.sums, 0)
-		}
-		n := min(len(rest), chunkSize-at)
-		last := &s.sums[len(s.sums)-1]
-		*last = crc32.Update(*last, castagnoli(), rest[:n])
-		s.size += int64(n)
-		rest = rest[n:]
-	}
+	s.chunks.Add(p)
+	s.size += int64(len(p))
 }
 
 // record returns an index record for the data added so far, with the current time as Stored.
 func (s *hasher) record(name string, proof Proof) *record {
-	r := &record{Entry: Entry{Name: name, Size: s.size, Proof: proof, Stored: time.Now().UTC()}, sums: s.sums}
+	size, sums := s.chunks.Result()
+	r := &record{Entry: Entry{Name: name, Size: size, Proof: proof, Stored: time.Now().UTC()}, sums: sums}
 	s.sha256.Sum(r.SHA256[:0])
 	return r
 }
 
-type buffers struct{ pool sync.Pool }
-
-func (b *buffers) get() *[chunkSize]byte {
-	if p, ok := b.pool.Get().(*[chunkSize]byte); ok {
-		return p
-	}
-	return new([chunkSize]byte)
-}
-
-// read calls visit for each chunk of f's first size bytes. Read errors become a *badCopyError.
-func (b *buffers) read(ctx context.Context, f *os.File, size int64, visit func(i int, chunk []byte) error) error {
-	buf := b.get()
-	defer b.pool.Put(buf)
+// readChunks calls visit for each chunk of f's first size bytes. Read errors become a *badCopyError.
+func readChunks(ctx context.Context, f *os.File, size int64, visit func(i int, chunk []byte) error) error {
+	buf := verified.Buffer()
+	defer verified.Recycle(buf)
 	progress := Progress(ctx)
 	for i := range int(chunks(size)) {
 		if err := ctx.Err(); err != nil {
@@ -92,8 +77,8 @@ func (b *buffers) read(ctx context.Context, f *os.File, size int64, visit func(i
 	return nil
 }
 
-// check verifies f's size and chunk checksums against r. If visit is not nil, it gets each chunk.
-func (b *buffers) check(ctx context.Context, f *os.File, r *record, visit func(chunk []byte) error) error {
+// checkChunks verifies f's size and chunk checksums against r. If visit is not nil, it gets each chunk.
+func checkChunks(ctx context.Context, f *os.File, r *record, visit func(chunk []byte) error) error {
 	id, err := stat(f)
 	if err == nil && id.size != r.Size {
 		err = &badCopyError{fmt.Errorf("%w: %d bytes, want %d", errSize, id.size, r.Size)}
@@ -101,7 +86,7 @@ func (b *buffers) check(ctx context.Context, f *os.File, r *record, visit func(c
 	if err != nil {
 		return err
 	}
-	return b.read(ctx, f, r.Size, func(i int, chunk []byte) error {
+	return readChunks(ctx, f, r.Size, func(i int, chunk []byte) error {
 		if crc32.Checksum(chunk, castagnoli()) != r.sums[i] {
 			return &badCopyError{fmt.Errorf("chunk %d: %w", i, errSum)}
 		}

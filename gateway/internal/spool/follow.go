@@ -4,14 +4,13 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"io"
-	"math"
 	"os"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/verified"
 )
 
 // spool is one download of a zip and its clients. Its fields are guarded by Spools.mu.
@@ -19,6 +18,7 @@ type spool struct {
 	state
 
 	key       key
+	sums      verified.Growing // of the file; needs no lock
 	cancel    context.CancelFunc
 	changed   chan struct{} // closed and replaced at each change of state
 	clients   int
@@ -82,50 +82,13 @@ type Position struct {
 	Sum    [32]byte
 }
 
-// file is one client's view of a spool file.
-type file interface {
-	io.ReadSeeker
-	io.Closer
-}
-
-const maxSize = math.MaxInt64
-
-// reopen returns a reader of f with its own offset. If possible it is a new *os.File, which allows
-// sendfile; otherwise it reads at most size bytes.
-func reopen(f *os.File, size int64) file {
-	if reopened, err := os.Open(fmt.Sprintf("/proc/self/fd/%d", f.Fd())); err == nil {
-		return reopened
-	}
-	return section{io.NewSectionReader(f, 0, size)}
-}
-
-type section struct{ *io.SectionReader }
-
-func (section) Close() error { return nil }
-
-type completeBody struct {
-	file
-
-	leave func()
-}
-
-// WriteTo implements io.WriterTo, and lets w use sendfile.
-func (f *completeBody) WriteTo(w io.Writer) (int64, error) {
-	return io.Copy(w, &io.LimitedReader{R: f.file, N: maxSize})
-}
-
-// Close releases the spool.
-func (f *completeBody) Close() error {
-	defer f.leave()
-	return f.file.Close()
-}
-
-// follower reads a spool while it is being written.
+// follower reads a spool's file, which may still be growing. If the file fails or is damaged, the
+// follower continues from a node.
 type follower struct {
 	ss     *Spools
 	spool  *spool
 	ctx    context.Context //nolint:containedctx // the client's context, which limits waits in Read and WriteTo
-	file   file
+	file   *verified.Reader
 	rest   func(size int64, at Position) (io.ReadCloser, error)
 	leave  func()
 	offset int64
@@ -133,87 +96,81 @@ type follower struct {
 	direct io.ReadCloser // the rest of the zip, after the spool file has failed
 }
 
-// wait blocks until more of the file is readable and returns the number of bytes, or io.EOF at the
-// end. If it returns with f.direct set, the caller must read from that instead.
-func (f *follower) wait() (int64, error) {
+// Read implements io.Reader. It returns the source's error if the download fails.
+func (f *follower) Read(p []byte) (n int, err error) {
+	defer func() { f.offset += int64(n) }()
 	if f.direct != nil {
-		return 0, nil
+		return f.direct.Read(p)
 	}
 	st, err := f.ss.await(f.ctx, f.spool, func(st state) bool { return st.readable() > f.offset })
-	switch {
-	case st.readable() > f.offset:
-		return st.readable() - f.offset, nil
-	case errors.Is(err, errSpool):
-		return 0, f.detach(st.obj)
-	case err != nil:
-		return 0, err
-	default:
+	if available := st.readable() - f.offset; available > 0 {
+		if n, err = f.file.ReadAt(p[:min(int64(len(p)), available)], f.offset); n > 0 {
+			return n, nil
+		}
+	} else if err == nil {
 		return 0, io.EOF
 	}
+	if !errors.Is(err, errSpool) && !errors.Is(err, cache.ErrCorrupt) {
+		return 0, err
+	}
+	if err := f.detach(st.obj); err != nil {
+		return 0, err
+	}
+	return f.direct.Read(p)
 }
 
-// detach requests the rest of the zip, starting at f.offset, after the spool file has failed.
-func (f *follower) detach(obj *cache.Object) (err error) {
+// detach requests the rest of the zip, starting at f.offset. Without a digest, it must identify the
+// bytes before that offset by their hash, and fails if those are damaged too.
+func (f *follower) detach(obj *cache.Object) error {
 	at := Position{Offset: f.offset}
 	if obj.SHA256 != [32]byte{} {
 		at.Resume = &wire.Resume{Offset: f.offset, SHA256: obj.SHA256}
 	} else {
 		sum := sha256.New()
-		if _, err := f.file.Seek(0, io.SeekStart); err != nil {
-			return err
-		}
-		if _, err := io.CopyN(sum, f.file, f.offset); err != nil {
+		if _, err := verified.Copy(sum, io.NewSectionReader(f.file, 0, f.offset)); err != nil {
 			return err
 		}
 		at.Sum = [32]byte(sum.Sum(nil))
 	}
-	f.direct, err = f.rest(obj.Size, at)
+	direct, err := f.rest(obj.Size, at)
+	if err == nil {
+		f.direct = direct
+	}
 	return err
 }
 
-// Read implements io.Reader. It returns the source's error if the download fails.
-func (f *follower) Read(p []byte) (int, error) {
-	available, err := f.wait()
-	switch {
-	case err != nil:
-		return 0, err
-	case f.direct != nil:
-		return f.direct.Read(p)
-	}
-	n, err := f.file.Read(p[:min(int64(len(p)), available)])
-	f.offset += int64(n)
-	return n, err
-}
-
-// WriteTo copies bytes to w as they arrive, and lets w use sendfile.
-func (f *follower) WriteTo(w io.Writer) (total int64, err error) {
-	for {
-		available, err := f.wait()
-		switch {
-		case errors.Is(err, io.EOF):
-			return total, nil
-		case err != nil:
-			return total, err
-		case f.direct != nil:
-			n, err := io.Copy(w, f.direct)
-			return total + n, err
-		}
-		n, err := io.CopyN(w, f.file, available)
-		f.offset += n
-		total += n
-		if err != nil {
-			return total, err
-		}
-	}
-}
+// WriteTo copies bytes to w as they arrive.
+func (f *follower) WriteTo(w io.Writer) (int64, error) { return verified.Copy(w, f) }
 
 // Close releases the spool.
 func (f *follower) Close() error {
 	defer f.leave()
+	f.closeDirect()
+	f.file.Release()
+	return nil
+}
+
+func (f *follower) closeDirect() {
 	if f.direct != nil {
 		_ = f.direct.Close()
+		f.direct = nil
 	}
-	return f.file.Close()
+}
+
+// completeBody is a follower of a complete spool.
+type completeBody struct{ *follower }
+
+// Seek implements io.Seeker.
+func (b completeBody) Seek(offset int64, whence int) (int64, error) {
+	if whence == io.SeekCurrent {
+		offset, whence = b.offset+offset, io.SeekStart
+	}
+	offset, err := b.file.Seek(offset, whence)
+	if err == nil && offset != b.offset {
+		b.closeDirect()
+		b.offset = offset
+	}
+	return offset, err
 }
 
 // MemoryBody is a seekable body whose content is in memory.

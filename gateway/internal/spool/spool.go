@@ -2,8 +2,8 @@
 //
 // A zip with a single client is normally streamed directly, because a file would double the cost.
 // Clients that overlap, or arrive within 10 s of each other, share an unlinked file. It is written
-// at full speed and, once complete, kept for 10 s after the last client leaves. If the file fails,
-// each client resumes from a node at the same offset.
+// at full speed and, once complete, kept for 10 s after the last client leaves. Each chunk is
+// verified when it is read. If the file fails or is damaged, each client resumes from a node at the same offset.
 package spool
 
 import (
@@ -20,6 +20,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/verified"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -105,7 +106,7 @@ func (ss *Spools) Get(ctx context.Context, req cache.Request, src Source) (obj *
 
 // Whole waits for an existing spool to complete and serves req from it. A nil object without an
 // error means that there is no spool, or that it failed.
-func (ss *Spools) Whole(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (ss *Spools) Whole(ctx context.Context, req cache.Request, src Source) (*cache.Object, error) {
 	s, _ := ss.join(ctx, req, nil)
 	if s == nil {
 		return nil, nil
@@ -115,7 +116,7 @@ func (ss *Spools) Whole(ctx context.Context, req cache.Request) (*cache.Object, 
 		ss.leave(s)
 		return nil, ctx.Err()
 	}
-	return ss.newObject(ctx, s, st, true, Source{}), nil
+	return ss.newObject(ctx, s, st, true, src), nil
 }
 
 // newObject returns the object for one client. Closing its body makes the client leave the spool.
@@ -133,15 +134,26 @@ func (ss *Spools) newObject(ctx context.Context, s *spool, st state, joined bool
 	case joined && (obj.Source == cache.Upstream || obj.Source == cache.Archive):
 		obj.Source = cache.Inflight
 	}
-	switch {
-	case st.data != nil:
+	if st.data != nil {
 		obj.Body = &MemoryBody{bytes.NewReader(st.data), leave}
-	case st.done:
-		obj.Body = &completeBody{reopen(st.file, st.written), leave}
-	default:
-		obj.Body = &follower{ss: ss, spool: s, ctx: ctx, file: reopen(st.file, maxSize), rest: src.Rest, leave: leave}
+		return &obj
+	}
+	file := verified.NewReader(st.file, &s.sums, func(cause error) { ss.discard(ctx, s, cause) })
+	f := &follower{ss: ss, spool: s, ctx: ctx, file: file, rest: src.Rest, leave: leave}
+	if obj.Body = f; st.done {
+		obj.Body = completeBody{f}
 	}
 	return &obj
+}
+
+// discard keeps further clients from joining a spool whose file is damaged.
+func (ss *Spools) discard(ctx context.Context, s *spool, cause error) {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	if ss.all[s.key] == s {
+		ss.log.WarnContext(ctx, "spool file is damaged, continuing from a node: check the disk of the temporary directory", "key", s.key.name, "err", cause)
+		ss.forget(s)
+	}
 }
 
 // join adds a client to the spool for req. If there is none, it starts one, or returns nil if src
@@ -412,6 +424,7 @@ func (w *writer) Write(p []byte) (n int, err error) {
 		return 0, w.err
 	}
 	n, w.err = w.s.file.Write(p)
+	w.s.sums.Add(p[:n])
 	w.ss.mu.Lock()
 	defer w.ss.mu.Unlock()
 	w.s.update(func() { w.s.written += int64(n) })

@@ -16,6 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/verified"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/jobs"
 	"github.com/ringmod/ringmod/node/store"
@@ -56,6 +57,7 @@ type spool struct {
 	file     *os.File
 	remove   func()
 	sum      hash.Hash
+	chunks   verified.Growing
 	reserved int64
 	size     atomic.Int64
 	aborted  sync.Once
@@ -78,7 +80,11 @@ func newSpool(ctx context.Context, m *spoolMemory, size int64) (*spool, error) {
 	return s, nil
 }
 
-func temporaryFile() (f *os.File, remove func(), err error) {
+// memoryFile returns a file that is backed by memory. If that fails, it returns a temporary file.
+func memoryFile() (f *os.File, remove func(), err error) {
+	if f, err = sysfile.CreateMemory("ringmod-spool"); err == nil {
+		return f, func() {}, nil
+	}
 	f, err = sysfile.CreateTemp("", "ringmod-spool-*.zip")
 	if err != nil {
 		return nil, nil, err
@@ -124,6 +130,7 @@ func (s *spool) Write(b []byte) (int, error) {
 	}
 	n, err := s.file.Write(b)
 	s.sum.Write(b[:n])
+	s.chunks.Add(b[:n])
 	s.size.Add(int64(n))
 	return n, err
 }
@@ -140,7 +147,7 @@ func (s *spool) Open() (store.File, error) {
 		return nil, err
 	}
 	s.refs++
-	return &spoolFile{File: file, release: sync.OnceFunc(s.release)}, nil
+	return &spoolFile{Reader: verified.NewReader(file, &s.chunks, nil), file: file, release: sync.OnceFunc(s.release)}, nil
 }
 
 // Commit implements store.Pending. It stores nothing; the content lasts until its readers close.
@@ -167,13 +174,19 @@ func (s *spool) release() {
 }
 
 type spoolFile struct {
-	*os.File
+	*verified.Reader
 
+	file    *os.File
 	release func()
 }
+
+// Name and Stat let the zip verifier read the file directly, without making a copy.
+func (f *spoolFile) Name() string               { return f.file.Name() }
+func (f *spoolFile) Stat() (fs.FileInfo, error) { return f.file.Stat() }
 
 // Close closes the file, and frees the spool's memory if this was the last reference.
 func (f *spoolFile) Close() error {
 	defer f.release()
-	return f.File.Close()
+	defer f.Release()
+	return f.file.Close()
 }

@@ -1,0 +1,14 @@
+//go:build !linux
+
+package sysfile
+
+import (
+	"errors"
+	"os"
+)
+
+// CreateMemory returns errors.ErrUnsupported, because only Linux has memory files.
+func CreateMemory(string) (*os.File, error) { return nil, errors.ErrUnsupported }
+
+// Seal returns errors.ErrUnsupported.
+func Seal(*os.File) error { return errors.ErrUnsupported }
