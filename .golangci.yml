@@ -131,7 +131,7 @@ linters:
               desc: placement must be the same on every member
         foundation:
           list-mode: lax
-          files: ["${config-path}/internal/{cache,coverage,target,modules,config,goenv,privacy,sysfile,textfmt,setup,table,viewer,vulndb,work}/**.go"]
+          files: ["${config-path}/internal/{cache,coverage,target,modules,config,goenv,privacy,sysfile,sysmem,verified,textfmt,setup,table,viewer,vulndb,work}/**.go"]
           allow:
             - github.com/ringmod/ringmod/internal/cache
             - github.com/ringmod/ringmod/internal/config

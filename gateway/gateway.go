@@ -14,7 +14,8 @@
 // # Resource use
 //
 // Small responses are kept in a bounded memory cache, and concurrent misses share one request.
-// Spools use sendfile if possible. A client that stalls for a minute is dropped; a slow one is not.
+// Popular zips are sent from sealed memory files with sendfile; see Config.ZipMemory. A client that
+// stalls for a minute is dropped; a slow one is not.
 package gateway
 
 import (
@@ -33,6 +34,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/internal/authz"
+	"github.com/ringmod/ringmod/gateway/internal/hotzip"
 	"github.com/ringmod/ringmod/gateway/readahead"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -76,6 +78,11 @@ type Config struct {
 	// Memory is the size of the memory cache in bytes. Zero means 64 MiB. A negative value disables
 	// the cache, so an older version list may then be served after a newer one.
 	Memory int64
+	// ZipMemory is the memory in bytes for frequently requested zips that are too large for the
+	// memory cache. It is outside the Go heap, and used only on Linux. Zero means none.
+	ZipMemory int64
+	// ZipFiles limits the number of those zips, each of which needs a descriptor. Zero means 2048.
+	ZipFiles int
 	// PublicURL is the result of ParsePublicURL. If nil, the URL is derived from each request.
 	PublicURL *url.URL
 	// VanityHosts are the hosts, as returned by ParseVanityHost, for which the gateway serves
@@ -141,6 +148,7 @@ type Gateway struct {
 	// Mutable responses have their own cache, so that immutable objects cannot evict them. Once a
 	// list is evicted, the gateway can no longer tell that a later response is older.
 	immutable, mutable *memory
+	hotZips            *hotzip.Cache // nil if disabled
 
 	newestMu sync.Mutex // serializes keepNewest and Drop, which change the mutable cache
 }
@@ -179,15 +187,17 @@ func New(cfg Config) (*Gateway, error) {
 	if g.metrics, err = newMetrics(cfg.Metrics, g); err != nil {
 		return nil, fmt.Errorf("failed to register gateway metrics: %w", err)
 	}
+	g.hotZips = g.openHotZips()
 	if cfg.Readahead {
 		g.prefetcher = readahead.New(readahead.Config{Fetch: g.prefetch, Skip: g.skipPrefetch, Metrics: cfg.Metrics})
 	}
 	return g, nil
 }
 
-// Close stops readahead and flushes the access log. Call it after the last request.
+// Close stops readahead, frees the zips in memory and flushes the access log. Call it after the last request.
 func (g *Gateway) Close() {
 	g.prefetcher.Close()
+	g.hotZips.Close()
 	g.tiles.flushAll()
 }
 

@@ -71,11 +71,14 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) (*metrics, error) {
 	memory := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "ringmod_http_memory_bytes", Help: "Size of the gateway's memory cache in bytes.",
 	}, func() float64 { return float64(g.immutable.used() + g.mutable.used()) })
+	zips := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "ringmod_http_zip_memory_bytes", Help: "Memory used for frequently requested zips, at most --zip-memory.",
+	}, func() float64 { bytes, _ := g.hotZips.Used(); return float64(bytes) })
 	if reg == nil {
 		return m, nil
 	}
 	var errs []error
-	for _, c := range []prometheus.Collector{m.requests, m.inFlight, m.bytes, duration, memory} {
+	for _, c := range []prometheus.Collector{m.requests, m.inFlight, m.bytes, duration, memory, zips} {
 		errs = append(errs, reg.Register(c))
 	}
 	return m, errors.Join(errs...)

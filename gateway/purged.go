@@ -17,6 +17,7 @@ type Purges interface{ resolve.Rules }
 func (g *Gateway) Drop(purged func(name string) bool) {
 	isPurged := func(e *entry) bool { return purged(e.target.String()) }
 	g.immutable.drop(isPurged)
+	g.hotZips.Drop(purged)
 	g.cfg.Policy.Drop(purged)
 	g.newestMu.Lock()
 	defer g.newestMu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/ringmod/ringmod/gateway/internal/hotzip"
 	"github.com/ringmod/ringmod/gateway/readahead"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
@@ -68,7 +69,7 @@ func hasRangeOrCondition(h http.Header) bool {
 // serveDirect serves an object without coalescing. It adds the object to the memory cache only if
 // it is a small, complete, verified zip.
 func (g *Gateway) serveDirect(x *exchange, req cache.Request, q *readahead.Question) {
-	obj, err := g.get(x.r.Context(), req)
+	obj, err := g.getForClient(x, req)
 	if err != nil {
 		q.Failed()
 		x.fail(err)
@@ -134,7 +135,9 @@ func (x *exchange) serveContent(h *header, content io.ReadSeeker) {
 // early failure still becomes an error response.
 func (x *exchange) copyBody(obj *cache.Object) {
 	var err error
-	if obj.Size <= 0 {
+	if sealed, ok := obj.Body.(*hotzip.Body); ok {
+		err = x.copySealed(sealed, obj.Size)
+	} else if obj.Size <= 0 {
 		err = copyAll(x, obj.Body)
 	} else { // hold back the last byte, because the source may still fail after it
 		t := &holdbackWriter{x: x, remaining: obj.Size}

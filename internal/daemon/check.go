@@ -22,7 +22,7 @@ import (
 // Check validates the options. It also normalizes some of them and parses DiskLimit and VulnDB.
 func (o *Options) Check() error {
 	checks := []func() error{
-		o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkArchive, o.checkVulnDB, o.checkPlacement,
+		o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkArchive, o.checkVulnDB, o.checkPlacement, o.checkZipMemory,
 	}
 	for _, check := range checks {
 		if err := check(); err != nil {

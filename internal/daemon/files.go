@@ -4,12 +4,14 @@ import "github.com/ringmod/ringmod/node"
 
 const (
 	lowFileLimit  = 4096 // a warning is logged if the open file limit is below this
-	reservedFiles = 32   // descriptors set aside for listeners, the index, the log and connections to members
+	maxZipFiles   = 4096
+	reservedFiles = 32 // descriptors set aside for listeners, the index, the log and connections to members
 )
 
 // ApplyFileLimit limits concurrency to fit the open file limit. Clients may use half of the
 // descriptors, and each needs two: a connection and a file. A fill needs about five, including its
-// upstream connection, and there may be as many idle connections as fills.
+// upstream connection, and there may be as many idle connections as fills. Zips in memory get the
+// remaining eighth.
 func (o *Options) ApplyFileLimit() {
 	limit := maxFiles()
 	o.fills = node.DefaultFills
@@ -18,5 +20,6 @@ func (o *Options) ApplyFileLimit() {
 	}
 	o.clients = max(4, (limit-reservedFiles)/4)
 	o.fills = min(o.fills, max(2, (limit-reservedFiles)/16))
+	o.zipFiles = min(maxZipFiles, max(1, (limit-reservedFiles)/8))
 	o.HostRequests = min(o.HostRequests, o.fills)
 }

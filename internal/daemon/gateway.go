@@ -118,6 +118,8 @@ func (g *gatewayRole) newFrontend(
 		Health:        status.Health,
 		Upstreams:     g.upstream.Entries(),
 		Memory:        g.machine.Memory,
+		ZipMemory:     g.zipMemory,
+		ZipFiles:      g.zipFiles,
 		Logger:        g.accessLog,
 		Metrics:       g.Metrics,
 	})

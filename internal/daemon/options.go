@@ -79,20 +79,24 @@ type Options struct {
 	RulesFile       string
 	HookSecretFile  string
 	CacheDir        string // where a gateway without a node saves the cluster state; "" saves nothing
+	ZipMemory       string // a size, a percentage or "off"; "" selects the default
 	WebUI           bool
 }
 
 // derived holds the values that Resolve, Check and ApplyFileLimit compute from the settings.
 type derived struct {
-	limit          store.Limit      // from DiskLimit
-	vulnSources    vulnfeed.Sources // from VulnDB
-	https          *pemfile.Server  // nil without TLSCert
-	public         *url.URL         // nil without PublicURL
-	upstreamFromGo bool             // Upstream is the go command's GOPROXY
-	privateFromGo  bool             // Private is from the go command's GOPRIVATE and GONOSUMDB
-	followsJoin    bool             // ViewFrom is derived from Join
-	clients        int              // maximum concurrent clients; 0 means no limit
-	fills          int              // limit on concurrent fills; 0 means node.DefaultFills
+	limit           store.Limit      // from DiskLimit
+	vulnSources     vulnfeed.Sources // from VulnDB
+	https           *pemfile.Server  // nil without TLSCert
+	public          *url.URL         // nil without PublicURL
+	upstreamFromGo  bool             // Upstream is the go command's GOPROXY
+	privateFromGo   bool             // Private is from the go command's GOPRIVATE and GONOSUMDB
+	followsJoin     bool             // ViewFrom is derived from Join
+	clients         int              // maximum concurrent clients; 0 means no limit
+	zipMemory       int64            // from ZipMemory
+	zipMemoryCapped bool             // ZipMemory asks for too much of the memory
+	zipFiles        int              // limit on zips in memory; 0 means the gateway's default
+	fills           int              // limit on concurrent fills; 0 means node.DefaultFills
 }
 
 // DefaultDiskLimit is the default value of --disk-limit.

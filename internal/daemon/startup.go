@@ -126,6 +126,9 @@ func (o *Options) LogNotices(ctx context.Context, log *slog.Logger) {
 		log.WarnContext(ctx, "open file limit is low and restricts concurrency: raise ulimit -n (LimitNOFILE)",
 			"files", files, "clients", o.clients, "fills", o.fills)
 	}
+	if o.zipMemoryCapped {
+		log.WarnContext(ctx, "--zip-memory is reduced to half of the memory of this container or machine", "bytes", o.zipMemory)
+	}
 	if hasShellSyntax(o.DataDir) {
 		abs, _ := filepath.Abs(o.DataDir)
 		log.WarnContext(ctx, "data directory name contains unexpanded shell syntax: move the directory and use its full path", "path", abs)

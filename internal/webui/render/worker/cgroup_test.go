@@ -2,52 +2,16 @@ package worker
 
 import (
 	"errors"
-	"math"
 	"strconv"
 	"testing"
 	"testing/fstest"
 )
 
-func fileSystem(files map[string]string) fstest.MapFS {
-	root := fstest.MapFS{}
-	for name, text := range files {
-		root[name] = &fstest.MapFile{Data: []byte(text + "\n")}
-	}
-	return root
-}
-
-func TestFreeMemoryFollowsTheTightestControlGroup(t *testing.T) {
-	t.Parallel()
-	for name, tc := range map[string]struct {
-		files map[string]string
-		want  int64
-	}{
-		"not Linux": {want: math.MaxInt64},
-		"no limit":  {map[string]string{"proc/self/cgroup": "0::/", "sys/fs/cgroup/memory.max": "max"}, math.MaxInt64},
-		"container with a page cache": {map[string]string{
-			"proc/self/cgroup": "0::/", "sys/fs/cgroup/memory.max": "1000", "sys/fs/cgroup/memory.current": "900",
-			"sys/fs/cgroup/memory.stat": "anon 600\nfile 300\nactive_file 100\ninactive_file 200",
-		}, 400},
-		"limit of a parent": {map[string]string{
-			"proc/self/cgroup": "0::/a.slice/b.service", "sys/fs/cgroup/a.slice/b.service/memory.max": "5000",
-			"sys/fs/cgroup/a.slice/memory.max": "1000", "sys/fs/cgroup/a.slice/memory.current": "700",
-		}, 300},
-		"version 1 without a namespace": {map[string]string{
-			"proc/self/cgroup": "5:cpu:/docker/a\n4:memory:/docker/a", "sys/fs/cgroup/memory/memory.limit_in_bytes": "1000",
-			"sys/fs/cgroup/memory/memory.usage_in_bytes": "900", "sys/fs/cgroup/memory/memory.stat": "inactive_file 5\ntotal_inactive_file 50",
-		}, 150},
-	} {
-		if got := freeMemory(fileSystem(tc.files)); got != tc.want {
-			t.Errorf("%s: got %d, want %d", name, got, tc.want)
-		}
-	}
-}
-
 func TestWorkerStaysWithinTheFreeMemoryOfItsContainer(t *testing.T) {
 	t.Parallel()
 	p, file := newPool(t, func(l *Limits) { l.Memory = 4 << 30 })
 	setFree := func(n int) {
-		p.root = fileSystem(map[string]string{"proc/self/cgroup": "0::/", "sys/fs/cgroup/memory.max": strconv.Itoa(n)})
+		p.root = fstest.MapFS{"proc/self/cgroup": {Data: []byte("0::/")}, "sys/fs/cgroup/memory.max": {Data: []byte(strconv.Itoa(n))}}
 	}
 	setFree(128 << 20)
 	expect(t, p, file, "allocate", "fallback", ErrLowMemory)
@@ -56,16 +20,4 @@ func TestWorkerStaysWithinTheFreeMemoryOfItsContainer(t *testing.T) {
 	if got, err := Run[string](t.Context(), p, file, "read"); got != nil || !errors.Is(err, ErrLowMemory) {
 		t.Errorf("got %v, %v, want no process and ErrLowMemory", got, err)
 	}
-}
-
-func FuzzFreeMemory(f *testing.F) {
-	f.Add("0::/a/../../b", "100", "active_file 7")
-	f.Fuzz(func(t *testing.T, groups, usage, stat string) {
-		root := fileSystem(map[string]string{
-			"proc/self/cgroup": "0::/\n" + groups, "sys/fs/cgroup/memory.max": "1000", "sys/fs/cgroup/memory.current": usage, "sys/fs/cgroup/memory.stat": stat,
-		})
-		if free := freeMemory(root); free > 1000 {
-			t.Errorf("got %d free bytes with a limit of 1000", free)
-		}
-	})
 }

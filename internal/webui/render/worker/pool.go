@@ -17,6 +17,8 @@ import (
 	"os/exec"
 	"sync"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/sysmem"
 )
 
 // argument selects worker mode. It looks like a flag so that a binary that does not
@@ -142,7 +144,7 @@ func Run[Result, Request any](ctx context.Context, p *Pool, file *os.File, reque
 	// Kubernetes kills the whole container when one of its processes exceeds the container's memory
 	// limit, so the workers together get at most half of what is free.
 	limits := p.limits
-	if limits.Memory = min(limits.Memory, freeMemory(p.root)/int64(2*limits.Workers)); limits.Memory < minMemory {
+	if limits.Memory = min(limits.Memory, sysmem.Free(p.root)/int64(2*limits.Workers)); limits.Memory < minMemory {
 		return nil, ErrLowMemory
 	}
 	result, err := execute[Result](ctx, file, job[Request]{limits, file.Name(), request})

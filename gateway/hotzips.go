@@ -1,0 +1,59 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+
+	"github.com/ringmod/ringmod/gateway/internal/hotzip"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/verified"
+)
+
+const defaultZipFiles = 2048
+
+// openHotZips returns the cache for large zips, or nil if it is disabled or the system lacks support.
+func (g *Gateway) openHotZips() *hotzip.Cache {
+	if g.cfg.ZipMemory <= 0 {
+		return nil
+	}
+	zips, err := hotzip.New(hotzip.Config{
+		Limit: g.cfg.ZipMemory, MaxFiles: cmp.Or(g.cfg.ZipFiles, defaultZipFiles), Logger: g.log,
+		Open: func(ctx context.Context, t target.Target) (*cache.Object, error) {
+			return g.get(ctx, cache.Request{Target: t, Mode: cache.OnlyIfCached, Whole: true})
+		},
+	})
+	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
+		g.log.Warn("cannot create sealed memory files, so popular zips are not kept in memory", "err", err)
+	}
+	return zips
+}
+
+// getForClient is like get, but serves a popular zip from memory, and counts the requests for others.
+func (g *Gateway) getForClient(x *exchange, req cache.Request) (*cache.Object, error) {
+	if req.Target.Kind != target.Zip {
+		return g.get(x.r.Context(), req)
+	}
+	if obj := g.hotZips.Get(req.Target); obj != nil {
+		return obj, nil
+	}
+	obj, err := g.get(x.r.Context(), req)
+	small := err == nil && obj.Size >= 0 && obj.Size <= cache.MaxSmallZip // g.immutable keeps those
+	if err == nil && !small && !obj.Unverified && x.r.Method == http.MethodGet && !hasRangeOrCondition(x.r.Header) {
+		g.hotZips.Missed(req.Target, obj.Size)
+	}
+	return obj, err
+}
+
+// copySealed sends a zip from memory. It needs no holdbackWriter, because the content is final.
+func (x *exchange) copySealed(body *hotzip.Body, size int64) error {
+	if x.usesSendfile(body.File) {
+		_, err := x.ReadFrom(&io.LimitedReader{R: body.File, N: size})
+		return err
+	}
+	_, err := verified.Copy(x, body.File)
+	return err
+}
