@@ -166,7 +166,7 @@ bench: ## run the ring benchmarks, then compare ringmod with nginx
 profile: ## regenerate cmd/ringmod/default.pgo, the profile for profile-guided optimization
 	@.ci/need nginx nginx
 	@.ci/need wrk wrk
-	go run ./test/bench -rows cluster,projects -only prom/cold-25ms/ringmod -runs 2 -time 5s -profile cmd/ringmod/default.pgo
+	go run ./test/bench -rows cluster,fleet,projects -only prom/cold-25ms/ringmod -runs 2 -time 5s -profile cmd/ringmod/default.pgo
 
 .PHONY: observe
 observe: ## append the checksum database's current tree head to the shipped observations; needs the network

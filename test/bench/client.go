@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -18,11 +20,12 @@ import (
 
 // client is a minimal HTTP/1.1 client for one server. It has the kernel discard response bodies
 // without copying them (MSG_TRUNC, see tcp(7)), so that measurements reflect the server instead of
-// the client.
+// the client. With TLS, it has to read and decrypt them.
 type client struct {
 	addr      string
-	localAddr net.Addr // optional
-	scratch   []byte   // never written; its length limits the bytes discarded per call
+	localAddr net.Addr    // optional
+	tls       *tls.Config // optional
+	scratch   []byte      // never written; its length limits the bytes discarded per call
 }
 
 func newClient(addr string) *client {
@@ -34,7 +37,7 @@ type conn struct {
 	net.Conn
 
 	client       *client
-	raw          syscall.RawConn
+	raw          syscall.RawConn // nil with TLS
 	headerReader *bufio.Reader
 	stopWatch    func() bool
 }
@@ -51,8 +54,23 @@ func (c *client) dial(ctx context.Context) (*conn, error) {
 		return nil, err
 	}
 	stopWatch := context.AfterFunc(ctx, func() { nc.Close() })
+	if c.tls != nil {
+		secure := tls.Client(bufferedConn{nc, bufio.NewReaderSize(nc, 128<<10)}, c.tls)
+		return &conn{Conn: secure, client: c, headerReader: bufio.NewReaderSize(secure, maxTLSRecord), stopWatch: stopWatch}, nil
+	}
 	return &conn{Conn: nc, client: c, raw: raw, headerReader: bufio.NewReader(nc), stopWatch: stopWatch}, nil
 }
+
+const maxTLSRecord = 16 << 10
+
+// bufferedConn lets crypto/tls receive several records per system call.
+type bufferedConn struct {
+	net.Conn
+
+	reader *bufio.Reader
+}
+
+func (c bufferedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
 
 func (c *conn) Close() error {
 	c.stopWatch()
@@ -118,8 +136,16 @@ func (c *conn) discard(length int64, onData func(n int) bool) (total int64, err 
 	}
 }
 
-// recv discards up to limit received bytes and returns their number, or 0 at EOF.
+// recv discards received bytes and returns their number, or 0 at EOF. Without TLS, it discards at
+// most limit.
 func (c *conn) recv(limit int) (n int, err error) {
+	if c.raw == nil {
+		c.headerReader.Reset(c.Conn) // the caller has counted the buffered bytes
+		if _, err := c.headerReader.Peek(1); err != nil && !errors.Is(err, io.EOF) {
+			return 0, err
+		}
+		return c.headerReader.Buffered(), nil
+	}
 	waitErr := c.raw.Read(func(fd uintptr) bool {
 		n, _, err = syscall.Recvfrom(int(fd), c.client.scratch[:limit], syscall.MSG_TRUNC)
 		return err != syscall.EAGAIN && err != syscall.EINTR

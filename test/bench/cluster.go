@@ -93,7 +93,7 @@ func (b *bench) startClusterBench(ctx context.Context) (cb *clusterBench, err er
 	if cb.ours.node, err = b.startMember(ctx, "node", "--offline", "--sumdb", "off", "--grpc-addr", anyPort, "--data-dir", data); err != nil {
 		return cb, err
 	}
-	if cb.ours.proc, err = cb.newGateway(ctx); err != nil {
+	if cb.ours.proc, err = b.startGateway(ctx, cb.ours.node); err != nil {
 		return cb, err
 	}
 	if cb.zips, cb.infos, err = generateObjects(objects); err != nil {
@@ -121,9 +121,10 @@ func (b *bench) startMember(ctx context.Context, command string, args ...string)
 	return spawnReady(ctx, b.ringmod, args...)
 }
 
-// newGateway starts a gateway that joins the node, and waits until it is ready.
-func (cb *clusterBench) newGateway(ctx context.Context) (*process, error) {
-	p, err := cb.startMember(ctx, "gateway", "--offline", "--sumdb", "off", "--http-addr", anyPort, "--join", cb.ours.node.ready["gossip"])
+// startGateway starts a gateway that joins an offline node, and waits until it is ready.
+func (b *bench) startGateway(ctx context.Context, node *process, flags ...string) (*process, error) {
+	args := []string{"--offline", "--sumdb", "off", "--http-addr", anyPort, "--join", node.ready["gossip"]}
+	p, err := b.startMember(ctx, "gateway", append(args, flags...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -163,7 +164,7 @@ func (cb *clusterBench) withFreshGateway(ctx context.Context, s side, f func(sid
 	if s.name != clusterPair {
 		return f(s)
 	}
-	p, err := cb.newGateway(ctx)
+	p, err := cb.startGateway(ctx, cb.ours.node)
 	if err != nil {
 		return err
 	}
@@ -180,12 +181,13 @@ func zipMetrics(name string, goal float64) []metric {
 		{name: name + ", node CPU", unit: "s/GB"},
 		{name: name + ", gateway peak RSS", unit: "MB"},
 		{name: name + ", node peak RSS", unit: "MB"},
+		{name: name + ", gateway zip memory", unit: "MB"},
 	}
 }
 
 func zipValues(rate float64, took sideUsage) []float64 {
 	perGB := 1e9 / (rate * took.seconds)
-	return []float64{rate / 1e9, took.gateway.cpu * perGB, took.node.cpu * perGB, took.gateway.rss, took.node.rss}
+	return []float64{rate / 1e9, took.gateway.cpu * perGB, took.node.cpu * perGB, took.gateway.rss, took.node.rss, took.gateway.zipMemory}
 }
 
 // freshZips measures zip throughput over gRPC. Each run uses a new gateway and requests each zip at
@@ -211,13 +213,13 @@ func (cb *clusterBench) freshZips(ctx context.Context, clients int) (comparison,
 	return c, err
 }
 
-// sameZip measures the throughput of a zip that the gateway has already read. The baseline gateway
+// sameZip measures the throughput of a zip in the gateway's memory. The baseline gateway
 // has no cache and reads the zip from its node every time.
 func (cb *clusterBench) sameZip(ctx context.Context, clients int) (comparison, error) {
 	c := comparison{metrics: zipMetrics(fmt.Sprintf("a zip again, %d at once", clients), 0)}
 	same := newCycle(cb.zips[0])
 	for _, s := range []side{cb.naive, cb.ours} {
-		if err := requestAll(ctx, s.proc.addr, []string{cb.zips[0], cb.zips[0]}, 2); err != nil {
+		if err := s.proc.settleStream(ctx, same, clients); err != nil {
 			return c, err
 		}
 	}
@@ -233,7 +235,7 @@ func (cb *clusterBench) sameZip(ctx context.Context, clients int) (comparison, e
 }
 
 // memoryUnderLoad measures the gateway's peak memory while manyConns connections each download at
-// up to limit bytes per second.
+// up to limit bytes per second. The goal applies to RSS; zip memory has its own budget (see overflowRow).
 func (cb *clusterBench) memoryUnderLoad(ctx context.Context, what string, paths []string, limit int64) (comparison, error) {
 	name := fmt.Sprintf("%d connections, %s", manyConns, what)
 	c := comparison{metrics: zipMetrics(name, 0)}
@@ -351,11 +353,16 @@ func (s side) nodeRequests(ctx context.Context) (float64, error) {
 	if s.name != clusterPair {
 		return 0, nil
 	}
-	text, err := fetch(ctx, s.proc.ready["admin"], "/metrics")
+	return s.proc.metric(ctx, "ringmod_peer_requests_total")
+}
+
+// metric returns the sum of the samples of one of a ringmod process's metrics.
+func (p *process) metric(ctx context.Context, name string) (float64, error) {
+	text, err := fetch(ctx, p.ready["admin"], "/metrics")
 	if err != nil {
 		return 0, err
 	}
-	return sumMetric(string(text), "ringmod_peer_requests_total")
+	return sumMetric(string(text), name)
 }
 
 // sumMetric parses text in the Prometheus text format and returns the sum of the named metric's

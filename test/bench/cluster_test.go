@@ -325,9 +325,9 @@ func TestStartingAGatewayFailsIfTheProcessExits(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	cb := &clusterBench{bench: &bench{options: options{ringmod: "/bin/false"}}}
-	cb.ours.node = &process{ready: map[string]string{"gossip": l.Addr().String()}}
-	if p, err := cb.newGateway(t.Context()); err == nil {
+	b := &bench{options: options{ringmod: "/bin/false"}}
+	node := &process{ready: map[string]string{"gossip": l.Addr().String()}}
+	if p, err := b.startGateway(t.Context(), node); err == nil {
 		p.stop()
 		t.Error("got no error")
 	}

@@ -28,7 +28,8 @@ type side struct {
 	proc *process // the server to measure; may be nil
 	node *process // the node behind proc, if proc is a separate gateway
 
-	flags []string // extra flags for ringmod, used by projectBench.launch
+	flags []string // extra flags for the server that clients connect to, used by projectBench.launch
+	mTLS  bool     // whether a cluster from projectBench.launch uses cluster keys
 }
 
 // comparison holds the results of alternating runs of two sides.
@@ -54,6 +55,9 @@ const maxOtherWork = 0.12
 type usage struct {
 	cpu float64 // seconds, user and system
 	rss float64 // peak resident memory in MB, summed over its processes
+	// zipMemory is the size in MB of the memory files that hold zips at the end of the run. They are
+	// not part of rss.
+	zipMemory float64
 }
 
 // runPolicy determines how many pairs of runs a comparison measures.
@@ -125,7 +129,7 @@ func (p *pair) runSide(s side, run int, measure func(side, int) ([]float64, erro
 // nil.
 func metered(p *process, f func() error) (usage, error) {
 	if p == nil {
-		return usage{math.NaN(), math.NaN()}, f()
+		return usage{math.NaN(), math.NaN(), math.NaN()}, f()
 	}
 	resetPeaks(p.pid())
 	before, err := readTree(p.pid())
@@ -136,7 +140,11 @@ func metered(p *process, f func() error) (usage, error) {
 		return usage{}, fmt.Errorf("%w\n%s", err, p.logTail())
 	}
 	after, err := readTree(p.pid())
-	return usage{cpu: after.cpu - before.cpu, rss: after.rss}, err
+	if err != nil {
+		return usage{}, err
+	}
+	zips, err := readZipMemory(p.pid())
+	return usage{cpu: after.cpu - before.cpu, rss: after.rss, zipMemory: float64(zips) / 1e6}, err
 }
 
 // watchOtherWork starts measuring unrelated load. The returned function reports the share of the

@@ -2,83 +2,130 @@ package main
 
 import (
 	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
 	"fmt"
+	"net"
+	"net/http"
+	"os"
 	"path/filepath"
-	"strconv"
+	"slices"
+	"strings"
+	"time"
 )
 
-// fleet holds the server processes of one side of a comparison. Clients connect to the first
-// process.
-type fleet []*process
-
-func (f fleet) stop() {
-	for _, p := range f {
-		p.stop()
-	}
-}
-
-// metered calls run and returns the total resource usage of all processes during the call.
-func (f fleet) metered(run func() error) (usage, error) {
-	switch len(f) {
-	case 0:
-		return metered(nil, run)
-	case 1:
-		return metered(f[0], run)
-	}
-	var others usage
-	first, err := metered(f[0], func() (err error) {
-		others, err = f[1:].metered(run)
-		return err
+// fleetRow measures clients that all read the zips of restic from a warm server, without and with TLS.
+func fleetRow(ctx context.Context, b *bench) ([]comparison, error) {
+	return b.withProject(ctx, restic, 0, func(ctx context.Context, pb *projectBench) ([]comparison, error) {
+		zips := slices.DeleteFunc(slices.Clone(pb.files), func(path string) bool { return !strings.HasSuffix(path, ".zip") })
+		l, err := newZipLoad(pb.upstream.mirror.file("/", http.StatusOK), zips)
+		if err != nil {
+			return nil, err
+		}
+		fmt.Fprintf(b.out, "\nfleet: %d clients each read the %d zips (%.0f MB) of %s %s in their own order, over HTTP/1.1.\n"+
+			"They check each status and length. The kernel discards the bodies, except with TLS, where decryption narrows the ratios.\n"+
+			"The cluster is a gateway with mTLS to three nodes, and its figures include all four processes.\n"+
+			"Servers have default settings, and are under load until %s stops growing before they are measured.\n",
+			fleetClients, len(zips), float64(l.bytes)/1e6, restic.title(), restic.version, zipMemoryMetric)
+		plain, err := pb.compareFleet(ctx, l, false)
+		if err != nil {
+			return plain, err
+		}
+		secure, err := pb.compareFleet(ctx, l, true)
+		return append(plain, secure...), err
 	})
-	return usage{cpu: first.cpu + others.cpu, rss: first.rss + others.rss}, err
 }
 
-// startCluster starts a gateway and the given number of nodes, and waits for membership to
-// converge. Each node stores its files in a subdirectory of data.
-func (b *bench) startCluster(ctx context.Context, data, upstream, sumdb string, nodes int) (f fleet, err error) {
-	defer func() {
-		if err != nil {
-			f.stop()
+// compareFleet compares 'ringmod serve' and a cluster with nginx and goproxy.
+func (pb *projectBench) compareFleet(ctx context.Context, l zipLoad, useTLS bool) (done []comparison, err error) {
+	root := pb.upstream.mirror.file("/", http.StatusOK)
+	name, static := "HTTP", staticSite(root)
+	serve, cluster, goproxy := ringmodSide, side{name: clusterSide.name, mTLS: true}, goproxySide
+	if useTLS {
+		cert, key := filepath.Join(pb.dir, "cert.pem"), filepath.Join(pb.dir, "key.pem")
+		if l.tls, err = writeCertificate(cert, key); err != nil {
+			return nil, fmt.Errorf("creating a certificate: %w", err)
 		}
-	}()
-	join := []string{"--upstream", upstream, "--sumdb", sumdb}
-	var members fleet
-	for i := range nodes {
-		id := "n" + strconv.Itoa(i+1)
-		args := append([]string{"--grpc-addr", anyPort, "--node-id", id, "--data-dir", filepath.Join(data, id)}, join...)
-		p, err := b.startMember(ctx, "node", args...)
-		if err != nil {
-			return members, err
-		}
-		members = append(members, p)
-		join = append(join, "--join", p.ready["gossip"])
+		name, static = "HTTPS", staticTLSSite(root, cert, key)
+		serve.flags = []string{"--tls-cert", cert, "--tls-key", key}
+		cluster.flags = serve.flags
+		goproxy.flags = []string{"--tls-cert-file", cert, "--tls-key-file", key}
 	}
-	p, err := b.startMember(ctx, "gateway", append([]string{"--http-addr", anyPort}, join...)...)
+	nginx, err := pb.startNginx(ctx, filepath.Join(pb.dir, "fleet-"+name), static)
 	if err != nil {
-		return members, err
+		return nil, err
 	}
-	f = append(fleet{p}, members...)
-	return f, f.awaitConverged(ctx)
-}
-
-// awaitConverged waits until every member sees all members up and no node joining or leaving.
-func (f fleet) awaitConverged(ctx context.Context) error { return f.awaitConvergedVia(ctx, fetch) }
-
-// awaitConvergedVia is like awaitConverged, but calls get to read each member's metrics.
-func (f fleet) awaitConvergedVia(ctx context.Context, get func(ctx context.Context, addr, path string) ([]byte, error)) error {
-	for _, p := range f {
-		err := p.await(ctx, func() bool {
-			text, err := get(ctx, p.ready["admin"], "/metrics")
-			if err != nil {
-				return false
-			}
-			up, err := sumMetric(string(text), "ringmod_members_up")
-			moving, err2 := sumMetric(string(text), "ringmod_view_moving_nodes")
-			return err == nil && err2 == nil && int(up) == len(f) && moving == 0
-		})
-		if err != nil {
-			return fmt.Errorf("waiting for a cluster of %d: %w", len(f), err)
+	defer nginx.stop()
+	servers := map[string]serverSet{nginxSide.name: {nginx}}
+	for _, s := range []side{goproxy, serve, cluster} {
+		if servers[s.name], err = pb.launch(ctx, s, defaultSumDB); err != nil {
+			return nil, err
+		}
+		defer servers[s.name].stop()
+	}
+	for server, set := range servers {
+		if err := l.warmUp(ctx, set[0]); err != nil {
+			return nil, fmt.Errorf("%s: %w", server, err)
 		}
 	}
-	return nil
+	for _, base := range []side{nginxSide, goproxy} {
+		for _, ours := range []side{serve, cluster} {
+			c := comparison{metrics: []metric{
+				{name: name, unit: "GB/s"},
+				{name: name + ", server CPU", unit: "s/GB"},
+				{name: name + ", client CPU", unit: "s/GB"},
+				{name: name + ", peak RSS + zip memory", unit: "MB"},
+				{name: name + ", zip memory", unit: "MB"},
+			}}
+			if base.name == nginxSide.name {
+				c.metrics[0].atLeast = 0.90
+			}
+			err := c.run(pb.policy(pb.runs), base, ours, func(s side, _ int) ([]float64, error) {
+				return pb.runFleet(ctx, l, servers[s.name])
+			})
+			if done = append(done, c); err != nil {
+				return done, err
+			}
+		}
+	}
+	return done, nil
+}
+
+// runFleet applies the load once and returns the values of compareFleet's metrics.
+func (b *bench) runFleet(ctx context.Context, l zipLoad, servers serverSet) ([]float64, error) {
+	var t transfer
+	run := func() (err error) {
+		t, err = l.run(ctx, servers[0].addr, b.time)
+		return err
+	}
+	if servers[0].ready["admin"] != "" {
+		run = b.withProfiles(ctx, run, servers[0])
+	}
+	before := tree(os.Getpid())[os.Getpid()].cpu
+	u, err := servers.metered(run)
+	clientCPU := tree(os.Getpid())[os.Getpid()].cpu - before
+	return []float64{t.gigabytes / t.seconds, u.cpu / t.gigabytes, clientCPU / t.gigabytes, u.rss + u.zipMemory, u.zipMemory}, err
+}
+
+// writeCertificate writes a self-signed certificate for 127.0.0.1 and its key, and returns a client
+// configuration that trusts it.
+func writeCertificate(certFile, keyFile string) (*tls.Config, error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	template := &x509.Certificate{NotAfter: time.Now().AddDate(1, 0, 0), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
+	certDER, certErr := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	keyDER, keyErr := x509.MarshalPKCS8PrivateKey(key)
+	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certDER})
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(cert)
+	return &tls.Config{RootCAs: roots, ServerName: "127.0.0.1", MinVersion: tls.VersionTLS13}, errors.Join(certErr, keyErr,
+		os.WriteFile(certFile, cert, 0o600),
+		os.WriteFile(keyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}), 0o600))
 }

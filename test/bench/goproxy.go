@@ -50,7 +50,7 @@ func goproxyBaseline(ctx context.Context, b *bench, dir, _ string, u *fakeUpstre
 }
 
 // startGoproxy runs goproxy with dir as its cache. The first call builds the binary.
-func (b *bench) startGoproxy(ctx context.Context, dir, upstream, sumdb string) (*process, error) {
+func (b *bench) startGoproxy(ctx context.Context, dir, upstream, sumdb string, flags ...string) (*process, error) {
 	if b.goproxy == "" {
 		if err := b.buildGoproxy(ctx); err != nil {
 			return nil, err
@@ -60,8 +60,10 @@ func (b *bench) startGoproxy(ctx context.Context, dir, upstream, sumdb string) (
 	if err != nil {
 		return nil, err
 	}
-	p, err := spawn(ctx, "env", "GOPROXY="+upstream, "GOSUMDB="+sumdb, "GOPRIVATE=", "GONOPROXY=", "GONOSUMDB=",
-		b.goproxy, "server", "--address", addr, "--cacher-dir", dir, "--temp-dir", b.dir)
+	p, err := spawn(ctx, "env", append([]string{
+		"GOPROXY=" + upstream, "GOSUMDB=" + sumdb, "GOPRIVATE=", "GONOPROXY=", "GONOSUMDB=",
+		b.goproxy, "server", "--address", addr, "--cacher-dir", dir, "--temp-dir", b.dir,
+	}, flags...)...)
 	if err != nil {
 		return nil, err
 	}

@@ -18,19 +18,24 @@
 //     recently read zips is also shown.
 //   - Requests/s for .info: at least 0.22 of nginx on a miss in the gateway's memory, and 0.80 on a
 //     hit.
-//   - Peak gateway memory while 64 fast or slow connections download zips: at most 120 MB.
+//   - Peak gateway RSS while 64 fast or slow connections download zips: at most 120 MB.
 //
 // The remaining rows run only if -rows names them:
 //
 //	projects   downloads of two real projects' dependencies   see ratioSpecs in results.go
+//	fleet      16 clients read all zips of a real project     at least 0.90 of nginx
+//	overflow   ten times more hot zips than fit in memory     within the budget, and no slower
 //	goproxy    the warm and zip rows                          compared with github.com/goproxy/goproxy
 //	neighbour  effect of readahead on another client          at most 1.05 of readahead off
 //	clients    50 clients with different go.mod files         no slower than readahead off
 //	regions    a cold download with a second region           see twoRegions in regions.go
 //
-// All but goproxy use a local upstream that delays each response and by default sends it at 25
-// MB/s. It serves a copy of the responses of the proxy in `go env GOPROXY`, stored on demand in the
-// -mirror directory, so the first run takes longer.
+// The fleet and overflow rows print their method. Like the zip row, they first apply load until the
+// zip memory stops growing.
+//
+// All but goproxy and overflow use a local upstream that delays each response and by default sends
+// it at 25 MB/s. It serves a copy of the responses of the proxy in `go env GOPROXY`, stored on
+// demand in the -mirror directory, so the first run takes longer.
 //
 // The projects row runs with the checksum database on. It measures each scenario separately, under
 // the name PROJECT/SETUP/SERVER/COMMAND, such as prom/cold/cluster/go-download. -only selects
@@ -40,8 +45,9 @@
 // root, for network namespaces.
 //
 // The output shows min/median/max for both sides and the share of the machine used by other work.
-// Most rows add the server's CPU seconds and peak memory (summed over its processes). A pair of
-// runs is repeated a few times if other work exceeds 12%. If it still does, disregard the row.
+// Most rows add the server's CPU seconds and peak memory (summed over its processes). RSS excludes
+// the memory files that hold zips, which are shown as zip memory. A pair of runs is repeated a few
+// times if other work exceeds 12%. If it still does, disregard the row.
 //
 // The exit status is 1 if a row could not be measured or, with -check, if a goal was missed. The
 // command requires Linux (/proc) and nginx, and uses wrk if available. As root on Debian, it
@@ -84,6 +90,7 @@ type options struct {
 	time     time.Duration
 	workload workload
 	ringmod  string
+	baseline string
 	logLevel string
 	mirror   string
 	profile  string
@@ -146,10 +153,11 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	rows := fs.String("rows", strings.Join(rowNames(false), ","), "rows to run, separated by commas; there are "+strings.Join(rowNames(true), ","))
 	load := fs.String("workload", "small", "what go mod download downloads: small (100 modules) or prom (249)")
 	fs.IntVar(&o.runs, "runs", 3, "runs of each side")
-	fs.DurationVar(&o.time, "time", 3*time.Second, "length of a run in the rows warm, zip and cluster")
+	fs.DurationVar(&o.time, "time", 3*time.Second, "length of a run in the rows warm, zip, cluster, fleet and overflow")
 	fs.StringVar(&o.ringmod, "ringmod", "", "path of the ringmod program (default: build ./cmd/ringmod)")
+	fs.StringVar(&o.baseline, "baseline", "", "path of a ringmod binary that the overflow row compares with (default: -ringmod with --zip-memory off)")
 	fs.StringVar(&o.logLevel, "log-level", "warn", "ringmod's log level; warn is without access lines, as nginx runs here")
-	fs.StringVar(&o.profile, "profile", "", "file for a CPU profile of our side in the rows cluster and projects, for cmd/ringmod/default.pgo; it slows that side down")
+	fs.StringVar(&o.profile, "profile", "", "file for a CPU profile of our side in the rows cluster, fleet and projects, for cmd/ringmod/default.pgo; it slows that side down")
 	fs.StringVar(&o.mirror, "mirror", defaultMirror(), "folder that keeps real modules for the rows that are about them")
 	o.only = regexp.MustCompile("")
 	fs.Func("only", "run only the scenarios of the projects and regions rows whose names match this `regexp`", func(s string) (err error) {
@@ -261,6 +269,8 @@ func rows() []row {
 		{name: "cold", run: coldRow},
 		{name: "herd", run: herdRow},
 		{name: "projects", run: projectsRow, extra: true},
+		{name: "fleet", run: fleetRow, extra: true},
+		{name: "overflow", run: overflowRow, extra: true},
 		{name: "goproxy", run: goproxyRow, extra: true},
 		{name: "neighbour", run: neighbourRow, extra: true},
 		{name: "clients", run: clientsRow, extra: true},
@@ -281,6 +291,7 @@ func rowNames(extra bool) []string {
 
 // runRows runs the rows that -rows selects, in their declared order, and returns the exit status.
 func (b *bench) runRows(ctx context.Context, stderr io.Writer) int {
+	fmt.Fprintf(b.out, "%s; figures are min/median/max of %d runs\n", describeMachine(), b.runs)
 	status := 0
 	for _, r := range rows() {
 		if !slices.Contains(b.rows, r.name) || ctx.Err() != nil {

@@ -68,6 +68,14 @@ func staticSite(root string) site {
 	}
 }
 
+// staticTLSSite is like staticSite, but serves TLS 1.3, which Go servers negotiate too.
+func staticTLSSite(root, cert, key string) site {
+	return func(addr string) string {
+		return fmt.Sprintf("server { listen %s ssl backlog=4096; root %q; ssl_protocols TLSv1.3; ssl_certificate %q; ssl_certificate_key %q; }",
+			addr, root, cert, key)
+	}
+}
+
 // cachingSite returns a site that caches the responses of upstream (host:port). nginx sends one
 // upstream request per object, and other requests wait until that response is complete.
 func cachingSite(upstream string) site {

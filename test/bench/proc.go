@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -58,6 +61,32 @@ func parsePeak(status string) (float64, error) {
 		return kib * 1024 / 1e6, nil
 	}
 	return 0, nil
+}
+
+// readZipMemory returns the bytes in the memory files in which a process keeps zips. It counts a
+// file once, however often it is open.
+func readZipMemory(pid int) (int64, error) {
+	dir := fmt.Sprintf("/proc/%d/fd", pid)
+	descriptors, err := os.ReadDir(dir)
+	var files []os.FileInfo
+	var total int64
+	for _, fd := range descriptors {
+		name := filepath.Join(dir, fd.Name())
+		// The link is read before and after Stat, because the descriptor may be closed and reused.
+		if !isZipMemory(name) {
+			continue
+		}
+		info, err := os.Stat(name)
+		if err == nil && isZipMemory(name) && !slices.ContainsFunc(files, func(f os.FileInfo) bool { return os.SameFile(f, info) }) {
+			files, total = append(files, info), total+info.Size()
+		}
+	}
+	return total, err
+}
+
+func isZipMemory(descriptor string) bool {
+	target, err := os.Readlink(descriptor)
+	return err == nil && strings.HasPrefix(target, "/memfd:ringmod-zip")
 }
 
 // watchPeak polls the peak memory of one process, without its children. The returned function stops
@@ -121,6 +150,20 @@ func readMachine() (machine, error) {
 		return machine{}, err
 	}
 	return parseMachine(string(text))
+}
+
+// describeMachine returns the CPU model and the number of CPUs that this process may use.
+func describeMachine() string {
+	model := "unknown " + runtime.GOARCH + " CPU"
+	text, _ := os.ReadFile("/proc/cpuinfo") // some architectures name no model anyway
+	if m := regexp.MustCompile(`(?m)^model name\s*: (.+)$`).FindSubmatch(text); m != nil {
+		model = string(m[1])
+	}
+	// A virtual machine may report a generic name, but the numbers still identify the generation.
+	if m := regexp.MustCompile(`cpu family\s*: (\d+)\nmodel\s*: (\d+)`).FindSubmatch(text); m != nil {
+		model += fmt.Sprintf(" (family %s, model %s)", m[1], m[2])
+	}
+	return fmt.Sprintf("%s, %d CPUs", model, runtime.NumCPU())
 }
 
 // tree returns the stat of process root and of each of its descendants, by PID. It omits processes

@@ -15,14 +15,23 @@ import (
 // profiled wraps f, which runs for about cb.time, to collect CPU profiles of the ringmod gateway
 // and node. It returns f unchanged if s is a baseline server or -profile is not set.
 func (cb *clusterBench) profiled(ctx context.Context, s side, f func() error) func() error {
-	if cb.profile == "" || s.name != clusterPair {
+	if s.name != clusterPair {
+		return f
+	}
+	return cb.withProfiles(ctx, f, s.proc, s.node)
+}
+
+// withProfiles wraps f, which runs for about b.time, to collect CPU profiles of ringmod processes.
+// It returns f unchanged if -profile is not set.
+func (b *bench) withProfiles(ctx context.Context, f func() error, servers ...*process) func() error {
+	if b.profile == "" {
 		return f
 	}
 	return func() error {
 		group, ctx := errgroup.WithContext(ctx)
 		group.Go(f)
-		for _, p := range []*process{s.proc, s.node} {
-			group.Go(func() error { return cb.saveProfile(ctx, p, cb.time) })
+		for _, p := range servers {
+			group.Go(func() error { return b.saveProfile(ctx, p, b.time) })
 		}
 		return group.Wait()
 	}
@@ -35,7 +44,7 @@ const coldProfileTime = 8 * time.Second
 // startColdProfile starts a CPU profile if -profile is set and servers is a single ringmod. The
 // returned function waits for the profile to finish and joins any profiling error to the error that
 // its argument points to.
-func (pb *projectBench) startColdProfile(ctx context.Context, servers fleet) func(*error) {
+func (pb *projectBench) startColdProfile(ctx context.Context, servers serverSet) func(*error) {
 	if pb.profile == "" || len(servers) != 1 || servers[0].ready["admin"] == "" {
 		return func(*error) {}
 	}

@@ -126,7 +126,7 @@ var (
 )
 
 // launch starts the servers of s with an empty cache. sumdb names a checksum database or is "off".
-func (pb *projectBench) launch(ctx context.Context, s side, sumdb string) (fleet, error) {
+func (pb *projectBench) launch(ctx context.Context, s side, sumdb string) (serverSet, error) {
 	data, err := os.MkdirTemp(pb.dir, "cold-")
 	if err != nil {
 		return nil, err
@@ -136,13 +136,13 @@ func (pb *projectBench) launch(ctx context.Context, s side, sumdb string) (fleet
 	case directSide.name:
 		return nil, nil
 	case clusterSide.name:
-		return pb.startCluster(ctx, data, pb.upstream.URL, sumdb, 3)
+		return pb.startCluster(ctx, s, data, pb.upstream.URL, sumdb)
 	case nginxSide.name:
 		p, err = pb.startNginx(ctx, data, cachingSite(pb.upstream.Listener.Addr().String()))
 	case goproxySide.name:
-		p, err = pb.startGoproxy(ctx, data, pb.upstream.URL, sumdb)
+		p, err = pb.startGoproxy(ctx, data, pb.upstream.URL, sumdb, s.flags...)
 	default:
 		p, err = pb.startRingmod(ctx, serveConfig{dataDir: data, upstream: pb.upstream.URL, sumdb: sumdb, flags: s.flags})
 	}
-	return fleet{p}, err
+	return serverSet{p}, err
 }

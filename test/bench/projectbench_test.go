@@ -149,7 +149,7 @@ func modFiles(suffix string, names ...string) (paths []string) {
 
 func TestResourceUsageIsSummedOverAllServerProcesses(t *testing.T) {
 	t.Parallel()
-	var f fleet
+	var f serverSet
 	defer func() { f.stop() }()
 	for range 3 {
 		p, err := spawn(t.Context(), "sleep", "60")

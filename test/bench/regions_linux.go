@@ -102,7 +102,7 @@ type siteCluster struct {
 
 	data      string
 	transport *http.Transport // can connect to members at any site
-	members   fleet
+	members   serverSet
 	gateway   *process
 	upstreams []*httptest.Server
 }

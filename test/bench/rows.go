@@ -72,6 +72,34 @@ func (b *bench) startServerPair(ctx context.Context, start baselineFunc, u *fake
 // warmUp is how long a server is under load before its first measured run.
 const warmUp = 500 * time.Millisecond
 
+// settle applies load until the server's zip memory has not grown for a whole call, so that loading
+// zips is not measured. It calls load only once for servers other than ringmod.
+func (p *process) settle(ctx context.Context, load func(time.Duration) error) error {
+	const period, attempts = time.Second, 30 // a period is longer than it takes to load one zip
+	previous := -1.0
+	for range attempts {
+		if err := load(period); err != nil || p.ready["admin"] == "" {
+			return err
+		}
+		used, err := p.metric(ctx, zipMemoryMetric)
+		if err != nil || used <= previous {
+			return err
+		}
+		previous = used
+	}
+	return fmt.Errorf("%s is still growing after %d warm-up runs", zipMemoryMetric, attempts)
+}
+
+const zipMemoryMetric = "ringmod_http_zip_memory_bytes"
+
+// settleStream calls settle with the load of stream.
+func (p *process) settleStream(ctx context.Context, seq *pathSeq, clients int) error {
+	return p.settle(ctx, func(d time.Duration) error {
+		_, err := stream(ctx, p.addr, seq, clients, d)
+		return err
+	})
+}
+
 func warmRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return b.warm(ctx, nginxBaseline, 0.70)
 }
@@ -164,10 +192,11 @@ func (b *bench) compareZip(ctx context.Context, s serverPair, path string, clien
 		{name: name, unit: "GB/s", atLeast: goal},
 		{name: name + ", server CPU", unit: "s/GB"},
 		{name: name + ", server peak RSS", unit: "MB"},
+		{name: name + ", server zip memory", unit: "MB"},
 	}}
 	seq := newCycle(path)
 	for _, p := range []*process{s.base.proc, s.ours.proc} {
-		if _, err := stream(ctx, p.addr, seq, clients, warmUp); err != nil {
+		if err := p.settleStream(ctx, seq, clients); err != nil {
 			return c, err
 		}
 	}
@@ -179,7 +208,7 @@ func (b *bench) compareZip(ctx context.Context, s serverPair, path string, clien
 			return err
 		})
 		gigabytes := rate * time.Since(start).Seconds() / 1e9
-		return []float64{rate / 1e9, u.cpu / gigabytes, u.rss}, err
+		return []float64{rate / 1e9, u.cpu / gigabytes, u.rss, u.zipMemory}, err
 	})
 	return c, err
 }

@@ -24,9 +24,10 @@ func spreadOf(values []float64) spread {
 	return spread{s[0], (s[(n-1)/2] + s[n/2]) / 2, s[n-1]}
 }
 
-// String returns "min/median/max", rounded for display, or "-" if nothing was measured.
+// String returns "min/median/max", rounded for display, or "-" if nothing was measured or the
+// values are ratios to zero.
 func (s spread) String() string {
-	if math.IsNaN(s.median) {
+	if math.IsNaN(s.median) || math.IsInf(s.median, 0) {
 		return "-"
 	}
 	return number(s.min) + "/" + number(s.median) + "/" + number(s.max)

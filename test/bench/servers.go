@@ -1,0 +1,103 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+)
+
+// serverSet holds the server processes of one side of a comparison. Clients connect to the first
+// process.
+type serverSet []*process
+
+func (f serverSet) stop() {
+	for _, p := range f {
+		p.stop()
+	}
+}
+
+// metered calls run and returns the total resource usage of all processes during the call.
+func (f serverSet) metered(run func() error) (usage, error) {
+	switch len(f) {
+	case 0:
+		return metered(nil, run)
+	case 1:
+		return metered(f[0], run)
+	}
+	var others usage
+	first, err := metered(f[0], func() (err error) {
+		others, err = f[1:].metered(run)
+		return err
+	})
+	return usage{cpu: first.cpu + others.cpu, rss: first.rss + others.rss, zipMemory: first.zipMemory + others.zipMemory}, err
+}
+
+// startCluster starts a gateway and three nodes, and waits for membership to converge. Each node
+// stores its files in a subdirectory of data. s.flags apply to the gateway.
+func (b *bench) startCluster(ctx context.Context, s side, data, upstream, sumdb string) (f serverSet, err error) {
+	defer func() {
+		if err != nil {
+			f.stop()
+		}
+	}()
+	node := []string{"--upstream", upstream, "--sumdb", sumdb, "--grpc-addr", anyPort}
+	gateway := append([]string{"--upstream", upstream, "--sumdb", sumdb, "--http-addr", anyPort}, s.flags...)
+	seed := "gossip" // the listener through which the gateway joins
+	if s.mTLS {
+		keys := filepath.Join(data, "keys")
+		create := exec.CommandContext(ctx, b.ringmod, "init", keys)
+		create.Env = append(os.Environ(), "XDG_CONFIG_HOME="+data) // leave the user's profile alone
+		if text, err := create.CombinedOutput(); err != nil {
+			return nil, fmt.Errorf("creating cluster keys: %w: %s", err, text)
+		}
+		node = append(node, "--cluster-key-file", filepath.Join(keys, "node.key"))
+		gateway = append(gateway, "--cluster-key-file", filepath.Join(keys, "gateway.key"))
+		seed = "grpc"
+	}
+	for _, id := range []string{"n1", "n2", "n3"} {
+		p, err := b.startMember(ctx, "node", append([]string{"--node-id", id, "--data-dir", filepath.Join(data, id)}, node...)...)
+		if err != nil {
+			return f, err
+		}
+		f = append(f, p)
+		node, gateway = append(node, "--join", p.ready["gossip"]), append(gateway, "--join", p.ready[seed])
+	}
+	p, err := b.startMember(ctx, "gateway", gateway...)
+	if err != nil {
+		return f, err
+	}
+	f = append(serverSet{p}, f...)
+	return f, f.awaitConverged(ctx)
+}
+
+// awaitConverged waits until every member sees all members up and no node joining or leaving.
+func (f serverSet) awaitConverged(ctx context.Context) error { return f.awaitConvergedVia(ctx, fetch) }
+
+// awaitConvergedVia is like awaitConverged, but calls get to read each member's metrics.
+func (f serverSet) awaitConvergedVia(ctx context.Context, get func(ctx context.Context, addr, path string) ([]byte, error)) error {
+	// A gateway with a cluster key does not gossip, so it is not a member and only has to be ready.
+	isClient := func(p *process) bool { return p.ready["gossip"] == "" }
+	members := len(slices.DeleteFunc(slices.Clone(f), isClient))
+	for _, p := range f {
+		err := p.await(ctx, func() bool {
+			if isClient(p) {
+				_, err := get(ctx, p.ready["admin"], "/readyz")
+				return err == nil
+			}
+			text, err := get(ctx, p.ready["admin"], "/metrics")
+			if err != nil {
+				return false
+			}
+			up, err := sumMetric(string(text), "ringmod_members_up")
+			moving, err2 := sumMetric(string(text), "ringmod_view_moving_nodes")
+			return err == nil && err2 == nil && int(up) == members && moving == 0
+		})
+		if err != nil {
+			return fmt.Errorf("waiting for a cluster of %d: %w", len(f), err)
+		}
+	}
+	return nil
+}
