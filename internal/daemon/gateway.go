@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/http"
@@ -118,7 +119,7 @@ func (g *gatewayRole) newFrontend(
 		Health:        status.Health,
 		Upstreams:     g.upstream.Entries(),
 		Memory:        g.machine.Memory,
-		ZipMemory:     g.zipMemory,
+		ZipMemory:     cmp.Or(g.machine.ZipMemory, g.zipMemory),
 		ZipFiles:      g.zipFiles,
 		Logger:        g.accessLog,
 		Metrics:       g.Metrics,

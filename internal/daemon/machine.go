@@ -42,9 +42,10 @@ type Machine struct {
 	// Intercept intercepts a node's incoming streaming calls.
 	Intercept grpc.StreamServerInterceptor
 	// Pulls wraps the client through which a node pulls replicas from other nodes.
-	Pulls    func(copies.Nodes) copies.Nodes
-	PullRate int64 // bytes per second; 0 means copies.DefaultRate
-	Memory   int64 // size of the gateway's memory cache in bytes; 0 means 64 MiB
+	Pulls     func(copies.Nodes) copies.Nodes
+	PullRate  int64 // bytes per second; 0 means copies.DefaultRate
+	Memory    int64 // size of the gateway's memory cache in bytes; 0 means 64 MiB
+	ZipMemory int64 // in bytes; if not 0, it replaces Options.ZipMemory
 
 	CertificateLifetime time.Duration // of self-issued certificates; 0 means identity.DefaultLifetime
 
