@@ -40,12 +40,12 @@ func downloadCommand() *cobra.Command {
 the current directory). The result is that of 'go mod download', but files are fetched
 concurrently, extracted on all CPUs, and retried or resumed after network errors.
 
-It works with any module proxy, and takes GOPROXY, GOPRIVATE, GONOPROXY, GOMODCACHE,
-GOFLAGS and GOAUTH from 'go env'. Files enter the cache only after they match go.sum.
-It then runs 'go mod download' for the rest, such as modules that are not in go.sum or
-that come from version control. Other go commands can run at the same time.
+It works with any module proxy, and takes GOPROXY, GOSUMDB, GOPRIVATE, GOMODCACHE and
+the other settings from 'go env'. Files enter the cache only after the go command's
+checks against go.sum or the checksum database. It then runs 'go mod download' for the
+rest, such as modules from version control. Other go commands can run at the same time.
 
-Exit status: 1 if a download does not match go.sum, 'go mod download' fails, or extracted
+Exit status: 1 if a download has the wrong checksum, 'go mod download' fails, or extracted
 files in the cache are damaged and cannot be repaired; 0 otherwise.`,
 		Example: "  ringmod download\n  GOPROXY=https://go.example.com ringmod download ~/src/app",
 		Args:    argCount(0, 1, settings.Usagef("specify at most one directory: ringmod download [DIR]")),

@@ -17,7 +17,7 @@ import (
 type Settings map[string]string
 
 // names lists the settings that ringmod uses. Without arguments, 'go env' also runs the C compiler.
-var names = []string{"GOAUTH", "GOENV", "GOFLAGS", "GOMOD", "GOMODCACHE", "GONOPROXY", "GONOSUMDB", "GOPRIVATE", "GOPROXY", "GOSUMDB", "GOWORK"}
+var names = []string{"GOAUTH", "GOENV", "GOFLAGS", "GOMOD", "GOMODCACHE", "GONOPROXY", "GONOSUMDB", "GOPATH", "GOPRIVATE", "GOPROXY", "GOSUMDB", "GOWORK"}
 
 // Options configures Read. The zero value reads the settings for the current directory.
 type Options struct {

@@ -3,6 +3,7 @@ package proxy
 import (
 	"encoding/json"
 	"flag"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -27,17 +28,26 @@ func TestRealProjectsGetTheSameModuleCacheAsWithGoModDownload(t *testing.T) { //
 			ours := inCopyOf(t, source, harness.NewGo(t, "GOPROXY="+gateway.URL()))
 			theirs := inCopyOf(t, source, harness.NewGo(t, "GOPROXY="+gateway.URL()))
 			summary := mustDownload(t, ours)
-			if t.Log(summary); strings.Contains(summary, "failed") || strings.Contains(summary, " 0 modules") {
+			if t.Log(summary); strings.Contains(summary, "go command") || strings.Contains(summary, " 0 modules") {
 				t.Errorf("ringmod download left its work to the go command")
 			}
 			theirs.Must("mod", "download")
-			systest.WantSameFiles(t, "module cache", systest.Snapshot(t, ours.ModCache), systest.Snapshot(t, theirs.ModCache))
+			systest.WantSameFiles(t, "module cache", withoutTiles(t, ours.ModCache), withoutTiles(t, theirs.ModCache))
 			systest.WantSameFiles(t, "project", systest.Snapshot(t, ours.Dir), systest.Snapshot(t, theirs.Dir))
 			ours.Must("mod", "verify")
 			ours.Env = append(ours.Env, "GOPROXY=off")
 			ours.Must(append([]string{"build"}, packages...)...)
 		})
 	}
+}
+
+// withoutTiles returns a snapshot of a module cache without the tiles of the checksum database. While
+// the database grows, they depend on the order of the lookups.
+func withoutTiles(t *testing.T, cache string) map[string]string {
+	t.Helper()
+	files := systest.Snapshot(t, cache)
+	maps.DeleteFunc(files, func(name, _ string) bool { return strings.HasPrefix(name, "cache/download/sumdb/sum.golang.org/tile/") })
+	return files
 }
 
 // checkOut downloads modules and returns a directory with their source, and patterns that match

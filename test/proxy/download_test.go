@@ -166,7 +166,7 @@ func TestDownloadSendsTokensFromNetrc(t *testing.T) {
 	}
 }
 
-func TestDownloadUsesTheGoCommandForModulesNotInGoSum(t *testing.T) {
+func TestDownloadUsesTheGoCommandForModulesThatItCannotVerify(t *testing.T) {
 	t.Parallel()
 	p := newDownloadProject(t, 2)
 	goSum, err := os.ReadFile(filepath.Join(p.dir, "go.sum"))
@@ -178,6 +178,7 @@ func TestDownloadUsesTheGoCommandForModulesNotInGoSum(t *testing.T) {
 		g.Write("go.sum", strings.Join(strings.SplitAfter(string(goSum), "\n")[2:], ""))
 	}
 	theirs.Must("mod", "download")
+	p.fake.Fault("lookup/example.com/!lib0@v1.0.0", upstreamtest.Fault{Status: 403, Times: 1})
 	if status, _, stderr := runDownload(t, ours, "--verbose"); status != 0 || !strings.HasPrefix(stderr, "example.com/Lib0@v1.0.0: ") {
 		t.Errorf("exit status %d, %q, want 0 and the skipped module", status, stderr)
 	}

@@ -1,7 +1,8 @@
 // Package download fills the module cache with a project's dependencies, concurrently.
 //
-// It downloads only what it can verify against go.sum. The caller runs "go mod download" afterwards,
-// which fetches the rest and reports errors, so the result is that of the go command.
+// It verifies each file as the go command would, against go.sum or the checksum database. The caller
+// runs "go mod download" afterwards, which fetches the rest, updates go.sum and reports errors, so
+// the result is that of the go command.
 package download
 
 import (
@@ -29,7 +30,8 @@ const DefaultParallel = 32
 
 const maxInfo = 1 << 20 // bytes
 
-// ErrNoSum means that go.sum has no hash for a version, or conflicting ones.
+// ErrNoSum means that go.sum has conflicting hashes for a version, or has none and the checksum
+// database cannot be used instead.
 var ErrNoSum = errors.New("not in go.sum")
 
 // Downloader downloads the dependencies of one project.
@@ -43,12 +45,15 @@ type Downloader struct {
 	// Progress may be read while Run is running.
 	Progress Progress
 
-	cache   *modcache.Cache
-	proxies *proxyclient.Client
-	sums    sums
-	abort   context.CancelCauseFunc
-	mu      sync.Mutex
-	result  Result
+	cache    *modcache.Cache
+	proxies  *proxyclient.Client
+	sums     sums
+	lookUp   func(module.Version) (sum, error)
+	goMods   sync.Map // maps a module.Version to a func() ([]byte, error) that runs once
+	modSlots chan struct{}
+	abort    context.CancelCauseFunc
+	mu       sync.Mutex
+	result   Result
 }
 
 // Progress counts module versions and the bytes received.
@@ -67,10 +72,10 @@ type Skipped struct {
 	Reason error
 }
 
-// SecurityError reports a file from a proxy that does not match go.sum.
+// SecurityError reports a file from a proxy that does not match go.sum or the checksum database.
 type SecurityError struct {
 	File    string // such as "example.com/m@v1.0.0/go.mod"
-	SumFile string
+	SumFile string // or the name of the checksum database
 	Err     *modcache.MismatchError
 }
 
@@ -88,8 +93,8 @@ type ProjectError struct{ Err error }
 func (e *ProjectError) Error() string { return e.Err.Error() }
 func (e *ProjectError) Unwrap() error { return e.Err }
 
-// Run downloads the dependencies. It returns a *SecurityError, a *ProjectError or the context's
-// error. After any other failure, it skips the version and continues.
+// Run downloads the dependencies. It returns a *SecurityError, ErrForkedSumdb, a *ProjectError or the
+// context's error. After any other failure, it skips the version and continues.
 func (d *Downloader) Run(ctx context.Context) (Result, error) {
 	project, err := d.Env.loadProject()
 	if err == nil {
@@ -109,6 +114,7 @@ func (d *Downloader) Run(ctx context.Context) (Result, error) {
 	defer d.proxies.Close()
 	ctx, d.abort = context.WithCancelCause(ctx)
 	defer d.abort(nil)
+	d.lookUp, d.modSlots = d.newLookup(ctx), make(chan struct{}, d.Parallel)
 
 	var tasks sync.WaitGroup
 	start := func(slots chan struct{}, task func()) {
@@ -125,15 +131,24 @@ func (d *Downloader) Run(ctx context.Context) (Result, error) {
 		d.Progress.Total.Add(1)
 		start(zips, func() { d.source(ctx, m) })
 		start(infos, func() { d.info(ctx, m) })
+		tasks.Go(func() { _, _ = d.goMod(ctx, m) }) // a pruned graph does not read every selected version
 	})
 	tasks.Wait()
 	slices.SortFunc(d.result.Skipped, func(a, b Skipped) int { return cmp.Compare(a.Module.String(), b.Module.String()) })
 	return d.result, context.Cause(ctx)
 }
 
-// goMod returns a go.mod file, and caches it if go.sum confirms it. An unconfirmed file only
-// influences which confirmed ones are downloaded.
+// goMod returns a go.mod file from the cache, or downloads, verifies and caches it, once per run.
 func (d *Downloader) goMod(ctx context.Context, m module.Version) ([]byte, error) {
+	load, _ := d.goMods.LoadOrStore(m, sync.OnceValues(func() ([]byte, error) {
+		d.modSlots <- struct{}{}
+		defer func() { <-d.modSlots }()
+		return d.loadGoMod(ctx, m)
+	}))
+	return load.(func() ([]byte, error))() //nolint:errcheck // the map has nothing else
+}
+
+func (d *Downloader) loadGoMod(ctx context.Context, m module.Version) ([]byte, error) {
 	entry, t, err := d.locate(m, target.Mod)
 	if err != nil {
 		return nil, err
@@ -145,8 +160,11 @@ func (d *Downloader) goMod(ctx context.Context, m module.Version) ([]byte, error
 	}
 	_, damaged := errors.AsType[*modcache.MismatchError](err)
 	data, err = d.proxies.Get(ctx, t, modzip.MaxGoMod)
+	if err == nil {
+		sum, err = d.expectedSum(goModOf(m))
+	}
 	switch {
-	case err == nil && sum.hash != "":
+	case err == nil:
 		err = entry.AddMod(ctx, data, sum.hash)
 		d.abortIfInsecure(m.String()+"/go.mod", sum, err)
 	case damaged && ctx.Err() == nil && d.Env.GOPROXY != "off": // offline, the go command reports the mismatch
@@ -171,11 +189,10 @@ func (d *Downloader) source(ctx context.Context, m module.Version) {
 	entry, t, err := d.locate(m, target.Zip)
 	sum := d.sums.zip(m)
 	cached := err == nil && entry.HasSource(sum.hash)
-	switch {
-	case err != nil || cached:
-	case sum.hash == "" && !entry.HasZip():
-		err = ErrNoSum
-	default:
+	if err == nil && !cached && sum.hash == "" && !entry.HasZip() {
+		sum, err = d.unlistedZipSum(ctx, m)
+	}
+	if err == nil && !cached {
 		err = entry.AddSource(ctx, sum.hash, func(f *os.File) error {
 			if sum.hash == "" {
 				return ErrNoSum
@@ -197,6 +214,17 @@ func (d *Downloader) source(ctx context.Context, m module.Version) {
 	}
 }
 
+// unlistedZipSum returns the expected hash of a zip for which go.sum has none.
+func (d *Downloader) unlistedZipSum(ctx context.Context, m module.Version) (sum, error) {
+	if !d.proxies.Serves(m.Path) {
+		return sum{}, proxyclient.ErrNoProxy
+	}
+	if _, err := d.goMod(ctx, m); err != nil {
+		return sum{}, err
+	}
+	return d.expectedSum(m)
+}
+
 func (d *Downloader) locate(m module.Version, kind target.Kind) (*modcache.Entry, target.Target, error) {
 	t, err := target.ForVersion(m, kind)
 	if err != nil {
@@ -206,7 +234,7 @@ func (d *Downloader) locate(m module.Version, kind target.Kind) (*modcache.Entry
 	return entry, t, err
 }
 
-// abortIfInsecure ends the run if err shows that a download is not the file that go.sum describes.
+// abortIfInsecure ends the run if err shows that a download is not the file that sum describes.
 // An invalid zip, such as a sign-in page, is an ordinary failure, as it is for the go command.
 func (d *Downloader) abortIfInsecure(file string, sum sum, err error) {
 	if mismatch, ok := errors.AsType[*modcache.MismatchError](err); ok {

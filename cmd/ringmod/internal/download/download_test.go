@@ -123,7 +123,18 @@ func TestUnverifiableVersionsAreLeftToTheGoCommand(t *testing.T) {
 		"no hash": {func(t *testing.T, f *fixture) { t.Helper(); f.write(t, "go.sum", withoutA(f.goSum)) }, ErrNoSum, "v1.0.0.info"},
 		"conflicting hashes": {func(t *testing.T, f *fixture) {
 			t.Helper()
+			f.GOSUMDB = "off"
 			f.write(t, "go.sum", "x.test/a v1.0.0 h1:x\n"+f.goSum+f.goSum+"x.test/a v1.0.0/go.mod h1:x\n")
+		}, ErrNoSum, "v1.0.0.info"},
+		"no hash with -mod=readonly": {func(t *testing.T, f *fixture) {
+			t.Helper()
+			f.GOSUMDB, f.GOFLAGS = "off", f.GOFLAGS+" -mod=readonly"
+			f.write(t, "go.sum", withoutA(f.goSum))
+		}, ErrNoSum, "v1.0.0.info"},
+		"no hash with GOSUMDB=OFF, which the go command rejects": {func(t *testing.T, f *fixture) {
+			t.Helper()
+			f.GOSUMDB, f.GOPATH = "OFF", t.TempDir()
+			f.write(t, "go.sum", withoutA(f.goSum))
 		}, ErrNoSum, "v1.0.0.info"},
 		"private":   {func(_ *testing.T, f *fixture) { f.GONOPROXY = "x.test/a" }, proxyclient.ErrNoProxy, "v1.0.0.lock"},
 		"not found": {func(_ *testing.T, f *fixture) { f.proxy.Remove("x.test/a", "v1.0.0") }, fs.ErrNotExist, "v1.0.0.lock"},

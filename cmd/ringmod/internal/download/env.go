@@ -20,6 +20,7 @@ import (
 type Env struct {
 	GOMOD, GOWORK, GOMODCACHE, GOFLAGS string
 	GOPROXY, GONOPROXY, GOAUTH         string
+	GOSUMDB, GONOSUMDB, GOPATH         string
 
 	Dir, Netrc string
 }
@@ -32,6 +33,7 @@ func ReadEnv(ctx context.Context, dir string, stderr io.Writer) (*Env, error) {
 	}
 	return &Env{
 		GOMOD: s["GOMOD"], GOWORK: s["GOWORK"], GOMODCACHE: s["GOMODCACHE"], GOFLAGS: s["GOFLAGS"], GOPROXY: s["GOPROXY"], GONOPROXY: s["GONOPROXY"],
+		GOSUMDB: s["GOSUMDB"], GONOSUMDB: s["GONOSUMDB"], GOPATH: s["GOPATH"],
 		GOAUTH: cmp.Or(s["GOAUTH"], "netrc"), // empty before Go 1.24
 		Dir:    dir, Netrc: netrc.Path(),
 	}, nil

@@ -18,7 +18,7 @@ var emptyModHash = modhash.Mod(nil)
 // sums holds the h1 hashes of go.sum files. As there, the version of a go.mod ends in "/go.mod".
 type sums map[module.Version]sum
 
-// sum is a hash and the file that lists it. The hash is empty if files disagree.
+// sum is a hash and the file or checksum database that lists it. The hash is empty if files disagree.
 type sum struct{ hash, file string }
 
 func readSums(files []string) (sums, error) {
@@ -51,6 +51,9 @@ func (s sums) add(file, content string) {
 
 func (s sums) zip(m module.Version) sum { return s[m] }
 
-func (s sums) mod(m module.Version) sum {
-	return s[module.Version{Path: m.Path, Version: m.Version + "/go.mod"}]
+func (s sums) mod(m module.Version) sum { return s[goModOf(m)] }
+
+// goModOf returns the name under which go.sum and checksum databases list the go.mod file of m.
+func goModOf(m module.Version) module.Version {
+	return module.Version{Path: m.Path, Version: m.Version + "/go.mod"}
 }

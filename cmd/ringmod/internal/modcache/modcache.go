@@ -6,9 +6,11 @@
 package modcache
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -61,6 +63,10 @@ func (c *Cache) Entry(m module.Version) (*Entry, error) {
 	return &Entry{cache: c, mod: m, base: filepath.Join(c.root, "cache", "download", path, "@v", version), dir: filepath.Join(c.root, path+"@"+version)}, nil
 }
 
+// AnySum replaces the expected hash of a file that the go command would accept with any content.
+// That command still compares the file's actual hash with go.sum each time it uses the version.
+const AnySum = "any"
+
 // MismatchError reports a file whose hash differs from the expected one.
 type MismatchError struct{ Got, Want string }
 
@@ -84,9 +90,9 @@ func (e *Entry) Mod(sum string) ([]byte, error) {
 // RemoveMod removes the go.mod file, so that the go command downloads it again.
 func (e *Entry) RemoveMod() error { return os.Remove(e.base + ".mod") }
 
-// AddMod stores the go.mod file if its hash is sum, and otherwise returns a *MismatchError.
+// AddMod stores the go.mod file if its hash is sum or sum is AnySum, and otherwise returns a *MismatchError.
 func (e *Entry) AddMod(ctx context.Context, data []byte, sum string) error {
-	if got := modhash.Mod(data); got != sum {
+	if got := modhash.Mod(data); got != sum && sum != AnySum {
 		return &MismatchError{Got: got, Want: sum}
 	}
 	if err := writeFile(e.base+".mod", data); err != nil {
@@ -96,36 +102,66 @@ func (e *Entry) AddMod(ctx context.Context, data []byte, sum string) error {
 }
 
 // updateList rewrites the version list that lets a cache serve as a file:// proxy.
-func updateList(ctx context.Context, dir string) (err error) {
-	f, err := lock(filepath.Join(dir, "list"))
+func updateList(ctx context.Context, dir string) error {
+	return Transform(ctx, filepath.Join(dir, "list"), func([]byte) (list []byte, err error) {
+		files, err := os.ReadDir(dir)
+		var versions []string
+		for _, file := range files {
+			if v, ok := strings.CutSuffix(file.Name(), ".mod"); ok && v != "" && v == module.CanonicalVersion(v) {
+				versions = append(versions, v)
+			}
+		}
+		semver.Sort(versions)
+		for _, v := range versions {
+			list = append(append(list, v...), '\n')
+		}
+		return list, err
+	})
+}
+
+// Transform replaces the content of a file with the result of change, while it holds the go
+// command's lock on the file. It creates a missing file, but not its directory.
+func Transform(ctx context.Context, name string, change func(old []byte) ([]byte, error)) (err error) {
+	f, err := lock(name)
 	for errors.Is(err, ErrLocked) {
 		if err = work.Sleep(ctx, time.Millisecond); err == nil {
-			f, err = lock(filepath.Join(dir, "list"))
+			f, err = lock(name)
 		}
 	}
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, unlock(f)) }()
-	files, err := os.ReadDir(dir)
+	old, err := io.ReadAll(f)
 	if err != nil {
 		return err
 	}
-	var versions []string
-	for _, file := range files {
-		if v, ok := strings.CutSuffix(file.Name(), ".mod"); ok && v != "" && v == module.CanonicalVersion(v) {
-			versions = append(versions, v)
-		}
-	}
-	semver.Sort(versions)
-	var list []byte
-	for _, v := range versions {
-		list = append(append(list, v...), '\n')
-	}
-	if _, err := f.Write(list); err != nil {
+	data, err := change(old)
+	if err != nil || bytes.Equal(data, old) {
 		return err
 	}
-	return f.Truncate(int64(len(list)))
+	if _, err := f.WriteAt(data, 0); err != nil {
+		return err
+	}
+	return f.Truncate(int64(len(data)))
+}
+
+// SumdbFile returns a cached lookup or tile of a checksum database, which the caller must verify.
+func (c *Cache) SumdbFile(name string) ([]byte, error) {
+	data, err := sysfile.ReadFile(c.sumdbPath(name))
+	if err == nil && len(data) == 0 { // the go command creates the file before it writes it
+		return nil, fs.ErrNotExist
+	}
+	return data, err
+}
+
+// AddSumdbFile stores a verified lookup or tile of a checksum database.
+func (c *Cache) AddSumdbFile(name string, data []byte) error {
+	return writeFile(c.sumdbPath(name), data)
+}
+
+func (c *Cache) sumdbPath(name string) string {
+	return filepath.Join(c.root, "cache", "download", "sumdb", name)
 }
 
 // ErrLocked means that another process is working on a version.

@@ -38,8 +38,8 @@ func (e *Entry) recordedSum() string {
 }
 
 // AddSource stores and extracts the version's zip if its hash is sum. It calls download to write
-// the zip to an empty file, unless the right zip is cached already. If sum is empty, a cached zip
-// must have its recorded hash, which the go command verifies.
+// the zip to an empty file, unless the right zip is cached already. If sum is empty or AnySum, a
+// cached zip must have its recorded hash, which the go command verifies.
 //
 // The error is ErrLocked if another process is adding the version, a *MismatchError if the hash of
 // the download differs, and an *InvalidZipError if the download breaks the rules for modules.
@@ -52,7 +52,11 @@ func (e *Entry) AddSource(ctx context.Context, sum string, download func(*os.Fil
 		return err
 	}
 	defer func() { err = errors.Join(err, unlock(locked)) }()
-	if e.HasSource(sum) {
+	known := sum
+	if sum == AnySum {
+		known = ""
+	}
+	if e.HasSource(known) {
 		return nil
 	}
 	// An incomplete directory must be gone before the go command's .ziphash file makes it look complete.
@@ -62,7 +66,7 @@ func (e *Entry) AddSource(ctx context.Context, sum string, download func(*os.Fil
 		}
 	}
 	e.removeLeftovers()
-	if done, err := e.installCached(ctx, sum); done || err != nil {
+	if done, err := e.installCached(ctx, known); done || err != nil {
 		return err
 	}
 	f, err := createTemp(e.base + ".zip")
@@ -107,6 +111,9 @@ func (e *Entry) install(ctx context.Context, zip, sum string) error {
 	got, err := e.cache.extract(ctx, e.mod, zip, staging)
 	if err != nil {
 		return err
+	}
+	if sum == AnySum {
+		sum = got
 	}
 	if got != sum {
 		return &MismatchError{Got: got, Want: sum}

@@ -72,11 +72,59 @@ func (p *Project) Downloads(ctx context.Context, parallel int, fetch FetchMod, d
 		}
 	}
 	w := newWalk(p.build, New(), map[module.Version]modgraph.Mod{})
-	w.traverse(ctx, parallel, fetch, func() {})
+	for _, root := range w.roots {
+		w.enqueue(root)
+	}
+	read := func() { w.run(ctx, parallel, fetch, func() {}) }
+	read()
+	if w.workspace {
+		w.expandRaised(read)
+	}
 	if listed || ctx.Err() != nil {
 		return
 	}
 	for _, path := range slices.Sorted(maps.Keys(w.selected)) {
 		report(module.Version{Path: path, Version: w.selected[path]})
+	}
+}
+
+// expandRaised completes the graph of a workspace. If a member's requirement is selected at a higher
+// version, the go command treats that version like another member: it reads the go.mod files of its
+// requirements, which may have been raised too. Unlike providers, this reads no other files.
+func (w *walk) expandRaised(read func()) {
+	expanded := map[module.Version]bool{}
+	for {
+		raised := map[module.Version]bool{}
+		check := func(m module.Version) {
+			selected := module.Version{Path: m.Path, Version: w.selected[m.Path]}
+			if selected != m && !expanded[selected] && !w.excluded[m] && !w.mains[m.Path] {
+				raised[selected] = true
+			}
+		}
+		for _, root := range w.roots {
+			check(root.module)
+		}
+		for m := range expanded {
+			if check(m); m.Version == w.selected[m.Path] {
+				for _, r := range w.read[w.actual(m)].Require {
+					check(r)
+				}
+			}
+		}
+		if len(raised) == 0 {
+			return
+		}
+		for m := range raised {
+			expanded[m] = true
+			w.enqueue(step{module: m})
+		}
+		read()
+		for m := range raised {
+			mod := w.read[w.actual(m)]
+			for _, r := range mod.Require {
+				w.enqueue(step{r, !mod.Prunes})
+			}
+		}
+		read()
 	}
 }

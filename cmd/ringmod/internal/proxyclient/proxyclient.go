@@ -69,14 +69,22 @@ func (c *Client) Close() { c.http.Close() }
 // parseList parses GOPROXY. The go command reports invalid entries, so they only end the list here.
 func parseList(list string) (proxies []*proxy) {
 	for _, e := range goenv.Split(list) {
-		p := &proxy{onError: e.Sep == "|"}
-		// The go command refuses to send a password without TLS.
-		if u, err := url.Parse(goenv.WithScheme(e.Text)); err == nil && (u.Scheme == "https" || u.User == nil && (u.Scheme == "http" || u.Scheme == "file")) {
-			p.url = u
-		}
-		proxies = append(proxies, p)
+		proxies = append(proxies, &proxy{url: parseURL(goenv.WithScheme(e.Text)), onError: e.Sep == "|"})
 	}
 	return proxies
+}
+
+// parseURL returns nil if the go command would not use the URL. It refuses to send a password without TLS.
+func parseURL(text string) *url.URL {
+	if u, err := url.Parse(text); err == nil && (u.Scheme == "https" || u.User == nil && (u.Scheme == "http" || u.Scheme == "file")) {
+		return u
+	}
+	return nil
+}
+
+// Serves reports whether the go command would request the module from a proxy first.
+func (c *Client) Serves(path string) bool {
+	return len(c.proxies) > 0 && c.proxies[0].url != nil && !module.MatchPrefixPatterns(c.cfg.GONOPROXY, path)
 }
 
 // File receives a download. *os.File implements it.
@@ -87,29 +95,34 @@ type File interface {
 
 // Download writes the file t, of at most limit bytes, to f.
 func (c *Client) Download(ctx context.Context, t target.Target, f File, limit int64) error {
-	if module.MatchPrefixPatterns(c.cfg.GONOPROXY, t.Path) {
+	if !c.Serves(t.Path) {
 		return ErrNoProxy
 	}
-	err := ErrNoProxy
+	var err error
 	for _, p := range c.proxies {
 		if p.url == nil {
 			return ErrNoProxy
 		}
-		d := &transfer{client: c, file: f, limit: limit}
-		if p.url.Scheme == "file" {
-			err = d.copyFile(filepath.Join(sysfile.FromURL(p.url.Path), t.String()))
-		} else {
-			err = d.run(ctx, p, t)
-		}
-		if err == nil {
-			return nil
-		}
-		err = fmt.Errorf("%s: %w", p.url.Host+p.url.Path, err)
-		if ctx.Err() != nil || !p.onError && !errors.Is(err, fs.ErrNotExist) {
+		err = c.fetch(ctx, p, t.String(), f, limit)
+		if err == nil || ctx.Err() != nil || !p.onError && !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
 	}
 	return err
+}
+
+// fetch writes the named file of one proxy to f.
+func (c *Client) fetch(ctx context.Context, p *proxy, name string, f File, limit int64) (err error) {
+	d := &transfer{client: c, file: f, limit: limit}
+	if p.url.Scheme == "file" {
+		err = d.copyFile(filepath.Join(sysfile.FromURL(p.url.Path), name))
+	} else {
+		err = d.run(ctx, p, name)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", p.url.Host+p.url.Path, err)
+	}
+	return nil
 }
 
 // Get returns the content of the small file t, of at most limit bytes.

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
-	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -62,13 +61,13 @@ type transfer struct {
 	validator string // for If-Range; empty if the transfer cannot be resumed
 }
 
-// run downloads t from p, with retries.
-func (d *transfer) run(ctx context.Context, p *proxy, t target.Target) error {
+// run downloads the named file from p, with retries.
+func (d *transfer) run(ctx context.Context, p *proxy, name string) error {
 	if p.failures.Load() >= maxFailures {
 		return errUnavailable
 	}
 	u := *p.url
-	u.Path, u.RawPath = strings.TrimSuffix(u.Path, "/")+"/"+t.String(), strings.TrimSuffix(u.EscapedPath(), "/")+"/"+t.String()
+	u.Path, u.RawPath = strings.TrimSuffix(u.Path, "/")+"/"+name, strings.TrimSuffix(u.EscapedPath(), "/")+"/"+name
 	for failed, furthest := 0, int64(0); ; {
 		err := d.attempt(ctx, &u)
 		if err == nil || ctx.Err() != nil || !isTemporary(err) {
