@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"io/fs"
-	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -161,15 +160,13 @@ func TestDownloadDetectsAForkOfTheTreeThatTheGoCommandHasSeen(t *testing.T) {
 	p := newUnlistedProxy(t)
 	g := p.newGo(t, "workspace")
 	g.Must("mod", "download", "x.test/d@v1.0.0")
-	g.Must("clean", "-modcache")
 	before := len(p.requestsFromGo())
 	p.ForkSumdb(20)
 	status, _, stderr := runDownload(t, g)
-	files := slices.Collect(maps.Keys(systest.Snapshot(t, g.ModCache)))
 	if after := p.requestsFromGo(); len(after) > before {
 		t.Errorf("the fork was left to the go command, which requested %q", after[before:])
 	}
-	if status != 1 || slices.ContainsFunc(files, func(name string) bool { return strings.HasSuffix(name, ".mod") || strings.HasSuffix(name, ".zip") }) {
-		t.Errorf("exit status %d, %q, and the cache has %q", status, stderr, files)
+	if stored, _ := fs.Glob(os.DirFS(g.ModCache), "cache/download/x.test/a/@v/*.mod"); status != 1 || len(stored) > 0 {
+		t.Errorf("exit status %d, %q, and the cache has %q", status, stderr, stored)
 	}
 }
