@@ -155,7 +155,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	fs.IntVar(&o.runs, "runs", 3, "runs of each side")
 	fs.DurationVar(&o.time, "time", 3*time.Second, "length of a run in the rows warm, zip, cluster, fleet and overflow")
 	fs.StringVar(&o.ringmod, "ringmod", "", "path of the ringmod program (default: build ./cmd/ringmod)")
-	fs.StringVar(&o.baseline, "baseline", "", "path of a ringmod binary that the overflow row compares with (default: -ringmod with --zip-memory off)")
+	fs.StringVar(&o.baseline, "baseline", "", "ringmod binary that the overflow row compares with (default: -ringmod with --zip-memory off)")
 	fs.StringVar(&o.logLevel, "log-level", "warn", "ringmod's log level; warn is without access lines, as nginx runs here")
 	fs.StringVar(&o.profile, "profile", "", "file for a CPU profile of our side in the rows cluster, fleet and projects, for cmd/ringmod/default.pgo; it slows that side down")
 	fs.StringVar(&o.mirror, "mirror", defaultMirror(), "folder that keeps real modules for the rows that are about them")
