@@ -157,7 +157,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	fs.StringVar(&o.ringmod, "ringmod", "", "path of the ringmod program (default: build ./cmd/ringmod)")
 	fs.StringVar(&o.baseline, "baseline", "", "ringmod binary that the overflow row compares with (default: -ringmod with --zip-memory off)")
 	fs.StringVar(&o.logLevel, "log-level", "warn", "ringmod's log level; warn is without access lines, as nginx runs here")
-	fs.StringVar(&o.profile, "profile", "", "file for a CPU profile of our side in the rows cluster, fleet and projects, for cmd/ringmod/default.pgo; it slows that side down")
+	fs.StringVar(&o.profile, "profile", "", "file for a CPU profile of the rows cluster, fleet and projects, for cmd/ringmod/default.pgo; it slows ringmod down")
 	fs.StringVar(&o.mirror, "mirror", defaultMirror(), "folder that keeps real modules for the rows that are about them")
 	o.only = regexp.MustCompile("")
 	fs.Func("only", "run only the scenarios of the projects and regions rows whose names match this `regexp`", func(s string) (err error) {
