@@ -123,7 +123,8 @@ type selector struct {
 // come first, because they fill and receive new copies; then the replicas in v.Current, which may
 // have the only copies; then the nodes that are ranked after the replicas.
 func (a selector) group(v *ring.View, region string, p ring.Partition) (usable, rest group) {
-	nodes := make([]candidate, 0, ring.MaxReplicas+3)
+	next, current := v.Next(), v.Current()
+	nodes := make([]candidate, 0, len(next.Ranks(region, p)))
 	var fetch ring.FetchMode
 	add := func(t *ring.Table, from int, ranks []ring.Index, active bool) {
 		for rank, i := range ranks {
@@ -135,7 +136,6 @@ func (a selector) group(v *ring.View, region string, p ring.Partition) (usable, 
 			}
 		}
 	}
-	next, current := v.Next(), v.Current()
 	add(next, 0, next.Replicas(region, p), true)
 	add(current, 0, current.Replicas(region, p), false)
 	n, c := next.ReplicaCount(region), current.ReplicaCount(region)

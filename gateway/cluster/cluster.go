@@ -149,8 +149,15 @@ func (c *Cluster) Get(ctx context.Context, req cache.Request) (*cache.Object, er
 
 // getSmall serves any object other than a zip, within smallTimeout.
 func (c *Cluster) getSmall(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	obj, first := c.tryLane(ctx, req)
+	if obj != nil {
+		return obj, nil
+	}
+	if first.sent != nil {
+		defer first.sent.Abandon()
+	}
 	ctx, cancel := context.WithTimeoutCause(ctx, smallTimeout, errSmallTimeout)
-	obj, err := c.getSmallWithRetry(ctx, req)
+	obj, err := c.getSmallWithRetry(ctx, query{req: req, first: first})
 	if err != nil {
 		cancel()
 		if errors.Is(context.Cause(ctx), errSmallTimeout) {
@@ -170,11 +177,10 @@ var errSmallTimeout = errors.New("request for a small object timed out")
 
 // getSmallWithRetry requests an object, and starts over once if reading its body fails. This covers
 // bodies that cannot be resumed, such as a version list, which may differ between nodes.
-func (c *Cluster) getSmallWithRetry(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	q := query{req: req}
+func (c *Cluster) getSmallWithRetry(ctx context.Context, q query) (*cache.Object, error) {
 	obj, from, err := c.getBuffered(ctx, q, cache.MaxText)
 	if from.Object != nil && err != nil && ctx.Err() == nil && canResume(err, true) {
-		q.avoid = from.node.id
+		q.avoid, q.first = from.node.id, firstCall{}
 		obj, _, err = c.getBuffered(ctx, q, cache.MaxText)
 	}
 	return obj, asError(err)

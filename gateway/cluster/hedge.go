@@ -18,7 +18,11 @@ func (s *search) hedged(ctx context.Context, first, second candidate, mode cache
 	}
 	race := s.race(2)
 	race.start(ctx, s.query, first, mode)
-	timer := time.NewTimer(hedgeDelay(first))
+	delay := hedgeDelay(first)
+	if started := s.first.sentTo(first.id); started != nil {
+		delay -= time.Since(started.Sent)
+	}
+	timer := time.NewTimer(delay)
 	defer timer.Stop()
 	hedgeTimer := timer.C
 	var failed error // the first node's error

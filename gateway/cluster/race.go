@@ -81,6 +81,7 @@ func (c *Cluster) call(ctx context.Context, cancel context.CancelFunc, q query, 
 		// CRCs are enough for a zip, because the go command verifies it against go.sum anyway.
 		CRCOnly:  q.req.Target.Kind == target.Zip,
 		Narrow:   q.slow,
+		Started:  q.first.sentTo(n.id),
 		OnHeader: func(h *ringmodv1.Header) { c.fanouts.record(req.Target, h.GetFanout()) },
 	}
 	if !n.replica && n.rank < q.spread {

@@ -36,6 +36,7 @@ type query struct {
 	spread       int          // number of top-ranked nodes that share the reads of a hot object; if 0, only replicas
 	avoid        string       // a node that just failed; skipped in the first round
 	assumeUsable string       // a node that just responded, and so counts as reachable regardless of gossip
+	first        firstCall
 }
 
 var errExhausted = errors.New("no node can serve the request")
@@ -101,9 +102,7 @@ func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 		r, err := s.round(ctx, &w)
 		switch {
 		case err == nil || !errors.Is(err, errExhausted):
-			if c.lastOutage.Load() != nil {
-				c.lastOutage.Store(nil)
-			}
+			c.endOutage()
 			s.queueRepairs(r)
 			return r, err
 		case s.busyErr != nil:
@@ -133,6 +132,13 @@ func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 			}
 		}
 		s.failed, s.missed, s.down, s.checks = nil, nil, nil, nil
+	}
+}
+
+// endOutage records that a node has responded.
+func (c *Cluster) endOutage() {
+	if c.lastOutage.Load() != nil {
+		c.lastOutage.Store(nil)
 	}
 }
 
@@ -231,6 +237,7 @@ func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 			continue
 		}
 		r, err := s.hedged(ctx, first, second, mode)
+		s.first = firstCall{}
 		if err == nil {
 			return r, stepFail, nil
 		}
@@ -279,6 +286,9 @@ func (s *search) choose(g group, filling bool) (first, second candidate, mode ca
 	}
 	if s.immutable { // for a mutable object, keep the rank order, because the coordinator's copy is the freshest
 		order = group{ranks: order}.readers(s.spread, rand.IntN)
+	}
+	if i := slices.IndexFunc(order, func(n candidate) bool { return n.id == s.first.node }); i > 0 {
+		order[0], order[i] = order[i], order[0]
 	}
 	first, mode = order[0], cache.OnlyIfCached
 	if s.req.Mode == cache.AllowFill && first.id == coordinator.id {

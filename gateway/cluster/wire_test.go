@@ -39,6 +39,7 @@ type wireNode struct {
 	pool   *wire.Pool
 	server *grpc.Server
 	data   []byte
+	small  func(req *ringmodv1.GetSmallRequest) (hit bool) // serves GetSmall; see lane_test.go
 
 	mu      sync.Mutex
 	fills   bool         // simulate a fill, which sends the digest only in the trailer

@@ -8,7 +8,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/telemetry/spans"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // laneReopenDelay is the minimum time between the end of a wire.Lane and opening the next.
@@ -20,6 +23,57 @@ type laneState struct {
 	open        *wire.Lane
 	reopenAt    time.Time // no lane is opened before this time
 	unsupported bool      // the peer does not implement GetSmall
+}
+
+// LaneResult is the result of Set.TryLane. It is zero if no request was sent.
+type LaneResult struct {
+	Object *cache.Object // non-nil for a hit; its body is in memory
+	Fanout uint32        // from the header of a hit
+	// Started is the request, if it missed or is still pending. The caller should continue it with
+	// Set.Get and wire.Options.Started, and must finally abandon it.
+	Started *wire.LaneRequest
+}
+
+// TryLane requests a small object over a connected member's lane, and waits for at most limit, even
+// if ctx ends. A hit counts as a successful Get. Anything else has no outcome yet.
+func (s *Set) TryLane(ctx context.Context, id string, req cache.Request, limit time.Duration) LaneResult {
+	p := s.current(id)
+	if p == nil {
+		return LaneResult{}
+	}
+	view := s.cfg.View.View()
+	o := wire.Options{Template: &ringmodv1.GetRequest{CallerRegion: s.cfg.Region, ViewDigest: view.Digest(), ViewSeq: view.Seq()}}
+	lane := p.laneFor(ctx, pick(&p.links), req, o)
+	if lane == nil {
+		return LaneResult{}
+	}
+	sent := lane.Send(req, o)
+	if sent == nil {
+		return LaneResult{}
+	}
+	c := p.begin()
+	p.laneCalls.Add(1)
+	obj, h := sent.Wait(limit)
+	p.laneCalls.Add(-1)
+	if obj == nil {
+		p.inFlight.Add(-1)
+		return LaneResult{Started: sent}
+	}
+	if isLocalLookup(obj, nil) {
+		p.latency.add(time.Since(sent.Sent))
+	}
+	c.end(resultOK, nil)
+	s.compareView(id, h)
+	return LaneResult{Object: obj, Fanout: h.GetFanout()}
+}
+
+// laneFor returns l's lane, or nil if there is none or the request is not eligible. Traced requests
+// are not, because a lane does not propagate the trace context.
+func (p *peer) laneFor(ctx context.Context, l *link, req cache.Request, o wire.Options) *wire.Lane {
+	if !wire.CanUseLane(req, o) || p.instance.region != p.set.cfg.Region || spans.Sampled(ctx) {
+		return nil
+	}
+	return p.set.lane(l, p.id) //nolint:contextcheck // the lane outlives the request that opens it
 }
 
 // lane returns the open wire.Lane of l, opening one if necessary. It returns nil if l is not

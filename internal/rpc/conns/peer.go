@@ -44,6 +44,7 @@ type peer struct {
 	breaker   breaker
 	latency   latency
 	inFlight  atomic.Int64 // Get calls whose bodies have not ended
+	laneCalls atomic.Int64 // requests waiting on a lane; not in link.calls, so that they stay on one link and share its writes
 	detector  failureDetector
 	address   addressState
 	suspected atomic.Bool // set when a health check is due, such as after a canceled call; cleared by the check or a successful call
@@ -109,7 +110,7 @@ func (p *peer) idle() bool {
 			return false
 		}
 	}
-	return true
+	return p.laneCalls.Load() == 0
 }
 
 // all returns all links, possibly with duplicates.
@@ -150,6 +151,9 @@ func (p *peer) get(ctx context.Context, req cache.Request, o wire.Options) (*cac
 	o.Alive = p.detector.alive.Load()
 	c := p.begin()
 	start := time.Now()
+	if o.Started != nil {
+		start = o.Started.Sent
+	}
 	obj, err := p.request(ctx, l, req, o)
 	took := time.Since(start)
 	if connected && isLocalLookup(obj, err) {
@@ -172,18 +176,18 @@ func (p *peer) get(ctx context.Context, req cache.Request, o wire.Options) (*cac
 	return obj, nil
 }
 
-// request tries l's wire.Lane if the request is eligible, and falls back to a Get call. Traced
-// requests always use a Get call, because a lane does not propagate the trace context.
+// request tries l's wire.Lane if the request is eligible, and falls back to a Get call.
 func (p *peer) request(ctx context.Context, l *link, req cache.Request, o wire.Options) (*cache.Object, error) {
-	if wire.CanUseLane(req, o) && p.instance.region == p.set.cfg.Region && !spans.Sampled(ctx) {
-		if lane := p.set.lane(l, p.id); lane != nil { //nolint:contextcheck // the lane outlives the request that opens it
-			l.calls.Add(1)
-			obj := lane.Get(ctx, req, o)
-			l.calls.Add(-1)
-			if obj != nil {
-				return obj, nil
-			}
-		}
+	var obj *cache.Object
+	p.laneCalls.Add(1)
+	if o.Started != nil {
+		obj = o.Started.Object(ctx, o)
+	} else if lane := p.laneFor(ctx, l, req, o); lane != nil {
+		obj = lane.Get(ctx, req, o)
+	}
+	p.laneCalls.Add(-1)
+	if obj != nil {
+		return obj, nil
 	}
 	return wire.Get(ctx, l, req, o)
 }

@@ -198,14 +198,19 @@ func (s *Set) completeOptions(id string, o wire.Options) wire.Options {
 	o.Pool = cmp.Or(o.Pool, s.cfg.Pool)
 	next := o.OnHeader
 	o.OnHeader = func(h *ringmodv1.Header) {
-		if s.cfg.OnView != nil && h.GetViewSeq() > 0 && h.GetViewDigest() != s.cfg.View.View().Digest() {
-			s.cfg.OnView(id, h.GetViewDigest(), h.GetViewSeq())
-		}
+		s.compareView(id, h)
 		if next != nil {
 			next(h)
 		}
 	}
 	return o
+}
+
+// compareView calls Config.OnView if the header h shows that a member has a different view.
+func (s *Set) compareView(id string, h *ringmodv1.Header) {
+	if s.cfg.OnView != nil && h.GetViewSeq() > 0 && h.GetViewDigest() != s.cfg.View.View().Digest() {
+		s.cfg.OnView(id, h.GetViewDigest(), h.GetViewSeq())
+	}
 }
 
 // current returns the peer for the member's current instance, or nil if none has been created.

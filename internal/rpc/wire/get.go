@@ -47,6 +47,9 @@ type Options struct {
 	Alive context.Context //nolint:containedctx // shared by all calls to the node
 	// OnHeader is called with the header before Get returns.
 	OnHeader func(*ringmodv1.Header)
+	// Started is the same request, if it was already sent to this node over a Lane. It is for the
+	// code that selects the connection, which waits for its response first; Get ignores it.
+	Started *LaneRequest
 }
 
 // Resume is a position from which a stream can continue on any node that has the same content.

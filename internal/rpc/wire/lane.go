@@ -26,23 +26,20 @@ const (
 // Lane multiplexes requests for small, immutable objects over one GetSmall stream to a node that
 // has them on disk. This is several times cheaper than Get calls. It is safe for concurrent use.
 type Lane struct {
-	node string
-	out  chan *ringmodv1.GetSmallRequest
-	done chan struct{} // closed when Run has returned
+	node   string
+	out    chan *ringmodv1.GetSmallRequest
+	timers sync.Pool // stopped timers for LaneRequest.wait
 
 	mu          sync.Mutex
 	lastID      uint64
-	pending     map[uint64]chan<- *ringmodv1.Header
+	pending     map[uint64]*LaneRequest
 	closing     bool      // no new requests are accepted
 	pausedUntil time.Time // end of the cooldown after a timeout
 }
 
 // NewLane returns a Lane to the named node. Run opens its stream.
 func NewLane(node string) *Lane {
-	return &Lane{
-		node: node, out: make(chan *ringmodv1.GetSmallRequest, laneQueue), done: make(chan struct{}),
-		pending: make(map[uint64]chan<- *ringmodv1.Header),
-	}
+	return &Lane{node: node, out: make(chan *ringmodv1.GetSmallRequest, laneQueue), pending: make(map[uint64]*LaneRequest)}
 }
 
 // CanUseLane reports whether a request may be sent over a Lane.
@@ -57,15 +54,14 @@ func CanUseLane(req cache.Request, o Options) bool {
 func (l *Lane) Run(ctx context.Context, cc grpc.ClientConnInterface) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var sending sync.WaitGroup
-	defer close(l.done)
 	defer sending.Wait()
 	defer cancel()
-	defer l.close()
+	defer l.end()
 	stream, err := ringmodv1.NewCacheServiceClient(cc).GetSmall(ctx)
 	if err != nil {
 		return err
 	}
-	sending.Go(func() { l.send(ctx, stream) })
+	sending.Go(func() { l.send(stream) })
 	for {
 		resp, err := stream.Recv()
 		switch {
@@ -79,21 +75,14 @@ func (l *Lane) Run(ctx context.Context, cc grpc.ClientConnInterface) error {
 	}
 }
 
-func (l *Lane) send(ctx context.Context, stream grpc.ClientStream) {
-	for {
-		select {
-		case <-ctx.Done():
+// send forwards the queued requests until l is closed or the stream fails.
+func (l *Lane) send(stream grpc.ClientStream) {
+	for req := range l.out {
+		if stream.SendMsg(req) != nil { // Recv returns the cause
 			return
-		case req, more := <-l.out:
-			if !more {
-				_ = stream.CloseSend() // never fails
-				return
-			}
-			if stream.SendMsg(req) != nil { // Recv returns the cause
-				return
-			}
 		}
 	}
+	_ = stream.CloseSend() // never fails
 }
 
 // close stops accepting requests. Pending requests can still complete while the stream is open.
@@ -113,75 +102,139 @@ func (l *Lane) Closed() bool {
 	return l.closing
 }
 
+// deliver completes a request with the header h, which is nil for a miss.
 func (l *Lane) deliver(id uint64, h *ringmodv1.Header) {
 	l.mu.Lock()
-	reply := l.pending[id]
+	r := l.pending[id]
 	delete(l.pending, id)
 	l.mu.Unlock()
-	if reply != nil {
-		reply <- h
+	if r != nil {
+		r.header = h
+		close(r.done)
 	}
 }
 
-// enqueue queues a request. reply is nil if the lane is closed, cooling down or full.
-func (l *Lane) enqueue(req *ringmodv1.GetRequest) (id uint64, reply <-chan *ringmodv1.Header) {
-	c := make(chan *ringmodv1.Header, 1)
+// end closes l and completes all pending requests as misses.
+func (l *Lane) end() {
+	l.close()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.closing || !l.pausedUntil.IsZero() && time.Now().Before(l.pausedUntil) {
-		return 0, nil
+	for _, r := range l.pending {
+		close(r.done)
 	}
-	select {
-	case l.out <- &ringmodv1.GetSmallRequest{Id: l.lastID + 1, Get: req}:
-	default:
-		return 0, nil
-	}
-	l.lastID++
-	l.pending[l.lastID] = c
-	return l.lastID, c
+	clear(l.pending)
 }
 
-func (l *Lane) abandon(id uint64, timedOut bool) {
+// LaneRequest is a request that was sent over a Lane. It is safe for concurrent use.
+type LaneRequest struct {
+	Sent time.Time
+
+	lane   *Lane
+	msg    ringmodv1.GetSmallRequest
+	done   chan struct{}     // closed when the request is no longer pending
+	header *ringmodv1.Header // valid once done is closed
+}
+
+// Send queues a request, which must satisfy CanUseLane. It returns nil if the lane is closed,
+// cooling down or full. Unless the response arrives, the caller must call Object or Abandon.
+func (l *Lane) Send(req cache.Request, o Options) *LaneRequest {
+	r := &LaneRequest{Sent: time.Now(), lane: l, done: make(chan struct{})}
+	r.msg.Get = request(req, o)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.pending, id)
-	if timedOut {
-		l.pausedUntil = time.Now().Add(laneCooldown)
-	}
-}
-
-// Get returns the object, or nil if the caller must fall back to the package-level function Get.
-// The request must satisfy CanUseLane.
-func (l *Lane) Get(ctx context.Context, req cache.Request, o Options) *cache.Object {
-	id, reply := l.enqueue(request(req, o))
-	if reply == nil {
+	if l.closing || r.Sent.Before(l.pausedUntil) {
 		return nil
 	}
-	timer := time.NewTimer(laneTimeout)
+	l.lastID++
+	r.msg.Id = l.lastID
+	select {
+	case l.out <- &r.msg:
+		l.pending[l.lastID] = r
+		return r
+	default:
+		return nil
+	}
+}
+
+// Wait waits for at most limit, and never beyond the lane's timeout. It returns the object and its
+// header, or nils if the node lacks the object or has not responded yet. The request stays pending.
+func (r *LaneRequest) Wait(limit time.Duration) (*cache.Object, *ringmodv1.Header) {
+	if !r.wait(nil, min(limit, laneTimeout)) {
+		return nil, nil
+	}
+	if obj := r.lane.object(r.header); obj != nil {
+		return obj, r.header
+	}
+	return nil, nil
+}
+
+// Object waits for the rest of the lane's timeout and returns the object. If it returns nil, the
+// caller must fall back to Get.
+func (r *LaneRequest) Object(ctx context.Context, o Options) *cache.Object {
+	if !r.wait(ctx.Done(), laneTimeout-time.Since(r.Sent)) {
+		if ctx.Err() == nil {
+			r.lane.pause()
+		}
+		r.Abandon()
+		return nil
+	}
+	obj := r.lane.object(r.header)
+	if obj != nil && o.OnHeader != nil {
+		o.OnHeader(r.header)
+	}
+	return obj
+}
+
+// Abandon makes the lane ignore a response that has not arrived yet.
+func (r *LaneRequest) Abandon() { r.lane.deliver(r.msg.GetId(), nil) }
+
+// wait reports whether the request completes within limit and before canceled is closed.
+func (r *LaneRequest) wait(canceled <-chan struct{}, limit time.Duration) bool {
+	select {
+	case <-r.done:
+		return true
+	default:
+	}
+	timer, reused := r.lane.timers.Get().(*time.Timer)
+	if reused {
+		timer.Reset(limit)
+	} else {
+		timer = time.NewTimer(limit)
+	}
+	defer r.lane.timers.Put(timer)
 	defer timer.Stop()
 	select {
-	case h := <-reply:
-		return l.object(h, o)
+	case <-r.done:
+		return true
 	case <-timer.C:
-		l.abandon(id, true)
-	case <-ctx.Done():
-		l.abandon(id, false)
-	case <-l.done:
+	case <-canceled:
+	}
+	return false
+}
+
+func (l *Lane) pause() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.pausedUntil = time.Now().Add(laneCooldown)
+}
+
+// Get sends a request and returns the object, or nil if the caller must fall back to the
+// package-level function Get. The request must satisfy CanUseLane.
+func (l *Lane) Get(ctx context.Context, req cache.Request, o Options) *cache.Object {
+	if r := l.Send(req, o); r != nil {
+		return r.Object(ctx, o)
 	}
 	return nil
 }
 
 // object returns the object that is inlined in h, or nil if it is absent or invalid.
-func (l *Lane) object(h *ringmodv1.Header, o Options) *cache.Object {
+func (l *Lane) object(h *ringmodv1.Header) *cache.Object {
 	if h == nil || h.Inline == nil || len(h.GetInline()) > MaxInline {
 		return nil
 	}
 	obj, err := (&stream{node: l.node}).parseHeader(h)
 	if err != nil || obj.Size != int64(len(h.GetInline())) || obj.SHA256 != sha256.Sum256(h.GetInline()) {
 		return nil
-	}
-	if o.OnHeader != nil {
-		o.OnHeader(h)
 	}
 	obj.Body = inlineBody{bytes.NewReader(h.GetInline())}
 	return obj
