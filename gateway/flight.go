@@ -27,15 +27,29 @@ type flightKey struct {
 
 type flight struct {
 	cancel context.CancelFunc
-	done   chan struct{}
+	done   chan struct{} // nil until a second caller joins; set with flights.mu held
 
-	// These fields are valid once the done channel is closed.
+	// These fields are valid once the request has ended.
 	entry  *entry
 	origin origin
 	err    error
 
 	waiting int               // number of callers; guarded by flights.mu
 	span    trace.SpanContext // trace span of the request that started the flight
+}
+
+// watchedContext calls watch before the first use of its Done channel.
+type watchedContext struct {
+	context.Context //nolint:containedctx // the type is itself a context
+
+	once  sync.Once
+	watch func()
+}
+
+// Done implements context.Context.
+func (c *watchedContext) Done() <-chan struct{} {
+	c.once.Do(c.watch)
+	return c.Context.Done()
 }
 
 type loadFunc func(context.Context, cache.Request) (*entry, origin, error)
@@ -46,14 +60,14 @@ type loadFunc func(context.Context, cache.Request) (*entry, origin, error)
 func (fs *flights) do(ctx context.Context, req cache.Request, load loadFunc) (*entry, origin, error) {
 	key, f, flightCtx := fs.join(ctx, req)
 	if flightCtx != nil {
-		stop := context.AfterFunc(ctx, func() { fs.leave(key, f) })
-		f.entry, f.origin, f.err = load(flightCtx, req)
-		f.cancel()
-		fs.mu.Lock()
-		fs.remove(key, f)
-		fs.mu.Unlock()
-		close(f.done)
-		if !stop() {
+		// Watching ctx is costly, and a cache hit never waits for cancellation.
+		stop := func() bool { return true }
+		watched := &watchedContext{Context: flightCtx, watch: func() { stop = context.AfterFunc(ctx, func() { fs.leave(key, f) }) }}
+		f.entry, f.origin, f.err = load(watched, req)
+		watched.once.Do(func() {})
+		stop()
+		fs.end(key, f)
+		if ctx.Err() != nil {
 			return nil, f.origin, ctx.Err()
 		}
 		return f.entry, f.origin, f.err
@@ -98,11 +112,13 @@ func (fs *flights) join(ctx context.Context, req cache.Request) (key flightKey, 
 	if !joined {
 		var cancel context.CancelFunc
 		flightCtx, cancel = context.WithCancel(context.WithoutCancel(ctx))
-		f = &flight{cancel: cancel, done: make(chan struct{}), span: spans.Of(ctx)}
+		f = &flight{cancel: cancel, span: spans.Of(ctx)}
 		if fs.running == nil {
 			fs.running = make(map[flightKey]*flight)
 		}
 		fs.running[key] = f
+	} else if f.done == nil {
+		f.done = make(chan struct{})
 	}
 	f.waiting++
 	return key, f, flightCtx
@@ -116,6 +132,17 @@ func (fs *flights) leave(key flightKey, f *flight) {
 	if f.waiting == 0 {
 		f.cancel()
 		fs.remove(key, f)
+	}
+}
+
+// end releases the callers of f, whose request has ended.
+func (fs *flights) end(key flightKey, f *flight) {
+	f.cancel()
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	fs.remove(key, f)
+	if f.done != nil {
+		close(f.done)
 	}
 }
 

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"crypto/sha256"
 	"encoding/hex"
 	"net/http"
 	"strconv"
@@ -58,13 +59,15 @@ var kindHeaders = [...]kindHeader{
 	target.SumdbTile:   newKindHeader("application/octet-stream", "max-age=86400"),
 }
 
-// header holds the precomputed header values of a response. Nil values are not sent.
+// header holds the precomputed header values of a response. Empty values are not sent.
 type header struct {
-	contentType, cacheControl, etag, lastModified, length []string
+	contentType, cacheControl []string
+	// Arrays can be sliced into an http.Header without being separate objects, which the garbage
+	// collector would have to visit for every entry of the memory cache.
+	etag, lastModified, length [1]string
 
-	storage *[3]string // backing array of etag, lastModified and length
-	modTime time.Time  // zero if Last-Modified is not sent
-	ranges  bool       // the object is complete and seekable
+	modTime time.Time // zero if Last-Modified is not sent
+	ranges  bool      // the object is complete and seekable
 }
 
 func newHeader(kind target.Kind, obj *cache.Object, private bool) header {
@@ -77,26 +80,18 @@ func newHeader(kind target.Kind, obj *cache.Object, private bool) header {
 		h.cacheControl = common.private
 	}
 	if obj.SHA256 != ([32]byte{}) {
-		h.etag = h.value(0, `"`+hex.EncodeToString(obj.SHA256[:])+`"`)
+		var buf [2 + 2*sha256.Size]byte
+		quoted := append(hex.AppendEncode(append(buf[:0], '"'), obj.SHA256[:]), '"')
+		h.etag[0] = string(quoted)
 	}
 	if (kind == target.Mod || kind == target.Zip) && !obj.ModTime.IsZero() {
 		h.modTime = obj.ModTime
-		h.lastModified = h.value(1, obj.ModTime.UTC().Format(http.TimeFormat))
+		h.lastModified[0] = obj.ModTime.UTC().Format(http.TimeFormat)
 	}
 	if obj.Size >= 0 {
-		h.length = h.value(2, strconv.FormatInt(obj.Size, 10))
+		h.length[0] = strconv.FormatInt(obj.Size, 10)
 	}
 	return h
-}
-
-// value stores text in slot i of h.storage and returns it as a header value. The values share one
-// allocation because the memory cache holds many headers.
-func (h *header) value(i int, text string) []string {
-	if h.storage == nil {
-		h.storage = new([3]string)
-	}
-	h.storage[i] = text
-	return h.storage[i : i+1 : i+1]
 }
 
 // set writes the headers that http.ServeContent does not set.
@@ -104,18 +99,18 @@ func (h *header) set(dst http.Header) {
 	dst["Content-Type"] = h.contentType
 	dst["Cache-Control"] = h.cacheControl
 	dst["X-Content-Type-Options"] = nosniff
-	if h.etag != nil {
-		dst["Etag"] = h.etag
+	if h.etag[0] != "" {
+		dst["Etag"] = h.etag[:]
 	}
 }
 
 // setWhole writes the remaining headers of a full response that bypasses http.ServeContent.
 func (h *header) setWhole(dst http.Header) {
-	if h.lastModified != nil {
-		dst["Last-Modified"] = h.lastModified
+	if h.lastModified[0] != "" {
+		dst["Last-Modified"] = h.lastModified[:]
 	}
-	if h.length != nil {
-		dst["Content-Length"] = h.length
+	if h.length[0] != "" {
+		dst["Content-Length"] = h.length[:]
 	}
 	if h.ranges {
 		dst["Accept-Ranges"] = acceptBytes

@@ -20,12 +20,18 @@ func (g *Gateway) get(ctx context.Context, req cache.Request) (*cache.Object, er
 	if !seekable || buffered || !req.Target.Kind.Immutable() || obj.SHA256 == [32]byte{} {
 		return obj, nil
 	}
+	return g.reopening(ctx, req, obj, body), nil
+}
+
+// reopening returns a copy of obj that reads body through a reopeningBody. It is separate from get,
+// so that req moves to the heap only if it is needed.
+func (g *Gateway) reopening(ctx context.Context, req cache.Request, obj *cache.Object, body io.ReadSeekCloser) *cache.Object {
 	wrapped := *obj
 	wrapped.Body = &reopeningBody{ReadSeekCloser: body, digest: obj.SHA256, reopen: func() (*cache.Object, error) {
 		req.Whole = true
 		return g.cfg.Cache.Get(ctx, req)
 	}}
-	return &wrapped, nil
+	return &wrapped
 }
 
 // reopeningBody reads a complete object. After the first cache.ErrCorrupt, it requests the object
