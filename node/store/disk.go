@@ -324,5 +324,5 @@ func (d *Disk) path(op, name string) (string, error) {
 	if err != nil || !filepath.IsLocal(local) {
 		return "", &fs.PathError{Op: op, Path: name, Err: fs.ErrInvalid}
 	}
-	return filepath.Join(d.dirs.root, local), nil
+	return d.dirs.root + string(filepath.Separator) + local, nil // both parts are already clean
 }

@@ -82,7 +82,9 @@ func versionOf(name string) string {
 }
 
 const (
-	maxUses          = 1 << 16 // maximum number of versions with unsaved uses
+	// maxUses limits the versions with unsaved uses. They are saved early at half of it, which costs
+	// more per version than a read from memory, so reading only cached files must not get there.
+	maxUses          = 2 * maxChecked
 	useFlushInterval = time.Minute
 )
 
