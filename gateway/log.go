@@ -64,7 +64,10 @@ func (g *Gateway) logRequest(x *exchange, took time.Duration) {
 	if x.err != nil {
 		attrs = append(attrs, slog.String("err", errorWithCause(x.err)))
 	}
-	g.log.LogAttrs(ctx, level, "request", attrs...)
+	// Logger.LogAttrs would also read the clock and walk the stack.
+	record := slog.NewRecord(x.start.Add(took), level, "request", 0)
+	record.AddAttrs(attrs...)
+	_ = g.log.Handler().Handle(ctx, record)
 }
 
 func (x *exchange) trace() {
