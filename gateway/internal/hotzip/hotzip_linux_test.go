@@ -230,10 +230,7 @@ func TestOnlyAnIntactVerifiedAndUnpurgedCopyIsKept(t *testing.T) {
 			"other digest":           func(obj *cache.Object) { obj.SHA256[0]++ },
 			"short":                  func(obj *cache.Object) { obj.Body = io.NopCloser(io.LimitReader(obj.Body, 100)) },
 			"damaged before sealing": damage,
-			"damaged, without a digest": func(obj *cache.Object) {
-				obj.SHA256 = [32]byte{}
-				damage(obj)
-			},
+			"no digest":              func(obj *cache.Object) { obj.SHA256 = [32]byte{} },
 			"purged while loading": func(obj *cache.Object) {
 				obj.Body = afterRead{obj.Body, func() { f.Drop(func(string) bool { return true }) }}
 			},
@@ -245,7 +242,7 @@ func TestOnlyAnIntactVerifiedAndUnpurgedCopyIsKept(t *testing.T) {
 			}
 			f.checkFreed()
 		}
-		f.setEdit(func(obj *cache.Object) { obj.SHA256 = [32]byte{} })
+		f.setEdit(func(*cache.Object) {})
 		if f.request(1, 3); writeToMemoryFiles() != 0 || !f.request(1, 1) {
 			f.t.Error("a zip in memory can be changed, or was not kept")
 		}

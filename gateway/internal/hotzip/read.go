@@ -39,27 +39,20 @@ func (c *Cache) read(ctx context.Context, t target.Target, size int64) (*zip, er
 	if err != nil {
 		return nil, err
 	}
-	digest, err := copySealed(file, obj, size)
-	if err != nil {
+	if err := copySealed(file, obj, size); err != nil {
 		_ = file.Close()
 		return nil, err
 	}
 	return &zip{file: file, refs: 1, meta: cache.Object{
-		Size: size, SHA256: digest, ModTime: cmp.Or(obj.ModTime, time.Now()),
+		Size: size, SHA256: obj.SHA256, ModTime: cmp.Or(obj.ModTime, time.Now()),
 		H1: obj.H1, Verified: obj.Verified, Private: obj.Private, Source: cache.Memory,
 	}}, nil
 }
 
 // copySealed writes obj to file and seals it. Only then does it verify the content, so that no
-// change can go unnoticed. It returns the digest.
-func copySealed(file *os.File, obj *cache.Object, size int64) (digest [sha256.Size]byte, err error) {
-	buf := verified.Buffer()
-	defer verified.Recycle(buf)
-	source, sum := io.LimitReader(obj.Body, size+1), sha256.New()
-	if obj.SHA256 == digest { // the source is the spool of a fill, which has no digest
-		source = io.TeeReader(source, sum)
-	}
-	n, err := io.CopyBuffer(struct{ io.Writer }{file}, source, buf[:])
+// change can go unnoticed.
+func copySealed(file *os.File, obj *cache.Object, size int64) error {
+	n, err := verified.Copy(file, io.LimitReader(obj.Body, size+1))
 	if err == nil && n != size {
 		err = cache.ErrLength
 	}
@@ -67,15 +60,14 @@ func copySealed(file *os.File, obj *cache.Object, size int64) (digest [sha256.Si
 		err = sysfile.Seal(file)
 	}
 	if err != nil {
-		return digest, err
+		return err
 	}
-	digest = cmp.Or(obj.SHA256, [sha256.Size]byte(sum.Sum(nil)))
-	sum.Reset()
-	if _, err := io.CopyBuffer(sum, io.NewSectionReader(file, 0, size+1), buf[:]); err != nil {
-		return digest, err
+	sum := sha256.New()
+	if _, err := verified.Copy(sum, io.NewSectionReader(file, 0, size+1)); err != nil {
+		return err
 	}
-	if [sha256.Size]byte(sum.Sum(nil)) != digest {
-		return digest, errDigest
+	if [sha256.Size]byte(sum.Sum(nil)) != obj.SHA256 {
+		return errDigest
 	}
-	return digest, nil
+	return nil
 }

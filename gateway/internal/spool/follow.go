@@ -120,17 +120,21 @@ func (f *follower) Read(p []byte) (n int, err error) {
 }
 
 // detach requests the rest of the zip, starting at f.offset. Without a digest, it must identify the
-// bytes before that offset by their hash, and fails if those are damaged too.
+// bytes before that offset by their hash. If those are damaged too, it waits for the digest.
 func (f *follower) detach(obj *cache.Object) error {
 	at := Position{Offset: f.offset}
-	if obj.SHA256 != [32]byte{} {
-		at.Resume = &wire.Resume{Offset: f.offset, SHA256: obj.SHA256}
-	} else {
+	if obj.SHA256 == [32]byte{} {
 		sum := sha256.New()
 		if _, err := verified.Copy(sum, io.NewSectionReader(f.file, 0, f.offset)); err != nil {
-			return err
+			st, _ := f.ss.await(f.ctx, f.spool, func(state) bool { return false }) // after an error, there is no digest
+			if obj = st.obj; obj.SHA256 == [32]byte{} {
+				return err
+			}
 		}
 		at.Sum = [32]byte(sum.Sum(nil))
+	}
+	if obj.SHA256 != [32]byte{} {
+		at = Position{Offset: f.offset, Resume: &wire.Resume{Offset: f.offset, SHA256: obj.SHA256}}
 	}
 	direct, err := f.rest(obj.Size, at)
 	if err == nil {

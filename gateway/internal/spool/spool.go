@@ -10,6 +10,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -396,8 +397,13 @@ func (ss *Spools) fill(ctx context.Context, s *spool, src Source, slow bool) err
 	if err := ss.create(s, &meta); err != nil {
 		return err
 	}
-	w := &writer{ss: ss, s: s}
-	switch n, err := io.Copy(w, obj.Body); {
+	w, sum := &writer{ss: ss, s: s}, sha256.New()
+	dst, isFill := io.Writer(w), obj.SHA256 == [32]byte{} && !obj.Unverified
+	if isFill {
+		dst = io.MultiWriter(w, sum)
+	}
+	n, err := io.Copy(dst, obj.Body)
+	switch {
 	case w.err != nil:
 		ss.log.WarnContext(ctx, "failed to write spool file", "key", s.key.name, "err", w.err)
 		return fmt.Errorf("%w: %w", errSpool, w.err)
@@ -406,6 +412,14 @@ func (ss *Spools) fill(ctx context.Context, s *spool, src Source, slow bool) err
 	case obj.Size >= 0 && n != obj.Size:
 		return cache.ErrLength
 	}
+	// The header of a fill has no digest and may have no size. Ranges and resumed transfers need them.
+	complete := meta
+	if complete.Size = n; isFill {
+		complete.SHA256 = [32]byte(sum.Sum(nil))
+	}
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	s.update(func() { s.obj = &complete })
 	return nil
 }
 
