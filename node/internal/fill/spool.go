@@ -147,7 +147,8 @@ func (s *spool) Open() (store.File, error) {
 		return nil, err
 	}
 	s.refs++
-	return &spoolFile{Reader: verified.NewReader(file, &s.chunks, nil), file: file, release: sync.OnceFunc(s.release)}, nil
+	corrupt := func(error) { s.memory.unstored.dropAll() } // so that the next request fetches the zip again
+	return &spoolFile{Reader: verified.NewReader(file, &s.chunks, corrupt), file: file, release: sync.OnceFunc(s.release)}, nil
 }
 
 // Commit implements store.Pending. It stores nothing; the content lasts until its readers close.
