@@ -148,6 +148,10 @@ func flipBit(path string) error {
 	if err != nil {
 		return err
 	}
+	return flipBitAndClose(f)
+}
+
+func flipBitAndClose(f *os.File) error {
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {

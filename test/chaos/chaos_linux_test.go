@@ -109,9 +109,11 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 	for i, kind := range []diskKind{faultyDisk, plainDisk, faultyDisk, plainDisk, smallDisk, plainDisk} {
 		c.addNode(i%len(c.Sites), kind)
 	}
-	for i := range c.Sites {
+	// The first gateway has no spool, and memory for a third of the cached zips. The second has only
+	// a spool, and the third has memory for all zips.
+	for i, zipMemory := range []string{strconv.Itoa(smallZipMemory>>20) + "MiB", "off", "256MiB"} {
 		s := c.spec(fmt.Sprintf("g%d", i+1), i)
-		s.Flags = append(s.Flags, "--auth-file", systest.TokenFile(t))
+		s.Flags = append(s.Flags, "--auth-file", systest.TokenFile(t), "--zip-memory", zipMemory)
 		if i == 0 {
 			s.Env = systest.NoSpool
 		}

@@ -39,6 +39,8 @@ func (c *chaos) events() []event {
 		{"lose", c.lose},
 		{"empty", c.wipe},
 		{"rot", c.corrupt},
+		{"spool rot", c.corruptSpools},
+		{"popular zip", c.popularize},
 		{"upgrade", c.upgrade},
 		{"purge", c.purge},
 		{"purge", c.purge},

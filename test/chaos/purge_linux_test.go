@@ -66,7 +66,7 @@ const (
 // history for them.
 func newPurgeHistory(t *testing.T, fake *upstreamtest.Server, n int) *purgeHistory {
 	t.Helper()
-	all := systest.AddModules(t, fake, "doomed", n, 100<<10)
+	all := systest.AddModules(t, fake, "doomed", n, 260<<10) // large enough for spools and --zip-memory
 	h := &purgeHistory{commands: map[string][]purgeCommand{}}
 	for _, m := range all {
 		h.paths = append(h.paths, m.Path)

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"fmt"
 	"io/fs"
 	"net/http/httptest"
 	"os"
@@ -117,6 +118,37 @@ func CorruptAll(t *testing.T, c *harness.Cluster, node string, objects map[strin
 		}
 		f.Close()
 	}
+}
+
+// The names of files that exist only as descriptors of a process, for [OpenFiles].
+const (
+	SpoolFile      = "/ringmod-spool-"
+	MemoryFillFile = "/memfd:ringmod-spool"
+	MemoryZipFile  = "/memfd:ringmod-zip"
+)
+
+// OpenFiles opens, for reading and writing, the files that p has open and whose path contains part.
+// This includes unlinked files. The caller must close them. It works only on Linux.
+func OpenFiles(p *harness.Process, part string) (files []*os.File) {
+	matches := func(descriptor string) bool {
+		path, _ := os.Readlink(descriptor)
+		return strings.Contains(path, part)
+	}
+	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", p.PID())) // the pattern is valid
+	for _, descriptor := range descriptors {
+		if !matches(descriptor) {
+			continue
+		}
+		f, err := os.OpenFile(descriptor, os.O_RDWR, 0)
+		switch {
+		case err != nil: // p has closed it
+		case matches(fmt.Sprintf("/proc/self/fd/%d", f.Fd())):
+			files = append(files, f)
+		default: // p has reused the descriptor for another file
+			f.Close()
+		}
+	}
+	return files
 }
 
 // Tail returns the last lines of text.
