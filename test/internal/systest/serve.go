@@ -29,11 +29,15 @@ func ServeVerifying(t *testing.T, fake *upstreamtest.Server, dir string, flags .
 	}, flags...)...)
 }
 
-// NoSpool is an environment that disables a gateway's spool, so that every zip request goes to a node.
-var NoSpool = []string{"TMPDIR=/nonexistent"} //nolint:gochecknoglobals // never modified
+// NoZipMemory is an environment that keeps a gateway from serving popular zips from its memory.
+var NoZipMemory = []string{"RINGMOD_ZIP_MEMORY=off"} //nolint:gochecknoglobals // never modified
+
+// NoSpool is like [NoZipMemory], but also disables the spool, so that every request for a large zip goes to a node.
+var NoSpool = append([]string{"TMPDIR=/nonexistent"}, NoZipMemory...) //nolint:gochecknoglobals // never modified
 
 // StartCluster starts nodes n1, n2, ... and gateways g1, g2, ... on loopback, and waits for membership
-// to converge. Even-numbered gateways have no spool.
+// to converge. So that requests keep reaching the nodes, the gateways have no memory for large zips, and
+// even-numbered ones have no spool either.
 func StartCluster(t *testing.T, fake *upstreamtest.Server, nodes, gateways int, flags ...string) (*harness.Cluster, []*harness.Process) {
 	t.Helper()
 	c := harness.NewCluster(t, slices.Concat([]string{"--upstream", fake.URL}, flags)...)
@@ -42,7 +46,7 @@ func StartCluster(t *testing.T, fake *upstreamtest.Server, nodes, gateways int, 
 	}
 	var front []*harness.Process
 	for i := range gateways {
-		s := harness.Spec{Name: fmt.Sprintf("g%d", i+1)}
+		s := harness.Spec{Name: fmt.Sprintf("g%d", i+1), Env: NoZipMemory}
 		if i%2 == 1 {
 			s.Env = NoSpool
 		}
@@ -77,9 +81,9 @@ func WaitForCopies(t *testing.T, c *harness.Cluster, objects Objects) {
 }
 
 // ServeUnverified starts "ringmod serve" with the given fake upstream and no checksum database.
-func ServeUnverified(t *testing.T, fake *upstreamtest.Server) *harness.Process {
+func ServeUnverified(t *testing.T, fake *upstreamtest.Server, flags ...string) *harness.Process {
 	t.Helper()
-	return harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error")
+	return harness.Serve(t, append([]string{"--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error"}, flags...)...)
 }
 
 // Stalls returns how often the running members have failed over, either from a coordinator or from
