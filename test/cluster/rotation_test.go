@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -168,10 +169,9 @@ func TestKeyRotationFailsNoRequestsAndLocksOutTheOldKeys(t *testing.T) {
 	for _, name := range []string{"n1", "n2", "n3"} {
 		r.StartNode(harness.Spec{Name: name, Flags: r.install(name).flags(identity.Node)})
 	}
-	g1 := r.StartGateway(keyedGateway("g1", r.install("g1"), nodeAddrs(r.Cluster)...))
-	unspooled := keyedGateway("g2", r.install("g2"), nodeAddrs(r.Cluster)...)
-	unspooled.Env = systest.NoSpool
-	g2 := r.StartGateway(unspooled)
+	spooled, unspooled := keyedGateway("g1", r.install("g1"), nodeAddrs(r.Cluster)...), keyedGateway("g2", r.install("g2"), nodeAddrs(r.Cluster)...)
+	spooled.Env, unspooled.Env = systest.NoZipMemory, systest.NoSpool
+	g1, g2 := r.StartGateway(spooled), r.StartGateway(unspooled)
 	r.WaitConverged()
 	mix := newRequestMix(t, r.Cluster, r.fake)
 	load := mix.start(g1, g2)
@@ -189,7 +189,9 @@ func TestKeyRotationFailsNoRequestsAndLocksOutTheOldKeys(t *testing.T) {
 	oldKeys := r.keys.snapshot(t) // they trust the new generation, so only the nodes can refuse them
 	r.distribute(trustsNewKey, []string{"n1", "g1"}, []string{"n2", "n3", "g2"})
 	broken := brokenCalls(g1)
+	warmKeys, finishWarm := r.startWarm()
 	r.rotate()
+	r.keys.copyTo(t, warmKeys, identity.Operator)
 	r.distribute(usesNewKey, []string{"n2", "g2"}, []string{"n1", "n3", "g1"})
 	r.rotate()
 
@@ -207,9 +209,35 @@ func TestKeyRotationFailsNoRequestsAndLocksOutTheOldKeys(t *testing.T) {
 		return nil
 	})
 	r.wantAllRefused(oldKeys)
+	finishWarm()
 	load.More(t, 50)
 	load.Finish(t)
 	r.wantNoBrokenCalls(g1, broken)
+}
+
+// startWarm starts "ringmod warm" with its own copy of the current keys. Upstream delays its zips
+// until finish is called. finish checks that the command succeeds.
+func (r *rotationTest) startWarm() (keys keyDir, finish func()) {
+	r.t.Helper()
+	keys = r.keys.snapshot(r.t)
+	args := append([]string{"warm", "--parallel", "1", "--addr", strings.Join(nodeAddrs(r.Cluster), ",")}, keys.flags(identity.Operator)...)
+	release := make(chan struct{})
+	for _, m := range systest.AddModules(r.t, r.fake, "warmed", 2, 0) {
+		args = append(args, m.Path+"@"+m.Version)
+		r.fake.Fault(m.Path+"/@v/v1.0.0.zip", upstreamtest.Fault{Block: release})
+	}
+	var output bytes.Buffer
+	cmd := exec.CommandContext(r.t.Context(), harness.Binary(r.t), args...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "RINGMOD_PROFILE=off"), &output, &output
+	if err := cmd.Start(); err != nil {
+		r.t.Fatal(err)
+	}
+	return keys, func() {
+		close(release)
+		if err := cmd.Wait(); err != nil {
+			r.t.Errorf("ringmod warm: %v: %s", err, &output)
+		}
+	}
 }
 
 // openStream watches a node's view with a gateway key, and records when the stream ends. Draining the
@@ -277,7 +305,7 @@ func TestMoveFromCertificatesToKeysFailsNoRequests(t *testing.T) {
 		return append(certFlags("gateway-"+name), "--upstream", "off", "--http-addr", reserve.Address(t))
 	}
 	g1Flags := slices.Concat(gatewayFlags("g1"), gossipKey)
-	g1 := r.StartGateway(harness.Spec{Name: "g1", Flags: g1Flags})
+	g1 := r.StartGateway(harness.Spec{Name: "g1", Flags: g1Flags, Env: systest.NoZipMemory})
 	g2 := r.StartGateway(harness.Spec{Name: "g2", Flags: gatewayFlags("g2"), ViewFrom: nodeAddrs(r.Cluster), Env: systest.NoSpool})
 	r.WaitConverged()
 	mix := newRequestMix(t, r.Cluster, r.fake)
@@ -300,7 +328,7 @@ func TestMoveFromCertificatesToKeysFailsNoRequests(t *testing.T) {
 	load = mix.start(g2)
 	g1.Stop()
 	joinByGRPC := keyedGateway("g1", r.install("g1"), nodeAddrs(r.Cluster)...) // the nodes do not use the default ports
-	joinByGRPC.Flags = slices.Concat(joinByGRPC.Flags, g1Flags)
+	joinByGRPC.Flags, joinByGRPC.Env = slices.Concat(joinByGRPC.Flags, g1Flags), systest.NoZipMemory
 	g1 = r.StartGateway(joinByGRPC)
 	g1.WaitReady(time.Minute)
 	load.Finish(t)

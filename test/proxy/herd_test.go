@@ -134,7 +134,7 @@ func serveWithHangingUpstream(t *testing.T) (*harness.Process, *upstreamtest.Ser
 	m := upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 512 << 10}
 	fake := upstreamtest.New(t, m)
 	fake.Fault("example.com/hanging", upstreamtest.Fault{Block: make(chan struct{})})
-	return systest.ServeUnverified(t, fake), fake
+	return systest.ServeUnverified(t, fake, "--zip-memory", "off"), fake
 }
 
 func TestHangingFetchesDoNotSlowDownHits(t *testing.T) { //nolint:paralleltest // compares latencies

@@ -20,7 +20,7 @@ func TestMemoryStaysBoundedDuringConcurrentDownloads(t *testing.T) { //nolint:pa
 	const limit = 150 << 20
 	m := upstreamtest.Module{Path: "example.com/large", Version: "v1.0.0", Pad: 100 << 20}
 	fake := upstreamtest.New(t, m)
-	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off")
+	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--zip-memory", "off")
 	for _, state := range []string{"cold", "warm"} {
 		downloadMany(t, p.URL()+"/example.com/large/@v/v1.0.0.zip", 64, int64(len(fake.Zip(m.Path, m.Version))))
 		got := p.PeakRSS()

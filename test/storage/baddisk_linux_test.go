@@ -21,7 +21,7 @@ func TestNodeKeepsServingWhileDiskWritesFail(t *testing.T) {
 	t.Parallel()
 	v := newLargeModules(t, 12)
 	d := baddisk.New(t)
-	p := harness.Serve(t, "--data-dir", d.Dir, "--sumdb", "off", "--upstream", v.fake.URL)
+	p := harness.Serve(t, "--data-dir", d.Dir, "--sumdb", "off", "--upstream", v.fake.URL, "--zip-memory", "off")
 	for i := range v.count / 2 {
 		v.read(t, p, i)
 	}

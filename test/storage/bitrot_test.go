@@ -33,7 +33,7 @@ const (
 )
 
 // newBitrotTest populates a data directory from an upstream with a checksum database. The zip is
-// too large for a gateway's memory cache, so it is always read from disk.
+// too large for a gateway's cache of small files, so with --zip-memory off it is always read from disk.
 func newBitrotTest(t *testing.T) *bitrotTest {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())
@@ -64,7 +64,7 @@ func newBitrotTest(t *testing.T) *bitrotTest {
 // serve starts a new process, with empty memory caches, on the data directory dir.
 func (r *bitrotTest) serve(t *testing.T, dir string, offline bool) *harness.Process {
 	t.Helper()
-	flags := []string{"--data-dir", dir, "--sumdb", r.fake.SumdbKey(), "--log-level", "warn", "--upstream", r.fake.URL}
+	flags := []string{"--data-dir", dir, "--sumdb", r.fake.SumdbKey(), "--log-level", "warn", "--upstream", r.fake.URL, "--zip-memory", "off"}
 	if offline {
 		flags = append(flags, "--offline")
 	}

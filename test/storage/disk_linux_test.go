@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// largeModules is an upstream with modules whose zips are too large for a gateway's memory cache.
+// largeModules is an upstream with modules whose zips are too large for a gateway's cache of small files.
 type largeModules struct {
 	fake  *upstreamtest.Server
 	count int
@@ -83,7 +83,7 @@ func TestNodeKeepsServingWhileItsDiskIsFull(t *testing.T) {
 	t.Parallel()
 	v := newLargeModules(t, 24)
 	dir, resize := smallDisk(t, 16)
-	p := harness.Serve(t, "--data-dir", dir, "--disk-limit", "1TiB", "--sumdb", "off", "--upstream", v.fake.URL)
+	p := harness.Serve(t, "--data-dir", dir, "--disk-limit", "1TiB", "--sumdb", "off", "--upstream", v.fake.URL, "--zip-memory", "off")
 	v.readAll(t, p)
 	wantReadOnly(t, p, true)
 	v.readAll(t, p)
@@ -129,7 +129,7 @@ func TestEvictionEnforcesTheDiskLimitAndKeepsPopularModules(t *testing.T) {
 	const limit, hot = 20 << 20, 4
 	v := newLargeModules(t, 40)
 	dir := t.TempDir()
-	p := harness.Serve(t, "--data-dir", dir, "--disk-limit", "20MiB", "--sumdb", "off", "--upstream", v.fake.URL)
+	p := harness.Serve(t, "--data-dir", dir, "--disk-limit", "20MiB", "--sumdb", "off", "--upstream", v.fake.URL, "--zip-memory", "off")
 	done := make(chan struct{})
 	var watch sync.WaitGroup
 	watch.Go(func() {

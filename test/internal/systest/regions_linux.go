@@ -31,7 +31,7 @@ func StartRegions(t *testing.T, regions int, path wan.Path) *Regions {
 	t.Helper()
 	w := &Regions{WAN: wan.New(t, regions, path, 1), Fake: upstreamtest.NewUnstarted(t), Cluster: harness.NewCluster(t)}
 	for i, site := range w.Sites {
-		w.startRegion(i, harness.Spec{Flags: []string{"--upstream", ServeAt(t, site, w.Fake)}})
+		w.startRegion(i, harness.Spec{Flags: []string{"--upstream", ServeAt(t, site, w.Fake)}, Env: NoZipMemory})
 	}
 	w.Cluster.WaitConverged()
 	return w
