@@ -23,15 +23,15 @@ func (o *options) logger(stderr io.Writer) (*slog.Logger, *batchWriter, error) {
 	if err := level.UnmarshalText([]byte(name)); err != nil {
 		return nil, nil, settings.Usagef("--log-level %q: must be debug, info, warn or error", name)
 	}
-	batch, format := newBatchWriter(stderr), strings.ToLower(o.logFormat)
+	batch, opts, format := newBatchWriter(stderr), &slog.HandlerOptions{Level: level}, strings.ToLower(o.logFormat)
 	if level > slog.LevelDebug {
 		batch.delay = startupLogDelay
 	}
 	switch {
 	case format == "text", format == "" && admincmd.IsTerminal(stderr):
-		return slog.New(slog.NewTextHandler(batch, &slog.HandlerOptions{Level: level})), batch, nil
+		return slog.New(slog.NewTextHandler(batch, opts)), batch, nil
 	case format == "json", format == "":
-		return slog.New(newJSONHandler(batch, level)), batch, nil
+		return slog.New(slog.NewJSONHandler(batch, opts)), batch, nil
 	default:
 		return nil, nil, settings.Usagef("--log-format %q: must be text or json", o.logFormat)
 	}
