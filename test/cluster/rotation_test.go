@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"net/http"
 	"os"
@@ -215,14 +216,14 @@ func TestKeyRotationFailsNoRequestsAndLocksOutTheOldKeys(t *testing.T) {
 	r.wantNoBrokenCalls(g1, broken)
 }
 
-// startWarm starts "ringmod warm" with its own copy of the current keys. Upstream delays its zips
-// until finish is called. finish checks that the command succeeds.
+// startWarm starts "ringmod warm" with its own copy of the current keys. Until finish is called, upstream
+// releases one of its zips every 10 s, which is below the upstream timeout. finish checks that the command succeeds.
 func (r *rotationTest) startWarm() (keys keyDir, finish func()) {
 	r.t.Helper()
 	keys = r.keys.snapshot(r.t)
 	args := append([]string{"warm", "--parallel", "1", "--addr", strings.Join(nodeAddrs(r.Cluster), ",")}, keys.flags(identity.Operator)...)
 	release := make(chan struct{})
-	for _, m := range systest.AddModules(r.t, r.fake, "warmed", 2, 0) {
+	for _, m := range systest.AddModules(r.t, r.fake, "warmed", 30, 0) {
 		args = append(args, m.Path+"@"+m.Version)
 		r.fake.Fault(m.Path+"/@v/v1.0.0.zip", upstreamtest.Fault{Block: release})
 	}
@@ -232,8 +233,22 @@ func (r *rotationTest) startWarm() (keys keyDir, finish func()) {
 	if err := cmd.Start(); err != nil {
 		r.t.Fatal(err)
 	}
+	ctx, hurry := context.WithCancel(r.t.Context())
+	go func() {
+		defer close(release)
+		for ctx.Err() == nil {
+			select {
+			case <-ctx.Done():
+			case <-time.After(10 * time.Second):
+				select {
+				case release <- struct{}{}:
+				default:
+				}
+			}
+		}
+	}()
 	return keys, func() {
-		close(release)
+		hurry()
 		if err := cmd.Wait(); err != nil {
 			r.t.Errorf("ringmod warm: %v: %s", err, &output)
 		}

@@ -206,6 +206,7 @@ func TestNodeSeesTheUseOfAZipInMemory(t *testing.T) {
 	t.Parallel()
 	x := newPopularTest(t, true)
 	x.load(addLib(x.fake))
+	time.Sleep(30 * time.Second) // prefetches have ended by now, and the lookup is not yet due
 	before := x.node.Metric("ringmod_node_answers_total")
 	systest.EventuallyWithin(t, 2*time.Minute, "a request to the node", func() bool {
 		if !isFromMemory(x.get(popularZip, "")) {
