@@ -43,7 +43,11 @@ func (g *Gateway) getForClient(x *exchange, req cache.Request) (*cache.Object, e
 	obj, err := g.get(x.r.Context(), req)
 	small := err == nil && obj.Size >= 0 && obj.Size <= cache.MaxSmallZip // g.immutable keeps those
 	if err == nil && !small && !obj.Unverified && x.r.Method == http.MethodGet && !hasRangeOrCondition(x.r.Header) {
-		g.hotZips.Missed(req.Target, obj.Size)
+		size := obj.Size
+		if obj.SHA256 == [32]byte{} { // loading would wait for the fill, and delay other zips
+			size = -1
+		}
+		g.hotZips.Missed(req.Target, size)
 	}
 	return obj, err
 }

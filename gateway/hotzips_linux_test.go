@@ -2,6 +2,7 @@ package gateway_test
 
 import (
 	"bytes"
+	"context"
 	"net/http"
 	"sync/atomic"
 	"testing"
@@ -50,5 +51,26 @@ func TestZipFromMemoryIsServedLikeAStoredOne(t *testing.T) {
 
 		g.Drop(func(dropped string) bool { return dropped == name })
 		checkHeaders(t, do(g, http.MethodGet, "/"+name), "Cache-Status", "ringmod; hit; detail=disk")
+	})
+}
+
+func TestZipIsNotLoadedWhileItIsBeingFetched(t *testing.T) {
+	t.Parallel()
+	const name = "example.com/m/@v/v1.0.0.zip"
+	data := make([]byte, 500_000)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCache(t)
+		f.on(name, func(context.Context, cache.Request) (*cache.Object, error) {
+			return &cache.Object{Size: int64(len(data)), Source: cache.Inflight, Body: &fill{parts: [][]byte{data}}}, nil
+		})
+		g := newGateway(t, gateway.Config{Cache: f, ZipMemory: 1 << 20})
+		defer g.Close()
+		const clients = 5
+		for range clients {
+			do(g, http.MethodGet, "/"+name)
+		}
+		if synctest.Wait(); len(f.requests()) != clients {
+			t.Errorf("got %d requests to the cache, want %d", len(f.requests()), clients)
+		}
 	})
 }

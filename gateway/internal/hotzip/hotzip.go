@@ -162,7 +162,8 @@ func (c *Cache) acquire(t target.Target) *zip {
 	return e.zip
 }
 
-// Missed counts a request for which Get returned nil. size is the zip's size, or -1 if unknown.
+// Missed counts a request for which Get returned nil. size is the zip's size, or -1 if the zip
+// cannot be loaded yet.
 func (c *Cache) Missed(t target.Target, size int64) {
 	if c == nil || size > c.cfg.Limit {
 		return
