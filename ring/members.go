@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 )
 
 // Members is the member table, with one entry for each known ID. Merging is commutative,
@@ -12,6 +13,9 @@ import (
 type Members struct {
 	entries map[string]Member
 	seq     uint64
+	// built is the latest view of this table or a clone, whose unchanged parts NewView reuses. It is
+	// nil until the table has an entry.
+	built *atomic.Pointer[View]
 }
 
 // Put stores m if its ID is new or it takes precedence over the existing entry, and reports whether
@@ -33,7 +37,7 @@ func (t *Members) put(m Member) bool {
 		return false
 	}
 	if t.entries == nil {
-		t.entries = make(map[string]Member)
+		t.entries, t.built = make(map[string]Member), new(atomic.Pointer[View])
 	}
 	t.entries[m.ID] = m
 	return true
@@ -89,7 +93,7 @@ func (t *Members) All() []Member {
 
 // Clone returns an independent copy, from which a View can be built without holding a lock.
 func (t *Members) Clone() *Members {
-	return &Members{entries: maps.Clone(t.entries), seq: t.seq}
+	return &Members{entries: maps.Clone(t.entries), seq: t.seq, built: t.built}
 }
 
 // Seq returns the view sequence number, which is the highest epoch ever seen. It never decreases.

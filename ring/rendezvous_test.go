@@ -102,7 +102,7 @@ func TestPanicWhilePlacingPartitionsBecomesAnError(t *testing.T) {
 func TestPackageImportsOnlyAllowedPackages(t *testing.T) {
 	t.Parallel()
 	allowed := []string{
-		"cmp", "encoding/binary", "fmt", "maps", "math", "math/bits", "slices", "strconv", "strings",
+		"cmp", "encoding/binary", "fmt", "maps", "math", "math/bits", "slices", "strconv", "strings", "sync/atomic",
 		"github.com/buraksezer/consistent", "github.com/cespare/xxhash/v2",
 		"github.com/ringmod/ringmod/internal/target", // parses object names
 	}

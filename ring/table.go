@@ -2,6 +2,7 @@ package ring
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/buraksezer/consistent"
@@ -120,6 +121,34 @@ func newRegionTable(spec Spec, members []Member, nodes []Index) (*regionTable, e
 		r.ranks = pick.append(r.ranks, r.width, owner, cs)
 	}
 	return r, nil
+}
+
+// reuseRegionTable returns the result of newRegionTable if one of bases has placed the region on the
+// same nodes, or else nil.
+func reuseRegionTable(bases []*Table, region string, members []Member, nodes []Index) *regionTable {
+	for _, base := range bases {
+		old := base.regions[region]
+		if old == nil || !slices.EqualFunc(old.nodes, nodes, func(i, j Index) bool {
+			a, b := base.members[i], members[j]
+			return a.ID == b.ID && a.Zone == b.Zone && a.Weight == b.Weight
+		}) {
+			continue
+		}
+		if slices.Equal(old.nodes, nodes) {
+			return old
+		}
+		// A change elsewhere in the member table has shifted the indexes.
+		shifted := make([]Index, len(base.members))
+		for n, i := range old.nodes {
+			shifted[i] = nodes[n]
+		}
+		r := &regionTable{nodes: nodes, replicas: old.replicas, width: old.width, ranks: make([]Index, len(old.ranks))}
+		for n, i := range old.ranks {
+			r.ranks[n] = shifted[i]
+		}
+		return r
+	}
+	return nil
 }
 
 // unit is one unit of a member's weight. Each unit is a separate consistent.Member on the ring.

@@ -1,11 +1,13 @@
 package ring
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
 	"slices"
 	"strings"
+	"sync/atomic"
 )
 
 const maxMembers = math.MaxUint16 // limited by the size of Index
@@ -22,8 +24,9 @@ type View struct {
 }
 
 // NewView computes the placement for table, using the number of replicas that the nodes agree on
-// (see [Spec.Agree]). It takes 2 to 60 ms of CPU for regions with a total weight of up to 48, and
-// is quadratic in that weight, so call it with a clone of the table, outside the request path.
+// (see [Spec.Agree]). It takes 2 to 60 ms of CPU for each region with a total weight of up to 48,
+// and is quadratic in that weight, so call it with a clone of the table, outside the request path.
+// Regions whose placement is the same as in the last view of the table or a clone cost almost nothing.
 //
 // It returns an error if spec is invalid or the limits on members, regions or total weight are
 // exceeded. The caller should then keep its current view.
@@ -40,13 +43,19 @@ func NewView(spec Spec, table *Members) (*View, error) {
 	}
 	current := group(v.members, func(s State) bool { return s == Active || s == Leaving })
 	next := group(v.members, func(s State) bool { return s == Active || s == Joining })
+	built := cmp.Or(table.built, new(atomic.Pointer[View]))
+	var bases []*Table
+	if last := built.Load(); last != nil && slices.Equal(last.spec.append(nil), spec.append(nil)) {
+		bases = []*Table{last.current, last.next}
+	}
 	var err error
-	if v.current, err = newTable(spec, v.members, current, &Table{}); err != nil {
+	if v.current, err = newTable(spec, v.members, current, bases); err != nil {
 		return nil, err
 	}
-	if v.next, err = newTable(spec, v.members, next, v.current); err != nil {
+	if v.next, err = newTable(spec, v.members, next, slices.Insert(bases, 0, v.current)); err != nil {
 		return nil, err
 	}
+	built.Store(v)
 	return v, nil
 }
 
@@ -65,8 +74,9 @@ func group(members []Member, include func(State) bool) map[string][]Index {
 	return regions
 }
 
-// newTable builds the placement for all regions, reusing the parts of base that are unchanged.
-func newTable(spec Spec, members []Member, regions map[string][]Index, base *Table) (*Table, error) {
+// newTable builds the placement for all regions, reusing what is unchanged in one of bases, which
+// must have the same spec.
+func newTable(spec Spec, members []Member, regions map[string][]Index, bases []*Table) (*Table, error) {
 	if len(regions) > maxRegions {
 		return nil, fmt.Errorf("cannot place %d regions, the limit is %d", len(regions), maxRegions)
 	}
@@ -76,8 +86,8 @@ func newTable(spec Spec, members []Member, regions map[string][]Index, base *Tab
 		regions: make(map[string]*regionTable, len(regions)),
 	}
 	for _, region := range t.names {
-		r := base.regions[region]
-		if r == nil || !slices.Equal(r.nodes, regions[region]) {
+		r := reuseRegionTable(bases, region, members, regions[region])
+		if r == nil {
 			var err error
 			if r, err = newRegionTable(spec, members, regions[region]); err != nil {
 				return nil, fmt.Errorf("placing region %s: %w", region, err)
@@ -85,8 +95,9 @@ func newTable(spec Spec, members []Member, regions map[string][]Index, base *Tab
 		}
 		t.regions[region] = r
 	}
-	t.homes = base.homes
-	if !slices.Equal(t.names, base.names) {
+	if i := slices.IndexFunc(bases, func(base *Table) bool { return slices.Equal(base.names, t.names) }); i >= 0 {
+		t.homes = bases[i].homes
+	} else {
 		t.homes = newHomeTable(spec, t.names)
 	}
 	return t, nil
