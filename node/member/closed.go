@@ -23,9 +23,9 @@ const (
 )
 
 const (
-	portProbeTick       = 5 * time.Second        // how often to check for ports that need a probe; a failing port is probed every time
-	portProbeInterval   = 15 * time.Second       // minimum time between probes of a working port
-	portProbeSpacing    = 500 * time.Millisecond // in a large cluster, the probe interval is this duration multiplied by the number of other members
+	portProbeTick       = 5 * time.Second  // how often to check for ports that need a probe; a failing port is probed every time
+	portProbeInterval   = 15 * time.Second // minimum time between probes of a working port
+	portProbeSpacing    = 2 * time.Second  // in a large cluster, the probe interval is this duration multiplied by the number of other members
 	maxConcurrentProbes = 16
 	closedMinFailures   = 4                // consecutive failures before a port counts as closed
 	closedAfter         = 20 * time.Second // how long a port must fail to count as closed; a dead member is detected sooner
@@ -103,11 +103,13 @@ func (m *Membership) probePorts(ctx context.Context, list *memberlist.Memberlist
 }
 
 func (ps *portMonitor) retain(others []instance) {
+	alive := make(map[string]bool, len(others))
+	for _, in := range others {
+		alive[gossipName(in.id, in.boot)] = true
+	}
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	maps.DeleteFunc(ps.all, func(p portKey, _ *portState) bool {
-		return !slices.ContainsFunc(others, func(in instance) bool { return gossipName(in.id, in.boot) == p.name })
-	})
+	maps.DeleteFunc(ps.all, func(p portKey, _ *portState) bool { return !alive[p.name] })
 }
 
 func (ps *portMonitor) due(p portKey, interval time.Duration) bool {

@@ -12,7 +12,11 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-const debounce = 250 * time.Millisecond // delays view builds, because joins come in bursts
+// Changes come in bursts, and each notification makes many components read the whole table.
+const (
+	debounce     = 250 * time.Millisecond // a view is built once the table has been unchanged this long
+	maxViewDelay = 2 * time.Second        // or this long after the first change that it lacks
+)
 
 // roster holds the member table, liveness and view of a Membership or Follower.
 type roster struct {
@@ -123,19 +127,28 @@ func (k *roster) warnLimited(msg string, err error) {
 	}
 }
 
-// publish rebuilds the view and notifies waiters of changes until ctx is done.
+// publish rebuilds the view and notifies waiters of changes until ctx is done. It reports a change
+// of liveness immediately, but at most once per debounce.
 func (k *roster) publish(ctx context.Context) {
-	var due <-chan time.Time
+	var (
+		due, resume <-chan time.Time
+		deadline    time.Time
+	)
+	liveness := k.livenessChanged
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-k.livenessChanged:
+		case <-liveness:
 			k.changed.Notify()
+			liveness, resume = nil, time.After(debounce)
+		case <-resume:
+			liveness = k.livenessChanged
 		case <-k.entriesChanged:
 			if due == nil {
-				due = time.After(debounce)
+				deadline = time.Now().Add(maxViewDelay)
 			}
+			due = time.After(min(debounce, time.Until(deadline)))
 		case <-k.firstMerge: // skip the debounce, because requests are waiting for this view
 			k.rebuild(ctx)
 		case <-due:

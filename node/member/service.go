@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -61,7 +62,12 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 	for {
 		changed, purged, refreshed := s.m.Changed(), purges.changed(), refreshes.changed()
 		msg := &ringmodv1.WatchViewResponse{Tombstones: purges.next(), Refreshes: refreshes.next(), Private: s.m.cfg.Private, Archive: s.m.cfg.Archive}
-		msg.View, msg.Down, sent = s.m.delta(sent)
+		if req.GetTombstoneEpoch() == math.MaxUint64 { // every member asks every node for its settings, so the table would cost each the square of the cluster's size
+			view := s.m.View()
+			msg.View = &ringmodv1.View{Cluster: s.m.cfg.Cluster, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
+		} else {
+			msg.View, msg.Down, sent = s.m.delta(sent)
+		}
 		if err := stream.Send(msg); err != nil {
 			return err
 		}

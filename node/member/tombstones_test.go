@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"fmt"
+	"math"
 	"sync"
 	"testing"
 	"time"
@@ -116,6 +117,23 @@ func TestWatchViewSkipsTombstonesUpToTheRequestedEpoch(t *testing.T) {
 		msg, err := stream.Recv()
 		if err != nil || len(msg.GetTombstones()) != 1 || msg.GetTombstones()[0].GetEpoch() != 7 {
 			t.Errorf("got %v, %v", msg.GetTombstones(), err)
+		}
+	})
+}
+
+func TestWatchViewOmitsTheMembersIfOnlySettingsAreRequested(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(w *world) {
+		t := w.t
+		servers := newGRPCNetwork(t)
+		servers.serveMember(w.startAll(1, func(cfg *Config) { cfg.Private = "example.com" })[0])
+		stream, err := servers.client().WatchView(t.Context(), &ringmodv1.WatchViewRequest{TombstoneEpoch: math.MaxUint64})
+		if err != nil {
+			t.Fatal(err)
+		}
+		msg, err := stream.Recv()
+		if err != nil || msg.GetPrivate() != "example.com" || msg.GetView().GetCluster() == "" || len(msg.GetView().GetMembers()) > 0 {
+			t.Errorf("got %v, %v", msg, err)
 		}
 	})
 }

@@ -1008,7 +1008,8 @@ func (x *GetViewResponse) GetView() *View {
 // WatchViewRequest is the request of ClusterService.WatchView.
 type WatchViewRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Send only purges with a higher epoch. If 0, send all.
+	// Send only purges with a higher epoch. If 0, send all. The highest value
+	// requests only the sender's settings: the view then may lack the members and the spec.
 	TombstoneEpoch uint64 `protobuf:"varint,1,opt,name=tombstone_epoch,json=tombstoneEpoch,proto3" json:"tombstone_epoch,omitempty"`
 	// The caller's ID, which the receiver uses to track its followers. May be empty.
 	Caller        string `protobuf:"bytes,2,opt,name=caller,proto3" json:"caller,omitempty"`
