@@ -43,17 +43,15 @@ func (c Cluster) UsableIDs() []string { return IDs(c.Usable()) }
 
 // Nearest returns the nodes that include accepts, starting with those of region.
 func Nearest(view *ring.View, region string, include func(id string) bool) []ring.Member {
-	var near, far []ring.Member
-	for _, m := range view.Members() {
-		switch {
-		case !include(m.ID):
-		case m.Region == region:
-			near = append(near, m)
-		default:
-			far = append(far, m)
+	nodes := make([]ring.Member, 0, len(view.Members()))
+	for _, near := range []bool{true, false} {
+		for _, m := range view.Members() {
+			if (m.Region == region) == near && include(m.ID) {
+				nodes = append(nodes, m)
+			}
 		}
 	}
-	return append(near, far...)
+	return nodes
 }
 
 // IDs returns the IDs of members.

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"io"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -18,6 +19,9 @@ import (
 // maxClaimsSize limits decompressed claims: a varint for each partition, and the field's header.
 const maxClaimsSize = binary.MaxVarintLen64 * (ring.Partitions + 1)
 
+// compressors holds *flate.Writer values, which take a megabyte each.
+var compressors sync.Pool //nolint:gochecknoglobals // a cache
+
 // packClaims returns the value of RecordUsageRequest.claims. Claims have few distinct values, so
 // they compress well.
 func packClaims(claims []int64) []byte {
@@ -27,7 +31,12 @@ func packClaims(claims []int64) []byte {
 	// None of these steps can fail for a valid message, level and buffer.
 	data, _ := proto.Marshal(&ringmodv1.DownloadLedger{CompleteSince: claims})
 	var packed bytes.Buffer
-	w, _ := flate.NewWriter(&packed, flate.BestSpeed)
+	w, ok := compressors.Get().(*flate.Writer)
+	if !ok {
+		w, _ = flate.NewWriter(nil, flate.BestSpeed)
+	}
+	defer compressors.Put(w)
+	w.Reset(&packed)
 	_, _ = w.Write(data)
 	_ = w.Close()
 	return packed.Bytes()
@@ -72,6 +81,12 @@ func replicasOf(t *ring.Table, p int) (ids []string) {
 	return ids
 }
 
+// isReplica reports whether replicasOf includes the node with the given ID.
+func isReplica(view *ring.View, id string, p int) bool {
+	i, ok := view.Find(id)
+	return ok && slices.Contains(view.Next().Replicas(view.Member(i).Region, ring.Partition(p)), i)
+}
+
 // Ledger returns the node's ledger, which the caller must not modify. The node first claims the
 // partitions that it has gained, from now on.
 func (r *Replicator) Ledger() *ringmodv1.DownloadLedger {
@@ -86,9 +101,9 @@ func (r *Replicator) Ledger() *ringmodv1.DownloadLedger {
 func (r *Replicator) settleClaims(handedOver []int64) {
 	now := time.Now().UnixMilli()
 	_ = r.ledger.update(func(l *ringmodv1.DownloadLedger) { // the next update tries again
-		t := r.cfg.Cluster.View().Next()
+		view := r.cfg.Cluster.View()
 		for p, claim := range l.GetCompleteSince() {
-			if slices.Contains(replicasOf(t, p), r.cfg.Self) {
+			if isReplica(view, r.cfg.Self, p) {
 				l.CompleteSince[p] = earliest(claim, now)
 			} else if handedOver != nil && handedOver[p] == claim {
 				l.CompleteSince[p] = noClaim
@@ -119,11 +134,14 @@ func (r *Replicator) sendClaims(ctx context.Context, s *sender, view *ring.View,
 			ids = append(ids, id)
 		}
 	}
-	received := s.each(ctx, ids, func(ctx context.Context, id string) error { return s.call(ctx, id, nil, byNode[id]) })
+	received := make(map[string]bool)
+	for _, id := range s.each(ctx, ids, func(ctx context.Context, id string) error { return s.call(ctx, id, nil, byNode[id]) }) {
+		received[id] = true
+	}
 	handedOver := slices.Clone(claims)
 	for p, ids := range replicas {
 		want := len(ids)
-		missing := len(slices.DeleteFunc(ids, func(id string) bool { return slices.Contains(received, id) }))
+		missing := len(slices.DeleteFunc(ids, func(id string) bool { return received[id] }))
 		if missing > 0 || want == 0 {
 			handedOver[p] = noClaim
 		}
@@ -140,8 +158,10 @@ func (r *Replicator) receive(other *ringmodv1.DownloadLedger) error {
 		return err
 	}
 	for p, claim := range other.GetCompleteSince() {
-		if claim != noClaim && p < ring.Partitions && !slices.Contains(replicasOf(r.cfg.Cluster.View().Next(), p), r.cfg.Self) {
-			r.sendAllSoon()
+		if claim != noClaim && p < ring.Partitions && !isReplica(r.cfg.Cluster.View(), r.cfg.Self, p) {
+			r.mu.Lock()
+			r.strays = true
+			r.mu.Unlock()
 			break
 		}
 	}

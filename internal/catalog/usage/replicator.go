@@ -20,6 +20,7 @@ import (
 const (
 	resendInterval = time.Hour
 	maxResendDelay = 5 * time.Minute // after failures
+	strayDelay     = 5 * time.Second // between sends of all rows, if only stray claims call for one
 	maxChanged     = 10_000          // keys; beyond that, the whole table is sent
 )
 
@@ -48,9 +49,10 @@ type Replicator struct {
 	changed  map[string]struct{} // keys of rows to forward
 	overflow bool                // some changed rows are missing from changed
 	sending  bool
-	// stranded is set if a row may exist only on this node, in the view with the given digest.
+	strays   bool // claims to other nodes' partitions have arrived
+	// stranded is set if a row may exist only on this node, in the view for which all rows were sent.
 	stranded bool
-	digest   uint64
+	sent     *ring.View
 }
 
 // NewReplicator returns a Replicator, which sends nothing until Run is called.
@@ -80,18 +82,39 @@ func (r *Replicator) markChanged(keys []string) {
 // HandedOver reports whether a draining node may leave: every record has been sent to its replicas
 // in the current view, or no other node supports records.
 func (r *Replicator) HandedOver() bool {
-	digest := r.cfg.Cluster.View().Digest()
+	view := r.cfg.Cluster.View()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.digest == digest && !r.stranded && !r.sending && !r.overflow && len(r.changed) == 0
+	return sameReplicas(r.sent, view) && !r.stranded && !r.sending && !r.overflow && !r.strays && len(r.changed) == 0
+}
+
+// sameReplicas reports whether two views, which may be nil, assign the records to the same nodes.
+// Records follow View.Next, which the end of a join or drain does not change.
+func sameReplicas(a, b *ring.View) bool {
+	if a == b || a == nil || b == nil {
+		return a == b
+	}
+	next := func(v *ring.View) []ring.Member {
+		return slices.DeleteFunc(slices.Clone(v.Members()), func(m ring.Member) bool { return m.State == ring.Leaving })
+	}
+	return a.Spec().Replicas == b.Spec().Replicas && slices.EqualFunc(next(a), next(b), func(a, b ring.Member) bool {
+		return a.ID == b.ID && a.Region == b.Region && a.Zone == b.Zone && a.Weight == b.Weight
+	})
+}
+
+func (r *Replicator) hasStrays() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.strays
 }
 
 // Run replicates and prunes the table until ctx is done. It forwards changed rows every second.
-// It sends all rows after a placement change, when a node restarts or comes back, after a failure,
-// and every hour.
+// It sends all rows when their replicas change, when a node restarts or comes back, after a
+// failure, and every hour.
 func (r *Replicator) Run(ctx context.Context) error {
 	var (
-		digest            uint64
+		last              *ring.View
+		sentAt            time.Time
 		peers             peersync.Tracker
 		resendAt, pruneAt time.Time
 		failures          int
@@ -109,10 +132,15 @@ func (r *Replicator) Run(ctx context.Context) error {
 			continue
 		}
 		// A node that has returned may have missed records or lost its table.
-		if len(peers.Returned(peersync.Nearest(view, "", r.cfg.Cluster.Up))) > 0 || view.Digest() != digest {
-			digest, resendAt, failures = view.Digest(), time.Time{}, 0
+		if len(peers.Returned(peersync.Nearest(view, "", r.cfg.Cluster.Up))) > 0 || !sameReplicas(last, view) {
+			resendAt, failures = time.Time{}, 0
 		}
-		all := !time.Now().Before(resendAt)
+		last = view
+		// Nodes with different views return each other's claims, so strays wait for the views to agree.
+		all := !time.Now().Before(resendAt) || r.hasStrays() && time.Since(sentAt) >= strayDelay
+		if all {
+			sentAt = time.Now()
+		}
 		ok := r.replicate(ctx, view, all)
 		switch retryAt := time.Now().Add(backoff.Delay(failures)); {
 		case ok && all:
@@ -131,7 +159,7 @@ func (r *Replicator) replicate(ctx context.Context, view *ring.View, all bool) b
 	keys := slices.Collect(maps.Keys(r.changed))
 	all = all || r.overflow
 	clear(r.changed)
-	r.overflow, r.sending = false, true
+	r.overflow, r.strays, r.sending = false, r.strays && !all, true
 	r.mu.Unlock()
 
 	s := sender{cluster: r.cfg.Cluster, conns: r.cfg.Conns, self: r.cfg.Self, ledger: &r.ledger}
@@ -179,7 +207,7 @@ func (r *Replicator) replicate(ctx context.Context, view *ring.View, all bool) b
 	defer r.mu.Unlock()
 	r.sending = false
 	if all {
-		r.digest, r.stranded = view.Digest(), false
+		r.sent, r.stranded = view, false
 	}
 	r.stranded = r.stranded || stranded
 	return err == nil && !stranded
