@@ -41,6 +41,9 @@ type Machine struct {
 	Caller func(ctx context.Context) string
 	// Intercept intercepts a node's incoming streaming calls.
 	Intercept grpc.StreamServerInterceptor
+	// ServerOptions and DialOptions are applied after the defaults of gRPC between members.
+	ServerOptions []grpc.ServerOption
+	DialOptions   []grpc.DialOption
 	// Pulls wraps the client through which a node pulls replicas from other nodes.
 	Pulls     func(copies.Nodes) copies.Nodes
 	PullRate  int64 // bytes per second; 0 means copies.DefaultRate

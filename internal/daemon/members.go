@@ -63,6 +63,7 @@ func (b *base) openMembership(ctx context.Context) (err error) {
 		View:        b.members,
 		Credentials: b.creds.Client,
 		Dial:        b.machine.Dial,
+		DialOptions: b.machine.DialOptions,
 		Pool:        b.pool,
 		OnView:      b.sync.Observe,
 		RTT:         b.rtt,

@@ -50,6 +50,7 @@ func (b *base) newRPCServer() *rpcServer {
 		spans.ServerOptions(b.tracers),
 		b.creds.ServerOptions(),
 		[]grpc.ServerOption{grpc.ChainStreamInterceptor(intercept...)},
+		b.machine.ServerOptions,
 	)...)
 	s.services = inproc.New(s.grpc, b.log)
 	s.setReady(false)

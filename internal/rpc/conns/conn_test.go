@@ -26,12 +26,11 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// The calls go through Set.Conn, so this also checks that such calls count toward a connection's
-// load.
+// Calls through Set.Conn count toward a connection's load, but only a Get opens the second.
 func TestConcurrentCallsAreSpreadEvenlyOverTwoConnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := startPeer(t, stuck)
+		s, n, _ := startPeer(t, serveData())
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		cc, err := s.Conn("n1")
@@ -47,7 +46,15 @@ func TestConcurrentCallsAreSpreadEvenlyOverTwoConnections(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for i, want := range []int64{1, 2, 2, 2} {
+		for i, want := range []int64{1, 1, 2, 2} {
+			if i == 2 {
+				obj, err := s.Get(ctx, "n1", request(t), wire.Options{})
+				if err != nil {
+					t.Fatal(err)
+				}
+				obj.Body.Close()
+				synctest.Wait()
+			}
 			watch()
 			synctest.Wait()
 			if got := n.dials.Load(); got != want {

@@ -90,7 +90,7 @@ func (p *peer) dial(m ring.Member, d wire.Distance) (*grpc.ClientConn, error) {
 		creds = s.cfg.Credentials(m.ID, m.Role)
 	}
 	creds = cmp.Or(creds, insecure.NewCredentials())
-	return grpc.NewClient("passthrough:///"+m.ID, append(append(wire.DialOptions(s.cfg.Pool, d), spans.DialOptions(s.cfg.Tracers, m.ID)...),
+	return grpc.NewClient("passthrough:///"+m.ID, append(slices.Concat(wire.DialOptions(s.cfg.Pool, d), spans.DialOptions(s.cfg.Tracers, m.ID), s.cfg.DialOptions),
 		grpc.WithTransportCredentials(monitoredCreds{creds, &p.detector}),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.connect(ctx) }),
 	)...)
@@ -139,6 +139,14 @@ func pick(from *[links]*link) *link {
 		}
 	}
 	return best
+}
+
+// connected returns the least busy link that is connected, or else the first.
+func (p *peer) connected() *link {
+	if l, ready := leastBusy(&p.links); ready {
+		return l
+	}
+	return p.links[0]
 }
 
 // get requests an object and records the latency and outcome. o must come from Set.completeOptions.
@@ -241,7 +249,8 @@ func (l *link) count(opts []grpc.CallOption) []grpc.CallOption {
 	return append(slices.Clip(opts), grpc.OnFinish(func(error) { l.calls.Add(-1) }))
 }
 
-// conn routes each call to the current instance of a member.
+// conn routes each call to the current instance of a member. It opens no second connection, because
+// every pair of nodes has a long-lived stream that would make the first look busy.
 type conn struct {
 	set *Set
 	id  string
@@ -253,7 +262,7 @@ func (c conn) Invoke(ctx context.Context, method string, args, reply any, opts .
 	if err != nil {
 		return asStatus(err)
 	}
-	return pick(&p.links).Invoke(ctx, method, args, reply, opts...)
+	return p.connected().Invoke(ctx, method, args, reply, opts...)
 }
 
 // NewStream implements grpc.ClientConnInterface.
@@ -262,7 +271,7 @@ func (c conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method strin
 	if err != nil {
 		return nil, asStatus(err)
 	}
-	return pick(&p.links).NewStream(ctx, desc, method, opts...)
+	return p.connected().NewStream(ctx, desc, method, opts...)
 }
 
 func asStatus(err error) error {

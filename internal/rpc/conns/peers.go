@@ -2,7 +2,7 @@
 // fails over to another node, and an open circuit breaker rejects no calls: callers choose nodes
 // with Set.Usable.
 //
-// A member is dialed on first use. A second connection is opened when the first is busy, so that
+// A member is dialed on first use. A Get opens a second connection when the first is busy, so that
 // packet loss on one stream does not stall all others. Small objects in the same region are
 // requested over a wire.Lane. When a member's address, boot ID, role or region changes, it is
 // dialed again and its state is reset. The old connections close after their last call.
@@ -79,6 +79,8 @@ type Config struct {
 	// Dial connects to a member's address. If nil, TCP is used.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	Pool *wire.Pool // if nil, the Set creates its own
+	// DialOptions are applied after the defaults.
+	DialOptions []grpc.DialOption
 	// OnView, if set, receives the digest and sequence number of a member's view when a response
 	// shows that this process has a different view. OnView must not block.
 	OnView func(id string, digest, seq uint64)
