@@ -77,6 +77,9 @@ func (r *rejoiner) publish(wanted []netip.AddrPort) {
 // contacted an existing cluster or is allowed to start a new one. In other states, there is an
 // error only if the process knows no other member and a seed is unreachable or rejects it.
 func (m *Membership) JoinError() error {
+	if m.joined.IsOpen() && m.knowsActiveNode() { // the usual case must be cheap, because status requests from every node end here
+		return nil
+	}
 	// Load the report first, so that the member table reflects every join that the report shows.
 	seeds := m.rejoin.report.Load()
 	members := m.Members()
@@ -90,6 +93,18 @@ func (m *Membership) JoinError() error {
 		return nil
 	}
 	return seeds.err()
+}
+
+// knowsActiveNode reports whether the table has an Active node other than this one.
+func (t *table) knowsActiveNode() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id := range t.records {
+		if e, _ := t.members.Get(id); id != t.id && e.Role == ring.Node && e.State == ring.Active {
+			return true
+		}
+	}
+	return false
 }
 
 // admitted reports whether a Joining node has reached a cluster or is allowed to start one.

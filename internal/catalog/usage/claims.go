@@ -115,27 +115,30 @@ func (r *Replicator) settleClaims(handedOver []int64) {
 // sendClaims passes claims to the replicas that s has sent all rows to. The claims must have been
 // read before the rows. It reports whether no other node has received one of them.
 func (r *Replicator) sendClaims(ctx context.Context, s *sender, view *ring.View, claims []int64) (stranded bool) {
-	replicas, byNode := make([][]string, len(claims)), make(map[string][]int64)
+	replicas, byNode := make([][]string, len(claims)), make(map[string][]int)
 	for p, claim := range claims {
 		if claim == noClaim {
 			continue
 		}
 		replicas[p] = slices.DeleteFunc(replicasOf(view.Next(), p), func(id string) bool { return id == r.cfg.Self })
 		for _, id := range replicas[p] {
-			if byNode[id] == nil {
-				byNode[id] = make([]int64, len(claims))
-			}
-			byNode[id][p] = claim
+			byNode[id] = append(byNode[id], p)
 		}
 	}
 	var ids []string
-	for id := range byNode {
-		if s.usable(id) {
-			ids = append(ids, id)
+	packed, theirs := make(map[string][]byte), make([]int64, len(claims))
+	for id, partitions := range byNode {
+		if !s.usable(id) {
+			continue
 		}
+		clear(theirs)
+		for _, p := range partitions {
+			theirs[p] = claims[p]
+		}
+		ids, packed[id] = append(ids, id), packClaims(theirs)
 	}
 	received := make(map[string]bool)
-	for _, id := range s.each(ctx, ids, func(ctx context.Context, id string) error { return s.call(ctx, id, nil, byNode[id]) }) {
+	for _, id := range s.each(ctx, ids, func(ctx context.Context, id string) error { return s.call(ctx, id, nil, packed[id]) }) {
 		received[id] = true
 	}
 	handedOver := slices.Clone(claims)

@@ -127,8 +127,8 @@ func (s *sender) sendTo(ctx context.Context, id string, deliveries []*delivery) 
 	return s.call(ctx, id, batch, nil)
 }
 
-func (s *sender) call(ctx context.Context, id string, batch []*ringmodv1.Download, claims []int64) error {
-	req := &ringmodv1.RecordUsageRequest{Downloads: batch, Ledger: withClaims(s.ledger.get(), nil), Claims: packClaims(claims), Retry: s.retry}
+func (s *sender) call(ctx context.Context, id string, batch []*ringmodv1.Download, packedClaims []byte) error {
+	req := &ringmodv1.RecordUsageRequest{Downloads: batch, Ledger: withClaims(s.ledger.get(), nil), Claims: packedClaims, Retry: s.retry}
 	if s.dated {
 		req.SentUnix = time.Now().Unix()
 	}
@@ -140,7 +140,7 @@ func (s *sender) call(ctx context.Context, id string, batch []*ringmodv1.Downloa
 	}
 	resp, err := fanout.Any(ctx, []string{id}, call)
 	// A gateway that has sent no download has no reason to report the loss of the nodes' records.
-	if len(batch) > 0 || claims != nil {
+	if len(batch) > 0 || packedClaims != nil {
 		_ = s.ledger.merge(withClaims(resp.GetLedger(), nil)) // the next update tries again
 	}
 	if status.Code(err) == codes.InvalidArgument {
