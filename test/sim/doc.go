@@ -252,4 +252,10 @@
 //   - G5: A version counts from its download, even if every node is drained or loses its disk
 //     before the first request for an age.
 //   - G6: A version that a list hides comes of age without a download.
+//
+// # Large clusters
+//
+// TestSeedsConvergeCheaplyAfterAMassJoin grows a cluster with every feature in use from 5 to 25
+// nodes, and bounds the convergence time and each node's messages, view builds and connections.
+// TestLargeClusterConvergesAndIdlesCheaply does the same for 250 nodes. Both print the figures with -v.
 package sim

@@ -134,6 +134,9 @@ func (j *journal) holders(t target.Target) holders {
 
 // beginEpoch records the current state as a new epoch with the given weight (see epoch.weight).
 func (j *journal) beginEpoch(weight int) {
+	if j.w.unchecked {
+		return
+	}
 	e := j.w.snapshot()
 	e.weight = weight
 	nodes, gateways := j.w.nodes(""), j.w.gateways()

@@ -66,6 +66,9 @@ type World struct {
 	// configure, if set, modifies the settings of each process before it starts.
 	configure func(*process, *daemon.Options, *daemon.Machine)
 
+	// unchecked stops the journal from recording epochs, whose size is quadratic in the members.
+	unchecked bool
+
 	modes     map[string]ring.FetchMode // by region; set before the first process starts
 	operator  *membertest.Transport     // endpoint for admin commands; see openOperatorPort
 	machines  map[string]*machine
