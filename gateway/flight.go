@@ -63,7 +63,7 @@ func (fs *flights) do(ctx context.Context, req cache.Request, load loadFunc) (*e
 		// Watching ctx is costly, and a cache hit never waits for cancellation.
 		stop := func() bool { return true }
 		watched := &watchedContext{Context: flightCtx, watch: func() { stop = context.AfterFunc(ctx, func() { fs.leave(key, f) }) }}
-		f.entry, f.origin, f.err = load(watched, req)
+		f.entry, f.origin, f.err = load(watched, req) //nolint:contextcheck // it derives from ctx through flightCtx
 		watched.once.Do(func() {})
 		stop()
 		fs.end(key, f)

@@ -26,8 +26,12 @@ func TestZipFromMemoryIsServedLikeAStoredOne(t *testing.T) {
 		g := newGateway(t, gateway.Config{Cache: f, ZipMemory: 1 << 20, Downloaded: func(module.Version, string, time.Time) { downloads.Add(1) }})
 		defer g.Close()
 		requests := [][]string{
-			{http.MethodHead}, {http.MethodGet, "Range", "bytes=400001-400004"}, {http.MethodGet, "If-None-Match", digest(string(data))},
-			{http.MethodGet}, {http.MethodGet}, {http.MethodGet},
+			{http.MethodHead},
+			{http.MethodGet, "Range", "bytes=400001-400004"},
+			{http.MethodGet, "If-None-Match", digest(string(data))},
+			{http.MethodGet},
+			{http.MethodGet},
+			{http.MethodGet},
 		}
 		var stored []*response
 		for _, r := range requests {

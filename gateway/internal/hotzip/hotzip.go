@@ -81,7 +81,7 @@ func New(cfg Config) (*Cache, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer probe.Close()
+	defer func() { _ = probe.Close() }()
 	if err := sysfile.Seal(probe); err != nil {
 		return nil, err
 	}
