@@ -257,5 +257,5 @@
 //
 // TestSeedsConvergeCheaplyAfterAMassJoin grows a cluster with every feature in use from 5 to 25
 // nodes, and bounds the convergence time and each node's messages, view builds and connections.
-// TestLargeClusterConvergesAndIdlesCheaply does the same for 250 nodes. Both print the figures with -v.
+// TestLargeClusterConvergesAndIdlesCheaply does the same for 75, or -nodes. Both print figures with -v.
 package sim

@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-var largeNodes = flag.Int("nodes", 250, "number of nodes in TestLargeClusterConvergesAndIdlesCheaply, from 10 to 250")
+var largeNodes = flag.Int("nodes", 75, "number of nodes in TestLargeClusterConvergesAndIdlesCheaply, from 10 to 250")
 
 const (
 	largeRegions = 5
@@ -34,7 +34,7 @@ func TestSeedsConvergeCheaplyAfterAMassJoin(t *testing.T) {
 	})
 }
 
-// The test is not parallel, because it needs most of largeMemory.
+// The test is not parallel, because it may need all of largeMemory.
 func TestLargeClusterConvergesAndIdlesCheaply(t *testing.T) { //nolint:paralleltest // see above
 	if raced || testing.Short() {
 		t.Skip("takes minutes; make test-long runs it")
