@@ -62,7 +62,8 @@ type Keeper struct {
 
 	cfg      Config
 	started  time.Time
-	joinedBy time.Time // until then, a poll of no nodes says nothing about the cluster
+	joinedBy time.Time   // until then, a poll of no nodes says nothing about the cluster
+	metNodes atomic.Bool // another node has been seen, so status requests need not list the members
 	failures prometheus.Counter
 	fetching atomic.Bool
 	failed   atomic.Bool // the last fetch failed, or the node is reluctant
@@ -136,7 +137,12 @@ func (k *Keeper) Notice(context.Context, string) error {
 
 // joining reports whether there may be nodes that this one does not know.
 func (k *Keeper) joining() bool {
-	return time.Now().Before(k.joinedBy) && len(k.cfg.Members()) == 0 || k.cfg.JoinError != nil && k.cfg.JoinError() != nil
+	alone := time.Now().Before(k.joinedBy) && !k.metNodes.Load()
+	if alone && len(k.cfg.Members()) > 0 {
+		k.metNodes.Store(true)
+		alone = false
+	}
+	return alone || k.cfg.JoinError != nil && k.cfg.JoinError() != nil
 }
 
 // mayExistElsewhere reports whether this node lacks a snapshot, and a known node has not said the same.
