@@ -2,6 +2,7 @@ package modcache
 
 import (
 	"archive/zip"
+	"bufio"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -16,11 +17,11 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/klauspost/compress/flate"
 	"golang.org/x/mod/module"
 	modzip "golang.org/x/mod/zip"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/inflate"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/verify"
@@ -182,25 +183,33 @@ func (e *entry) write(name string, buf []byte) (err error) {
 	return err
 }
 
-const bufferSize = 128 << 10
+const bufferSize = 64 << 10
 
 var (
 	buffers   = sync.Pool{New: func() any { return new([bufferSize]byte) }}
-	inflaters = sync.Pool{New: func() any { return new(inflater) }}
+	inflaters = sync.Pool{New: func() any {
+		in := bufio.NewReaderSize(nil, bufferSize)
+		return &inflater{Reader: flate.NewReader(in), in: in}
+	}}
 )
 
-// inflater is a decompressor from the pool.
-type inflater struct{ inflate.Reader }
+// inflater is a reusable decompressor that is faster than the standard library's.
+type inflater struct {
+	io.Reader
+
+	in *bufio.Reader
+}
 
 func newInflater(compressed io.Reader) io.ReadCloser {
 	i := inflaters.Get().(*inflater) //nolint:errcheck // the pool has nothing else
-	i.Reset(compressed)
+	i.in.Reset(compressed)
+	_ = i.Reader.(flate.Resetter).Reset(i.in, nil) //nolint:errcheck // NewReader guarantees the interface
 	return i
 }
 
 // Close returns the inflater to its pool. It must be called once.
 func (i *inflater) Close() error {
-	i.Reset(nil)
+	i.in.Reset(nil)
 	inflaters.Put(i)
 	return nil
 }
