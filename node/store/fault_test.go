@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -352,6 +353,31 @@ func TestOpenOfAnUnindexedNameFailsFastOnAHungDisk(t *testing.T) {
 		if took, err := timeOpen("example.com/new/@v/v1.0.0.zip"); took != 0 || !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("after recovery: %v after %v", err, took)
 		}
+	})
+}
+
+// Inspecting a large zip that was copied into the data directory can take seconds on a healthy disk.
+func TestSlowAdoptionFailsNoOpen(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const name = "copied.zip"
+		d := newFaultyDisk(t)
+		defer d.Close()
+		time.Sleep(time.Second) // let the initial index rebuild finish
+		data := content(name, 1000)
+		if err := os.WriteFile(file(d.Disk, name), []byte(data), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		d.inject("check", func() error { time.Sleep(3 * Patience); return nil })
+		var reader sync.WaitGroup
+		reader.Go(func() {
+			if got, err := read(t, d.Disk, name); err != nil || got != data {
+				t.Errorf("the copied file: %d bytes, error %v", len(got), err)
+			}
+		})
+		defer reader.Wait()
+		time.Sleep(2 * Patience)
+		wantAbsent(t, d.Disk, "example.com/new/@v/v1.0.0.zip")
 	})
 }
 

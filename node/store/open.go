@@ -47,8 +47,8 @@ func (d *Disk) Open(ctx context.Context, name string) (*Object, error) {
 }
 
 // openSlow locks the name and opens a file that is missing or needs verification. If the index is
-// complete and has no entry for the file, a miss is likely, so openSlow waits for the disk only up
-// to the Patience timeout.
+// complete and has no entry for the file, a miss is likely, so openSlow waits only up to the Patience
+// timeout to learn whether the file exists. Inspecting a large one may take longer on a healthy disk.
 func (d *Disk) openSlow(ctx context.Context, name, path string) (*Object, error) {
 	_, err := d.record(name)
 	likelyMiss := errors.Is(err, fs.ErrNotExist) && d.complete()
@@ -56,17 +56,14 @@ func (d *Disk) openSlow(ctx context.Context, name, path string) (*Object, error)
 	if err != nil {
 		return nil, err
 	}
-	open := func() (*Object, error) {
-		defer release()
-		if o := d.openChecked(name, path); o != nil {
-			return o, nil
-		}
-		return d.openUnchecked(ctx, name, path)
+	defer release()
+	if o := d.openChecked(name, path); o != nil {
+		return o, nil
 	}
 	if likelyMiss {
-		return d.openWithTimeout(ctx, name, open)
+		return d.openUnchecked(ctx, name, path, d.openFileWithTimeout)
 	}
-	return open()
+	return d.openUnchecked(ctx, name, path, d.openFile)
 }
 
 // lockForOpen locks name. It fails if the disk is dead. If likelyMiss is set, it also fails while
@@ -91,22 +88,28 @@ func (d *Disk) lockForOpen(ctx context.Context, name string, likelyMiss bool) (r
 // Patience is the timeout for disk operations whose callers have a fallback.
 const Patience = time.Second
 
-// openWithTimeout calls open. If that exceeds the Patience timeout, the error wraps ErrDead.
-func (d *Disk) openWithTimeout(ctx context.Context, name string, open func() (*Object, error)) (*Object, error) {
-	o, err := work.Within(Patience, func() (o *Object, err error) {
-		defer work.Recover(ctx, d.logger, "opening "+name, &err, "key", name)
-		return open()
-	}, func(o *Object, err error) {
+// openFile opens an object's file. If the disk has failed, the error wraps ErrDead.
+func (d *Disk) openFile(path string) (*os.File, error) {
+	if err := d.step("open"); err != nil {
+		return nil, d.checkReadError(err)
+	}
+	f, err := sysfile.Open(path)
+	return f, d.checkReadError(err)
+}
+
+// openFileWithTimeout is like openFile, but also fails with ErrDead after the Patience timeout.
+func (d *Disk) openFileWithTimeout(path string) (*os.File, error) {
+	f, err := work.Within(Patience, func() (*os.File, error) { return d.openFile(path) }, func(f *os.File, err error) {
 		d.health.overdue.Add(-1)
 		if err == nil {
-			o.File.Close()
+			f.Close() //nolint:errcheck // read-only file
 		}
 	})
 	if errors.Is(err, work.ErrTimeout) {
 		d.health.overdue.Add(1)
 		return nil, errSlowDisk
 	}
-	return o, err
+	return f, err
 }
 
 // progressInterval is how often Open reports progress while it waits for a commit. It must be much
@@ -164,19 +167,16 @@ func (smallReader) Close() error { return nil }
 
 // openUnchecked opens a file and verifies it against its index entry or, if it has none, inspects
 // and indexes it. The caller must have locked the name.
-func (d *Disk) openUnchecked(ctx context.Context, name, path string) (*Object, error) {
+func (d *Disk) openUnchecked(ctx context.Context, name, path string, open func(path string) (*os.File, error)) (*Object, error) {
 	if d.purged(name) { // an index rebuild can find purged files
 		return nil, errors.Join(notExist(name), d.removePurged(name))
 	}
-	if err := d.step("open"); err != nil {
-		return nil, d.checkReadError(err)
-	}
-	f, err := sysfile.Open(path)
+	f, err := open(path)
 	if isMissing(err) {
 		return nil, d.dropEntry(name)
 	}
 	if err != nil {
-		return nil, d.checkReadError(err)
+		return nil, err
 	}
 	r, err := d.verifyOrAdopt(ctx, name, f)
 	if err == nil {

@@ -87,7 +87,7 @@ func (d *Disk) adoptOne(ctx context.Context, name string) bool {
 		return false
 	}
 	defer release()
-	o, err := d.openUnchecked(ctx, name, path)
+	o, err := d.openUnchecked(ctx, name, path, d.openFile)
 	if err == nil {
 		o.File.Close()
 	} else if !errors.Is(err, fs.ErrNotExist) && ctx.Err() == nil {
