@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/sysmem"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -19,7 +20,6 @@ var largeNodes = flag.Int("nodes", 75, "number of nodes in TestLargeClusterConve
 
 const (
 	largeRegions = 5
-	largeMemory  = 11 << 30         // bytes
 	settleTime   = 15 * time.Second // after convergence, for the exchanges that a join causes
 )
 
@@ -34,12 +34,14 @@ func TestSeedsConvergeCheaplyAfterAMassJoin(t *testing.T) {
 	})
 }
 
-// The test is not parallel, because it may need all of largeMemory.
+// The test is not parallel, because it may need most of the machine's memory.
 func TestLargeClusterConvergesAndIdlesCheaply(t *testing.T) { //nolint:paralleltest // see above
 	if raced || testing.Short() {
 		t.Skip("takes minutes; make test-long runs it")
 	}
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(largeMemory))
+	if total := sysmem.Total(os.DirFS("/")); total > 0 {
+		defer debug.SetMemoryLimit(debug.SetMemoryLimit(total / 4 * 3))
+	}
 	synctest.Test(t, func(t *testing.T) { runMassJoin(t, *first, *largeNodes) })
 }
 
@@ -80,6 +82,7 @@ func runMassJoin(t *testing.T, seed uint64, nodes int) {
 	atMost("seconds for one join", took.Seconds(), 10)
 	atMost("view builds in one join", single[viewBuilds].count, 4)
 	atMost("messages with download records in one join", single["RecordUsage"].count, 6*n)
+	atMost("messages about vulnerabilities in one join", single["GetVulnDB"].count, 25)
 	atMost("gRPC messages in one join", single.messages().count, 12*n)
 
 	time.Sleep(time.Minute)

@@ -127,11 +127,20 @@ func (k *Keeper) Absent() bool {
 // Disabled reports whether the node has --vulndb off.
 func (k *Keeper) Disabled() bool { return k.cfg.Disabled }
 
-// Notice makes the node catch up with one that is new or has returned, possibly with other sources.
-func (k *Keeper) Notice(context.Context, string) error {
-	if k.used.Load() {
-		k.wake.Notify()
+// Notice makes the node catch up with one that is new or has returned. It starts a round, which polls
+// all nodes, unless that node has the same sources and no newer snapshot, and no work is pending.
+func (k *Keeper) Notice(ctx context.Context, id string) error {
+	if !k.used.Load() {
+		return nil
 	}
+	if own := k.baseline(); own != nil && !k.cfg.Feed.Pending(own, vulnfeed.Plan{Complete: true}) {
+		p := k.cfg.poll(ctx, []string{id}, &ringmodv1.GetVulnDBRequest{Version: versionOf(own), Used: true}, nil)[0]
+		newer := hasSnapshot(p) && k.accepts(metaOf(p.Value.GetVersion()))
+		if p.Err == nil && !newer && slices.Equal(p.Value.GetSources(), k.cfg.Feed.Keys()) {
+			return nil
+		}
+	}
+	k.wake.Notify()
 	return nil
 }
 
