@@ -19,6 +19,8 @@ const (
 	syncMaxInterval    = time.Minute // backoff limit while the member keeps reporting the same digest
 	syncTimeout        = 5 * time.Second
 	maxConcurrentSyncs = 8
+	// maxSyncsPerDigest limits concurrent fetches of the same table. The second covers a frozen member.
+	maxSyncsPerDigest = 2
 )
 
 // Table is the member table that a Syncer updates. *Membership and *Follower implement it.
@@ -44,6 +46,7 @@ type Syncer struct {
 
 type syncPeer struct {
 	digest  uint64
+	seq     uint64
 	wanted  bool // a fetch is pending
 	busy    bool // a fetch is in progress
 	fetches int  // fetches since digest last changed; determines the backoff
@@ -75,6 +78,7 @@ func (s *Syncer) Observe(id string, digest, seq uint64) {
 	if o.digest != digest {
 		*o = syncPeer{digest: digest, busy: o.busy, due: o.due}
 	}
+	o.seq = seq
 	if !o.wanted {
 		o.wanted = true
 		s.wake.Notify()
@@ -111,19 +115,26 @@ func (s *Syncer) Run(ctx context.Context) error {
 func (s *Syncer) next() (ids []string, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	own, wait := s.table.View().Digest(), syncMaxInterval
+	own, wait := s.table.View(), syncMaxInterval
+	fetching := make(map[uint64]int) // by digest
+	for _, o := range s.peers {
+		if o.busy {
+			fetching[o.digest]++
+		}
+	}
 	for id, o := range s.peers {
 		remaining := time.Until(o.due)
 		switch {
 		case o.busy:
-		case o.wanted && o.digest == own:
+		case o.wanted && (o.digest == own.Digest() || o.seq < own.Seq()): // another fetch or gossip came first
 			o.wanted = false
 		case !o.wanted && remaining <= -syncMaxInterval:
 			delete(s.peers, id)
 		case o.wanted && remaining > 0:
 			wait = min(wait, remaining)
-		case o.wanted && s.busy < maxConcurrentSyncs:
+		case o.wanted && s.busy < maxConcurrentSyncs && fetching[o.digest] < maxSyncsPerDigest:
 			s.busy++
+			fetching[o.digest]++
 			o.busy, o.wanted = true, false
 			o.due = time.Now().Add(work.Backoff{Min: 2 * syncMinInterval, Max: syncMaxInterval}.Delay(o.fetches))
 			o.fetches++
@@ -150,5 +161,17 @@ func (s *Syncer) fetch(ctx context.Context, id string) {
 		if _, ok := s.limit.allow(err.Error()); ok {
 			s.log.WarnContext(ctx, msgRejectedTable, "member", id, "err", err)
 		}
+		return
+	}
+	s.cancelFetches(resp.GetView().GetViewDigest())
+}
+
+// cancelFetches drops the pending fetches of a table that has been merged. The local view may not show
+// the merge yet, because it is rebuilt at a limited rate.
+func (s *Syncer) cancelFetches(digest uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, o := range s.peers {
+		o.wanted = o.wanted && o.digest != digest
 	}
 }

@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -123,6 +124,33 @@ func TestSyncerFetchesAViewOnlyIfItDiffersFromTheLocalOneAndIsNotOlder(t *testin
 			})
 		})
 	}
+}
+
+// acceptingTable is a Table that accepts all merges, but whose view is not rebuilt.
+type acceptingTable struct{ *staticTable }
+
+func (acceptingTable) Merge(*ringmodv1.View) error { return nil }
+
+func TestSyncerFetchesATableThatManyMembersReportOnlyTwice(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		members := map[string]*fakeViewConn{}
+		for i := range 20 {
+			members[fmt.Sprint("m", i)] = &fakeViewConn{t: t, latency: time.Second, view: &ringmodv1.View{ViewDigest: 1}}
+		}
+		s := startSyncer(t, acceptingTable{newStaticTable(t)}, func(id string) (grpc.ClientConnInterface, error) { return members[id], nil })
+		for id := range members {
+			s.Observe(id, 1, 11)
+		}
+		time.Sleep(time.Minute)
+		fetches := 0
+		for _, m := range members {
+			fetches += m.count()
+		}
+		if fetches != 2 {
+			t.Errorf("fetched the table %d times, want 2", fetches)
+		}
+	})
 }
 
 // No matter how often Observe is called, there is at most one fetch per member at a time, and the
