@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"maps"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -46,10 +48,32 @@ func TestRegionsKeepServingDuringANetworkPartition(t *testing.T) {
 	w.checkPartition(t, warm)
 }
 
+// awaitStartupExchanges waits until the nodes have compared their version ages, which each pair does
+// once, about ten seconds after starting. A node writes its file when it begins.
+func (w regionTest) awaitStartupExchanges(t *testing.T) {
+	t.Helper()
+	w.Cluster.Eventually(time.Minute, "the nodes to collect ages", func(p *harness.Process) error {
+		if p.GRPC == "" {
+			return nil
+		}
+		_, err := os.Stat(filepath.Join(w.Cluster.DataDir(p.Name), "ages"))
+		return err
+	})
+	var sent int64
+	var since time.Time
+	systest.EventuallyWithin(t, time.Minute, "two seconds with little traffic between regions", func() bool {
+		if now := w.crossRegionBytes(); since.IsZero() || now-sent > 8<<10 {
+			sent, since = now, time.Now()
+		}
+		return time.Since(since) > 2*time.Second
+	})
+}
+
 // checkWarmReads checks that objects cached in every region are served without cross-region
 // transfers or upstream requests.
 func (w regionTest) checkWarmReads(t *testing.T, objects systest.Objects) {
 	t.Helper()
+	w.awaitStartupExchanges(t)
 	for i, gateway := range w.Gateways {
 		before := w.crossRegionBytes()
 		systest.ReadAll(t, gateway, objects)
