@@ -25,6 +25,9 @@ const writeChunk = 64 << 10
 // sendfileChunk is the number of bytes per sendfile call. It is large to amortize the overhead.
 const sendfileChunk = 4 << 20
 
+// sendfileInterval is the longest time that one sendfile call blocks.
+const sendfileInterval = 2 * time.Second
+
 // exchange holds the state of one request and wraps its ResponseWriter. It counts bytes, extends
 // the write deadline as they are sent, and passes files through so that net/http can use sendfile.
 type exchange struct {
@@ -125,20 +128,46 @@ func (x *exchange) ReadFrom(src io.Reader) (n int64, err error) {
 	if !limited {
 		outer = &io.LimitedReader{R: src, N: math.MaxInt64}
 	}
-	chunk, resumable := int64(writeChunk), x.usesSendfile(outer.R)
-	if resumable {
-		chunk = sendfileChunk
+	if x.usesSendfile(outer.R) {
+		m, err := x.sendfile(dst, outer)
+		return n + m, err
 	}
 	for {
-		part := &io.LimitedReader{R: outer.R, N: min(chunk, outer.N)}
-		want := part.N
 		x.extendDeadline(time.Now())
-		m, err := dst.ReadFrom(part)
-		n += m
-		x.bytes += m
-		outer.N -= m
-		isSlow := resumable && m >= writeChunk && errors.Is(err, os.ErrDeadlineExceeded)
-		if !isSlow && (err != nil || m < want) || outer.N == 0 {
+		m, done, err := x.sendPart(dst, outer, writeChunk)
+		if n += m; done || err != nil {
+			return n, err
+		}
+	}
+}
+
+// sendPart copies up to limit bytes, and reports whether it has reached the end of src.
+func (x *exchange) sendPart(dst io.ReaderFrom, src *io.LimitedReader, limit int64) (n int64, done bool, err error) {
+	n, err = dst.ReadFrom(&io.LimitedReader{R: src.R, N: min(limit, src.N)})
+	x.bytes += n
+	src.N -= n
+	return n, src.N == 0 || err == nil && n < limit, err
+}
+
+// sendfile copies a file in large parts. It interrupts a blocked call regularly to measure the progress.
+func (x *exchange) sendfile(dst io.ReaderFrom, src *io.LimitedReader) (n int64, err error) {
+	response := http.NewResponseController(x.ResponseWriter)
+	// A buffered write cannot continue after a deadline, so it must precede the short ones.
+	if err := response.Flush(); err != nil && !errors.Is(err, http.ErrNotSupported) {
+		return 0, err
+	}
+	defer func() {
+		x.deadline = time.Time{}
+		x.extendDeadline(time.Now())
+	}()
+	for progress, progressAt := n, time.Now(); ; {
+		_ = response.SetWriteDeadline(time.Now().Add(sendfileInterval))
+		m, done, err := x.sendPart(dst, src, sendfileChunk)
+		if n += m; n-progress >= writeChunk {
+			progress, progressAt = n, time.Now()
+		}
+		isSlow := errors.Is(err, os.ErrDeadlineExceeded) && time.Since(progressAt) < writeTimeout
+		if done || err != nil && !isSlow {
 			return n, err
 		}
 	}

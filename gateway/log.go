@@ -96,7 +96,7 @@ func levelOf(x *exchange) slog.Level {
 		return slog.LevelDebug
 	case x.status >= http.StatusInternalServerError && x.status != http.StatusServiceUnavailable:
 		return slog.LevelError
-	case x.status == http.StatusServiceUnavailable, x.aborted && !x.clientGone():
+	case x.status == http.StatusServiceUnavailable, x.aborted && !x.abandoned():
 		return slog.LevelWarn
 	default:
 		return slog.LevelInfo
