@@ -30,7 +30,7 @@ const (
 	maxSpools    = 1024             // limit on spool files in use; idle ones do not count
 	reserveStep  = 4 << 20          // bytes reserved at a time if the size is unknown
 	retention    = 10 * time.Second // how long a complete spool is kept after its last client leaves
-	failurePause = 30 * time.Second // how long spooling is disabled after failing to create a file
+	failurePause = 30 * time.Second // how long spooling is disabled after failing to create or write a file
 
 	maxPassing = 64   // maximum zips streamed directly to a client at a time
 	maxPassed  = 4096 // maximum entries in the map Spools.passed
@@ -339,15 +339,20 @@ func (ss *Spools) create(s *spool, meta *cache.Object) error {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	if err != nil {
-		if time.Now().After(ss.pausedUntil) {
-			ss.log.Warn("cannot create spool file, streaming zips without spooling", "err", err)
-		}
-		ss.pausedUntil = time.Now().Add(failurePause)
+		ss.pause(err)
 		return errSpool
 	}
 	ss.files++
 	s.update(func() { s.file, s.obj = file, meta })
 	return nil
+}
+
+// pause stops new spools for a while after a failure of the temporary directory. ss.mu must be held.
+func (ss *Spools) pause(cause error) {
+	if time.Now().After(ss.pausedUntil) {
+		ss.log.Warn("cannot create spool file, streaming zips without spooling", "err", cause)
+	}
+	ss.pausedUntil = time.Now().Add(failurePause)
 }
 
 // run downloads src into s and finalizes s, or hands the stream directly to the only client.
@@ -405,7 +410,6 @@ func (ss *Spools) fill(ctx context.Context, s *spool, src Source, slow bool) err
 	n, err := io.Copy(dst, obj.Body)
 	switch {
 	case w.err != nil:
-		ss.log.WarnContext(ctx, "failed to write spool file", "key", s.key.name, "err", w.err)
 		return fmt.Errorf("%w: %w", errSpool, w.err)
 	case err != nil:
 		return err
@@ -441,6 +445,9 @@ func (w *writer) Write(p []byte) (n int, err error) {
 	w.s.sums.Add(p[:n])
 	w.ss.mu.Lock()
 	defer w.ss.mu.Unlock()
+	if w.err != nil {
+		w.ss.pause(w.err)
+	}
 	w.s.update(func() { w.s.written += int64(n) })
 	return n, w.err
 }
