@@ -30,7 +30,7 @@ func zipBudget(setting string, total int64) (bytes int64, capped bool, err error
 	}
 	limit, err := store.ParseLimit(setting)
 	if err != nil {
-		return 0, false, settings.Usagef("--zip-memory %q must be a size of at least 1MiB, such as 512MiB, a percentage of the memory, or off", setting)
+		return 0, false, settings.Usagef("--zip-memory %q must be a size of at least 1MiB, such as 512MiB or 2GB, a percentage of the memory, or off", setting)
 	}
 	bytes = limit.Bytes + int64(float64(total)*limit.Percent/100) // one of the two is zero
 	return min(bytes, total/2), bytes > total/2, nil

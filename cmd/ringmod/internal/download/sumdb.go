@@ -23,6 +23,8 @@ import (
 // ErrForkedSumdb means that the checksum database has signed two trees that contradict each other.
 var ErrForkedSumdb = errors.New("SECURITY ERROR: the checksum database contradicts its earlier responses; see 'go help module-auth'")
 
+var errConflict = fmt.Errorf("%w with a single hash: the lines for this version conflict", ErrNoSum)
+
 // expectedSum returns the hash that the go command would require of a file, which is named as in
 // go.sum. Its sources are go.sum and then the checksum database. The error matches ErrNoSum.
 //
@@ -33,8 +35,9 @@ func (d *Downloader) expectedSum(file module.Version) (sum, error) {
 	switch {
 	case listed.hash != "":
 		return listed, nil
-	case ok, // the hashes conflict
-		mode == "vendor",
+	case ok:
+		return sum{}, errConflict
+	case mode == "vendor",
 		mode == "readonly" && !d.Env.inWorkspace() && strings.HasSuffix(file.Version, "/go.mod"),
 		file.Path == modlist.ToolchainPath: // no setting exempts it from the checksum database
 		return sum{}, ErrNoSum
