@@ -22,8 +22,8 @@ func (g *Gateway) openHotZips() *hotzip.Cache {
 	}
 	zips, err := hotzip.New(hotzip.Config{
 		Limit: g.cfg.ZipMemory, MaxFiles: cmp.Or(g.cfg.ZipFiles, defaultZipFiles), Logger: g.log,
-		Open: func(ctx context.Context, t target.Target) (*cache.Object, error) {
-			return g.get(ctx, cache.Request{Target: t, Mode: cache.OnlyIfCached, Whole: true})
+		Open: func(ctx context.Context, t target.Target, mode cache.Mode) (*cache.Object, error) {
+			return g.get(ctx, cache.Request{Target: t, Mode: mode, Whole: true})
 		},
 	})
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {

@@ -3,7 +3,12 @@ package gateway_test
 import (
 	"bytes"
 	"context"
+	"io"
+	"log/slog"
+	"net"
 	"net/http"
+	"net/http/httptest"
+	"os"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -76,5 +81,91 @@ func TestZipIsNotLoadedWhileItIsBeingFetched(t *testing.T) {
 		if synctest.Wait(); len(f.requests()) != clients {
 			t.Errorf("got %d requests to the cache, want %d", len(f.requests()), clients)
 		}
+	})
+}
+
+func TestZipInMemoryIsFetchedAgainIfNoNodeHasIt(t *testing.T) {
+	t.Parallel()
+	const name = "example.com/m/@v/v1.0.0.zip"
+	for upstream, wantMemory := range map[string]bool{"same": true, "changed": false, "gone": true} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeCache(t)
+			data := make([]byte, 500_000)
+			g := gatewayWithHotZip(t, f, name, data, nil)
+			var fills atomic.Int64
+			f.on(name, func(_ context.Context, req cache.Request) (*cache.Object, error) {
+				if req.Mode == cache.OnlyIfCached {
+					return nil, &cache.Error{Reason: cache.NotCached}
+				}
+				fills.Add(1)
+				switch upstream {
+				case "gone":
+					return nil, &cache.Error{Reason: cache.Gone}
+				case "changed":
+					return &cache.Object{Size: -1, Body: &fill{parts: [][]byte{data, {1}}}}, nil
+				}
+				return &cache.Object{Size: -1, Body: &fill{parts: [][]byte{data}}}, nil
+			})
+			time.Sleep(time.Minute)
+			do(g, http.MethodGet, "/"+name)
+			if synctest.Wait(); fills.Load() != 1 {
+				t.Errorf("%s: %d fetches, want 1", upstream, fills.Load())
+			}
+			if got := do(g, http.MethodGet, "/"+name).Header.Get("Cache-Status") == "ringmod; hit; detail=memory"; got != wantMemory {
+				t.Errorf("%s: served from memory: %t, want %t", upstream, got, wantMemory)
+			}
+		})
+	}
+}
+
+func gatewayWithHotZip(t *testing.T, f *fakeCache, name string, data []byte, log *slog.Logger) *gateway.Gateway {
+	t.Helper()
+	f.serve(name, data, cache.Object{})
+	g := newGateway(t, gateway.Config{Cache: f, ZipMemory: 1 << 20, Logger: log})
+	t.Cleanup(func() { g.Close() })
+	for range 3 {
+		do(g, http.MethodGet, "/"+name)
+	}
+	synctest.Wait()
+	return g
+}
+
+// stalledSocket is a response to a client that reads nothing. Like a socket, it blocks before its buffer
+// is full, and so accepts more data in the next call.
+type stalledSocket struct {
+	*httptest.ResponseRecorder
+
+	deadline time.Time
+	room     int64
+}
+
+func (s *stalledSocket) SetWriteDeadline(deadline time.Time) error {
+	s.deadline = deadline
+	return nil
+}
+
+func (s *stalledSocket) ReadFrom(src io.Reader) (int64, error) {
+	n, _ := io.CopyN(io.Discard, src, min(s.room, 100_000))
+	s.room -= n
+	time.Sleep(time.Until(s.deadline))
+	return n, &net.OpError{Op: "readfrom", Err: os.ErrDeadlineExceeded}
+}
+
+func TestStalledSendfileEndsAfterAMinuteWithoutAWarning(t *testing.T) {
+	t.Parallel()
+	const name = "example.com/m/@v/v1.0.0.zip"
+	synctest.Test(t, func(t *testing.T) {
+		var warnings bytes.Buffer
+		g := gatewayWithHotZip(t, newFakeCache(t), name, make([]byte, 500_000), slog.New(slog.NewTextHandler(&warnings, &slog.HandlerOptions{Level: slog.LevelWarn})))
+		start := time.Now()
+		defer func() {
+			if p, took := recover(), time.Since(start); p != http.ErrAbortHandler || took < time.Minute || took > 70*time.Second { //nolint:errorlint // a panic value
+				t.Errorf("the response ended with %v after %v, want an abort after about a minute", p, took)
+			}
+			if warnings.Len() > 0 {
+				t.Errorf("unexpected warning: %s", &warnings)
+			}
+		}()
+		g.ServeHTTP(&stalledSocket{ResponseRecorder: httptest.NewRecorder(), room: 200_000}, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/"+name, nil))
 	})
 }

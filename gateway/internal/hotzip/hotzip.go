@@ -39,8 +39,8 @@ const (
 type Config struct {
 	Limit    int64 // in bytes
 	MaxFiles int
-	// Open returns a complete zip without starting a fill.
-	Open   func(context.Context, target.Target) (*cache.Object, error)
+	// Open returns a complete zip.
+	Open   func(context.Context, target.Target, cache.Mode) (*cache.Object, error)
 	Logger *slog.Logger
 }
 
@@ -344,14 +344,11 @@ func (c *Cache) load(ctx context.Context, e *entry, size int64) {
 	}
 }
 
-// recheck evicts e if its source now has other content, as after a repair. If the source has no
-// copy or fails, the one in memory stays in use.
+// recheck evicts e if its source now has other content, as after a repair. If the source fails, the
+// copy in memory stays in use.
 func (c *Cache) recheck(ctx context.Context, e *entry, z *zip) {
-	changed := false
-	if obj, err := c.cfg.Open(ctx, e.target); err == nil {
-		_ = obj.Body.Close()
-		changed = !obj.Unverified && obj.SHA256 != [32]byte{} && obj.SHA256 != z.meta.SHA256
-	}
+	digest, err := c.currentDigest(ctx, e.target)
+	changed := err == nil && digest != z.meta.SHA256
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e.queued, e.checked = false, time.Now(); changed {

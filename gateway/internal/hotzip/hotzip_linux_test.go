@@ -59,7 +59,7 @@ func zipOf(n int) target.Target {
 
 func content(t target.Target) []byte { return bytes.Repeat([]byte(t.String()), zipSize)[:zipSize] }
 
-func (f *fixture) open(_ context.Context, t target.Target) (*cache.Object, error) {
+func (f *fixture) open(_ context.Context, t target.Target, _ cache.Mode) (*cache.Object, error) {
 	f.sourceMu.Lock()
 	defer f.sourceMu.Unlock()
 	f.opens++

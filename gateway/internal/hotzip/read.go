@@ -24,7 +24,7 @@ var (
 
 // read copies a zip of the given size from its source into a sealed file.
 func (c *Cache) read(ctx context.Context, t target.Target, size int64) (*zip, error) {
-	obj, err := c.cfg.Open(ctx, t)
+	obj, err := c.cfg.Open(ctx, t, cache.OnlyIfCached)
 	if err != nil {
 		return nil, err
 	}
@@ -49,6 +49,29 @@ func (c *Cache) read(ctx context.Context, t target.Target, size int64) (*zip, er
 	}}, nil
 }
 
+// currentDigest returns the digest of a zip at its source. It makes a source that has lost the zip fetch
+// it again, because no client's request would.
+func (c *Cache) currentDigest(ctx context.Context, t target.Target) (digest [sha256.Size]byte, err error) {
+	obj, err := c.cfg.Open(ctx, t, cache.AllowFill)
+	if err != nil {
+		return digest, err
+	}
+	defer obj.Body.Close()
+	switch {
+	case obj.Unverified:
+		return digest, errUnverified
+	case obj.SHA256 != digest:
+		return obj.SHA256, nil
+	}
+	return digestOf(obj.Body) // the header of a fill has no digest
+}
+
+func digestOf(r io.Reader) ([sha256.Size]byte, error) {
+	sum := sha256.New()
+	_, err := verified.Copy(sum, r)
+	return [sha256.Size]byte(sum.Sum(nil)), err
+}
+
 // copySealed writes obj to file and seals it. Only then does it verify the content, so that no
 // change can go unnoticed.
 func copySealed(file *os.File, obj *cache.Object, size int64) error {
@@ -62,12 +85,9 @@ func copySealed(file *os.File, obj *cache.Object, size int64) error {
 	if err != nil {
 		return err
 	}
-	sum := sha256.New()
-	if _, err := verified.Copy(sum, io.NewSectionReader(file, 0, size+1)); err != nil {
-		return err
-	}
-	if [sha256.Size]byte(sum.Sum(nil)) != obj.SHA256 {
+	digest, err := digestOf(io.NewSectionReader(file, 0, size+1))
+	if err == nil && digest != obj.SHA256 {
 		return errDigest
 	}
-	return nil
+	return err
 }
