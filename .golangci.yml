@@ -3,7 +3,7 @@
 # wrapping of every error: those are for review.
 version: "2"
 run:
-  timeout: 10m
+  timeout: 30m
 linters:
   default: none
   enable:

@@ -174,7 +174,7 @@ observe: ## append the checksum database's current tree head to the shipped obse
 
 .PHONY: lint
 lint: $(BIN)/golangci-lint $(BIN)/buf ## check style, import rules, proto files and go.mod
-	$(BIN)/golangci-lint run
+	GOFLAGS="$$(go env GOFLAGS) -pgo=off" $(BIN)/golangci-lint run
 	$(BIN)/buf lint
 	$(BIN)/buf format -d --exit-code
 	go mod tidy -diff
