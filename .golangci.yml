@@ -162,7 +162,9 @@ linters:
             - pkg: github.com/ringmod/ringmod/test
               desc: the product does not import its tests
         member:
-          files: ["!${config-path}/node/member/**.go"]
+          files:
+            - "!${config-path}/node/member/**.go"
+            - "!${config-path}/test/sim/traffic_test.go" # wraps member.Transport, whose methods use memberlist's types
           deny:
             - pkg: github.com/hashicorp/memberlist
               desc: only node/member uses memberlist
