@@ -52,9 +52,12 @@ type generation struct {
 	cancel context.CancelFunc
 }
 
+// renew replaces d.alive if it is canceled.
 func (d *failureDetector) renew() {
-	ctx, cancel := context.WithCancel(context.Background())
-	d.alive.Store(&generation{ctx, cancel})
+	if old := d.alive.Load(); old == nil || old.Err() != nil {
+		ctx, cancel := context.WithCancel(context.Background())
+		d.alive.CompareAndSwap(old, &generation{ctx, cancel})
+	}
 }
 
 func (p *peer) startDetector() {

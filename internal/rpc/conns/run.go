@@ -161,9 +161,10 @@ func (p *peer) checkHealth(ctx context.Context, timeout time.Duration) error {
 	if err == nil && r.GetStatus() != health.HealthCheckResponse_SERVING {
 		err = fmt.Errorf("health check returned %v", r.GetStatus())
 	}
-	result := resultOK
-	if err != nil {
-		result = resultFailed
+	result := resultFailed
+	if err == nil {
+		result = resultOK
+		p.detector.renew() // the peer may have been found frozen a moment ago
 	}
 	p.set.probes.WithLabelValues(result).Inc()
 	return err
