@@ -31,7 +31,7 @@ import (
 type cluster struct {
 	t         *testing.T
 	dir       string
-	modified  time.Time
+	modified  time.Time    // changed only with mu held
 	fetches   atomic.Int64 // attempts
 	transfers atomic.Int64 // messages with snapshot data
 	down      sync.Map     // the IDs of the nodes that members consider down
@@ -148,6 +148,8 @@ func (c *cluster) node(id string, changes ...func(*vulnsync.Config)) *vulnsync.K
 	cfg := vulnsync.Config{Cluster: c.seenFrom(id), Self: id, File: filepath.Join(c.dir, id)}
 	cfg.Feed = fetcher(func() (*vulndb.Snapshot, error) {
 		c.fetches.Add(1)
+		c.mu.Lock()
+		defer c.mu.Unlock()
 		return c.snapshot(c.modified).WithChecked(time.Now()), nil
 	})
 	for _, change := range changes {
