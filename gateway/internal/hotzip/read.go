@@ -75,6 +75,7 @@ func digestOf(r io.Reader) ([sha256.Size]byte, error) {
 // copySealed writes obj to file and seals it. Only then does it verify the content, so that no
 // change can go unnoticed.
 func copySealed(file *os.File, obj *cache.Object, size int64) error {
+	sysfile.UseHugePages(file, size)
 	n, err := verified.Copy(file, io.LimitReader(obj.Body, size+1))
 	if err == nil && n != size {
 		err = cache.ErrLength
