@@ -31,7 +31,7 @@
 //	regions    a cold download with a second region           see twoRegions in regions.go
 //
 // The fleet and overflow rows print their method. Like the zip row, they first apply load until the
-// zip memory stops growing.
+// zip memory stops growing. With -cgroup, the overflow row runs each server under a real memory limit.
 //
 // All but goproxy and overflow use a local upstream that delays each response and by default sends
 // it at 25 MB/s. It serves a copy of the responses of the proxy in `go env GOPROXY`, stored on
@@ -85,19 +85,21 @@ var errSkipped = errors.New("skipped")
 
 // options holds the command-line flags. Their defaults are in the parse function.
 type options struct {
-	rows     []string
-	runs     int
-	time     time.Duration
-	workload workload
-	ringmod  string
-	baseline string
-	logLevel string
-	mirror   string
-	profile  string
-	check    bool
-	only     *regexp.Regexp
-	results  string
-	render   bool
+	rows      []string
+	runs      int
+	time      time.Duration
+	workload  workload
+	ringmod   string
+	baseline  string
+	cgroup    string
+	container container
+	logLevel  string
+	mirror    string
+	profile   string
+	check     bool
+	only      *regexp.Regexp
+	results   string
+	render    bool
 }
 
 // bench holds the state that all rows (groups of measurements) share.
@@ -156,6 +158,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	fs.DurationVar(&o.time, "time", 3*time.Second, "length of a run in the rows warm, zip, cluster, fleet and overflow")
 	fs.StringVar(&o.ringmod, "ringmod", "", "path of the ringmod program (default: build ./cmd/ringmod)")
 	fs.StringVar(&o.baseline, "baseline", "", "ringmod binary that the overflow row compares with (default: -ringmod with --zip-memory off)")
+	fs.StringVar(&o.cgroup, "cgroup", "", "`directory` of a memory cgroup, in which the overflow row creates one for each server")
+	mebibytes := fs.Uint("container", 256, "memory limit of the server in the overflow row, in `MiB`")
 	fs.StringVar(&o.logLevel, "log-level", "warn", "ringmod's log level; warn is without access lines, as nginx runs here")
 	fs.StringVar(&o.profile, "profile", "", "file for a CPU profile of the rows cluster, fleet and projects, for cmd/ringmod/default.pgo; it slows ringmod down")
 	fs.StringVar(&o.mirror, "mirror", defaultMirror(), "folder that keeps real modules for the rows that are about them")
@@ -170,6 +174,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	if err := fs.Parse(args); err != nil {
 		return o, err
 	}
+	o.container = container(*mebibytes) << 20 //nolint:gosec // far below the limit
 	o.rows = strings.Split(*rows, ",")
 	var known bool
 	o.workload, known = findWorkload(*load)

@@ -6,27 +6,34 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"time"
 )
 
-const (
-	overflowLimit   = 256 << 20         // memory of the simulated container, in bytes
-	overflowBudget  = overflowLimit / 8 // the default of --zip-memory in that container
-	overflowZipSize = 2_000_000
-)
+const overflowZipSize = 2_000_000
+
+// container is the memory limit of the server in the overflow row, in bytes.
+type container int64
+
+// budget returns the default of --zip-memory in the container.
+func (c container) budget() int64 { return min(int64(c)/8, 1<<30) }
 
 // overflowRow measures 'ringmod serve' and a separate gateway with ten times more hot zips than fit
 // in their zip memory.
 func overflowRow(ctx context.Context, b *bench) (done []comparison, err error) {
-	ours := side{name: "ringmod", flags: []string{"--zip-memory", fmt.Sprintf("%dMiB", overflowBudget>>20)}}
+	ours, method := side{name: "ringmod"}, "The server runs with default settings in a cgroup"
+	if b.cgroup == "" {
+		ours.flags = []string{"--zip-memory", strconv.FormatInt(b.container.budget(), 10)}
+		method = "Without -cgroup, the page cache is not limited. --zip-memory is set to its default in a container"
+	}
 	base, baseBench := side{name: "zip memory off", flags: []string{"--zip-memory", "off"}}, *b
 	if b.baseline != "" {
 		base, baseBench.ringmod = side{name: "baseline"}, b.baseline
 	}
 	fmt.Fprintf(b.out, "\noverflow: %d clients each read %d MiB of zips in their own order, after a warm-up until %s stops growing.\n"+
-		"No cgroup is used. ringmod runs with %s %s, its default in a container of %d MiB, and the row fails if it exceeds either size.\n"+
+		"%s of %d MiB. The row fails if it exceeds that size or its budget.\n"+
 		"Unreclaimable memory is the peak RSS plus the peak zip memory of the process that clients connect to, including the warm-up.\n",
-		fleetClients, 10*overflowBudget>>20, zipMemoryMetric, ours.flags[0], ours.flags[1], overflowLimit>>20)
+		fleetClients, 10*b.container.budget()>>20, zipMemoryMetric, method, b.container>>20)
 	for _, role := range []string{"serve", "gateway"} {
 		c, err := b.compareOverflow(ctx, role, &baseBench, base, ours)
 		if done = append(done, c); err != nil {
@@ -41,8 +48,8 @@ func (b *bench) compareOverflow(ctx context.Context, role string, baseBench *ben
 	c := comparison{metrics: []metric{
 		{name: role, unit: "GB/s", atLeast: 1},
 		{name: role + ", server CPU", unit: "s/GB"},
-		{name: role + ", peak zip memory", unit: "MiB", ceiling: overflowBudget >> 20},
-		{name: role + ", peak unreclaimable memory", unit: "MiB", ceiling: overflowLimit >> 20},
+		{name: role + ", peak zip memory", unit: "MiB", ceiling: float64(b.container.budget() >> 20)},
+		{name: role + ", peak unreclaimable memory", unit: "MiB", ceiling: float64(b.container >> 20)},
 	}}
 	baseServer, ourServer := &overflowServer{}, &overflowServer{}
 	defer baseServer.stop()
@@ -58,13 +65,14 @@ func (b *bench) compareOverflow(ctx context.Context, role string, baseBench *ben
 	if err != nil {
 		return c, err
 	}
-	return c, ourServer.check()
+	return c, ourServer.check(b.container)
 }
 
 // overflowServer is one side of the overflow row.
 type overflowServer struct {
 	servers serverSet
 	data    string
+	cgroup  string // directory; empty without -cgroup
 	load    zipLoad
 
 	peakZips, peakRSS float64 // of servers[0] since its start, in bytes
@@ -76,19 +84,25 @@ func (s *overflowServer) start(ctx context.Context, b *bench, role string, flags
 	if s.data, err = os.MkdirTemp(b.dir, "overflow-"); err != nil {
 		return err
 	}
+	confined := *b
+	if b.cgroup != "" {
+		if s.cgroup, confined.ringmod, err = confine(b.cgroup, b.dir, b.ringmod, int64(b.container)); err != nil {
+			return err
+		}
+	}
 	var p *process
 	if role == "serve" {
-		p, err = b.startRingmod(ctx, serveConfig{dataDir: s.data, sumdb: "off", offline: true, flags: flags})
+		p, err = confined.startRingmod(ctx, serveConfig{dataDir: s.data, sumdb: "off", offline: true, flags: flags})
 	} else if p, err = b.startMember(ctx, "node", "--offline", "--sumdb", "off", "--grpc-addr", anyPort, "--data-dir", s.data); err == nil {
 		s.servers = serverSet{p}
-		p, err = b.startGateway(ctx, p, flags...)
+		p, err = confined.startGateway(ctx, p, flags...)
 	}
 	if err != nil {
 		return err
 	}
 	s.servers = append(serverSet{p}, s.servers...)
 	objects := filepath.Join(s.data, "objects")
-	zips, err := generateZips(objects, 10*overflowBudget/overflowZipSize+1, overflowZipSize)
+	zips, err := generateZips(objects, int(10*b.container.budget()/overflowZipSize+1), overflowZipSize)
 	if err != nil {
 		return err
 	}
@@ -101,6 +115,9 @@ func (s *overflowServer) start(ctx context.Context, b *bench, role string, flags
 func (s *overflowServer) stop() {
 	s.servers.stop()
 	os.RemoveAll(s.data)
+	if s.cgroup != "" {
+		os.Remove(s.cgroup)
+	}
 }
 
 // run applies the load for d and returns the values of compareOverflow's metrics.
@@ -137,13 +154,14 @@ func (s *overflowServer) watch(f func() error) error {
 }
 
 // check returns an error if the server exceeded a limit, or never came close to its budget.
-func (s *overflowServer) check() error {
+func (s *overflowServer) check(c container) error {
+	budget := float64(c.budget())
 	switch {
-	case s.peakZips > overflowBudget:
-		return fmt.Errorf("the zip memory reached %.0f bytes, but the budget is %d", s.peakZips, overflowBudget)
-	case s.peakZips+s.peakRSS > overflowLimit:
-		return fmt.Errorf("the server used %.0f bytes, but the container has %d", s.peakZips+s.peakRSS, overflowLimit)
-	case s.peakZips < overflowBudget/2:
+	case s.peakZips > budget:
+		return fmt.Errorf("the zip memory reached %.0f bytes, but the budget is %.0f", s.peakZips, budget)
+	case s.peakZips+s.peakRSS > float64(c):
+		return fmt.Errorf("the server used %.0f bytes, but the container has %d", s.peakZips+s.peakRSS, c)
+	case s.peakZips < budget/2:
 		return fmt.Errorf("the zip memory reached only %.0f bytes, so the budget was not tested", s.peakZips)
 	}
 	return nil

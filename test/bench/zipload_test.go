@@ -62,11 +62,12 @@ func TestWarmUpContinuesUntilTheZipMemoryStopsGrowing(t *testing.T) {
 
 func TestOverflowFailsIfALimitIsExceededOrTheBudgetIsUnused(t *testing.T) {
 	t.Parallel()
+	const limit, budget = 256 << 20, 32 << 20
 	for _, tt := range []struct {
 		zips, rss float64
 		ok        bool
-	}{{overflowBudget, 1, true}, {overflowBudget + 1, 1, false}, {overflowBudget, overflowLimit - 1, false}, {0, 1, false}} {
-		if err := (&overflowServer{peakZips: tt.zips, peakRSS: tt.rss}).check(); (err == nil) != tt.ok {
+	}{{budget, 1, true}, {budget + 1, 1, false}, {budget, limit - 1, false}, {0, 1, false}} {
+		if err := (&overflowServer{peakZips: tt.zips, peakRSS: tt.rss}).check(limit); (err == nil) != tt.ok {
 			t.Errorf("%+v: got %v", tt, err)
 		}
 	}
