@@ -222,6 +222,30 @@ func TestRequestingNodePicksTheNextBestVersionIfTheLatestIsPurged(t *testing.T) 
 	})
 }
 
+// The purge has reached the coordinators of @latest and of the version, but not that of the list.
+func TestLatestSkipsAVersionWhosePurgeHasReachedOnlySomeNodes(t *testing.T) {
+	t.Parallel()
+	const latest = "example.com/m/@latest"
+	files := map[string]string{latest: infoOf("v1.1.0"), listName: "v1.0.0\nv1.1.0\n", dir + "v1.0.0.info": info}
+	synctest.Test(t, func(t *testing.T) {
+		p := fakePurges{Set: purge.NewSet()}
+		p.writeTombstone(t, "v1.1.0", false)
+		ahead, _ := newNode(t, node.Config{Upstream: newScripted(files), Purges: p})
+		behind, _ := newNode(t, node.Config{Upstream: newScripted(files)})
+		peers := newPeers(t, "far1")
+		peers.coordinate = func(ctx context.Context, _ string, req cache.Request) (*cache.Object, error) {
+			if req.Target.Kind == target.List {
+				return behind.Get(ctx, req)
+			}
+			return ahead.Get(ctx, req)
+		}
+		n, _ := newNode(t, node.Config{Upstream: newScripted(files), Peers: peers})
+		if got, err := getBody(t, n, latest, cache.AllowFill); err != nil || got != info {
+			t.Errorf("got %q, %v, want v1.0.0", got, err)
+		}
+	})
+}
+
 func TestPurgeDuringAFillFailsWaitingRequestsAndDiscardsTheObject(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -30,18 +30,25 @@ func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause err
 	if err != nil {
 		return response{}, cause
 	}
-	f := d.factsOf(ctx, req.Target.Path, a.Body)
-	if req.Target, err = resolve.Info.Target(f.path, f.module(ctx, req.Mode, true).Latest()); err != nil || req.Target.Kind != target.Info {
-		return response{}, cause
-	}
+	m := d.factsOf(ctx, req.Target.Path, a.Body).module(ctx, req.Mode, true)
+	purgedHere, purgedElsewhere := m.Excluded, map[string]bool{} // a purge may not have reached this node yet
+	m.Excluded = func(version string) bool { return purgedElsewhere[version] || purgedHere(version) }
 	req.Whole = true
-	info, err := d.Object(ctx, req)
-	if err != nil {
-		return response{}, err
+	for {
+		version := m.Latest()
+		if req.Target, err = resolve.Info.Target(m.Path, version); err != nil || req.Target.Kind != target.Info || purgedElsewhere[version] {
+			return response{}, cause
+		}
+		info, err := d.Object(ctx, req)
+		if err == nil {
+			a.Body, err = info.ReadAll(cache.MaxText)
+			_ = info.Body.Close()
+		}
+		if cache.ReasonOf(err) != cache.Purged {
+			return a, err
+		}
+		purgedElsewhere[version] = true
 	}
-	defer info.Body.Close()
-	a.Body, err = info.ReadAll(cache.MaxText)
-	return a, err
 }
 
 // supersede replaces the version in an @latest response if the go command would select a later one
