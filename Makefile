@@ -143,7 +143,7 @@ test-windows: ## run the Windows builds of platform-dependent tests under Wine
 
 .PHONY: e2e
 e2e: $(BIN)/govulncheck ## test the go command against the real upstream; fails under CI=true if it is unreachable
-	go test -count=1 -pgo=off -timeout 30m -run '^TestReal' ./test/...
+	go test -count=1 -pgo=off -vet=off -timeout 30m -run '^TestReal' ./test/...
 
 # The test logs its seed first. CHAOSSEED=SEED repeats the same faults, but not their timing.
 # Every kind of fault occurs at least once, so a run takes at least two minutes.
@@ -190,7 +190,7 @@ fmt: $(BIN)/golangci-lint $(BIN)/buf ## format Go and proto files
 generate: $(BIN)/buf $(BIN)/protoc-gen-go $(BIN)/protoc-gen-go-grpc $(BIN)/helm ## generate the protobuf code, Kubernetes manifests and documentation tables
 	$(BIN)/buf generate
 	@.ci/manifests $(BIN)/helm
-	WRITE_DOCS=1 go test -count=1 -pgo=off -run '^TestGeneratedTables$$' ./cmd/ringmod
+	WRITE_DOCS=1 go test -count=1 -pgo=off -vet=off -run '^TestGeneratedTables$$' ./cmd/ringmod
 
 .PHONY: checkgenerate
 checkgenerate: generate ## fail if generated files in proto/ or deploy/ are out of date
