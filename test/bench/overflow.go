@@ -78,10 +78,15 @@ type overflowServer struct {
 	peakZips, peakRSS float64 // of servers[0] since its start, in bytes
 }
 
-// start starts the processes of a role, generates their zips and warms them up. The caller must
+// start generates the zips, starts the processes of a role and warms them up. The caller must
 // call stop, even after an error.
 func (s *overflowServer) start(ctx context.Context, b *bench, role string, flags []string) (err error) {
 	if s.data, err = os.MkdirTemp(b.dir, "overflow-"); err != nil {
+		return err
+	}
+	objects := filepath.Join(s.data, "objects")
+	zips, err := generateZips(objects, int(10*b.container.budget()/overflowZipSize+1), overflowZipSize)
+	if err != nil {
 		return err
 	}
 	confined := *b
@@ -101,11 +106,6 @@ func (s *overflowServer) start(ctx context.Context, b *bench, role string, flags
 		return err
 	}
 	s.servers = append(serverSet{p}, s.servers...)
-	objects := filepath.Join(s.data, "objects")
-	zips, err := generateZips(objects, int(10*b.container.budget()/overflowZipSize+1), overflowZipSize)
-	if err != nil {
-		return err
-	}
 	if s.load, err = newZipLoad(objects, zips); err != nil {
 		return err
 	}
