@@ -46,3 +46,24 @@ func TestPurgeDiscardsOnlyTheSpoolsOfPurgedZips(t *testing.T) {
 		checkSpools(t, reg, 0, 0)
 	})
 }
+
+func TestClientThatHasReadNothingFromAPurgedSpoolGetsThePurge(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newNodes(t, "eu/a/n1")
+		req := zipsOf(t, f, "n1", 1, pattern(1<<20))[0]
+		c := newCluster(t, f, nil)
+		primeSpool(t, f, c, req)
+		f.change("n1", func(n *fakeNode) { n.readDelay = time.Second })
+		waiting := open(t, c, req)
+		defer waiting.Body.Close()
+		f.change("n1", func(n *fakeNode) {
+			n.fillErr, n.missErr = cacheError(cache.Purged), cacheError(cache.Purged)
+			clear(n.objects)
+		})
+		c.Drop(func(string) bool { return true })
+		if n, err := io.Copy(io.Discard, waiting.Body); n > 0 || !reasonIs(err, cache.Purged) {
+			t.Errorf("got %d bytes and %v, want the purge", n, err)
+		}
+	})
+}

@@ -23,6 +23,7 @@ type spool struct {
 	changed   chan struct{} // closed and replaced at each change of state
 	clients   int
 	shared    bool // prevents direct streaming; set if a second client joined or Spools.mayPass returned false
+	purged    bool // a purge has canceled the download
 	reserved  int64
 	idleSince time.Time // when the last client left
 }
@@ -110,7 +111,7 @@ func (f *follower) Read(p []byte) (n int, err error) {
 	} else if err == nil {
 		return 0, io.EOF
 	}
-	if !errors.Is(err, errSpool) && !errors.Is(err, cache.ErrCorrupt) {
+	if retry := errors.Is(err, errSpool) || errors.Is(err, cache.ErrCorrupt) || errors.Is(err, errPurged) && f.offset == 0; !retry {
 		return 0, err
 	}
 	if err := f.detach(st.obj); err != nil {

@@ -39,6 +39,10 @@ const (
 // errSpool means that the spool file failed, so each client continues without it.
 var errSpool = errors.New("spooling")
 
+// errPurged means that a purge ended the download. A client that has read nothing asks a node instead,
+// whose response has the operator's reason.
+var errPurged = errors.New("the zip was purged during the download")
+
 // Source provides the content of a spool.
 type Source struct {
 	// Open requests the object on behalf of all clients. slow is set if the body may be streamed
@@ -246,6 +250,7 @@ func (ss *Spools) invalidate(match func(string) bool) {
 		default:
 			ss.forget(s)
 			if !s.done {
+				s.purged = !ss.closed
 				s.cancel()
 			}
 		}
@@ -365,6 +370,9 @@ func (ss *Spools) run(ctx context.Context, s *spool, src Source, slow bool) {
 			return
 		}
 		s.cancel()
+		if s.purged && errors.Is(err, context.Canceled) {
+			err = errPurged
+		}
 		s.update(func() { s.done, s.err = true, err })
 		if err == nil && s.file != nil && !s.obj.Unverified { // retain only verified spool files; the gateway's memory cache keeps small zips
 			ss.used += s.written - s.reserved
