@@ -46,6 +46,9 @@ func (c *chaos) upstreamEvents() []event {
 // healthy node ends this fault first.
 func (c *chaos) breakUpstream(name string, path wan.Path) {
 	c.healDisruptive()
+	for _, node := range c.nodes { // a node that is joining must first copy its share
+		c.cluster.Member(node).WaitReady(replicationTimeout)
+	}
 	c.cluster.WaitConverged()
 	region := c.random.IntN(regionOf(len(c.Sites)-1) + 1)
 	c.logf("%s in region %s", name, systest.RegionName(region))
