@@ -294,6 +294,11 @@ func TestBrowsingTheWebUIFetchesNothingAndRecordsNoDownloads(t *testing.T) {
 	after := c.inventory(t)
 	maps.DeleteFunc(after, func(_ string, v *ringmodv1.InventoryVersion) bool { return v.GetModule() == "public.example/later" })
 	for name, got := range after {
+		for _, v := range []*ringmodv1.InventoryVersion{got, before[name]} {
+			if used := v.GetLastUsed(); used != nil {
+				used.Nanos = 0 // a node drops them when it writes the use to disk
+			}
+		}
 		if !proto.Equal(got, before[name]) {
 			t.Errorf("browsing changed %s from %v to %v", name, before[name], got)
 		}

@@ -69,12 +69,15 @@ func TestClientsOfADamagedSpoolContinueFromANode(t *testing.T) {
 		x.damage(x.temporary(x.front, systest.SpoolFile), alreadyRead, queued, unsent)
 		wantComplete(whole, ranged)
 
+		// After ten seconds, a single client needs no spool again, so each new spool takes two downloads.
 		for _, from := range []int{0, rangeStart} {
+			wantComplete(x.begin(0))
 			wantComplete(x.begin(0))
 			x.damage(x.temporary(x.front, systest.SpoolFile), queued, unsent)
 			wantComplete(x.begin(from))
 		}
 
+		wantComplete(x.begin(0))
 		paused, spool := x.begin(0), x.temporary(x.front, systest.SpoolFile)
 		if err := errors.Join(spool.Truncate(queued), spool.Close()); err != nil {
 			x.t.Fatal(err)
