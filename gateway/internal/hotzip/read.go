@@ -60,7 +60,7 @@ func (c *Cache) currentDigest(ctx context.Context, t target.Target) (digest [sha
 	switch {
 	case obj.Unverified:
 		return digest, errUnverified
-	case obj.SHA256 != digest:
+	case obj.SHA256 != [sha256.Size]byte{}:
 		return obj.SHA256, nil
 	}
 	return digestOf(obj.Body) // the header of a fill has no digest
