@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/work"
@@ -19,6 +21,9 @@ const (
 	syncMaxInterval    = time.Minute // backoff limit while the member keeps reporting the same digest
 	syncTimeout        = 5 * time.Second
 	maxConcurrentSyncs = 8
+	// syncsPerSecond limits the fetches from all members. While many nodes join, each has another
+	// table, and fetching all of them would cost each node the square of the cluster's size.
+	syncsPerSecond = 2
 	// maxSyncsPerDigest limits concurrent fetches of the same table. The second covers a frozen member.
 	maxSyncsPerDigest = 2
 )
@@ -38,6 +43,7 @@ type Syncer struct {
 	log   *slog.Logger
 	limit logLimiter
 	wake  work.Signal
+	rate  *rate.Limiter
 
 	mu    sync.Mutex // guards the fields below
 	peers map[string]*syncPeer
@@ -56,7 +62,10 @@ type syncPeer struct {
 // NewSyncer returns a Syncer that updates table and uses conn to connect to members.
 func NewSyncer(table Table, conn func(id string) (grpc.ClientConnInterface, error), log *slog.Logger) *Syncer {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
-	return &Syncer{table: table, conn: conn, log: log, wake: work.NewSignal(), peers: make(map[string]*syncPeer)}
+	return &Syncer{
+		table: table, conn: conn, log: log, wake: work.NewSignal(),
+		rate: rate.NewLimiter(syncsPerSecond, maxConcurrentSyncs), peers: make(map[string]*syncPeer),
+	}
 }
 
 // Observe schedules a fetch of a member's table if its view differs from the local one and is not
@@ -110,18 +119,40 @@ func (s *Syncer) Run(ctx context.Context) error {
 	return nil
 }
 
-// next returns the members whose tables are due to be fetched, and marks them as busy. It also
+// next returns the members whose tables are to be fetched now, and marks them as busy. It also
 // returns the time until the next fetch is due.
 func (s *Syncer) next() (ids []string, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	own, wait := s.table.View(), syncMaxInterval
 	fetching := make(map[uint64]int) // by digest
 	for _, o := range s.peers {
 		if o.busy {
 			fetching[o.digest]++
 		}
 	}
+	due, wait := s.due()
+	for _, id := range due {
+		o := s.peers[id]
+		if s.busy == maxConcurrentSyncs || fetching[o.digest] >= maxSyncsPerDigest {
+			continue
+		}
+		if !s.rate.Allow() {
+			return ids, min(wait, time.Second/syncsPerSecond)
+		}
+		s.busy++
+		fetching[o.digest]++
+		o.busy, o.wanted = true, false
+		o.due = time.Now().Add(work.Backoff{Min: 2 * syncMinInterval, Max: syncMaxInterval}.Delay(o.fetches))
+		o.fetches++
+		ids = append(ids, id)
+	}
+	return ids, wait
+}
+
+// due returns the members whose tables are wanted and not subject to a backoff, newest table first,
+// and the time until the next backoff ends. It drops obsolete fetches. s.mu must be held.
+func (s *Syncer) due() (ids []string, wait time.Duration) {
+	own, wait := s.table.View(), syncMaxInterval
 	for id, o := range s.peers {
 		remaining := time.Until(o.due)
 		switch {
@@ -132,15 +163,11 @@ func (s *Syncer) next() (ids []string, wait time.Duration) {
 			delete(s.peers, id)
 		case o.wanted && remaining > 0:
 			wait = min(wait, remaining)
-		case o.wanted && s.busy < maxConcurrentSyncs && fetching[o.digest] < maxSyncsPerDigest:
-			s.busy++
-			fetching[o.digest]++
-			o.busy, o.wanted = true, false
-			o.due = time.Now().Add(work.Backoff{Min: 2 * syncMinInterval, Max: syncMaxInterval}.Delay(o.fetches))
-			o.fetches++
+		case o.wanted:
 			ids = append(ids, id)
 		}
 	}
+	slices.SortFunc(ids, func(a, b string) int { return cmp.Compare(s.peers[b].seq, s.peers[a].seq) })
 	return ids, wait
 }
 

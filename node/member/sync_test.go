@@ -153,6 +153,37 @@ func TestSyncerFetchesATableThatManyMembersReportOnlyTwice(t *testing.T) {
 	})
 }
 
+// While many nodes join, each of them reports another table.
+func TestSyncerFetchesTheNewestTablesAtARateThatDoesNotGrowWithTheCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const seconds = 10
+		members := make([]*fakeViewConn, 250)
+		byID := map[string]*fakeViewConn{}
+		for i := range members {
+			members[i] = &fakeViewConn{t: t, latency: 10 * time.Millisecond, view: &ringmodv1.View{}}
+			byID[fmt.Sprint("m", i)] = members[i]
+		}
+		s := startSyncer(t, acceptingTable{newStaticTable(t)}, func(id string) (grpc.ClientConnInterface, error) { return byID[id], nil })
+		for i := range members {
+			s.Observe(fmt.Sprint("m", i), uint64(1+i), uint64(11+i))
+		}
+		time.Sleep(seconds * time.Second)
+		fetches := 0
+		for _, m := range members {
+			fetches += m.count()
+		}
+		if limit := maxConcurrentSyncs + seconds*syncsPerSecond; fetches > limit {
+			t.Errorf("fetched %d tables, want at most %d", fetches, limit)
+		}
+		for i := len(members) - seconds; i < len(members); i++ {
+			if members[i].count() != 1 {
+				t.Errorf("fetched the table of m%d, one of the newest, %d times", i, members[i].count())
+			}
+		}
+	})
+}
+
 // No matter how often Observe is called, there is at most one fetch per member at a time, and the
 // interval between fetches grows while the digest stays the same.
 func TestSyncerBacksOffWhileAMemberKeepsReportingTheSameViewDigest(t *testing.T) {
