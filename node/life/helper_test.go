@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,7 +31,8 @@ type world struct {
 	net *membertest.Network
 	all map[string]*proc // by ID; used only by the test's goroutine
 
-	byID sync.Map // maps IDs to *proc; used for concurrent calls between nodes
+	byID  sync.Map     // maps IDs to *proc; used for concurrent calls between nodes
+	views atomic.Int64 // number of GetView calls
 }
 
 // proc is a simulated node. It stores no data; its copies field fakes the replication progress.
@@ -201,6 +203,7 @@ func (c conn) Invoke(_ context.Context, method string, _, reply any, _ ...grpc.C
 	if method != ringmodv1.ClusterService_GetView_FullMethodName {
 		c.p.w.t.Errorf("unexpected call of %s", method)
 	}
+	c.p.w.views.Add(1)
 	proto.Merge(reply.(proto.Message), &ringmodv1.GetViewResponse{View: c.p.Snapshot()})
 	return nil
 }

@@ -150,6 +150,30 @@ func TestRestartedNodeIsReadyOnceItHasItsDataOrAfter15Minutes(t *testing.T) {
 	})
 }
 
+func TestNodeFetchesNoMemberTablesWhileItWaitsForItsData(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(w *world) {
+		w.awaitReady(w.start(1, fullyReplicated()))
+		w.awaitReady(w.start(2, fullyReplicated()))
+		p := w.start(3, fullyReplicated())
+		w.awaitReady(p)
+		p.stop()
+		c := &fakeCopies{}
+		p = w.startSaved(3, c, p.saved)
+		time.Sleep(10 * time.Second)
+		before := w.views.Load()
+		time.Sleep(time.Minute)
+		if got := w.views.Load() - before; got != 0 {
+			t.Errorf("fetched %d tables in a minute, want none", got)
+		}
+		c.set(func(c *fakeCopies) { c.known = true })
+		w.awaitReady(p)
+		if w.views.Load() == before {
+			t.Error("became ready without confirming again that other nodes list it as active")
+		}
+	})
+}
+
 func TestDrainWaitsForTheHandoverAndRunningStreams(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

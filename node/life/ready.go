@@ -76,6 +76,11 @@ func (l *Life) check(ctx context.Context) error {
 	if !l.viewIsCurrent() {
 		return errors.New("the view is being built")
 	}
+	if !l.confirmedAt.IsZero() { // confirming transfers whole member tables, so repeat it only as the last check
+		if err := l.checkProgress(); err != nil {
+			return err
+		}
+	}
 	switch confirmed, wanted := l.confirmations(ctx); {
 	case confirmed < wanted:
 		l.confirmedAt = time.Time{}
@@ -83,6 +88,11 @@ func (l *Life) check(ctx context.Context) error {
 	case wanted > 0 && l.confirmedAt.IsZero():
 		l.confirmedAt = time.Now()
 	}
+	return l.checkProgress()
+}
+
+// checkProgress returns an error while gossip or replication is still in progress.
+func (l *Life) checkProgress() error {
 	if !l.confirmedAt.IsZero() && time.Since(l.confirmedAt) < gossipDelay {
 		return errors.New("waiting for gossip to reach the other members")
 	}
