@@ -3,6 +3,7 @@
 package verified
 
 import (
+	"crypto/sha256"
 	"errors"
 	"hash/crc32"
 	"io"
@@ -91,4 +92,11 @@ func Copy(dst io.Writer, src io.Reader) (int64, error) {
 	buf := Buffer()
 	defer Recycle(buf)
 	return io.CopyBuffer(struct{ io.Writer }{dst}, struct{ io.Reader }{src}, buf[:])
+}
+
+// SHA256 returns the digest of everything that r yields.
+func SHA256(r io.Reader) ([sha256.Size]byte, error) {
+	sum := sha256.New()
+	_, err := Copy(sum, r)
+	return [sha256.Size]byte(sum.Sum(nil)), err
 }

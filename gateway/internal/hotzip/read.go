@@ -63,13 +63,7 @@ func (c *Cache) currentDigest(ctx context.Context, t target.Target) (digest [sha
 	case obj.SHA256 != [sha256.Size]byte{}:
 		return obj.SHA256, nil
 	}
-	return digestOf(obj.Body) // the header of a fill has no digest
-}
-
-func digestOf(r io.Reader) ([sha256.Size]byte, error) {
-	sum := sha256.New()
-	_, err := verified.Copy(sum, r)
-	return [sha256.Size]byte(sum.Sum(nil)), err
+	return verified.SHA256(obj.Body) // the header of a fill has no digest
 }
 
 // copySealed writes obj to file and seals it. Only then does it verify the content, so that no
@@ -86,7 +80,7 @@ func copySealed(file *os.File, obj *cache.Object, size int64) error {
 	if err != nil {
 		return err
 	}
-	digest, err := digestOf(io.NewSectionReader(file, 0, size+1))
+	digest, err := verified.SHA256(io.NewSectionReader(file, 0, size+1))
 	if err == nil && digest != obj.SHA256 {
 		return errDigest
 	}

@@ -2,7 +2,6 @@ package spool
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"io"
 	"os"
@@ -125,14 +124,14 @@ func (f *follower) Read(p []byte) (n int, err error) {
 func (f *follower) detach(obj *cache.Object) error {
 	at := Position{Offset: f.offset}
 	if obj.SHA256 == [32]byte{} {
-		sum := sha256.New()
-		if _, err := verified.Copy(sum, io.NewSectionReader(f.file, 0, f.offset)); err != nil {
+		sum, err := verified.SHA256(io.NewSectionReader(f.file, 0, f.offset))
+		if err != nil {
 			st, _ := f.ss.await(f.ctx, f.spool, func(state) bool { return false }) // after an error, there is no digest
 			if obj = st.obj; obj.SHA256 == [32]byte{} {
 				return err
 			}
 		}
-		at.Sum = [32]byte(sum.Sum(nil))
+		at.Sum = sum
 	}
 	if obj.SHA256 != [32]byte{} {
 		at = Position{Offset: f.offset, Resume: &wire.Resume{Offset: f.offset, SHA256: obj.SHA256}}
