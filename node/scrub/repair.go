@@ -2,15 +2,14 @@ package scrub
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/verified"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 )
@@ -238,11 +237,11 @@ func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) err
 		return err
 	}
 	defer obj.Body.Close()
-	sum := sha256.New()
-	if _, err := io.Copy(sum, obj.Body); err != nil {
+	sum, err := verified.SHA256(obj.Body)
+	if err != nil {
 		return err
 	}
-	if hasFixedContent(t) && [32]byte(sum.Sum(nil)) != l.SHA256 {
+	if hasFixedContent(t) && sum != l.SHA256 {
 		s.metrics.conflicts.WithLabelValues(refused).Inc()
 		return fmt.Errorf("no node has a copy, and upstream's %w", store.ErrDiffers)
 	}
