@@ -65,9 +65,12 @@ test: ## run the unit and smoke tests; needs only Go and git
 	$(LESS_GC) $(SHORT) -skip '$(GUIDES)' $(QUICK)
 	$(SHORT) -run '$(QUICK_SEEDS)' ./test/sim
 
+# The emulators of Azure Blob Storage and Google Cloud Storage.
+EMULATORS := $(BIN)/azurite-blob $(BIN)/fake-gcs-server
+
 # The test cache cannot tell when a program is installed, and would repeat a result with skipped tests.
 .PHONY: test-system
-test-system: $(BIN)/govulncheck $(BIN)/helm ## run the remaining short tests; installs the programs that they need
+test-system: $(BIN)/govulncheck $(BIN)/helm $(EMULATORS) ## run the remaining short tests; installs the programs that they need
 	@.ci/need git git ca-certificates
 	@.ci/need curl curl ca-certificates
 	@.ci/need zip zip
@@ -102,7 +105,7 @@ race: ## run the short tests with the race detector, except the system tests
 # their measurements, especially of memory. The SYSTEM packages measure latency, so they run one at a time.
 LONG = go test -count=1 -pgo=off -timeout 60m -skip '^TestReal'
 .PHONY: test-long
-test-long: $(BIN)/govulncheck $(BIN)/helm $(BIN)/versitygw $(BIN)/pkgsite ## run all tests, including the long suites; needs no network
+test-long: $(BIN)/govulncheck $(BIN)/helm $(BIN)/versitygw $(BIN)/pkgsite $(EMULATORS) ## run all tests, including the long suites; needs no network
 	@.ci/need gcc gcc libc6-dev
 	@$(need-prometheus)
 	status=0; $(LONG) $(OTHERS) || status=$$?; $(LONG) -p 1 $(addprefix ./,$(SYSTEM)) || status=$$?; exit $$status
@@ -118,12 +121,17 @@ test-browser: $(AXE) ## test the web UI in Chromium
 	@.ci/need '$(CHROMIUM)' chromium
 	$(BROWSER_TEST) -shuffle=on .
 
-# npm verifies the package against the checksum in the lock file.
-$(AXE): test/browser/axe/package.json test/browser/axe/package-lock.json
+# $(call npm-install,DIR) installs the packages of a rule's package.json into DIR. npm verifies them against the
+# checksums in the lock file.
+define npm-install
 	@.ci/need npm npm
-	@mkdir -p .tmp/axe
-	cp $^ .tmp/axe
-	cd .tmp/axe && npm ci --prefer-offline --include=dev --ignore-scripts --no-audit --no-fund
+	@mkdir -p $(1)
+	cp $^ $(1)
+	cd $(1) && npm ci --prefer-offline --include=dev --ignore-scripts --no-audit --no-fund
+endef
+
+$(AXE): test/browser/axe/package.json test/browser/axe/package-lock.json
+	$(call npm-install,.tmp/axe)
 	@touch $@
 
 .PHONY: screenshot
@@ -265,9 +273,17 @@ $(eval $(call tool,buf,github.com/bufbuild/buf/cmd/buf,v1.73.0))
 $(eval $(call tool,golangci-lint,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,v2.15.0))
 $(eval $(call tool,govulncheck,golang.org/x/vuln/cmd/govulncheck,v1.8.0))
 $(eval $(call tool,versitygw,github.com/versity/versitygw/cmd/versitygw,v1.8.0))
+$(eval $(call tool,fake-gcs-server,github.com/fsouza/fake-gcs-server,v1.56.1))
 $(eval $(call tool,pkgsite,golang.org/x/pkgsite/cmd/pkgsite,v0.6.0))
 $(eval $(call tool,protoc-gen-go,google.golang.org/protobuf/cmd/protoc-gen-go,v1.36.12))
 $(eval $(call tool,protoc-gen-go-grpc,google.golang.org/grpc/cmd/protoc-gen-go-grpc,v1.6.2))
+
+tools: $(BIN)/azurite-blob
+$(BIN)/azurite-blob: $(addprefix node/archive/archivetest/azurite/,package.json package-lock.json)
+	$(call npm-install,.tmp/azurite)
+	@mkdir -p $(BIN)
+	ln -sf ../azurite/node_modules/.bin/azurite-blob $@
+	@touch $@
 
 # Building Helm takes 8 CPU minutes, so use the 15 MB conda-forge package if micromamba is installed.
 HELM := 4.2.0

@@ -105,7 +105,7 @@ func (o *options) bindNode(flags *pflag.FlagSet) {
 }
 
 func (o *options) bindArchive(flags *pflag.FlagSet) {
-	flags.StringVar(&o.Archive, "archive", "", "`URL` of a bucket or directory that stores all modules permanently, such as s3://bucket/prefix or file:///mnt/archive")
+	flags.StringVar(&o.Archive, "archive", "", "`URL` of a bucket or directory that stores all modules permanently: s3://bucket/prefix, azblob://container/prefix, gs://bucket/prefix or file:///mnt/archive")
 	flags.BoolVar(&o.ArchiveReadOnly, "archive-read-only", false, "read the archive but never write to it; disables publishing")
 	flags.StringVar(&o.ArchiveEncryption, "archive-encryption", "", "server-side encryption `mode` for objects written to the archive bucket: sse-s3 or sse-kms (default: the bucket's setting)")
 	flags.StringVar(&o.ArchiveKMSKeyID, "archive-kms-key-id", "", "`ID`, alias or ARN of the KMS key for --archive-encryption sse-kms (default: the store's managed key)")

@@ -1,4 +1,5 @@
-// Package archive stores files permanently in an S3-compatible bucket or a directory.
+// Package archive stores files permanently in a directory, an S3-compatible bucket, Azure Blob
+// Storage or Google Cloud Storage.
 //
 // Files are named as in the GOPROXY protocol, so an archive also works as a GOPROXY without
 // ringmod. A name is an escaped target (see internal/target) or any other relative slash path.
@@ -29,7 +30,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/minio/minio-go/v7"
+
 	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/node/archive/internal/azure"
+	"github.com/ringmod/ringmod/node/archive/internal/gcs"
+	"github.com/ringmod/ringmod/node/archive/internal/objects"
 )
 
 // Info describes a file.
@@ -67,37 +73,64 @@ type Store interface {
 
 // Config specifies the location and settings of an archive.
 type Config struct {
-	URL string      // s3://BUCKET/PREFIX or file:///DIR
+	URL string      // s3://BUCKET/PREFIX, azblob://CONTAINER/PREFIX, gs://BUCKET/PREFIX or file:///DIR
 	TLS *tls.Config // for HTTPS endpoints; if nil, the system's CAs are trusted
 
 	Encryption string // server-side encryption of new objects: "sse-s3", "sse-kms", or "" for the bucket's default
 	KMSKeyID   string // for "sse-kms"; if empty, the store's default key is used
 }
 
+const urlForms = "s3://BUCKET/PREFIX, azblob://CONTAINER/PREFIX, gs://BUCKET/PREFIX or file:///DIR"
+
 // Open returns the archive at cfg.URL. It reads local settings but does not contact the store.
 func Open(cfg Config) (Store, error) {
 	u, err := url.Parse(sysfile.URL(cfg.URL))
 	if err != nil {
-		return nil, errors.New("invalid URL: use s3://BUCKET/PREFIX or file:///DIR")
-	}
-	if u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return nil, errors.New("the URL must contain only a bucket and prefix, or a directory; " +
-			"set credentials and endpoint with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL, or in the AWS configuration files")
+		return nil, errors.New("invalid URL: use " + urlForms)
 	}
 	switch {
+	case u.User != nil || u.RawQuery != "" || u.Fragment != "":
+		return nil, errors.New("the URL must contain only a bucket and prefix, or a directory; " + credentialAdvice(u.Scheme))
 	case filepath.IsAbs(cfg.URL):
 		return nil, errors.New("use file://" + cfg.URL + " for a directory")
 	case u.Scheme != "s3" && cfg.Encryption+cfg.KMSKeyID != "":
 		return nil, errors.New("--archive-encryption and --archive-kms-key-id require an s3:// archive")
 	case u.Scheme == "file" && u.Host == "" && filepath.IsAbs(sysfile.FromURL(u.Path)):
 		return openDir(sysfile.FromURL(u.Path)), nil
-	case u.Scheme == "s3" && u.Host != "":
-		return openBucket(u.Host, strings.Trim(u.Path, "/"), cfg)
-	case u.Scheme == "gs":
-		return nil, errors.New("use s3:// instead of gs://, with AWS_ENDPOINT_URL=https://storage.googleapis.com and an HMAC key")
-	default:
-		return nil, errors.New("must be s3://BUCKET/PREFIX or file:///DIR")
 	}
+	service, err := openService(u.Scheme, u.Host, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return &bucket{service: service, prefix: strings.TrimPrefix(strings.Trim(u.Path, "/")+"/", "/"), lenient: u.Scheme == "s3"}, nil
+}
+
+func openService(scheme, name string, cfg Config) (objects.Service, error) {
+	transport, err := minio.DefaultTransport(true)
+	if err != nil {
+		return nil, err
+	}
+	transport.TLSClientConfig = cfg.TLS
+	switch {
+	case name == "":
+	case scheme == "s3":
+		return openS3(name, cfg)
+	case scheme == "azblob":
+		return azure.Open(name, transport)
+	case scheme == "gs":
+		return gcs.Open(name, transport)
+	}
+	return nil, errors.New("must be " + urlForms)
+}
+
+func credentialAdvice(scheme string) string {
+	switch scheme {
+	case "azblob":
+		return "set the account and credentials with AZURE_STORAGE_ACCOUNT and AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN"
+	case "gs":
+		return "set credentials with GOOGLE_APPLICATION_CREDENTIALS"
+	}
+	return "set credentials and endpoint with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL, or in the AWS configuration files"
 }
 
 // A call's timeout is baseTimeout plus the time to transfer its data at minBytesPerSecond.

@@ -143,7 +143,8 @@ func TestOpenRejectsInvalidURLsWithAdvice(t *testing.T) {
 	for url, want := range map[string]string{
 		"s3://bucket": "", "s3://bucket/a/b/": "", "file:///mnt/archive": "",
 		"": "s3://BUCKET/PREFIX", "/mnt/archive": "file:///mnt/archive", "file://relative/path": "s3://BUCKET/PREFIX", "s3:///prefix": "s3://BUCKET/PREFIX",
-		"https://bucket.example.com": "s3://BUCKET/PREFIX", "gs://bucket": "AWS_ENDPOINT_URL",
+		"https://bucket.example.com": "s3://BUCKET/PREFIX", "gs://bucket/a": "", "gs://Bucket": "gs://BUCKET/PREFIX", "gs://bucket?x=y": "GOOGLE_APPLICATION_CREDENTIALS",
+		"azblob://account.blob.core.windows.net/modules": "AZURE_STORAGE_ACCOUNT", "azblob://modules?sv=1&sig=x": "AZURE_STORAGE_SAS_TOKEN",
 		"s3://key:secret@bucket": "AWS_ACCESS_KEY_ID", "s3://bucket?endpoint=x": "AWS_ENDPOINT_URL",
 	} {
 		_, err := archive.Open(archive.Config{URL: url})

@@ -3,29 +3,27 @@ package archive
 import (
 	"bytes"
 	"context"
-	crand "crypto/rand"
+	"crypto/md5"
+	"crypto/rand"
+	"encoding/base64"
 	"errors"
 	"io"
 	"io/fs"
 	"iter"
-	"net/http"
+	"path"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/encrypt"
-
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/archive/internal/objects"
 )
 
-// bucket is a Store in an S3-compatible bucket.
+// bucket is a Store in an object storage service.
 type bucket struct {
-	settings   *settings
-	client     atomic.Pointer[minio.Client] // replaced after a redirect to another region
-	name       string
-	prefix     string             // "" or ending in a slash
-	encryption encrypt.ServerSide // nil for the bucket's default
+	service objects.Service
+	prefix  string // "" or ending in a slash
+	lenient bool   // the service may be any S3 implementation, so Update may omit a condition that never holds
 
 	unconditional atomic.Bool // the server rejects or ignores conditional writes
 	verified      atomic.Bool // TryCreate found that the server enforces If-None-Match
@@ -34,49 +32,29 @@ type bucket struct {
 }
 
 const (
-	// writerKey is the metadata key of a random ID that lets a writer recognize its own object
-	// after a lost response.
-	writerKey = "Ringmod-Writer"
 	// cleanupTimeout limits the checks and removals that run even after the caller's context ends.
 	cleanupTimeout = 10 * time.Second
-	// maxMismatches is how many times the server may reject a current ETag before Update omits
-	// If-Match.
+	// maxMismatches is how many times the server may reject a current version before Update omits
+	// the condition or fails.
 	maxMismatches = 6
 )
 
-func openBucket(name, prefix string, cfg Config) (Store, error) {
-	encryption, err := parseEncryption(cfg.Encryption, cfg.KMSKeyID)
-	if err != nil {
-		return nil, err
-	}
-	settings, err := readSettings(cfg.TLS)
-	if err != nil {
-		return nil, err
-	}
-	client, err := settings.client()
-	if err != nil {
-		return nil, err
-	}
-	b := &bucket{settings: settings, name: name, encryption: encryption}
-	b.client.Store(client)
-	if prefix != "" {
-		b.prefix = prefix + "/"
-	}
-	return b, nil
-}
+func isAbsent(err error) bool { return objects.KindOf(err) == objects.Absent }
+
+func isUnsupported(err error) bool { return objects.KindOf(err) == objects.Unsupported }
 
 func (b *bucket) key(op, name string) (string, error) { return b.prefix + name, checkName(op, name) }
 
-func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, minio.ObjectInfo, error) {
+func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, objects.Attrs, error) {
 	key, err := b.key("open", name)
 	if err != nil {
-		return nil, minio.ObjectInfo{}, err
+		return nil, objects.Attrs{}, err
 	}
-	body, info, err := b.get(ctx, key)
+	body, info, err := b.service.Get(ctx, key)
 	if isAbsent(err) {
 		return nil, info, notExist(name)
 	}
-	return body, info, b.failure(err)
+	return body, info, err
 }
 
 func (b *bucket) Open(ctx context.Context, name string) (*Object, error) {
@@ -84,7 +62,7 @@ func (b *bucket) Open(ctx context.Context, name string) (*Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Object{Info: Info{Name: name, Size: info.Size, Modified: info.LastModified}, Body: body}, nil
+	return &Object{Info: Info{Name: name, Size: info.Size, Modified: info.Modified}, Body: body}, nil
 }
 
 func (b *bucket) Create(ctx context.Context, name string, content *io.SectionReader) (*Info, error) {
@@ -92,8 +70,8 @@ func (b *bucket) Create(ctx context.Context, name string, content *io.SectionRea
 		return nil, err
 	}
 	if !b.unconditional.Load() {
-		if existing, err := b.create(ctx, name, content, true); !isNotImplemented(err) {
-			return existing, b.failure(err)
+		if existing, err := b.create(ctx, name, content, true); !isUnsupported(err) {
+			return existing, err
 		}
 	}
 	release, err := b.writing.Lock(ctx, b.prefix+name) // without If-None-Match, only this lock keeps this process's writers from overwriting each other
@@ -105,55 +83,52 @@ func (b *bucket) Create(ctx context.Context, name string, content *io.SectionRea
 	if err == nil && existing == nil { // the unconditional write succeeded, so any earlier 501 was for If-None-Match, not for the encryption headers
 		b.unconditional.Store(true)
 	}
-	return existing, b.failure(err)
+	return existing, err
 }
 
 // create implements Create, with If-None-Match if conditional is set. It reports an existing object
 // only after reading its metadata, never from the PUT's status alone.
 func (b *bucket) create(ctx context.Context, name string, content *io.SectionReader, conditional bool) (*Info, error) {
-	key, writer, probe := b.prefix+name, crand.Text(), strings.HasPrefix(name, probeName)
-	opts := minio.PutObjectOptions{UserMetadata: map[string]string{writerKey: writer}}
-	if conditional {
-		opts.SetMatchETagExcept("*")
-	}
-	existing := func(info minio.ObjectInfo) *Info {
-		if info.UserMetadata[writerKey] == writer { // this call wrote the object, but the response was lost
+	key, writer, probe := b.prefix+name, rand.Text(), strings.HasPrefix(name, probeName)
+	opts := objects.PutOptions{Writer: writer, IfAbsent: conditional}
+	existing := func(info objects.Attrs) *Info {
+		if info.Writer == writer { // this call wrote the object, but the response was lost
 			return nil
 		}
-		return &Info{Name: name, Size: info.Size, Modified: info.LastModified}
+		return &Info{Name: name, Size: info.Size, Modified: info.Modified}
 	}
-	for retry := new(retrier); ; {
+	for retry := new(objects.Retrier); ; {
 		if !conditional || !probe && !b.verified.Load() { // the PUT might overwrite an existing object, so check for one first
-			info, err := b.stat(ctx, key)
+			info, err := b.service.Stat(ctx, key)
 			switch {
 			case err == nil:
 				return existing(info), nil
 			case isAbsent(err):
-			case retry.after(ctx, err):
+			case retry.After(ctx, err):
 				continue
 			default:
 				return nil, err
 			}
 		}
-		err := b.put(ctx, key, content, &opts)
-		if err == nil || isNotImplemented(err) {
+		err := b.put(ctx, key, content, opts)
+		if err == nil || isUnsupported(err) {
 			return nil, err
 		}
 		statCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-		info, statErr := b.stat(statCtx, key)
+		info, statErr := b.service.Stat(statCtx, key)
 		cancel()
 		switch {
-		case statErr == nil && (existing(info) == nil || isConflict(err)):
+		case statErr == nil && (existing(info) == nil || objects.IsConflict(err)):
 			return existing(info), nil
-		case isThrottled(err): // the server has not evaluated the condition
-		case probe && !isConflict(err): // a retry would no longer overlap with TryCreate's other writer
+		case objects.KindOf(err) == objects.Throttled: // the server has not evaluated the condition
+		case probe && !objects.IsConflict(err): // a retry would no longer overlap with TryCreate's other writer
 			return nil, err
 		case statErr == nil:
 			return existing(info), nil
-		case isConflict(err) && !isAbsent(statErr):
+		case objects.IsConflict(err) && !isAbsent(statErr):
 			err = statErr
 		}
-		if !retry.after(ctx, err) {
+		if !retry.After(ctx, err) {
 			return nil, err
 		}
 	}
@@ -168,8 +143,8 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 	}
 	defer release()
 	conditional, unquoted := !b.unconditional.Load(), b.unquoted.Load()
-	rejected, mismatches := "", 0 // the ETag that got a 412, and how many times it was still current afterwards
-	for retry := new(retrier); ; {
+	rejected, mismatches := "", 0 // the version that got a 412, and how many times it was still current afterwards
+	for retry := new(objects.Retrier); ; {
 		var old []byte
 		body, info, err := b.open(ctx, name)
 		if err == nil {
@@ -178,7 +153,7 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 		}
 		absent := errors.Is(err, fs.ErrNotExist)
 		if err != nil && !absent {
-			if retry.after(ctx, err) {
+			if retry.After(ctx, err) {
 				continue
 			}
 			return err
@@ -187,38 +162,33 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 		if !absent && bytes.Equal(updated, old) || absent && updated == nil {
 			return nil
 		}
-		if rejected != "" && info.ETag == rejected { // the 412 was not caused by a race; Ceph, for example, rejects quoted ETags
+		if rejected != "" && info.Version == rejected { // the 412 was not caused by a race; Ceph, for example, rejects quoted ETags
 			mismatches++
-			unquoted, conditional = !unquoted, conditional && mismatches < maxMismatches
+			unquoted, conditional = !unquoted, conditional && (mismatches < maxMismatches || !b.lenient)
 		} else {
 			mismatches = 0
 		}
-		var opts minio.PutObjectOptions
-		putCtx := ctx
-		switch {
-		case !conditional:
-		case absent:
-			opts.SetMatchETagExcept("*")
-		case unquoted:
-			putCtx = context.WithValue(ctx, unquotedETag{}, info.ETag)
-		default:
-			opts.SetMatchETag(info.ETag)
+		var opts objects.PutOptions
+		if conditional {
+			opts = objects.PutOptions{IfAbsent: absent, IfVersion: info.Version, Unquoted: unquoted}
 		}
-		err = b.put(putCtx, b.prefix+name, Bytes(updated), &opts)
+		err = b.put(ctx, b.prefix+name, Bytes(updated), opts)
 		rejected = ""
-		if statusOf(err) == http.StatusPreconditionFailed {
-			rejected = info.ETag
+		if objects.KindOf(err) == objects.Mismatch {
+			rejected = info.Version
 		}
 		switch {
 		case err == nil && conditional:
 			b.unquoted.Store(unquoted)
 			return nil
 		case err == nil:
-		case isNotImplemented(err) && conditional:
+		case isUnsupported(err) && conditional:
 			conditional = false
-		case isAbsent(err) && retry.pause(ctx): // the object was removed after it was read
-		case !retry.after(ctx, err):
-			return b.failure(err)
+		case mismatches >= maxMismatches && !b.lenient:
+			return err
+		case isAbsent(err) && retry.Pause(ctx): // the object was removed after it was read
+		case !retry.After(ctx, err):
+			return err
 		}
 	}
 }
@@ -228,39 +198,62 @@ func (b *bucket) Remove(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	for retry := new(retrier); ; {
-		err := b.inRegion(func(c minio.Core) error { return c.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{}) })
+	for retry := new(objects.Retrier); ; {
+		err := b.service.Delete(ctx, key)
 		if err == nil || isAbsent(err) {
 			return nil
 		}
-		if isConflict(err) || !retry.after(ctx, err) { // 409 is how some servers refuse to delete a locked object
-			return b.failure(err)
+		if objects.IsConflict(err) || !retry.After(ctx, err) { // 409 is how some servers refuse to delete a locked object
+			return err
 		}
 	}
 }
 
 func (b *bucket) List(ctx context.Context, prefix, after string) iter.Seq2[Info, error] {
-	opts := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true}
 	return func(yield func(Info, error) bool) {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		err := b.inRegion(func(c minio.Core) error {
-			for obj := range c.ListObjectsIter(ctx, b.name, opts) {
-				if obj.Err != nil {
-					return obj.Err
-				}
-				name := strings.TrimPrefix(obj.Key, b.prefix)
-				if name <= after || strings.HasPrefix(name, ".") || strings.HasSuffix(name, "/") { // some web consoles create directory markers that end in a slash
-					continue
-				}
-				if !yield(Info{Name: name, Size: obj.Size, Modified: obj.LastModified}, nil) {
-					return nil
-				}
+		for obj, err := range b.service.List(ctx, b.prefix+prefix) {
+			if err != nil {
+				yield(Info{}, err)
+				return
 			}
-			return ctx.Err() // if ctx ends, the iterator stops without reporting an error
-		})
-		if err != nil {
-			yield(Info{}, b.failure(err))
+			name := strings.TrimPrefix(obj.Key, b.prefix)
+			if name <= after || strings.HasPrefix(name, ".") || strings.HasSuffix(name, "/") { // some web consoles create directory markers that end in a slash
+				continue
+			}
+			if !yield(Info{Name: name, Size: obj.Size, Modified: obj.Modified}, nil) {
+				return
+			}
 		}
 	}
+}
+
+func (b *bucket) put(ctx context.Context, key string, content *io.SectionReader, opts objects.PutOptions) (err error) {
+	if opts.MD5, err = contentMD5(content); err != nil { // S3 buckets with Object Lock require it
+		return err
+	}
+	opts.ContentType = contentType(key)
+	return b.service.Put(ctx, key, content, opts)
+}
+
+func contentMD5(content *io.SectionReader) (string, error) {
+	var source io.ReaderAt = content
+	if outer, _, _ := content.Outer(); isStalling(outer) { // hashing must not trigger the stallingReader's pause, which has to occur during the request
+		source = zeros{}
+	}
+	sum := md5.New()
+	_, err := io.Copy(sum, io.NewSectionReader(source, 0, content.Size()))
+	return base64.StdEncoding.EncodeToString(sum.Sum(nil)), err
+}
+
+func contentType(name string) string {
+	switch path.Ext(name) {
+	case ".zip":
+		return "application/zip"
+	case ".info":
+		return "application/json"
+	}
+	if path.Base(name) == "@latest" {
+		return "application/json"
+	}
+	return "text/plain; charset=utf-8"
 }

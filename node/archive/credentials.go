@@ -65,7 +65,7 @@ func (s *credentialChain) RetrieveWithCredContext(cc *credentials.CredContext) (
 		return value, nil
 	}
 	if name != "" || !errors.Is(err, errNoSource) { // fail, because falling back would silently switch to another identity
-		return value, fmt.Errorf("no credentials from AWS profile %q: %v", cmp.Or(name, "default"), err) //nolint:errorlint // not wrapped, because bucket.failure would report a URL in the error as the store's endpoint
+		return value, fmt.Errorf("no credentials from AWS profile %q: %v", cmp.Or(name, "default"), err) //nolint:errorlint // not wrapped, because s3Bucket.failure would report a URL in the error as the store's endpoint
 	}
 	if s.role != nil {
 		if value, err = s.role.RetrieveWithCredContext(cc); hasKeys(value) {
@@ -76,7 +76,7 @@ func (s *credentialChain) RetrieveWithCredContext(cc *credentials.CredContext) (
 	if s.roleEnv == "" {
 		return credentials.Value{SignerType: credentials.SignatureAnonymous}, nil
 	}
-	return credentials.Value{}, fmt.Errorf("no credentials from %s: %v", s.roleEnv, cmp.Or(err, errNoKeys)) //nolint:errorlint // not wrapped, because bucket.failure would report a URL in the error as the store's endpoint
+	return credentials.Value{}, fmt.Errorf("no credentials from %s: %v", s.roleEnv, cmp.Or(err, errNoKeys)) //nolint:errorlint // not wrapped, because s3Bucket.failure would report a URL in the error as the store's endpoint
 }
 
 func hasKeys(v credentials.Value) bool { return v.AccessKeyID != "" && v.SecretAccessKey != "" }

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/minio/minio-go/v7"
+
+	"github.com/ringmod/ringmod/node/archive/internal/objects"
 )
 
 // fixes maps the codes of permanent S3 errors to advice for the operator.
@@ -19,13 +21,13 @@ var fixes = map[string]string{ //nolint:gochecknoglobals // constant
 	"ExpiredToken":                 "renew the session token in AWS_SESSION_TOKEN or the AWS credentials file",
 	"AuthorizationHeaderMalformed": "set AWS_REGION to the bucket's region",
 	"RequestTimeTooSkewed":         "synchronize the clocks of this machine and the store",
-	minio.NoSuchBucket:             "create the bucket, or correct --archive",
+	minio.NoSuchBucket:             "create the bucket, or correct --archive or the URL to import",
 }
 
 const checkCredentials = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the AWS profile"
 
 // failure adds the bucket, the endpoint and any known fix to err. It returns nil if err is nil.
-func (b *bucket) failure(err error) error {
+func (b *s3Bucket) failure(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -46,10 +48,10 @@ func (b *bucket) failure(err error) error {
 	if fix := b.fix(err); fix != "" {
 		text += ": " + fix
 	}
-	return &responseError{text: text, cause: err}
+	return &objects.Error{Kind: kindOf(resp), Text: text, Cause: err}
 }
 
-func (b *bucket) fix(err error) string {
+func (b *s3Bucket) fix(err error) string {
 	resp := responseOf(err)
 	if resp.StatusCode == http.StatusForbidden {
 		if used, err := b.settings.creds.GetWithContext(nil); err == nil && used.AccessKeyID == "" {
@@ -66,16 +68,8 @@ func (b *bucket) fix(err error) string {
 		return fixes[resp.Code] + "; if the bucket policy requires server-side encryption, set --archive-encryption"
 	case put && resp.Code == minio.AccessDenied:
 		return fixes[resp.Code] + "; check that the bucket and key policies allow --archive-encryption and --archive-kms-key-id"
-	case put && b.encryption != nil && (isNotImplemented(err) || strings.HasPrefix(strings.ToLower(resp.Code), "kms")):
+	case put && b.encryption != nil && (kindOf(resp) == objects.Unsupported || strings.HasPrefix(strings.ToLower(resp.Code), "kms")):
 		return "check that the store supports --archive-encryption and --archive-kms-key-id"
 	}
 	return fixes[resp.Code]
 }
-
-type responseError struct {
-	text  string
-	cause error
-}
-
-func (e *responseError) Error() string { return e.text }
-func (e *responseError) Unwrap() error { return e.cause }

@@ -7,9 +7,9 @@ import (
 	"io"
 	"net/http"
 	"strings"
-)
 
-const maxErrorBody = 64 << 10
+	"github.com/ringmod/ringmod/node/archive/internal/objects"
+)
 
 // unquotedETag is the context key for an ETag that s3Transport sends in If-Match without quotes. It
 // is needed because minio-go always adds them.
@@ -35,7 +35,7 @@ func (t s3Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	case resp.StatusCode != http.StatusNotFound:
 		return resp, nil
 	}
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, objects.MaxErrorBody))
 	_ = resp.Body.Close()
 	if err != nil {
 		return nil, err

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/archive/archivetest"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
@@ -76,14 +77,30 @@ func TestExactlyOneConcurrentPublisherWinsDespiteANodeFailure(t *testing.T) {
 	if !testing.Short() {
 		rounds, pad = 20, 20<<20
 	}
+	racePublishers(t, "file://"+t.TempDir(), nil, rounds, pad)
+}
+
+func TestExactlyOneConcurrentPublisherWinsInACloudStore(t *testing.T) {
+	t.Parallel()
+	for name, start := range archivetest.Emulators() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			e := start(t)
+			racePublishers(t, e.Scheme+"://modules/go", e.Environ(e.URL), 3, 256<<10)
+		})
+	}
+}
+
+func racePublishers(t *testing.T, store string, env []string, rounds, pad int) {
+	t.Helper()
 	if given, err := strconv.Atoi(os.Getenv("PUBLISHROUNDS")); err == nil {
 		rounds = given
 	}
-	fake, store := upstreamtest.New(t), "file://"+t.TempDir()
+	fake := upstreamtest.New(t)
 	c := &publishCluster{t: t, Cluster: harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error"), pad: make([]byte, pad)}
 	_, _ = rand.Read(c.pad) // never fails
 	for _, name := range []string{"n1", "n2", "n3"} {
-		c.StartNode(harness.Spec{Name: name, Flags: []string{"--archive", store, "--disk-limit", "500MiB"}})
+		c.StartNode(harness.Spec{Name: name, Flags: []string{"--archive", store, "--disk-limit", "500MiB"}, Env: env})
 	}
 	for _, name := range []string{"g1", "g2", "g3"} {
 		c.gateways = append(c.gateways, c.StartGateway(harness.Spec{Name: name, Flags: []string{"--auth-file", systest.TokenFile(t)}}))

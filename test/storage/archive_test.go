@@ -50,6 +50,16 @@ var archiveKinds = map[string]func(t *testing.T) testArchive{ //nolint:gocheckno
 		t.Cleanup(files.Close)
 		return testArchive{url: "s3://modules/go", env: s.Environ(s.URL), goproxy: files.URL + "/go"}
 	},
+	"azurite": func(t *testing.T) testArchive {
+		t.Helper()
+		e := archivetest.NewAzurite(t)
+		return testArchive{url: "azblob://public/go", env: e.Environ(e.URL), goproxy: e.Public + "/go"}
+	},
+	"fake-gcs-server": func(t *testing.T) testArchive {
+		t.Helper()
+		e := archivetest.NewFakeGCS(t)
+		return testArchive{url: "gs://public/go", env: e.Environ(e.URL), goproxy: e.Public + "/go"}
+	},
 }
 
 // libraries returns n module versions. The first two are versions of the same module, and each of

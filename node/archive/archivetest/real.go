@@ -37,12 +37,7 @@ func NewReal(tb testing.TB) *Real {
 	if err != nil {
 		tb.Skip("versitygw is missing: make tools")
 	}
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		tb.Fatal(err)
-	}
-	address := free.Addr().String()
-	free.Close()
+	address := freeAddress(tb)
 	r := &Real{Folder: filepath.Join(tb.TempDir(), "modules"), URL: "http://" + address, tb: tb, binary: binary, addr: address}
 	if err := os.Mkdir(r.Folder, 0o777); err != nil {
 		tb.Fatal(err)
@@ -50,6 +45,15 @@ func NewReal(tb testing.TB) *Real {
 	r.Start()
 	tb.Cleanup(r.Kill)
 	return r
+}
+
+func freeAddress(tb testing.TB) string {
+	free, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		tb.Fatal(err)
+	}
+	defer free.Close()
+	return free.Addr().String()
 }
 
 func findTool(name string) (string, error) {
@@ -73,14 +77,18 @@ func (r *Real) Start() {
 	r.mu.Lock()
 	r.cmd = cmd
 	r.mu.Unlock()
+	waitListening(r.tb, r.addr)
+}
+
+func waitListening(tb testing.TB, address string) {
 	for deadline := time.Now().Add(time.Minute); ; {
-		conn, err := net.Dial("tcp", r.addr)
+		conn, err := net.Dial("tcp", address)
 		if err == nil {
 			conn.Close()
 			return
 		}
 		if time.Now().After(deadline) {
-			r.tb.Fatal(err)
+			tb.Fatal(err)
 		}
 		<-time.After(50 * time.Millisecond)
 	}

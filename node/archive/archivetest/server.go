@@ -1,5 +1,5 @@
-// Package archivetest provides an in-memory S3 server with fault injection, and conformance tests
-// for implementations of archive.Store.
+// Package archivetest provides an in-memory S3 server with fault injection, third-party servers,
+// and conformance tests for implementations of archive.Store.
 package archivetest
 
 import (

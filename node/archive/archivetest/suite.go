@@ -23,6 +23,7 @@ func Run(t *testing.T, open func(t *testing.T) archive.Store) {
 		"one of many writers wins":              testOneWriterWins,
 		"no update is lost":                     testNoUpdateIsLost,
 		"List filters by prefix and start name": testList,
+		"List returns special characters":       testListSpecialCharacters,
 		"removed files are absent":              testRemove,
 		"TryCreate passes and leaves no files":  testTryCreate,
 		"invalid names are rejected":            testInvalidNames,
@@ -50,7 +51,7 @@ func testReadBack(t *testing.T, s archive.Store) {
 		t.Errorf("got %v for an absent file, want fs.ErrNotExist", err)
 	}
 	large := strings.Repeat("0123456789abcdef", 20<<20/16) // large enough that clients default to a multipart upload
-	for name, text := range map[string]string{"v1.0.0.zip": large, "v1.0.0-!r!c1.mod": "module m\n", "v1.0.0.info": ""} {
+	for name, text := range map[string]string{"v1.0.0.zip": large, "v1.0.0-!r!c1.mod": "module m\n", "v1.0.0.info": "", "v2.0.0+incompatible.mod": "module n\n"} {
 		create(t, s, module+name, text)
 		file, err := s.Open(ctx, module+name)
 		if err != nil {
@@ -166,6 +167,21 @@ func testList(t *testing.T, s archive.Store) {
 			t.Error(err)
 		}
 		break // the iterator must support an early exit
+	}
+}
+
+func testListSpecialCharacters(t *testing.T, s archive.Store) {
+	const prefix = "example.com/~!a/@v/v2.0.0+incompatible"
+	create(t, s, prefix+".zip", "x")
+	var got []string
+	for info, err := range s.List(t.Context(), prefix, "") {
+		if err != nil {
+			t.Fatal(err)
+		}
+		got = append(got, info.Name)
+	}
+	if !slices.Equal(got, []string{prefix + ".zip"}) {
+		t.Errorf("got %q", got)
 	}
 }
 
