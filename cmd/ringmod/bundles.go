@@ -117,7 +117,7 @@ and the exit status is 1.`,
 func importCommand() *cobra.Command {
 	c := &admincmd.Client{}
 	cmd := &cobra.Command{
-		Use:   "import BUNDLE|DIR...",
+		Use:   "import BUNDLE|DIR|URL...",
 		Short: "Import bundles, module caches or another proxy's storage",
 		Long: `Upload modules to the node at --addr, which verifies them like upstream downloads and
 replicates them to the other nodes. Files that the node already has are skipped, so you
@@ -135,14 +135,19 @@ database or its records in the directory. Private modules are verified against t
 hashes in the directory, if any. Imported versions are served and listed even if
 upstream no longer has them.
 
+A URL names a bucket with the same content: s3://BUCKET/PREFIX, azblob://CONTAINER/PREFIX
+or gs://BUCKET/PREFIX. This command reads it with the credentials of its own environment,
+as a node does for --archive, and streams the files to the node. It never writes to it.
+
 Exit status: 1 if any file was rejected, 0 otherwise. Each rejected file is reported
 with the reason, and the other files are stored.`,
 		Example: "  ringmod import deps.tar --addr node1.example.com:8082\n" +
 			"  ringmod import *.tar\n" +
 			"  ssh outside cat deps.tar | ringmod import -\n" +
 			"  ringmod import ~/go/pkg/mod\n" +
-			"  ringmod import /var/lib/athens",
-		Args: argCount(1, math.MaxInt, settings.Usagef("specify a bundle or a directory; see 'ringmod import --help'")),
+			"  ringmod import /var/lib/athens\n" +
+			"  ringmod import s3://athens-modules",
+		Args: argCount(1, math.MaxInt, settings.Usagef("specify a bundle, a directory or a bucket URL; see 'ringmod import --help'")),
 		RunE: interruptible(c, func(ctx context.Context, args []string, stdin io.Reader) error {
 			return bundle.ImportAll(ctx, c, args, stdin)
 		}),

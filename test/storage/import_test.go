@@ -24,7 +24,12 @@ import (
 // status, and that the output contains each of the given strings.
 func wantImport(t *testing.T, node *harness.Process, dir string, status int, wants ...string) string {
 	t.Helper()
-	got, out, stderr := harness.Run(t, nil, "import", "--addr", node.GRPC, dir)
+	return wantImportEnv(t, nil, node, dir, status, wants...)
+}
+
+func wantImportEnv(t *testing.T, env []string, node *harness.Process, dir string, status int, wants ...string) string {
+	t.Helper()
+	got, out, stderr := harness.Run(t, env, "import", "--addr", node.GRPC, dir)
 	for _, want := range wants {
 		if !strings.Contains(out+stderr, want) {
 			t.Errorf("import %s lacks %q", dir, want)
@@ -185,14 +190,14 @@ func wantAllDownloadable(t *testing.T, fake *upstreamtest.Server, gateway *harne
 // checkMigration imports another proxy's storage directory into a node, kills the node and restarts
 // it offline. Everything that the import reported as stored must survive the kill, including the
 // checksum records.
-func checkMigration(t *testing.T, fake *upstreamtest.Server, store string) {
+func checkMigration(t *testing.T, fake *upstreamtest.Server, store string, env ...string) {
 	t.Helper()
 	dir := t.TempDir()
 	node := systest.ServeVerifying(t, fake, dir, "--private", "example.com/secret", "--private-upstream", "off")
-	wantImport(t, node, store, 0, " 0 failed")
+	wantImportEnv(t, env, node, store, 0, " 0 failed")
 	node.Kill()
 	node = harness.Serve(t, "--data-dir", dir, "--offline", "--sumdb", fake.SumdbKey(), "--private", "example.com/secret", "--log-level", "error")
-	wantImport(t, node, store, 0, " 0 stored")
+	wantImportEnv(t, env, node, store, 0, " 0 stored")
 	wantAllDownloadable(t, fake, node)
 }
 

@@ -30,6 +30,15 @@ func ImportDir(ctx context.Context, c *admincmd.Client, name string) error {
 		return settings.Usagef("%w", err)
 	}
 	defer func() { _ = dir.Close() }()
+	return importSource(ctx, c, dir, dir.Name)
+}
+
+// importBucket is like [ImportDir] for the bucket at url.
+func importBucket(ctx context.Context, c *admincmd.Client, store modfolder.ObjectStore, url string) error {
+	return importSource(ctx, c, modfolder.OpenBucket(ctx, store), url)
+}
+
+func importSource(ctx context.Context, c *admincmd.Client, dir modfolder.Source, name string) error {
 	conn, err := c.Dial()
 	if err != nil {
 		return err
@@ -38,7 +47,7 @@ func ImportDir(ctx context.Context, c *admincmd.Client, name string) error {
 	streamCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	i := &dirImporter{
-		dir: dir, report: newReporter(c, "stored"), unverified: newUnverifiedSet(nil, dir.Name), cacheClient: ringmodv1.NewCacheServiceClient(conn),
+		dir: dir, report: newReporter(c, "stored"), unverified: newUnverifiedSet(nil, name), cacheClient: ringmodv1.NewCacheServiceClient(conn),
 		slots: semaphore.NewWeighted(maxInFlight), waiting: map[string]chan *ringmodv1.ImportResponse{}, guard: c.PrivateGuard(ctx),
 	}
 	if i.stream, err = ringmodv1.NewAdminServiceClient(conn).Import(streamCtx); err != nil {
@@ -64,9 +73,9 @@ func ImportDir(ctx context.Context, c *admincmd.Client, name string) error {
 	case recvErr != nil && (err == nil || errors.Is(err, context.Canceled) || errors.Is(err, io.EOF)):
 		return i.report.streamError(conn, recvErr)
 	case err != nil:
-		return err
+		return i.report.interrupted(err)
 	case i.report.total == 0 && i.report.failed == 0:
-		return settings.Usagef("%s contains no module versions; specify a module cache, another proxy's storage directory, or a bundle", dir.Name)
+		return settings.Usagef("%s contains no module versions; specify a module cache, another proxy's storage, or a bundle", name)
 	}
 	err = i.report.finish()
 	if !c.JSON {
@@ -76,7 +85,7 @@ func ImportDir(ctx context.Context, c *admincmd.Client, name string) error {
 }
 
 type dirImporter struct {
-	dir         *modfolder.Dir
+	dir         modfolder.Source
 	report      *reporter
 	unverified  *unverifiedSet
 	guard       admincmd.PrivateGuard
@@ -190,7 +199,7 @@ func (i *dirImporter) importVersion(ctx context.Context, v *dirVersion) {
 	}
 	for n, t := range v.files {
 		size, resp, err := i.upload(ctx, t, v.open)
-		damaged := err != nil || resp.GetError().GetReason() == ringmodv1.Reason_REASON_UPSTREAM_BROKEN
+		damaged := err != nil && !isUnavailable(err) || resp.GetError().GetReason() == ringmodv1.Reason_REASON_UPSTREAM_BROKEN
 		if err == nil && resp.GetError() != nil {
 			err = errors.New(admincmd.FormatError(resp.GetError()))
 		}

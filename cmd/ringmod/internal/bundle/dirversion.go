@@ -26,7 +26,7 @@ const maxKinds = 3
 type dirVersion struct {
 	modfolder.Version
 
-	dir   *modfolder.Dir
+	dir   modfolder.Source
 	files []target.Target // files to upload, in order; each is useless without the earlier ones
 }
 
@@ -39,7 +39,7 @@ func kindsOf(v modfolder.Version) []target.Kind {
 	return []target.Kind{target.Mod, target.Zip, target.Info}
 }
 
-func newDirVersion(dir *modfolder.Dir, found modfolder.Version) (*dirVersion, error) {
+func newDirVersion(dir modfolder.Source, found modfolder.Version) (*dirVersion, error) {
 	files, err := filesOf(found)
 	return &dirVersion{Version: found, dir: dir, files: files}, err
 }
@@ -58,8 +58,12 @@ func filesOf(v modfolder.Version) (files []target.Target, err error) {
 // restoreCase takes v's module path and version from its zip if they differ only in case or
 // escaping, which some file systems and tools alter. It reports whether v changed.
 func (v *dirVersion) restoreCase() bool {
+	dir, ok := v.dir.(*modfolder.Dir)
+	if !ok { // a bucket preserves case, and the check would cost a request for each version
+		return false
+	}
 	actual := v.Version
-	actual.Module = v.dir.ZipModule(v.Version)
+	actual.Module = dir.ZipModule(v.Version)
 	files, err := filesOf(actual)
 	if err != nil || actual.Module == v.Module || fold(actual.Module) != fold(v.Module) {
 		return false
@@ -98,9 +102,10 @@ func (v *dirVersion) open(kind target.Kind) (*content, error) {
 	switch kind {
 	case target.Zip:
 		c, err := v.read(v.Zip, kind)
-		if err == nil && v.Hash != "" {
-			hash, _ := v.dir.ReadFile(v.Hash, 1<<10) // if the file is missing or unreadable, no hash is sent
-			c.h1 = strings.TrimSpace(string(hash))
+		if err == nil {
+			if c.h1, err = v.recordedHash(); err != nil {
+				_ = c.Close()
+			}
 		}
 		return c, err
 	case target.Mod:
@@ -110,8 +115,24 @@ func (v *dirVersion) open(kind target.Kind) (*content, error) {
 	}
 }
 
+// recordedHash returns the content of the .ziphash file, or "" if it is missing or invalid.
+func (v *dirVersion) recordedHash() (string, error) {
+	if v.Hash == "" {
+		return "", nil
+	}
+	hash, err := modfolder.ReadFile(v.dir, v.Hash, 1<<10)
+	if isUnavailable(err) {
+		return "", err
+	}
+	return strings.TrimSpace(string(hash)), nil
+}
+
+// isUnavailable reports whether err leaves open whether the file is intact. Such a file must not be
+// replaced with a generated one or with upstream's, whose content may differ.
+func isUnavailable(err error) bool { return errors.Is(err, modfolder.ErrUnavailable) }
+
 func (v *dirVersion) read(name string, kind target.Kind) (*content, error) {
-	file, size, err := v.dir.Open(name)
+	file, size, err := v.dir.Stream(name)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +155,10 @@ func (v *dirVersion) info() (*content, error) {
 	}
 	var meta info
 	if v.Info != "" {
-		data, err := v.dir.ReadFile(v.Info, upstream.Limit(target.Info))
+		data, err := modfolder.ReadFile(v.dir, v.Info, upstream.Limit(target.Info))
+		if isUnavailable(err) {
+			return nil, err
+		}
 		if err == nil && json.Unmarshal(data, &meta) == nil && meta.Version == v.Module.Version {
 			return contentOf(data), nil
 		}
@@ -154,7 +178,7 @@ func (v *dirVersion) mod() (*content, error) {
 		return v.modInZip()
 	}
 	c, err := v.read(v.Mod, target.Mod)
-	if err != nil && v.Zip != "" {
+	if err != nil && !isUnavailable(err) && v.Zip != "" {
 		return v.modInZip()
 	}
 	return c, err
@@ -184,19 +208,27 @@ func (v *dirVersion) modInZip() (*content, error) {
 	return contentOf(data), err
 }
 
-// compare returns an error if v's zip differs from the node's copy. It ignores unreadable zips. It
+// compare returns an error if v's zip differs from the node's copy. It ignores broken zips. It
 // skips hashing if the .ziphash matches or, without a .ziphash, if the size matches.
 func (v *dirVersion) compare(kind target.Kind, cached *ringmodv1.Copy) error {
 	if kind != target.Zip || cached.GetH1() == "" {
 		return nil
 	}
-	file, size, err := v.dir.Open(v.Zip)
-	if err != nil {
+	recorded, _ := v.recordedHash()
+	matches := func(size int64) bool {
+		return recorded == cached.GetH1() || recorded == "" && uint64(size) == cached.GetSize()
+	}
+	if matches(v.ZipSize) {
 		return nil
 	}
+	file, size, err := v.dir.Open(v.Zip)
+	if isUnavailable(err) {
+		return err
+	} else if err != nil {
+		return nil //nolint:nilerr // the cluster has the version, so a broken copy does not matter
+	}
 	defer func() { _ = file.Close() }()
-	hash, _ := v.dir.ReadFile(v.Hash, 1<<10)
-	if recorded := strings.TrimSpace(string(hash)); recorded == cached.GetH1() || recorded == "" && uint64(size) == cached.GetSize() {
+	if matches(size) {
 		return nil
 	}
 	if local, err := dirhash.HashZip(file.Name(), dirhash.Hash1); err == nil && local != cached.GetH1() {

@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/node/archive"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -270,20 +271,25 @@ func (i *importer) receive() error {
 	}
 }
 
-// ImportAll imports the bundles among names with [Import], then each directory with [ImportDir].
+// ImportAll imports the bundles among names with [Import], then each directory and bucket.
 func ImportAll(ctx context.Context, c *admincmd.Client, names []string, stdin io.Reader) error {
-	var bundles []string
-	var dirs []string
+	var bundles, trees []string
+	buckets := map[string]archive.Store{}
 	for _, name := range names {
-		switch {
+		scheme, _, isURL := strings.Cut(name, "://")
+		switch info, err := os.Stat(name); {
 		case name == "":
 			return settings.Usagef("empty argument; check for an unset shell variable")
-		case strings.Contains(name, "://"):
-			return settings.Usagef("%s is a URL, but import reads only files and directories; copy or mount the bucket, or use 'ringmod warm' to fetch from the nodes' --upstream", name)
-		}
-		if info, err := os.Stat(name); err == nil && info.IsDir() {
-			dirs = append(dirs, name)
-		} else {
+		case isURL && !slices.Contains([]string{"s3", "azblob", "gs"}, scheme):
+			return settings.Usagef("cannot import from a URL with the scheme %q; specify a path or an s3://, azblob:// or gs:// URL, or use 'ringmod warm' to fetch from the nodes' --upstream", scheme)
+		case isURL:
+			if buckets[name], err = archive.Open(archive.Config{URL: name}); err != nil {
+				return settings.Usagef("cannot import from the %s:// URL: %w", scheme, err) // omits the URL, which may contain a secret
+			}
+			trees = append(trees, name)
+		case err == nil && info.IsDir():
+			trees = append(trees, name)
+		default:
 			bundles = append(bundles, name)
 		}
 	}
@@ -291,11 +297,16 @@ func ImportAll(ctx context.Context, c *admincmd.Client, names []string, stdin io
 	if len(bundles) > 0 {
 		errs = append(errs, Import(ctx, c, bundles, stdin))
 	}
-	for _, name := range dirs {
-		if ctx.Err() == nil {
-			if len(names) > 1 && !c.JSON {
-				fmt.Fprintf(c.Out, "%s:\n", admincmd.Sanitize(name))
-			}
+	for _, name := range trees {
+		if ctx.Err() != nil {
+			break
+		}
+		if len(names) > 1 && !c.JSON {
+			fmt.Fprintf(c.Out, "%s:\n", admincmd.Sanitize(name))
+		}
+		if bucket, ok := buckets[name]; ok {
+			errs = append(errs, importBucket(ctx, c, bucket, name))
+		} else {
 			errs = append(errs, ImportDir(ctx, c, name))
 		}
 	}

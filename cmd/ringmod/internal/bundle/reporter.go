@@ -154,14 +154,17 @@ func (r *reporter) fetchedInstead(t target.Target, err error) {
 }
 
 func (r *reporter) streamError(conn *admincmd.Conn, err error) error {
+	if r.processed > 0 && status.Code(err) == codes.Unavailable {
+		return r.interrupted(errors.New("lost the connection to the node"))
+	}
+	return r.interrupted(conn.Explain(err))
+}
+
+// interrupted adds the progress so far to an error that ends the command.
+func (r *reporter) interrupted(err error) error {
 	r.progress.Clear()
 	if r.processed == 0 {
-		return conn.Explain(err)
-	}
-	if status.Code(err) == codes.Unavailable {
-		err = errors.New("lost the connection to the node")
-	} else {
-		err = conn.Explain(err)
+		return err
 	}
 	return fmt.Errorf("%w; %d files were processed; run the command again to resume", err, r.processed)
 }

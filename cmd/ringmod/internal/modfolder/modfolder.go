@@ -1,8 +1,8 @@
 // Package modfolder finds module versions in module caches and in the storage of other proxies.
 //
 // It supports github.com/goproxy/goproxy, Athens and the GOPROXY layout, and detects the layout
-// from the content. One directory may contain several stores (trees laid out by module path). The
-// package never writes to the directory, and does not follow symbolic links out of [Dir.Name].
+// from the content. One directory or bucket may contain several stores (trees laid out by module
+// path). The package never writes to them, and does not follow symbolic links out of [Dir.Name].
 package modfolder
 
 import (
@@ -14,20 +14,48 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
+
+	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Dir is an open directory that contains module versions.
+// Source is a directory or bucket that contains module versions. The names of files come from a [Version].
+type Source interface {
+	// Each calls do for each version, and onError for each entry that may be a version but is
+	// unusable. It stops when do returns an error or ctx is canceled.
+	Each(ctx context.Context, do func(Version) error, onError func(name string, err error)) error
+	// Stream opens a file for sequential reading, and returns its size.
+	Stream(name string) (io.ReadCloser, int64, error)
+	// Open opens a file for random access, and returns its size. It may be much slower than Stream.
+	Open(name string) (File, int64, error)
+	// Proof returns a checksum database file, or nil if the source does not have it.
+	Proof(t target.Target) []byte
+}
+
+// File is an open file on this machine.
+type File interface {
+	io.ReaderAt
+	io.Closer
+	// Name returns a path from which the file can be opened again.
+	Name() string
+}
+
+// Dir is a [Source] in the file system.
 type Dir struct {
+	layout
+
 	// Name is the absolute path of the directory that is searched. It may differ from the path
 	// passed to Open: for a GOPATH, for example, it is the download cache.
 	Name string
 
 	root  *os.Root
 	files fs.FS
+	roots []*os.Root // opened for checksum database files; guarded by mu
+}
 
-	mu     sync.Mutex
-	stores []store // stores found so far, innermost first; guarded by mu
+func newDir(name string, root *os.Root) *Dir {
+	d := &Dir{Name: name, root: root, files: root.FS()}
+	d.layout = layout{declaredPath: d.declaredPath, sumsOf: d.sumsOf}
+	return d
 }
 
 // storeSubdirs are the store's paths in a GOPATH, GOMODCACHE, GOMODCACHE/cache or --data-dir.
@@ -52,7 +80,7 @@ func Open(ctx context.Context, name string) (*Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Dir{Name: name, root: root, files: root.FS()}
+	d := newDir(name, root)
 	if err := d.findFirstStore(ctx); err != nil {
 		_ = d.Close()
 		return nil, err
@@ -70,16 +98,10 @@ func isStoreRoot(ctx context.Context, dir string) bool {
 	if err != nil {
 		return true // Open reports the error
 	}
-	d := &Dir{Name: dir, root: root, files: root.FS()}
+	d := newDir(dir, root)
 	defer func() { _ = d.Close() }()
-	w := &walk{Dir: d, ctx: ctx, locating: true, onError: func(string, error) {}, do: func(v Version) error {
-		if d.addStore(v) {
-			return errFound
-		}
-		return nil
-	}}
 	// A directory that contains @v is a module, even if its go.mod has another path (a fork).
-	return !w.hasDir("@v") && (!errors.Is(w.walkDir("."), errFound) || d.stores[0].prefix == "")
+	return !d.hasDir("@v") && (!errors.Is(d.locate(ctx, func(Version) bool { return true }), errFound) || d.stores[0].prefix == "")
 }
 
 func (d *Dir) hasDir(name string) bool {
@@ -89,16 +111,19 @@ func (d *Dir) hasDir(name string) bool {
 
 // Close closes the directory.
 func (d *Dir) Close() error {
-	for _, s := range d.stores {
-		if s.sums != d.root {
-			_ = s.sums.Close()
-		}
+	for _, root := range d.roots {
+		_ = root.Close()
 	}
 	return d.root.Close()
 }
 
-// Open opens a file named in a [Version], and returns its size.
-func (d *Dir) Open(name string) (*os.File, int64, error) {
+// Open implements [Source].
+func (d *Dir) Open(name string) (File, int64, error) { return d.open(name) }
+
+// Stream implements [Source].
+func (d *Dir) Stream(name string) (io.ReadCloser, int64, error) { return d.open(name) }
+
+func (d *Dir) open(name string) (*os.File, int64, error) {
 	info, err := d.root.Stat(filepath.FromSlash(name))
 	if err != nil {
 		return nil, 0, simplifyError(err)
@@ -114,16 +139,20 @@ func (d *Dir) Open(name string) (*os.File, int64, error) {
 }
 
 // ReadFile reads a file named in a [Version]. It fails if the file is larger than limit bytes.
-func (d *Dir) ReadFile(name string, limit int64) ([]byte, error) {
-	file, size, err := d.Open(name)
+func ReadFile(s Source, name string, limit int64) ([]byte, error) {
+	file, size, err := s.Stream(name)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = file.Close() }()
 	if size > limit {
-		return nil, fmt.Errorf("the file is %d bytes, larger than the go command accepts", size)
+		return nil, tooLarge(size)
 	}
 	return io.ReadAll(io.LimitReader(file, limit))
+}
+
+func tooLarge(size int64) error {
+	return fmt.Errorf("the file is %d bytes, larger than the go command accepts", size)
 }
 
 // simplifyError removes the path from a file error, because callers report it themselves.

@@ -144,7 +144,7 @@ func TestOnlySymlinksToFilesInsideTheDirectoryAreFollowed(t *testing.T) {
 	defer f.Close()
 	var got []string
 	err = f.Each(t.Context(), func(v modfolder.Version) error {
-		data, err := f.ReadFile(v.Mod, 100)
+		data, err := modfolder.ReadFile(f, v.Mod, 100)
 		if err != nil {
 			data = []byte(err.Error())
 		}

@@ -9,18 +9,19 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 	modzip "golang.org/x/mod/zip"
 )
 
-// store is a directory tree laid out by module path. A store may coincide with the Dir, lie inside
+// store is a directory tree laid out by module path. A store may coincide with the source, lie inside
 // it, or contain it.
 type store struct {
-	dir    string   // the store's root relative to the Dir; empty unless the store is inside it
-	prefix string   // the Dir's path within the store, with a trailing slash; empty unless the store contains the Dir
-	sums   *os.Root // root from which the store's sumdb directory is read
+	dir    string // the store's root relative to the source; empty unless the store is inside it
+	prefix string // the source's path within the store, with a trailing slash; empty unless the store contains the source
+	sums   sumFiles
 }
 
 // pathOf derives v's module path from its directory. It fails if the result is invalid or v is
@@ -39,16 +40,9 @@ var errFound = errors.New("found")
 // findFirstStore records the store of the first zip whose module path matches its directory. If
 // there is no such zip, it treats d itself as the store.
 func (d *Dir) findFirstStore(ctx context.Context) error {
-	w := &walk{Dir: d, ctx: ctx, locating: true, onError: func(string, error) {}}
-	w.do = func(v Version) error {
-		if v.Zip == "" || !d.addStore(v) {
-			return nil
-		}
-		return errFound
-	}
-	err := w.walkDir(".")
+	err := d.locate(ctx, func(v Version) bool { return v.Zip != "" })
 	if err == nil {
-		d.stores = []store{{sums: d.root}}
+		d.stores = []store{{sums: rootSums{d.root}}}
 	}
 	if errors.Is(err, errFound) {
 		return nil
@@ -56,44 +50,72 @@ func (d *Dir) findFirstStore(ctx context.Context) error {
 	return err
 }
 
-// pathOf returns v's module path, or "" if unknown. It adds v's store if no known store fits.
-func (d *Dir) pathOf(v Version) string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for range 2 {
-		for _, s := range d.stores {
-			if path, ok := s.pathOf(v); ok {
-				return path
+// locate records the store of the first accepted version whose module path matches its directory,
+// and then returns errFound.
+func (d *Dir) locate(ctx context.Context, accept func(Version) bool) error {
+	return d.walk(ctx, visitor{locating: true, onError: func(string, error) {}, do: func(v Version) error {
+		if accept(v) {
+			if added, _ := d.addStore(v); added {
+				return errFound
 			}
 		}
-		if !d.addStore(v) {
-			break
+		return nil
+	}})
+}
+
+// layout maps the directories of a source to module paths.
+type layout struct {
+	declaredPath func(Version) (string, error) // the module path in a version's files, or ""
+	sumsOf       func(store) sumFiles
+
+	mu     sync.Mutex
+	stores []store // stores found so far, innermost first; guarded by mu
+}
+
+// pathOf returns v's module path, or "" if unknown. It adds v's store if no known store fits.
+func (l *layout) pathOf(v Version) (string, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for range 2 {
+		for _, s := range l.stores {
+			if path, ok := s.pathOf(v); ok {
+				return path, nil
+			}
+		}
+		if added, err := l.addStore(v); !added {
+			return "", err
 		}
 	}
-	return ""
+	return "", nil
 }
 
 // addStore infers and records the store that contains v, by matching v's directory against its
-// declared module path. It reports whether they match.
-func (d *Dir) addStore(v Version) bool {
+// declared module path. It reports whether they match. An error matches ErrUnavailable.
+func (l *layout) addStore(v Version) (bool, error) {
 	dir := strings.ReplaceAll(v.dir, "%21", "!")
-	path := d.declaredPath(v)
-	escaped, err := module.EscapePath(path)
-	if err != nil {
-		return false // the node reports the invalid file when it is imported
+	path, err := l.declaredPath(v)
+	if errors.Is(err, ErrUnavailable) {
+		return false, err
 	}
+	if module.CheckPath(path) != nil {
+		return false, nil //nolint:nilerr // the node reports the invalid file when it is imported
+	}
+	escaped, _ := module.EscapePath(path)
 	for _, modulePath := range []string{escaped, path} {
+		var s store
 		if start, ok := cutPathSuffix(dir, modulePath); ok {
-			d.stores = append(d.stores, store{dir: start, sums: d.sumsAt(start)})
-			slices.SortStableFunc(d.stores, func(a, b store) int { return cmp.Compare(len(b.dir), len(a.dir)) })
-			return true
+			s.dir = start
+		} else if start, ok := cutPathSuffix(modulePath, dir); ok {
+			s.prefix = start + "/"
+		} else {
+			continue
 		}
-		if start, ok := cutPathSuffix(modulePath, dir); ok {
-			d.stores = append(d.stores, store{prefix: start + "/", sums: d.sumsAbove(start)})
-			return true
-		}
+		s.sums = l.sumsOf(s)
+		l.stores = append(l.stores, s)
+		slices.SortStableFunc(l.stores, func(a, b store) int { return cmp.Compare(len(b.dir), len(a.dir)) })
+		return true, nil
 	}
-	return false
+	return false, nil
 }
 
 // isSumdbDir reports whether a directory holds checksum database files rather than modules.
@@ -115,35 +137,28 @@ func cutPathSuffix(full, suffix string) (start string, ok bool) {
 	return strings.Trim(start, "/"), ok
 }
 
-// sumsAt opens the given store inside d, to read its sumdb files. On failure, it returns d.root.
-func (d *Dir) sumsAt(store string) *os.Root {
-	if store == "" {
-		return d.root
+// sumsOf opens the root of s, to read its sumdb files. On failure, it uses d.root.
+func (d *Dir) sumsOf(s store) sumFiles {
+	var root *os.Root
+	if s.dir != "" {
+		root, _ = d.root.OpenRoot(filepath.FromSlash(s.dir))
+	} else if top, ok := strings.CutSuffix(filepath.ToSlash(d.Name)+"/", "/"+s.prefix); ok && s.prefix != "" {
+		root, _ = os.OpenRoot(filepath.FromSlash(top))
 	}
-	if root, err := d.root.OpenRoot(filepath.FromSlash(store)); err == nil {
-		return root
+	if root == nil {
+		return rootSums{d.root}
 	}
-	return d.root
+	d.roots = append(d.roots, root)
+	return rootSums{root}
 }
 
-// sumsAbove is like sumsAt for a store that contains d. prefix is d's path within the store.
-func (d *Dir) sumsAbove(prefix string) *os.Root {
-	if top, ok := strings.CutSuffix(filepath.ToSlash(d.Name), "/"+prefix); ok {
-		if root, err := os.OpenRoot(filepath.FromSlash(top)); err == nil {
-			return root
-		}
-	}
-	return d.root
-}
-
-// declaredPath returns the module path declared by v's zip, or by its go.mod if it has no zip. It
-// returns "" on an error.
-func (d *Dir) declaredPath(v Version) string {
+// declaredPath returns the module path declared by v's zip, or by its go.mod if it has no zip.
+func (d *Dir) declaredPath(v Version) (string, error) {
 	if v.Zip == "" {
-		data, _ := d.ReadFile(v.Mod, modzip.MaxGoMod)
-		return modfile.ModulePath(data)
+		data, err := ReadFile(d, v.Mod, modzip.MaxGoMod)
+		return modfile.ModulePath(data), err
 	}
-	return d.ZipModule(v).Path
+	return d.ZipModule(v).Path, nil
 }
 
 // ZipModule returns the module version that prefixes the file names in v's zip, or the zero value

@@ -12,12 +12,17 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Proof returns a checksum database file, or nil if the directory does not have it. If a partial
-// tile is missing, Proof returns the matching prefix of a wider tile.
-func (d *Dir) Proof(t target.Target) []byte {
-	d.mu.Lock()
-	stores := slices.Clone(d.stores)
-	d.mu.Unlock()
+// sumFiles reads the checksum database files of a store. Names are relative to the store's root.
+type sumFiles interface {
+	read(name string) ([]byte, error)
+	list(dir string) []string
+}
+
+// Proof implements [Source]. If a partial tile is missing, it returns the matching prefix of a wider tile.
+func (l *layout) Proof(t target.Target) []byte {
+	l.mu.Lock()
+	stores := slices.Clone(l.stores)
+	l.mu.Unlock()
 	for _, s := range stores {
 		if data := s.proof(t); data != nil {
 			return data
@@ -27,7 +32,7 @@ func (d *Dir) Proof(t target.Target) []byte {
 }
 
 func (s store) proof(t target.Target) []byte {
-	if data, err := s.readSum(t.String()); err == nil {
+	if data, err := s.sums.read(t.String()); err == nil {
 		return data
 	}
 	tile, err := tlog.ParseTilePath(t.Rest)
@@ -36,7 +41,7 @@ func (s store) proof(t target.Target) []byte {
 	}
 	size := tile.W * tlog.HashSize
 	for _, name := range s.widerTiles(t, tile) {
-		if data, err := s.readSum(name); err == nil && len(data) >= size {
+		if data, err := s.sums.read(name); err == nil && len(data) >= size {
 			return data[:size]
 		}
 	}
@@ -45,12 +50,22 @@ func (s store) proof(t target.Target) []byte {
 
 const maxSumFileSize = 64 << 10
 
-func (s store) readSum(name string) ([]byte, error) {
+type rootSums struct{ root *os.Root }
+
+func (s rootSums) read(name string) ([]byte, error) {
 	name = filepath.FromSlash(name)
-	if info, err := s.sums.Stat(name); err != nil || !info.Mode().IsRegular() || info.Size() > maxSumFileSize {
+	if info, err := s.root.Stat(name); err != nil || !info.Mode().IsRegular() || info.Size() > maxSumFileSize {
 		return nil, os.ErrNotExist
 	}
-	return s.sums.ReadFile(name)
+	return s.root.ReadFile(name)
+}
+
+func (s rootSums) list(dir string) (names []string) {
+	entries, _ := fs.ReadDir(s.root.FS(), dir)
+	for _, e := range entries {
+		names = append(names, e.Name())
+	}
+	return names
 }
 
 // widerTiles lists the wider tiles at the same position. The last one, a full tile, may not exist.
@@ -58,10 +73,9 @@ func (s store) widerTiles(t target.Target, tile tlog.Tile) (names []string) {
 	full := tile
 	full.W = 1 << tile.H
 	name := "sumdb/" + t.DB + "/" + full.Path()
-	entries, _ := fs.ReadDir(s.sums.FS(), name+".p")
-	for _, e := range entries {
-		if w, err := strconv.Atoi(e.Name()); err == nil && w > tile.W {
-			names = append(names, name+".p/"+e.Name())
+	for _, width := range s.sums.list(name + ".p") {
+		if w, err := strconv.Atoi(width); err == nil && w > tile.W {
+			names = append(names, name+".p/"+width)
 		}
 	}
 	return append(names, name)
