@@ -131,13 +131,15 @@ linters:
               desc: placement must be the same on every member
         foundation:
           list-mode: lax
-          files: ["${config-path}/internal/{cache,coverage,target,modules,config,goenv,privacy,sysfile,sysmem,verified,textfmt,setup,table,viewer,vulndb,work}/**.go"]
+          files: ["${config-path}/internal/{cache,coverage,target,modules,config,goenv,privacy,sysfile,sysmem,verified,textfmt,setup,table,viewer,vulndb,work,worker,license}/**.go"]
           allow:
             - github.com/ringmod/ringmod/internal/cache
             - github.com/ringmod/ringmod/internal/config
             - github.com/ringmod/ringmod/internal/coverage
             - github.com/ringmod/ringmod/internal/goenv
+            - github.com/ringmod/ringmod/internal/license
             - github.com/ringmod/ringmod/internal/modules
+            - github.com/ringmod/ringmod/internal/sysmem
             - github.com/ringmod/ringmod/internal/textfmt
             - github.com/ringmod/ringmod/internal/setup
             - github.com/ringmod/ringmod/internal/sysfile

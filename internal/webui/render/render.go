@@ -18,7 +18,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/webui/render/content"
 	"github.com/ringmod/ringmod/internal/webui/render/source"
-	"github.com/ringmod/ringmod/internal/webui/render/worker"
+	"github.com/ringmod/ringmod/internal/worker"
 )
 
 // The arguments and results of a Renderer; see package content.

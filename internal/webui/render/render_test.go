@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/webui/render/worker"
+	"github.com/ringmod/ringmod/internal/worker"
 )
 
 func TestMain(m *testing.M) {

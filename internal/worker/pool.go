@@ -1,8 +1,10 @@
 // Package worker runs jobs on untrusted input in child processes of the running binary.
 // Unlike a goroutine, a process can be killed and can run out of memory on its own.
 //
-// The parent writes one job to the child's standard input and keeps the pipe open. The child
-// writes a series of results to standard output, each replacing the previous one, so that a
+// A Pool starts a process for each job, and a Resident keeps one for many.
+//
+// With a Pool, the parent writes one job to the child's standard input and keeps the pipe open. The
+// child writes a series of results to standard output, each replacing the previous one, so that a
 // child that exceeds a limit leaves a fallback behind. Both directions use encoding/gob.
 package worker
 
@@ -27,8 +29,8 @@ const argument = "--render-worker"
 
 // Errors that Run returns.
 var (
-	ErrBusy    = errors.New("too many pages are being rendered")
-	ErrClosed  = errors.New("the renderer is closed")
+	ErrBusy    = errors.New("too many jobs are waiting for a worker process")
+	ErrClosed  = errors.New("the worker pool is closed")
 	ErrTimeout = errors.New("the worker process timed out")
 	ErrLimit   = errors.New("the worker process exceeded a limit")
 	// ErrLowMemory means that a job may have failed only because its container is short of memory.
@@ -141,10 +143,8 @@ func Run[Result, Request any](ctx context.Context, p *Pool, file *os.File, reque
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	// Kubernetes kills the whole container when one of its processes exceeds the container's memory
-	// limit, so the workers together get at most half of what is free.
 	limits := p.limits
-	if limits.Memory = min(limits.Memory, sysmem.Free(p.root)/int64(2*limits.Workers)); limits.Memory < minMemory {
+	if limits.Memory = memoryShare(p.root, limits.Memory, limits.Workers); limits.Memory < minMemory {
 		return nil, ErrLowMemory
 	}
 	result, err := execute[Result](ctx, file, job[Request]{limits, file.Name(), request})
@@ -154,26 +154,40 @@ func Run[Result, Request any](ctx context.Context, p *Pool, file *os.File, reque
 	return result, err
 }
 
-func execute[Result, Request any](ctx context.Context, file *os.File, j job[Request]) (*Result, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, j.Limits.Timeout, ErrTimeout)
-	defer cancel()
+// memoryShare returns the memory for one of several workers, at most limit bytes. Kubernetes kills
+// the whole container when one of its processes exceeds the container's memory limit, so the workers
+// together get at most half of what is free.
+func memoryShare(root fs.FS, limit int64, workers int) int64 {
+	return min(limit, sysmem.Free(root)/int64(2*workers))
+}
+
+// command prepares a worker process, which is killed when ctx ends.
+func command(ctx context.Context, argument string, stderr io.Writer) (cmd *exec.Cmd, stdin io.WriteCloser, stdout io.Reader, err error) {
 	binary, err := executable()
 	if err != nil {
-		return nil, err
+		return nil, nil, nil, err
 	}
-	cmd := exec.CommandContext(ctx, binary, argument)
+	cmd = exec.CommandContext(ctx, binary, argument)
 	cmd.Args[0] = os.Args[0]
 	// Inherit nothing. In cgo builds, each glibc arena would take 64 MiB of the memory limit.
 	cmd.Env = []string{"GOMAXPROCS=1", "GOTRACEBACK=none", "MALLOC_ARENA_MAX=1"}
+	cmd.Stderr = stderr
+	if stdin, err = cmd.StdinPipe(); err != nil {
+		return nil, nil, nil, err
+	}
+	if stdout, err = cmd.StdoutPipe(); err != nil {
+		return nil, nil, nil, errors.Join(err, stdin.Close())
+	}
+	return cmd, stdin, stdout, nil
+}
+
+func execute[Result, Request any](ctx context.Context, file *os.File, j job[Request]) (*Result, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, j.Limits.Timeout, ErrTimeout)
+	defer cancel()
 	var stderr prefixWriter
-	cmd.Stderr = &stderr
-	stdin, err := cmd.StdinPipe()
+	cmd, stdin, stdout, err := command(ctx, argument, &stderr)
 	if err != nil {
 		return nil, err
-	}
-	stdout, err := cmd.StdoutPipe()
-	if err != nil {
-		return nil, errors.Join(err, stdin.Close())
 	}
 	if err := start(cmd, file); err != nil {
 		if ctx.Err() != nil {

@@ -51,6 +51,7 @@ func TestMain(m *testing.M) {
 		send("fallback")
 		handlers[name](file, send)
 	})
+	serveResident()
 	os.Exit(m.Run())
 }
 

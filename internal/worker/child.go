@@ -28,11 +28,9 @@ func Main[Request, Result any](handle func(request Request, file *os.File, send 
 	exitOn(err)
 
 	debug.SetGCPercent(400) // the process is short-lived, so collect mainly near the limit
-	debug.SetMemoryLimit(j.Limits.Memory / 2)
-	debug.SetMaxStack(int(j.Limits.Memory / 8))
 	exitOn(limitCPU(j.Limits.CPU))
-	go watchMemory(j.Limits.Memory)
-	exitOn(limitAddressSpace(j.Limits.Memory))
+	watchMemory(j.Limits.Memory)
+	limitMemory(j.Limits.Memory)
 
 	encoder := gob.NewEncoder(os.Stdout)
 	exitOn(encoder.Encode(true))
@@ -40,15 +38,30 @@ func Main[Request, Result any](handle func(request Request, file *os.File, send 
 	os.Exit(0)
 }
 
-// watchMemory exits soon after the process uses more than limit bytes. An address space limit is not
-// enough, because the runtime has already reserved up to 64 MiB.
-func watchMemory(limit int64) {
-	sample := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
-	for range time.Tick(10 * time.Millisecond) {
-		if metrics.Read(sample); sample[0].Value.Uint64()-sample[1].Value.Uint64() > uint64(limit) {
-			exitOn(errors.New("out of memory"))
+func limitMemory(limit int64) {
+	debug.SetMemoryLimit(limit / 2)
+	debug.SetMaxStack(int(limit / 8))
+	exitOn(limitAddressSpace(limit))
+}
+
+// watchMemory exits soon after the process uses more than limit bytes, until stop is called. An
+// address space limit is not enough, because the runtime has already reserved up to 64 MiB.
+func watchMemory(limit int64) (stop func()) {
+	done := make(chan struct{})
+	go func() {
+		sample := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+		for tick := time.Tick(10 * time.Millisecond); ; {
+			select {
+			case <-done:
+				return
+			case <-tick:
+			}
+			if metrics.Read(sample); sample[0].Value.Uint64()-sample[1].Value.Uint64() > uint64(limit) {
+				exitOn(errors.New("out of memory"))
+			}
 		}
-	}
+	}()
+	return func() { close(done) }
 }
 
 func exitOn(err error) {
