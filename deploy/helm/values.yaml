@@ -20,6 +20,10 @@ node:
   replicas: 3 # pods per region; the replication factor is node.settings.replicas
   settings: {} # flags of 'ringmod node', such as disk-limit, archive and fetch
   env: {} # environment variables: NAME: value, or NAME: {valueFrom: ...}
+  # With annotations, the nodes get their own ServiceAccount, named like their StatefulSet. This is how an
+  # azblob://, gs:// or s3:// archive uses workload identity; see docs/deploy/kubernetes.md.
+  serviceAccount:
+    annotations: {}
   storage:
     size: 100Gi
     class: "" # defaults to the cluster's default StorageClass
@@ -63,7 +67,7 @@ secrets:
   tokens: "" # the token file, under the key "tokens"; see docs/guides/access.md
   hooks: "" # webhook secrets, under the key "hooks"; see docs/guides/webhooks.md
   credentials: "" # credentials.yaml and the files it refers to; see docs/guides/private-modules.md
-  archive: "" # environment variables such as AWS_ACCESS_KEY_ID; see docs/guides/archive-stores.md
+  archive: "" # environment variables such as AWS_ACCESS_KEY_ID or AZURE_STORAGE_KEY; see docs/guides/archive-stores.md
 
 # The text of the rules file, for the gateways of all regions; see docs/guides/rules.md.
 # Set it with --set-file rules=rules.yaml. Gateways reload changes without a restart.

@@ -61,6 +61,21 @@ func TestChartPodsFormAClusterWithEachKindOfCredentials(t *testing.T) {
 	}
 }
 
+func TestChartGivesOnlyNodesAWorkloadIdentity(t *testing.T) {
+	t.Parallel()
+	var accounts, users []string
+	for _, o := range parseManifest(t, renderChart(t, `node.serviceAccount.annotations.azure\.workload\.identity/client-id=id`)) {
+		if pod := o.Spec.Template; o.Kind == "ServiceAccount" {
+			accounts = append(accounts, o.Metadata.Name)
+		} else if pod.Spec.Account != "" {
+			users = append(users, strings.Join([]string{o.Kind, pod.Spec.Account, pod.Metadata.Labels["azure.workload.identity/use"]}, " "))
+		}
+	}
+	if !slices.Equal(accounts, []string{"ringmod-node"}) || !slices.Equal(users, []string{"StatefulSet ringmod-node true"}) {
+		t.Errorf("got the accounts %q, used by %q", accounts, users)
+	}
+}
+
 // renderChart returns the chart's manifest for the given --set argument.
 func renderChart(t *testing.T, values string) string {
 	t.Helper()
@@ -199,7 +214,8 @@ type object struct {
 }
 
 type podSpec struct {
-	Grace      int `yaml:"terminationGracePeriodSeconds"`
+	Account    string `yaml:"serviceAccountName"`
+	Grace      int    `yaml:"terminationGracePeriodSeconds"`
 	Containers []struct {
 		Args []string
 		Env  []struct {

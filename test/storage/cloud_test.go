@@ -5,13 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -163,21 +162,25 @@ func TestCloudStoreFaultsNeverHideOrReplaceAVersion(t *testing.T) {
 			var inserted atomic.Int32
 			faults := outages(e.Scheme)
 			faults["empty pages"] = emptyPages(e.Scheme, &inserted)
-			for _, name := range slices.Sorted(maps.Keys(faults)) {
+			var checks sync.WaitGroup // most of their time is spent waiting for retries
+			for name, fault := range faults {
 				front := archivetest.NewFront(t, e.URL)
-				front.Trouble(faults[name])
+				front.Trouble(fault)
 				node := serve(t, front.URL)
-				for _, file := range []string{publishedZip, "corp.test/lib/@v/list", "corp.test/lib/@latest"} {
-					status, body, err := systest.Get(node, file)
-					if intact := status == http.StatusOK && strings.Contains(body, "v1.0.0"); err != nil || !intact && (status < 500 || name == "empty pages") {
-						t.Errorf("%s: %s: got %d %.200q, %v", name, file, status, body, err)
+				checks.Go(func() {
+					for _, file := range []string{publishedZip, "corp.test/lib/@v/list", "corp.test/lib/@latest"} {
+						status, body, err := systest.Get(node, file)
+						if intact := status == http.StatusOK && strings.Contains(body, "v1.0.0"); err != nil || !intact && (status < 500 || name == "empty pages") {
+							t.Errorf("%s: %s: got %d %.200q, %v", name, file, status, body, err)
+						}
 					}
-				}
-				if publish(t, node, "v1.0.0", "second") == 0 {
-					t.Errorf("%s: other content was published", name)
-				}
-				node.Kill()
+					if publish(t, node, "v1.0.0", "second") == 0 {
+						t.Errorf("%s: other content was published", name)
+					}
+					node.Kill()
+				})
 			}
+			checks.Wait()
 			if inserted.Load() == 0 {
 				t.Error("no listing had an empty page")
 			}
@@ -225,6 +228,7 @@ func TestCloudWritesSurviveLostResponsesAndThrottling(t *testing.T) { //nolint:p
 func TestImportStreamsFromABucketWithoutWritingToIt(t *testing.T) { //nolint:paralleltest // it sets the environment
 	stores := archivetest.Emulators()
 	stores["s3"] = func(tb testing.TB) *archivetest.Emulator {
+		tb.Helper()
 		s := archivetest.NewServer(tb)
 		return &archivetest.Emulator{Scheme: "s3", URL: s.URL, Environ: func(url string) []string { return append(s.Environ(), "AWS_ENDPOINT_URL="+url) }}
 	}

@@ -20,14 +20,14 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// wantImport runs "ringmod import" for dir and returns its standard output. It checks the exit
-// status, and that the output contains each of the given strings.
-func wantImport(t *testing.T, node *harness.Process, dir string, status int, wants ...string) string {
+// wantImport runs "ringmod import" for dir. It checks the exit status, and
+// that the output contains each of the given strings.
+func wantImport(t *testing.T, node *harness.Process, dir string, status int, wants ...string) {
 	t.Helper()
-	return wantImportEnv(t, nil, node, dir, status, wants...)
+	wantImportEnv(t, nil, node, dir, status, wants...)
 }
 
-func wantImportEnv(t *testing.T, env []string, node *harness.Process, dir string, status int, wants ...string) string {
+func wantImportEnv(t *testing.T, env []string, node *harness.Process, dir string, status int, wants ...string) {
 	t.Helper()
 	got, out, stderr := harness.Run(t, env, "import", "--addr", node.GRPC, dir)
 	for _, want := range wants {
@@ -38,7 +38,6 @@ func wantImportEnv(t *testing.T, env []string, node *harness.Process, dir string
 	if got != status || t.Failed() {
 		t.Errorf("import %s: status %d, want %d\n%s%s", dir, got, status, out, stderr)
 	}
-	return out
 }
 
 // getBody returns the body of a gateway's response for name.

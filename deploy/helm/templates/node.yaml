@@ -6,6 +6,26 @@
 {{- $identity := include "ringmod.identity" (dict "trust" $trust "role" "node" "id" "$(POD_NAME)") }}
 {{- $upstream := $settings.upstream | default "direct" | toString }}
 {{- $git := or $v.secrets.credentials $settings.private (contains "direct" $upstream) }}
+{{- with ($v.node.serviceAccount).annotations }}
+{{- if $v.node.pod.serviceAccountName }}
+{{- fail "set either node.serviceAccount.annotations or node.pod.serviceAccountName" }}
+{{- end }}
+{{- $_ := set $v.node.pod "serviceAccountName" $name }}
+{{- if hasKey . "azure.workload.identity/client-id" }}
+{{- $_ := set $v.node.podLabels "azure.workload.identity/use" "true" }}
+{{- end }}
+{{- /* Otherwise Google's library probes for the metadata server once, which can fail while a pod starts. */}}
+{{- if hasKey . "iam.gke.io/gcp-service-account" }}
+{{- $_ := merge $v.node.env (dict "GCE_METADATA_HOST" "metadata.google.internal") }}
+{{- end }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+{{- end }}
 ---
 apiVersion: v1
 kind: Service

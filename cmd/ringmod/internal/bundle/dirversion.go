@@ -225,7 +225,7 @@ func (v *dirVersion) compare(kind target.Kind, cached *ringmodv1.Copy) error {
 	if isUnavailable(err) {
 		return err
 	} else if err != nil {
-		return nil //nolint:nilerr // the cluster has the version, so a broken copy does not matter
+		return nil // the cluster has the version, so a broken copy does not matter
 	}
 	defer func() { _ = file.Close() }()
 	if matches(size) {

@@ -133,8 +133,8 @@ func (b *Bucket) sumsOf(s store) sumFiles {
 	sums := bucketSums{bucket: b, dir: s.dir}
 	// Most buckets have no checksum files. One listing saves a request for every proof.
 	sums.exist = sync.OnceValue(func() bool {
-		for range list(b.ctx, b.objects, path.Join(s.dir, "sumdb")+"/") {
-			return s.prefix == ""
+		for _, err := range list(b.ctx, b.objects, path.Join(s.dir, "sumdb")+"/") {
+			return s.prefix == "" && err == nil
 		}
 		return false
 	})

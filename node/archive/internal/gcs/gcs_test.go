@@ -35,7 +35,7 @@ func open(t *testing.T, h handler) *Bucket {
 	return b
 }
 
-func TestObjectIsAbsentOnlyIfTheListingAgrees(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestObjectIsAbsentOnlyIfTheListingAgrees(t *testing.T) {
 	t.Setenv("STORAGE_EMULATOR_HOST", "localhost:1")
 	for listing, absent := range map[string]bool{
 		`{"kind":"storage#objects"}`:                             true,
@@ -60,7 +60,7 @@ func TestObjectIsAbsentOnlyIfTheListingAgrees(t *testing.T) { //nolint:parallelt
 	}
 }
 
-func TestWriteErrorsAreClassifiedByStatusAndReason(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestWriteErrorsAreClassifiedByStatusAndReason(t *testing.T) {
 	t.Setenv("STORAGE_EMULATOR_HOST", "localhost:1")
 	for _, row := range []struct {
 		status int
@@ -88,7 +88,7 @@ func TestWriteErrorsAreClassifiedByStatusAndReason(t *testing.T) { //nolint:para
 	}
 }
 
-func TestWorkloadIdentityFederationUsesTheCurrentFiles(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestWorkloadIdentityFederationUsesTheCurrentFiles(t *testing.T) {
 	dir := t.TempDir()
 	config, subject := filepath.Join(dir, "credentials.json"), filepath.Join(dir, "token")
 	t.Setenv("STORAGE_EMULATOR_HOST", "")
