@@ -20,7 +20,12 @@ func (g *Gateway) denyByRule(x *exchange, mode cache.Mode) {
 	}
 	x.err = authz.ErrDeniedByRule
 	x.Header()["Cache-Status"] = []string{"ringmod; fwd=bypass; detail=rule"}
-	x.writeText(http.StatusForbidden, v.Message(v.Module)+"\n", noStore)
+	status := http.StatusForbidden
+	if v.LicensesUnknown() {
+		status = http.StatusServiceUnavailable
+		x.Header().Set("Retry-After", "5")
+	}
+	x.writeText(status, v.Message(v.Module)+"\n", noStore)
 }
 
 func (g *Gateway) findVersion(x *exchange, v *engine.Verdict, mode cache.Mode) error {

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/webui/render"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness/reserve"
@@ -22,6 +23,7 @@ import (
 // TestMain makes the test binary act as ringmod when a guide's shell runs it.
 func TestMain(m *testing.M) {
 	render.Main()
+	license.Main()
 	if os.Getenv("IN_GUIDE") != "" {
 		main()
 	}

@@ -23,11 +23,13 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/winsvc"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/webui/render"
 )
 
 func main() {
 	render.Main()
+	license.Main()
 	os.Exit(winsvc.Run("ringmod", func(ctx context.Context, stdout, stderr io.Writer) int {
 		return run(ctx, os.Args[1:], stdout, stderr)
 	}))

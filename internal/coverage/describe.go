@@ -52,6 +52,8 @@ func cause(gap *ringmodv1.Gap) string {
 		return "your token cannot read some of the modules"
 	case ringmodv1.GapReason_GAP_REASON_PRIVATE:
 		return "private modules were not checked"
+	case ringmodv1.GapReason_GAP_REASON_LICENSES:
+		return "the licenses of some versions could not be detected"
 	default:
 		return "some versions were not checked"
 	}

@@ -9,8 +9,10 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/age"
 	"github.com/ringmod/ringmod/internal/catalog/age/observed"
 	"github.com/ringmod/ringmod/internal/catalog/impact"
+	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/catalog/listing"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/node/life"
 	"github.com/ringmod/ringmod/node/peer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -49,7 +51,7 @@ func (h usageHandover) Left() (objects, bytes int64, known bool) {
 
 // serveQueries serves the queries about the whole cluster's versions, findings and users.
 func (b *base) serveQueries(services grpc.ServiceRegistrar, disk Disk, pending listing.Pending, a nodeArchive,
-	downloads *usage.Replicator, vulns impact.Database,
+	downloads *usage.Replicator, vulns impact.Database, detected *licenses.Keeper,
 ) {
 	roster := catalog.OpenRoster(b.ID, b.Membership, disk.Tables())
 	b.run(roster.Run)
@@ -61,6 +63,7 @@ func (b *base) serveQueries(services grpc.ServiceRegistrar, disk Disk, pending l
 		Purged:    b.Purges.CheckVersion,
 		LastPurge: b.Purges.Ordered,
 		Downloads: downloads,
+		Licenses:  detected.Summary,
 		OldGateways: func() (ids []string) {
 			for _, g := range b.gateways() {
 				if !g.GetRecordsUsage() {
@@ -118,6 +121,24 @@ func (b *base) newAgeClient(nodes *nodeClient) *age.Client {
 	client := age.NewClient(age.ClientConfig{Nodes: nodes.ranked, Conns: nodes.conns, Private: b.private, Logger: b.log})
 	b.run(client.Run)
 	b.drops = append(b.drops, func(func(string) bool) { client.DropUnrecorded() })
+	return client
+}
+
+func (b *base) serveLicenses(services grpc.ServiceRegistrar, disk Disk, c nodeCache) *licenses.Keeper {
+	cfg := licenses.Config{Disk: disk, Get: c.node.Get, Scan: b.machine.ScanLicense, Logger: b.log}
+	if cfg.Scan == nil {
+		worker := license.NewWorker()
+		cfg.Scan, b.closers = worker.Call, append(b.closers, worker.Close)
+	}
+	keeper := licenses.NewKeeper(cfg)
+	ringmodv1.RegisterLicenseServiceServer(services, keeper)
+	b.run(keeper.Run)
+	return keeper
+}
+
+func (b *base) newLicenseClient(nodes *nodeClient) *licenses.Client {
+	client := licenses.NewClient(licenses.ClientConfig{Nodes: nodes.ranked, Conns: nodes.conns, Logger: b.log})
+	b.closers = append(b.closers, client.Close)
 	return client
 }
 

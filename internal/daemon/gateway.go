@@ -47,7 +47,8 @@ func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.Statu
 	inventory := &api.Client{
 		Nodes: nodes.preferred, Conns: nodes.conns, Get: nodes.cluster.Get, VulnDB: nodes.vulnDB.Snapshot, Private: b.private, Logger: b.log,
 	}
-	rules, err := b.openPolicy(g.ages, nodes, inventory)
+	detected := b.newLicenseClient(nodes)
+	rules, err := b.openPolicy(g.ages, detected, nodes, inventory)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +63,7 @@ func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.Statu
 	}
 	handlers := b.apiHandlers(nodes, inventory, hooks, tokens)
 	if b.WebUI {
-		maps.Copy(handlers, b.webUI(nodes, inventory, status))
+		maps.Copy(handlers, b.webUI(nodes, inventory, detected, status))
 	}
 	front, err := g.newFrontend(tokens, inventory, status, handlers)
 	if err != nil {

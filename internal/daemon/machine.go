@@ -11,6 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog/listing"
 	"github.com/ringmod/ringmod/internal/egress"
+	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -51,6 +52,8 @@ type Machine struct {
 	ZipMemory int64 // in bytes; if not 0, it replaces Options.ZipMemory
 
 	CertificateLifetime time.Duration // of self-issued certificates; 0 means identity.DefaultLifetime
+
+	ScanLicense license.ScanFunc // used in place of the worker process
 
 	VulnDBTransport http.RoundTripper
 	VulnDBInterval  time.Duration // time between updates of the vulnerability database; 0 means one hour

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ringmod/ringmod/internal/catalog/age"
+	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
@@ -18,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/node/modindex"
 	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/scrub"
+	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -53,6 +55,13 @@ type lateComponents struct {
 	scrubber *scrub.Scrubber
 	auditor  *audit.Auditor
 	ages     atomic.Pointer[age.Keeper] // atomic, because the recovery of files starts earlier
+	licenses atomic.Pointer[licenses.Keeper]
+}
+
+// stored tells the components that examine new objects about one.
+func (l *lateComponents) stored(e store.Entry) {
+	l.ages.Load().Stored(e)
+	l.licenses.Load().Stored(e)
 }
 
 func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error) {
@@ -95,7 +104,8 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		return nil, err
 	}
 	downloads := b.serveUsage(server.services, stored.disk)
-	b.serveQueries(server.services, stored.disk, later.writes, archived, downloads, vulnDB)
+	later.licenses.Store(b.serveLicenses(server.services, stored.disk, cached))
+	b.serveQueries(server.services, stored.disk, later.writes, archived, downloads, vulnDB, later.licenses.Load())
 	later.ages.Store(b.serveAges(server.services, stored.disk, cached, routes.peers))
 
 	n := &NodeRole{

@@ -24,7 +24,7 @@ func (b *base) openCache(
 	s storage, copier *copies.Keeper, r routes, a nodeArchive, purger *purge.Keeper, modules *modindex.Keeper, later *lateComponents,
 ) (nodeCache, error) {
 	cfg := node.Config{
-		Store:       store.Watch(copier.Store(), func(e store.Entry) { later.ages.Load().Stored(e) }),
+		Store:       store.Watch(copier.Store(), later.stored),
 		Documents:   copier.Documents(),
 		Upstream:    r.upstream,
 		Peers:       r.peers,

@@ -7,14 +7,16 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog/age"
 	"github.com/ringmod/ringmod/internal/catalog/api"
+	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 )
 
-func (b *base) openPolicy(ages *age.Client, nodes *nodeClient, inventory *api.Client) (*engine.Engine, error) {
+func (b *base) openPolicy(ages *age.Client, detected *licenses.Client, nodes *nodeClient, inventory *api.Client) (*engine.Engine, error) {
 	rules, err := engine.New(engine.Config{
 		File:       b.RulesFile,
 		Ages:       ages,
+		Licenses:   detected.Get,
 		VulnDB:     nodes.vulnDB,
 		StartAging: ages.StartAging,
 		Get:        nodes.cache.Get,

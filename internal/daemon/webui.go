@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/ringmod/ringmod/internal/catalog/api"
+	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/daemon/internal/pagestatus"
 	"github.com/ringmod/ringmod/internal/setup"
 	"github.com/ringmod/ringmod/internal/webui/cluster"
@@ -16,7 +17,7 @@ import (
 )
 
 // webUI returns the handlers of the web UI by URL path.
-func (b *base) webUI(nodes *nodeClient, inventory *api.Client, status *pagestatus.Source) map[string]http.Handler {
+func (b *base) webUI(nodes *nodeClient, inventory *api.Client, detected *licenses.Client, status *pagestatus.Source) map[string]http.Handler {
 	site := page.NewSite(page.Config{Version: Version(), Tokens: b.AuthFile != "", Logger: b.log, Base: func(r *http.Request) string {
 		return setup.FromContext(r.Context()).Address.Path
 	}})
@@ -29,6 +30,7 @@ func (b *base) webUI(nodes *nodeClient, inventory *api.Client, status *pagestatu
 		Store:     storedFiles{nodes, b.log},
 		Renderer:  renderer,
 		Decide:    inventory.Policy.Decide,
+		Licenses:  detected.Get,
 		Purged:    b.Purges.CheckVersion,
 		VulnDB:    nodes.vulnDB.Peek,
 		Private:   b.private.Contains,

@@ -46,7 +46,7 @@ func (m Module) NeedsVulns(version string) bool {
 	return e.restriction(vulnerable, false) != nil
 }
 
-// Decide evaluates the rules for a version.
+// Decide evaluates the rules for a version, except those for licenses; see [Module.DecideLicenses].
 func (m Module) Decide(version string, f Facts) Decision {
 	e := m.evaluation(version, f)
 	d := e.run(false)
@@ -99,7 +99,7 @@ func (e *evaluation) selects(r *match) bool {
 
 // exempt reports whether a restriction applies to the module only if a rule names it.
 func (e *evaluation) exempt(p property) bool {
-	return e.path == toolchainModule || e.path == vulnDBModule || p == minAge && e.Private
+	return e.path == toolchainModule || e.path == vulnDBModule || (p == minAge || p == licenses) && e.Private
 }
 
 // restriction returns the rule that decides a property, or nil if there is none or it permits the

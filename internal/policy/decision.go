@@ -21,10 +21,18 @@ const (
 	MinAge
 	Vulnerable
 	Malware
+	License
 )
 
 // String returns the kind's name in metrics and API responses.
-func (k Kind) String() string { return [...]string{"", "deny", "min-age", "vulnerable", "malware"}[k] }
+func (k Kind) String() string {
+	return [...]string{"", "deny", "min-age", "vulnerable", "malware", "license"}[k]
+}
+
+// key returns the key in the rules file that causes this kind of decision.
+func (k Kind) key() string {
+	return [...]string{"", "deny", "min-age", "vulnerable", "vulnerable", "licenses"}[k]
+}
 
 // Decision is the result of evaluating the rules for a version. The zero Decision allows it.
 type Decision struct {
@@ -50,6 +58,8 @@ type Decision struct {
 	Expires time.Time
 	// Recheck is when the decision can next change with time alone, or zero.
 	Recheck time.Time
+	// Licenses is the outcome of detection if Kind is License.
+	Licenses ringmodv1.LicenseStatus
 
 	allVersions bool // the rule denies the whole module
 	age         Age
@@ -67,7 +77,7 @@ func (d Decision) Message(m module.Version) string {
 	}
 	rule := "the minimum age in the GOPROXY URL"
 	if d.Line > 0 {
-		rule = fmt.Sprintf("the %s rule in line %d (%s)", strings.Replace(d.Kind.String(), "malware", "vulnerable", 1), d.Line, textfmt.Line(d.Rule, 70))
+		rule = fmt.Sprintf("the %s rule in line %d (%s)", d.Kind.key(), d.Line, textfmt.Line(d.Rule, 70))
 	}
 	verdict, reason, advice := "is denied by "+rule, d.Reason, d.advice(m)
 	switch {
@@ -109,6 +119,10 @@ func (d Decision) advice(m module.Version) []string {
 	switch {
 	case d.Kind == MinAge:
 		return d.ageAdvice()
+	case d.LicensesUnknown():
+		return []string{"Try again. If this persists, tell the proxy's operator."}
+	case d.Kind == License:
+		return []string{"To see what needs it, run: go mod why -m " + textfmt.Line(m.Path, 150), "Replace it, or ask the proxy's operator for an exception."}
 	case d.Fixed != "" && d.Kind == Deny && m.Path != toolchainModule: // a rule's bound may not be a release
 		return []string{"To upgrade, run: " + get(">="+d.Fixed)}
 	case d.Fixed != "":
@@ -149,7 +163,7 @@ func (d Decision) Proto(m module.Version) *ringmodv1.PolicyDecision {
 	p := &ringmodv1.PolicyDecision{
 		Module: m.Path, Version: m.Version,
 		Denied: d.Denied, DryRun: d.DryRun, Kind: d.Kind.String(), Line: uint32(d.Line),
-		Reason: d.Reason, Fixed: d.Fixed, Exception: d.Exception, Message: d.Message(m),
+		Reason: d.Reason, Fixed: d.Fixed, Exception: d.Exception, Message: d.Message(m), LicenseStatus: d.Licenses,
 	}
 	if !d.Until.IsZero() {
 		p.Until = timestamppb.New(d.Until)

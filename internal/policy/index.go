@@ -124,5 +124,9 @@ func (r *Rules) For(path string) Module {
 	return m
 }
 
-// Empty reports whether no rule applies to the module. Facts.MinAge can still deny its versions.
-func (m Module) Empty() bool { return len(m.matches) == 0 || m.matches[0].exception }
+// Empty reports whether no rule affects [Module.Decide]. Facts.MinAge can still deny the module's versions.
+func (m Module) Empty() bool {
+	return !slices.ContainsFunc(m.matches, func(r match) bool {
+		return slices.ContainsFunc(r.effects[:licenses], func(e effect) bool { return e != unset })
+	})
+}

@@ -31,7 +31,7 @@ const (
 
 var (
 	fileKeys      = []string{"rules", "exceptions"}
-	ruleKeys      = []string{"modules", "versions", "deny", "allow", "min-age", "vulnerable", "grace", "dry-run"}
+	ruleKeys      = []string{"modules", "versions", "deny", "allow", "min-age", "vulnerable", "grace", "licenses", "dry-run"}
 	exceptionKeys = []string{"modules", "versions", "advisories", "reason", "expires"}
 
 	booleans   = map[string]bool{"true": true, "yes": true, "on": true, "false": false, "no": false, "off": false}
@@ -86,7 +86,10 @@ func Parse(data []byte) (*Rules, error) {
 		}
 		r.index.add(each, i)
 		fmt.Fprintf(hash, "%q %q %q %q %d %d %d %t %d %q\n", each.include, each.exclude, each.versions, each.reason,
-			each.effects, each.minAge, each.grace, each.dryRun, each.expires.Unix(), each.advisories)
+			each.effects[:licenses], each.minAge, each.grace, each.dryRun, each.expires.Unix(), each.advisories)
+		if each.effects[licenses] != unset { // other rules keep the digest that releases without licenses compute
+			fmt.Fprintf(hash, "%q\n", each.licenses)
+		}
 	}
 	r.digest = hex.EncodeToString(hash.Sum(nil)[:8])
 	return r, nil
@@ -317,6 +320,7 @@ func (p *parser) rule(n *yaml.Node) *rule {
 		r.grace, err = ParseAge(text)
 		return err
 	})
+	p.each(f["licenses"], "licenses", r.addLicenses)
 	p.one(f["dry-run"], "dry-run", func(text string) error {
 		var ok bool
 		if r.dryRun, ok = booleans[strings.ToLower(text)]; !ok {
@@ -325,7 +329,7 @@ func (p *parser) rule(n *yaml.Node) *rule {
 		return nil
 	})
 	if r.effects == [numProperties]effect{} {
-		p.fail(n.Line, "the rule has no effect: add deny, allow, min-age or vulnerable")
+		p.fail(n.Line, "the rule has no effect: add deny, allow, min-age, vulnerable or licenses")
 	}
 	return r
 }

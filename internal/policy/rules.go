@@ -30,6 +30,7 @@ const (
 	access property = iota // deny or allow
 	minAge
 	vulnerable
+	licenses
 	numProperties
 )
 
@@ -38,8 +39,8 @@ type effect uint8
 
 const (
 	unset    effect = iota
-	permit          // allow, min-age: 0, vulnerable: allow
-	restrict        // deny, a positive min-age, vulnerable: deny
+	permit          // allow, min-age: 0, vulnerable: allow, licenses: any
+	restrict        // deny, a positive min-age, vulnerable: deny, a list of licenses
 )
 
 // rule is a rule or an exception.
@@ -53,6 +54,7 @@ type rule struct {
 
 	effects       [numProperties]effect
 	minAge, grace time.Duration
+	licenses      []string // sorted results of license.Family
 	dryRun        bool
 
 	exception  bool

@@ -39,7 +39,7 @@ var permissionMethods = map[string][]string{ //nolint:gochecknoglobals // never 
 	"Read": {
 		"CacheService/Get", "CacheService/GetSmall", "CacheService/Stat", "CacheService/ModuleIndex",
 		"InventoryService/ListVersions", "InventoryService/ListModules", "ImpactService/Vulns", "ImpactService/Uses",
-		"VulnDBService/GetVulnDB", "AgeService/Ages", "ClusterService/GetView", "ClusterService/WatchView",
+		"VulnDBService/GetVulnDB", "AgeService/Ages", "LicenseService/GetLicenses", "ClusterService/GetView", "ClusterService/WatchView",
 		"AdminService/Status", "AdminService/Explain", "Health/Check", "Health/List", "Health/Watch", "ServerReflection/ServerReflectionInfo",
 	},
 	"Refresh":  {"AdminService/Refresh", "AdminService/Publish"},

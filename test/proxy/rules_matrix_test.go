@@ -5,18 +5,24 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/encoding/protojson"
+
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/oidc/oidctest"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
@@ -42,6 +48,8 @@ const (
     vulnerable: deny
   - modules: go.example.com/expired
     deny: No longer maintained.
+  - modules: go.example.com/license
+    licenses: [MIT, BSD-3-Clause]
 exceptions:
   - modules: go.example.com/expired
     versions: v1.0.0
@@ -56,7 +64,7 @@ exceptions:
 
 // matrixKinds names the kinds of rule in matrixRules. Each name is also a path element of the
 // modules that the rule applies to.
-var matrixKinds = []string{"deny", "allowlist", "minage", "vulnerable", "malware", "expired"}
+var matrixKinds = []string{"deny", "allowlist", "minage", "vulnerable", "malware", "expired", "license"}
 
 // Suffixes of the test module paths. Each indicates where the module's zips are cached when the
 // rules take effect.
@@ -138,7 +146,7 @@ type rulesMatrix struct {
 	cluster    *harness.Cluster
 	flags      []string // gateway flags
 	identities []identity
-	// The serve field is a "ringmod serve" process, which is the only node. The gateway field is a
+	// The serve field is a "ringmod serve" process, which is the first node. The gateway field is a
 	// separate gateway process.
 	serve, gateway *harness.Process
 }
@@ -154,7 +162,8 @@ func replaceFile(t *testing.T, name, text string) {
 	}
 }
 
-func newRulesMatrix(t *testing.T) *rulesMatrix {
+// newRulesMatrix starts the cluster, with the named nodes besides the serve process.
+func newRulesMatrix(t *testing.T, nodes ...string) *rulesMatrix {
 	t.Helper()
 	x := &rulesMatrix{t: t, fake: upstreamtest.New(t)}
 	lastMonth := time.Now().AddDate(0, 0, -30).Truncate(time.Second)
@@ -165,6 +174,12 @@ func newRulesMatrix(t *testing.T) *rulesMatrix {
 			mod := upstreamtest.Module{Path: m.path(), Version: version, Files: map[string]string{"p.go": "package p\n"}}
 			if m.place == inSpool {
 				mod.Pad = cache.MaxSmallZip
+			}
+			// The denied version has an unlisted license, an unrecognized one or none, depending on its place.
+			if text := map[string]string{inMemory: "https://www.opensource.org/licenses/gpl-3.0", inSpool: "All rights reserved."}[m.place]; m.kind == "license" && version == allowedVersion {
+				mod.Files["LICENSE"] = "https://www.opensource.org/licenses/mit"
+			} else if m.kind == "license" && text != "" {
+				mod.Files["LICENSE"] = text
 			}
 			x.fake.Add(mod)
 			if m.kind != "minage" || version == allowedVersion {
@@ -188,6 +203,9 @@ func newRulesMatrix(t *testing.T) *rulesMatrix {
 	x.flags = []string{"--rules", rules, "--auth-file", tokens, "--public-url", "http://localhost/go", "--vanity-host", matrixHost}
 	x.cluster = harness.NewCluster(t, "--upstream", x.fake.URL, "--sumdb", x.fake.SumdbKey(), "--log-level", "error")
 	x.serve = x.cluster.StartServe(harness.Spec{Name: "serve", Flags: append([]string{"--vulndb", feed.URL}, x.flags...)})
+	for _, name := range nodes {
+		x.cluster.StartNode(harness.Spec{Name: name, Flags: []string{"--vulndb", feed.URL}})
+	}
 	systest.ImportTrees(t, x.serve, tree)
 	importSnapshot(t, x.serve, vulndbtest.Next(t, vulndbtest.Snapshot(t, lastMonth, records...), lastMonth, time.Now(), records...))
 	x.gateway = x.cluster.StartGateway(harness.Spec{Name: "gateway", Flags: x.flags})
@@ -337,10 +355,14 @@ func TestAlternativeURLsAndHeadersDoNotBypassADenial(t *testing.T) {
 				t.Errorf("%s: got %d %q, %v; want 200", name, status, body, err)
 			}
 		}
-		if _, body, err := systest.Get(x.gateway, m.escaped()+"/@v/list"); body != allowedVersion+"\n" {
-			t.Errorf("list of %s: got %q, %v; want only %s", m.path(), body, err, allowedVersion)
+		listed := allowedVersion + "\n"
+		if m.kind == "license" { // only the zip reveals its license
+			listed = deniedVersion + "\n" + listed
 		}
-		if m.place == notCached && x.fake.Count(m.file(deniedVersion, ".zip")) > 0 {
+		if _, body, err := systest.Get(x.gateway, m.escaped()+"/@v/list"); body != listed {
+			t.Errorf("list of %s: got %q, %v; want %q", m.path(), body, err, listed)
+		}
+		if m.place == notCached && m.kind != "license" && x.fake.Count(m.file(deniedVersion, ".zip")) > 0 {
 			t.Errorf("the denied zip of %s was fetched from upstream", m.path())
 		}
 	}
@@ -349,17 +371,48 @@ func TestAlternativeURLsAndHeadersDoNotBypassADenial(t *testing.T) {
 	x.serve.Kill()
 	x.check(x.gateway, matrixModules(inMemory))
 
-	// A gateway that has never reached a node has no version ages or advisories, so it must return
+	// A gateway that has never reached a node has no ages, advisories or licenses, so it must return
 	// 503 for rules that need them.
 	alone := x.cluster.StartGateway(harness.Spec{Name: "alone", Flags: x.flags})
 	for _, m := range matrixModules(inMemory) {
 		want := http.StatusForbidden
-		if slices.Contains([]string{"minage", "vulnerable", "malware"}, m.kind) {
+		if slices.Contains([]string{"minage", "vulnerable", "malware", "license"}, m.kind) {
 			want = http.StatusServiceUnavailable
 		}
 		if resp := x.request(alone, zipRoute{}, identity{}, m, deniedVersion); resp.Status != want {
 			t.Errorf("%s from a gateway that never had a node: got %d %.200q, want %d", m.path(), resp.Status, resp.Body, want)
 		}
+	}
+}
+
+func TestLicenseRuleHoldsOnEveryRouteWithANodeDown(t *testing.T) {
+	t.Parallel()
+	x := newRulesMatrix(t, "n2", "n3")
+	x.cluster.Member("n2").Kill()
+	modules := []matrixModule{{"license", inSpool}, {"license", inMemory}, {"license", notCached}}
+	x.check(x.gateway, modules)
+	x.check(x.serve, modules)
+
+	project := filepath.Join(t.TempDir(), "modules.txt")
+	var list strings.Builder
+	for _, m := range modules {
+		fmt.Fprintf(&list, "%s %s\n%[1]s %[3]s\n", m.path(), deniedVersion, allowedVersion)
+	}
+	replaceFile(t, project, list.String())
+	status, out, stderr := harness.Run(t, nil, "rules", "check", project, "--gateway", x.gateway.URL(), "--json")
+	result := &ringmodv1.CheckRulesResponse{}
+	if err := protojson.Unmarshal([]byte(out), result); err != nil || status == 0 {
+		t.Fatalf("rules check: exit status %d, %v\n%s%s", status, err, out, stderr)
+	}
+	got := map[string]ringmodv1.LicenseStatus{}
+	for _, d := range result.GetDecisions() {
+		got[path.Base(d.GetModule())+"@"+d.GetVersion()] = d.GetLicenseStatus()
+	}
+	want := map[string]ringmodv1.LicenseStatus{
+		inMemory + "@" + deniedVersion: license.Recognized, inSpool + "@" + deniedVersion: license.Unrecognized, notCached + "@" + deniedVersion: license.None,
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("rules check: got %v, want %v", got, want)
 	}
 }
 

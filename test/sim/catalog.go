@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
@@ -28,14 +30,33 @@ func modulePath(i int) string { return fmt.Sprintf("example.com/m%d", i) }
 
 func versionOf(n int) string { return fmt.Sprintf("v1.%d.0", n) }
 
+// licensedModule is the first of the modules that have a license file.
+const licensedModule = 4
+
+// licenseOf returns the license of a version, which is also the text of its license file, or "none".
+func licenseOf(m module.Version) string {
+	switch {
+	case m.Path != modulePath(licensedModule) && m.Path != modulePath(licensedModule+1):
+		return "none"
+	case m.Version == versionOf(1):
+		return "GPL-3.0"
+	}
+	return "MIT"
+}
+
+// scanLicense replaces the worker process.
+func scanLicense(_ context.Context, text []byte) (license.Match, error) {
+	return license.Match{IDs: []string{string(text)}, Recognized: true}, nil
+}
+
 // contentOf returns the correct content of one file of version m.
 func contentOf(m module.Version, size int64, ext string) []byte {
 	once := sync.OnceValue(func() []byte {
-		text := fmt.Sprintf("package m // %s\n", m)
-		data, err := upstreamtest.Module{
-			Path: m.Path, Version: m.Version, Time: infoTime, Pad: size,
-			Files: map[string]string{"go.mod": "module " + m.Path + "\n// " + m.Version + "\n", "m.go": text},
-		}.File(ext)
+		files := map[string]string{"go.mod": "module " + m.Path + "\n// " + m.Version + "\n", "m.go": fmt.Sprintf("package m // %s\n", m)}
+		if id := licenseOf(m); id != "none" {
+			files["LICENSE"] = id
+		}
+		data, err := upstreamtest.Module{Path: m.Path, Version: m.Version, Time: infoTime, Pad: size, Files: files}.File(ext)
 		if err != nil {
 			panic(err)
 		}

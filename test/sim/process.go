@@ -59,7 +59,8 @@ func (w *World) boot(m *machine) (*process, error) {
 	parts := daemon.Machine{
 		Listeners: listeners, Dial: p.data.Dial, OpenDisk: p.openDisk, Upstream: p.source, NewView: ringtest.SharedView, Caller: w.caller,
 		Intercept: p.recordCalls, Pulls: func(nodes copies.Nodes) copies.Nodes { return meteredNodes{nodes, p} }, PullRate: w.pullRate, Memory: w.memory,
-		ZipMemory: 2 << 20, // a few of the large zips, so that some are evicted
+		ScanLicense: scanLicense,
+		ZipMemory:   2 << 20, // a few of the large zips, so that some are evicted
 	}
 	if w.configure != nil {
 		w.configure(p, options, &parts)

@@ -85,9 +85,9 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 	}
 	if d.Err = a.Purged(req.Object); d.Err != nil {
 		// Report a rule's denial rather than the purge, as a 410 makes the go command try the next
-		// proxy. Ignore a denial due to an unknown version age, which the purge may have caused.
+		// proxy. Ignore a denial due to an unknown age or license, which the purge may have caused.
 		if req.Action == Read {
-			if v, _ := a.Policy.CheckZip(ctx, req.Object, true, a.Memory); v != nil && v.Denied && !v.Undated {
+			if v, _ := a.Policy.CheckZip(ctx, req.Object, true, a.Memory); v != nil && v.Denied && !v.Undated && !v.LicensesUnknown() {
 				d.Verdict, d.Err = v, ErrDeniedByRule
 			}
 		}

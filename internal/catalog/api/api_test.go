@@ -77,7 +77,7 @@ func TestNodeReceivesTheParametersAndTheViewerOfTheContext(t *testing.T) {
 		want                 proto.Message
 	}{
 		{"GET", "versions?pattern=A.example/...&search=x&module=a.example/m&module=a.example/n&version=v2.0.0+incompatible&in_use=1&readers=true&page_size=7&page_token=p", "", &ringmodv1.ListVersionsRequest{
-			Viewer: v, Pattern: "a.example", Search: "x", Modules: []string{"a.example/m", "a.example/n"}, Version: "v2.0.0+incompatible", InUse: true, Readers: true, PageSize: 7, PageToken: "p",
+			Viewer: v, Pattern: "a.example", Search: "x", Modules: []string{"a.example/m", "a.example/n"}, Version: "v2.0.0+incompatible", InUse: true, Readers: true, PageSize: 7, PageToken: "p", Licenses: true,
 		}},
 		{"GET", "modules?pattern=&private=true", "", &ringmodv1.ListModulesRequest{Viewer: v, Private: true}},
 		{"GET", "vulns?id=CVE-1", "", &ringmodv1.VulnsRequest{Viewer: v, Id: "CVE-1"}},

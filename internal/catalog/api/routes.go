@@ -45,7 +45,7 @@ func Routes() []Route {
 }
 
 func parseVersions(c *Client, r *http.Request) (operation, error) {
-	req := &ringmodv1.ListVersionsRequest{}
+	req := &ringmodv1.ListVersionsRequest{Licenses: true}
 	err := parseQuery(r.URL.RawQuery, params{
 		"pattern": single(&req.Pattern, patterns.Parse), "search": single(&req.Search, parseText),
 		"module": repeated(&req.Modules, parseModule), "version": single(&req.Version, parseVersion),

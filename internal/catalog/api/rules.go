@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/privacy"
@@ -25,6 +26,7 @@ import (
 const (
 	maxChecked      = 1000 // versions per request
 	checkTimeout    = 45 * time.Second
+	licenseTimeout  = 20 * time.Second // after which licenses are reported as pending
 	parallelModules = 16
 	maxPrivate      = 16 << 10 // bytes of patterns per request
 )
@@ -69,7 +71,7 @@ type ruleCheck struct {
 }
 
 // CheckRules evaluates the gateway's rules, or those of the request, for the versions that the viewer
-// can read. It downloads no zips and records no decisions.
+// can read. It records no decisions. Only license rules make the nodes fetch zips.
 func (c *Client) CheckRules(ctx context.Context, req *ringmodv1.CheckRulesRequest) (*ringmodv1.CheckRulesResponse, error) {
 	check, resp := &ruleCheck{Client: c, viewer: viewer.FromContext(ctx), versions: map[string][]string{}}, &ringmodv1.CheckRulesResponse{}
 	var err error
@@ -99,8 +101,11 @@ func (c *Client) CheckRules(ctx context.Context, req *ringmodv1.CheckRulesReques
 	if resp.GetUnchecked() > 0 {
 		gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_NO_ACCESS})
 	}
-	if check.dropUndated(resp) {
+	if check.dropUnknown(resp) {
 		gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_PRIVATE})
+	}
+	if slices.ContainsFunc(resp.GetDecisions(), func(d *ringmodv1.PolicyDecision) bool { return policy.AreLicensesUnknown(d) && d.GetException() == "" }) {
+		gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_LICENSES})
 	}
 	resp.Coverage = coverage.ForViewer(check.viewer.SeesCauses(), gaps...)
 	check.advise(ctx, paths, resp)
@@ -150,30 +155,36 @@ func (c *ruleCheck) withholds(path string) bool {
 	return c.private.Match(path) && !c.Private.OnNodes(path)
 }
 
-// dropUndated removes the decisions that say only that a withheld version has no date yet, and
+// dropUnknown removes the decisions that say only that a withheld version has no date or zip yet, and
 // reports whether a denial was among them.
-func (c *ruleCheck) dropUndated(resp *ringmodv1.CheckRulesResponse) (denial bool) {
+func (c *ruleCheck) dropUnknown(resp *ringmodv1.CheckRulesResponse) (denial bool) {
 	resp.Decisions = slices.DeleteFunc(resp.GetDecisions(), func(d *ringmodv1.PolicyDecision) bool {
-		undated := policy.IsUndated(d) && c.withholds(d.GetModule())
-		denial = denial || undated && d.GetDenied()
-		return undated
+		unknown := (policy.IsUndated(d) || d.GetLicenseStatus() == license.Failed) && c.withholds(d.GetModule())
+		denial = denial || unknown && d.GetDenied()
+		return unknown
 	})
 	return denial
 }
 
-func (c *ruleCheck) decide(ctx context.Context, path string, versions ...string) ([]policy.Decision, error) {
+func (c *ruleCheck) query(path string, versions []string) engine.Query {
 	withheld := c.withholds(path)
-	return c.Policy.Decide(ctx, engine.Query{
-		Path: path, Versions: versions, Rules: c.rules, Private: withheld && c.direct.Match(path), CachedOnly: withheld, Build: c.build,
-	})
+	return engine.Query{Path: path, Versions: versions, Rules: c.rules, Private: withheld && c.direct.Match(path), CachedOnly: withheld, Build: c.build}
+}
+
+// decide ignores license rules.
+func (c *ruleCheck) decide(ctx context.Context, path string, versions ...string) ([]policy.Decision, error) {
+	return c.Policy.Decide(ctx, c.query(path, versions))
 }
 
 // decideAll returns the denials, dry runs, grace periods and exceptions.
 func (c *ruleCheck) decideAll(ctx context.Context, paths []string) ([]*ringmodv1.PolicyDecision, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
+	licenses := &engine.LicenseCheck{Deadline: time.Now().Add(licenseTimeout)}
 	return collect(ctx, paths, func(ctx context.Context, path string) (found []*ringmodv1.PolicyDecision, err error) {
-		decisions, err := c.decide(ctx, path, c.versions[path]...)
+		q := c.query(path, c.versions[path])
+		q.Licenses = licenses
+		decisions, err := c.Policy.Decide(ctx, q)
 		for i, d := range decisions {
 			if d.Kind != 0 {
 				found = append(found, d.Proto(module.Version{Path: path, Version: c.versions[path][i]}))

@@ -60,6 +60,8 @@ type Config struct {
 	// LastPurge returns the time of a version's last purge or lift, even if that has expired. It may be nil.
 	LastPurge func(module.Version) time.Time
 	Downloads *usage.Replicator // may be nil
+	// Licenses returns the licenses of a zip that this node stores. It may be nil.
+	Licenses func(module.Version) *ringmodv1.Licenses
 }
 
 // Service implements ringmodv1.InventoryServiceServer.
@@ -132,7 +134,7 @@ func (s *Service) ListVersions(ctx context.Context, req *ringmodv1.ListVersionsR
 // complete adds what is known to the nodes that store a version but have no record of its use, and
 // so left it out of a query for versions in use.
 func (s *Service) complete(ctx context.Context, req *ringmodv1.ListVersionsRequest, after position, page []*ringmodv1.InventoryVersion) ([]*ringmodv1.Gap, error) {
-	query := &ringmodv1.ListVersionsRequest{Viewer: req.GetViewer(), PageSize: uint32(len(page) + 1)}
+	query := &ringmodv1.ListVersionsRequest{Viewer: req.GetViewer(), PageSize: uint32(len(page) + 1), Licenses: req.GetLicenses()}
 	scan := &ringmodv1.ScanInventoryRequest{Query: query}
 	index := make(map[string]int, len(page))
 	for i, v := range page {

@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -140,9 +141,21 @@ func combine(v, o *ringmodv1.InventoryVersion) {
 	size, replicas := max(v.GetSize(), o.GetSize()), v.GetReplicas()+o.GetReplicas()
 	first, last := earlier(v.GetFirstSeen(), o.GetFirstSeen()), later(v.GetLastUsed(), o.GetLastUsed())
 	purged := v.GetPurged() && o.GetPurged() // a node that stores the version again knows better
-	v.FirstSeen, v.LastUsed = nil, nil
+	licenses := v.GetLicenses()
+	if completeness(o.GetLicenses()) > completeness(licenses) {
+		licenses = o.GetLicenses()
+	}
+	v.FirstSeen, v.LastUsed, v.Licenses = nil, nil, nil
 	proto.Merge(v, o) // appends the lists and sets the flags
-	v.Size, v.Replicas, v.FirstSeen, v.LastUsed, v.Purged = size, replicas, first, last, purged
+	v.Size, v.Replicas, v.FirstSeen, v.LastUsed, v.Purged, v.Licenses = size, replicas, first, last, purged, licenses
+}
+
+// completeness ranks the results of replicas. One that is pending may still succeed where another has failed.
+func completeness(l *ringmodv1.Licenses) int {
+	if license.IsFinal(l.GetStatus()) {
+		return 3
+	}
+	return 1 + slices.Index([]ringmodv1.LicenseStatus{license.Failed, license.Pending}, l.GetStatus())
 }
 
 // latestReaders keeps the last day of each reader, most recent first.

@@ -81,6 +81,11 @@ func (s *Service) ScanInventory(ctx context.Context, req *ringmodv1.ScanInventor
 	if f.downloads {
 		return resp, nil
 	}
+	for _, v := range resp.GetVersions() {
+		if req.GetQuery().GetLicenses() && s.cfg.Licenses != nil && v.GetReplicas() > 0 {
+			v.Licenses = s.cfg.Licenses(moduleVersion(v))
+		}
+	}
 	return resp, s.setFirstSeen(resp.GetVersions())
 }
 

@@ -28,6 +28,8 @@ type Query struct {
 	Offer bool
 	// Build lists versions whose fixes exempt their requirements even if the cluster does not store them.
 	Build []module.Version
+	// Licenses applies the license rules too. If nil, they are ignored, as they are for lists.
+	Licenses *LicenseCheck
 }
 
 // Decide returns one decision per version, and records nothing. If an enforced rule needs an age or
@@ -40,6 +42,9 @@ func (e *Engine) Decide(ctx context.Context, q Query) ([]policy.Decision, error)
 	if q.Offer {
 		e.startNewest(ctx, ev)
 		e.hideUnbuildable(ctx, ev)
+	}
+	if q.Licenses != nil {
+		e.checkLicenses(ctx, ev, q.Licenses)
 	}
 	return ev.decisions, nil
 }

@@ -1,5 +1,5 @@
-// Package engine applies a gateway's rules. It reloads the rules file, gathers the ages and
-// vulnerability records that package policy needs, and records decisions. See docs/design/policy.md.
+// Package engine applies a gateway's rules. It reloads the rules file, gathers the ages, licenses
+// and vulnerability records that package policy needs, and records decisions. See docs/design/policy.md.
 package engine
 
 import (
@@ -40,6 +40,8 @@ type Config struct {
 	Ages policy.Ages
 	// StartAging has an undated version dated in the background. It must not block.
 	StartAging func(m module.Version)
+	// Licenses looks up the licenses of a version; see licenses.Client.Get. If nil, every lookup fails.
+	Licenses func(context.Context, policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error)
 	// Get reads go.mod files. If nil, no version has requirements.
 	Get func(ctx context.Context, req cache.Request) (*cache.Object, error)
 	// Stored lists the versions of modules that the cluster stores. With an error, the list is partial.
@@ -101,6 +103,11 @@ func New(cfg Config) (*Engine, error) {
 	}
 	if cfg.PrivateOnNodes == nil {
 		cfg.PrivateOnNodes = func(string) bool { return false }
+	}
+	if cfg.Licenses == nil {
+		cfg.Licenses = func(context.Context, policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error) {
+			return nil, &cache.Error{Reason: cache.Busy, Text: "license detection is unavailable"}
+		}
 	}
 	e := &Engine{cfg: cfg, metrics: newMetrics(), recent: newRecent(), listing: make(chan struct{}, 1), warnMissing: rate.Sometimes{Interval: time.Hour}}
 	e.state.Store(&state{})

@@ -22,7 +22,7 @@ func newMetrics() *metrics {
 	}
 	// A counter that starts at 1 hides its first event from rate().
 	for _, result := range []string{resultDenied, resultDryRun, resultException} {
-		for _, kind := range []policy.Kind{policy.Deny, policy.MinAge, policy.Vulnerable, policy.Malware} {
+		for _, kind := range []policy.Kind{policy.Deny, policy.MinAge, policy.Vulnerable, policy.Malware, policy.License} {
 			m.decisions.WithLabelValues(result, kind.String())
 		}
 	}

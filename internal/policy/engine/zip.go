@@ -61,17 +61,28 @@ func (e *Engine) CheckZip(ctx context.Context, object string, cachedOnly bool, m
 	if err != nil {
 		return nil, err
 	}
+	young := tooYoung(&ev.decisions[0])
+	licenses, err := e.checkZipLicenses(ctx, ev, held)
+	if err != nil {
+		return nil, err
+	}
 	d := ev.decisions[0]
 	z := allowedZip{expires: d.Recheck}
 	if resultOf(&d) != "" {
 		z.verdict = &Verdict{Decision: d, Module: m, Undated: d.Denied && d.Undated()}
 	}
-	if soon := ev.base.Now.Add(provisionalFor); (tooYoung(&d) || ev.state.lacksDatabase()) && (z.expires.IsZero() || soon.Before(z.expires)) {
-		z.expires = soon
+	if young || ev.state.lacksDatabase() {
+		z.expires = earliest(z.expires, ev.base.Now.Add(provisionalFor))
 	}
 	anyContent := ev.ages == nil || ev.ages[0].Recorded
 	if !anyContent {
 		z.h1 = ev.ages[0].H1
+	}
+	if licenses != nil && !licenses.GetVerified() {
+		if !anyContent && z.h1 != licenses.GetH1() { // the content changed between the two lookups
+			return z.verdict, nil
+		}
+		anyContent, z.h1 = false, licenses.GetH1()
 	}
 	if !d.Denied && (anyContent || z.h1 != "") {
 		ev.state.allowed.put(object, z)
@@ -79,8 +90,8 @@ func (e *Engine) CheckZip(ctx context.Context, object string, cachedOnly bool, m
 	return z.verdict, nil
 }
 
-// MayPrefetch reports whether an object is known to be allowed if it is old enough. It does not
-// block or record anything.
+// MayPrefetch reports whether an object is known to be allowed, apart from its age and licenses. It does
+// not block or record anything.
 func (e *Engine) MayPrefetch(ctx context.Context, object string) bool {
 	if !e.covers(object) {
 		return true
@@ -116,7 +127,7 @@ func (e *Engine) prefetchEvaluation(ctx context.Context, object string) *evaluat
 // covers reports whether there are rules and the object may be a zip.
 func (e *Engine) covers(object string) bool { return e.HasRules() && strings.HasSuffix(object, ".zip") }
 
-// allowedZips caches the verdicts on zips that are served, so that a hit needs no parsing and no age.
+// allowedZips caches the verdicts on zips that are served, so that a hit needs no parsing and no lookup.
 type allowedZips struct {
 	mu   sync.RWMutex
 	zips map[string]allowedZip

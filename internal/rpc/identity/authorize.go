@@ -75,6 +75,8 @@ var callers = map[string][]Role{
 	ringmodv1.VulnDBService_GetVulnDB_FullMethodName: all,
 	ringmodv1.VulnDBService_PutVulnDB_FullMethodName: operators,
 
+	ringmodv1.LicenseService_GetLicenses_FullMethodName: all,
+
 	ringmodv1.AgeService_Ages_FullMethodName:       all,
 	ringmodv1.AgeService_SyncAges_FullMethodName:   nodes,
 	ringmodv1.AgeService_ExportAges_FullMethodName: relays,

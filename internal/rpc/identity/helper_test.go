@@ -175,6 +175,7 @@ func serve(t testing.TB, c *Credentials) (*grpc.Server, *memconn.Listener) {
 	ringmodv1.RegisterEgressServiceServer(server, ringmodv1.UnimplementedEgressServiceServer{})
 	ringmodv1.RegisterUsageServiceServer(server, ringmodv1.UnimplementedUsageServiceServer{})
 	ringmodv1.RegisterVulnDBServiceServer(server, ringmodv1.UnimplementedVulnDBServiceServer{})
+	ringmodv1.RegisterLicenseServiceServer(server, ringmodv1.UnimplementedLicenseServiceServer{})
 	ringmodv1.RegisterAgeServiceServer(server, ringmodv1.UnimplementedAgeServiceServer{})
 	done := make(chan error, 1)
 	go func() { done <- server.Serve(l) }()

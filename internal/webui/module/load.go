@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/viewer"
@@ -54,6 +56,9 @@ func (h *Handler) load(ctx context.Context, v *view) {
 	hasContent := v.Tab == tabDocs || v.Tab == tabSource
 	if hasContent && v.Current.GetReplicas() > 0 {
 		lookups = append(lookups, func(ctx context.Context) { statErr = h.loadZip(ctx, v) })
+	}
+	if v.Current != nil && v.Current.GetReplicas() > 0 && h.cfg.Licenses != nil {
+		lookups = append(lookups, func(ctx context.Context) { h.loadLicenses(ctx, v) })
 	}
 	if v.Tab == tabUsers {
 		lookups = append(lookups, func(ctx context.Context) { h.loadUses(ctx, v) })
@@ -128,15 +133,27 @@ func (h *Handler) selectVersion(ctx context.Context, v *view) {
 }
 
 func (h *Handler) loadDecisions(ctx context.Context, v *view, shown []*version) {
-	names := make([]string, len(shown))
+	names, stored := make([]string, len(shown)), map[string]bool{}
 	for i, each := range shown {
-		names[i] = each.GetVersion()
+		names[i], stored[each.GetVersion()] = each.GetVersion(), each.GetReplicas() > 0
 	}
-	decisions, err := h.cfg.Decide(ctx, engine.Query{Path: v.Path, Versions: names, CachedOnly: true})
-	for i, d := range decisions {
-		shown[i].Decision = d
-	}
+	licenses := &engine.LicenseCheck{Peek: true, Select: func(version string) bool { return stored[version] }}
+	decisions, err := h.cfg.Decide(ctx, engine.Query{Path: v.Path, Versions: names, CachedOnly: true, Licenses: licenses})
 	v.RulesFailed = err != nil
+	for i, d := range decisions {
+		if d.LicensesUnknown() {
+			v.RulesFailed = v.RulesFailed || d.Denied
+		} else {
+			shown[i].Decision = d
+		}
+	}
+}
+
+func (h *Handler) loadLicenses(ctx context.Context, v *view) {
+	resp, err := h.cfg.Licenses(ctx, policy.LicenseQuery{Path: v.Path, Version: v.Version, CachedOnly: true, Peek: true})
+	if v.Licenses = resp.GetLicenses(); err != nil {
+		v.Licenses = license.Failure("no node that stores the zip could examine it")
+	}
 }
 
 func (h *Handler) loadDatabase(ctx context.Context, v *view) {

@@ -61,7 +61,7 @@ type Renderer interface {
 	Source(ctx context.Context, zipPath string, m module.Version, name string, l render.Links) (*render.Source, error)
 }
 
-// Config configures the handler. Only Private, TempDir and Logger are optional.
+// Config configures the handler. Only Licenses, Private, TempDir and Logger are optional.
 type Config struct {
 	Site      *page.Site
 	Inventory Inventory
@@ -69,6 +69,8 @@ type Config struct {
 	Renderer  Renderer
 	// Decide evaluates the rules without recording the decisions.
 	Decide func(context.Context, engine.Query) ([]policy.Decision, error)
+	// Licenses looks up the licenses of a version; see licenses.Client.Get.
+	Licenses func(context.Context, policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error)
 	// Purged returns an error for a purged version.
 	Purged func(module.Version) error
 	// VulnDB returns the vulnerability database, without loading it from its source.

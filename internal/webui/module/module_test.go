@@ -27,6 +27,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
@@ -57,6 +58,7 @@ type world struct {
 	partial   bool
 	age       time.Duration // of all files
 	handler   *Handler
+	licenses  *ringmodv1.Licenses
 
 	mu              sync.Mutex
 	renders, copies int
@@ -75,6 +77,12 @@ func newWorld(t *testing.T) *world {
 				all = append(all, w.decisions[version])
 			}
 			return all, w.rulesErr
+		},
+		Licenses: func(_ context.Context, q policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error) {
+			if !q.Peek {
+				t.Error("the lookup of licenses counts as a use")
+			}
+			return &ringmodv1.GetLicensesResponse{Licenses: w.licenses}, nil
 		},
 		Purged: func(m module.Version) error {
 			if slices.Contains(w.purged, m.String()) {
@@ -257,6 +265,11 @@ func TestPurgesAndDenialsApplyToCachedPages(t *testing.T) {
 			200,
 			[]string{"!" + content, "ticket-12", until.Format(time.RFC3339)},
 		},
+		"license unknown": {
+			func(w *world) {
+				w.decisions["v1.0.0"] = policy.Decision{Denied: true, Kind: policy.License, Licenses: license.Pending}
+			}, 503, []string{"!" + content},
+		},
 		"rules fail": {func(w *world) { w.rulesErr = errors.New("node-7") }, 503, []string{"!" + content, "!node-7"}},
 		"dry run":    {func(w *world) { w.decisions["v1.0.0"] = policy.Decision{DryRun: true, Kind: policy.Deny, Line: 7} }, 200, []string{content, `id="rule"`}},
 	} {
@@ -272,6 +285,16 @@ func TestPurgesAndDenialsApplyToCachedPages(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPageShowsLicensesAndLinksToTheirFiles(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.add(lib, "v1.0.0", "")
+	w.licenses = &ringmodv1.Licenses{Status: license.Unrecognized, Ids: []string{"MIT"}, Files: []*ringmodv1.LicenseFile{
+		{Name: "LICENSE", Ids: []string{"MIT"}, Recognized: true}, {Name: "a/LICENSE.<b>"},
+	}}
+	w.want(t, lib+"@v1.0.0", 200, `id="license">MIT, unrecognized<`, "v1.0.0/LICENSE?tab=source", "!LICENSE.<b>")
 }
 
 func TestBlockedVersionShowsItsRuleWithoutBeingCached(t *testing.T) {

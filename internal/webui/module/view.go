@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/webui/page"
@@ -39,6 +40,8 @@ type view struct {
 
 	GoMod *goMod        // of Current; nil if it cannot be read
 	Zip   *cache.Object // of Current, without a body; nil if it cannot be read
+	// Licenses are those of Current, or nil if its zip is not stored.
+	Licenses *ringmodv1.Licenses
 	// Authority is the version whose go.mod file provides the retractions and the deprecation.
 	Authority, Deprecated string
 	Database              *vulndb.Snapshot // may be nil
@@ -150,6 +153,30 @@ func (v *view) PageURL(offset int) string {
 // FirstUsers reports whether the page is the first of the users.
 func (v *view) FirstUsers() bool { return v.location.token == "" }
 
+// maxLicenseFiles is the number of license files that a page lists.
+const maxLicenseFiles = 20
+
+type licenseFile struct{ Name, URL, Licenses string }
+
+// LicenseFiles returns the first license files of the current version.
+func (v *view) LicenseFiles() (files []licenseFile) {
+	all := v.Licenses.GetFiles()
+	for _, f := range all[:min(len(all), maxLicenseFiles)] {
+		file := licenseFile{Name: f.GetName(), Licenses: "unrecognized"}
+		if f.GetRecognized() {
+			file.Licenses = strings.Join(f.GetIds(), ", ")
+		}
+		if !v.Current.Decision.Denied {
+			file.URL = v.urlOf(v.Version, f.GetName(), tabSource)
+		}
+		files = append(files, file)
+	}
+	if more := len(all) - len(files); more > 0 {
+		files = append(files, licenseFile{Name: "and " + strconv.Itoa(more) + " more"})
+	}
+	return files
+}
+
 // dependency is a requirement with its vulnerabilities.
 type dependency struct {
 	requirement
@@ -188,11 +215,12 @@ func (v *view) VulnerableDependencies(who viewer.Viewer) []dependency {
 
 func pageFuncs(private func(path string) bool) template.FuncMap {
 	return template.FuncMap{
-		"advisoryURL": func(id, path string) string { return security.AdvisoryURL(id, path, private) },
-		"sources":     security.Sources,
-		"zipSize":     func(n uint32) string { return formatSize(int64(n)) },
-		"join":        func(s []string) string { return strings.Join(s, ", ") },
-		"commit":      func(hash string) string { return hash[:min(len(hash), 12)] },
-		"before":      func(d *durationpb.Duration) time.Time { return time.Now().Add(-d.AsDuration()) },
+		"advisoryURL":    func(id, path string) string { return security.AdvisoryURL(id, path, private) },
+		"sources":        security.Sources,
+		"zipSize":        func(n uint32) string { return formatSize(int64(n)) },
+		"join":           func(s []string) string { return strings.Join(s, ", ") },
+		"licenseSummary": license.Summary,
+		"commit":         func(hash string) string { return hash[:min(len(hash), 12)] },
+		"before":         func(d *durationpb.Duration) time.Time { return time.Now().Add(-d.AsDuration()) },
 	}
 }

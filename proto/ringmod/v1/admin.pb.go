@@ -1144,7 +1144,7 @@ func (x *MemberReport) GetKeys() *KeyStatus {
 // ArchiveReport is the status of a node's archive.
 type ArchiveReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The archive's location: s3://BUCKET/PREFIX or file:///DIR.
+	// The archive's location: s3://, azblob:// or gs://BUCKET/PREFIX, or file:///DIR.
 	Url string `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
 	// The number of objects waiting to be archived.
 	Objects uint64 `protobuf:"varint,2,opt,name=objects,proto3" json:"objects,omitempty"`

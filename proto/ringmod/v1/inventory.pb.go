@@ -46,21 +46,24 @@ const (
 	GapReason_GAP_REASON_NO_ACCESS GapReason = 8
 	// Checking a private module would have revealed its name to a public host.
 	GapReason_GAP_REASON_PRIVATE GapReason = 9
+	// A rule needs the licenses of a version, and their detection failed or has not finished.
+	GapReason_GAP_REASON_LICENSES GapReason = 10
 )
 
 // Enum value maps for GapReason.
 var (
 	GapReason_name = map[int32]string{
-		0: "GAP_REASON_UNSPECIFIED",
-		1: "GAP_REASON_UNREACHABLE",
-		2: "GAP_REASON_OLD_RELEASE",
-		3: "GAP_REASON_ARCHIVE",
-		4: "GAP_REASON_FEED",
-		5: "GAP_REASON_UNREADABLE_RECORD",
-		6: "GAP_REASON_LOST_DOWNLOADS",
-		7: "GAP_REASON_INPUT",
-		8: "GAP_REASON_NO_ACCESS",
-		9: "GAP_REASON_PRIVATE",
+		0:  "GAP_REASON_UNSPECIFIED",
+		1:  "GAP_REASON_UNREACHABLE",
+		2:  "GAP_REASON_OLD_RELEASE",
+		3:  "GAP_REASON_ARCHIVE",
+		4:  "GAP_REASON_FEED",
+		5:  "GAP_REASON_UNREADABLE_RECORD",
+		6:  "GAP_REASON_LOST_DOWNLOADS",
+		7:  "GAP_REASON_INPUT",
+		8:  "GAP_REASON_NO_ACCESS",
+		9:  "GAP_REASON_PRIVATE",
+		10: "GAP_REASON_LICENSES",
 	}
 	GapReason_value = map[string]int32{
 		"GAP_REASON_UNSPECIFIED":       0,
@@ -73,6 +76,7 @@ var (
 		"GAP_REASON_INPUT":             7,
 		"GAP_REASON_NO_ACCESS":         8,
 		"GAP_REASON_PRIVATE":           9,
+		"GAP_REASON_LICENSES":          10,
 	}
 )
 
@@ -358,7 +362,9 @@ type ListVersionsRequest struct {
 	// the purged versions that have download records, and may lack the details of storage.
 	Downloads bool `protobuf:"varint,10,opt,name=downloads,proto3" json:"downloads,omitempty"`
 	// Whether modules also match in another letter case and with ".git" suffixes.
-	AnySpelling   bool `protobuf:"varint,11,opt,name=any_spelling,json=anySpelling,proto3" json:"any_spelling,omitempty"`
+	AnySpelling bool `protobuf:"varint,11,opt,name=any_spelling,json=anySpelling,proto3" json:"any_spelling,omitempty"`
+	// Whether to set InventoryVersion.licenses.
+	Licenses      bool `protobuf:"varint,12,opt,name=licenses,proto3" json:"licenses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -470,6 +476,13 @@ func (x *ListVersionsRequest) GetAnySpelling() bool {
 	return false
 }
 
+func (x *ListVersionsRequest) GetLicenses() bool {
+	if x != nil {
+		return x.Licenses
+	}
+	return false
+}
+
 // ListVersionsResponse is a page of versions.
 type ListVersionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -564,7 +577,9 @@ type InventoryVersion struct {
 	// The clients that downloaded the zip, most recent first.
 	Readers []*Reader `protobuf:"bytes,13,rep,name=readers,proto3" json:"readers,omitempty"`
 	// Whether the version was purged. Only ListVersionsRequest.downloads returns such versions.
-	Purged        bool `protobuf:"varint,14,opt,name=purged,proto3" json:"purged,omitempty"`
+	Purged bool `protobuf:"varint,14,opt,name=purged,proto3" json:"purged,omitempty"`
+	// The licenses in the zip. Absent if no node that detects licenses stores the zip.
+	Licenses      *Licenses `protobuf:"bytes,15,opt,name=licenses,proto3" json:"licenses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -695,6 +710,13 @@ func (x *InventoryVersion) GetPurged() bool {
 		return x.Purged
 	}
 	return false
+}
+
+func (x *InventoryVersion) GetLicenses() *Licenses {
+	if x != nil {
+		return x.Licenses
+	}
+	return nil
 }
 
 // Reader is a client that downloaded a zip.
@@ -1336,7 +1358,7 @@ var File_ringmod_v1_inventory_proto protoreflect.FileDescriptor
 const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\n" +
 	"\x1aringmod/v1/inventory.proto\x12\n" +
-	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"J\n" +
+	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18ringmod/v1/license.proto\"J\n" +
 	"\x06Viewer\x12*\n" +
 	"\x04read\x18\x01 \x03(\v2\x16.ringmod.v1.PatternSetR\x04read\x12\x14\n" +
 	"\x05admin\x18\x02 \x01(\bR\x05admin\"@\n" +
@@ -1350,7 +1372,7 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\x03Gap\x12-\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x15.ringmod.v1.GapReasonR\x06reason\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\tR\x06member\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xd5\x02\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xf1\x02\n" +
 	"\x13ListVersionsRequest\x12*\n" +
 	"\x06viewer\x18\x01 \x01(\v2\x12.ringmod.v1.ViewerR\x06viewer\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x16\n" +
@@ -1364,11 +1386,12 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"page_token\x18\t \x01(\tR\tpageToken\x12\x1c\n" +
 	"\tdownloads\x18\n" +
 	" \x01(\bR\tdownloads\x12!\n" +
-	"\fany_spelling\x18\v \x01(\bR\vanySpelling\"\xaa\x01\n" +
+	"\fany_spelling\x18\v \x01(\bR\vanySpelling\x12\x1a\n" +
+	"\blicenses\x18\f \x01(\bR\blicenses\"\xaa\x01\n" +
 	"\x14ListVersionsResponse\x128\n" +
 	"\bversions\x18\x01 \x03(\v2\x1c.ringmod.v1.InventoryVersionR\bversions\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x120\n" +
-	"\bcoverage\x18\x03 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"\xc7\x03\n" +
+	"\bcoverage\x18\x03 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"\xf9\x03\n" +
 	"\x10InventoryVersion\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x12\n" +
@@ -1385,7 +1408,8 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\aprivate\x18\v \x01(\bR\aprivate\x12\x15\n" +
 	"\x06in_use\x18\f \x01(\bR\x05inUse\x12,\n" +
 	"\areaders\x18\r \x03(\v2\x12.ringmod.v1.ReaderR\areaders\x12\x16\n" +
-	"\x06purged\x18\x0e \x01(\bR\x06purged\"7\n" +
+	"\x06purged\x18\x0e \x01(\bR\x06purged\x120\n" +
+	"\blicenses\x18\x0f \x01(\v2\x14.ringmod.v1.LicensesR\blicenses\"7\n" +
 	"\x06Reader\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\blast_day\x18\x02 \x01(\tR\alastDay\"\xc8\x01\n" +
@@ -1431,7 +1455,7 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\rstarted_empty\x18\x02 \x01(\bR\fstartedEmpty\x12\x18\n" +
 	"\adropped\x18\x03 \x01(\x03R\adropped\x12\x1a\n" +
 	"\baccepted\x18\x04 \x01(\x03R\baccepted\x12%\n" +
-	"\x0ecomplete_since\x18\x05 \x03(\x03R\rcompleteSince*\x95\x02\n" +
+	"\x0ecomplete_since\x18\x05 \x03(\x03R\rcompleteSince*\xae\x02\n" +
 	"\tGapReason\x12\x1a\n" +
 	"\x16GAP_REASON_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16GAP_REASON_UNREACHABLE\x10\x01\x12\x1a\n" +
@@ -1442,7 +1466,9 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\x19GAP_REASON_LOST_DOWNLOADS\x10\x06\x12\x14\n" +
 	"\x10GAP_REASON_INPUT\x10\a\x12\x18\n" +
 	"\x14GAP_REASON_NO_ACCESS\x10\b\x12\x16\n" +
-	"\x12GAP_REASON_PRIVATE\x10\t2\x8b\x02\n" +
+	"\x12GAP_REASON_PRIVATE\x10\t\x12\x17\n" +
+	"\x13GAP_REASON_LICENSES\x10\n" +
+	"2\x8b\x02\n" +
 	"\x10InventoryService\x12Q\n" +
 	"\fListVersions\x12\x1f.ringmod.v1.ListVersionsRequest\x1a .ringmod.v1.ListVersionsResponse\x12N\n" +
 	"\vListModules\x12\x1e.ringmod.v1.ListModulesRequest\x1a\x1f.ringmod.v1.ListModulesResponse\x12T\n" +
@@ -1480,6 +1506,7 @@ var file_ringmod_v1_inventory_proto_goTypes = []any{
 	(*ScanInventoryResponse)(nil), // 14: ringmod.v1.ScanInventoryResponse
 	(*DownloadLedger)(nil),        // 15: ringmod.v1.DownloadLedger
 	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
+	(*Licenses)(nil),              // 17: ringmod.v1.Licenses
 }
 var file_ringmod_v1_inventory_proto_depIdxs = []int32{
 	2,  // 0: ringmod.v1.Viewer.read:type_name -> ringmod.v1.PatternSet
@@ -1491,26 +1518,27 @@ var file_ringmod_v1_inventory_proto_depIdxs = []int32{
 	16, // 6: ringmod.v1.InventoryVersion.first_seen:type_name -> google.protobuf.Timestamp
 	16, // 7: ringmod.v1.InventoryVersion.last_used:type_name -> google.protobuf.Timestamp
 	8,  // 8: ringmod.v1.InventoryVersion.readers:type_name -> ringmod.v1.Reader
-	1,  // 9: ringmod.v1.ListModulesRequest.viewer:type_name -> ringmod.v1.Viewer
-	11, // 10: ringmod.v1.ListModulesResponse.modules:type_name -> ringmod.v1.InventoryModule
-	3,  // 11: ringmod.v1.ListModulesResponse.coverage:type_name -> ringmod.v1.Coverage
-	16, // 12: ringmod.v1.InventoryModule.last_used:type_name -> google.protobuf.Timestamp
-	5,  // 13: ringmod.v1.ScanInventoryRequest.query:type_name -> ringmod.v1.ListVersionsRequest
-	13, // 14: ringmod.v1.ScanInventoryRequest.after:type_name -> ringmod.v1.InventoryPosition
-	7,  // 15: ringmod.v1.ScanInventoryResponse.versions:type_name -> ringmod.v1.InventoryVersion
-	13, // 16: ringmod.v1.ScanInventoryResponse.through:type_name -> ringmod.v1.InventoryPosition
-	15, // 17: ringmod.v1.ScanInventoryResponse.ledger:type_name -> ringmod.v1.DownloadLedger
-	5,  // 18: ringmod.v1.InventoryService.ListVersions:input_type -> ringmod.v1.ListVersionsRequest
-	9,  // 19: ringmod.v1.InventoryService.ListModules:input_type -> ringmod.v1.ListModulesRequest
-	12, // 20: ringmod.v1.InventoryService.ScanInventory:input_type -> ringmod.v1.ScanInventoryRequest
-	6,  // 21: ringmod.v1.InventoryService.ListVersions:output_type -> ringmod.v1.ListVersionsResponse
-	10, // 22: ringmod.v1.InventoryService.ListModules:output_type -> ringmod.v1.ListModulesResponse
-	14, // 23: ringmod.v1.InventoryService.ScanInventory:output_type -> ringmod.v1.ScanInventoryResponse
-	21, // [21:24] is the sub-list for method output_type
-	18, // [18:21] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	17, // 9: ringmod.v1.InventoryVersion.licenses:type_name -> ringmod.v1.Licenses
+	1,  // 10: ringmod.v1.ListModulesRequest.viewer:type_name -> ringmod.v1.Viewer
+	11, // 11: ringmod.v1.ListModulesResponse.modules:type_name -> ringmod.v1.InventoryModule
+	3,  // 12: ringmod.v1.ListModulesResponse.coverage:type_name -> ringmod.v1.Coverage
+	16, // 13: ringmod.v1.InventoryModule.last_used:type_name -> google.protobuf.Timestamp
+	5,  // 14: ringmod.v1.ScanInventoryRequest.query:type_name -> ringmod.v1.ListVersionsRequest
+	13, // 15: ringmod.v1.ScanInventoryRequest.after:type_name -> ringmod.v1.InventoryPosition
+	7,  // 16: ringmod.v1.ScanInventoryResponse.versions:type_name -> ringmod.v1.InventoryVersion
+	13, // 17: ringmod.v1.ScanInventoryResponse.through:type_name -> ringmod.v1.InventoryPosition
+	15, // 18: ringmod.v1.ScanInventoryResponse.ledger:type_name -> ringmod.v1.DownloadLedger
+	5,  // 19: ringmod.v1.InventoryService.ListVersions:input_type -> ringmod.v1.ListVersionsRequest
+	9,  // 20: ringmod.v1.InventoryService.ListModules:input_type -> ringmod.v1.ListModulesRequest
+	12, // 21: ringmod.v1.InventoryService.ScanInventory:input_type -> ringmod.v1.ScanInventoryRequest
+	6,  // 22: ringmod.v1.InventoryService.ListVersions:output_type -> ringmod.v1.ListVersionsResponse
+	10, // 23: ringmod.v1.InventoryService.ListModules:output_type -> ringmod.v1.ListModulesResponse
+	14, // 24: ringmod.v1.InventoryService.ScanInventory:output_type -> ringmod.v1.ScanInventoryResponse
+	22, // [22:25] is the sub-list for method output_type
+	19, // [19:22] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_inventory_proto_init() }
@@ -1518,6 +1546,7 @@ func file_ringmod_v1_inventory_proto_init() {
 	if File_ringmod_v1_inventory_proto != nil {
 		return
 	}
+	file_ringmod_v1_license_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -418,7 +418,7 @@ type PolicyDecision struct {
 	Denied bool `protobuf:"varint,3,opt,name=denied,proto3" json:"denied,omitempty"`
 	// Whether the zip would be refused if the rule were not a dry run.
 	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	// The property that decided: deny, min-age, vulnerable or malware.
+	// The property that decided: deny, min-age, vulnerable, malware or license.
 	Kind string `protobuf:"bytes,5,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The rule's line in the rules file. 0 for a minimum age in the URL.
 	Line uint32 `protobuf:"varint,6,opt,name=line,proto3" json:"line,omitempty"`
@@ -437,7 +437,9 @@ type PolicyDecision struct {
 	// In a list of recent decisions: the number of requests.
 	Count uint32 `protobuf:"varint,13,opt,name=count,proto3" json:"count,omitempty"`
 	// In a list of recent decisions: the name of the token. Empty unless the viewer is an admin.
-	Reader        string `protobuf:"bytes,14,opt,name=reader,proto3" json:"reader,omitempty"`
+	Reader string `protobuf:"bytes,14,opt,name=reader,proto3" json:"reader,omitempty"`
+	// For the kind license, the outcome of detection. Repeat a check while it is pending.
+	LicenseStatus LicenseStatus `protobuf:"varint,15,opt,name=license_status,json=licenseStatus,proto3,enum=ringmod.v1.LicenseStatus" json:"license_status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -570,12 +572,19 @@ func (x *PolicyDecision) GetReader() string {
 	return ""
 }
 
+func (x *PolicyDecision) GetLicenseStatus() LicenseStatus {
+	if x != nil {
+		return x.LicenseStatus
+	}
+	return LicenseStatus_LICENSE_STATUS_UNSPECIFIED
+}
+
 var File_ringmod_v1_policy_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_policy_proto_rawDesc = "" +
 	"\n" +
 	"\x17ringmod/v1/policy.proto\x12\n" +
-	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/admin.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x1aringmod/v1/inventory.proto\x1a\x17ringmod/v1/vulndb.proto\"\x92\x01\n" +
+	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/admin.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x1aringmod/v1/inventory.proto\x1a\x18ringmod/v1/license.proto\x1a\x17ringmod/v1/vulndb.proto\"\x92\x01\n" +
 	"\x11CheckRulesRequest\x125\n" +
 	"\bversions\x18\x01 \x03(\v2\x19.ringmod.v1.ModuleVersionR\bversions\x12\x14\n" +
 	"\x05rules\x18\x02 \x01(\tR\x05rules\x12\x18\n" +
@@ -606,7 +615,7 @@ const file_ringmod_v1_policy_proto_rawDesc = "" +
 	"\x15ListDecisionsResponse\x128\n" +
 	"\tdecisions\x18\x01 \x03(\v2\x1a.ringmod.v1.PolicyDecisionR\tdecisions\x12\x1b\n" +
 	"\thas_rules\x18\x02 \x01(\bR\bhasRules\x12-\n" +
-	"\x05rules\x18\x03 \x01(\v2\x17.ringmod.v1.RulesStatusR\x05rules\"\x91\x03\n" +
+	"\x05rules\x18\x03 \x01(\v2\x17.ringmod.v1.RulesStatusR\x05rules\"\xd3\x03\n" +
 	"\x0ePolicyDecision\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -622,7 +631,8 @@ const file_ringmod_v1_policy_proto_rawDesc = "" +
 	"\amessage\x18\v \x01(\tR\amessage\x12.\n" +
 	"\x04time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
 	"\x05count\x18\r \x01(\rR\x05count\x12\x16\n" +
-	"\x06reader\x18\x0e \x01(\tR\x06readerB7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
+	"\x06reader\x18\x0e \x01(\tR\x06reader\x12@\n" +
+	"\x0elicense_status\x18\x0f \x01(\x0e2\x19.ringmod.v1.LicenseStatusR\rlicenseStatusB7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
 
 var (
 	file_ringmod_v1_policy_proto_rawDescOnce sync.Once
@@ -649,6 +659,7 @@ var file_ringmod_v1_policy_proto_goTypes = []any{
 	(*Coverage)(nil),              // 8: ringmod.v1.Coverage
 	(*RulesStatus)(nil),           // 9: ringmod.v1.RulesStatus
 	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
+	(LicenseStatus)(0),            // 11: ringmod.v1.LicenseStatus
 }
 var file_ringmod_v1_policy_proto_depIdxs = []int32{
 	6,  // 0: ringmod.v1.CheckRulesRequest.versions:type_name -> ringmod.v1.ModuleVersion
@@ -663,11 +674,12 @@ var file_ringmod_v1_policy_proto_depIdxs = []int32{
 	9,  // 9: ringmod.v1.ListDecisionsResponse.rules:type_name -> ringmod.v1.RulesStatus
 	10, // 10: ringmod.v1.PolicyDecision.until:type_name -> google.protobuf.Timestamp
 	10, // 11: ringmod.v1.PolicyDecision.time:type_name -> google.protobuf.Timestamp
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	11, // 12: ringmod.v1.PolicyDecision.license_status:type_name -> ringmod.v1.LicenseStatus
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_policy_proto_init() }
@@ -678,6 +690,7 @@ func file_ringmod_v1_policy_proto_init() {
 	file_ringmod_v1_admin_proto_init()
 	file_ringmod_v1_cluster_proto_init()
 	file_ringmod_v1_inventory_proto_init()
+	file_ringmod_v1_license_proto_init()
 	file_ringmod_v1_vulndb_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

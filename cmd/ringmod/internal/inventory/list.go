@@ -2,6 +2,7 @@ package inventory
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -22,7 +24,7 @@ type ListOptions struct {
 
 // List prints the versions that match a pattern or MODULE@VERSION, or all versions without args.
 func (c *Client) List(ctx context.Context, args []string, o ListOptions) error {
-	req := &ringmodv1.ListVersionsRequest{Search: o.Search, InUse: o.InUse, PageSize: pageSize}
+	req := &ringmodv1.ListVersionsRequest{Search: o.Search, InUse: o.InUse, PageSize: pageSize, Licenses: true}
 	if len(args) > 0 {
 		pattern, version, err := parseSelector(args[0])
 		if err != nil {
@@ -52,6 +54,9 @@ func (c *Client) List(ctx context.Context, args []string, o ListOptions) error {
 	if len(versions) == 0 && req.GetPattern() != "" {
 		c.notef("A pattern matches whole path elements from the start. To match any part of a path, use --search.")
 	}
+	if slices.ContainsFunc(versions, func(v *ringmodv1.InventoryVersion) bool { return v.GetLicenses().GetStatus() == license.Pending }) {
+		c.notef("The nodes are detecting the pending licenses now. Repeat the command to see them.")
+	}
 	return coverage.Check(result.GetCoverage())
 }
 
@@ -80,17 +85,18 @@ func parseSelector(arg string) (pattern string, version *ringmodv1.ModuleVersion
 }
 
 func versionRows(versions []*ringmodv1.InventoryVersion) [][]string {
-	rows := [][]string{{"module", "version", "size", "first_seen", "last_used", "replicas", "cached", "archived", "published", "private", "in_use"}}
+	rows := [][]string{{"module", "version", "size", "first_seen", "last_used", "replicas", "cached", "archived", "published", "private", "in_use", "licenses"}}
 	for _, v := range versions {
-		rows = append(rows, append([]string{
+		rows = append(rows, slices.Concat([]string{
 			v.GetModule(), v.GetVersion(), strconv.FormatUint(uint64(v.GetSize()), 10), instant(v.GetFirstSeen()), instant(v.GetLastUsed()), strconv.Itoa(int(v.GetReplicas())),
-		}, names([]bool{v.GetCached(), v.GetArchived(), v.GetPublished(), v.GetPrivate(), v.GetInUse()}, strconv.FormatBool)...))
+		}, names([]bool{v.GetCached(), v.GetArchived(), v.GetPublished(), v.GetPrivate(), v.GetInUse()}, strconv.FormatBool),
+			[]string{strings.Join(license.Summary(v.GetLicenses()), " ")}))
 	}
 	return rows
 }
 
 func (c *Client) showVersions(versions []*ringmodv1.InventoryVersion) {
-	t := &admincmd.Table{{"MODULE", "VERSION", "SIZE", "FIRST SEEN", "LAST USED", "REPLICAS", "STATE"}}
+	t := &admincmd.Table{{"MODULE", "VERSION", "SIZE", "FIRST SEEN", "LAST USED", "REPLICAS", "STATE", "LICENSE"}}
 	modules := map[string]bool{}
 	for _, v := range versions {
 		size := ""
@@ -103,7 +109,8 @@ func (c *Client) showVersions(versions []*ringmodv1.InventoryVersion) {
 				state = append(state, [...]string{"cached", "archived", "published", "in use"}[i])
 			}
 		}
-		t.Row(v.GetModule(), v.GetVersion(), size, day(v.GetFirstSeen()), day(v.GetLastUsed()), strconv.Itoa(int(v.GetReplicas())), strings.Join(state, ", "))
+		t.Row(v.GetModule(), v.GetVersion(), size, day(v.GetFirstSeen()), day(v.GetLastUsed()), strconv.Itoa(int(v.GetReplicas())), strings.Join(state, ", "),
+			strings.Join(license.Summary(v.GetLicenses()), ", "))
 		modules[v.GetModule()] = true
 	}
 	c.printTable(t)

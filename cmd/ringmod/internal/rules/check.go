@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -23,6 +24,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/goenv"
+	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -68,7 +70,7 @@ func (c *Checker) Check(ctx context.Context, project string, stdin io.Reader) er
 		c.Warn("%s", note)
 	}
 	var result *ringmodv1.CheckRulesResponse
-	if rules != nil && !rules.UsesAge() && !rules.UsesVulnDB() {
+	if rules != nil && !rules.UsesAge() && !rules.UsesVulnDB() && !rules.UsesLicenses() {
 		result = evaluate(rules, sources.Versions)
 	} else if result, err = c.askGateway(ctx, rules, text, sources.Versions); err != nil {
 		return err
@@ -79,13 +81,18 @@ func (c *Checker) Check(ctx context.Context, project string, stdin io.Reader) er
 		return err
 	}
 	partial := coverage.Check(result.GetCoverage())
-	if !slices.ContainsFunc(result.GetDecisions(), (*ringmodv1.PolicyDecision).GetDenied) {
+	if !slices.ContainsFunc(result.GetDecisions(), isDenial) {
 		return partial
 	}
 	if partial != nil {
 		c.Warn("%v", partial)
 	}
 	return ErrDenied
+}
+
+// isDenial reports whether a rule is known to deny a version. An unknown license is a gap instead.
+func isDenial(d *ringmodv1.PolicyDecision) bool {
+	return d.GetDenied() && !policy.AreLicensesUnknown(d)
 }
 
 // ReadFile returns the rules in the file of a --rules flag and its text in UTF-8, or nil if name is empty.
@@ -113,7 +120,7 @@ func readProject(project string, stdin io.Reader) (*modlist.Sources, error) {
 	return modlist.ReadSources(project, stdin)
 }
 
-// evaluate applies rules that need neither ages nor vulnerability records.
+// evaluate applies rules that need no ages, licenses or vulnerability records.
 func evaluate(rules *policy.Rules, versions []module.Version) *ringmodv1.CheckRulesResponse {
 	result, facts := &ringmodv1.CheckRulesResponse{HasRules: true, RulesEmpty: rules.Len() == 0}, policy.Facts{Now: time.Now()}
 	for _, m := range versions {
@@ -129,7 +136,7 @@ func (c *Checker) askGateway(ctx context.Context, rules *policy.Rules, text stri
 	gateway, err := gatewayclient.Connect(ctx, c.Flags, c.Warn)
 	switch {
 	case errors.Is(err, gatewayclient.ErrNoGateway) && rules != nil:
-		return nil, fmt.Errorf("%s needs ages or vulnerability records from a gateway: %w; use --gateway", c.File, err)
+		return nil, fmt.Errorf("%s needs ages, licenses or vulnerability records from a gateway: %w; use --gateway", c.File, err)
 	case errors.Is(err, gatewayclient.ErrNoGateway):
 		return nil, fmt.Errorf("%w; use --gateway or --rules", err)
 	case err != nil:
@@ -191,13 +198,36 @@ func (c *Checker) checkAll(
 		for _, m := range versions[start:min(start+versionsPerRequest, len(versions))] {
 			batch.Versions = append(batch.Versions, &ringmodv1.ModuleVersion{Path: m.Path, Version: m.Version})
 		}
-		resp, err := c.call(ctx, gateway, batch)
+		resp, err := c.awaitLicenses(ctx, gateway, batch)
 		if err != nil {
 			return nil, err
 		}
 		merge(result, resp)
 	}
 	return result, nil
+}
+
+// maxStalledRounds is how often a check is repeated although no pending license became known.
+const maxStalledRounds = 6
+
+// awaitLicenses sends req, and repeats it while the nodes make progress on the zips that license rules need.
+func (c *Checker) awaitLicenses(ctx context.Context, gateway *gatewayclient.Client, req *ringmodv1.CheckRulesRequest) (*ringmodv1.CheckRulesResponse, error) {
+	for fewest, stalled := math.MaxInt, 0; ; {
+		resp, err := c.call(ctx, gateway, req)
+		pending := 0
+		for _, d := range resp.GetDecisions() {
+			if d.GetLicenseStatus() == license.Pending {
+				pending++
+			}
+		}
+		if stalled++; pending < fewest {
+			fewest, stalled = pending, 0
+		}
+		if err != nil || pending == 0 || stalled == maxStalledRounds {
+			return resp, err
+		}
+		fmt.Fprintf(c.ErrOut, "Waiting for the licenses of %s.\n", textfmt.Number(pending, "version", "versions"))
+	}
 }
 
 // merge adds part, which may be nil, to result.

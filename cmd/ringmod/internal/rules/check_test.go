@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,6 +26,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/viewer"
@@ -82,7 +84,18 @@ func writeRules(t *testing.T, text string) string {
 // gateway serves the API, without a vulnerability database, to a viewer who can read a.example.
 func gateway(t *testing.T, text string) string {
 	t.Helper()
-	e, err := engine.New(engine.Config{File: writeRules(t, text), Ages: ages{}})
+	var asked sync.Map
+	// No version has a license file. Its detection is pending at first, and fails for v1.9.0.
+	licenses := func(_ context.Context, q policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error) {
+		found := &ringmodv1.Licenses{Status: license.None}
+		if _, again := asked.LoadOrStore(q, true); !again {
+			found.Status = license.Pending
+		} else if q.Version == "v1.9.0" {
+			found.Status = license.Failed
+		}
+		return &ringmodv1.GetLicensesResponse{Licenses: found}, nil
+	}
+	e, err := engine.New(engine.Config{File: writeRules(t, text), Ages: ages{}, Licenses: licenses})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,6 +120,7 @@ func check(t *testing.T, url, local, list string, json bool) (stdout, stderr str
 func TestVerdict(t *testing.T) {
 	t.Parallel()
 	const vulnerable = `rules: [{modules: "*", vulnerable: deny}]`
+	const onlyMIT = `rules: [{modules: "*", licenses: MIT}]`
 	var many strings.Builder
 	for i := range 1500 {
 		fmt.Fprintf(&many, "a.example/a%d v1.0.0\n", i)
@@ -124,6 +138,9 @@ func TestVerdict(t *testing.T) {
 		"exception":                  {denyOld + "\nexceptions: [{modules: a.example/lib, reason: Later., expires: 2099-01-01}]", "", oldLib, nil, 1},
 		"local file replaces":        {denyOld, minAge, oldLib, nil, 0},
 		"local file needs ages":      {"", minAge, "a.example/lib v1.9.0", rules.ErrDenied, 1},
+		"local file needs licenses":  {"", onlyMIT, oldLib, rules.ErrDenied, 1},
+		"failed detection":           {onlyMIT, "", "a.example/lib v1.9.0", coverage.ErrPartial, 1},
+		"failed detection, dry run":  {strings.Replace(onlyMIT, "}", ", dry-run: true}", 1), "", "a.example/lib v1.9.0", coverage.ErrPartial, 1},
 		"unreadable module":          {denyOld, "", "hidden.example/m v1.0.0", coverage.ErrPartial, 0},
 		"denied and unreadable":      {denyOld, "", oldLib + "hidden.example/m v1.0.0", rules.ErrDenied, 1},
 		"no database":                {vulnerable, "", oldLib, coverage.ErrPartial, 0},

@@ -29,6 +29,8 @@ func (c *Checker) show(r *ringmodv1.CheckRulesResponse, versions int) {
 	for _, d := range r.GetDecisions() {
 		result := "grace period"
 		switch {
+		case policy.AreLicensesUnknown(d) && d.GetException() == "":
+			result = "unknown"
 		case d.GetDenied():
 			result = "denied"
 			denied++

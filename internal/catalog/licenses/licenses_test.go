@@ -1,0 +1,132 @@
+package licenses
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"io"
+	"slices"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+func TestRowFormatIsStable(t *testing.T) {
+	t.Parallel()
+	const row = "\x01a.com/m/@v/v1.0.0.zip\n\x08\x01\x12\x03MIT"
+	want := &ringmodv1.Licenses{Status: license.Recognized, Ids: []string{"MIT"}}
+	if name, got := decodeRow([]byte(row)); name != "a.com/m/@v/v1.0.0.zip" || !proto.Equal(got, want) {
+		t.Errorf("got %q, %v", name, got)
+	}
+	if _, got := decodeRow([]byte("\x02" + row[1:])); got != nil {
+		t.Errorf("the row of another revision yields %v", got)
+	}
+}
+
+func FuzzDecodeRow(f *testing.F) {
+	f.Add([]byte("\x01name\n\x08\x02"))
+	f.Fuzz(func(t *testing.T, row []byte) {
+		name, found := decodeRow(row)
+		if found == nil {
+			return
+		}
+		again, err := encodeRow(name, found)
+		if gotName, got := decodeRow(again); err != nil || gotName != name || !proto.Equal(got, found) {
+			t.Errorf("got %q, %v, %v after encoding %q, %v", gotName, got, err, name, found)
+		}
+	})
+}
+
+// A node that does not own a zip receives it as a stream. Without a checksum record, its content may change.
+func TestResultsFollowTheContentOfAStreamedZip(t *testing.T) {
+	t.Parallel()
+	disk, err := store.OpenDisk(store.DiskConfig{Dir: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer disk.Close()
+	var data []byte
+	scans := 0
+	k := NewKeeper(Config{
+		Disk: disk,
+		Get: func(context.Context, cache.Request) (*cache.Object, error) {
+			return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), Body: io.NopCloser(bytes.NewBuffer(data))}, nil
+		},
+		Scan: func(_ context.Context, text []byte) (license.Match, error) {
+			scans++
+			return license.Match{IDs: []string{string(text)}, Recognized: true}, nil
+		},
+	})
+	for i, id := range []string{"MIT", "ISC", "MIT"} {
+		m := upstreamtest.Module{Path: "a.com/m", Version: "v1.0.0", Pad: int64(i%2) * cache.MaxText, Files: map[string]string{"LICENSE": id}}
+		if data, err = m.File(".zip"); err != nil {
+			t.Fatal(err)
+		}
+		resp, err := k.GetLicenses(t.Context(), &ringmodv1.GetLicensesRequest{Module: m.Path, Version: m.Version})
+		if err != nil || !slices.Equal(resp.GetLicenses().GetIds(), []string{id}) {
+			t.Errorf("got %v, %v, want %s", resp, err, id)
+		}
+	}
+	if scans != 2 {
+		t.Errorf("got %d scans of two contents", scans)
+	}
+}
+
+// fakeNode behaves as its name says.
+type fakeNode struct {
+	grpc.ClientConnInterface
+
+	name string
+}
+
+func (n fakeNode) Invoke(_ context.Context, _ string, _, reply any, _ ...grpc.CallOption) error {
+	resp, ok := reply.(*ringmodv1.GetLicensesResponse)
+	if !ok {
+		return nil // a health check
+	}
+	resp.Licenses = map[string]*ringmodv1.Licenses{"works": {Status: license.None}, "fails": license.Failure("no memory")}[n.name]
+	return map[string]error{
+		"old": status.Error(codes.Unimplemented, ""), "down": status.Error(codes.Unavailable, ""),
+		"lacks": wire.Status(&cache.Error{Reason: cache.NotCached}), "404": wire.Status(&cache.Error{Reason: cache.NotFound}),
+	}[n.name]
+}
+
+type fakeConns struct{}
+
+func (fakeConns) Conn(id string) (grpc.ClientConnInterface, error) { return fakeNode{name: id}, nil }
+
+func TestClientTriesOtherNodesAndNeverMistakesAnOutageForAbsence(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		nodes  []string
+		status ringmodv1.LicenseStatus
+		reason cache.Reason // if status is 0
+	}{
+		{nodes: []string{"old", "down", "fails", "lacks", "works"}, status: license.None},
+		{nodes: []string{"fails", "down"}, status: license.Failed},
+		{nodes: []string{"404", "works"}, reason: cache.NotFound},
+		{nodes: []string{"lacks", "lacks"}, reason: cache.NotCached},
+		{nodes: []string{"lacks", "down"}, reason: cache.Busy},
+		{nodes: []string{"old", "lacks"}, reason: cache.Busy},
+		{nodes: []string{"old"}, reason: cache.Busy},
+		{reason: cache.Busy},
+	} {
+		client := NewClient(ClientConfig{Nodes: func(target.Target) []string { return c.nodes }, Conns: fakeConns{}})
+		resp, err := client.Get(t.Context(), policy.LicenseQuery{Path: "a.com/m", Version: "v1.0.0"})
+		if client.Close(); resp.GetLicenses().GetStatus() != c.status || c.status == 0 && cache.ReasonOf(err) != c.reason {
+			t.Errorf("%q: got %v, %v", c.nodes, resp, err)
+		}
+	}
+}

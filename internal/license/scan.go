@@ -1,0 +1,96 @@
+package license
+
+import (
+	"context"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/licensecheck"
+
+	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/worker"
+)
+
+// minCoverage is the percentage of a file's words that known licenses must account for, as on pkg.go.dev.
+const minCoverage = 75
+
+// Match is the result of scanning one file.
+type Match struct {
+	IDs        []string // sorted
+	Recognized bool
+}
+
+// ScanFunc scans the text of a license file.
+type ScanFunc func(ctx context.Context, text []byte) (Match, error)
+
+// sourceAvailable lists the common licenses that licensecheck lacks, with the lowercase phrases
+// that identify each. Their texts have parameters and may quote a future open source license.
+var sourceAvailable = map[string][]string{ //nolint:gochecknoglobals // constant
+	"BUSL-1.1":     {"business source license 1.1", "change license"},
+	"Elastic-2.0":  {"elastic license 2.0", "hosted or managed service"},
+	"FSL-1.1-ALv2": {"functional source license, version 1.1, a", "competing use"}, // "ALv2" or "Apache 2.0"
+	"FSL-1.1-MIT":  {"functional source license, version 1.1, mit", "competing use"},
+}
+
+// Scan scans a text in this process. The first call takes seconds and about 100 MB, so a server
+// uses [NewWorker] instead.
+func Scan(text []byte) Match {
+	text = textfile.Decode(text)
+	coverage := licensecheck.Scan(text)
+	var m Match
+	for _, each := range coverage.Match {
+		m.IDs = append(m.IDs, each.ID)
+	}
+	m.Recognized = coverage.Percent >= minCoverage
+	words := strings.Join(strings.Fields(strings.ToLower(string(text))), " ")
+	for id, phrases := range sourceAvailable {
+		if slices.ContainsFunc(phrases, func(phrase string) bool { return !strings.Contains(words, phrase) }) {
+			continue
+		}
+		if !m.Recognized {
+			m = Match{Recognized: true}
+		}
+		m.IDs = append(m.IDs, id)
+	}
+	// The text of the GPL ends with a sample notice, which says nothing about the project's choice.
+	all := sortedSet(m.IDs)
+	m.IDs = slices.DeleteFunc(slices.Clone(all), func(id string) bool { return id != Family(id) && slices.Contains(all, Family(id)) })
+	return m
+}
+
+const workerArgument = "--license-worker"
+
+// Main must be called at the start of main, and in TestMain of tests that use [NewWorker]. In a
+// worker process it does not return.
+func Main() {
+	var first sync.Once
+	worker.Serve(workerArgument, func(text []byte) Match {
+		defer first.Do(debug.FreeOSMemory) // most of the memory was needed only to compile the patterns
+		return Scan(text)
+	})
+}
+
+// NewWorker returns a worker whose Call method is a [ScanFunc]. The caller must close it.
+func NewWorker() *worker.Resident[[]byte, Match] {
+	return worker.NewResident[[]byte, Match](workerArgument, worker.ResidentLimits{Timeout: time.Minute, Idle: 15 * time.Minute, Memory: 256 << 20})
+}
+
+// IDs returns the identifiers that Scan can report, sorted. The caller must not modify the result.
+var IDs = sync.OnceValue(func() (ids []string) { //nolint:gochecknoglobals // constant
+	for _, l := range licensecheck.BuiltinLicenses() {
+		ids = append(ids, l.ID)
+	}
+	for id := range sourceAvailable {
+		ids = append(ids, id)
+	}
+	return sortedSet(ids)
+})
+
+// Family returns an identifier without "-only" or "-or-later". Projects state that choice in their
+// source files, so a license file rarely reveals it.
+func Family(id string) string {
+	return strings.TrimSuffix(strings.TrimSuffix(id, "-only"), "-or-later")
+}

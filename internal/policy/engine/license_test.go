@@ -1,0 +1,94 @@
+package engine_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/policy/engine"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const onlyMIT = "rules:\n  - modules: '*'\n    licenses: MIT\n"
+
+// detector gives every version the same license or error.
+type detector struct {
+	id         string // if empty, detection fails
+	unverified bool
+	err        error
+	lookups    int
+}
+
+func (d *detector) get(context.Context, policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error) {
+	d.lookups++
+	found := license.Failure("no memory")
+	if d.id != "" {
+		found = &ringmodv1.Licenses{Status: license.Recognized, Files: []*ringmodv1.LicenseFile{{Name: "LICENSE", Ids: []string{d.id}, Recognized: true}}}
+	}
+	return &ringmodv1.GetLicensesResponse{Licenses: found, H1: "h1:" + d.id, Verified: !d.unverified}, d.err
+}
+
+func TestAllowedLicenseIsLookedUpOncePerContent(t *testing.T) {
+	t.Parallel()
+	d := &detector{id: "MIT"}
+	e, _ := open(t, onlyMIT, engine.Config{Licenses: d.get})
+	want(t, e, "allowed")
+	if want(t, e, "allowed"); d.lookups != 1 {
+		t.Errorf("a verified zip took %d lookups", d.lookups)
+	}
+
+	d = &detector{id: "MIT", unverified: true}
+	e, _ = open(t, onlyMIT, engine.Config{Licenses: d.get})
+	want(t, e, "allowed")
+	if v, err := e.CheckZip(t.Context(), zip, false, func(string) string { return "h1:MIT" }); v != nil || err != nil || d.lookups != 1 {
+		t.Errorf("the same content in memory: got %v, %v after %d lookups", v, err, d.lookups)
+	}
+	d.id = "GPL-3.0" // the tag moved, and the nodes fetched it again
+	want(t, e, "denied")
+}
+
+func TestUnknownLicenseFailsOnlyAnEnforcedRuleAndIsAlwaysReported(t *testing.T) {
+	t.Parallel()
+	const exception = "exceptions: [{modules: example.com/m, reason: X, expires: 2100-01-01}]\n"
+	down := &cache.Error{Reason: cache.Busy}
+	for name, c := range map[string]struct {
+		rules           string
+		err             error
+		during, healthy string
+	}{
+		"failed detection":          {onlyMIT, nil, "denied", "allowed"},
+		"no node":                   {onlyMIT, down, cache.Busy.String(), "allowed"},
+		"no such version":           {onlyMIT, &cache.Error{Reason: cache.NotFound}, cache.NotFound.String(), "allowed"},
+		"dry run, failed detection": {onlyMIT + dryRun, nil, "dry_run", "allowed"},
+		"dry run, no node":          {onlyMIT + dryRun, down, "dry_run", "allowed"},
+		"exception, no node":        {onlyMIT + exception, down, "exception", "allowed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := &detector{err: c.err}
+				e, _ := open(t, c.rules, engine.Config{Licenses: d.get})
+				want(t, e, c.during)
+				*d = detector{id: "MIT"}
+				time.Sleep(2 * time.Second)
+				want(t, e, c.healthy)
+			})
+		})
+	}
+}
+
+func TestLicensesAreNotLookedUpForListsOrOtherwiseDeniedZips(t *testing.T) {
+	t.Parallel()
+	d := &detector{id: "GPL-3.0"}
+	e, _ := open(t, onlyMIT, engine.Config{Licenses: d.get})
+	if got, err := e.Decide(t.Context(), engine.Query{Path: path, Versions: []string{"v1.0.0"}, Offer: true}); err != nil || got[0].Denied || e.Applies(path) {
+		t.Errorf("a list is filtered: %+v, %v", got, err)
+	}
+	e, _ = open(t, deny+"    licenses: MIT\n", engine.Config{Licenses: d.get})
+	if want(t, e, "denied"); d.lookups != 0 {
+		t.Errorf("got %d lookups", d.lookups)
+	}
+}
