@@ -261,7 +261,7 @@ func reasons() []reason {
 			code: "archive-foreign", verdict: degraded, find: archiveForeign,
 			text:   "The archive contains the storage of another proxy, such as Athens[ (for example {example})].",
 			effect: "Version lists and modules with capital letters in it are not found.",
-			cure:   "Use an empty prefix as --archive, copy the old files to a directory and run `ringmod import` on it.",
+			cure:   "Use an empty prefix as --archive, and run `ringmod import` on the old bucket or directory.",
 		}, {
 			code: "archive-late", verdict: degraded, find: archiveLate, causes: []string{"archive-down"},
 			text:   "{Who} {has} {size} waiting to be archived, the oldest for {age}.",

@@ -125,12 +125,14 @@ func openService(scheme, name string, cfg Config) (objects.Service, error) {
 
 func credentialAdvice(scheme string) string {
 	switch scheme {
+	case "s3", "file":
+		return "set credentials and endpoint with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL, or in the AWS configuration files"
 	case "azblob":
 		return "set the account and credentials with AZURE_STORAGE_ACCOUNT and AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN"
 	case "gs":
 		return "set credentials with GOOGLE_APPLICATION_CREDENTIALS"
 	}
-	return "set credentials and endpoint with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL, or in the AWS configuration files"
+	return "use " + urlForms + ", with credentials in the environment"
 }
 
 // A call's timeout is baseTimeout plus the time to transfer its data at minBytesPerSecond.

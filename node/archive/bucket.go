@@ -168,6 +168,9 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 		} else {
 			mismatches = 0
 		}
+		if conditional && !absent && info.Version == "" && !b.lenient {
+			return errors.New("the store returned " + name + " without its version: check any proxy in front of it")
+		}
 		var opts objects.PutOptions
 		if conditional {
 			opts = objects.PutOptions{IfAbsent: absent, IfVersion: info.Version, Unquoted: unquoted}
@@ -211,10 +214,17 @@ func (b *bucket) Remove(ctx context.Context, name string) error {
 
 func (b *bucket) List(ctx context.Context, prefix, after string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
+		count, marked := 0, "" // a key at a power of two recurs if the listing loops (Brent's algorithm)
 		for obj, err := range b.service.List(ctx, b.prefix+prefix) {
+			if err == nil && count > 0 && obj.Key == marked {
+				err = objects.ErrLoop
+			}
 			if err != nil {
 				yield(Info{}, err)
 				return
+			}
+			if count++; count&(count-1) == 0 {
+				marked = obj.Key
 			}
 			name := strings.TrimPrefix(obj.Key, b.prefix)
 			if name <= after || strings.HasPrefix(name, ".") || strings.HasSuffix(name, "/") { // some web consoles create directory markers that end in a slash

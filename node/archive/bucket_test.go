@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net/http"
 	"strings"
@@ -246,5 +247,30 @@ func TestInvalidEncryptionSettingsAreRejected(t *testing.T) {
 		if _, err := archive.Open(cfg); err == nil {
 			t.Errorf("%+v was accepted", cfg)
 		}
+	}
+}
+
+func TestObjectWithoutALengthAndEndlessListingAreErrors(t *testing.T) { //nolint:paralleltest // it sets the environment
+	serverWith(t, func(_ *archivetest.Server, w http.ResponseWriter, _ *http.Request) bool {
+		w.Header().Set("Last-Modified", "Mon, 02 Jan 2006 15:04:05 GMT")
+		w.Header().Set("Content-Type", "application/xml")
+		_ = http.NewResponseController(w).Flush() // so that the response is chunked
+		_, _ = io.WriteString(w, `<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken>`+
+			`<Contents><Key>a</Key></Contents><Contents><Key>b</Key></Contents></ListBucketResult>`)
+		return true
+	})
+	s := open(t, "s3://modules")
+	if file, err := s.Open(t.Context(), "a"); err == nil {
+		t.Errorf("got a file of %d bytes", file.Size)
+	}
+	var err error
+	n := 0
+	for _, err = range s.List(t.Context(), "", "") {
+		if n++; n > 100 {
+			break
+		}
+	}
+	if err == nil {
+		t.Errorf("the listing has not failed after %d names", n)
 	}
 }

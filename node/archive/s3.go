@@ -74,6 +74,9 @@ func (b *s3Bucket) Get(ctx context.Context, key string) (body io.ReadCloser, att
 	var info minio.ObjectInfo
 	err = b.inRegion(func(c minio.Core) (err error) {
 		body, info, _, err = c.GetObject(ctx, b.name, key, minio.GetObjectOptions{})
+		if err == nil && info.Size < 0 {
+			return errors.Join(objects.ErrNoLength, body.Close())
+		}
 		return err
 	})
 	return body, attrsOf(info), b.failure(err)

@@ -54,7 +54,7 @@ func (k *Keeper) scan(ctx context.Context) (files int, err error) {
 	example := layout.foreign()
 	if old := k.foreign.Swap(&example); example != "" && (old == nil || *old == "") {
 		k.log.WarnContext(ctx, "the archive contains another proxy's storage, which is only partly readable: "+
-			"use an empty prefix as --archive, copy the old files to a directory and run 'ringmod import' on it", "key", example)
+			"use an empty prefix as --archive, and run 'ringmod import' on the old bucket or directory", "key", example)
 	}
 	if err := k.contents.reconcile(ctx, k.store, seen, start); err != nil && ctx.Err() == nil {
 		k.log.WarnContext(ctx, "cannot update the table of archived versions, so the inventory is partial", "err", err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -281,4 +282,30 @@ func TestImportDoesNotReplaceAFileThatTheBucketFailsToServe(t *testing.T) { //no
 	if got := getBody(t, node, stem+".info"); !strings.Contains(got, "2011") {
 		t.Errorf("got %s, want the bucket's file", got)
 	}
+}
+
+func TestImportContinuesAfterAZipThatAlwaysBreaks(t *testing.T) { //nolint:paralleltest // it sets the environment
+	bucket := archivetest.NewServer(t)
+	setEnv(t, bucket.Environ())
+	s, mods := openStore(t, "s3://modules"), libraries(4)
+	mods[3].Pad = 2 << 20 // it breaks after the first chunk has reached the node
+	fake := upstreamtest.New(t, mods...)
+	for _, m := range mods {
+		for kind, data := range map[string][]byte{".mod": fake.Mod(m.Path, m.Version), ".zip": fake.Zip(m.Path, m.Version)} {
+			if _, err := s.Create(t.Context(), m.Path+"/@v/"+m.Version+kind, archive.Bytes(data)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	bucket.Trouble(func(s *archivetest.Server, w http.ResponseWriter, r *http.Request) bool {
+		if !strings.HasSuffix(r.URL.Path, ".zip") || strings.Contains(r.URL.Path, "/m0/") {
+			return false
+		}
+		whole := httptest.NewRecorder()
+		s.Apply(whole, r)
+		maps.Copy(w.Header(), whole.Header())
+		_, _ = w.Write(whole.Body.Bytes()[:whole.Body.Len()*3/4])
+		return true
+	})
+	wantImport(t, systest.ServeVerifying(t, fake, t.TempDir()), "s3://modules", 1, "8 stored", "4 failed")
 }

@@ -281,13 +281,13 @@ func (i *dirImporter) sendContent(t target.Target, c *content) error {
 	i.fileMu.Lock()
 	defer i.fileMu.Unlock()
 	first := &ringmodv1.ImportRequest{Target: t.String(), H1: c.h1, Made: c.generated, Answers: !i.sentFirst}
-	i.sentFirst = true
-	var sendErr error
+	started := false // the node has received a part of the file, and the stream is intact
 	err := sendChunks(first, c.size, c, func(req *ringmodv1.ImportRequest) error {
-		sendErr = i.send(req)
-		return sendErr
+		err := i.send(req)
+		i.sentFirst, started = true, err == nil
+		return err
 	})
-	if err != nil && sendErr == nil {
+	if err != nil && started {
 		_ = i.send(&ringmodv1.ImportRequest{Absent: true})
 	}
 	return err

@@ -10,6 +10,7 @@ import (
 	"path"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/mod/modfile"
 	modzip "golang.org/x/mod/zip"
@@ -23,6 +24,8 @@ type Bucket struct {
 
 	ctx     context.Context //nolint:containedctx // reads through io.Reader need it; it ends with the import
 	objects ObjectStore
+
+	unavailable atomic.Int32 // files that could not be read since the last one that could
 }
 
 // OpenBucket returns the source for a bucket that is a module store, contains stores, or is part
@@ -33,7 +36,7 @@ func OpenBucket(ctx context.Context, objects ObjectStore) *Bucket {
 	return b
 }
 
-// Each implements [Source]. It returns an error if the listing fails.
+// Each implements [Source]. It returns an error if the listing fails, or if no file can be read.
 func (b *Bucket) Each(ctx context.Context, do func(Version) error, onError func(name string, err error)) error {
 	var dir string
 	var names []string
@@ -58,6 +61,9 @@ func (b *Bucket) Each(ctx context.Context, do func(Version) error, onError func(
 		if err != nil {
 			return err
 		}
+		if n := b.unavailable.Load(); n >= maxUnavailable {
+			return fmt.Errorf("stopped after %d consecutive failures: %w", n, ErrUnavailable)
+		}
 		parent := path.Dir(info.Name)
 		// A branch query such as @v/release/v1.info sorts between the versions of its module.
 		if strings.Contains("/"+parent, "/.") || strings.Contains("/"+parent, "/@v/") || !isVersionDir(parent) {
@@ -76,7 +82,7 @@ func (b *Bucket) Each(ctx context.Context, do func(Version) error, onError func(
 
 // Stream implements [Source].
 func (b *Bucket) Stream(name string) (io.ReadCloser, int64, error) {
-	d := &download{ctx: b.ctx, objects: b.objects, name: name, size: -1}
+	d := &download{Bucket: b, name: name, size: -1}
 	if err := d.retry(d.open); err != nil {
 		return nil, 0, err
 	}

@@ -190,6 +190,18 @@ func TestDownloadResumesAfterABrokenOrStalledConnection(t *testing.T) {
 	})
 }
 
+func TestBucketThatServesNoFileEndsTheWalk(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, failures := manyModules(1000), 0
+		s.onOpen = func(context.Context, io.Reader) (io.Reader, error) { return nil, errors.New("access denied") }
+		err := OpenBucket(t.Context(), s).Each(t.Context(), func(Version) error { return nil }, func(string, error) { failures++ })
+		if !errors.Is(err, ErrUnavailable) || failures > 20 {
+			t.Errorf("got %v after %d failures", err, failures)
+		}
+	})
+}
+
 func TestBucketProvidesTheProofsOfItsStore(t *testing.T) {
 	t.Parallel()
 	s := &fakeStore{files: map[string]string{

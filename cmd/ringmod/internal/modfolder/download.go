@@ -20,18 +20,22 @@ type ObjectStore interface {
 }
 
 // ErrUnavailable means that a file could not be read, although it may be intact.
-var ErrUnavailable = errors.New("cannot read the file")
+var ErrUnavailable = errors.New("cannot read from the bucket")
 
 const (
 	// stallTimeout limits each wait for an object store.
 	stallTimeout = time.Minute
 	// maxRetries limits the retries of a download or listing that makes no progress.
 	maxRetries = 4
+	// firstListTimeout ends the retries of a listing that has never worked, most likely because of a wrong setting.
+	firstListTimeout = 5 * time.Second
+	// maxUnavailable is the number of consecutive files that may be unavailable before a walk ends.
+	maxUnavailable = 8
 )
 
 var (
 	retryBackoff = work.Backoff{Min: 250 * time.Millisecond, Max: 4 * time.Second}
-	errStalled   = fmt.Errorf("the store did not respond for %v", stallTimeout)
+	errStalled   = fmt.Errorf("the store did not respond for %v: check its endpoint and the network", stallTimeout)
 )
 
 // watchdog cancels a request if one of its steps takes longer than stallTimeout.
@@ -64,7 +68,7 @@ func (w watchdog) close() {
 // list is like objects.List, but continues after a failure if the names have been sorted so far.
 func list(ctx context.Context, objects ObjectStore, prefix string) iter.Seq2[archive.Info, error] {
 	return func(yield func(archive.Info, error) bool) {
-		last, sorted, failures := "", true, 0
+		last, sorted, failures, start := "", true, 0, time.Now()
 		attempt := func() error {
 			ctx, dog := startWatchdog(ctx)
 			defer dog.close()
@@ -81,8 +85,8 @@ func list(ctx context.Context, objects ObjectStore, prefix string) iter.Seq2[arc
 			return nil
 		}
 		for err := attempt(); err != nil; err = attempt() {
-			// A failure of the first request is most likely a wrong setting, so it is retried only once.
-			if failures++; !sorted || failures > maxRetries || last == "" && failures > 1 || work.Sleep(ctx, retryBackoff.Delay(failures-1)) != nil {
+			hopeless := last == "" && time.Since(start) > firstListTimeout
+			if failures++; !sorted || hopeless || failures > maxRetries || work.Sleep(ctx, retryBackoff.Delay(failures-1)) != nil {
 				yield(archive.Info{}, err)
 				return
 			}
@@ -93,11 +97,11 @@ func list(ctx context.Context, objects ObjectStore, prefix string) iter.Seq2[arc
 // download reads an object, and opens it again if the connection breaks. A store may close a
 // connection while the upload of another file keeps it idle.
 type download struct {
-	ctx     context.Context //nolint:containedctx // Read has no context parameter
-	objects ObjectStore
-	name    string
-	size    int64 // -1 until the object is first opened
-	offset  int64
+	*Bucket
+
+	name   string
+	size   int64 // -1 until the object is first opened
+	offset int64
 
 	body io.ReadCloser // nil while disconnected
 	dog  watchdog
@@ -134,6 +138,7 @@ func (d *download) retry(step func() error) error {
 			return simplifyError(err)
 		}
 		if failures == maxRetries || work.Sleep(d.ctx, retryBackoff.Delay(failures)) != nil {
+			d.unavailable.Add(1)
 			return fmt.Errorf("%w: %v", ErrUnavailable, err) //nolint:errorlint // a broken connection must not match io.ErrUnexpectedEOF, which means a truncated file
 		}
 	}
@@ -152,7 +157,9 @@ func (d *download) Read(p []byte) (n int, err error) {
 		d.dog.resume()
 		n, err = d.body.Read(p)
 		if err = d.dog.pause(err); n > 0 {
-			d.offset += int64(n)
+			if d.offset += int64(n); d.offset == d.size {
+				d.unavailable.Store(0)
+			}
 			return nil // the next read repeats the error
 		}
 		return err

@@ -106,7 +106,7 @@ func entraBearer(transport http.RoundTripper) *objects.Bearer {
 		}
 		token, err := credential.GetToken(ctx, policy.TokenRequestOptions{Scopes: []string{"https://storage.azure.com/.default"}})
 		if err != nil {
-			err = errors.New(strings.Join(strings.Fields(err.Error()), " ") + ": set AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, or give this machine an identity")
+			err = errors.New(strings.Join(strings.Fields(err.Error()), " ") + ": configure or renew a Microsoft Entra identity, or set AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN")
 		}
 		return token.Token, token.ExpiresOn, err
 	}}

@@ -94,9 +94,9 @@ func (c *Container) refusal(resp *http.Response) objects.Refusal {
 	case "AuthenticationFailed", "InvalidAuthenticationInfo", "NoAuthenticationInformation":
 		r.Fix = "check that " + c.account.source + " is correct and has not expired, and that this machine's clock is right"
 	case "AuthorizationPermissionMismatch", "InsufficientAccountPermissions":
-		r.Fix = "assign the role Storage Blob Data Contributor, or use a SAS token with the permissions rcwdl"
+		r.Fix = "assign the role Storage Blob Data Contributor (Reader to import), or use a SAS token with the permissions rcwdl (rl to import)"
 	case "AuthorizationFailure":
-		r.Fix = "check the permissions of " + c.account.source + ", and that the account's firewall admits this machine"
+		r.Fix = "check the permissions and expiry of " + c.account.source + ", and that the account's firewall admits this machine"
 	case "KeyBasedAuthenticationNotPermitted":
 		r.Fix = "unset " + c.account.source + " to use a Microsoft Entra identity"
 	case "BlobArchived":
@@ -112,12 +112,9 @@ func (c *Container) read(ctx context.Context, method, key string) (io.ReadCloser
 	if err != nil {
 		return nil, objects.Attrs{}, err
 	}
-	if resp.Header.Get("X-Ms-Blob-Type") == "" || resp.Header.Get("Etag") == "" || resp.ContentLength < 0 {
-		_ = resp.Body.Close()
-		return nil, objects.Attrs{}, c.client.Unexpected(resp)
-	}
+	body, err := c.client.Body(resp, key, "X-Ms-Blob-Type", "Content-Encoding")
 	modified, _ := http.ParseTime(resp.Header.Get("Last-Modified"))
-	return resp.Body, objects.Attrs{Key: key, Size: resp.ContentLength, Modified: modified, Version: resp.Header.Get("Etag"), Writer: resp.Header.Get(writerHeader)}, nil
+	return body, objects.Attrs{Key: key, Size: resp.ContentLength, Modified: modified, Version: resp.Header.Get("Etag"), Writer: resp.Header.Get(writerHeader)}, err
 }
 
 // Get implements [objects.Service].

@@ -58,6 +58,7 @@ func TestAccountComesFromTheEnvironment(t *testing.T) { //nolint:paralleltest //
 		{[]string{"STORAGE_ACCOUNT=acme", "STORAGE_SAS_TOKEN=https://acme.example.com/?sv=1&sig=" + secret}, "", "AZURE_STORAGE_SAS_TOKEN"},
 		{[]string{"STORAGE_SERVICE_ENDPOINT=https://blob.example.com/?sig=" + secret}, "", "AZURE_STORAGE_SERVICE_ENDPOINT"},
 		{[]string{"STORAGE_SERVICE_ENDPOINT=http://blob.example.com"}, "", "https"},
+		{[]string{"STORAGE_CONNECTION_STRING=BlobEndpoint=https://blob.example.com/a,AccountKey=" + secret}, "", "BlobEndpoint"},
 		{[]string{"STORAGE_CONNECTION_STRING=" + secret}, "", "AZURE_STORAGE_CONNECTION_STRING"},
 	} {
 		setEnv(t, row.env...)

@@ -9,6 +9,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -26,6 +27,7 @@ import (
 )
 
 const (
+	maxPath   = 1024
 	writerKey = "ringmod-writer"
 	scope     = "https://www.googleapis.com/auth/devstorage.read_write"
 )
@@ -44,6 +46,9 @@ var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]+[a-z0-9]$`)
 func Open(name string, transport http.RoundTripper) (*Bucket, error) {
 	if !bucketName.MatchString(name) {
 		return nil, fmt.Errorf("%q is not a bucket name: use gs://BUCKET/PREFIX", name)
+	}
+	if file := os.Getenv("GOOGLE_APPLICATION_CREDENTIALS"); strings.Contains(file, `"`) || len(file) > maxPath { // an error from opening it would show the key
+		return nil, errors.New("GOOGLE_APPLICATION_CREDENTIALS must be the name of a file, not its content")
 	}
 	b := &Bucket{path: "/storage/v1/b/" + name + "/o"}
 	source := "STORAGE_EMULATOR_HOST"
@@ -122,7 +127,7 @@ func (b *Bucket) do(ctx context.Context, method, path string, prepare func(*http
 	case r.Status == http.StatusForbidden && (r.Code == "rateLimitExceeded" || r.Code == "userRateLimitExceeded"):
 		r.Kind = objects.Throttled
 	case r.Status == http.StatusForbidden && (r.Code == "forbidden" || r.Code == "insufficientPermissions" || r.Code == ""):
-		r.Fix = "grant roles/storage.objectUser on the bucket; on a VM, also check its access scopes"
+		r.Fix = "grant roles/storage.objectUser on the bucket (objectViewer to import); on a VM, also check its access scopes"
 	}
 	return nil, b.client.Refused(r)
 }
@@ -212,16 +217,7 @@ func (b *Bucket) Get(ctx context.Context, key string) (body io.ReadCloser, attrs
 		}
 		attrs = objects.Attrs{Key: key, Size: resp.ContentLength, Version: resp.Header.Get("X-Goog-Generation")}
 		attrs.Modified, _ = http.ParseTime(resp.Header.Get("Last-Modified"))
-		switch {
-		case resp.Header.Get("X-Goog-Stored-Content-Encoding") == "gzip":
-			err = b.client.Wrap(fmt.Errorf("%s is stored with Content-Encoding: gzip: upload it uncompressed", key))
-		case attrs.Version == "" || attrs.Size < 0:
-			err = b.client.Unexpected(resp)
-		default:
-			body = resp.Body
-			return nil
-		}
-		_ = resp.Body.Close()
+		body, err = b.client.Body(resp, key, "X-Goog-Generation", "X-Goog-Stored-Content-Encoding")
 		return err
 	})
 	return body, attrs, err

@@ -128,3 +128,13 @@ func TestWorkloadIdentityFederationUsesTheCurrentFiles(t *testing.T) {
 		}
 	})
 }
+
+func TestKeyInPlaceOfItsFileNameIsRejectedWithoutBeingShown(t *testing.T) {
+	t.Setenv("STORAGE_EMULATOR_HOST", "")
+	for _, key := range []string{`{"private_key":"secret"}`, "secret" + strings.Repeat("ZXlK", 500)} {
+		t.Setenv("GOOGLE_APPLICATION_CREDENTIALS", key)
+		if _, err := Open("modules", nil); err == nil || strings.Contains(err.Error(), "secret") {
+			t.Errorf("got %v", err)
+		}
+	}
+}

@@ -77,6 +77,27 @@ func (c Client) Unexpected(resp *http.Response) error {
 	return c.Refused(Refusal{Status: resp.StatusCode, Message: "unexpected response", Fix: "check the endpoint and any proxy in front of the store"})
 }
 
+// Body returns the body of a response with an object's content, or closes it and fails. proof names
+// a header that only the service sets, and encoding the header with the object's stored encoding.
+func (c Client) Body(resp *http.Response, key, proof, encoding string) (io.ReadCloser, error) {
+	var err error
+	switch {
+	case resp.Header.Get(proof) == "":
+		err = c.Unexpected(resp)
+	case resp.Header.Get(encoding) == "gzip":
+		err = c.Wrap(fmt.Errorf("%s is stored with Content-Encoding: gzip: upload it uncompressed", key))
+	case resp.ContentLength < 0:
+		err = c.Wrap(ErrNoLength)
+	default:
+		return resp.Body, nil
+	}
+	_ = resp.Body.Close()
+	return nil, err
+}
+
+// ErrNoLength means that a response does not state the size of an object.
+var ErrNoLength = errors.New("the response has no Content-Length: check any proxy in front of the store")
+
 // SetBody makes the result of open the body of req, which the transport may then send again.
 func SetBody(req *http.Request, size int64, open func() io.Reader) {
 	if req.ContentLength = size; size > 0 {
@@ -92,8 +113,8 @@ func Escape(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "+"
 // ParseEndpoint parses the base URL of a service. source names the setting, for the error.
 func ParseEndpoint(source, text string) (*url.URL, error) {
 	u, err := url.Parse(strings.TrimRight(text, "/"))
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return nil, fmt.Errorf("%s must be a URL such as https://HOST, without credentials or a query", source) // omits the text, which may contain a secret
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || strings.ContainsAny(text, "?#=,; ") {
+		return nil, fmt.Errorf("%s must be a URL such as https://HOST, without credentials, a query or other settings", source) // omits the text, which may contain a secret
 	}
 	return u, nil
 }

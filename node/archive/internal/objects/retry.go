@@ -50,6 +50,9 @@ func (r *Retrier) Pause(ctx context.Context) bool {
 	return work.Sleep(ctx, backoff.Delay(r.pauses-1)) == nil
 }
 
+// ErrLoop means that a listing would never end.
+var ErrLoop = errors.New("the store returned the same page of a listing twice: check any proxy in front of it")
+
 // Pages implements [Service.List] with a function that fetches the page for a continuation token.
 // Only an empty token ends the listing: a service may return empty pages before the last one.
 func Pages(ctx context.Context, fetch func(token string) (page []Attrs, next string, err error)) iter.Seq2[Attrs, error] {
@@ -57,7 +60,7 @@ func Pages(ctx context.Context, fetch func(token string) (page []Attrs, next str
 		for token, retry := "", new(Retrier); ; {
 			page, next, err := fetch(token)
 			if err == nil && next != "" && next == token {
-				err = errors.New("the store returned the same page of a listing twice: check any proxy in front of it")
+				err = ErrLoop
 			}
 			if err != nil {
 				if !IsConflict(err) && retry.After(ctx, err) {
