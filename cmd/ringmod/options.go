@@ -50,7 +50,7 @@ func (o *options) bind(flags *pflag.FlagSet) {
 }
 
 func (o *options) bindRules(flags *pflag.FlagSet) {
-	flags.Var(settings.Path(&o.RulesFile), "rules", "YAML `file` of rules that deny module versions by name, age or vulnerability; reloaded on change")
+	flags.Var(settings.Path(&o.RulesFile), "rules", "YAML `file` of rules that deny module versions by name, age, vulnerability or license; reloaded on change")
 }
 
 func (o *options) bindHooks(flags *pflag.FlagSet) {

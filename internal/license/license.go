@@ -117,7 +117,7 @@ func scanFile(ctx context.Context, f *zip.File, scan ScanFunc) (Match, error) {
 
 var (
 	// licenseName matches LICENSE, LICENCE.md, COPYING.LESSER, LICENSE-APACHE, MIT-LICENSE and the like.
-	licenseName = regexp.MustCompile(`^([a-z0-9.]+[-_.])?((un)?licen[cs]e|copying3?)([-_.].*)?$`)
+	licenseName = regexp.MustCompile(`^([a-z0-9._-]+[-_.]|_)?((un)?licen[cs]e|copying3?)([-_.].*)?$`)
 	// otherName matches the names that look like licenses but denote code, data, reports on
 	// dependencies, templates of file headers, or the terms of documentation.
 	otherName = regexp.MustCompile(`\.(go|c|h|cc|cpp|s|rs|py|rb|js|ts|java|sh|bash|ps1|bat|mk|bzl|bazel|proto|json|ya?ml|toml|xml|csv|cfg|conf|ini|tmpl|tpl|template|golden|png|svg|css|pem|key)$` +
@@ -133,7 +133,8 @@ type licenseFile struct {
 // selectFiles returns the license files that cover code, those of the root first. It also reports
 // whether there is one for the root.
 func selectFiles(all []*zip.File, prefix string) (files []licenseFile, licensed bool) {
-	var reuse []licenseFile // files in LICENSES, as the REUSE specification arranges them
+	// By directory: its own license files, and those in its LICENSES directory, as in the REUSE specification.
+	own, reuse := map[string][]licenseFile{}, map[string][]licenseFile{}
 	hasCode := map[string]bool{".": true}
 	for _, f := range all {
 		name, ok := strings.CutPrefix(f.Name, prefix)
@@ -146,34 +147,28 @@ func selectFiles(all []*zip.File, prefix string) (files []licenseFile, licensed 
 			for ; !hasCode[dir]; dir = path.Dir(dir) {
 				hasCode[dir] = true
 			}
-		case dir == "LICENSES":
-			reuse = append(reuse, licenseFile{f, name})
+		case path.Base(dir) == "LICENSES":
+			reuse[path.Dir(dir)] = append(reuse[path.Dir(dir)], licenseFile{f, name})
 		case (strings.Contains(base, "licen") || strings.Contains(base, "copying")) && licenseName.MatchString(base) && !otherName.MatchString(base):
-			files, licensed = append(files, licenseFile{f, name}), licensed || dir == "."
+			own[dir] = append(own[dir], licenseFile{f, name})
 		}
 	}
-	files = slices.DeleteFunc(files, func(f licenseFile) bool { return !hasCode[path.Dir(f.name)] })
-	if !licensed {
-		files, licensed = append(files, reuse...), len(reuse) > 0
+	for dir := range hasCode {
+		if files = append(files, own[dir]...); own[dir] == nil {
+			files = append(files, reuse[dir]...)
+		}
 	}
 	slices.SortFunc(files, func(a, b licenseFile) int {
 		return cmp.Or(cmp.Compare(strings.Count(a.name, "/"), strings.Count(b.name, "/")), strings.Compare(a.name, b.name))
 	})
-	return files, licensed
+	return files, own["."] != nil || reuse["."] != nil
 }
 
-// isCode reports whether a file can become part of a program that depends on the module. The go
-// command ignores the vendor directories of dependencies.
+// isCode reports whether a file can become part of a program that depends on the module.
 func isCode(name string) bool {
 	switch path.Ext(name) {
-	case ".go", ".c", ".cc", ".cpp", ".cxx", ".h", ".hpp", ".m", ".s", ".S", ".syso":
-	default:
-		return false
+	case ".go", ".c", ".cc", ".cpp", ".cxx", ".h", ".hpp", ".m", ".s", ".S", ".syso", ".a":
+		return !strings.HasSuffix(name, "_test.go") && !strings.Contains("/"+name, "/testdata/")
 	}
-	for element := range strings.SplitSeq(name, "/") {
-		if element == "testdata" || element == "vendor" || strings.HasPrefix(element, "_") || strings.HasPrefix(element, ".") {
-			return false
-		}
-	}
-	return !strings.HasSuffix(name, "_test.go")
+	return false
 }

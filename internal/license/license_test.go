@@ -80,7 +80,9 @@ func TestLicenseFilesCountIfTheyCoverCode(t *testing.T) {
 		"LICENSE=MIT a/LICENSE=G a/font.ttf p.go":          "MIT",
 		"LICENSE=MIT a/LICENSE=G a/p_test.go":              "MIT",
 		"LICENSE=MIT testdata/a/LICENSE=G testdata/a/p.go": "MIT",
-		"LICENSE=MIT _tools/LICENSE=G _tools/p.go":         "MIT",
+		"LICENSE=MIT _a/LICENSE=G _a/p.go":                 "G MIT",
+		"LICENSE=MIT vendor/COPYING=G vendor/cgo.c":        "G MIT",
+		"LICENSE=MIT a/LICENSES/G.txt=G a/p.go":            "G MIT",
 
 		"LICENSE=MIT license.go=? license_test.go=? LICENSE-3rdparty.csv=? LICENSE.docs=CC licenses.txt=? .license.tpl=?": "MIT",
 	} {
@@ -149,6 +151,8 @@ func TestWorkerRecognizesLicenseTexts(t *testing.T) {
 		{strings.ReplaceAll(isc, "\n", "\r\n"), "ISC", true},
 		{utf16, "ISC", true},
 		{isc + terms, "ISC", false},
+		{"The License does not grant you the right to Sell. (Commons Clause)\n\n" + isc, "CommonsClause ISC", true},
+		{"Most files are under the GNU Affero license. For the others:\n\n" + isc, "ISC", false},
 		{"", "", false},
 		{"All rights reserved.", "", false},
 		{"https://www.opensource.org/licenses/gpl-3.0", "GPL-3.0", true},

@@ -35,30 +35,58 @@ var sourceAvailable = map[string][]string{ //nolint:gochecknoglobals // constant
 	"FSL-1.1-MIT":  {"functional source license, version 1.1, mit", "competing use"},
 }
 
+// restrictions maps lowercase phrases to a part of the identifiers that account for them. Otherwise
+// one sentence, such as "other files are under the AGPL", could hide next to a long permissive text.
+var restrictions = map[string]string{ //nolint:gochecknoglobals // constant
+	"affero": "AGPL", "agpl": "AGPL", "gpl": "GPL", "general public license": "GPL", "sspl": "SSPL", "server side public": "SSPL",
+	"business source": "BUSL", "elastic license": "Elastic", "functional source": "FSL", "commons clause": "CommonsClause",
+	"noncommercial": "-NC", "non-commercial": "-NC", "commercial license": "proprietary", "enterprise license": "proprietary",
+}
+
 // Scan scans a text in this process. The first call takes seconds and about 100 MB, so a server
 // uses [NewWorker] instead.
 func Scan(text []byte) Match {
 	text = textfile.Decode(text)
 	coverage := licensecheck.Scan(text)
-	var m Match
+	m := Match{Recognized: coverage.Percent >= minCoverage}
+	var unmatched []byte
+	end := 0
 	for _, each := range coverage.Match {
 		m.IDs = append(m.IDs, each.ID)
+		unmatched, end = append(append(unmatched, text[end:max(end, each.Start)]...), ' '), max(end, each.End)
 	}
-	m.Recognized = coverage.Percent >= minCoverage
-	words := strings.Join(strings.Fields(strings.ToLower(string(text))), " ")
-	for id, phrases := range sourceAvailable {
-		if slices.ContainsFunc(phrases, func(phrase string) bool { return !strings.Contains(words, phrase) }) {
-			continue
+	whole, rest := normalize(text), normalize(append(unmatched, text[end:]...))
+	// licensecheck has only a variant of this clause, which restricts another license.
+	if strings.Contains(whole, "commons clause") && strings.Contains(whole, "right to sell") {
+		m.IDs = append(m.IDs, "CommonsClause")
+	}
+	for phrase, part := range restrictions {
+		if strings.Contains(rest, phrase) && !slices.ContainsFunc(m.IDs, func(id string) bool { return strings.Contains(id, part) }) {
+			m.Recognized = false
 		}
-		if !m.Recognized {
-			m = Match{Recognized: true}
-		}
-		m.IDs = append(m.IDs, id)
+	}
+	if ids := findSourceAvailable(whole); len(ids) > 0 && coverage.Percent >= minCoverage {
+		m = Match{IDs: append(m.IDs, ids...), Recognized: true}
+	} else if len(ids) > 0 {
+		m = Match{IDs: ids, Recognized: true}
 	}
 	// The text of the GPL ends with a sample notice, which says nothing about the project's choice.
 	all := sortedSet(m.IDs)
 	m.IDs = slices.DeleteFunc(slices.Clone(all), func(id string) bool { return id != Family(id) && slices.Contains(all, Family(id)) })
 	return m
+}
+
+func normalize(text []byte) string {
+	return strings.Join(strings.Fields(strings.ToLower(string(text))), " ")
+}
+
+func findSourceAvailable(text string) (ids []string) {
+	for id, phrases := range sourceAvailable {
+		if !slices.ContainsFunc(phrases, func(phrase string) bool { return !strings.Contains(text, phrase) }) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 const workerArgument = "--license-worker"
@@ -75,7 +103,9 @@ func Main() {
 
 // NewWorker returns a worker whose Call method is a [ScanFunc]. The caller must close it.
 func NewWorker() *worker.Resident[[]byte, Match] {
-	return worker.NewResident[[]byte, Match](workerArgument, worker.ResidentLimits{Timeout: time.Minute, Idle: 15 * time.Minute, Memory: 256 << 20})
+	return worker.NewResident[[]byte, Match](workerArgument, worker.ResidentLimits{
+		FirstTimeout: time.Minute, Timeout: 3 * time.Second, Idle: 15 * time.Minute, Memory: 256 << 20,
+	})
 }
 
 // IDs returns the identifiers that Scan can report, sorted. The caller must not modify the result.

@@ -83,6 +83,8 @@ func (d Decision) Message(m module.Version) string {
 	switch {
 	case d.Exception != "":
 		verdict, reason, advice = "has an exception to "+rule+" until "+formatTime(d.Expires), d.Exception, nil
+	case d.LicensesUnknown():
+		verdict = "cannot be checked against " + rule
 	case d.DryRun:
 		verdict = "would be denied by " + rule + ", which is a dry run"
 	case !d.Starts.IsZero():
@@ -120,9 +122,9 @@ func (d Decision) advice(m module.Version) []string {
 	case d.Kind == MinAge:
 		return d.ageAdvice()
 	case d.LicensesUnknown():
-		return []string{"Try again. If this persists, tell the proxy's operator."}
+		return []string{"If this persists, ask the proxy's operator for help or for an exception."}
 	case d.Kind == License:
-		return []string{"To see what needs it, run: go mod why -m " + textfmt.Line(m.Path, 150), "Replace it, or ask the proxy's operator for an exception."}
+		return []string{"To see what requires it, run: go mod graph", "Replace it, or ask the proxy's operator for an exception."} // go mod why needs the zip
 	case d.Fixed != "" && d.Kind == Deny && m.Path != toolchainModule: // a rule's bound may not be a release
 		return []string{"To upgrade, run: " + get(">="+d.Fixed)}
 	case d.Fixed != "":

@@ -149,6 +149,9 @@ func parseLicense(text string) (string, error) {
 	if i := slices.IndexFunc(ids, func(id string) bool { return strings.EqualFold(license.Family(id), family) }); i >= 0 {
 		return license.Family(ids[i]), nil
 	}
+	if strings.HasPrefix(text, "!") {
+		return "", fmt.Errorf("%s: exclusions are not supported: list the licenses that are allowed", quote(text))
+	}
 	if slices.ContainsFunc(strings.Fields(strings.ToUpper(text)), func(word string) bool { return word == "OR" || word == "AND" || word == "WITH" }) {
 		return "", fmt.Errorf("%s is an expression: list each license separately", quote(text))
 	}
@@ -163,6 +166,9 @@ func parseLicense(text string) (string, error) {
 func nearLicense(text string, ids []string) string {
 	squeeze := strings.NewReplacer("license", "", "licence", "", "version", "", "clause", "", ".0", "", "-", "", "_", "", " ", "", "v", "")
 	short := squeeze.Replace(strings.ToLower(textfmt.Line(text, 80)))
+	if id := map[string]string{"bsl1.1": "BUSL-1.1", "fsl1.1apache2": "FSL-1.1-ALv2"}[short]; id != "" { // former and informal names
+		return id
+	}
 	common := []string{"MIT", "Apache-2.0", "BSD-3-Clause", "BSD-2-Clause", "ISC", "MPL-2.0", "GPL-3.0", "LGPL-3.0", "AGPL-3.0", "Unlicense", "CC0-1.0"}
 	if i := slices.IndexFunc(ids, func(id string) bool { return squeeze.Replace(strings.ToLower(id)) == short }); i >= 0 {
 		return ids[i]

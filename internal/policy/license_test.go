@@ -88,6 +88,7 @@ func TestUnknownLicenseIsAnErrorWithASuggestion(t *testing.T) {
 	for value, want := range map[string]string{
 		"Apache2": "Apache-2.0?", "Apache License 2.0": "Apache-2.0?", "Apahce-2.0": "Apache-2.0?", "apache": "Apache-2.0?", "BSD3": "BSD-3-Clause?",
 		"BSD": "BSD-3-Clause?", "GPLv3": "GPL-3.0?", "MTI": "MIT?", "MIT License": "MIT?", "Unlicence": "Unlicense?", "BUSL1.1": "BUSL-1.1?",
+		`"!GPL-3.0"`: "allowed", "BSL-1.1": "BUSL-1.1?", "FSL-1.1-Apache-2.0": "FSL-1.1-ALv2?",
 		"MIT OR ISC": "separately", "Proprietary": "such as", "[MIT, any]": "any", "[]": "empty", `"MIT,"`: "such as",
 	} {
 		_, err := Parse([]byte("rules:\n- modules: a.com\n  licenses: " + value))

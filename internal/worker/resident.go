@@ -3,7 +3,6 @@ package worker
 import (
 	"context"
 	"encoding/gob"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -34,9 +33,10 @@ func Serve[Request, Result any](argument string, handle func(Request) Result) {
 
 // ResidentLimits bounds the resources of a [Resident]. All fields must be positive.
 type ResidentLimits struct {
-	Timeout time.Duration // elapsed time of a request
-	Idle    time.Duration // time without requests after which the process is ended
-	Memory  int64         // bytes that the process may allocate
+	FirstTimeout time.Duration // elapsed time of a process's first request
+	Timeout      time.Duration // elapsed time of a later request, after which it is repeated in a new process
+	Idle         time.Duration // time without requests after which the process is ended
+	Memory       int64         // bytes that the process may allocate
 }
 
 // Resident runs requests in turn in one process, for a handler that is expensive to initialize. It
@@ -65,21 +65,21 @@ func (r *Resident[Request, Result]) Call(ctx context.Context, request Request) (
 	case <-ctx.Done():
 		return result, context.Cause(ctx)
 	}
-	reused := r.process != nil
-	if result, err = r.call(ctx, request); reused && errors.Is(err, ErrLimit) { // the process may have been killed while it was idle
-		return r.call(ctx, request)
-	}
-	return result, err
-}
-
-func (r *Resident[Request, Result]) call(ctx context.Context, request Request) (result Result, err error) {
-	if r.process == nil {
-		if err := r.start(ctx); err != nil {
+	if r.process != nil { // it may have been killed or stopped while it was idle
+		if result, err = r.call(ctx, request, r.limits.Timeout); err == nil || ctx.Err() != nil {
 			return result, err
 		}
 	}
+	if err := r.start(ctx); err != nil {
+		return result, err
+	}
+	return r.call(ctx, request, r.limits.FirstTimeout)
+}
+
+// call sends a request to the process, and stops it after an error.
+func (r *Resident[Request, Result]) call(ctx context.Context, request Request, timeout time.Duration) (result Result, err error) {
 	p := r.process
-	ctx, cancel := context.WithTimeoutCause(ctx, r.limits.Timeout, ErrTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, ErrTimeout)
 	defer cancel()
 	spare := context.AfterFunc(ctx, p.kill)
 	if err = p.requests.Encode(request); err == nil {

@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"testing"
 	"testing/fstest"
@@ -17,7 +18,7 @@ func serveResident() {
 		switch request {
 		case "exit":
 			os.Exit(3)
-		case "hang":
+		case "hang", fmt.Sprint("hang ", os.Getpid()):
 			<-time.After(time.Hour)
 		case "allocate":
 			handlers[request](nil, nil)
@@ -28,7 +29,7 @@ func serveResident() {
 
 func newResident(t *testing.T, idle time.Duration) *Resident[string, int] {
 	t.Helper()
-	r := NewResident[string, int](residentArgument, ResidentLimits{Timeout: time.Minute, Idle: idle, Memory: 128 << 20})
+	r := NewResident[string, int](residentArgument, ResidentLimits{FirstTimeout: time.Minute, Timeout: time.Minute, Idle: idle, Memory: 128 << 20})
 	t.Cleanup(r.Close)
 	return r
 }
@@ -71,6 +72,16 @@ func TestResidentReplacesAProcessThatWasKilledWhileIdle(t *testing.T) {
 	}
 	if after := pidOf(t, r); after == before {
 		t.Errorf("process %d still responds", after)
+	}
+}
+
+func TestResidentRepeatsASlowRequestInANewProcess(t *testing.T) {
+	t.Parallel()
+	r := newResident(t, time.Hour)
+	r.limits.Timeout = 10 * time.Millisecond
+	before := pidOf(t, r)
+	if after, err := r.Call(t.Context(), fmt.Sprint("hang ", before)); err != nil || after == before {
+		t.Errorf("got process %d after %d, %v", after, before, err)
 	}
 }
 

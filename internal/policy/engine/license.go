@@ -2,9 +2,11 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/work"
@@ -75,8 +77,10 @@ func licensesOf(resp *ringmodv1.GetLicensesResponse, err error) *ringmodv1.Licen
 		return license.Failure("the cluster does not store the zip")
 	case reason.Absent():
 		return license.Failure("the version does not exist or was purged")
+	case errors.Is(err, fanout.ErrNoNode):
+		return license.Failure("no reachable node could examine the zip; the nodes may be down or run an older release")
 	default:
-		return license.Failure("no node could get the zip and examine it")
+		return license.Failure("the cluster could not fetch the zip; download it to see why")
 	}
 }
 

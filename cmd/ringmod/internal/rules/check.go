@@ -159,6 +159,12 @@ func (c *Checker) askGateway(ctx context.Context, rules *policy.Rules, text stri
 		req.Private, req.Direct = "", ""
 		result, err = c.checkAll(ctx, gateway, req, public)
 	}
+	if isInvalid(err) && rules.UsesLicenses() {
+		return nil, fmt.Errorf("%w; the file is valid, so the gateway probably runs a release without license rules: upgrade it", err)
+	}
+	if err == nil && rules == nil && result.GetCoverage() == nil {
+		c.Warn("%s runs an older release, which rejects rules files with licenses and keeps its previous rules; ask its operator to upgrade it", gateway.URL())
+	}
 	if err != nil || len(private) == 0 {
 		return result, err
 	}

@@ -25,12 +25,13 @@ func (c *Checker) printf(format string, args ...any) {
 
 func (c *Checker) show(r *ringmodv1.CheckRulesResponse, versions int) {
 	t := &admincmd.Table{{"MODULE", "VERSION", "RESULT", "RULE", "LINE", "UNTIL", "FIXED IN"}}
-	denied := 0
+	denied, unknown := 0, 0
 	for _, d := range r.GetDecisions() {
 		result := "grace period"
 		switch {
 		case policy.AreLicensesUnknown(d) && d.GetException() == "":
 			result = "unknown"
+			unknown++
 		case d.GetDenied():
 			result = "denied"
 			denied++
@@ -70,7 +71,7 @@ func (c *Checker) show(r *ringmodv1.CheckRulesResponse, versions int) {
 	if db := r.GetDatabase(); db != nil {
 		c.printf("The vulnerability database last changed %s ago.", admincmd.Age(db.GetAge()))
 	}
-	c.printf("Checked %s: %d denied.", textfmt.Number(versions-int(r.GetUnchecked()), "version", "versions"), denied)
+	c.printf("Checked %s: %d denied.", textfmt.Number(versions-unknown-int(r.GetUnchecked()), "version", "versions"), denied)
 }
 
 func until(d *ringmodv1.PolicyDecision) string {
