@@ -33,11 +33,7 @@ func ImportDir(ctx context.Context, c *admincmd.Client, name string) error {
 	return importSource(ctx, c, dir, dir.Name)
 }
 
-// importBucket is like [ImportDir] for the bucket at url.
-func importBucket(ctx context.Context, c *admincmd.Client, store modfolder.ObjectStore, url string) error {
-	return importSource(ctx, c, modfolder.OpenBucket(ctx, store), url)
-}
-
+// importSource is like [ImportDir] for any source. name is its path or URL.
 func importSource(ctx context.Context, c *admincmd.Client, dir modfolder.Source, name string) error {
 	conn, err := c.Dial()
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/modfolder"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -305,7 +306,7 @@ func ImportAll(ctx context.Context, c *admincmd.Client, names []string, stdin io
 			fmt.Fprintf(c.Out, "%s:\n", admincmd.Sanitize(name))
 		}
 		if bucket, ok := buckets[name]; ok {
-			errs = append(errs, importBucket(ctx, c, bucket, name))
+			errs = append(errs, importSource(ctx, c, modfolder.OpenBucket(ctx, bucket), name))
 		} else {
 			errs = append(errs, ImportDir(ctx, c, name))
 		}
