@@ -421,7 +421,7 @@ func TestGOPROXYFallbackDoesNotBypassADenial(t *testing.T) {
 	x := newRulesMatrix(t)
 	reasons := map[string]string{
 		"deny": "Leaks credentials.", "allowlist": "Not on the approved list.", "minage": "7d",
-		"vulnerable": "GO-2026-", "malware": "MAL-2026-", "expired": "No longer maintained.",
+		"vulnerable": "GO-2026-", "malware": "MAL-2026-", "expired": "No longer maintained.", "license": "no license file",
 	}
 	project := func(goproxy, version string) *harness.Go {
 		g := systest.NewGo(t, x.fake, goproxy)
@@ -462,7 +462,13 @@ func TestGOPROXYFallbackDoesNotBypassADenial(t *testing.T) {
 			}
 		}
 	}
-	if n := x.fake.Count("!cold/@v/" + deniedVersion + ".zip"); n > 0 {
-		t.Errorf("the upstream got %d requests for denied zips", n)
+	for _, m := range matrixModules(notCached) {
+		want := 0
+		if m.kind == "license" { // the node fetches the zip to detect its licenses
+			want = 1
+		}
+		if n := x.fake.Count(m.file(deniedVersion, ".zip")); n != want {
+			t.Errorf("the upstream got %d requests for the denied zip of %s, want %d", n, m.path(), want)
+		}
 	}
 }
