@@ -108,7 +108,7 @@ func (c *Container) refusal(resp *http.Response) objects.Refusal {
 }
 
 func (c *Container) read(ctx context.Context, method, key string) (io.ReadCloser, objects.Attrs, error) {
-	resp, err := c.do(ctx, method, blobPath(key), http.StatusOK, nil)
+	resp, err := c.do(ctx, method, blobPath(key), http.StatusOK, nil) //nolint:bodyclose // Client.Body returns or closes it
 	if err != nil {
 		return nil, objects.Attrs{}, err
 	}

@@ -211,7 +211,7 @@ func (b *Bucket) call(ctx context.Context, method, path, kind string, prepare fu
 // Get implements [objects.Service].
 func (b *Bucket) Get(ctx context.Context, key string) (body io.ReadCloser, attrs objects.Attrs, err error) {
 	err = b.confirmAbsent(ctx, key, func() error {
-		resp, err := b.do(ctx, http.MethodGet, "/download"+b.objectPath(key)+"?alt=media", nil)
+		resp, err := b.do(ctx, http.MethodGet, "/download"+b.objectPath(key)+"?alt=media", nil) //nolint:bodyclose // Client.Body returns or closes it
 		if err != nil {
 			return err
 		}
