@@ -131,6 +131,17 @@ OF USE, DATA OR PROFITS, WHETHER IN AN ACTION OF CONTRACT, NEGLIGENCE OR OTHER T
 OUT OF OR IN CONNECTION WITH THE USE OR PERFORMANCE OF THIS SOFTWARE.
 `
 
+// apacheNotice has a restricting phrase of its own.
+const apacheNotice = `Copyright 2026 Example
+
+Licensed under the Apache License, Version 2.0 (the "License"); you may not use this file except in compliance
+with the License. You may obtain a copy of the License at http://www.apache.org/licenses/LICENSE-2.0
+
+Unless required by applicable law or agreed to in writing, software distributed under the License is distributed
+on an "AS IS" BASIS, WITHOUT WARRANTIES OR CONDITIONS OF ANY KIND, either express or implied. See the License
+for the specific language governing permissions and limitations under the License.
+`
+
 func TestWorkerRecognizesLicenseTexts(t *testing.T) {
 	t.Parallel()
 	if raceEnabled {
@@ -153,6 +164,13 @@ func TestWorkerRecognizesLicenseTexts(t *testing.T) {
 		{isc + terms, "ISC", false},
 		{"The License does not grant you the right to Sell. (Commons Clause)\n\n" + isc, "CommonsClause ISC", true},
 		{"Most files are under the GNU Affero license. For the others:\n\n" + isc, "ISC", false},
+		{strings.Replace(isc, "\n\n", "\n\nThe server is under the AGPL.\n\n", 1), "ISC", false},
+		{strings.Replace(isc, "Example", "Example, for non-commercial use", 1), "ISC", false},
+		{isc + "Commercial use requires a paid license.", "ISC", false},
+		{isc + "You may not\nsell this software.", "ISC", false},
+		{isc + "For personal and educational use only.", "ISC", false},
+		{apacheNotice, "Apache-2.0", true},
+		{strings.Replace(apacheNotice, "Example", "Example. You may not use this in production.", 1), "Apache-2.0", false},
 		{"", "", false},
 		{"All rights reserved.", "", false},
 		{"https://www.opensource.org/licenses/gpl-3.0", "GPL-3.0", true},

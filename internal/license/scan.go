@@ -26,21 +26,13 @@ type Match struct {
 // ScanFunc scans the text of a license file.
 type ScanFunc func(ctx context.Context, text []byte) (Match, error)
 
-// sourceAvailable lists the common licenses that licensecheck lacks, with the lowercase phrases
+// sourceAvailable lists the common licenses that licensecheck lacks, with the normalized phrases
 // that identify each. Their texts have parameters and may quote a future open source license.
 var sourceAvailable = map[string][]string{ //nolint:gochecknoglobals // constant
-	"BUSL-1.1":     {"business source license 1.1", "change license"},
-	"Elastic-2.0":  {"elastic license 2.0", "hosted or managed service"},
-	"FSL-1.1-ALv2": {"functional source license, version 1.1, a", "competing use"}, // "ALv2" or "Apache 2.0"
-	"FSL-1.1-MIT":  {"functional source license, version 1.1, mit", "competing use"},
-}
-
-// restrictions maps lowercase phrases to a part of the identifiers that account for them. Otherwise
-// one sentence, such as "other files are under the AGPL", could hide next to a long permissive text.
-var restrictions = map[string]string{ //nolint:gochecknoglobals // constant
-	"affero": "AGPL", "agpl": "AGPL", "gpl": "GPL", "general public license": "GPL", "sspl": "SSPL", "server side public": "SSPL",
-	"business source": "BUSL", "elastic license": "Elastic", "functional source": "FSL", "commons clause": "CommonsClause",
-	"noncommercial": "-NC", "non-commercial": "-NC", "commercial license": "proprietary", "enterprise license": "proprietary",
+	"BUSL-1.1":     {"business source license 1 1", "change license"},
+	"Elastic-2.0":  {"elastic license 2 0", "hosted or managed service"},
+	"FSL-1.1-ALv2": {"functional source license version 1 1 a", "competing use"}, // "ALv2" or "Apache 2.0"
+	"FSL-1.1-MIT":  {"functional source license version 1 1 mit", "competing use"},
 }
 
 // Scan scans a text in this process. The first call takes seconds and about 100 MB, so a server
@@ -49,22 +41,15 @@ func Scan(text []byte) Match {
 	text = textfile.Decode(text)
 	coverage := licensecheck.Scan(text)
 	m := Match{Recognized: coverage.Percent >= minCoverage}
-	var unmatched []byte
-	end := 0
 	for _, each := range coverage.Match {
 		m.IDs = append(m.IDs, each.ID)
-		unmatched, end = append(append(unmatched, text[end:max(end, each.Start)]...), ' '), max(end, each.End)
 	}
-	whole, rest := normalize(text), normalize(append(unmatched, text[end:]...))
+	whole := normalize(text)
 	// licensecheck has only a variant of this clause, which restricts another license.
 	if strings.Contains(whole, "commons clause") && strings.Contains(whole, "right to sell") {
 		m.IDs = append(m.IDs, "CommonsClause")
 	}
-	for phrase, part := range restrictions {
-		if strings.Contains(rest, phrase) && !slices.ContainsFunc(m.IDs, func(id string) bool { return strings.Contains(id, part) }) {
-			m.Recognized = false
-		}
-	}
+	m.Recognized = m.Recognized && !addsRestriction(text, coverage.Match, m.IDs)
 	if ids := findSourceAvailable(whole); len(ids) > 0 && coverage.Percent >= minCoverage {
 		m = Match{IDs: append(m.IDs, ids...), Recognized: true}
 	} else if len(ids) > 0 {
@@ -74,10 +59,6 @@ func Scan(text []byte) Match {
 	all := sortedSet(m.IDs)
 	m.IDs = slices.DeleteFunc(slices.Clone(all), func(id string) bool { return id != Family(id) && slices.Contains(all, Family(id)) })
 	return m
-}
-
-func normalize(text []byte) string {
-	return strings.Join(strings.Fields(strings.ToLower(string(text))), " ")
 }
 
 func findSourceAvailable(text string) (ids []string) {
