@@ -314,6 +314,23 @@ type fixedView struct {
 
 func (c fixedView) View() *ring.View { return c.view }
 
+// An older node forwards the unknown field of the query, and would concatenate the results of the replicas.
+func TestLicensesAreSentOnlyToNodesThatCanMergeThem(t *testing.T) {
+	t.Parallel()
+	n := newCluster(t, "a")["a"]
+	n.put(t, "a.example/m/@v/v1.0.0.zip")
+	n.cfg.Licenses = func(module.Version) *ringmodv1.Licenses { return &ringmodv1.Licenses{Ids: []string{"MIT"}} }
+	query := &ringmodv1.ListVersionsRequest{Viewer: &ringmodv1.Viewer{Read: []*ringmodv1.PatternSet{{Include: "*"}}}, PageSize: 10, Licenses: true}
+	scanned, err := n.ScanInventory(t.Context(), &ringmodv1.ScanInventoryRequest{Query: query})
+	if err != nil || len(scanned.GetVersions()) != 1 || scanned.GetVersions()[0].GetLicenses() != nil {
+		t.Errorf("for an older node: got %v, %v", scanned, err)
+	}
+	listed, err := n.ListVersions(t.Context(), query)
+	if err != nil || len(listed.GetVersions()) != 1 || listed.GetVersions()[0].GetLicenses() == nil {
+		t.Errorf("for a current node: got %v, %v", listed, err)
+	}
+}
+
 func TestLedgerIsCompressedOnlyForNodesThatAcceptThat(t *testing.T) {
 	t.Parallel()
 	n := newCluster(t, "a")["a"]

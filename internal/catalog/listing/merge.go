@@ -29,7 +29,7 @@ func (s *Service) walk(ctx context.Context, req *ringmodv1.ScanInventoryRequest,
 	admin := viewer.FromProto(query.GetViewer()).Admin
 	for {
 		// A local scan that timed out may still be reading the previous request.
-		round := &ringmodv1.ScanInventoryRequest{Query: query, Versions: req.GetVersions(), Private: req.GetPrivate(), After: after.proto(), AcceptClaims: true}
+		round := &ringmodv1.ScanInventoryRequest{Query: query, Versions: req.GetVersions(), Private: req.GetPrivate(), After: after.proto(), AcceptClaims: true, Licenses: query.GetLicenses()}
 		results, failed := catalog.All(ctx, s.cfg.Cluster,
 			func(ctx context.Context) (*ringmodv1.ScanInventoryResponse, error) {
 				return s.ScanInventory(ctx, round)

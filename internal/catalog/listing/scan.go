@@ -82,7 +82,7 @@ func (s *Service) ScanInventory(ctx context.Context, req *ringmodv1.ScanInventor
 		return resp, nil
 	}
 	for _, v := range resp.GetVersions() {
-		if req.GetQuery().GetLicenses() && s.cfg.Licenses != nil && v.GetReplicas() > 0 {
+		if req.GetLicenses() && s.cfg.Licenses != nil && v.GetReplicas() > 0 {
 			v.Licenses = s.cfg.Licenses(moduleVersion(v))
 		}
 	}

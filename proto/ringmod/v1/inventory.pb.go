@@ -1023,7 +1023,10 @@ type ScanInventoryRequest struct {
 	// Whether to return only private modules.
 	Private bool `protobuf:"varint,4,opt,name=private,proto3" json:"private,omitempty"`
 	// Whether the node may send claims instead of ledger.complete_since.
-	AcceptClaims  bool `protobuf:"varint,5,opt,name=accept_claims,json=acceptClaims,proto3" json:"accept_claims,omitempty"`
+	AcceptClaims bool `protobuf:"varint,5,opt,name=accept_claims,json=acceptClaims,proto3" json:"accept_claims,omitempty"`
+	// Whether to set InventoryVersion.licenses. The field of the query is not enough, because an older
+	// node forwards it but cannot merge the results.
+	Licenses      bool `protobuf:"varint,6,opt,name=licenses,proto3" json:"licenses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1089,6 +1092,13 @@ func (x *ScanInventoryRequest) GetPrivate() bool {
 func (x *ScanInventoryRequest) GetAcceptClaims() bool {
 	if x != nil {
 		return x.AcceptClaims
+	}
+	return false
+}
+
+func (x *ScanInventoryRequest) GetLicenses() bool {
+	if x != nil {
+		return x.Licenses
 	}
 	return false
 }
@@ -1430,13 +1440,14 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\bversions\x18\x02 \x01(\rR\bversions\x12\x16\n" +
 	"\x06latest\x18\x03 \x01(\tR\x06latest\x127\n" +
 	"\tlast_used\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\blastUsed\x12\x18\n" +
-	"\aprivate\x18\x05 \x01(\bR\aprivate\"\xdd\x01\n" +
+	"\aprivate\x18\x05 \x01(\bR\aprivate\"\xf9\x01\n" +
 	"\x14ScanInventoryRequest\x125\n" +
 	"\x05query\x18\x01 \x01(\v2\x1f.ringmod.v1.ListVersionsRequestR\x05query\x123\n" +
 	"\x05after\x18\x02 \x01(\v2\x1d.ringmod.v1.InventoryPositionR\x05after\x12\x1a\n" +
 	"\bversions\x18\x03 \x03(\tR\bversions\x12\x18\n" +
 	"\aprivate\x18\x04 \x01(\bR\aprivate\x12#\n" +
-	"\raccept_claims\x18\x05 \x01(\bR\facceptClaims\"E\n" +
+	"\raccept_claims\x18\x05 \x01(\bR\facceptClaims\x12\x1a\n" +
+	"\blicenses\x18\x06 \x01(\bR\blicenses\"E\n" +
 	"\x11InventoryPosition\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\"\x8c\x03\n" +
