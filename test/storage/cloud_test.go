@@ -309,3 +309,11 @@ func TestImportContinuesAfterAZipThatAlwaysBreaks(t *testing.T) { //nolint:paral
 	})
 	wantImport(t, systest.ServeVerifying(t, fake, t.TempDir()), "s3://modules", 1, "8 stored", "4 failed")
 }
+
+func TestImportBlamesTheBucketThatDropsConnections(t *testing.T) {
+	t.Parallel()
+	bucket := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	defer bucket.Close()
+	node := systest.ServeVerifying(t, upstreamtest.New(t), t.TempDir())
+	wantImportEnv(t, []string{"STORAGE_EMULATOR_HOST=" + bucket.URL}, node, "gs://modules", 1, bucket.URL)
+}

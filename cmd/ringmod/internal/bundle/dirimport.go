@@ -66,7 +66,7 @@ func importSource(ctx context.Context, c *admincmd.Client, dir modfolder.Source,
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case recvErr != nil && (err == nil || errors.Is(err, context.Canceled) || errors.Is(err, io.EOF)):
+	case recvErr != nil && (err == nil || errors.Is(err, context.Canceled)):
 		return i.report.streamError(conn, recvErr)
 	case err != nil:
 		return i.report.interrupted(err)
