@@ -19,7 +19,7 @@ import (
 
 // Revision identifies the behavior of Detect. Increase it when results change, so that nodes
 // discard the stored ones.
-const Revision = 2
+const Revision = 1
 
 const (
 	maxFiles = 1000
