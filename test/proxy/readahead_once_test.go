@@ -1,0 +1,71 @@
+package proxy
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// Concurrent go commands share one client address. Neither they nor readahead may cause duplicate
+// upstream requests, even with several nodes or regions. One duplicate is allowed per failover.
+//
+// A node that waits for CPU time reports a slow route to upstream, and another region then repeats
+// its fetches. The test therefore runs alone, one topology at a time.
+func TestReadaheadFetchesEachFileOnce(t *testing.T) { //nolint:paralleltest // needs an idle machine
+	systest.Alone(t)
+	for name, start := range map[string]func(t *testing.T, fake *upstreamtest.Server) ([]*harness.Process, func() int){
+		"serve": func(t *testing.T, fake *upstreamtest.Server) ([]*harness.Process, func() int) {
+			t.Helper()
+			return []*harness.Process{systest.ServeUnverified(t, fake)}, func() int { return 0 }
+		},
+		"cluster": func(t *testing.T, fake *upstreamtest.Server) ([]*harness.Process, func() int) {
+			t.Helper()
+			c, gateways := systest.StartCluster(t, fake, 3, 1)
+			return gateways, c.Failovers
+		},
+		"regions": func(t *testing.T, fake *upstreamtest.Server) (gateways []*harness.Process, failovers func() int) {
+			t.Helper()
+			c := harness.NewCluster(t, "--upstream", fake.URL)
+			for _, region := range []string{"here", "there"} {
+				for i := range 2 {
+					c.StartNode(harness.Spec{Name: fmt.Sprintf("%s-%d", region, i), Region: region})
+				}
+				gateways = append(gateways, c.StartGateway(harness.Spec{Name: region, Region: region}))
+			}
+			c.WaitConverged()
+			return gateways, c.Failovers
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fake := slowUpstream(t)
+			gateways, failovers := start(t, fake)
+			var developers sync.WaitGroup
+			for command, args := range commands() {
+				p := newProject(fake, command, 30, 4<<10)
+				for i, procs := range []string{"1", "16"} { // limits the go command's concurrent requests
+					g := p.checkout(t, gateways[i%len(gateways)], "GOMAXPROCS="+procs)
+					developers.Go(func() {
+						if out, err := g.Run(args...); err != nil {
+							t.Errorf("go %v: %v\n%s", args, err, out)
+						}
+					})
+				}
+			}
+			developers.Wait()
+			if names, allowed := duplicateRequests(fake), failovers(); len(names) > allowed {
+				t.Errorf("%d files were fetched more than once, after %d failovers: %q", len(names), allowed, names)
+			}
+			used := 0.0
+			for _, gateway := range gateways {
+				used += gateway.Metric(`ringmod_readahead_objects_total{kind="mod",result="used"`)
+			}
+			if used == 0 {
+				t.Error("nothing was prefetched, so the test is ineffective")
+			}
+		})
+	}
+}
