@@ -79,6 +79,7 @@ type node struct {
 	entry  ring.Member
 	tables *tables
 	link   link
+	lag    time.Duration // how long the node's goroutines wait for a CPU each time they wake
 	probes int
 	filled bool
 	stop   func()
@@ -102,8 +103,15 @@ func (c *cluster) start(id string, mode ring.FetchMode) {
 		old.stop()
 		n.tables, n.filled, n.entry.Boot = old.tables, true, old.entry.Boot+"x"
 	}
+	changed := func() <-chan struct{} { // the monitor calls this whenever it wakes
+		c.mu.Lock()
+		lag := n.lag
+		c.mu.Unlock()
+		_ = work.Sleep(c.t.Context(), lag)
+		return c.changed.Wait()
+	}
 	n.Monitor = egress.New(egress.Config{
-		Self: n.entry, Peers: peersync.Cluster{Self: id, View: c.View, Changed: c.changed.Wait, Nodes: c}, Caller: func(context.Context) string { return "" },
+		Self: n.entry, Peers: peersync.Cluster{Self: id, View: c.View, Changed: changed, Nodes: c}, Caller: func(context.Context) string { return "" },
 		HasObjects: func() bool { return n.filled }, Tables: n.tables,
 		SourceOf: func(t target.Target) egress.Source {
 			if strings.HasPrefix(t.Path, "git.") {
@@ -179,6 +187,12 @@ func (c *cluster) setLink(l link, ids ...string) {
 	for _, id := range ids {
 		c.nodes[id].link = l
 	}
+}
+
+func (c *cluster) setLag(lag time.Duration, id string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.nodes[id].lag = lag
 }
 
 func (c *cluster) counts() (probes, exchanges int) {

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -105,6 +106,7 @@ type Monitor struct {
 	version uint64 // of this node's report
 	fetched bool   // a fetch has succeeded, so the disk is about to have an object
 	homes   formerHomes
+	lag     lagMeter
 }
 
 // New returns a Monitor. It reads the former home regions from cfg.Tables.
@@ -127,12 +129,14 @@ func (m *Monitor) Run(ctx context.Context) error {
 	for {
 		membership := m.cfg.Peers.Changed()
 		m.mu.Lock()
+		m.lag.wake()
 		delay := retryInterval
 		for _, r := range m.routes {
 			delay = min(delay, m.supervise(ctx, &tasks, r))
 		}
 		m.forgetFormerPeers()
 		m.updateFormerHomes(ctx, &tasks)
+		m.lag.sleep(delay)
 		m.mu.Unlock()
 		timer.Reset(delay)
 		select {
@@ -141,6 +145,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 		case <-membership:
 		case <-m.wake:
 		case <-timer.C:
+			runtime.Gosched() // a timer puts its goroutine first in line; wait behind the others, as a response does
 		}
 	}
 }

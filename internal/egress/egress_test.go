@@ -183,6 +183,59 @@ func TestBusyNodeDoesNotMakeAnEqualRouteLookSlow(t *testing.T) {
 	})
 }
 
+// In each case, the link stands for a route like the other region's, as it appears to a node with that lag.
+func TestWaitForCPUIsNotBlamedOnTheRoute(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		lag  time.Duration
+		link link
+		size int
+	}{
+		"responses are late":  {40 * time.Millisecond, link{latency: 25*time.Millisecond + 8*40*time.Millisecond}, 1},
+		"they are very late":  {300 * time.Millisecond, link{latency: 25*time.Millisecond + 8*300*time.Millisecond}, 1},
+		"probes time out":     {time.Second, link{latency: 25*time.Millisecond + 8*time.Second}, 1},
+		"downloads are slow":  {500 * time.Millisecond, link{latency: 25 * time.Millisecond, rate: 512 << 10}, 2 << 20},
+		"it pauses in a read": {12 * time.Second, link{latency: 25 * time.Millisecond, rate: 1}, 13},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, "eu-1", "us-1")
+				_, _ = c.fetchOver(link{latency: 25 * time.Millisecond, rate: 20 << 20}, "eu-1", publicZip, 2<<20)
+				c.setLink(test.link, "us-1")
+				c.setLag(test.lag, "us-1")
+				for range 20 {
+					if _, err := c.fetch("us-1", publicZip, test.size); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if c.node("us-1").BypassedWithin(target.MustParse(publicZip), time.Hour) {
+					t.Errorf("the route has been slow or failing: %v", c.node("us-1").Routes())
+				}
+			})
+		})
+	}
+}
+
+func TestBusyNodeFindsAndKeepsASlowRoute(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, "eu-1", "us-1")
+		_, _ = c.fetch("eu-1", publicZip, 1)
+		c.setLink(link{latency: 800 * time.Millisecond}, "us-1")
+		c.setLag(10*time.Millisecond, "us-1")
+		for range 2 {
+			_, _ = c.fetch("us-1", publicZip, 1)
+		}
+		c.want(publicZip, egress.Slow, "us-1")
+		c.setLag(500*time.Millisecond, "us-1")
+		for range 60 {
+			time.Sleep(time.Second)
+			c.want(publicZip, egress.Slow, "us-1")
+		}
+	})
+}
+
 func TestStuckDownloadMovesToTheLastRegionThatWorks(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

@@ -27,13 +27,13 @@ type request struct {
 	ctx     context.Context //nolint:containedctx // the caller's, which lasts as long as the body
 	cancel  context.CancelFunc
 
-	waiting time.Time     // since when it has been blocked on upstream; zero if it is not
+	waiting instant       // since when it has been blocked on upstream; zero if it is not
 	aborted *cache.Error  // why the monitor canceled it
 	body    io.ReadCloser // nil until the response has arrived
 
 	size, receivedBefore int64         // bytes of this response, and of the route when it arrived
 	arrived              time.Time     // when the response began
-	blocked              time.Duration // in reads of the body
+	blocked              time.Duration // in reads of the body, without lag
 
 	sizeAtProgress    int64 // size and blocked when it last gained minProgress bytes
 	blockedAtProgress time.Duration
@@ -44,16 +44,16 @@ type request struct {
 // If the route is at fault, errors are a *cache.Error with Unreachable set. A request that is
 // stuck on a failing route is canceled as soon as another node is known to have a working one.
 func (m *Monitor) Fetch(ctx context.Context, t target.Target, open func(context.Context) (io.ReadCloser, error)) (io.ReadCloser, error) {
-	source, start := m.cfg.SourceOf(t), time.Now()
+	source := m.cfg.SourceOf(t)
 	m.mu.Lock()
-	r := m.route(source)
+	r, start := m.route(source), m.lag.now()
 	if r == nil {
 		m.mu.Unlock()
 		return open(ctx)
 	}
 	openCtx, cancel := context.WithCancel(ctx)
 	req := &request{monitor: m, route: r, ctx: ctx, cancel: cancel, waiting: start}
-	r.requests[req], r.used = struct{}{}, start
+	r.requests[req], r.used = struct{}{}, start.Time
 	if len(r.requests) == 1 {
 		m.wake.Notify()
 	}
@@ -62,11 +62,11 @@ func (m *Monitor) Fetch(ctx context.Context, t target.Target, open func(context.
 	body, err := open(openCtx)
 
 	m.mu.Lock()
-	req.waiting, req.body, req.arrived, req.receivedBefore = time.Time{}, body, time.Now(), r.received
+	req.waiting, req.body, req.arrived, req.receivedBefore = instant{}, body, time.Now(), r.received
 	outcome, best := classify(err), m.baseline(source)
 	r.denied, m.fetched = outcome == denied, m.fetched || err == nil
 	if outcome == responded {
-		r.respond(time.Since(start), best.promptLimit())
+		r.respond(m.lag.now().since(start), best.promptLimit())
 	} else if e, ok := errors.AsType[*cache.Error](err); ok && source.isRepository() && errors.Is(err, ErrUnreachable) {
 		r.module = t.Path
 		r.fail(e)
@@ -81,15 +81,15 @@ func (m *Monitor) Fetch(ctx context.Context, t target.Target, open func(context.
 }
 
 // suspicious reports whether the request has waited for too long while no other got a prompt response.
-func (req *request) suspicious(now time.Time, promptLimit time.Duration, prompt time.Time) bool {
+func (req *request) suspicious(now instant, promptLimit time.Duration, prompt time.Time) bool {
 	if req.body != nil {
 		promptLimit = stallTimeout
 	}
-	return !req.waiting.IsZero() && now.Sub(req.waiting) > promptLimit && now.Sub(prompt) > promptLimit
+	return !req.waiting.IsZero() && now.since(req.waiting).low > promptLimit && now.Sub(prompt) > promptLimit
 }
 
-func (req *request) abortIfStalled(now time.Time, cause *cache.Error) {
-	if !req.waiting.IsZero() && now.Sub(req.waiting) > stallTimeout {
+func (req *request) abortIfStalled(now instant, cause *cache.Error) {
+	if !req.waiting.IsZero() && now.since(req.waiting).low > stallTimeout {
 		req.abort(cause)
 	}
 }
@@ -101,8 +101,8 @@ func (req *request) abort(cause *cache.Error) {
 
 // stuck describes why the request is making too little progress, or returns "". A proxy may take
 // long to begin a response, because it may be fetching the module itself.
-func (req *request) stuck(now time.Time) string {
-	switch waited := now.Sub(req.waiting); {
+func (req *request) stuck(now instant) string {
+	switch waited := now.since(req.waiting).low; {
 	case req.waiting.IsZero(), req.aborted != nil:
 	case req.body != nil && req.blocked-req.blockedAtProgress+waited > stuckTimeout:
 		return "a download made almost no progress for " + stuckTimeout.String()
@@ -188,14 +188,14 @@ type observedBody struct {
 func (b *observedBody) Read(p []byte) (int, error) {
 	m, r := b.monitor, b.route
 	m.mu.Lock()
-	b.waiting = time.Now()
+	b.waiting = m.lag.now()
 	m.mu.Unlock()
 
 	n, err := b.body.Read(p)
 
 	m.mu.Lock()
-	b.blocked += time.Since(b.waiting)
-	b.waiting = time.Time{}
+	b.blocked += m.lag.now().since(b.waiting).low
+	b.waiting = instant{}
 	b.size, r.received = b.size+int64(n), r.received+int64(n)
 	if b.size-b.sizeAtProgress >= minProgress {
 		b.sizeAtProgress, b.blockedAtProgress = b.size, b.blocked

@@ -23,6 +23,7 @@ const (
 
 const (
 	checkInterval   = 25 * time.Millisecond // while requests or a probe are active
+	lagInterval     = 10 * time.Millisecond // while a healthy route is probed, to measure short waits for a CPU
 	stallTimeout    = time.Second           // a request that waits for longer is suspicious on any route
 	probeTimeout    = 3 * time.Second
 	vcsProbeTimeout = time.Minute
@@ -53,7 +54,7 @@ type route struct {
 	responded time.Time     // when the last response arrived
 	prompt    time.Time     // the same, for a response that was not suspiciously late
 	denied    bool          // the last request was refused with 401 or 403
-	latency   time.Duration // the minimum since the last probe, including that probe; 0 if unknown
+	latency   durationRange // the minimum since the last probe, including that probe; 0 if unknown
 	probed    bool          // a probe has confirmed that latency is not just one slow file or a queue
 	received  int64         // bytes of all responses
 	rates     []rateRange   // of the last large downloads
@@ -65,7 +66,7 @@ type route struct {
 
 	probeWanted bool
 	probing     bool
-	probeStart  time.Time
+	probeStart  instant
 	probeEnd    time.Time
 	probes      int // since the route was last OK
 
@@ -85,7 +86,7 @@ type summary struct {
 }
 
 func (r *route) summary() summary {
-	return summary{state: r.state, latency: r.latency, rate: r.bestRate().low, responded: r.responded}
+	return summary{state: r.state, latency: r.latency.high, rate: r.bestRate().low, responded: r.responded}
 }
 
 // rateRange bounds the bandwidth of a route, in bytes per second. While a node is busy, a response
@@ -101,13 +102,16 @@ func (r *route) bestRate() (best rateRange) {
 }
 
 // respond records a response that took the given time.
-func (r *route) respond(took, promptLimit time.Duration) {
+func (r *route) respond(took durationRange, promptLimit time.Duration) {
 	r.responded, r.failure = time.Now(), nil
-	if took < promptLimit {
+	if took.high < promptLimit {
 		r.prompt = r.responded
 	}
-	if took = max(took, 1); !r.source.isRepository() && (r.latency == 0 || took < r.latency) {
-		r.latency = took
+	if r.latency.high > 0 {
+		took = durationRange{min(took.low, r.latency.low), min(took.high, r.latency.high)}
+	}
+	if !r.source.isRepository() {
+		r.latency = durationRange{took.low, max(took.high, 1)}
 	}
 }
 
@@ -155,9 +159,9 @@ func (b baseline) promptLimit() time.Duration {
 
 // assess returns the state of r and its cause.
 func (m *Monitor) assess(r *route, best baseline) (State, string) {
-	limit, rate := slowLimit(best.latency), r.bestRate().high
-	if r.state == Slow {
-		limit = (limit + best.latency) / 2 // hysteresis
+	limit, latency, rate := slowLimit(best.latency), r.latency.low, r.bestRate().high
+	if r.state == Slow { // hysteresis; lag can neither make a route slow nor end that state
+		limit, latency = (limit+best.latency)/2, r.latency.high
 	}
 	switch {
 	case r.failure != nil:
@@ -166,8 +170,8 @@ func (m *Monitor) assess(r *route, best baseline) (State, string) {
 		return Slow, r.stuck
 	case m.cfg.Self.Fetch() != ring.FetchShared: // the operator has decided
 		return OK, ""
-	case r.probed && best.latency > 0 && r.latency > limit:
-		return Slow, fmt.Sprintf("responses take %v, and %v in the fastest region", r.latency.Round(time.Millisecond), best.latency.Round(time.Millisecond))
+	case r.probed && best.latency > 0 && latency > limit:
+		return Slow, fmt.Sprintf("responses take %v, and %v in the fastest region", latency.Round(time.Millisecond), best.latency.Round(time.Millisecond))
 	case len(r.rates) > 1 && best.rate > 0 && perMiB(rate) > slowLimit(perMiB(best.rate)):
 		return Slow, fmt.Sprintf("downloads run at %s/s, and at %s/s in the fastest region", textfmt.Size(rate), textfmt.Size(best.rate))
 	}
@@ -221,7 +225,7 @@ func (m *Monitor) logChange(r *route) {
 
 // supervise applies the passage of time to r, and returns the delay until it must run again.
 func (m *Monitor) supervise(ctx context.Context, tasks *sync.WaitGroup, r *route) time.Duration {
-	now, best := time.Now(), m.baseline(r.source)
+	now, best := m.lag.now(), m.baseline(r.source)
 	if r.source.isRepository() && len(r.requests) == 0 && now.Sub(r.used) > vcsLifetime {
 		delete(m.routes, r.source)
 		m.publish()
@@ -232,8 +236,8 @@ func (m *Monitor) supervise(ctx context.Context, tasks *sync.WaitGroup, r *route
 	}
 	m.checkProgress(r, now)
 	// Waiting for the end of a slow probe would send more requests down the slow route.
-	if waited := now.Sub(r.probeStart); r.probing && !r.source.isRepository() && waited > best.promptLimit() && r.prompt.Before(r.probeStart) {
-		r.latency, r.probed = max(r.latency, waited), true
+	if waited := now.since(r.probeStart); r.probing && !r.source.isRepository() && waited.low > best.promptLimit() && r.prompt.Before(r.probeStart.Time) {
+		r.latency, r.probed = durationRange{max(r.latency.low, waited.low), max(r.latency.high, waited.high)}, true
 	}
 	m.update(r, best)
 	if len(m.cfg.Peers.Usable()) == 0 && r.state == OK {
@@ -246,14 +250,18 @@ func (m *Monitor) supervise(ctx context.Context, tasks *sync.WaitGroup, r *route
 	}
 	delay := retryInterval
 	if gap, needed := r.probeGap(now, best, m.hasOtherRegion()); needed && !r.probing {
-		if delay = r.probeEnd.Add(gap).Sub(now); delay <= 0 || r.probeEnd.IsZero() {
+		if delay = r.probeEnd.Add(gap).Sub(now.Time); delay <= 0 || r.probeEnd.IsZero() {
 			r.probing, r.probeWanted, r.probeStart = true, false, now
 			module := r.module
 			tasks.Go(func() { m.probe(ctx, r, module) })
 			delay = retryInterval
 		}
 	}
-	if !r.source.isRepository() && (r.probing || len(r.requests) > 0) {
+	switch {
+	case r.source.isRepository():
+	case r.probing && r.state == OK:
+		return min(delay, lagInterval)
+	case r.probing, len(r.requests) > 0:
 		return min(delay, checkInterval)
 	}
 	return delay
@@ -261,13 +269,13 @@ func (m *Monitor) supervise(ctx context.Context, tasks *sync.WaitGroup, r *route
 
 // checkProgress cancels stuck requests and marks r slow, if another region is known to do better.
 // The last such region therefore keeps its requests, however slow upstream is.
-func (m *Monitor) checkProgress(r *route, now time.Time) {
+func (m *Monitor) checkProgress(r *route, now instant) {
 	if now.Sub(r.stuckAt) > rateLifetime {
 		r.stuck = ""
 	}
 	for req := range r.requests {
 		if cause := req.stuck(now); cause != "" && m.hasAlternative(r) {
-			r.stuck, r.stuckAt = cause, now
+			r.stuck, r.stuckAt = cause, now.Time
 			req.abort(&cache.Error{Reason: cache.Slow, Source: string(r.source), Text: cause})
 		}
 	}
@@ -288,7 +296,7 @@ func (m *Monitor) hasAlternative(r *route) bool {
 // probeGap reports whether r needs a probe, and how long after the previous one. Waiting requests
 // count only with watchStalls: nodes of one region rarely have different routes, and responses for
 // new versions are often late.
-func (r *route) probeGap(now time.Time, best baseline, watchStalls bool) (gap time.Duration, needed bool) {
+func (r *route) probeGap(now instant, best baseline, watchStalls bool) (gap time.Duration, needed bool) {
 	switch {
 	case r.source.isRepository():
 		return maxProbeGap, r.state == Failing
@@ -337,24 +345,27 @@ func (m *Monitor) probe(ctx context.Context, r *route, module string) {
 	defer m.mu.Unlock()
 	defer m.changed.Notify()
 	defer m.wake.Notify()
-	r.probing, r.probeEnd = false, time.Now()
-	best := m.baseline(r.source)
+	now := m.lag.now()
+	r.probing, r.probeEnd = false, now.Time
+	best, took := m.baseline(r.source), now.since(r.probeStart)
 	switch outcome := classify(err); {
 	case ctx.Err() != nil:
 		return
 	case outcome == responded, outcome == denied && !r.denied: // an allowlist may refuse only the probe
-		took, lastResponse := r.probeEnd.Sub(r.probeStart), r.responded
-		if r.failure != nil || r.latency > slowLimit(took) {
+		lastResponse := r.responded
+		if r.failure != nil || r.latency.low > slowLimit(took.high) {
 			r.rates, r.stuck = nil, "" // they were measured before the route improved
 		}
-		if r.prompt.Before(r.probeStart) {
-			r.latency = 0
+		if r.prompt.Before(r.probeStart.Time) {
+			r.latency = durationRange{}
 		}
 		if r.respond(took, best.promptLimit()); outcome == denied {
 			r.responded = lastResponse // a refusal measures latency, but does not show that fetches work
 		}
 		r.probed = true
-	case outcome == inconclusive, r.responded.After(r.probeStart):
+	case outcome == inconclusive, r.responded.After(r.probeStart.Time):
+	case probeCtx.Err() != nil && took.low < timeout/2: // this process, not upstream, used up the time
+		r.probeWanted = true
 	default:
 		r.fail(e)
 	}
