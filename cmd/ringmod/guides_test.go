@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/testing/crash"
 	"github.com/ringmod/ringmod/internal/webui/render"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness/reserve"
@@ -120,11 +122,11 @@ func runGuide(t *testing.T, runnable []block) {
 	}
 
 	ports, env := reserveAddresses(t, runnable)
-	script := guideShell
+	script := bytes.NewBufferString(guideShell)
 	for i, b := range runnable {
-		script += fmt.Sprintf("{\n%s} >$HOME/%d.out 2>&1 </dev/null\nended\n", strings.NewReplacer(ports...).Replace(b.text), i)
+		fmt.Fprintf(script, "{\n%s} >$HOME/%d.out 2>&1 </dev/null\nended\n", strings.NewReplacer(ports...).Replace(b.text), i)
 	}
-	cmd := exec.CommandContext(t.Context(), "bash", "-c", script)
+	cmd := exec.CommandContext(t.Context(), "bash", "-c", script.String())
 	cmd.Dir, cmd.SysProcAttr = project, &syscall.SysProcAttr{Setpgid: true}
 	t.Cleanup(func() { killProcessGroup(t, cmd.Process, home) })
 	cmd.Env = append(env, "PATH="+os.Getenv("PATH"), "HOME="+home, "TMPDIR="+home, "REPOSITORY="+top, "RINGMOD="+self, "IN_GUIDE=yes",
@@ -139,6 +141,7 @@ func runGuide(t *testing.T, runnable []block) {
 	for i, b := range runnable {
 		out, err := os.ReadFile(filepath.Join(home, strconv.Itoa(i)+".out"))
 		got := strings.NewReplacer(ports...).Replace(string(out))
+		crash.Check(t, b.text, got)
 		if err != nil || runErr != nil && i+1 < len(runnable) && !exists(filepath.Join(home, strconv.Itoa(i+1)+".out")) {
 			t.Fatalf("%v %v\n%s%s%s", runErr, err, b.text, got, shellOutput)
 		}
@@ -194,8 +197,8 @@ func reserveAddresses(t *testing.T, runnable []block) (replace, env []string) {
 	return replace, env
 }
 
-// killProcessGroup kills a guide's shell and the servers that it left running. If the test failed,
-// it prints their logs.
+// killProcessGroup kills a guide's shell and the servers that it left running. It fails the test if a
+// server crashed, and prints the logs of a failed test.
 func killProcessGroup(t *testing.T, shell *os.Process, dir string) {
 	t.Helper()
 	if shell == nil {
@@ -204,10 +207,10 @@ func killProcessGroup(t *testing.T, shell *os.Process, dir string) {
 	if err := syscall.Kill(-shell.Pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
 		t.Error(err)
 	}
-	if t.Failed() {
-		files, _ := filepath.Glob(filepath.Join(dir, "*.log"))
-		for _, file := range files {
-			log, _ := os.ReadFile(file)
+	files, _ := filepath.Glob(filepath.Join(dir, "*.log"))
+	for _, file := range files {
+		log, _ := os.ReadFile(file)
+		if !crash.Check(t, "a server", string(log)) && t.Failed() {
 			t.Logf("server log:\n%s", log)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ringmod/ringmod/internal/testing/crash"
 	"github.com/ringmod/ringmod/test/harness"
 )
 
@@ -57,4 +58,5 @@ func TestSIGHUPStopsTheServerUnlessItWasIgnoredAtStartup(t *testing.T) {
 	if err := errors.Join(cmd.Process.Signal(syscall.SIGTERM), cmd.Wait()); err != nil {
 		t.Errorf("%v:\n%s", err, stderr)
 	}
+	crash.Check(t, "serve", stderr.String())
 }

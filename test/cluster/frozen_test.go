@@ -84,7 +84,7 @@ func startFreezeTest(t *testing.T, nodes, versions int) *freezeTest {
 		}
 	}
 	f.fake.Fault("/new", upstreamtest.Fault{DelayHeader: 50 * time.Millisecond})
-	f.load = &systest.Load{}
+	f.load = systest.NewLoad(t)
 	t.Cleanup(func() { f.load.Stopping.Store(true) })
 	f.startClients(t, 20, roundRobin(cached, 1), 0)
 	f.startClients(t, 8, roundRobin(systest.ObjectsOf(f.fake, systest.AddModules(t, f.fake, "new", versions, 20<<10)), 2), 0)

@@ -30,7 +30,7 @@ type fetchFunc func(random *rand.Rand, name string, want [32]byte) error
 // through gateways without a spool.
 func TestLoadOfAPopularModuleIsSpreadBeyondItsReplicas(t *testing.T) { //nolint:paralleltest // needs a steady share of the CPU
 	if testing.Short() {
-		t.Skip("keeps the machine busy for most of a minute; tests in node/hot and gateway/cluster cover this in virtual time")
+		t.Skip("keeps the machine busy for most of a minute; tests in node/hot and gateway/cluster cover this in virtual time; run by make test-long")
 	}
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 6, 0)
@@ -85,7 +85,7 @@ func TestLoadOfAPopularModuleIsSpreadBeyondItsReplicas(t *testing.T) { //nolint:
 // otherwise a cold one.
 func startHotLoad(t *testing.T, clients int, hot, cold systest.Chooser, fetch fetchFunc) *systest.Load {
 	t.Helper()
-	l := &systest.Load{}
+	l := systest.NewLoad(t)
 	for i := range clients {
 		random := rand.New(rand.NewPCG(uint64(i), 8))
 		l.Clients.Go(func() {

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/testing/crash"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness"
@@ -252,6 +253,7 @@ func (r *rotationTest) startWarm() (keys keyDir, finish func()) {
 		if err := cmd.Wait(); err != nil {
 			r.t.Errorf("ringmod warm: %v: %s", err, &output)
 		}
+		crash.Check(r.t, "ringmod warm", output.String())
 	}
 }
 

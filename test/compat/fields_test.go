@@ -94,7 +94,9 @@ func runScenario(t *testing.T, program string) (fields, metrics names) {
 		}
 		maps.Copy(fields, found)
 		if command == "drain" { // the drained node exits soon
-			_ = c.Member(args[0]).Wait()
+			if err := c.Member(args[0]).Wait(); err != nil {
+				t.Errorf("the drained node exited with %v", err)
+			}
 		}
 	}
 	metrics = names{}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
 // balancer distributes requests to gateways round-robin. A removed gateway gets no new requests,
@@ -73,10 +74,9 @@ func (tr *traffic) more(t *testing.T) {
 	t.Helper()
 	const n = 200
 	want := tr.completed.Load() + n
-	for deadline := time.Now().Add(time.Minute); tr.completed.Load() < want; time.Sleep(10 * time.Millisecond) {
-		if t.Failed() || time.Now().After(deadline) {
-			t.Fatalf("%d of %d requests did not complete", want-tr.completed.Load(), n)
-		}
+	systest.EventuallyWithin(t, time.Minute, "more successful requests", func() bool { return t.Failed() || tr.completed.Load() >= want })
+	if t.Failed() {
+		t.FailNow()
 	}
 }
 

@@ -21,8 +21,8 @@ var (
 )
 
 // Binary returns the path of a ringmod binary built from the current source. Test packages share
-// one build. It is built without the race detector, so that memory use and timing are realistic,
-// and without the PGO profile, which would recompile every package.
+// one build. It is built without the PGO profile, which would recompile every package. So that memory
+// use and timing are realistic, it has the race detector only if RINGMODTEST_RACE is set.
 func Binary(t testing.TB) string {
 	t.Helper()
 	buildOnce.Do(func() {
@@ -65,7 +65,7 @@ func buildShared(dest string) error {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return fmt.Errorf("locking %s: %w", dir, err)
 	}
-	shared := filepath.Join(dir, "ringmod")
+	shared := filepath.Join(dir, "ringmod"+raceFlag())
 	if err := build(shared); err != nil {
 		return err
 	}
@@ -77,8 +77,10 @@ func buildShared(dest string) error {
 	return nil
 }
 
+func raceFlag() string { return fmt.Sprint("-race=", os.Getenv("RINGMODTEST_RACE") != "") }
+
 func build(dest string) error {
-	if out, err := exec.Command("go", "build", "-pgo=off", "-ldflags=-w", "-o", dest, mainPackage).CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", raceFlag(), "-pgo=off", "-ldflags=-w", "-o", dest, mainPackage).CombinedOutput(); err != nil {
 		return fmt.Errorf("building ringmod: %w\n%s", err, out)
 	}
 	return nil

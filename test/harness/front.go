@@ -2,16 +2,17 @@ package harness
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/test/internal/poll"
 )
 
 // Fronts returns n cluster clients that run in the test process. A cluster client is the part of a
@@ -44,11 +45,12 @@ func (c *Cluster) Fronts(n int) []*cluster.Cluster {
 		run(nodes.Run)
 		all = append(all, cluster.New(cluster.Config{Cluster: c.label, Region: Spec{}.region(), Peers: nodes, View: view, SpoolLimit: -1}))
 	}
-	for deadline := time.Now().Add(startTimeout); len(view.View().Members()) < len(from); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.t.Fatalf("gateways know %d of %d nodes after %v", len(view.View().Members()), len(from), startTimeout)
+	poll.Until(c.t, startTimeout, "the member table", func() error {
+		if known := len(view.View().Members()); known < len(from) {
+			return fmt.Errorf("gateways know %d of %d nodes", known, len(from))
 		}
-	}
+		return nil
+	})
 	return all
 }
 

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ringmod/ringmod/internal/testing/crash"
 )
 
 // Go runs the real go command with its own module cache, isolated from the machine's Go settings.
@@ -66,6 +68,7 @@ func (g *Go) Run(args ...string) (string, error) {
 	cmd := exec.CommandContext(g.t.Context(), "go", args...)
 	cmd.Dir, cmd.Env = g.Dir, g.Env
 	out, err := cmd.CombinedOutput()
+	crash.Check(g.t, "go or its GOAUTH command", string(out))
 	return string(out), err
 }
 

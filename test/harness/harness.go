@@ -1,6 +1,6 @@
 // Package harness runs the real ringmod binary in child processes for tests. By default, servers
 // listen on loopback ports that the kernel assigns. The harness stops every process that it starts,
-// by PID.
+// by PID. A panic or data race in any of them fails the test.
 package harness
 
 import (
@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/testing/crash"
 )
 
 // startTimeout limits waits for a process, for example to start, to exit or to report its metrics.
@@ -86,7 +88,7 @@ func RunProgram(t testing.TB, binary string, env []string, args ...string) (stat
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
 	defer cancel()
-	status, stdout, stderr, err := run(ctx, binary, nil, env, args)
+	status, stdout, stderr, err := run(ctx, t, binary, nil, env, args)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,16 +100,30 @@ func RunProgram(t testing.TB, binary string, env []string, args ...string) (stat
 // command was killed or could not start.
 func (p *Process) Command(ctx context.Context, args ...string) (status int, text string) {
 	p.t.Helper()
-	status, stdout, stderr, err := run(ctx, Binary(p.t), p.host, nil, append(args, "--addr", p.GRPC))
+	status, stdout, stderr, err := run(ctx, p.t, Binary(p.t), p.host, nil, append(args, "--addr", p.GRPC))
 	if err != nil {
 		return -1, stdout + stderr + err.Error()
 	}
 	return status, stdout + stderr
 }
 
-func run(ctx context.Context, binary string, host Host, env, args []string) (status int, stdout, stderr string, err error) {
+// environ returns the environment that a ringmod process inherits. Short tests use no network, so
+// they omit the machine's CA bundles, which each process would parse at its start.
+func environ() []string {
+	return slices.DeleteFunc(os.Environ(), func(variable string) bool {
+		return testing.Short() && slices.Contains(machineBundles, variable)
+	})
+}
+
+// machineBundles holds the variables as they were before any test set its own.
+var machineBundles = []string{ //nolint:gochecknoglobals // never modified
+	"SSL_CERT_FILE=" + os.Getenv("SSL_CERT_FILE"), "AWS_CA_BUNDLE=" + os.Getenv("AWS_CA_BUNDLE"),
+}
+
+func run(ctx context.Context, t testing.TB, binary string, host Host, env, args []string) (status int, stdout, stderr string, err error) {
+	t.Helper()
 	cmd := exec.CommandContext(ctx, binary, args...)
-	cmd.Env = slices.Concat(os.Environ(), []string{"RINGMOD_PROFILE=off"}, env)
+	cmd.Env = slices.Concat(environ(), []string{"RINGMOD_PROFILE=off"}, env)
 	var out, errOut strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &errOut
 	if err = startCommand(cmd, host); err == nil {
@@ -116,5 +132,6 @@ func run(ctx context.Context, binary string, host Host, env, args []string) (sta
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		status, err = exit.ExitCode(), nil
 	}
+	crash.Check(t, "ringmod "+strings.Join(args, " "), errOut.String()) // a panic has the exit status of a usage error
 	return status, out.String(), errOut.String(), err
 }

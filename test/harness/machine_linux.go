@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ringmod/ringmod/internal/testing/crash"
 )
 
 // Machine is a [Host] that runs an operator's shell commands as root. It has its own host name,
@@ -88,6 +90,7 @@ func (m *Machine) Run(text string) (string, error) {
 	if err == nil {
 		err = cmd.Wait()
 	}
+	crash.Check(m.t, "a command on "+m.name, out.String())
 	started := filepath.Join(m.root, "started")
 	units, _ := os.ReadFile(started)
 	_ = os.Remove(started)

@@ -3,6 +3,7 @@ package harness
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -22,15 +23,13 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/testing/crash"
 	"github.com/ringmod/ringmod/test/harness/reserve"
+	"github.com/ringmod/ringmod/test/internal/poll"
 )
 
 // logTail is how much of each process's log a failed test prints, in bytes.
 const logTail = 16 << 10
-
-// processMarker is logged by every failed test that started a process. The script .ci/again retries
-// only tests whose output contains it.
-const processMarker = "[real process]"
 
 // Host is a separate network environment in which processes can run, such as a network namespace
 // from package wan.
@@ -46,6 +45,9 @@ type Host interface {
 
 // Process is a ringmod child process. An address field is empty if the process has no such
 // listener.
+//
+// The test fails if the process reports a panic or a data race, even one that it survives. It also
+// fails if the process exits without [Process.Stop], [Process.Kill] or [Process.Wait].
 type Process struct {
 	Name   string // node ID in a Cluster, otherwise a descriptive name
 	HTTP   string // host:port of the GOPROXY listener
@@ -59,9 +61,11 @@ type Process struct {
 	client http.Client
 	done   chan struct{} // closed when the process has exited
 
-	mu  sync.Mutex
-	log strings.Builder
-	err error // result of cmd.Wait
+	mu        sync.Mutex
+	log       strings.Builder
+	err       error // result of cmd.Wait
+	killed    bool  // Kill was called while the process ran
+	explained bool  // the test has the exit status from Wait, or has failed with a crash report
 }
 
 // launch starts command and waits until it prints that it is ready. The command must be ringmod or
@@ -70,7 +74,7 @@ func launch(t testing.TB, name string, host Host, env, command []string, files .
 	t.Helper()
 	p := &Process{Name: name, t: t, host: host, cmd: exec.Command(command[0], command[1:]...), done: make(chan struct{})}
 	p.client.Transport = &http.Transport{DialContext: p.dial, MaxIdleConnsPerHost: 64}
-	p.cmd.Env = slices.Concat(os.Environ(), []string{"CACHE_DIRECTORY=" + t.TempDir()}, env) // keeps the process out of the developer's real cache directory
+	p.cmd.Env = slices.Concat(environ(), []string{"CACHE_DIRECTORY=" + t.TempDir()}, env) // keeps the process out of the developer's real cache directory
 	p.cmd.ExtraFiles = files
 	p.cmd.Stderr = p
 	stdout, err := p.cmd.StdoutPipe()
@@ -83,19 +87,22 @@ func launch(t testing.TB, name string, host Host, env, command []string, files .
 	t.Cleanup(p.cleanup)
 	ready := make(chan string, 1)
 	go p.watch(stdout, ready)
-	select {
-	case line := <-ready:
-		p.parse(line)
-	case <-p.done:
-		t.Fatalf("%s ended before it was ready:\n%s", p.Name, p.Log())
-	case <-time.After(startTimeout):
-		t.Fatalf("%s was not ready within %v:\n%s", p.Name, startTimeout, p.Log())
-	}
+	poll.Until(t, startTimeout, p.Name+" to start", func() error {
+		select {
+		case line := <-ready:
+			p.parse(line)
+			return nil
+		case <-p.done:
+			return poll.Permanent(errors.New("it exited"))
+		case <-time.After(time.Second):
+			return errors.New("it has printed no ready line")
+		}
+	})
 	return p
 }
 
 // watch reads the process's stdout. It passes the line that lists the listen addresses to the ready
-// channel. When the process exits, watch records the result and closes p.done.
+// channel. When the process exits, watch checks its log, records the result and closes p.done.
 func (p *Process) watch(stdout io.Reader, ready chan<- string) {
 	lines := bufio.NewScanner(stdout)
 	var addrs Process
@@ -107,8 +114,9 @@ func (p *Process) watch(stdout io.Reader, ready chan<- string) {
 	}
 	err := p.cmd.Wait()
 	reserve.Retire(addrs.HTTP, addrs.GRPC, addrs.Gossip, addrs.Admin)
+	crashed := crash.Check(p.t, p.Name, p.Log())
 	p.mu.Lock()
-	p.err = err
+	p.err, p.explained = err, crashed
 	p.mu.Unlock()
 	close(p.done)
 }
@@ -131,10 +139,22 @@ func (p *Process) parse(line string) {
 func (p *Process) cleanup() {
 	p.Kill()
 	p.client.CloseIdleConnections()
-	if p.t.Failed() {
-		log := p.Log()
-		p.t.Logf("%s end of the log of %s (pid %d):\n%s", processMarker, p.Name, p.PID(), log[max(0, len(log)-logTail):])
+	if !p.exitWasExpected() {
+		p.t.Errorf("%s exited unexpectedly (%v); a test that expects this must call Wait", p.Name, p.cmd.ProcessState)
 	}
+	if p.t.Failed() {
+		// Not Logf: .ci/again treats any message after a timeout as another failure.
+		log := p.Log()
+		fmt.Fprintf(p.t.Output(), "end of the log of %s (pid %d):\n%s\n", p.Name, p.PID(), log[max(0, len(log)-logTail):])
+	}
+}
+
+// exitWasExpected may be called only after the process has exited.
+func (p *Process) exitWasExpected() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	status, _ := p.cmd.ProcessState.Sys().(syscall.WaitStatus)
+	return p.explained || p.killed && status.Signal() == syscall.SIGKILL
 }
 
 func (p *Process) dial(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -193,6 +213,9 @@ func (p *Process) Running() bool {
 // Stop sends SIGTERM and waits. It fails the test if the process hangs or exits with an error.
 func (p *Process) Stop() {
 	p.t.Helper()
+	if !p.Running() && !p.exitWasExpected() {
+		p.t.Fatalf("%s exited before it was stopped (%v)", p.Name, p.cmd.ProcessState)
+	}
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	if err := p.Wait(); err != nil {
 		p.t.Fatalf("%s stopped with %v:\n%s", p.Name, err, p.Log())
@@ -203,19 +226,25 @@ func (p *Process) Stop() {
 // if that takes more than one minute.
 func (p *Process) Wait() error {
 	p.t.Helper()
-	select {
-	case <-p.done:
-	case <-time.After(startTimeout):
-		p.t.Fatalf("%s did not end within %v:\n%s", p.Name, startTimeout, p.Log())
-	}
+	poll.Until(p.t, startTimeout, p.Name+" to exit", func() error {
+		select {
+		case <-p.done:
+			return nil
+		case <-time.After(time.Second):
+			return errors.New("it is still running")
+		}
+	})
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.explained = true
 	return p.err
 }
 
 // Kill sends SIGKILL and waits.
 func (p *Process) Kill() {
-	_ = p.cmd.Process.Kill()
+	p.mu.Lock()
+	p.killed = p.cmd.Process.Kill() == nil || p.killed
+	p.mu.Unlock()
 	<-p.done
 }
 

@@ -14,7 +14,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/ringmod/ringmod/test/internal/poll"
 )
 
 // Prometheus is a real Prometheus server. If started by [Cluster.StartPrometheus], it scrapes every
@@ -33,8 +34,6 @@ type Sample struct {
 	Labels map[string]string `json:"metric"`
 	Value  [2]any            `json:"value"` // timestamp, and the value as a string
 }
-
-const prometheusPollInterval = 200 * time.Millisecond
 
 const prometheusConfig = `
 global: {scrape_interval: 500ms, evaluation_interval: 500ms}
@@ -203,15 +202,5 @@ func (m *Prometheus) get(path string, data any) error {
 // minute.
 func (m *Prometheus) Eventually(what string, check func() error) {
 	m.t.Helper()
-	deadline := time.Now().Add(convergenceTimeout)
-	for {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			m.t.Fatalf("waited %v for %s: %v", convergenceTimeout, what, err)
-		}
-		time.Sleep(prometheusPollInterval)
-	}
+	poll.Until(m.t, convergenceTimeout, what, check)
 }

@@ -12,9 +12,10 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ringmod/ringmod/test/internal/poll"
 )
 
 // Service imitates systemd's file descriptor store (FileDescriptorStoreMax=). It runs one process
@@ -171,10 +172,14 @@ func (c *Clients) get(client *http.Client, url string) bool {
 func (c *Clients) More(n int64) {
 	c.t.Helper()
 	want := c.responses.Load() + n
-	for deadline := time.Now().Add(startTimeout); c.responses.Load() < want; time.Sleep(5 * time.Millisecond) {
-		if c.t.Failed() || time.Now().After(deadline) {
-			c.t.Fatalf("%d answers, want %d", c.responses.Load(), want)
+	poll.Until(c.t, startTimeout, "more responses", func() error {
+		if got := c.responses.Load(); got < want && !c.t.Failed() {
+			return fmt.Errorf("%d responses, want %d", got, want)
 		}
+		return nil
+	})
+	if c.t.Failed() {
+		c.t.FailNow()
 	}
 }
 

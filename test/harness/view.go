@@ -5,12 +5,13 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ringmod/ringmod/test/internal/poll"
 )
 
 const (
 	// convergenceTimeout limits WaitConverged and Prometheus.Eventually.
 	convergenceTimeout = 60 * time.Second
-	pollInterval       = 20 * time.Millisecond
 	// pollTimeout limits one request while polling, because a frozen process never responds.
 	pollTimeout = 5 * time.Second
 )
@@ -60,17 +61,13 @@ func (p *Process) Knows(up, total int) error {
 // expires first.
 func (p *Process) WaitReady(timeout time.Duration) time.Duration {
 	p.t.Helper()
-	start := time.Now()
-	for {
+	return poll.Until(p.t, timeout, p.Name+" to be ready", func() error {
 		_, err := p.admin("/readyz", pollTimeout)
-		if err == nil {
-			return time.Since(start)
+		if err != nil && !p.Running() {
+			return poll.Permanent(err)
 		}
-		if time.Since(start) > timeout {
-			p.t.Fatalf("%s was not ready within %v: %v", p.Name, timeout, err)
-		}
-		time.Sleep(pollInterval)
-	}
+		return err
+	})
 }
 
 // WaitConverged waits until all running members have the same view, in which the running nodes are
@@ -106,24 +103,12 @@ func (c *Cluster) WaitConverged() {
 // if timeout expires first.
 func (c *Cluster) Eventually(timeout time.Duration, what string, check func(*Process) error) {
 	c.t.Helper()
-	deadline := time.Now().Add(timeout)
-	for {
-		err := c.checkAll(check)
-		if err == nil {
-			return
+	poll.Until(c.t, timeout, what, func() error {
+		for _, p := range c.Running() {
+			if err := check(p); err != nil {
+				return err
+			}
 		}
-		if time.Now().After(deadline) {
-			c.t.Fatalf("waited %v for %s: %v", timeout, what, err)
-		}
-		time.Sleep(pollInterval)
-	}
-}
-
-func (c *Cluster) checkAll(check func(*Process) error) error {
-	for _, p := range c.Running() {
-		if err := check(p); err != nil {
-			return err
-		}
-	}
-	return nil
+		return nil
+	})
 }

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/testing/crash"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
@@ -221,7 +222,8 @@ func TestKilledDownloadLeavesAConsistentCache(t *testing.T) {
 		release := make(chan struct{})
 		p.fake.Fault("lib0/@v/v1.0.0.info", upstreamtest.Fault{Block: release, Times: 1})
 		cmd := exec.Command(harness.Binary(t), "download", "--parallel=3", g.Dir)
-		cmd.Env = g.Env
+		var stderr strings.Builder
+		cmd.Env, cmd.Stderr = g.Env, &stderr
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
@@ -237,6 +239,7 @@ func TestKilledDownloadLeavesAConsistentCache(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = cmd.Wait()
+		crash.Check(t, "ringmod download", stderr.String())
 		close(release)
 		p.fake.Heal()
 		if round%2 == 1 { // in odd rounds, rerun "ringmod download" on the partial files before the go command sees them

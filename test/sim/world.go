@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/testing/crash"
 	"github.com/ringmod/ringmod/node/member/membertest"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -100,6 +101,11 @@ func newWorld(t *testing.T, seed uint64, spec ring.Spec) *World {
 		t: t, net: net, origin: newFakeUpstream(net, netip.AddrFrom4([4]byte{10, 9, 9, 9})), sumdb: sumdb,
 		spec: spec, start: time.Now(), dir: dir, machines: make(map[string]*machine),
 	}
+	t.Cleanup(func() { // members recover from most panics, and only log them
+		for _, id := range w.order {
+			crash.Check(t, id, w.machines[id].logs.String())
+		}
+	})
 	w.journal = newJournal(w)
 	w.origin.holders = w.journal.holders
 	w.clients = newClients(w)

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"net/http"
@@ -108,18 +109,14 @@ func wantReadOnly(t *testing.T, p *harness.Process, want bool) {
 		value = 1
 	}
 	// The node retests its disk only every 15 s, and the result then has to propagate.
-	deadline := time.Now().Add(time.Minute)
-	for {
+	systest.Within(t, time.Minute, fmt.Sprint("read-only to be ", want), func() error {
 		_, status, _ := harness.Run(t, nil, "status", "--addr", p.GRPC)
 		shown := strings.Contains(status, ", read-only") && strings.Contains(status, "(disk-read-only)")
-		if shown == want && p.Metric("ringmod_disk_read_only") == value {
-			return
+		if shown != want || p.Metric("ringmod_disk_read_only") != value {
+			return errors.New(status)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("read-only is not %v:\n%s", want, status)
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
+		return nil
+	})
 }
 
 // The test downloads twice as much as --disk-limit, and repeatedly reads a tenth of the modules. At

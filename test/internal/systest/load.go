@@ -16,6 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/poll"
 )
 
 // MaxFailures is the maximum number of failed or unexpected requests that a test error lists.
@@ -61,6 +62,8 @@ type Load struct {
 	Stopping atomic.Bool
 	Clients  sync.WaitGroup
 
+	testEnded func() error // not nil once cleanup functions may have killed the servers
+
 	mu       sync.Mutex
 	Requests []Request
 	failures []string
@@ -89,11 +92,23 @@ func (o Objects) Any() Chooser {
 // Pick returns a random element.
 func Pick[T any](random *rand.Rand, from []T) T { return from[random.IntN(len(from))] }
 
+// NewLoad returns a Load without clients. Its failed requests fail the test even if [Load.Finish] is not
+// reached, so that a timeout cannot hide them.
+func NewLoad(t *testing.T) *Load {
+	t.Helper()
+	l := &Load{testEnded: t.Context().Err}
+	t.Cleanup(func() {
+		l.Stopping.Store(true)
+		l.reportFailures(t)
+	})
+	return l
+}
+
 // StartLoad starts clients that send requests to random gateways until [Load.Finish].
 // With -short they pause between requests, because several tests share the machine.
 func StartLoad(t *testing.T, clients int, next Chooser, gateways ...*harness.Process) *Load {
 	t.Helper()
-	l, pause := &Load{}, time.Duration(0)
+	l, pause := NewLoad(t), time.Duration(0)
 	if testing.Short() {
 		pause = 10 * time.Millisecond
 	}
@@ -107,7 +122,6 @@ func StartLoad(t *testing.T, clients int, next Chooser, gateways ...*harness.Pro
 			}
 		})
 	}
-	t.Cleanup(func() { l.Stopping.Store(true) })
 	return l
 }
 
@@ -122,7 +136,7 @@ func (l *Load) Record(name string, start time.Time, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.Requests = append(l.Requests, Request{name, start, took})
-	if err == nil {
+	if err == nil || l.testEnded() != nil {
 		return
 	}
 	l.failed++
@@ -151,7 +165,7 @@ func FetchAndVerify(gateway *harness.Process, name string, want [32]byte) error 
 	case resp.StatusCode != http.StatusOK:
 		return fmt.Errorf("%s: %s: %s", gateway.Name, resp.Status, strings.TrimSpace(text.String()))
 	case [32]byte(hash.Sum(nil)) != want:
-		return fmt.Errorf("%s: wrong bytes", gateway.Name)
+		return poll.Permanent(fmt.Errorf("%s: wrong bytes", gateway.Name))
 	}
 	return nil
 }
@@ -239,9 +253,18 @@ func (l *Load) Finish(t *testing.T) {
 	t.Helper()
 	l.Stopping.Store(true)
 	l.Clients.Wait()
+	l.reportFailures(t)
+}
+
+// reportFailures fails the test for the failed requests that it has not reported yet.
+func (l *Load) reportFailures(t *testing.T) {
+	t.Helper()
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if l.failed > 0 {
 		t.Errorf("%d of %d requests failed:\n%s", l.failed, len(l.Requests), strings.Join(l.failures, "\n"))
 	}
+	l.failed, l.failures = 0, nil
 }
 
 // Report logs the latency of requests that started between from and to. If include is not nil, it

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/ringmod/ringmod/test/internal/poll"
 )
 
 // Timeout is the default deadline for a condition to become true. It serves to detect hangs, not to
@@ -28,18 +30,8 @@ func EventuallyWithin(t testing.TB, limit time.Duration, what string, cond func(
 }
 
 // Within polls check until it returns nil, and returns the elapsed time. It fails the test after limit.
-// The interval grows with the elapsed time, so that long waits use little CPU.
+// See [poll.Until].
 func Within(t testing.TB, limit time.Duration, what string, check func() error) time.Duration {
 	t.Helper()
-	for start := time.Now(); ; {
-		err := check()
-		elapsed := time.Since(start)
-		if err == nil {
-			return elapsed
-		}
-		if elapsed > limit {
-			t.Fatalf("timed out after %v waiting for: %s: %v", limit, what, err)
-		}
-		time.Sleep(min(5*time.Millisecond+elapsed/20, 200*time.Millisecond))
-	}
+	return poll.Until(t, limit, what, check)
 }
