@@ -88,8 +88,7 @@ func (f *dirStore) Create(ctx context.Context, name string, content *io.SectionR
 		return nil, err
 	}
 	if info, err := os.Stat(path); err == nil {
-		existing := infoOf(name, info)
-		return &existing, nil
+		return syncExisting(name, path, info)
 	}
 	temp, err := f.writeTemp(io.NewSectionReader(content, 0, content.Size()))
 	if err != nil {
@@ -109,11 +108,20 @@ func (f *dirStore) Create(ctx context.Context, name string, content *io.SectionR
 	case err == nil, statErr == nil && tempInfo != nil && os.SameFile(pathInfo, tempInfo):
 		return nil, syncDir(filepath.Dir(path))
 	case statErr == nil:
-		existing := infoOf(name, pathInfo)
-		return &existing, nil
+		return syncExisting(name, path, pathInfo)
 	default:
 		return nil, err
 	}
+}
+
+// syncExisting returns the result of Create for a file that another writer has created. That writer
+// may not have synced the directory yet.
+func syncExisting(name, path string, info fs.FileInfo) (*Info, error) {
+	if err := syncDir(filepath.Dir(path)); err != nil {
+		return nil, err
+	}
+	existing := infoOf(name, info)
+	return &existing, nil
 }
 
 func (f *dirStore) renameNew(ctx context.Context, temp, path string) error {
@@ -255,7 +263,10 @@ func (f *dirStore) Remove(_ context.Context, name string) error {
 	if err == nil {
 		err = f.failure(sysfile.Remove(path))
 	}
-	if err != nil && errors.Is(err, fs.ErrNotExist) {
+	if err == nil || errors.Is(err, fs.ErrNotExist) { // another node may have removed it without syncing yet
+		err = syncDir(filepath.Dir(path))
+	}
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	return err
