@@ -95,7 +95,7 @@ func TestStalledClientIsDisconnectedButSlowClientIsNot(t *testing.T) {
 func TestSendfileContinuesPastTheDeadlineForASlowClient(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("takes more than a minute, because sendfile cannot use a fake clock")
+		t.Skip("takes more than a minute, because sendfile cannot use a fake clock; run by make test-long")
 	}
 	want := make([]byte, 8<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(want)

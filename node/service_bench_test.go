@@ -69,7 +69,7 @@ func TestBenchNode(t *testing.T) {
 	t.Parallel()
 	path := os.Getenv(benchEnv)
 	if path == "" {
-		t.Skip("only for the benchmark")
+		t.Skip("runs only as a child process")
 	}
 	sum, err := os.ReadFile(path + ".sum")
 	if err != nil {

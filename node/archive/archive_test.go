@@ -51,7 +51,10 @@ func TestBucketPassesStoreConformanceSuite(t *testing.T) {
 	archivetest.Run(t, func(t *testing.T) archive.Store { t.Helper(); return open(t, bucketURL()) })
 }
 
-func TestRealServerPassesStoreConformanceSuite(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestVersityGatewayPassesStoreConformanceSuite(t *testing.T) { //nolint:paralleltest // it sets the environment
+	if testing.Short() {
+		t.Skip("needs versitygw; run by make test-long")
+	}
 	gateway := archivetest.NewReal(t)
 	for _, kv := range gateway.Environ(gateway.URL) {
 		name, value, _ := strings.Cut(kv, "=")

@@ -119,7 +119,7 @@ func TestKilledChild(t *testing.T) {
 	t.Parallel()
 	dir := os.Getenv(killDirEnv)
 	if dir == "" {
-		t.Skip("only runs as a child of runAndKill")
+		t.Skip("runs only as a child process")
 	}
 	d, err := OpenDisk(DiskConfig{Dir: dir, Inspect: inspectContent})
 	if err != nil {

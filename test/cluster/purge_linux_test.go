@@ -19,7 +19,7 @@ import (
 // nor anti-entropy may restore them.
 func TestPurgeReachesAllNodesAfterANetworkPartitionHeals(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes a minute; other tests cover purges during partitions in virtual time")
+		t.Skip("takes a minute; other tests cover purges during partitions in virtual time; run by make test-long")
 	}
 	t.Parallel()
 	w := wan.New(t, 2, wan.Path{}, 1)

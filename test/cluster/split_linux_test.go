@@ -15,7 +15,7 @@ import (
 // fail, and membership must converge afterwards.
 func TestPartitionedRegionKeepsServingAndReconverges(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes two minutes; the simulator covers partitions in virtual time")
+		t.Skip("takes two minutes; the simulator covers partitions in virtual time; run by make test-long")
 	}
 	t.Parallel()
 	const split, healing = 60 * time.Second, 30 * time.Second

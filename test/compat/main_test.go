@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 func released(t *testing.T) string {
 	t.Helper()
 	if *releasedProgram == "" {
-		t.Skip("needs the released program: run make compat")
+		t.Skip("needs the released program; run by make compat")
 	}
 	return *releasedProgram
 }

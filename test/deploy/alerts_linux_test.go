@@ -35,7 +35,7 @@ func TestEveryAlertHasATestThatFiresIt(t *testing.T) {
 func TestClusterFailuresFireTheirAlerts(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("takes a minute")
+		t.Skip("takes a minute; run by make test-long")
 	}
 	harness.NeedPrometheus(t)
 	fake := upstreamtest.New(t)
@@ -153,7 +153,7 @@ func TestAlertFiresWhenModulesCannotBeRepaired(t *testing.T) {
 func TestRegionDownAlertFiresUntilANetworkPartitionHeals(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("takes a minute")
+		t.Skip("takes a minute; run by make test-long")
 	}
 	harness.NeedPrometheus(t)
 	world := systest.StartRegions(t, 2, wan.Path{})

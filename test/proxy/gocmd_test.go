@@ -82,7 +82,7 @@ func TestGoCommandsKeepWorkingWhileUpstreamIsDown(t *testing.T) {
 func TestGoCommandsUseStaleListsWhileUpstreamIsDown(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("waits for more than a minute")
+		t.Skip("waits for more than a minute; run by make test-long")
 	}
 	fake := systest.NewSampleUpstream(t)
 	p := systest.ServeVerifying(t, fake, t.TempDir())

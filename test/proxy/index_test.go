@@ -187,6 +187,9 @@ func TestIndexListsPrivateModulesOnlyIfAnAuthorizedClientRequestsThem(t *testing
 // pkgsite, the server behind pkg.go.dev, reads a private module that only ringmod has.
 func TestPkgsiteShowsAPublishedModule(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("needs pkgsite; run by make test-long")
+	}
 	binary, err := filepath.Abs("../../.tmp/bin/pkgsite")
 	if err != nil {
 		t.Fatal(err)

@@ -270,7 +270,7 @@ func TestSlowClientsAreDisconnectedAndDoNotBlockOthers(t *testing.T) {
 func TestIdleConnectionIsClosedWithinThreeMinutes(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("waits for two minutes")
+		t.Skip("waits for two minutes; run by make test-long")
 	}
 	s := newGuardedServer(t)
 	conn := s.dial(t)

@@ -159,7 +159,7 @@ func TestPushWebhookMakesANewTagVisibleOnAllGateways(t *testing.T) {
 func TestTagWithoutAWebhookIsListedWithinAMinute(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("waits for about a minute")
+		t.Skip("waits for about a minute; run by make test-long")
 	}
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 3, 2)

@@ -19,7 +19,7 @@ import (
 func realUpstream(t *testing.T) string {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("needs the real upstream; run without -short (make e2e)")
+		t.Skip("needs the real upstream; run by make e2e")
 	}
 	out, err := exec.Command("go", "env", "GOPROXY").Output()
 	if err != nil {

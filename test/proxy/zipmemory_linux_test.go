@@ -201,7 +201,7 @@ func TestBuildSucceedsFromMemoryWithoutNodesAndNewPrivatePatternsStillApply(t *t
 // A node evicts and lists zips by their last use, so it must learn of downloads from a gateway's memory.
 func TestNodeSeesTheUseOfAZipInMemory(t *testing.T) {
 	if testing.Short() {
-		t.Skip("waits for a minute; gateway/internal/hotzip covers this in virtual time")
+		t.Skip("waits for a minute; gateway/internal/hotzip covers this in virtual time; run by make test-long")
 	}
 	t.Parallel()
 	x := newPopularTest(t, true)

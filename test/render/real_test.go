@@ -41,7 +41,7 @@ var samples = map[string][]string{
 
 func TestRealModulesMatchGoListAndGoDoc(t *testing.T) { //nolint:paralleltest // workers have the lowest priority
 	if testing.Short() {
-		t.Skip("needs the real upstream; run without -short (make e2e)")
+		t.Skip("needs the real upstream; run by make e2e")
 	}
 	r := render.New(render.Config{})
 	defer r.Close()

@@ -30,7 +30,7 @@ func runArchiveSeed(t *testing.T, seed uint64) {
 func TestListIncludesAVersionPublishedAfterAGatewayCachedTheList(t *testing.T) {
 	t.Parallel()
 	if testing.Short() && raced {
-		t.Skip("seeds run without the race detector in make test")
+		t.Skip("too slow with the race detector")
 	}
 	runArchiveSeed(t, 7142)
 }

@@ -26,7 +26,7 @@ const (
 func TestSeedsConvergeCheaplyAfterAMassJoin(t *testing.T) {
 	t.Parallel()
 	if raced {
-		t.Skip("takes minutes with the race detector")
+		t.Skip("too slow with the race detector")
 	}
 	eachSeedOf(t, 1, 3, func(t *testing.T, seed uint64) {
 		t.Helper()
@@ -37,7 +37,7 @@ func TestSeedsConvergeCheaplyAfterAMassJoin(t *testing.T) {
 // The test is not parallel, because it may need most of the machine's memory.
 func TestLargeClusterConvergesAndIdlesCheaply(t *testing.T) { //nolint:paralleltest // see above
 	if raced || testing.Short() {
-		t.Skip("takes minutes; make test-long runs it")
+		t.Skip("takes minutes; run by make test-long")
 	}
 	if total := sysmem.Total(os.DirFS("/")); total > 0 {
 		defer debug.SetMemoryLimit(debug.SetMemoryLimit(total / 4 * 3))

@@ -31,7 +31,7 @@ const (
 func TestMemberFailuresCauseAtMostOneExtraFetch(t *testing.T) {
 	t.Parallel()
 	if testing.Short() && raced {
-		t.Skip("takes minutes with the race detector; make test runs it without")
+		t.Skip("too slow with the race detector")
 	}
 	for _, row := range []struct {
 		name       string

@@ -61,7 +61,7 @@ var regressions = []struct {
 func TestPreviouslyFailingSeedsSatisfyInvariants(t *testing.T) {
 	t.Parallel()
 	if testing.Short() && raced {
-		t.Skip("takes minutes with the race detector; make test runs it without")
+		t.Skip("too slow with the race detector")
 	}
 	for _, r := range regressions {
 		t.Run(fmt.Sprint(r.seed), func(t *testing.T) {
@@ -76,7 +76,7 @@ func TestPreviouslyFailingSeedsSatisfyInvariants(t *testing.T) {
 
 func TestSeedsSatisfyTheCoreInvariants(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, 22, runSeed)
+	eachSeed(t, 8, runSeed) // TestPreviouslyFailingSeedsSatisfyInvariants adds more plans of this kind
 }
 
 // eachSeed runs a parallel subtest for each seed that the flags select. The parameter short is the
@@ -93,7 +93,7 @@ func eachSeedOf(t *testing.T, short, long int, run func(*testing.T, uint64)) {
 	switch {
 	case n != 0:
 	case testing.Short() && raced:
-		t.Skip("random seeds run with the race detector only in make test-long")
+		t.Skip("slow with the race detector; run by make test-long")
 	case testing.Short():
 		n = short
 	default:

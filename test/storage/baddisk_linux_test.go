@@ -52,7 +52,7 @@ func TestReadsFailOverWhenADiskFailsOrHangs(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if testing.Short() && name == "hangs" {
-				t.Skip("takes most of a minute; node/store tests a hung disk in virtual time")
+				t.Skip("takes most of a minute; node/store tests a hung disk in virtual time; run by make test-long")
 			}
 			t.Parallel()
 			d := baddisk.New(t)

@@ -289,7 +289,7 @@ func TestImportSucceedsDespiteCorruptProofsInTheModuleCache(t *testing.T) {
 func TestRealGoproxyStoreIsImported(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("the go command may have to fetch the program; run without -short (make e2e)")
+		t.Skip("the go command may have to fetch the program; run by make e2e")
 	}
 	binary := filepath.Join(t.TempDir(), "goproxy")
 	if out, err := exec.Command("go", "build", "-C", "../bench/goproxy", "-o", binary, "github.com/goproxy/goproxy/cmd/goproxy").CombinedOutput(); err != nil {

@@ -88,7 +88,7 @@ func FuzzParse(f *testing.F) {
 		}
 		for _, value := range []string{login, password} {
 			if value == "" || strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || r == '\ufffd' || !strconv.IsPrint(r) }) {
-				t.Skip()
+				return
 			}
 		}
 		quote := func(s string) string { return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(s) + `"` }

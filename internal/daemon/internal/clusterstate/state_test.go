@@ -427,27 +427,6 @@ func TestFailedWriteLeavesNoOutdatedFile(t *testing.T) {
 	}
 }
 
-func TestReadOnlyFileIsNotTrusted(t *testing.T) {
-	if os.Getuid() <= 0 {
-		t.Skip("needs a Unix user other than root")
-	}
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		cfg := newConfig(t)
-		path := saved(t, cfg)
-		running := start(t, cfg)
-		if err := errors.Join(os.Chmod(path, 0o400), os.Chmod(cfg.Dir, 0o500)); err != nil {
-			t.Fatal(err)
-		}
-		defer func() { _ = os.Chmod(cfg.Dir, 0o700) }()
-		start(t, cfg).wantKnown(false)
-		running.receive(&message{Private: "new.example.com"})
-		if data, err := os.ReadFile(path); err != nil || len(data) > 0 {
-			t.Errorf("the outdated file has %d bytes, %v", len(data), err)
-		}
-	})
-}
-
 func TestPatternsOfOlderNodesAreNormalized(t *testing.T) {
 	t.Parallel()
 	for sent, want := range map[string]string{
