@@ -225,6 +225,8 @@ linters:
       require-specific: true
     paralleltest:
       ignore-missing-subtests: true # see tparallel
+    recvcheck:
+      exclusions: ["*.UnmarshalText"]
     revive:
       rules:
         - name: context-as-argument

@@ -15,9 +15,9 @@ FUZZTIME ?= 30s
 CHAOSTIME ?= 2m
 CHAOSSEED ?=
 # The latest release. `make compat` checks backward compatibility with it.
-RELEASED ?= 550fe045fdddb6654ad256389350f67a81bb4112
+RELEASED ?= 3cae100bc3d49c45924348d6ed8c96432e79a5c9
 # Earlier releases, oldest first. Their stored data and configuration files must remain readable.
-EARLIER_RELEASES := 8423adcbbad967ea331b69e637af7fc892de2bb0 52e65920971c4c18add674e3e8621fdefc176d45
+EARLIER_RELEASES := 8423adcbbad967ea331b69e637af7fc892de2bb0 52e65920971c4c18add674e3e8621fdefc176d45 550fe045fdddb6654ad256389350f67a81bb4112
 
 # The packages that test ringmod in separate processes.
 SYSTEM := $(addprefix test/,chaos cli cluster deploy proxy smoke storage)
@@ -47,17 +47,16 @@ QUICK = ./cmd/... ./gateway/... ./internal/... ./node/... ./proto/... ./ring/...
 QUICK_SEEDS := ^TestSeeds/^1$$
 # $(call tests-in,FILES) is a pattern for the tests in FILES.
 tests-in = ^($(shell sed -n 's/^func \(Test[[:alnum:]_]*\).t .*/\1/p' $(or $(wildcard $(1)),$(error no test files match '$(1)')) | paste -sd '|' -))$$
+# $(call packages-with,PATTERN) lists the packages that have a matching line in a test file.
+packages-with = $(addprefix ./,$(sort $(dir $(shell grep -rlE --include '*_test.go' '$(1)' cmd gateway internal node proto ring test))))
 # The tests that run the manual's commands, which include curl and zip.
 GUIDES = $(call tests-in,cmd/ringmod/guides_test.go)
-# The tests that need an idle machine.
-ALONE_FILES = $(shell grep -rlF --include '*_test.go' systest.Alone $(SYSTEM))
-ALONE = $(call tests-in,$(ALONE_FILES))
 
 # -pgo=off avoids compiling everything a second time with cmd/ringmod/default.pgo. go vet runs in lint.
 # -shuffle disables the test cache, so only CI uses it.
 CI ?=
 SHORT = go test -pgo=off -vet=off -short -timeout 20m $(if $(filter true,$(CI)),-shuffle=on)
-# Unit tests have small heaps and allocate quickly. With the default, they spend up to a quarter of their time in the collector.
+# Unit tests, compilers and linters allocate quickly. With the default, they spend up to a quarter of their time in the collector.
 LESS_GC := GOGC=400
 
 .PHONY: test
@@ -68,18 +67,34 @@ test: ## run the unit and smoke tests; needs only Go and git
 # The emulators of Azure Blob Storage and Google Cloud Storage.
 EMULATORS := $(BIN)/azurite-blob $(BIN)/fake-gcs-server
 
-# The test cache cannot tell when a program is installed, and would repeat a result with skipped tests.
-.PHONY: test-system
-test-system: $(BIN)/govulncheck $(BIN)/helm $(EMULATORS) ## run the remaining short tests; installs the programs that they need
-	@.ci/need git git ca-certificates
-	@.ci/need curl curl ca-certificates
-	@.ci/need zip zip
+# The programs that the short system tests start.
+SYSTEM_TOOLS := $(BIN)/govulncheck $(BIN)/helm $(EMULATORS)
+define need-system
+	@.ci/need git git ca-certificates -- curl curl ca-certificates -- zip zip
 	@$(need-prometheus)
+endef
+# The tests with real processes mostly wait, but fail if they get a CPU too late. They run one package at a time.
+# The test cache cannot tell when a program is installed, and would repeat a result with skipped tests.
+PROCESS_TESTS = $(SHORT) -count=1 -p 1
+NOT_QUICK = $$(go list ./... | grep -vxF "$$(go list $(QUICK) ./test/sim)")
+
+# The simulator runs in virtual time, so it can use whatever CPU time the other tests leave.
+.PHONY: test-system
+test-system: $(SYSTEM_TOOLS) ## run the remaining short tests; installs the programs that they need
+	$(need-system)
 	status=0; \
-	$(SHORT) -count=1 -skip '$(ALONE)|$(QUICK_SEEDS)' $$(go list ./... | grep -vxF "$$(go list $(QUICK))") || status=$$?; \
-	$(SHORT) -count=1 -run '$(GUIDES)' ./cmd/ringmod || status=$$?; \
-	$(SHORT) -count=1 -run '$(ALONE)' -p 1 $(addprefix ./,$(sort $(dir $(ALONE_FILES)))) || status=$$?; \
+	nice -n 19 $(SHORT) -timeout 60m -skip '$(QUICK_SEEDS)' ./test/sim & \
+	$(PROCESS_TESTS) $(NOT_QUICK) || status=$$?; \
+	$(PROCESS_TESTS) -run '$(GUIDES)' ./cmd/ringmod || status=$$?; \
+	wait $$! || status=$$?; \
 	exit $$status
+
+# RINGMODTEST_RACE makes test/harness build ringmod with the race detector.
+.PHONY: test-system-race
+test-system-race: $(SYSTEM_TOOLS) ## run the short system tests against a binary with the race detector
+	$(need-system)
+	@.ci/need gcc gcc libc6-dev
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 RINGMODTEST_RACE=1 $(PROCESS_TESTS) -timeout 60m -parallel 2 $(addprefix ./,$(SYSTEM))
 
 # The race detector needs cgo and a C compiler. SYSTEM is excluded because its ringmod processes are not instrumented.
 # Packages that use testing/synctest run with -cpu 1: the Go 1.26 race detector crashes if two timers in one bubble
@@ -89,25 +104,41 @@ test-system: $(BIN)/govulncheck $(BIN)/helm $(EMULATORS) ## run the remaining sh
 RACE = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(LESS_GC) $(SHORT) -race
 # The simulator is ten times slower with the race detector, so make race runs only these scenarios. make test-long runs the others.
 RACE_SIM = $(call tests-in,test/sim/*scenario_test.go)
-PACKAGES = $$(go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(OTHERS) | awk '$$1 !~ /test\/sim$$/ && $(1)(/testing\/synctest/ && !/test\/bench /) {print $$1}')
-.PHONY: race
-race: ## run the short tests with the race detector, except the system tests
-	@.ci/need gcc gcc libc6-dev
-	@.ci/need git git ca-certificates
+# $(call race-packages,PACKAGES,NOT) lists the packages that use synctest or, if NOT is !, the others.
+race-packages = $$(go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(1) | awk '$$1 !~ /test\/sim$$/ && $(2)(/testing\/synctest/ && !/test\/bench /) {print $$1}')
+# $(call race,PACKAGES) runs the simulator's scenarios and the tests of PACKAGES.
+define race
+	@.ci/need gcc gcc libc6-dev -- git git ca-certificates
 	status=0; \
 	$(RACE) -cpu 1 -run '$(RACE_SIM)' ./test/sim & \
-	$(RACE) -cpu 1 $(call PACKAGES,) || status=$$?; \
+	$(RACE) -cpu 1 $(call race-packages,$(1),) || status=$$?; \
+	$(RACE) $(call race-packages,$(1),!) || status=$$?; \
 	wait $$! || status=$$?; \
-	$(RACE) $(call PACKAGES,!) || status=$$?; \
 	exit $$status
+endef
+.PHONY: race
+race: ## run the short tests with the race detector, except the system tests
+	$(call race,$(OTHERS))
+
+# The packages in which goroutines share the bytes of a download, so that a data race could corrupt them.
+DATA_PATH := ./gateway/cluster ./gateway/internal/... ./internal/rpc/wire ./internal/verified ./node ./node/internal/... ./node/verify
+.PHONY: race-short
+race-short: ## like race, but only for whole simulated clusters and the packages that carry downloads
+	$(call race,$(DATA_PATH))
+
+# .ci/run makes this at a low priority, while the system tests wait.
+.PHONY: precompile
+precompile: ## fill the build cache for compat and race-short
+	@$(LESS_GC) .ci/compat $(RELEASED) '$(EARLIER_RELEASES)' $(BIN) build
+	CGO_ENABLED=1 $(LESS_GC) go list -race -pgo=off -test -export $(DATA_PATH) ./test/sim >/dev/null
 
 # Only some simulator seeds use the race detector. It would make the long suites several times slower and distort
 # their measurements, especially of memory. The SYSTEM packages measure latency, so they run one at a time.
 LONG = go test -count=1 -pgo=off -timeout 60m -skip '^TestReal'
 .PHONY: test-long
-test-long: $(BIN)/govulncheck $(BIN)/helm $(BIN)/versitygw $(BIN)/pkgsite $(EMULATORS) ## run all tests, including the long suites; needs no network
-	@.ci/need gcc gcc libc6-dev
-	@$(need-prometheus)
+test-long: $(SYSTEM_TOOLS) $(BIN)/versitygw $(BIN)/pkgsite ## run all tests, including the long suites; needs no network
+	$(need-system)
+	@.ci/need gcc gcc libc6-dev -- mkfs.xfs xfsprogs
 	status=0; $(LONG) $(OTHERS) || status=$$?; $(LONG) -p 1 $(addprefix ./,$(SYSTEM)) || status=$$?; exit $$status
 	CGO_ENABLED=1 go test -race -count=1 -pgo=off -timeout 60m -run '^TestSeeds' ./test/sim -seeds 25
 	$(RACE) -count=1 -timeout 60m -cpu 1 -skip '^TestSeeds' ./test/sim
@@ -151,7 +182,7 @@ test-windows: ## run the Windows builds of platform-dependent tests under Wine
 
 .PHONY: e2e
 e2e: $(BIN)/govulncheck ## test the go command against the real upstream; fails under CI=true if it is unreachable
-	go test -count=1 -pgo=off -vet=off -timeout 30m -run '^TestReal' ./test/...
+	go test -count=1 -pgo=off -vet=off -timeout 30m -p 1 -run '^TestReal' $(call packages-with,^func TestReal)
 
 # The test logs its seed first. CHAOSSEED=SEED repeats the same faults, but not their timing.
 # Every kind of fault occurs at least once, so a run takes at least two minutes.
@@ -180,13 +211,19 @@ profile: ## regenerate cmd/ringmod/default.pgo, the profile for profile-guided o
 observe: ## append the checksum database's current tree head to the shipped observations; needs the network
 	go test -count=1 ./internal/catalog/age/observed -run TestEachPairHasASignedHead -record "$$(go env GOPROXY)"
 
-.PHONY: lint
-lint: $(BIN)/golangci-lint $(BIN)/buf ## check style, import rules, proto files and go.mod
-	GOFLAGS="$$(go env GOFLAGS) -pgo=off" $(BIN)/golangci-lint run
+.PHONY: check
+check: $(BIN)/golangci-lint $(BIN)/buf ## check formatting, proto files and go.mod; compiles nothing
+	$(BIN)/golangci-lint fmt --diff
 	$(BIN)/buf lint
 	$(BIN)/buf format -d --exit-code
 	go mod tidy -diff
-	cd test/browser && '$(CURDIR)/$(BIN)/golangci-lint' run --build-tags screenshot && go mod tidy -diff
+	go -C test/browser mod tidy -diff
+
+LINT = $(LESS_GC) GOFLAGS="$$(go env GOFLAGS) -pgo=off" '$(CURDIR)/$(BIN)/golangci-lint' run
+.PHONY: lint
+lint: check ## run check, then go vet, the style linters and the import rules
+	$(LINT)
+	cd test/browser && $(LINT) --build-tags screenshot
 
 .PHONY: fmt
 fmt: $(BIN)/golangci-lint $(BIN)/buf ## format Go and proto files
@@ -258,43 +295,35 @@ clean: ## remove build output and installed tools
 .PHONY: tools
 tools: ## install the pinned tools into .tmp/bin
 
-# $(call tool,name,package,version) installs a tool. The stamp file includes the
-# version, so the tool is rebuilt only when its version changes.
+# $(call tool,name,package,version,conda package) installs a tool. The stamp file includes the version, so the tool
+# is installed again only when its version changes. The largest tools take 3 to 8 CPU minutes to build, so they
+# come from conda-forge if micromamba is installed. Pin them to a version that conda-forge has.
 define tool
 tools: $(BIN)/$(1)
 $(BIN)/$(1): $(BIN)/.$(1)@$(3) ;
 $(BIN)/.$(1)@$(3):
 	@mkdir -p $(BIN)
-	@rm -f $(BIN)/.$(1)@*
-	GOBIN='$(CURDIR)/$(BIN)' go install $(2)@$(3)
+	@rm -f $(BIN)/$(1) $(BIN)/.$(1)@*
+	if [[ -n '$(4)' ]] && command -v micromamba >/dev/null && micromamba create -qy -p .tmp/conda/$(1) -c conda-forge $(4)=$(3:v%=%) >/dev/null; then \
+		ln -s ../conda/$(1)/bin/$(1) $(BIN)/$(1); \
+	else \
+		$(LESS_GC) GOBIN='$(CURDIR)/$(BIN)' go install -ldflags=-s $(2)@$(3); \
+	fi
 	@touch $$@
 endef
-$(eval $(call tool,buf,github.com/bufbuild/buf/cmd/buf,v1.73.0))
-$(eval $(call tool,golangci-lint,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,v2.15.0))
-$(eval $(call tool,govulncheck,golang.org/x/vuln/cmd/govulncheck,v1.8.0))
-$(eval $(call tool,versitygw,github.com/versity/versitygw/cmd/versitygw,v1.8.0))
-$(eval $(call tool,fake-gcs-server,github.com/fsouza/fake-gcs-server,v1.56.1))
-$(eval $(call tool,pkgsite,golang.org/x/pkgsite/cmd/pkgsite,v0.6.0))
-$(eval $(call tool,protoc-gen-go,google.golang.org/protobuf/cmd/protoc-gen-go,v1.36.12))
-$(eval $(call tool,protoc-gen-go-grpc,google.golang.org/grpc/cmd/protoc-gen-go-grpc,v1.6.2))
+$(eval $(call tool,buf,github.com/bufbuild/buf/cmd/buf,v1.66.0,buf))
+$(eval $(call tool,golangci-lint,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,v2.12.2,golangci-lint))
+$(eval $(call tool,helm,helm.sh/helm/v4/cmd/helm,v4.2.0,kubernetes-helm))
+$(eval $(call tool,govulncheck,golang.org/x/vuln/cmd/govulncheck,v1.8.0,))
+$(eval $(call tool,versitygw,github.com/versity/versitygw/cmd/versitygw,v1.8.0,))
+$(eval $(call tool,fake-gcs-server,github.com/fsouza/fake-gcs-server,v1.56.1,))
+$(eval $(call tool,pkgsite,golang.org/x/pkgsite/cmd/pkgsite,v0.6.0,))
+$(eval $(call tool,protoc-gen-go,google.golang.org/protobuf/cmd/protoc-gen-go,v1.36.12,))
+$(eval $(call tool,protoc-gen-go-grpc,google.golang.org/grpc/cmd/protoc-gen-go-grpc,v1.6.2,))
 
 tools: $(BIN)/azurite-blob
 $(BIN)/azurite-blob: $(addprefix node/archive/archivetest/azurite/,package.json package-lock.json)
 	$(call npm-install,.tmp/azurite)
 	@mkdir -p $(BIN)
 	ln -sf ../azurite/node_modules/.bin/azurite-blob $@
-	@touch $@
-
-# Building Helm takes 8 CPU minutes, so use the 15 MB conda-forge package if micromamba is installed.
-HELM := 4.2.0
-tools: $(BIN)/helm
-$(BIN)/helm: $(BIN)/.helm@v$(HELM) ;
-$(BIN)/.helm@v$(HELM):
-	@mkdir -p $(BIN)
-	@rm -f $(BIN)/.helm@*
-	if command -v micromamba >/dev/null && micromamba create -qy -p .tmp/helm -c conda-forge kubernetes-helm=$(HELM) >/dev/null; then \
-		ln -sf ../helm/bin/helm $(BIN)/helm; \
-	else \
-		GOBIN='$(CURDIR)/$(BIN)' go install helm.sh/helm/v4/cmd/helm@v$(HELM); \
-	fi
 	@touch $@

@@ -219,7 +219,7 @@ func runProbe(ctx context.Context, probe func() error, report func(error)) {
 	case <-ctx.Done():
 	}
 	select {
-	case <-done: //nolint:errcheck // the timeout was already reported
+	case <-done: // the timeout was already reported
 	case <-ctx.Done():
 	}
 }

@@ -187,7 +187,7 @@ func TestUntrustedTextStaysText(t *testing.T) {
 	}
 }
 
-func TestArgumentsAreClassified(t *testing.T) {
+func TestArgumentsAreClassified(t *testing.T) { //nolint:paralleltest // it changes the working directory
 	t.Chdir(t.TempDir())
 	if err := errors.Join(os.MkdirAll("a.test/org", 0o755), os.Mkdir("empty", 0o755), os.WriteFile("go.mod", []byte("module m.test/m\n"), 0o600)); err != nil {
 		t.Fatal(err)
