@@ -345,21 +345,10 @@ func TestSeedsKeepAndStartAgesThatNobodyRequested(t *testing.T) {
 
 func runAgeSeeds(t *testing.T, run func(t *testing.T, seed uint64)) {
 	t.Helper()
-	n := *seeds
-	switch {
-	case n != 0:
-	case testing.Short():
-		n = 2
-	default:
-		n = 20
-	}
-	for i := range n {
-		seed := *first + uint64(i)
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { run(t, seed) })
-		})
-	}
+	eachSeedOf(t, 2, 20, func(t *testing.T, seed uint64) {
+		t.Helper()
+		synctest.Test(t, func(t *testing.T) { run(t, seed) })
+	})
 }
 
 func runAgeSeed(t *testing.T, seed uint64) {

@@ -192,21 +192,10 @@ func (w *vulnWorld) disturb(r *rand.Rand) {
 // The test checks the invariants V1 to V4 of the package documentation.
 func TestSeedsSatisfyTheVulnDBInvariants(t *testing.T) {
 	t.Parallel()
-	n := *seeds
-	switch {
-	case n != 0:
-	case testing.Short():
-		n = 1
-	default:
-		n = 20
-	}
-	for i := range n {
-		seed := *first + uint64(i)
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { runVulnDBSeed(t, seed) })
-		})
-	}
+	eachSeedOf(t, 1, 20, func(t *testing.T, seed uint64) {
+		t.Helper()
+		synctest.Test(t, func(t *testing.T) { runVulnDBSeed(t, seed) })
+	})
 }
 
 func runVulnDBSeed(t *testing.T, seed uint64) {
