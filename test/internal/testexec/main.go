@@ -1,4 +1,4 @@
-// Testexec runs a test binary for go test -exec, on behalf of the script .ci/again.
+// Command testexec runs a test binary for go test -exec, on behalf of the script .ci/again.
 //
 // It fails the package if a test is skipped for a reason that the list of skips does not allow. If every failure is
 // a timeout, it runs the failed tests once more with the same binary, flags and shuffle seed.

@@ -117,8 +117,8 @@ func (r *run) failures() string {
 	return text.String()
 }
 
-// times returns a tab-separated line for each top-level test, with the package, name, result and seconds. The last
-// two lines have the package's elapsed and CPU time, in place of a test.
+// times returns a tab-separated line with the package, name, result and seconds of each test, except quick subtests.
+// The last two lines have the package's elapsed and CPU time, in place of a test.
 func (r *run) times() string {
 	var text strings.Builder
 	pkg := r.pkg
@@ -126,7 +126,7 @@ func (r *run) times() string {
 		pkg += " (race)"
 	}
 	for _, t := range r.tests {
-		if !strings.Contains(t.name, "/") {
+		if !strings.Contains(t.name, "/") || t.seconds >= 1 {
 			fmt.Fprintf(&text, "%s\t%s\t%s\t%.2f\n", pkg, t.name, t.result, t.seconds)
 		}
 	}
