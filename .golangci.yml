@@ -263,6 +263,10 @@ linters:
         linters: [lll]
       - path: _test\.go
         linters: [lll]
+      # The strings that tests build are short.
+      - path: _test\.go
+        linters: [modernize]
+        text: stringsbuilder
       # In the bubble of a synctest, Sleep is how time passes.
       - path: _test\.go
         linters: [forbidigo]

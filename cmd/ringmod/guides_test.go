@@ -3,7 +3,6 @@
 package main
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -122,11 +121,11 @@ func runGuide(t *testing.T, runnable []block) {
 	}
 
 	ports, env := reserveAddresses(t, runnable)
-	script := bytes.NewBufferString(guideShell)
+	script := guideShell
 	for i, b := range runnable {
-		fmt.Fprintf(script, "{\n%s} >$HOME/%d.out 2>&1 </dev/null\nended\n", strings.NewReplacer(ports...).Replace(b.text), i)
+		script += fmt.Sprintf("{\n%s} >$HOME/%d.out 2>&1 </dev/null\nended\n", strings.NewReplacer(ports...).Replace(b.text), i)
 	}
-	cmd := exec.CommandContext(t.Context(), "bash", "-c", script.String())
+	cmd := exec.CommandContext(t.Context(), "bash", "-c", script)
 	cmd.Dir, cmd.SysProcAttr = project, &syscall.SysProcAttr{Setpgid: true}
 	t.Cleanup(func() { killProcessGroup(t, cmd.Process, home) })
 	cmd.Env = append(env, "PATH="+os.Getenv("PATH"), "HOME="+home, "TMPDIR="+home, "REPOSITORY="+top, "RINGMOD="+self, "IN_GUIDE=yes",

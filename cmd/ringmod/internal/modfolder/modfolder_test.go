@@ -48,7 +48,7 @@ func read(t *testing.T, name string) (found, errs []string) {
 	}
 	defer f.Close()
 	err = f.Each(t.Context(), func(v modfolder.Version) error {
-		text := bytes.NewBufferString(v.Module.String())
+		text := v.Module.String()
 		for _, entry := range []struct{ kind, name string }{{" info", v.Info}, {" mod", v.Mod}, {" zip", v.Zip}, {" hash", v.Hash}} {
 			if entry.name == "" {
 				continue
@@ -59,9 +59,9 @@ func read(t *testing.T, name string) (found, errs []string) {
 				continue
 			}
 			_ = file.Close()
-			text.WriteString(entry.kind)
+			text += entry.kind
 		}
-		found = append(found, text.String())
+		found = append(found, text)
 		return nil
 	}, func(name string, err error) { errs = append(errs, name+": "+err.Error()) })
 	if err != nil {

@@ -210,11 +210,11 @@ func TestGraphFetchesEachGoModOnceWithBoundedConcurrency(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := modlist.New()
-		main := []byte("module m\ngo 1.16\n")
+		main := "module m\ngo 1.16\n"
 		for i := range 20 {
-			main = fmt.Appendf(main, "require example.com/a%d v1.0.0\n", i)
+			main += fmt.Sprintf("require example.com/a%d v1.0.0\n", i)
 		}
-		if err := l.Add("go.mod", main); err != nil {
+		if err := l.Add("go.mod", []byte(main)); err != nil {
 			t.Fatal(err)
 		}
 		var requests, running, peak atomic.Int32
