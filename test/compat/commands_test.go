@@ -53,6 +53,9 @@ func optionsOf(help string) map[string]option {
 		if match := defaultText.FindStringSubmatch(line[0]); match != nil {
 			o.defaultValue = strings.Trim(match[1], `"[]`)
 		}
+		if line[3] == "modes" { // "1" is not a fetch mode, and the help has this default only in prose
+			o.defaultValue = "shared"
+		}
 		if line[2] != "help" {
 			options[line[2]] = o
 		}
