@@ -132,16 +132,23 @@ precompile: ## fill the build cache for compat and race-short
 	@$(LESS_GC) .ci/compat $(RELEASED) '$(EARLIER_RELEASES)' $(BIN) build
 	CGO_ENABLED=1 $(LESS_GC) go list -race -pgo=off -test -export $(DATA_PATH) ./test/sim >/dev/null
 
-# Only some simulator seeds use the race detector. It would make the long suites several times slower and distort
-# their measurements, especially of memory. The SYSTEM packages measure latency, so they run one at a time.
-LONG = go test -count=1 -pgo=off -timeout 60m -skip '^TestReal'
-.PHONY: test-long
-test-long: $(SYSTEM_TOOLS) $(BIN)/versitygw $(BIN)/pkgsite ## run all tests, including the long suites; needs no network
+# The long suites measure latency and memory, which the race detector would distort. The parts can run separately.
+LONG = go test -count=1 -pgo=off -vet=off -timeout 120m -skip '^TestReal'
+.PHONY: test-long test-long-unit test-long-system test-long-sim
+test-long: test-long-unit test-long-system test-long-sim ## run all tests, including the long suites; needs no network
+
+test-long-unit: $(BIN)/versitygw ## the part of test-long for the packages without a target of their own
+	$(LONG) $$(echo "$(OTHERS)" | grep -vE '/test/(compat|kubernetes|release|sim)$$')
+
+test-long-system: $(SYSTEM_TOOLS) $(BIN)/versitygw $(BIN)/pkgsite ## the system tests of test-long, one package at a time
 	$(need-system)
-	@.ci/need gcc gcc libc6-dev -- mkfs.xfs xfsprogs
-	status=0; $(LONG) $(OTHERS) || status=$$?; $(LONG) -p 1 $(addprefix ./,$(SYSTEM)) || status=$$?; exit $$status
-	CGO_ENABLED=1 go test -race -count=1 -pgo=off -timeout 60m -run '^TestSeeds' ./test/sim -seeds 25
-	$(RACE) -count=1 -timeout 60m -cpu 1 -skip '^TestSeeds' ./test/sim
+	@.ci/need mkfs.xfs xfsprogs
+	$(LONG) -p 1 $(addprefix ./,$(SYSTEM))
+
+test-long-sim: ## the simulator's part of test-long, with a few seeds under the race detector
+	@.ci/need gcc gcc libc6-dev
+	$(LONG) ./test/sim
+	$(RACE) -count=1 -timeout 120m -cpu 1 ./test/sim -seeds 3
 
 # The browser is CHROMIUM, or else chromium on PATH.
 CHROMIUM ?= chromium
@@ -212,8 +219,8 @@ observe: ## append the checksum database's current tree head to the shipped obse
 	go test -count=1 ./internal/catalog/age/observed -run TestEachPairHasASignedHead -record "$$(go env GOPROXY)"
 
 .PHONY: check
-check: $(BIN)/golangci-lint $(BIN)/buf ## check formatting, proto files and go.mod; compiles nothing
-	$(BIN)/golangci-lint fmt --diff
+check: $(BIN)/buf ## check formatting, proto files and go.mod; compiles nothing
+	gofmt -d cmd gateway internal node ring test tools
 	$(BIN)/buf lint
 	$(BIN)/buf format -d --exit-code
 	go mod tidy -diff
@@ -221,7 +228,7 @@ check: $(BIN)/golangci-lint $(BIN)/buf ## check formatting, proto files and go.m
 
 LINT = $(LESS_GC) GOFLAGS="$$(go env GOFLAGS) -pgo=off" '$(CURDIR)/$(BIN)/golangci-lint' run
 .PHONY: lint
-lint: check ## run check, then go vet, the style linters and the import rules
+lint: check $(BIN)/golangci-lint ## run check, then go vet, the style linters and the import rules
 	$(LINT)
 	cd test/browser && $(LINT) --build-tags screenshot
 

@@ -13,8 +13,8 @@ import (
 // Concurrent go commands share one client address. Neither they nor readahead may cause duplicate
 // upstream requests, even with several nodes or regions. One duplicate is allowed per failover.
 //
-// A node that waits for CPU time reports a slow route to upstream, and another region then repeats
-// its fetches. The test therefore runs alone, one topology at a time.
+// If the fake upstream waits for CPU time, a node rightly reports a slow route, and another region
+// repeats its fetches. The test therefore runs alone, one topology at a time.
 func TestReadaheadFetchesEachFileOnce(t *testing.T) { //nolint:paralleltest // needs an idle machine
 	systest.Alone(t)
 	for name, start := range map[string]func(t *testing.T, fake *upstreamtest.Server) ([]*harness.Process, func() int){

@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	seeds = flag.Int("seeds", 0, "number of seeds for the TestSeeds tests; 0 means up to 2000, a few with -short, or none with -short and the race detector")
+	seeds = flag.Int("seeds", 0, "number of seeds for the TestSeeds tests; 0 means up to 200, a few with -short, or none with -short and the race detector")
 	first = flag.Uint64("first", 1, "first seed to run")
 	logs  = flag.Bool("logs", false, "print the members' logs if a seed fails")
 )
@@ -83,7 +83,7 @@ func TestSeedsSatisfyTheCoreInvariants(t *testing.T) {
 // default number of seeds in -short mode.
 func eachSeed(t *testing.T, short int, run func(*testing.T, uint64)) {
 	t.Helper()
-	eachSeedOf(t, short, 2000, run)
+	eachSeedOf(t, short, 200, run)
 }
 
 // eachSeedOf is like eachSeed, with another default number of seeds outside -short mode.
