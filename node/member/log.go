@@ -79,8 +79,11 @@ func newLogWriter(log *slog.Logger) *logWriter { return &logWriter{log: log} }
 func (w *logWriter) Write(b []byte) (int, error) {
 	level, text := parseLine(string(b))
 	ctx := context.Background()
-	if isBenign(text) {
+	switch {
+	case isBenign(text):
 		level = slog.LevelDebug
+	case isFailedExchange(text):
+		level = slog.LevelWarn
 	}
 	if !w.log.Enabled(ctx, level) {
 		return len(b), nil
@@ -106,6 +109,12 @@ func (w *logWriter) Write(b []byte) (int, error) {
 func isBenign(text string) bool {
 	return strings.Contains(text, net.ErrClosed.Error()) || strings.Contains(text, "Got ping for unexpected node") ||
 		strings.HasSuffix(text, "Failed fallback TCP ping: EOF") || strings.Contains(text, `unacceptable label ""`)
+}
+
+// isFailedExchange reports whether a log message is about a periodic TCP exchange with one peer. Such
+// an exchange fails whenever the peer has just died, and the cluster is designed to tolerate that.
+func isFailedExchange(text string) bool {
+	return strings.HasPrefix(text, "Failed fallback TCP ping: ") || strings.HasPrefix(text, "Push/Pull with ")
 }
 
 // withoutPort cuts a line before the remote port, because varying ports would hide repeats.

@@ -314,6 +314,8 @@ func TestMemberlistLogLinesAreConvertedToSlogAndRateLimited(t *testing.T) {
 		{"[ERR] Failed to f\n", "level=ERROR msg=memberlist text=\"Failed to f\"\n"},
 		{"[ERR] memberlist: Failed fallback TCP ping: EOF\n", "level=DEBUG msg=memberlist text=\"Failed fallback TCP ping: EOF: " + hintPeerClosed + "\"\n"},
 		{"[ERR] memberlist: Failed to send gossip: write udp: use of closed network connection\n", "level=DEBUG msg=memberlist text=\"Failed to send gossip: write udp: use of closed network connection\"\n"},
+		{"[ERR] memberlist: Failed fallback TCP ping: timeout 1.5s: read tcp: i/o timeout\n", "level=WARN msg=memberlist text=\"Failed fallback TCP ping: timeout 1.5s: read tcp: i/o timeout\"\n"},
+		{"[ERR] memberlist: Push/Pull with n2 failed: connect: connection refused\n", "level=WARN msg=memberlist text=\"Push/Pull with n2 failed: connect: connection refused\"\n"},
 		{"Err: g\n", "level=WARN msg=memberlist text=\"Err: g\"\n"},
 	} {
 		b.Reset()
