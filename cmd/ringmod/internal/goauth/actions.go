@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -40,7 +41,7 @@ func (j actionsJob) token(ctx context.Context, rejected bool) (string, error) {
 	file := filepath.Join(j.temp, "ringmod-auth", fmt.Sprintf("%x", key))
 	var cached string
 	var remaining time.Duration
-	if j.temp != "" && (!rejected || !mayReplace(file)) {
+	if j.temp != "" && (!rejected || !discard(file)) {
 		data, _ := privatefile.Read(file, maxCacheAge)
 		if t, err := oidc.ParseUnverified(string(data)); err == nil {
 			cached, remaining = string(data), time.Until(t.Expiry)
@@ -67,12 +68,13 @@ func (j actionsJob) token(ctx context.Context, rejected bool) (string, error) {
 	return token, nil
 }
 
-// mayReplace reports whether a 401 should replace the token in file. It does so once per
+// discard removes the token in file after a 401, and reports whether it did. It does so once per
 // replaceEvery, because Go 1.24 gets a 401 for each file of a gateway below a path.
-func mayReplace(file string) bool {
+func discard(file string) bool {
 	if _, err := privatefile.Read(file+".rejected", replaceEvery); err == nil {
 		return false
 	}
+	_ = os.Remove(file)                          // first, or a concurrent helper would take the rejected token for its replacement
 	_ = privatefile.Write(file+".rejected", nil) // without the file, each 401 requests a token
 	return true
 }

@@ -26,6 +26,7 @@ type actions struct {
 
 	env                          map[string]string
 	requests, lifetime, failures atomic.Int64
+	duringNextRequest            atomic.Pointer[func()]
 }
 
 func newActions(t *testing.T) *actions {
@@ -34,6 +35,9 @@ func newActions(t *testing.T) *actions {
 	a.lifetime.Store(300)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		a.requests.Add(1)
+		if f := a.duringNextRequest.Swap(nil); f != nil {
+			(*f)()
+		}
 		switch {
 		case r.Header.Get("Authorization") != "Bearer job-secret" || r.FormValue("api-version") != "2.0":
 			w.WriteHeader(http.StatusForbidden)
@@ -87,6 +91,24 @@ func TestTokenIsCachedPrivatelyAndRenewedAfter401(t *testing.T) {
 	a.Audience = "other"
 	if run(t, &a.Helper, "") == second {
 		t.Error("the token of another audience was used")
+	}
+}
+
+// The go command runs one helper for each of its concurrent requests, and retries a request only once.
+func TestRejectedTokenIsNotUsedWhileAnotherHelperReplacesIt(t *testing.T) {
+	t.Parallel()
+	a := newActions(t)
+	rejected := run(t, &a.Helper, "")
+	concurrent := make(chan string, 1)
+	a.duringNextRequest.Store(new(func() {
+		defer close(concurrent)
+		concurrent <- run(t, &a.Helper, "401 Unauthorized", gateway+"/m/sub/@v/list")
+	}))
+	if run(t, &a.Helper, "401 Unauthorized", gateway+"/m/@v/list") == rejected {
+		t.Fatal("the first helper printed the rejected token")
+	}
+	if <-concurrent == rejected {
+		t.Error("the second helper printed the rejected token")
 	}
 }
 
