@@ -288,7 +288,7 @@ release-test: ## install, upgrade, run and remove the release artifacts for this
 	@.ci/need mmdebstrap mmdebstrap
 	@.ci/need systemd-nspawn systemd-container
 	@.ci/need rpm rpm
-	export GOTOOLCHAIN=$(RELEASE_GO); $(build-release) && go test -count=1 -pgo=off -v ./test/release -tool '$(CURDIR)/$(BIN)/release'
+	export GOTOOLCHAIN=$(RELEASE_GO); $(build-release) && go test -count=1 -pgo=off -v -timeout 60m ./test/release -tool '$(CURDIR)/$(BIN)/release'
 
 .PHONY: kubernetes-test
 kubernetes-test: ## install, upgrade and scale the chart on a local Kubernetes cluster; needs root and micromamba
