@@ -50,6 +50,7 @@ type budget struct {
 	committing     int64          // reserved bytes that are being committed; b.used may already include them
 	requested      int64          // bytes that blocked writers are waiting for
 	nothingToEvict bool           // the last eviction pass needed space but freed none
+	generation     uint64         // incremented when an eviction pass in progress becomes outdated
 	changed        work.Broadcast // notified when space may have become available
 }
 
@@ -111,7 +112,7 @@ func (b *budget) taken() (taken, reserved int64) {
 func (b *budget) reserve(n int64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.nothingToEvict = false
+	b.reconsiderLocked()
 	var deadline <-chan time.Time
 	for {
 		used := b.used()
@@ -180,7 +181,7 @@ func (b *budget) release(reserved, written int64) {
 	defer b.mu.Unlock()
 	b.reserved -= reserved
 	b.written -= written
-	b.nothingToEvict = false // a newly committed object may be evictable
+	b.reconsiderLocked() // a newly committed object may be evictable
 	b.changed.Notify()
 }
 
@@ -200,12 +201,32 @@ func (b *budget) beginCommit(n int64) (done func()) {
 	}
 }
 
-// evicted wakes blocked writers after an eviction pass. freed is false if nothing could be evicted.
-func (b *budget) evicted(freed bool) {
+// beginEviction starts an eviction pass. Calling done wakes blocked writers; freed is false if
+// nothing could be evicted. That result fails the writers only if the pass is not outdated.
+// Otherwise they request another pass.
+func (b *budget) beginEviction() (done func(freed bool)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.nothingToEvict = !freed
-	b.changed.Notify()
+	generation := b.generation
+	return func(freed bool) {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.nothingToEvict = !freed && generation == b.generation
+		b.changed.Notify()
+	}
+}
+
+// reconsider records that another eviction pass may free space, whatever the last one found and the
+// one in progress finds.
+func (b *budget) reconsider() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.reconsiderLocked()
+}
+
+func (b *budget) reconsiderLocked() {
+	b.nothingToEvict = false
+	b.generation++
 }
 
 // shortfall returns how many bytes to evict to stay within the limit and satisfy blocked writers,

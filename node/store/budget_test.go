@@ -79,7 +79,7 @@ func TestReserveWaitsForEvictionToFreeSpace(t *testing.T) {
 			b.mu.Lock()
 			f.used = 500
 			b.mu.Unlock()
-			b.evicted(true)
+			b.beginEviction()(true)
 		})
 		start := time.Now()
 		if err := b.reserve(200); err != nil || time.Since(start) != time.Second {
@@ -98,7 +98,7 @@ func TestReserveWaitsForEvictionToFreeSpace(t *testing.T) {
 		}
 
 		b.release(200, 0)
-		time.AfterFunc(time.Second, func() { b.evicted(false) })
+		time.AfterFunc(time.Second, func() { b.beginEviction()(false) })
 		start = time.Now() // this time, the eviction pass frees nothing
 		if err := b.reserve(600); !errors.Is(err, ErrFull) || time.Since(start) != time.Second {
 			t.Errorf("got %v after %v, want %v after 1 s", err, time.Since(start), ErrFull)
@@ -118,7 +118,7 @@ func TestWaitingReservationDoesNotRequestEvictionInALoop(t *testing.T) {
 		tries := 0
 		evict := func() {
 			tries++
-			go b.evicted(false)
+			go func() { b.beginEviction()(false) }()
 		}
 		b = newBudget(Limit{Bytes: 1000}, func() int64 { return 500 }, func() (space, error) { return space{}, nil }, evict)
 		if err := b.reserve(300); err != nil {

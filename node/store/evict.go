@@ -98,12 +98,13 @@ func (d *Disk) evict(ctx context.Context) {
 		}
 	}()
 	for ctx.Err() == nil {
+		done := d.budget.beginEviction()
 		need := d.budget.excess()
 		if need == 0 {
 			return
 		}
 		if d.hot.shed(need) > 0 { // hot copies are dropped first; recompute the excess afterwards
-			d.budget.evicted(true)
+			done(true)
 			continue
 		}
 		bytes, stuck, err := d.evictColdest(ctx, need)
@@ -115,7 +116,7 @@ func (d *Disk) evict(ctx context.Context) {
 			d.uses.pin(v.name)
 		}
 		if bytes > 0 || len(stuck) == 0 {
-			d.budget.evicted(bytes > 0)
+			done(bytes > 0)
 		}
 		if err != nil {
 			d.logger.ErrorContext(ctx, "eviction failed", "err", d.checkWriteError(err))
@@ -140,7 +141,11 @@ func (d *Disk) evictColdest(ctx context.Context, need int64) (bytes int64, stuck
 	for batch := range slices.Chunk(candidates, evictBatch) {
 		batch = slices.DeleteFunc(batch, func(v *version) bool {
 			used, pinned := d.uses.get(v.name)
-			return pinned || used.last.After(selectedAt)
+			skip := pinned || used.last.After(selectedAt)
+			if skip {
+				d.budget.reconsider()
+			}
+			return skip
 		})
 		if stuck, err = d.evictVersions(ctx, batch); err != nil && len(stuck) == 0 {
 			return bytes, nil, err

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -401,5 +402,51 @@ func TestUndeletableFileDoesNotBlockEviction(t *testing.T) {
 	}
 	if n := countObjects(t, d, "example.com/b/@v/v1.0.11"); n != 3 || d.ReadOnly() != nil {
 		t.Errorf("%d objects of the last version are there, want 3 (%v)", n, d.ReadOnly())
+	}
+}
+
+// An eviction pass that frees nothing does not prove that the disk is full if its view is outdated.
+func TestWriteGetsSpaceAlthoughTheEvictionPassInProgressFreesNothing(t *testing.T) {
+	t.Parallel()
+	const limit, old = 1 << 20, "example.com/old/@v/v1.0.0"
+	for _, change := range []string{"the version is unpinned", "the version is read"} {
+		t.Run(change, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				var hold atomic.Bool
+				resume := make(chan struct{})
+				d, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Inspect: inspectContent, Limit: Limit{Bytes: limit}, Class: func(string) Class {
+					if hold.Swap(false) {
+						<-resume
+					}
+					return Public
+				}})
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer d.Close()
+				mustCommit(t, d, old+".zip", strings.Repeat("x", limit/2))
+				synctest.Wait()
+				var during func()
+				if change == "the version is read" {
+					during = func() { want(t, d, old+".zip", strings.Repeat("x", limit/2)) }
+				} else if pin, err := d.Create(old + ".mod"); err == nil {
+					during = pin.Abort
+				} else {
+					t.Fatal(err)
+				}
+
+				hold.Store(true)
+				written := make(chan error)
+				go func() { written <- commit(t, d, "example.com/new/@v/v1.0.0.zip", strings.Repeat("x", limit/2)) }()
+				time.Sleep(time.Millisecond) // virtual time; the pass is now held
+				during()
+				synctest.Wait()
+				close(resume)
+				if err := <-written; err != nil {
+					t.Errorf("got %v, want the old version to be evicted", err)
+				}
+			})
+		})
 	}
 }

@@ -125,8 +125,8 @@ func (p *pending) releaseSpace() {
 }
 
 func (p *pending) release() {
+	p.disk.uses.unpin(p.name) // first, because releasing the space starts the next eviction pass
 	p.releaseSpace()
-	p.disk.uses.unpin(p.name)
 }
 
 func (p *pending) current() *os.File {
