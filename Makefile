@@ -181,11 +181,13 @@ screenshot: ## regenerate docs/images/cluster.png, the screenshot in the README
 WINDOWS ?= ./ring ./internal/sysfile ./cmd/ringmod/internal/bundle ./internal/config/reload ./cmd/ringmod/internal/winsvc \
 	./node/store ./node/upstream ./gateway ./gateway/publish ./cmd/ringmod/internal/download ./cmd/ringmod/internal/modcache ./cmd/ringmod/internal/proxyclient
 # These tests are platform-independent, and their I/O takes minutes under Wine.
-WINDOWSSKIP = ^(TestUsageReportsIdleTimeOfTheLastEvictedVersion|TestStoreSurvivesBitFlipsInTheIndex)$$
+WINE_SLOW = ^(TestUsageReportsIdleTimeOfTheLastEvictedVersion|TestStoreSurvivesBitFlipsInTheIndex)$$
+# Wine reports volume 0 for an open file that has been renamed, so os.SameFile does not recognize it.
+WINE_WRONG = ^TestReadOfBytesCorruptedAfterOpenReturnsErrCorrupt$$/^opened_during_the_fill$$
 .PHONY: test-windows
 test-windows: ## run the Windows builds of platform-dependent tests under Wine
 	@.ci/need wine wine wine64
-	.ci/wine test -pgo=off -vet=off -short -timeout 20m -skip '$(WINDOWSSKIP)' $(WINDOWS)
+	.ci/wine test -pgo=off -vet=off -short -timeout 20m -skip '$(WINE_SLOW)|$(WINE_WRONG)' $(WINDOWS)
 
 .PHONY: e2e
 e2e: $(BIN)/govulncheck ## test the go command against the real upstream; fails under CI=true if it is unreachable

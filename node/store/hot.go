@@ -43,7 +43,7 @@ func newHotArea(d *Disk) *HotArea {
 	h := &HotArea{disk: d}
 	h.objects, _ = simplelru.NewLRU(maxHot, func(_ string, o *hotObject) {
 		h.bytes -= charge(o.record.Size)
-		sysfile.Remove(o.path) //nolint:errcheck // leftovers are deleted at startup
+		_ = d.discard(o.path) // leftovers are deleted at startup
 	})
 	return h
 }
