@@ -228,7 +228,9 @@ check: $(BIN)/buf ## check formatting, proto files and go.mod; compiles nothing
 	go mod tidy -diff
 	go -C test/browser mod tidy -diff
 
-LINT = $(LESS_GC) GOFLAGS="$$(go env GOFLAGS) -pgo=off" '$(CURDIR)/$(BIN)/golangci-lint' run
+# Each checkout needs its own cache. Cached findings keep the paths of the first one, which no exclusion matches.
+LINT_CACHE = "$${XDG_CACHE_HOME:-$$HOME/.cache}/golangci-lint-$$(pwd | cksum | cut -d ' ' -f 1)"
+LINT = $(LESS_GC) GOLANGCI_LINT_CACHE=$(LINT_CACHE) GOFLAGS="$$(go env GOFLAGS) -pgo=off" '$(CURDIR)/$(BIN)/golangci-lint' run
 .PHONY: lint
 lint: check $(BIN)/golangci-lint ## run check, then go vet, the style linters and the import rules
 	$(LINT)
