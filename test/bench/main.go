@@ -29,11 +29,15 @@
 //	neighbour  effect of readahead on another client          at most 1.05 of readahead off
 //	clients    50 clients with different go.mod files         no slower than readahead off
 //	regions    a cold download with a second region           see twoRegions in regions.go
+//	growth     cost of each operation at each of -sizes       CPU time relative to the first size
+//
+// The growth row loads a generated data set into one directory with the store's own code, and
+// compares the first size with a node that downloads it. -only selects operations.
 //
 // The fleet and overflow rows print their method. Like the zip row, they first apply load until the
 // zip memory stops growing. With -cgroup, the overflow row runs each server under a real memory limit.
 //
-// All but goproxy and overflow use a local upstream that delays each response and by default sends
+// All but goproxy, growth and overflow use a local upstream that delays each response and by default sends
 // it at 25 MB/s. It serves a copy of the responses of the proxy in `go env GOPROXY`, stored on
 // demand in the -mirror directory, so the first run takes longer.
 //
@@ -68,6 +72,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -100,6 +105,7 @@ type options struct {
 	only      *regexp.Regexp
 	results   string
 	render    bool
+	sizes     []int
 }
 
 // bench holds the state that all rows (groups of measurements) share.
@@ -164,9 +170,21 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	fs.StringVar(&o.profile, "profile", "", "file for a CPU profile of the rows cluster, fleet and projects, for cmd/ringmod/default.pgo; it slows ringmod down")
 	fs.StringVar(&o.mirror, "mirror", defaultMirror(), "folder that keeps real modules for the rows that are about them")
 	o.only = regexp.MustCompile("")
-	fs.Func("only", "run only the scenarios of the projects and regions rows whose names match this `regexp`", func(s string) (err error) {
+	fs.Func("only", "run only the scenarios of the projects, regions and growth rows whose names match this `regexp`", func(s string) (err error) {
 		o.only, err = regexp.Compile(s)
 		return err
+	})
+	o.sizes = []int{10_000, 100_000, 1_000_000}
+	fs.Func("sizes", "ascending `numbers` of versions in the growth row (default 10000,100000,1000000)", func(s string) error {
+		o.sizes = nil
+		for text := range strings.SplitSeq(s, ",") {
+			n, err := strconv.Atoi(text)
+			if err != nil || n <= 0 || n%blockVersions != 0 || len(o.sizes) > 0 && n <= slices.Max(o.sizes) {
+				return fmt.Errorf("want ascending multiples of %d", blockVersions)
+			}
+			o.sizes = append(o.sizes, n)
+		}
+		return nil
 	})
 	fs.StringVar(&o.results, "results", "", "JSON `file` that the projects and regions rows read earlier results from and add their results to")
 	fs.BoolVar(&o.render, "render", false, "measure nothing; update the chart NAME.svg and the tables in NAME.md from -results NAME.json")
@@ -280,6 +298,7 @@ func rows() []row {
 		{name: "neighbour", run: neighbourRow, extra: true},
 		{name: "clients", run: clientsRow, extra: true},
 		{name: "regions", run: regionsRow, extra: true},
+		{name: "growth", run: growthRow, extra: true},
 	}
 }
 

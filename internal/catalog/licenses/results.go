@@ -80,8 +80,8 @@ func (r *results) put(sum [32]byte, name string, found *ringmodv1.Licenses) {
 	r.recent.Add(sum, recentResult{found, time.Now()})
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if row, err := encodeRow(name, found); err == nil && license.IsFinal(found.GetStatus()) && len(r.unsaved) < maxRecent {
-		r.unsaved[sum] = table.Put(resultsTable, string(sum[:]), row)
+	if change, err := Record(sum, name, found); err == nil && license.IsFinal(found.GetStatus()) && len(r.unsaved) < maxRecent {
+		r.unsaved[sum] = change
 	}
 }
 
@@ -113,6 +113,12 @@ func (r *results) sweep(from string, keep func(name, sum string) bool) (string, 
 		err = r.db.Apply(changes...)
 	}
 	return next, err
+}
+
+// Record returns the change that stores the final result for the zip with a hash and a name.
+func Record(sum [32]byte, name string, found *ringmodv1.Licenses) (table.Change, error) {
+	row, err := encodeRow(name, found)
+	return table.Put(resultsTable, string(sum[:]), row), err
 }
 
 func encodeRow(name string, found *ringmodv1.Licenses) ([]byte, error) {
