@@ -58,7 +58,7 @@ func (d *Disk) Unarchived(from string, limit int) (entries []Entry, next string,
 	}
 	entries, next, err = readPage(d.index, bucketObjects, "", from, limit, func(s *snapshot, name string, payload []byte) (Entry, error) {
 		e, err := decodeEntry(name, payload)
-		if s.all(bucketArchived); err == nil && (s.isArchived(d.archive, &e) || versionOf(name) == name) {
+		if err == nil && (s.isArchived(d.archive, &e) || versionOf(name) == name) {
 			err = errArchived
 		}
 		return e, err

@@ -30,7 +30,8 @@ type Backlog struct {
 }
 
 // Unchecked returns the objects that were last checked (or stored, if never checked) before the
-// given time. It lists up to limit of them, oldest first, and scans the whole index.
+// given time. It lists up to limit of them, oldest first. It scans the whole index, and reports
+// its progress as WithProgress describes.
 func (d *Disk) Unchecked(ctx context.Context, before time.Time, limit int) (Backlog, error) {
 	return d.backlog(ctx, bucketChecks, before, limit, func(string) bool { return true })
 }
@@ -44,7 +45,6 @@ func (d *Disk) backlog(ctx context.Context, bucket string, before time.Time, lim
 	}
 	read := func(s *snapshot, name string, payload []byte) (Stale, error) {
 		e, err := decodeEntry(name, payload)
-		s.all(bucket)
 		at := codec.Decoder{Rest: s.get(bucket, name)}
 		if t := time.Unix(at.Varint(), 0); !at.Bad && t.After(e.Stored) {
 			return Stale{e, t}, err
@@ -61,9 +61,10 @@ func (d *Disk) backlog(ctx context.Context, bucket string, before time.Time, lim
 				b.Oldest = append(b.Oldest, s)
 			}
 		}
-		if len(b.Oldest) > limit+scanPage {
+		if len(b.Oldest) > limit+max(scanPage, limit/2) {
 			trim()
 		}
+		Progress(ctx)()
 	}
 	trim()
 	return b, nil

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"reflect"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -102,8 +103,13 @@ func FuzzBranchPage(f *testing.F) {
 	}
 	f.Add(pages, []byte("key"))
 	f.Fuzz(func(t *testing.T, pages, key []byte) {
-		tr := &tree{file: bytes.NewReader(pages), pageSize: 256, root: 1}
-		_ = guard(func() error { tr.checkPath(key); return nil })
-		_ = guard(func() error { tr.check(nil, nil); return nil })
+		tr := &tree{file: bytes.NewReader(pages), reads: new(atomic.Int64), pageSize: 256, root: 1}
+		_ = guard(func() error {
+			path, _ := tr.search(nil, key)
+			for len(path) > 0 {
+				path, _ = tr.nextLeaf(path)
+			}
+			return nil
+		})
 	})
 }

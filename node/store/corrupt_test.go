@@ -332,9 +332,9 @@ func TestIndexWithAPageCycleIsRebuilt(t *testing.T) {
 func objectsRoot(t *testing.T, d *Disk) (root uint64, pageSize int) {
 	t.Helper()
 	err := d.index.view(func(s *snapshot) error {
-		_, tree := s.file.tree(s.tx, bucketObjects)
+		tree := s.open(bucketObjects).tree
 		root, pageSize = tree.root, tree.pageSize
-		if tree.branch(root) == nil {
+		if !tree.page(root).isBranch() {
 			t.Fatal("the root is not a branch page; store more objects")
 		}
 		return nil
@@ -352,7 +352,7 @@ func pointToSelf(t *testing.T, path string, page uint64, pageSize int) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	p := make(branchPage, pageSize)
+	p := make(treePage, pageSize)
 	at := int64(page) * int64(pageSize)
 	if _, err := f.ReadAt(p, at); err != nil {
 		t.Fatal(err)

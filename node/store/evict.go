@@ -338,12 +338,7 @@ func (d *Disk) Room(ctx context.Context) (bytes, perObject int64, err error) {
 // readVersion decodes an index entry as a version with a single object.
 func (d *Disk) readVersion(s *snapshot, name string, payload []byte) (*version, error) {
 	e, err := decodeEntry(name, payload)
-	unarchived := false
-	if d.archive != nil {
-		s.all(bucketArchived)
-		unarchived = versionOf(name) != name && !s.isArchived(d.archive, &e)
-	}
-	s.all(bucketUses)
+	unarchived := d.archive != nil && versionOf(name) != name && !s.isArchived(d.archive, &e)
 	version := &version{name: versionOf(name), objects: []Entry{e}, bytes: charge(e.Size), unarchived: unarchived}
 	u := s.savedUses(version.name).merge(usedAt(e.Stored))
 	version.score, version.used = u.score, u.last

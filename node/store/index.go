@@ -8,7 +8,6 @@ import (
 	"slices"
 	"sync"
 
-	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
@@ -266,38 +265,4 @@ func (ix *index) gather(batch *indexBatch) {
 func isBroken(err error) bool {
 	_, ok := errors.AsType[*brokenError](err)
 	return ok
-}
-
-// snapshot is a read transaction.
-type snapshot struct {
-	file      *indexFile
-	tx        *bolt.Tx
-	validated map[string]*bolt.Bucket // buckets whose branch pages have all been checked
-}
-
-// has reports whether a bucket exists. It is false only for a table that has never been written.
-func (s *snapshot) has(bucket string) bool { return !isNewTable(s.tx, bucket) }
-
-// get returns a payload, valid only during the transaction, or nil if it is missing or corrupt.
-func (s *snapshot) get(bucket, name string) []byte {
-	b := s.validated[bucket]
-	if b == nil {
-		b = s.file.bucket(s.tx, bucket, name)
-	}
-	payload, _ := unseal(bucket, name, b.Get([]byte(name))) // nil if corrupt
-	return payload
-}
-
-// all returns a bucket that is safe to iterate over. The first call checks all of the bucket's
-// branch pages, after which s.get skips its per-key check.
-func (s *snapshot) all(bucket string) *bolt.Bucket {
-	b := s.validated[bucket]
-	if b == nil {
-		b = s.file.span(s.tx, bucket, nil, nil)
-		if s.validated == nil {
-			s.validated = make(map[string]*bolt.Bucket)
-		}
-		s.validated[bucket] = b
-	}
-	return b
 }

@@ -21,6 +21,7 @@ type indexFile struct {
 	total      atomic.Pointer[total] // number and size of the objects in bucketObjects
 	partitions partitionSums
 	size       atomic.Int64 // allocated size of the file in bytes
+	pagesRead  atomic.Int64 // by validation; tests use it as the cost of an operation
 }
 
 // lockTimeout is how long to wait for another process to release the index.
@@ -64,18 +65,14 @@ func indexError(err error) error {
 	return &brokenError{err}
 }
 
-// prepare checks the branch pages of ownBuckets, creates missing buckets and loads the totals.
+// prepare creates missing buckets and loads the totals.
 func (f *indexFile) prepare() error {
 	complete := true
 	err := f.bolt.View(func(tx *bolt.Tx) error {
 		for _, name := range ownBuckets {
-			if tx.Bucket([]byte(name)) == nil {
-				complete = false
-			} else {
-				f.span(tx, name, nil, nil)
-			}
+			complete = complete && tx.Bucket([]byte(name)) != nil
 		}
-		complete = complete && f.loadTotal(tx)
+		complete = complete && f.loadTotal(f.snapshot(tx))
 		return nil
 	})
 	if err != nil || complete {
@@ -87,8 +84,9 @@ func (f *indexFile) prepare() error {
 				return err
 			}
 		}
-		f.loadTotal(tx)
-		return f.saveTotal(tx, *f.total.Load())
+		s := f.snapshot(tx)
+		f.loadTotal(s)
+		return s.saveTotal(*f.total.Load())
 	})
 }
 
@@ -100,29 +98,7 @@ func (f *indexFile) updateSize() {
 }
 
 func (f *indexFile) view(fn func(*snapshot) error) error {
-	return f.bolt.View(func(tx *bolt.Tx) error { return fn(&snapshot{file: f, tx: tx}) })
-}
-
-// bucket returns the given bucket. It panics if a corrupt tree would make a lookup of name hang.
-func (f *indexFile) bucket(tx *bolt.Tx, bucket, name string) *bolt.Bucket {
-	b, tree := f.tree(tx, bucket)
-	tree.checkPath([]byte(name))
-	return b
-}
-
-// span returns a bucket that is safe to iterate between two keys. A nil key means no bound.
-func (f *indexFile) span(tx *bolt.Tx, bucket string, from, to []byte) *bolt.Bucket {
-	b, tree := f.tree(tx, bucket)
-	tree.check(from, to)
-	return b
-}
-
-func (f *indexFile) tree(tx *bolt.Tx, bucket string) (*bolt.Bucket, *tree) {
-	b := tx.Bucket([]byte(bucket))
-	if b == nil {
-		panic(errTree)
-	}
-	return b, &tree{file: f.file, pageSize: f.bolt.Info().PageSize, root: uint64(b.Root())}
+	return f.bolt.View(func(tx *bolt.Tx) error { return fn(f.snapshot(tx)) })
 }
 
 // apply performs all writes in one transaction and then reads them back, because a write to a tree
@@ -139,16 +115,16 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 		if err := createTables(tx, batch); err != nil {
 			return err
 		}
-		f.checkSearches(tx, batch)
+		s := f.snapshot(tx)
 		for _, w := range batch {
-			b, value := tx.Bucket([]byte(w.bucket)), w.value
+			b, value := s.bucket(w.bucket, w.name), w.value
 			if w.bucket == bucketObjects {
 				old := b.Get([]byte(w.name))
 				if w.keyOnly {
 					value = old
 				}
 				total = total.replace(old, value)
-				delta, err := f.partitions.updateKey(f, tx, w.name, old, value)
+				delta, err := f.partitions.updateKey(s, w.name, old, value)
 				if err != nil {
 					return err
 				}
@@ -162,7 +138,7 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 				return err
 			}
 		}
-		return f.saveTotal(tx, total)
+		return s.saveTotal(total)
 	})
 	if err != nil {
 		return err
@@ -170,10 +146,9 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 	f.total.Store(&total)
 	f.partitions.apply(deltas)
 	f.updateSize()
-	return f.bolt.View(func(tx *bolt.Tx) error {
-		f.checkSearches(tx, batch)
+	return f.view(func(s *snapshot) error {
 		for _, w := range last {
-			if !bytes.Equal(tx.Bucket([]byte(w.bucket)).Get([]byte(w.name)), w.value) {
+			if !bytes.Equal(s.bucket(w.bucket, w.name).Get([]byte(w.name)), w.value) {
 				return &brokenError{errTree}
 			}
 		}
@@ -202,22 +177,4 @@ func putOrDelete(b *bolt.Bucket, key, value []byte) error {
 		return b.Delete(key)
 	}
 	return b.Put(key, value)
-}
-
-// fullCheckThreshold is the batch size at which checkSearches validates whole buckets, for speed.
-const fullCheckThreshold = 64
-
-// checkSearches panics unless it is safe to look up every name in batch.
-func (f *indexFile) checkSearches(tx *bolt.Tx, batch []*indexWrite) {
-	checked := map[string]bool{}
-	for _, w := range batch {
-		switch {
-		case checked[w.bucket]:
-		case len(batch) < fullCheckThreshold:
-			f.bucket(tx, w.bucket, w.name)
-		default:
-			f.span(tx, w.bucket, nil, nil)
-			checked[w.bucket] = true
-		}
-	}
 }

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	bolt "go.etcd.io/bbolt"
 )
 
 // Modules calls visit with the escaped path of each module that has objects, until visit returns
@@ -35,13 +33,13 @@ func (d *Disk) ModulesFrom(from string, limit int) (paths []string, err error) {
 	}
 	err = d.index.view(func(s *snapshot) error {
 		paths = nil
-		c := s.all(bucketObjects).Cursor()
-		for k, _ := c.Seek([]byte(from)); k != nil && len(paths) < limit; {
+		c := s.cursor(bucketObjects)
+		for k, _ := c.seek([]byte(from)); k != nil && len(paths) < limit; {
 			path, next := moduleOf(string(k))
 			if path != "" {
 				paths = append(paths, path)
 			}
-			k, _ = c.Seek([]byte(next))
+			k, _ = c.seek([]byte(next))
 		}
 		return nil
 	})
@@ -68,8 +66,7 @@ func (d *Disk) Versions(paths ...string) (all [][]Version, err error) {
 	}
 	err = d.index.view(func(s *snapshot) error {
 		all = make([][]Version, len(paths))
-		s.all(bucketUses)
-		c := s.all(bucketObjects).Cursor()
+		c := s.cursor(bucketObjects)
 		for i, path := range paths {
 			all[i] = d.versionsIn(s, c, path+"/@v/")
 		}
@@ -81,12 +78,12 @@ func (d *Disk) Versions(paths ...string) (all [][]Version, err error) {
 	return all, nil
 }
 
-func (d *Disk) versionsIn(s *snapshot, c *bolt.Cursor, dir string) (all []Version) {
+func (d *Disk) versionsIn(s *snapshot, c *cursor, dir string) (all []Version) {
 	prefix := []byte(dir)
 	// Remember each version's position, because its files are not always adjacent: v1.0.0-a.j.mod
 	// sorts between v1.0.0-a.info and v1.0.0-a.mod.
 	positions := map[string]int{}
-	for k, value := c.Seek(prefix); bytes.HasPrefix(k, prefix); k, value = c.Next() {
+	for k, value := c.seek(prefix); bytes.HasPrefix(k, prefix); k, value = c.next() {
 		name := string(k)
 		payload, _ := unseal(bucketObjects, name, value) // nil if corrupt
 		e, err := decodeEntry(name, payload)

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/cespare/xxhash/v2"
-	bolt "go.etcd.io/bbolt"
 
 	"github.com/ringmod/ringmod/internal/table/codec"
 )
@@ -96,7 +95,7 @@ type sumDelta struct {
 
 // updateKey writes or deletes an object's row in bucketKeys and returns the change to its Sum. old
 // and value are the sealed entries before and after the write, or nil if there is none.
-func (s *partitionSums) updateKey(f *indexFile, tx *bolt.Tx, name string, old, value []byte) (m sumDelta, err error) {
+func (s *partitionSums) updateKey(tx *snapshot, name string, old, value []byte) (m sumDelta, err error) {
 	if m = (sumDelta{name: name, partition: -1}); s.partition == nil {
 		return m, nil
 	}
@@ -113,7 +112,7 @@ func (s *partitionSums) updateKey(f *indexFile, tx *bolt.Tx, name string, old, v
 		key, m.add = keyAndSum(e, fixed)
 		sealed = seal(bucketKeys, string(at), key.encode())
 	}
-	return m, putOrDelete(f.bucket(tx, bucketKeys, string(at)), at, sealed)
+	return m, putOrDelete(tx.bucket(bucketKeys, string(at)), at, sealed)
 }
 
 // apply adds committed deltas to the sums, skipping names that the initial count has yet to reach.
@@ -217,14 +216,14 @@ func (f *indexFile) countPage() (missing []*indexWrite, err error) {
 		return nil, nil
 	}
 	err = f.view(func(view *snapshot) error {
-		keys, c := view.all(bucketKeys), view.all(bucketObjects).Cursor()
+		c := view.cursor(bucketObjects)
 		n := 0
-		for name, value := c.Seek(s.next); name != nil; name, value = c.Next() {
+		for name, value := c.seek(s.next); name != nil; name, value = c.next() {
 			if n++; n > scanPage {
 				s.next = bytes.Clone(name)
 				return nil
 			}
-			if at := s.count(string(name), value); at != nil && keys.Get(at) == nil {
+			if at := s.count(string(name), value); at != nil && view.bucket(bucketKeys, string(at)).Get(at) == nil {
 				missing = append(missing, &indexWrite{bucket: bucketObjects, name: string(name), keyOnly: true})
 			}
 		}
@@ -256,11 +255,11 @@ func (d *Disk) Keys(ctx context.Context, partition int, after Key, limit int) ([
 		return nil, err
 	}
 	var page []Key
-	from, end := keyAt(partition, after), keyAt(partition+1, Key{})
+	from := keyAt(partition, after)
 	err := d.index.view(func(s *snapshot) error {
 		page = nil
-		c := s.file.span(s.tx, bucketKeys, from, end).Cursor()
-		for at, value := c.Seek(from); at != nil && len(page) < limit && bytes.HasPrefix(at, from[:2]); at, value = c.Next() {
+		c := s.cursor(bucketKeys)
+		for at, value := c.seek(from); at != nil && len(page) < limit && bytes.HasPrefix(at, from[:2]); at, value = c.next() {
 			k, err := decodeKey(at, value)
 			if err != nil || bytes.Equal(at, from) || s.get(bucketObjects, k.Name) == nil { // older releases leave the key of a removed object behind
 				continue

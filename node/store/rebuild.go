@@ -124,17 +124,21 @@ func (d *Disk) dropOrphans(ctx context.Context) {
 func (d *Disk) recentEntries(ctx context.Context) (entries []Entry, err error) {
 	var last time.Time
 	tooOld := func(e Entry) bool { return last.Sub(e.Stored) > commitWindow }
+	kept := 0
 	err = d.Walk(ctx, "", func(e Entry) bool {
 		if e.Stored.After(last) {
 			last = e.Stored
-			entries = slices.DeleteFunc(entries, tooOld)
 		}
 		if !tooOld(e) {
 			entries = append(entries, e)
 		}
+		if len(entries) > 2*kept+scanPage { // after a sorted import, every entry is the newest so far
+			entries = slices.DeleteFunc(entries, tooOld)
+			kept = len(entries)
+		}
 		return true
 	})
-	return entries, err
+	return slices.DeleteFunc(entries, tooOld), err
 }
 
 func (d *Disk) dropMissing(ctx context.Context, name string) error {

@@ -46,9 +46,9 @@ func pageOf[T any](s *snapshot, bucket, prefix, from string, limit int, read row
 	if !s.has(bucket) {
 		return nil, ""
 	}
-	c := s.all(bucket).Cursor()
-	k, v := c.Seek([]byte(from))
-	for n := 0; k != nil && bytes.HasPrefix(k, []byte(prefix)); k, v = c.Next() {
+	c := s.cursor(bucket)
+	k, v := c.seek([]byte(from))
+	for n := 0; k != nil && bytes.HasPrefix(k, []byte(prefix)); k, v = c.next() {
 		name := string(k)
 		if n++; n > limit {
 			return page, name

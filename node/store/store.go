@@ -52,7 +52,8 @@ func Unused(ctx context.Context) context.Context { return context.WithValue(ctx,
 type progressKey struct{}
 
 // WithProgress returns a context in which Open calls notify repeatedly while it verifies an object
-// or waits for a commit, so that callers can distinguish a slow Open from a hung disk.
+// or waits for a commit, so that callers can distinguish a slow Open from a hung disk. Disk.Unchecked
+// and Disk.Unaudited do the same while they scan the index.
 func WithProgress(ctx context.Context, notify func()) context.Context {
 	return context.WithValue(ctx, progressKey{}, notify)
 }

@@ -28,9 +28,6 @@ func (t tables) Get(name string, keys ...string) (values [][]byte, err error) {
 		if !s.has(name) {
 			return nil
 		}
-		if len(keys) > fullCheckThreshold {
-			s.all(name)
-		}
 		for i, key := range keys {
 			values[i] = bytes.Clone(s.get(name, key))
 		}

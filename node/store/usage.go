@@ -4,8 +4,6 @@ import (
 	"encoding/binary"
 	"time"
 
-	bolt "go.etcd.io/bbolt"
-
 	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
@@ -116,14 +114,13 @@ type total struct{ objects, bytes int64 }
 const keyTotal = "tally" // key of the usage totals in bucketState
 
 // loadTotal sets f.total. If no valid total is saved, it counts the entries and returns false.
-func (f *indexFile) loadTotal(tx *bolt.Tx) (found bool) {
-	payload, _ := unseal(bucketState, keyTotal, tx.Bucket([]byte(bucketState)).Get([]byte(keyTotal))) // nil if missing or corrupt
-	d := codec.Decoder{Rest: payload}
+func (f *indexFile) loadTotal(s *snapshot) (found bool) {
+	d := codec.Decoder{Rest: s.get(bucketState, keyTotal)}
 	t := total{int64(d.Uvarint()), int64(d.Uvarint())}
 	if d.Bad {
 		t = total{}
-		c := tx.Bucket([]byte(bucketObjects)).Cursor()
-		for k, v := c.First(); k != nil; k, v = c.Next() {
+		c := s.cursor(bucketObjects)
+		for k, v := c.seek(nil); k != nil; k, v = c.next() {
 			t = t.replace(nil, v)
 		}
 	}
@@ -131,9 +128,9 @@ func (f *indexFile) loadTotal(tx *bolt.Tx) (found bool) {
 	return !d.Bad
 }
 
-func (f *indexFile) saveTotal(tx *bolt.Tx, t total) error {
+func (s *snapshot) saveTotal(t total) error {
 	payload := binary.AppendUvarint(binary.AppendUvarint(nil, uint64(t.objects)), uint64(t.bytes))
-	return f.bucket(tx, bucketState, keyTotal).Put([]byte(keyTotal), seal(bucketState, keyTotal, payload))
+	return s.bucket(bucketState, keyTotal).Put([]byte(keyTotal), seal(bucketState, keyTotal, payload))
 }
 
 // replace returns the total after one index value is replaced with another. Either may be nil.

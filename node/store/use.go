@@ -193,10 +193,9 @@ func (d *Disk) flushUses() error {
 func (d *Disk) mergeUses(unsaved map[string]useStats) (writes []*indexWrite, err error) {
 	err = d.index.view(func(s *snapshot) error {
 		writes = nil
-		s.all(bucketUses)
-		c := s.all(bucketObjects).Cursor()
+		c := s.cursor(bucketObjects)
 		for _, version := range slices.Sorted(maps.Keys(unsaved)) { // sorted for page locality
-			if k, _ := c.Seek([]byte(version)); k != nil && versionOf(string(k)) == version {
+			if k, _ := c.seek([]byte(version)); k != nil && versionOf(string(k)) == version {
 				value := seal(bucketUses, version, s.savedUses(version).merge(unsaved[version]).encode())
 				writes = append(writes, &indexWrite{bucket: bucketUses, name: version, value: value})
 			}

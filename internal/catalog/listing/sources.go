@@ -10,9 +10,9 @@ import (
 	"github.com/ringmod/ringmod/node/archiver"
 )
 
-// readAhead is the number of modules or rows read per transaction. Each transaction checks the
-// branch pages of its table, which costs more than reading these.
-const readAhead = 2048
+// readAhead is the number of modules or rows read per transaction. A query for distant modules
+// reads this many for each of them.
+const readAhead = 64
 
 // A source returns its first module directory that is at least from, or "" if it has none. The
 // value of from never decreases between calls.
