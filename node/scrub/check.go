@@ -23,8 +23,9 @@ const (
 	// startDelay is the minimum time from startup to the first background pass.
 	startDelay    = 5 * time.Minute
 	idleInterval  = time.Hour // between passes when few objects are due; each pass scans the index
-	batchSize     = 4096      // maximum objects selected per index scan
-	saveBatchSize = 256       // number of check times that are saved in one write
+	batchSize     = 4096      // objects selected per index scan, unless the backlog is large; see batchFor
+	maxScans      = 32
+	saveBatchSize = 256 // number of check times that are saved in one write
 
 	maxSuspects = 1 << 10 // capacity of the queue that Scrubber.Suspect fills
 
@@ -36,23 +37,30 @@ const (
 
 func (s *Scrubber) scrubLoop(ctx context.Context) {
 	pause := startDelay + rand.N(startDelay)
-	for work.Sleep(ctx, pause) == nil {
-		pause = idleInterval
-		if s.cfg.Disk.ReadOnly() == nil && s.checkDue(ctx) > batchSize/2 {
+	for limit := batchSize; work.Sleep(ctx, pause) == nil; {
+		if pause = idleInterval; s.cfg.Disk.ReadOnly() != nil {
+			continue
+		}
+		done, next := s.checkDue(ctx, limit)
+		if done > limit/2 {
 			pause = 0
 		}
+		limit = next
 	}
 }
 
-// checkDue checks up to batchSize objects that are due, and returns how many it could check.
-func (s *Scrubber) checkDue(ctx context.Context) (done int) {
+// batchFor returns a batch size with which a backlog takes at most maxScans scans of the index.
+func batchFor(b store.Backlog) int { return max(batchSize, int(b.Objects/maxScans)) }
+
+// checkDue checks up to limit objects that are due. It returns how many it could check, and the next limit.
+func (s *Scrubber) checkDue(ctx context.Context, limit int) (done, next int) {
 	now := time.Now()
-	b, err := s.cfg.Disk.Unchecked(ctx, now.Add(-minAge), batchSize)
+	b, err := s.cfg.Disk.Unchecked(ctx, now.Add(-minAge), limit)
 	if err != nil {
 		if ctx.Err() == nil {
 			s.log.WarnContext(ctx, "scrub cannot read the index", "err", err)
 		}
-		return 0
+		return 0, limit
 	}
 	s.metrics.oldest.Store(0)
 	if len(b.Oldest) > 0 {
@@ -71,7 +79,7 @@ func (s *Scrubber) checkDue(ctx context.Context) (done int) {
 			done++
 		}
 	}
-	return done
+	return done, batchFor(b)
 }
 
 func isDue(o store.Stale, now time.Time) bool {

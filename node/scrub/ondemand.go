@@ -87,11 +87,12 @@ type finding struct {
 }
 
 func (n *onDemandScrub) run(ctx context.Context, before time.Time) error {
-	for ctx.Err() == nil {
-		b, err := n.cfg.Disk.Unchecked(ctx, before, batchSize)
+	for limit := batchSize; ctx.Err() == nil; {
+		b, err := n.cfg.Disk.Unchecked(store.WithProgress(ctx, n.maybeReport), before, limit)
 		if err != nil {
 			return err
 		}
+		limit = max(limit, batchFor(b))
 		n.progress.TotalObjects, n.progress.TotalBytes = n.progress.Objects+b.Objects, n.progress.Bytes+b.Bytes
 		done := n.checkAll(ctx, b.Oldest)
 		remaining, readOnly := b.Objects-done, n.cfg.Disk.ReadOnly()
