@@ -74,8 +74,12 @@ func (t timeline) thin(limit int) timeline {
 type set struct {
 	trees     map[string]timeline // by verifier key
 	sightings map[module.Version][]sighting
-	count     int      // of sightings
-	sums      []uint64 // cached result of digests
+	count     int        // of sightings
+	oldest    []sighting // a prefix of the sightings in the order of their age; see trim
+
+	// The digest of a bucket is the sum of the hashes of its statements.
+	sightingSums [buckets]uint64
+	treeSums     []uint64 // nil after a change of the trees
 }
 
 func newSet() *set {
@@ -96,7 +100,7 @@ func (s *set) merge(e evidence) (added evidence) {
 			continue
 		}
 		merged := old.with(points).thin(maxPoints)
-		s.trees[key] = merged
+		s.trees[key], s.treeSums = merged, nil
 		for _, p := range timeline(nil).with(points) {
 			if merged.implies(p) {
 				added.trees = append(added.trees, observation{p, key})
@@ -107,36 +111,55 @@ func (s *set) merge(e evidence) (added evidence) {
 		known := s.sightings[each.Version]
 		switch i := slices.IndexFunc(known, func(k sighting) bool { return k.h1 == each.h1 }); {
 		case i < 0:
-			s.sightings[each.Version] = append(known, each)
-			s.count++
 		case each.time < known[i].time:
-			known[i] = each
+			s.remove(known[i])
 		default:
 			continue
 		}
+		s.insert(each)
 		added.sightings = append(added.sightings, each)
-	}
-	if added.len() > 0 {
-		s.sums = nil
 	}
 	s.trim(maxSightings)
 	return added
 }
 
-// trim drops the oldest sightings beyond limit.
+func (s *set) insert(each sighting) {
+	s.sightings[each.Version] = append(s.sightings[each.Version], each)
+	s.count++
+	h := xxhash.Sum64(each.appendText(nil))
+	s.sightingSums[h%buckets] += h
+	if i, _ := slices.BinarySearchFunc(s.oldest, each, sighting.compare); i < len(s.oldest) {
+		s.oldest = slices.Insert(s.oldest[:len(s.oldest)-1], i, each)
+	}
+}
+
+func (s *set) remove(each sighting) {
+	s.sightings[each.Version] = slices.DeleteFunc(s.sightings[each.Version], func(k sighting) bool { return k == each })
+	if len(s.sightings[each.Version]) == 0 {
+		delete(s.sightings, each.Version)
+	}
+	s.count--
+	h := xxhash.Sum64(each.appendText(nil))
+	s.sightingSums[h%buckets] -= h
+	switch i, ok := slices.BinarySearchFunc(s.oldest, each, sighting.compare); {
+	case ok && i == 0:
+		s.oldest = s.oldest[1:]
+	case ok:
+		s.oldest = slices.Delete(s.oldest, i, i+1)
+	}
+}
+
+// trim drops the oldest sightings beyond limit. When it has to sort them, it remembers the next
+// sixteenth, so that the cost per dropped sighting does not grow with the limit.
 func (s *set) trim(limit int) {
-	if s.count <= limit {
-		return
-	}
-	all := slices.Concat(slices.Collect(maps.Values(s.sightings))...)
-	slices.SortFunc(all, sighting.compare)
-	for _, old := range all[:s.count-limit] {
-		s.sightings[old.Version] = slices.DeleteFunc(s.sightings[old.Version], func(k sighting) bool { return k == old })
-		if len(s.sightings[old.Version]) == 0 {
-			delete(s.sightings, old.Version)
+	for s.count > limit {
+		if len(s.oldest) == 0 {
+			all := slices.Concat(slices.Collect(maps.Values(s.sightings))...)
+			slices.SortFunc(all, sighting.compare)
+			s.oldest = slices.Clone(all[:s.count-limit+limit/16])
 		}
+		s.remove(s.oldest[0])
 	}
-	s.count, s.sums = limit, nil
 }
 
 // firstSeen returns when c was first seen. Without a hash, it returns that time for the content
@@ -176,30 +199,28 @@ func (s *set) all() evidence {
 	return e
 }
 
-// hashed calls a function with each statement and its hash, which also selects its bucket.
-func (s *set) hashed(tree func(uint64, observation), zip func(uint64, sighting)) {
+// hashTrees visits each observation with its hash, which also selects its bucket.
+func (s *set) hashTrees(visit func(uint64, observation)) {
 	var line []byte
 	for key, t := range s.trees {
 		for _, p := range t {
 			line = observation{p, key}.appendText(line[:0])
-			tree(xxhash.Sum64(line), observation{p, key})
-		}
-	}
-	for _, known := range s.sightings {
-		for _, each := range known {
-			line = each.appendText(line[:0])
-			zip(xxhash.Sum64(line), each)
+			visit(xxhash.Sum64(line), observation{p, key})
 		}
 	}
 }
 
-// digests returns the digest of each bucket. The caller must not modify them.
+// digests returns the digest of each bucket.
 func (s *set) digests() []uint64 {
-	if s.sums == nil {
-		s.sums = make([]uint64, buckets)
-		s.hashed(func(h uint64, _ observation) { s.sums[h%buckets] += h }, func(h uint64, _ sighting) { s.sums[h%buckets] += h })
+	if s.treeSums == nil {
+		s.treeSums = make([]uint64, buckets)
+		s.hashTrees(func(h uint64, _ observation) { s.treeSums[h%buckets] += h })
 	}
-	return s.sums
+	sums := slices.Clone(s.treeSums)
+	for i, sum := range s.sightingSums {
+		sums[i] += sum
+	}
+	return sums
 }
 
 // differing returns about limit statements from the buckets whose digests differ from theirs,
@@ -216,14 +237,18 @@ func (s *set) differing(theirs []uint64, first, limit int) (e evidence, next int
 			room--
 		}
 	}
-	s.hashed(func(h uint64, o observation) {
+	s.hashTrees(func(h uint64, o observation) {
 		if wanted[h%buckets] {
 			e.trees = append(e.trees, o)
 		}
-	}, func(h uint64, each sighting) {
-		if wanted[h%buckets] {
-			e.sightings = append(e.sightings, each)
-		}
 	})
+	var line []byte
+	for _, known := range s.sightings {
+		for _, each := range known {
+			if line = each.appendText(line[:0]); wanted[xxhash.Sum64(line)%buckets] {
+				e.sightings = append(e.sightings, each)
+			}
+		}
+	}
 	return e, next % buckets
 }

@@ -48,6 +48,36 @@ func TestTrimKeepsTheNewestSightings(t *testing.T) {
 	}
 }
 
+func TestSetAtItsLimitEqualsOneTrimmedOnceAndRarelySorts(t *testing.T) {
+	t.Parallel()
+	const limit, merges = 320, 3000
+	random := rand.New(rand.NewPCG(1, 2))
+	versions := versionsOf(privatePath, manyVersions(merges))
+	s, sorts := newSet(), 0
+	for i := range merges {
+		before := s.all().sightings
+		each := sighting{content{versions[max(0, i-random.IntN(limit))], h1Of("")}, instant(1 + limit + i - random.IntN(2*limit)/2)}
+		if s.merge(evidence{sightings: []sighting{each}}); s.count > limit && len(s.oldest) == 0 {
+			sorts++
+		}
+		s.trim(limit)
+		if i%10 != 0 {
+			continue
+		}
+		want := newSet()
+		want.merge(evidence{sightings: append(before, each)})
+		all := slices.SortedFunc(slices.Values(want.all().sightings), sighting.compare)
+		want = newSet()
+		want.merge(evidence{sightings: all[max(0, len(all)-limit):]})
+		if s.count != want.count || !slices.Equal(s.digests(), want.digests()) {
+			t.Fatalf("after %d merges, the set does not have the newest %d sightings", i+1, want.count)
+		}
+	}
+	if sorts == 0 || sorts > merges/(limit/16) {
+		t.Errorf("%d sorts for %d merges", sorts, merges)
+	}
+}
+
 func FuzzDecode(f *testing.F) {
 	f.Add(encode(evidence{
 		trees:     []observation{{point{1, 2}, testKey}},
