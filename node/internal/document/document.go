@@ -13,6 +13,8 @@ import (
 	"sync"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
@@ -62,6 +64,8 @@ type Documents struct {
 	replaceLock work.KeyLock // per document; held while replacing it
 	listLock    work.KeyLock // per module; held while adding a version to its list
 
+	importRefreshes *lru.Cache[string, time.Time] // by module: when Name last requested its list
+
 	mu           sync.Mutex
 	refreshes    map[key]*flight
 	backoffUntil map[string]time.Time // earliest retry for documents whose last refresh failed
@@ -70,8 +74,10 @@ type Documents struct {
 
 // New returns a Documents for cfg.
 func New(cfg Config) *Documents {
+	importRefreshes, _ := lru.New[string, time.Time](maxImportRefreshes)
 	return &Documents{
-		Config: cfg, refreshes: map[key]*flight{}, backoffUntil: map[string]time.Time{}, renewed: map[string]uint64{},
+		Config: cfg, importRefreshes: importRefreshes,
+		refreshes: map[key]*flight{}, backoffUntil: map[string]time.Time{}, renewed: map[string]uint64{},
 	}
 }
 

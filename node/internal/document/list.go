@@ -19,6 +19,7 @@ import (
 const (
 	maxVanished         = 256 // limits the zip lookups for versions that disappeared from upstream's list; further versions stay listed without a lookup
 	vanishedConcurrency = 8
+	maxImportRefreshes  = 1024 // modules; an import works on only a few at a time
 )
 
 func versionsOf(list []byte) []string { return slices.Collect(target.Versions(list)) }
@@ -75,10 +76,13 @@ func (d *Documents) Name(ctx context.Context, m module.Version) {
 	}
 	release, _ := d.listLock.Lock(context.WithoutCancel(ctx), m.Path)
 	defer release()
-	if !d.Routes.Upstream.Offline() {
-		_, _ = d.getFiltered(ctx, cache.Request{Target: t, Mode: cache.AllowFill}) // stores upstream's list, if it has one
-	}
 	old := d.stored(ctx, t)
+	// If upstream lacks the module, the request examines all of its files, so do not repeat it for each version.
+	if last, _ := d.importRefreshes.Get(m.Path); !d.Routes.Upstream.Offline() && (old.Fetched.IsZero() || time.Since(last) >= FreshFor) {
+		_, _ = d.getFiltered(ctx, cache.Request{Target: t, Mode: cache.AllowFill}) // stores upstream's list, if it has one
+		old = d.stored(ctx, t)
+		d.importRefreshes.Add(m.Path, time.Now())
+	}
 	added := additions(old.Body, imported)
 	if len(added) == 0 {
 		return

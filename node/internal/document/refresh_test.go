@@ -197,3 +197,34 @@ func TestVersionsImportedDuringAnOutageAreListedAfterUpstreamRecovers(t *testing
 		}
 	})
 }
+
+// walkCounter counts the walks of a store.
+type walkCounter struct {
+	store.Store
+
+	walks atomic.Int64
+}
+
+func (w *walkCounter) Walk(ctx context.Context, prefix string, visit func(store.Entry) bool) error {
+	w.walks.Add(1)
+	return w.Store.Walk(ctx, prefix, visit)
+}
+
+func TestImportDoesNotListAModulesFilesForEachVersion(t *testing.T) {
+	t.Parallel()
+	for _, up := range []route.Upstream{emptyUpstream{}, unreachableUpstream{}} {
+		synctest.Test(t, func(t *testing.T) {
+			const versions = 50
+			d := newDocuments(up, nil)
+			files := &walkCounter{Store: d.Files.Store}
+			d.Files.Store = files
+			for i := range versions {
+				d.Name(t.Context(), module.Version{Path: "example.com/m", Version: fmt.Sprintf("v1.%d.0", i)})
+			}
+			listed := versionsOf(d.storedList(t.Context(), "example.com/m").Body)
+			if walks := files.walks.Load(); walks > 3 || len(listed) != versions {
+				t.Errorf("%T: %d walks, and %d of %d versions are listed", up, walks, len(listed), versions)
+			}
+		})
+	}
+}
