@@ -2,6 +2,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -15,12 +16,13 @@ import (
 
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
 
 const (
-	// NodeTimeout limits each call to a node.
+	// NodeTimeout limits each call to a node or, for AllWhileProgressing, the time without progress.
 	NodeTimeout = 2 * time.Second
 	// skipFor is how long a node is not called after a timeout, so that it delays only one page.
 	skipFor = 15 * time.Second
@@ -55,6 +57,49 @@ func WithQuery(ctx context.Context) context.Context {
 func All[T any](ctx context.Context, c *Cluster, local func(context.Context) (T, error),
 	remote func(context.Context, grpc.ClientConnInterface) (T, error),
 ) (results []fanout.Result[T], gaps []*ringmodv1.Gap) {
+	return callAll(ctx, c, NodeTimeout, local, remote)
+}
+
+// AllWhileProgressing is like All for calls that may take long. They must call progress as they
+// advance, and fail only if they do not for NodeTimeout.
+func AllWhileProgressing[T any](ctx context.Context, c *Cluster, local func(ctx context.Context, progress func()) (T, error),
+	remote func(ctx context.Context, conn grpc.ClientConnInterface, progress func()) (T, error),
+) (results []fanout.Result[T], gaps []*ringmodv1.Gap) {
+	return callAll(ctx, c, 0,
+		func(ctx context.Context) (T, error) { return whileProgressing(ctx, c.Logger, local) },
+		func(ctx context.Context, conn grpc.ClientConnInterface) (T, error) {
+			return whileProgressing(ctx, c.Logger, func(ctx context.Context, progress func()) (T, error) { return remote(ctx, conn, progress) })
+		})
+}
+
+// whileProgressing returns the result of call, unless it stalls. A call that then ignores its
+// context, such as on a hung disk, is left running.
+func whileProgressing[T any](ctx context.Context, log *slog.Logger, call func(context.Context, func()) (T, error)) (T, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	progress, done := work.NewSignal(), make(chan fanout.Result[T], 1)
+	go func() {
+		var r fanout.Result[T]
+		defer func() { done <- r }()
+		defer work.Recover(ctx, cmp.Or(log, slog.New(slog.DiscardHandler)), "calling a node", &r.Err)
+		r.Value, r.Err = call(ctx, progress.Notify)
+	}()
+	for {
+		select {
+		case r := <-done:
+			return r.Value, r.Err
+		case <-progress:
+		case <-time.After(NodeTimeout):
+			return *new(T), work.ErrTimeout
+		case <-ctx.Done():
+			return *new(T), ctx.Err()
+		}
+	}
+}
+
+func callAll[T any](ctx context.Context, c *Cluster, timeout time.Duration, local func(context.Context) (T, error),
+	remote func(context.Context, grpc.ClientConnInterface) (T, error),
+) (results []fanout.Result[T], gaps []*ringmodv1.Gap) {
 	timedOut, ok := ctx.Value(queryKey{}).(*sync.Map) // a set of node IDs
 	if !ok {
 		timedOut = new(sync.Map)
@@ -73,7 +118,7 @@ func All[T any](ctx context.Context, c *Cluster, local func(context.Context) (T,
 	})
 	start := time.Now()
 	for r := range fanout.Stream(ctx, ids, fanout.Call[T]{
-		Conns: c.Conns, Self: c.Self, Local: local, Timeout: NodeTimeout, Logger: c.Logger,
+		Conns: c.Conns, Self: c.Self, Local: local, Timeout: timeout, Logger: c.Logger,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (T, error) {
 			return remote(ctx, conn)
 		},

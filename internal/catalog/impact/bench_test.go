@@ -91,7 +91,7 @@ func BenchmarkQueries(b *testing.B) {
 			n.cfg.Inventory, n.cfg.Objects, n.files.objects = &f, &f, &f
 		}
 		first := c.nodes["n1"]
-		if _, err := first.scan(b.Context(), &ringmodv1.ScanRequirementsRequest{AllVersions: true}); err != nil { // fills the cache
+		if _, err := first.scan(b.Context(), &ringmodv1.ScanRequirementsRequest{AllVersions: true}, func() {}); err != nil { // fills the cache
 			b.Fatal(err)
 		}
 		for _, n := range c.nodes {

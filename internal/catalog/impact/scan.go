@@ -6,22 +6,34 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-const batchSize = 500 // entries per message
+const (
+	batchSize = 500 // entries per message
+	// heartbeatInterval is how often a node that is scanning sends an empty batch.
+	heartbeatInterval = catalog.NodeTimeout / 5
+)
 
 // ScanRequirements implements [ringmodv1.ImpactServiceServer].
 func (s *Service) ScanRequirements(req *ringmodv1.ScanRequirementsRequest, stream grpc.ServerStreamingServer[ringmodv1.ScanRequirementsResponse]) error {
-	all, err := s.scan(stream.Context(), req)
+	sent := time.Now()
+	all, err := s.scan(stream.Context(), req, func() {
+		if time.Since(sent) >= heartbeatInterval {
+			_ = stream.Send(&ringmodv1.ScanRequirementsResponse{}) // a failure ends the context
+			sent = time.Now()
+		}
+	})
 	if err != nil {
 		return status.Error(codes.Unavailable, err.Error())
 	}
@@ -39,8 +51,8 @@ func (s *Service) ScanRequirements(req *ringmodv1.ScanRequirementsRequest, strea
 }
 
 // scan returns the requirements in this node's go.mod files. It includes requirements of purged
-// versions, because their dependents are the modules that a purge breaks.
-func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsRequest) (*ringmodv1.ScanRequirementsResponse, error) {
+// versions, because their dependents are the modules that a purge breaks. It calls progress for each module and file.
+func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, progress func()) (*ringmodv1.ScanRequirementsResponse, error) {
 	v := viewer.FromProto(req.GetViewer())
 	wanted := make(map[module.Version]bool)
 	for _, m := range req.GetModules() {
@@ -55,7 +67,7 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 	resp := &ringmodv1.ScanRequirementsResponse{}
 	from, remaining := fromProto(req.GetFrom()), int(req.GetLimit())
 	matches := make(map[*directive]bool) // go.mod files share most directives
-	err := s.eachPrivate(ctx, v, func(path string, files []modFile) (bool, error) {
+	err := s.eachPrivate(ctx, v, progress, func(path string, files []modFile) (bool, error) {
 		if req.GetAllVersions() {
 			if comparePaths(path, from.Path) < 0 {
 				return true, nil
@@ -67,6 +79,7 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 			resp.Newest = append(resp.Newest, &ringmodv1.ModuleVersion{Path: path, Version: files[0].version})
 		}
 		for _, f := range files {
+			progress()
 			directives, err := s.files.directives(ctx, f, mention)
 			if errors.Is(err, fs.ErrNotExist) { // evicted during the scan
 				continue
@@ -102,7 +115,7 @@ func (s *Service) fillCache(ctx context.Context) {
 	if !s.files.skipped.Swap(false) || s.files.nearlyFull() {
 		return
 	}
-	if _, err := s.scan(ctx, &ringmodv1.ScanRequirementsRequest{AllVersions: true}); err != nil {
+	if _, err := s.scan(ctx, &ringmodv1.ScanRequirementsRequest{AllVersions: true}, func() {}); err != nil {
 		s.cfg.Logger.DebugContext(ctx, "failed to cache go.mod files", "err", err)
 	}
 }
@@ -119,7 +132,7 @@ func newestOf(files []modFile) modFile {
 
 // eachPrivate visits the go.mod files of each private module that the viewer can read, in the order
 // of comparePaths, until visit returns false or an error. visit may modify files but not retain it.
-func (s *Service) eachPrivate(ctx context.Context, v viewer.Viewer, visit func(path string, files []modFile) (bool, error)) error {
+func (s *Service) eachPrivate(ctx context.Context, v viewer.Viewer, progress func(), visit func(path string, files []modFile) (bool, error)) error {
 	var (
 		escaped, path     string
 		readable, private bool
@@ -146,6 +159,7 @@ func (s *Service) eachPrivate(ctx context.Context, v viewer.Viewer, visit func(p
 			return true
 		}
 		if prefix != escaped {
+			progress()
 			if flush(); !more {
 				return false
 			}

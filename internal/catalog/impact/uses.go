@@ -108,10 +108,10 @@ func readerPosition(r *ringmodv1.VersionReader) position {
 // that failed to coverage.
 func (s *Service) requirements(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, covered *ringmodv1.Coverage) ([]*ringmodv1.Requirement, error) {
 	type part = *ringmodv1.ScanRequirementsResponse
-	results, gaps := catalog.All(ctx, s.cluster,
-		func(ctx context.Context) (part, error) { return s.scan(ctx, req) },
-		func(ctx context.Context, conn grpc.ClientConnInterface) (part, error) {
-			return scanRemote(ctx, conn, req)
+	results, gaps := catalog.AllWhileProgressing(ctx, s.cluster,
+		func(ctx context.Context, progress func()) (part, error) { return s.scan(ctx, req, progress) },
+		func(ctx context.Context, conn grpc.ClientConnInterface, progress func()) (part, error) {
+			return scanRemote(ctx, conn, req, progress)
 		})
 	coverage.Merge(covered, coverage.ForViewer(viewer.FromProto(req.GetViewer()).Admin, gaps...))
 	if err := ctx.Err(); err != nil {
@@ -135,7 +135,7 @@ func (s *Service) requirements(ctx context.Context, req *ringmodv1.ScanRequireme
 	return slices.CompactFunc(all, func(a, b *ringmodv1.Requirement) bool { return compare(a, b) == 0 }), nil
 }
 
-func scanRemote(ctx context.Context, conn grpc.ClientConnInterface, req *ringmodv1.ScanRequirementsRequest) (*ringmodv1.ScanRequirementsResponse, error) {
+func scanRemote(ctx context.Context, conn grpc.ClientConnInterface, req *ringmodv1.ScanRequirementsRequest, progress func()) (*ringmodv1.ScanRequirementsResponse, error) {
 	stream, err := ringmodv1.NewImpactServiceClient(conn).ScanRequirements(ctx, req)
 	if err != nil {
 		return nil, err
@@ -148,6 +148,7 @@ func scanRemote(ctx context.Context, conn grpc.ClientConnInterface, req *ringmod
 		} else if err != nil {
 			return nil, err
 		}
+		progress()
 		all.Requirements = append(all.Requirements, batch.GetRequirements()...)
 		all.Newest = append(all.Newest, batch.GetNewest()...)
 	}

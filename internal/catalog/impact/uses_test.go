@@ -1,9 +1,12 @@
 package impact
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -11,7 +14,9 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -63,6 +68,44 @@ func TestUsesCoversTheCluster(t *testing.T) {
 		expect(t, c.uses(&ringmodv1.UsesRequest{Module: lib, Version: "v1.1.0"}), "corp.example/app@v1.10.0")
 		if used := c.nodes["n1"].files.bytes; used > limit {
 			t.Errorf("the cache has %d bytes, limit %d", used, limit)
+		}
+	}
+}
+
+// slowObjects takes some time to open each file.
+type slowObjects struct {
+	Objects
+
+	delay time.Duration
+}
+
+func (s slowObjects) Open(ctx context.Context, name string) (*store.Object, error) {
+	if err := work.Sleep(ctx, s.delay); err != nil {
+		return nil, err
+	}
+	return s.Objects.Open(ctx, name)
+}
+
+func TestUsesWaitsForALongScanButNotForAStalledOne(t *testing.T) {
+	t.Parallel()
+	const modules = 20
+	for _, id := range []string{"n1", "n2"} { // the called node, and another one
+		for delay, want := range map[time.Duration]int{catalog.NodeTimeout / 2: modules, time.Hour: 0} {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t)
+				for i := range modules {
+					c.mod(fmt.Sprintf("corp.example/m%d@v1.0.0", i), fmt.Sprintf("require example.com/lib v1.%d.0", i), id)
+				}
+				c.nodes[id].files.objects = slowObjects{c.nodes[id].objects, delay}
+				start := time.Now()
+				resp, err := c.nodes["n1"].Uses(t.Context(), &ringmodv1.UsesRequest{Module: "example.com/lib"})
+				if err != nil || len(resp.GetRequirements()) != want || resp.GetCoverage().GetPartial() != (want == 0) {
+					t.Errorf("%s takes %v per file: got %v, %v, want %d dependents", id, delay, resp, err, want)
+				}
+				if took := time.Since(start); want == 0 && took != catalog.NodeTimeout {
+					t.Errorf("waited %v for stalled %s", took, id)
+				}
+			})
 		}
 	}
 }

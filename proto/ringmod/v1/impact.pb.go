@@ -816,7 +816,7 @@ func (x *ScanRequirementsRequest) GetLimit() uint32 {
 	return 0
 }
 
-// ScanRequirementsResponse is a batch of one node's requirements.
+// ScanRequirementsResponse is a batch of one node's requirements. An empty one reports progress.
 type ScanRequirementsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The matching requirements.
