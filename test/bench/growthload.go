@@ -28,7 +28,7 @@ const (
 // bulkLoad adds the versions at positions [from, to) to a data directory, with their download
 // records and licenses. The node derives the module index and the ages when it starts.
 func bulkLoad(ctx context.Context, dir string, from, to int) (err error) {
-	disk, err := store.OpenDisk(store.DiskConfig{Dir: dir, Place: antientropy.Place})
+	disk, err := store.OpenDisk(store.DiskConfig{Dir: dir, Place: antientropy.Place}) //nolint:contextcheck // recovery at startup is not cancelable
 	if err != nil {
 		return err
 	}
