@@ -116,12 +116,16 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 			return err
 		}
 		s := f.snapshot(tx)
+		var changed []string
 		for _, w := range batch {
 			b, value := s.bucket(w.bucket, w.name), w.value
 			if w.bucket == bucketObjects {
 				old := b.Get([]byte(w.name))
 				if w.keyOnly {
 					value = old
+				}
+				if !w.keyOnly && (old != nil || value != nil) {
+					changed = append(changed, w.name)
 				}
 				total = total.replace(old, value)
 				delta, err := f.partitions.updateKey(s, w.name, old, value)
@@ -138,7 +142,7 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 				return err
 			}
 		}
-		return s.saveTotal(total)
+		return errors.Join(s.logChanges(changed, total.objects), s.saveTotal(total))
 	})
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/table/changes"
 )
 
 // Tables returns key-value tables, stored in the index, in which other packages can keep records.
@@ -25,7 +26,7 @@ type tables struct {
 func (t tables) Get(name string, keys ...string) (values [][]byte, err error) {
 	err = t.view(name, func(s *snapshot) error {
 		values = make([][]byte, len(keys))
-		if !s.has(name) {
+		if !s.has(name) || name == changes.Table && !s.isLogComplete() {
 			return nil
 		}
 		for i, key := range keys {
@@ -58,12 +59,12 @@ func (t tables) view(name string, fn func(*snapshot) error) error {
 	return t.disk.index.view(fn)
 }
 
-func (t tables) Apply(changes ...table.Change) error {
+func (t tables) Apply(all ...table.Change) error {
 	if err := t.disk.ReadOnly(); err != nil && !t.ignoreReadOnly {
 		return err
 	}
-	writes := make([]*indexWrite, len(changes))
-	for i, c := range changes {
+	writes := make([]*indexWrite, len(all))
+	for i, c := range all {
 		// Validate first, because an invalid change would fail all writers in the transaction.
 		if err := cmp.Or(checkTable(c.Table), checkKey(c.Key)); err != nil {
 			return err
