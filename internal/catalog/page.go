@@ -21,6 +21,10 @@ const (
 	maxPattern = 8 << 10
 )
 
+// VersionsToken is the kind of the page tokens of ListVersions. Their fields are the module path and
+// the version after which a page starts.
+const VersionsToken = "versions"
+
 // ErrToken is the InvalidArgument error for a page token that the query did not return.
 var ErrToken = status.Error(codes.InvalidArgument, "invalid page_token: pass the next_page_token of the previous page unchanged")
 

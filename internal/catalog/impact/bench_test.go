@@ -21,9 +21,9 @@ type fixture struct {
 	inUse   []*ringmodv1.InventoryVersion
 }
 
-func (f *fixture) Walk(_ context.Context, _ string, visit func(store.Entry) bool) error {
+func (f *fixture) Walk(_ context.Context, prefix string, visit func(store.Entry) bool) error {
 	for _, e := range f.entries {
-		if !visit(e) {
+		if strings.HasPrefix(e.Name, prefix) && !visit(e) {
 			break
 		}
 	}

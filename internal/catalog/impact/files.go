@@ -7,7 +7,6 @@ import (
 	"io"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/ringmod/ringmod/node/store"
@@ -29,7 +28,6 @@ type digest [16]byte
 type fileCache struct {
 	objects Objects
 	limit   int
-	skipped atomic.Bool // whether a file was read but not parsed
 
 	mu      sync.Mutex
 	mods    map[digest][]*directive
@@ -54,7 +52,6 @@ func (c *fileCache) directives(ctx context.Context, f modFile, mention string) (
 		return nil, err
 	}
 	if !bytes.Contains(data, []byte(mention)) && !bytes.Contains(data, []byte(`\`)) {
-		c.skipped.Store(true)
 		return nil, nil
 	}
 	parsed := parseDirectives(data)
@@ -107,13 +104,6 @@ func (c *fileCache) published(ctx context.Context, name string) (bool, error) {
 		c.origins[name] = published
 	}
 	return published, nil
-}
-
-// nearlyFull reports whether parsing more files would add little to the cache.
-func (c *fileCache) nearlyFull() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.bytes > c.limit/100*99 && time.Since(c.created) <= fullCacheLifetime
 }
 
 // reserve reports whether an entry fits, and if so counts it. The caller holds c.mu.

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,6 +19,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/table"
@@ -42,7 +42,8 @@ type cluster struct {
 	db      atomic.Pointer[vulndb.Snapshot]
 	dbErr   error
 	fetches atomic.Int64
-	inUse   []string // path@version
+	listed  atomic.Int64 // pages
+	inUse   []string     // path@version
 	gaps    []*ringmodv1.Gap
 	purged  []string
 	log     logBuffer
@@ -51,8 +52,8 @@ type cluster struct {
 type testNode struct {
 	*Service
 
-	objects *store.Mem
-	tables  memTables
+	objects store.Store
+	tables  table.DB
 	conn    *grpc.ClientConn
 	down    bool
 }
@@ -64,7 +65,7 @@ func newCluster(t testing.TB, records ...vulndbtest.Record) *cluster {
 		c.db.Store(vulndbtest.Snapshot(t, time.Now(), records...))
 	}
 	for _, id := range []string{"n1", "n2", "n3"} {
-		c.nodes[id] = &testNode{objects: store.NewMem()}
+		c.nodes[id] = &testNode{objects: store.NewMem(), tables: &memTables{}}
 		c.start(id, true)
 	}
 	return c
@@ -74,7 +75,7 @@ func newCluster(t testing.TB, records ...vulndbtest.Record) *cluster {
 func (c *cluster) start(id string, register bool) {
 	n := c.nodes[id]
 	n.Service = New(Config{
-		Self: id, View: func() *ring.View { return c.view }, Nodes: c, Database: c, Inventory: c, Objects: n.objects, Tables: &n.tables,
+		Self: id, View: func() *ring.View { return c.view }, Nodes: c, Database: c, Inventory: c, Objects: n.objects, Tables: n.tables,
 		Private: privacy.New("corp.example"), Logger: slog.New(slog.NewTextHandler(&c.log, nil)),
 		Purged: func(m module.Version) error {
 			if slices.Contains(c.purged, m.String()) {
@@ -115,8 +116,22 @@ func (c *cluster) Snapshot(context.Context) (*vulndb.Snapshot, error) {
 func (c *cluster) ListVersions(_ context.Context, req *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error) {
 	v := viewer.FromProto(req.GetViewer())
 	resp := &ringmodv1.ListVersionsResponse{Coverage: coverage.ForViewer(v.Admin, c.gaps...)}
-	for i, _ := strconv.Atoi(req.GetPageToken()); i < len(c.inUse); i++ {
-		path, version, _ := strings.Cut(c.inUse[i], "@")
+	after, err := catalog.ParseToken(req.GetPageToken(), catalog.VersionsToken, 2)
+	if err != nil {
+		return nil, err
+	}
+	c.listed.Add(1)
+	var all []position
+	for _, name := range c.inUse {
+		path, version, _ := strings.Cut(name, "@")
+		all = append(all, position{Path: path, Version: version})
+	}
+	slices.SortFunc(all, position.compare)
+	for _, p := range all {
+		path, version := p.Path, p.Version
+		if p.compare(position{Path: after[0], Version: after[1]}) <= 0 {
+			continue
+		}
 		named := slices.ContainsFunc(req.GetModules(), func(name string) bool {
 			return name == path || req.GetAnySpelling() && strings.EqualFold(name, path)
 		})
@@ -128,7 +143,7 @@ func (c *cluster) ListVersions(_ context.Context, req *ringmodv1.ListVersionsReq
 		if v.Admin && req.GetReaders() {
 			used.Readers = []*ringmodv1.Reader{{Name: "ci"}, {}}
 		}
-		resp.Versions, resp.NextPageToken = []*ringmodv1.InventoryVersion{used}, strconv.Itoa(i+1)
+		resp.Versions, resp.NextPageToken = []*ringmodv1.InventoryVersion{used}, catalog.Token(catalog.VersionsToken, path, version)
 		break
 	}
 	return resp, nil

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -84,23 +83,22 @@ func New(cfg Config) *Service {
 	return s
 }
 
-// eachVersion visits all pages of an inventory query and adds their gaps to covered.
-func (s *Service) eachVersion(ctx context.Context, query *ringmodv1.ListVersionsRequest, covered *ringmodv1.Coverage, visit func(*ringmodv1.InventoryVersion)) error {
-	const maxModules = 5000 // per request
-	for modules := range slices.Chunk(query.GetModules(), maxModules) {
-		req := proto.CloneOf(query)
-		req.Modules, req.PageSize = modules, catalog.MaxPageSize
-		for more := true; more; more = req.GetPageToken() != "" {
-			resp, err := s.cfg.Inventory.ListVersions(ctx, req)
-			if err != nil {
-				return err
-			}
-			for _, v := range resp.GetVersions() {
-				visit(v)
-			}
-			coverage.Merge(covered, resp.GetCoverage())
-			req.PageToken = resp.GetNextPageToken()
+// eachVersion visits the pages of an inventory query, until visit returns false, and adds their gaps to covered.
+func (s *Service) eachVersion(ctx context.Context, query *ringmodv1.ListVersionsRequest, covered *ringmodv1.Coverage, visit func(*ringmodv1.InventoryVersion) bool) error {
+	req := proto.CloneOf(query)
+	req.PageSize = catalog.MaxPageSize
+	for more := true; more; more = req.GetPageToken() != "" {
+		resp, err := s.cfg.Inventory.ListVersions(ctx, req)
+		if err != nil {
+			return err
 		}
+		coverage.Merge(covered, resp.GetCoverage())
+		for _, v := range resp.GetVersions() {
+			if !visit(v) {
+				return nil
+			}
+		}
+		req.PageToken = resp.GetNextPageToken()
 	}
 	return nil
 }
@@ -150,7 +148,7 @@ func indexPrefix(path string) string {
 		}
 		b.WriteByte(c)
 	}
-	b.WriteString("/@v/")
+	b.WriteString(separator)
 	return b.String()
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,7 +25,7 @@ import (
 )
 
 const (
-	pollInterval  = 5 * time.Second // for a new snapshot
+	pollInterval  = 5 * time.Second // for a new snapshot or changed files
 	checkInterval = 10 * time.Minute
 	retryInterval = time.Minute
 )
@@ -50,14 +51,16 @@ func (s *Service) registerMetrics() {
 }
 
 // Run checks for findings periodically and after each change of the database, until ctx ends.
-// It never causes the database to be fetched. It also fills the cache of go.mod files.
+// It never causes the database to be fetched. It also maintains the table of dependents.
 func (s *Service) Run(ctx context.Context) error {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	tasks.Go(func() { s.maintainDependents(ctx) })
 	var (
 		digest string
 		next   time.Time
 	)
 	for work.Sleep(ctx, pollInterval) == nil {
-		s.fillCache(ctx)
 		db := s.cfg.Database.Current()
 		if db == nil || db.Meta().Digest == digest && time.Now().Before(next) {
 			continue

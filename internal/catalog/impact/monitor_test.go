@@ -52,7 +52,7 @@ func TestEachFindingIsReportedOnce(t *testing.T) {
 		c.inUse = append(c.inUse, "example.com/a@v1.10.1")
 		check("new use", "n2", 6, 1, 1)
 
-		c.nodes["n1"].tables.values.Clear()
+		c.nodes["n1"].tables.(*memTables).values.Clear()
 		c.start("n1", true)
 		c.nodes["n2"].down, c.nodes["n3"].down = true, true
 		if err := c.nodes["n1"].check(t.Context(), c.Current()); !errors.Is(err, errNoQuorum) {

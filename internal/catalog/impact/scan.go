@@ -14,13 +14,16 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 const (
-	batchSize = 500 // entries per message
+	separator = "/@v/" // follows the escaped module path in the name of an object
+	batchSize = 500    // entries per message
 	// heartbeatInterval is how often a node that is scanning sends an empty batch.
 	heartbeatInterval = catalog.NodeTimeout / 5
 )
@@ -67,7 +70,12 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 	resp := &ringmodv1.ScanRequirementsResponse{}
 	from, remaining := fromProto(req.GetFrom()), int(req.GetLimit())
 	matches := make(map[*directive]bool) // go.mod files share most directives
-	err := s.eachPrivate(ctx, v, progress, func(path string, files []modFile) (bool, error) {
+	prefixes, err := s.prefixesFor(ctx, req, progress)
+	if err != nil {
+		return nil, err
+	}
+	w := moduleWalk{prefixes: prefixes, viewer: v, private: s.cfg.Private.Patterns(), progress: progress}
+	err = s.eachPrivate(ctx, w, func(path string, files []modFile) (bool, error) {
 		if req.GetAllVersions() {
 			if comparePaths(path, from.Path) < 0 {
 				return true, nil
@@ -110,14 +118,31 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 	return resp, err
 }
 
-// fillCache parses the files that queries have skipped, so that later queries need not read them.
-func (s *Service) fillCache(ctx context.Context) {
-	if !s.files.skipped.Swap(false) || s.files.nearlyFull() {
-		return
+// prefixesFor returns the sorted prefixes of the objects that a scan has to examine.
+func (s *Service) prefixesFor(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, progress func()) (prefixes []string, err error) {
+	var paths []string
+	for _, m := range req.GetModules() {
+		paths = append(paths, m.GetPath())
 	}
-	if _, err := s.scan(ctx, &ringmodv1.ScanRequirementsRequest{AllVersions: true}, func() {}); err != nil {
-		s.cfg.Logger.DebugContext(ctx, "failed to cache go.mod files", "err", err)
+	switch {
+	case len(req.GetDependents()) > 0:
+		for _, path := range req.GetDependents() {
+			prefixes = append(prefixes, indexPrefix(path))
+		}
+		slices.Sort(prefixes)
+		return slices.Compact(prefixes), nil
+	case !req.GetAllVersions() && !req.GetPartialNewest():
+		return []string{""}, nil
 	}
+	prefixes, err = s.candidates(ctx, slices.Compact(paths), progress)
+	if errors.Is(err, changes.ErrBehind) {
+		return []string{""}, nil
+	}
+	if from := req.GetFrom().GetPath(); from != "" {
+		first, _ := slices.BinarySearch(prefixes, indexPrefix(from))
+		prefixes = prefixes[first:]
+	}
+	return prefixes, err
 }
 
 // modFile is a stored go.mod file.
@@ -130,9 +155,18 @@ func newestOf(files []modFile) modFile {
 	return slices.MaxFunc(files, func(a, b modFile) int { return compareNewest(a.version, b.version) })
 }
 
-// eachPrivate visits the go.mod files of each private module that the viewer can read, in the order
+// moduleWalk selects the modules that eachPrivate visits.
+type moduleWalk struct {
+	prefixes   []string // of object names; sorted
+	viewer     viewer.Viewer
+	private    privacy.Patterns
+	withPurged bool
+	progress   func()
+}
+
+// eachPrivate visits the go.mod files of each private module that w selects, in the order
 // of comparePaths, until visit returns false or an error. visit may modify files but not retain it.
-func (s *Service) eachPrivate(ctx context.Context, v viewer.Viewer, progress func(), visit func(path string, files []modFile) (bool, error)) error {
+func (s *Service) eachPrivate(ctx context.Context, w moduleWalk, visit func(path string, files []modFile) (bool, error)) error {
 	var (
 		escaped, path     string
 		readable, private bool
@@ -149,38 +183,44 @@ func (s *Service) eachPrivate(ctx context.Context, v viewer.Viewer, progress fun
 		}
 		files, more = files[:0], more && failure == nil
 	}
-	err := s.cfg.Objects.Walk(ctx, "", func(e store.Entry) bool {
+	add := func(e store.Entry) bool {
 		stem, ok := strings.CutSuffix(e.Name, ".mod")
 		if !ok {
 			return true
 		}
-		prefix, escapedVersion, ok := strings.Cut(stem, "/@v/")
+		prefix, escapedVersion, ok := strings.Cut(stem, separator)
 		if !ok {
 			return true
 		}
 		if prefix != escaped {
-			progress()
+			w.progress()
 			if flush(); !more {
 				return false
 			}
 			var err error
 			path, err = module.UnescapePath(prefix)
-			escaped, readable, private = prefix, err == nil && v.CanRead(path), s.cfg.Private.Contains(path)
+			escaped, readable, private = prefix, err == nil && w.viewer.CanRead(path), w.private.Match(path)
 		}
 		// A version that is in a checksum database is public.
 		if !readable || !private && e.Verified {
 			return true
 		}
 		version, err := module.UnescapeVersion(escapedVersion)
-		if err == nil && s.cfg.Purged(module.Version{Path: path, Version: version}) == nil {
+		if err == nil && (w.withPurged || s.cfg.Purged(module.Version{Path: path, Version: version}) == nil) {
 			files = append(files, modFile{name: e.Name, version: version, digest: digest(e.SHA256[:])})
 		}
 		return true
-	})
-	if err == nil && more {
+	}
+	for i := 0; i < len(w.prefixes) && more; i++ {
+		w.progress()
+		if err := s.cfg.Objects.Walk(ctx, w.prefixes[i], add); err != nil {
+			return err
+		}
+	}
+	if more {
 		flush()
 	}
-	return errors.Join(err, failure)
+	return failure
 }
 
 // published reports whether the newest of a module's files was published to the cluster.

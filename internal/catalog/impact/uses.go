@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
@@ -79,10 +80,11 @@ func (s *Service) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (*ringmo
 
 	var readers []*ringmodv1.VersionReader
 	query := &ringmodv1.ListVersionsRequest{Viewer: v.Proto(), Modules: []string{m.Path}, Version: m.Version, InUse: true, Readers: true, Downloads: true}
-	err = s.eachVersion(ctx, query, resp.GetCoverage(), func(used *ringmodv1.InventoryVersion) {
+	err = s.eachVersion(ctx, query, resp.GetCoverage(), func(used *ringmodv1.InventoryVersion) bool {
 		for _, r := range used.GetReaders() {
 			readers = append(readers, &ringmodv1.VersionReader{Version: used.GetVersion(), Reader: r, Purged: used.GetPurged()})
 		}
+		return true
 	})
 	if err != nil {
 		return nil, err
@@ -104,9 +106,38 @@ func readerPosition(r *ringmodv1.VersionReader) position {
 	return position{Section: readerSection, Version: r.GetVersion(), Name: r.GetReader().GetName()}
 }
 
-// requirements scans all nodes and returns the distinct requirements in order. It adds the nodes
-// that failed to coverage.
+// requirements returns the distinct requirements on all nodes, in order. It adds the nodes that
+// failed to coverage.
 func (s *Service) requirements(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, covered *ringmodv1.Coverage) ([]*ringmodv1.Requirement, error) {
+	const maxDependents = 5000 // per request
+	req.PartialNewest = true
+	found, err := s.scanNodes(ctx, req, covered)
+	if err != nil || req.GetAllVersions() || len(s.cluster.Nodes()) == 1 {
+		return found, err
+	}
+	// A node without a match may have a newer version that has dropped the requirement.
+	var dependents []string
+	for _, r := range found {
+		dependents = append(dependents, r.GetBy().GetPath())
+	}
+	var all []*ringmodv1.Requirement
+	for batch := range slices.Chunk(slices.Compact(dependents), maxDependents) {
+		again := proto.CloneOf(req)
+		again.Dependents = batch
+		if found, err = s.scanNodes(ctx, again, covered); err != nil {
+			return nil, err
+		}
+		// An older node ignores Dependents.
+		all = append(all, slices.DeleteFunc(found, func(r *ringmodv1.Requirement) bool {
+			_, ok := slices.BinarySearchFunc(batch, r.GetBy().GetPath(), comparePaths)
+			return !ok
+		})...)
+	}
+	return all, nil
+}
+
+// scanNodes sends one request to all nodes and merges the results.
+func (s *Service) scanNodes(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, covered *ringmodv1.Coverage) ([]*ringmodv1.Requirement, error) {
 	type part = *ringmodv1.ScanRequirementsResponse
 	results, gaps := catalog.AllWhileProgressing(ctx, s.cluster,
 		func(ctx context.Context, progress func()) (part, error) { return s.scan(ctx, req, progress) },

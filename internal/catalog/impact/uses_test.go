@@ -110,18 +110,6 @@ func TestUsesWaitsForALongScanButNotForAStalledOne(t *testing.T) {
 	}
 }
 
-func TestSkippedFilesAreCachedLater(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	c.mod("corp.example/app@v1.0.0", "require example.com/a v1.0.0", "n1")
-	expect(t, c.uses(&ringmodv1.UsesRequest{Module: "example.com/b"}))
-	c.nodes["n1"].fillCache(t.Context())
-	if got := len(c.nodes["n1"].files.mods); got != 1 {
-		t.Errorf("%d files are cached, want 1", got)
-	}
-	expect(t, c.uses(&ringmodv1.UsesRequest{Module: "example.com/a"}), "corp.example/app@v1.0.0")
-}
-
 func TestUnreadableModuleIsAGapWhetherOrNotItIsUsed(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)

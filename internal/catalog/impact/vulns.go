@@ -7,7 +7,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -57,6 +60,15 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 		resp.Withdrawn = !slices.ContainsFunc(q.records, func(r *vulndb.Record) bool { return !withdrawn(q.db, r) })
 	}
 
+	// A page token repeats the first page's total, so that later pages need not list all versions.
+	size := catalog.PageSize(req.GetPageSize())
+	var counted uint64
+	if id, total, ok := strings.Cut(after.Name, " "); ok {
+		if counted, err = strconv.ParseUint(total, 10, 32); err != nil {
+			return nil, catalog.ErrToken
+		}
+		after.Name, q.from, q.limit = id, module.Version{Path: after.Path, Version: after.Version}, size
+	}
 	var (
 		affected []module.Version
 		gaps     []*ringmodv1.Gap
@@ -75,7 +87,8 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 		return nil, err
 	}
 	coverage.Merge(resp.GetCoverage(), coverage.ForViewer(q.viewer.Admin, gaps...))
-	findings, more := q.page(affected, after, catalog.PageSize(req.GetPageSize()))
+	resp.Total = cmp.Or(uint32(counted), resp.GetTotal())
+	findings, more := q.page(affected, after, size)
 	if err := s.addUsers(ctx, q.viewer, findings, resp.GetCoverage()); err != nil {
 		return nil, err
 	}
@@ -88,7 +101,9 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 	}
 	if resp.Findings = findings; more {
 		last := findings[len(findings)-1]
-		resp.NextPageToken = position{Path: last.GetModule(), Version: last.GetVersion(), Name: last.GetId()}.token("vulns")
+		// Older nodes take the whole name for an identifier, which sorts at the same place.
+		name := fmt.Sprintf("%s %d", last.GetId(), resp.GetTotal())
+		resp.NextPageToken = position{Path: last.GetModule(), Version: last.GetVersion(), Name: name}.token("vulns")
 	}
 	return resp, nil
 }
@@ -141,6 +156,10 @@ type vulnQuery struct {
 	viewer  viewer.Viewer
 	pattern string
 	records []*vulndb.Record // nil for all records
+
+	// If limit is not 0, only the versions starting at from are needed, and only for limit+1 further findings.
+	from  module.Version
+	limit int
 }
 
 func (q vulnQuery) inPattern(path string) bool {
@@ -173,14 +192,33 @@ func (q vulnQuery) eachGiven(versions []*ringmodv1.ModuleVersion, visit func(mod
 // eachInUse visits the versions in use of the modules that can have findings, including purged ones.
 func (s *Service) eachInUse(ctx context.Context, q vulnQuery, covered *ringmodv1.Coverage, visit func(m module.Version, purged bool)) error {
 	query := &ringmodv1.ListVersionsRequest{Viewer: q.viewer.Proto(), Pattern: q.pattern, InUse: true, Downloads: true}
-	query.Modules, query.AnySpelling = q.db.Modules(q.records)
+	var paths []string
+	paths, query.AnySpelling = q.db.Modules(q.records)
+	if q.limit > 0 {
+		query.PageToken = catalog.Token(catalog.VersionsToken, q.from.Path, q.from.Version)
+		q.eachGiven([]*ringmodv1.ModuleVersion{toProto(q.from)}, func(m module.Version) { visit(m, false) })
+	}
 	seen := make(map[module.Version]bool) // two spellings of a path may be in different requests
-	return s.eachVersion(ctx, query, covered, func(v *ringmodv1.InventoryVersion) {
-		if m := (module.Version{Path: v.GetModule(), Version: v.GetVersion()}); !seen[m] {
-			seen[m] = true
-			visit(m, v.GetPurged())
+	const maxModules = 5000               // per request
+	for batch := range slices.Chunk(paths, maxModules) {
+		query.Modules = batch
+		findings := 0
+		err := s.eachVersion(ctx, query, covered, func(v *ringmodv1.InventoryVersion) bool {
+			m := module.Version{Path: v.GetModule(), Version: v.GetVersion()}
+			if !seen[m] {
+				seen[m] = true
+				visit(m, v.GetPurged())
+			}
+			if q.limit > 0 {
+				findings += len(q.matches(m))
+			}
+			return findings <= q.limit
+		})
+		if err != nil {
+			return err
 		}
-	})
+	}
+	return nil
 }
 
 // page returns up to size findings after a position, and whether more follow. It sorts affected.
@@ -233,10 +271,11 @@ func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*rin
 		requirements, err = s.requirements(ctx, scan, &scanned)
 		return err
 	})
-	err := s.eachVersion(ctx, list, covered, func(used *ringmodv1.InventoryVersion) {
+	err := s.eachVersion(ctx, list, covered, func(used *ringmodv1.InventoryVersion) bool {
 		for _, f := range byVersion[module.Version{Path: used.GetModule(), Version: used.GetVersion()}] {
 			f.LastUsed, f.Readers, f.Purged = used.GetLastUsed(), used.GetReaders(), used.GetPurged()
 		}
+		return true
 	})
 	err = cmp.Or(err, scanning.Wait())
 	coverage.Merge(covered, &scanned)

@@ -64,6 +64,29 @@ func TestVulnsSelectsAndPagesFindings(t *testing.T) {
 	expect(t, c.vulns(&ringmodv1.VulnsRequest{Versions: []*ringmodv1.ModuleVersion{unused, unused}}), "example.com/a@v1.10.5 GO-1")
 }
 
+func TestLaterPagesOfVulnsDoNotListAllVersionsAgain(t *testing.T) {
+	t.Parallel()
+	const modules = 60
+	var records []vulndbtest.Record
+	var inUse []string
+	for i := range modules {
+		path := fmt.Sprint("example.com/m", i)
+		records, inUse = append(records, vulndbtest.Record{ID: fmt.Sprint("GO-", i), Module: path}), append(inUse, path+"@v1.0.0")
+	}
+	c := newCluster(t, records...)
+	c.inUse = inUse
+	if found := c.vulns(&ringmodv1.VulnsRequest{PageSize: 5}); len(found) != modules || c.listed.Load() > 4*modules {
+		t.Errorf("%d findings took %d pages of one version", len(found), c.listed.Load())
+	}
+}
+
+func TestVulnsIgnoresAPageTokenForAnUnreadableModule(t *testing.T) {
+	t.Parallel()
+	token := position{Path: "corp.example/secret", Version: "v1.0.0", Name: " 3"}.token("vulns")
+	expect(t, vulnCluster(t).vulns(&ringmodv1.VulnsRequest{Viewer: restricted("example.com"), PageToken: token}),
+		"example.com/a@v1.9.0 GO-1", "example.com/a@v1.9.0 GO-2", "example.com/a@v1.10.0 GO-1")
+}
+
 func TestVulnsNeverLooksUnaffectedByMistake(t *testing.T) {
 	t.Parallel()
 	c := vulnCluster(t)

@@ -27,7 +27,7 @@ import (
 
 // Kinds of page tokens.
 const (
-	versionsToken = "versions"
+	versionsToken = catalog.VersionsToken
 	modulesToken  = "modules"
 )
 

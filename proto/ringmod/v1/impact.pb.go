@@ -746,7 +746,12 @@ type ScanRequirementsRequest struct {
 	// With all_versions, the version at which to start.
 	From *ModuleVersion `protobuf:"bytes,4,opt,name=from,proto3" json:"from,omitempty"`
 	// With all_versions, the number of matching versions after which to stop. 0 means no limit.
-	Limit         uint32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Whether the node may leave out the newest versions of modules that cannot match. The caller
+	// must then repeat the request with dependents, to learn whether a match is outdated.
+	PartialNewest bool `protobuf:"varint,6,opt,name=partial_newest,json=partialNewest,proto3" json:"partial_newest,omitempty"`
+	// If not empty, only the modules with these paths need to be scanned.
+	Dependents    []string `protobuf:"bytes,7,rep,name=dependents,proto3" json:"dependents,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -814,6 +819,20 @@ func (x *ScanRequirementsRequest) GetLimit() uint32 {
 		return x.Limit
 	}
 	return 0
+}
+
+func (x *ScanRequirementsRequest) GetPartialNewest() bool {
+	if x != nil {
+		return x.PartialNewest
+	}
+	return false
+}
+
+func (x *ScanRequirementsRequest) GetDependents() []string {
+	if x != nil {
+		return x.Dependents
+	}
+	return nil
 }
 
 // ScanRequirementsResponse is a batch of one node's requirements. An empty one reports progress.
@@ -1112,13 +1131,17 @@ const file_ringmod_v1_impact_proto_rawDesc = "" +
 	"\rVersionReader\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12*\n" +
 	"\x06reader\x18\x02 \x01(\v2\x12.ringmod.v1.ReaderR\x06reader\x12\x16\n" +
-	"\x06purged\x18\x03 \x01(\bR\x06purged\"\xe2\x01\n" +
+	"\x06purged\x18\x03 \x01(\bR\x06purged\"\xa9\x02\n" +
 	"\x17ScanRequirementsRequest\x12*\n" +
 	"\x06viewer\x18\x01 \x01(\v2\x12.ringmod.v1.ViewerR\x06viewer\x123\n" +
 	"\amodules\x18\x02 \x03(\v2\x19.ringmod.v1.ModuleVersionR\amodules\x12!\n" +
 	"\fall_versions\x18\x03 \x01(\bR\vallVersions\x12-\n" +
 	"\x04from\x18\x04 \x01(\v2\x19.ringmod.v1.ModuleVersionR\x04from\x12\x14\n" +
-	"\x05limit\x18\x05 \x01(\rR\x05limit\"\x8a\x01\n" +
+	"\x05limit\x18\x05 \x01(\rR\x05limit\x12%\n" +
+	"\x0epartial_newest\x18\x06 \x01(\bR\rpartialNewest\x12\x1e\n" +
+	"\n" +
+	"dependents\x18\a \x03(\tR\n" +
+	"dependents\"\x8a\x01\n" +
 	"\x18ScanRequirementsResponse\x12;\n" +
 	"\frequirements\x18\x01 \x03(\v2\x17.ringmod.v1.RequirementR\frequirements\x121\n" +
 	"\x06newest\x18\x02 \x03(\v2\x19.ringmod.v1.ModuleVersionR\x06newest\"_\n" +

@@ -1,0 +1,158 @@
+package impact
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/table/changes"
+	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/work"
+)
+
+// dependentsTable has an empty row for each private module and each path that one of its go.mod
+// files has required. The key is that path, a zero byte and the module's directory in the store.
+//
+// The table only selects the modules that a query reads, so a row that no longer holds is harmless.
+const dependentsTable = "dependents"
+
+const (
+	dependentsPerWrite = 256
+	dependentsPerRead  = 32
+	// A rebuild pauses for as long as it has worked, once that is minRebuildPause.
+	minRebuildPause = 10 * time.Millisecond
+)
+
+// changeReader returns the table's position in the log. Which modules the table covers depends on the patterns.
+func (s *Service) changeReader(private privacy.Patterns) changes.Reader {
+	return changes.Reader{DB: s.cfg.Tables, Name: dependentsTable, Revision: string(private)}
+}
+
+// changedDir returns the directory of an object that can change the requirements of its module, or "".
+func changedDir(name string) string {
+	escaped, _, ok := strings.Cut(name, separator)
+	if !ok || strings.HasSuffix(name, ".zip") {
+		return ""
+	}
+	return escaped + separator
+}
+
+// candidates returns the sorted directories of the modules that may require one of paths. It
+// returns changes.ErrBehind while the table is not built.
+func (s *Service) candidates(ctx context.Context, paths []string, progress func()) ([]string, error) {
+	dirs := make(map[string]bool)
+	if err := s.changeReader(s.cfg.Private.Patterns()).Pending(ctx, func(name string) { dirs[changedDir(name)] = true }); err != nil {
+		return nil, err
+	}
+	delete(dirs, "")
+	for _, path := range paths {
+		prefix := path + "\x00"
+		for from := prefix; strings.HasPrefix(from, prefix); {
+			rows, next, err := s.cfg.Tables.Scan(dependentsTable, from, dependentsPerRead)
+			if err != nil {
+				return nil, err
+			}
+			for _, row := range rows {
+				if dir, ok := strings.CutPrefix(row.Key, prefix); ok {
+					dirs[dir] = true
+				}
+			}
+			from = next
+			progress()
+		}
+	}
+	return slices.Sorted(maps.Keys(dirs)), nil
+}
+
+// maintainDependents keeps the table current until ctx ends.
+func (s *Service) maintainDependents(ctx context.Context) {
+	for delay := pollInterval; work.Sleep(ctx, delay) == nil; {
+		delay = pollInterval
+		if err := s.updateDependents(ctx); err != nil && ctx.Err() == nil {
+			s.cfg.Logger.DebugContext(ctx, "failed to index go.mod files", "err", err) // the disk reports its own failures
+			delay = retryInterval
+		}
+	}
+}
+
+func (s *Service) updateDependents(ctx context.Context) error {
+	private := s.cfg.Private.Patterns()
+	apply := func(names []string) error {
+		dirs, changed := make(map[string]bool), make(map[string]bool)
+		for _, name := range names {
+			if dir := changedDir(name); dir != "" {
+				dirs[dir], changed[name] = true, true
+			}
+		}
+		// Any change can make a module count as published, so all files of such a module are read.
+		return s.addDependents(ctx, moduleWalk{prefixes: slices.Sorted(maps.Keys(dirs)), private: private, progress: func() {}},
+			func(path string, f modFile) bool { return changed[f.name] || !private.Match(path) })
+	}
+	rebuild := func() error {
+		resumed := time.Now()
+		pace := func() {
+			if worked := time.Since(resumed); worked >= minRebuildPause {
+				_ = work.Sleep(ctx, min(worked, time.Second))
+				resumed = time.Now()
+			}
+		}
+		return s.addDependents(ctx, moduleWalk{prefixes: []string{""}, private: private, progress: pace}, func(string, modFile) bool { return true })
+	}
+	return s.changeReader(private).CatchUp(ctx, apply, rebuild)
+}
+
+// addDependents adds the rows for the selected go.mod files of the modules that w visits.
+func (s *Service) addDependents(ctx context.Context, w moduleWalk, selected func(path string, f modFile) bool) error {
+	w.viewer, w.withPurged = viewer.Unrestricted(), true // a purge can be lifted before it deletes a file
+	keys := make(map[string]bool)
+	err := s.eachPrivate(ctx, w, func(path string, files []modFile) (bool, error) {
+		for _, f := range files {
+			if !selected(path, f) {
+				continue
+			}
+			w.progress()
+			directives, err := s.files.directives(ctx, f, "")
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return false, err
+			}
+			for _, d := range directives {
+				keys[d.requires.Path+"\x00"+changedDir(f.name)] = true
+			}
+		}
+		if len(keys) < dependentsPerWrite {
+			return true, nil
+		}
+		defer clear(keys)
+		return true, s.putDependents(keys)
+	})
+	if err != nil {
+		return err
+	}
+	return s.putDependents(keys)
+}
+
+// putDependents writes the rows that the table lacks.
+func (s *Service) putDependents(keys map[string]bool) error {
+	for batch := range slices.Chunk(slices.Sorted(maps.Keys(keys)), dependentsPerWrite) {
+		values, err := s.cfg.Tables.Get(dependentsTable, batch...)
+		var missing []table.Change
+		for i, value := range values {
+			if value == nil {
+				missing = append(missing, table.Put(dependentsTable, batch[i], nil))
+			}
+		}
+		if err == nil && len(missing) > 0 {
+			err = s.cfg.Tables.Apply(missing...)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,112 @@
+package impact
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/store"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// countingDisk counts the entries that walks visit.
+type countingDisk struct {
+	*store.Disk
+
+	rows atomic.Int64
+}
+
+func (d *countingDisk) Walk(ctx context.Context, prefix string, visit func(store.Entry) bool) error {
+	return d.Disk.Walk(ctx, prefix, func(e store.Entry) bool {
+		d.rows.Add(1)
+		return visit(e)
+	})
+}
+
+// newDiskCluster returns a cluster whose stores have a log of changes. Without one, a query walks the store.
+func newDiskCluster(t *testing.T) *cluster {
+	t.Helper()
+	c := newCluster(t)
+	for id, n := range c.nodes {
+		disk, err := store.OpenDisk(store.DiskConfig{Dir: t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { disk.Close() })
+		n.objects, n.tables = &countingDisk{Disk: disk}, disk.Tables()
+		c.start(id, true)
+	}
+	return c
+}
+
+func (c *cluster) updateDependents(ids ...string) {
+	c.t.Helper()
+	for _, id := range ids {
+		if err := c.nodes[id].updateDependents(c.t.Context()); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+}
+
+func TestUsesAnswersFromTheTableAsFromAWalk(t *testing.T) {
+	t.Parallel()
+	indexed, walked := newDiskCluster(t), newCluster(t)
+	random := rand.New(rand.NewPCG(1, 2))
+	pick := func(all ...string) string { return all[random.IntN(len(all))] }
+	answers := 0
+	for step := range 300 {
+		id, lib := pick("n1", "n2", "n3"), pick("example.com/a", "example.com/b", "example.com/c")
+		name := pick("corp.example/app", "corp.example/Other", "example.com/published", "later.example/m") + pick("@v1.0.0", "@v1.1.0", "@v1.2.0")
+		action, patterns := random.IntN(10), pick("", "later.example")
+		for _, c := range []*cluster{indexed, walked} {
+			switch n := c.nodes[id]; action {
+			case 0, 1, 2:
+				c.mod(name, "require "+lib+" v1.0.0", id)
+			case 3:
+				put(t, n.objects, name, target.Info, `{"Origin":{"VCS":"ringmod"}}`)
+			case 4, 5:
+				if err := n.objects.Remove(strings.NewReplacer("@", "/@v/", "O", "!o").Replace(name) + ".mod"); err != nil {
+					t.Fatal(err)
+				}
+			case 6:
+				n.cfg.Private.Learn(patterns)
+			}
+		}
+		if action > 6 {
+			indexed.updateDependents(id)
+		}
+		for _, all := range []bool{false, true} {
+			got := indexed.uses(&ringmodv1.UsesRequest{Module: lib, AllVersions: all, PageSize: 3})
+			if want := walked.uses(&ringmodv1.UsesRequest{Module: lib, AllVersions: all}); !slices.Equal(got, want) {
+				t.Fatalf("step %d, all versions: %v: got %q, want %q", step, all, got, want)
+			}
+			answers += len(got)
+		}
+	}
+	if answers < 300 {
+		t.Errorf("only %d dependents were compared", answers)
+	}
+}
+
+func TestUsesAndItsTableReadOnlyTheModulesConcerned(t *testing.T) {
+	t.Parallel()
+	c := newDiskCluster(t)
+	for i := range 50 {
+		c.mod(fmt.Sprintf("corp.example/m%d@v1.0.0", i), "require example.com/other v1.0.0", "n1")
+		c.mod(fmt.Sprintf("example.com/m%d@v1.0.0", i), "require example.com/lib v1.0.0", "n1")
+	}
+	c.updateDependents("n1", "n2", "n3")
+	rows := &c.nodes["n1"].objects.(*countingDisk).rows
+	rows.Store(0)
+	c.mod("corp.example/app@v1.0.0", "require example.com/lib v1.0.0", "n1")
+	c.updateDependents("n1")
+	expect(t, c.uses(&ringmodv1.UsesRequest{Module: "example.com/lib"}), "corp.example/app@v1.0.0")
+	if n := rows.Load(); n > 3 {
+		t.Errorf("one update and two scans read %d entries", n)
+	}
+}
