@@ -6,10 +6,13 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 )
@@ -17,7 +20,7 @@ import (
 const (
 	// queueInterval is how often new zips are examined and results are saved.
 	queueInterval = 30 * time.Second
-	// The first pass over all zips starts after firstPass, and the others after passInterval. They
+	// The first pass over the changed zips starts after firstPass, and the others after passInterval. They
 	// find the zips that the queue missed, such as replicas and those stored by an older release.
 	firstPass    = time.Minute
 	passInterval = 6 * time.Hour
@@ -97,7 +100,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return nil
 }
 
-// pass examines every zip without a result, and deletes the results of zips that are gone.
+// pass examines the zips that have changed since the last pass or, if those are unknown, all zips.
+// It then deletes the results of zips that are gone, if there can be any.
 func (k *Keeper) pass(ctx context.Context) error {
 	resumed := time.Now()
 	pace := func() bool {
@@ -107,13 +111,30 @@ func (k *Keeper) pass(ctx context.Context) error {
 		}
 		return ctx.Err() == nil
 	}
-	err := k.cfg.Disk.Walk(ctx, "", func(e store.Entry) bool {
-		if strings.HasSuffix(e.Name, ".zip") {
-			k.detectStored(ctx, e.Name)
+	removed := false
+	examine := func(name string) bool {
+		if strings.HasSuffix(name, ".zip") {
+			_, err := k.cfg.Disk.Stat(name)
+			if removed = removed || err != nil; !errors.Is(err, fs.ErrNotExist) {
+				k.detectStored(ctx, name)
+			}
 		}
 		return pace()
+	}
+	log := changes.Reader{DB: k.cfg.Disk.Tables(), Name: resultsTable, Revision: strconv.Itoa(license.Revision)}
+	err := log.CatchUp(ctx, func(names []string) error {
+		for _, name := range names {
+			if !examine(name) {
+				break
+			}
+		}
+		return errors.Join(k.results.save(), ctx.Err())
+	}, func() error {
+		removed = true
+		err := k.cfg.Disk.Walk(ctx, "", func(e store.Entry) bool { return examine(e.Name) })
+		return errors.Join(err, k.results.save(), ctx.Err())
 	})
-	for from := ""; err == nil && pace(); {
+	for from := ""; removed && err == nil && pace(); {
 		from, err = k.results.sweep(from, func(name, sum string) bool {
 			entry, err := k.cfg.Disk.Stat(name)
 			return string(entry.SHA256[:]) == sum || err != nil && !errors.Is(err, fs.ErrNotExist)

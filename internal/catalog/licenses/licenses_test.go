@@ -84,6 +84,51 @@ func TestResultsFollowTheContentOfAStreamedZip(t *testing.T) {
 	}
 }
 
+// walkCounter counts the walks of a disk.
+type walkCounter struct {
+	*store.Disk
+
+	walks int
+}
+
+func (w *walkCounter) Walk(ctx context.Context, prefix string, visit func(store.Entry) bool) error {
+	w.walks++
+	return w.Disk.Walk(ctx, prefix, visit)
+}
+
+func TestLaterPassesFollowChangesWithoutAWalk(t *testing.T) {
+	t.Parallel()
+	disk, err := store.OpenDisk(store.DiskConfig{Dir: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer disk.Close()
+	counted := &walkCounter{Disk: disk}
+	wantResults := func(want int) {
+		t.Helper()
+		err := NewKeeper(Config{Disk: counted}).pass(t.Context()) // as after a restart
+		if rows, _, _ := disk.Tables().Scan(resultsTable, "", 10); err != nil || len(rows) != want || counted.walks != 1 {
+			t.Fatalf("%d results after %d walks, %v, want %d after one", len(rows), counted.walks, err, want)
+		}
+	}
+	for i, version := range []string{"v1.0.0", "v1.1.0"} {
+		data, err := upstreamtest.Module{Path: "a.com/m", Version: version, Files: map[string]string{"m.go": "package m"}}.File(".zip")
+		p, createErr := disk.Create("a.com/m/@v/" + version + ".zip")
+		if err != nil || createErr != nil {
+			t.Fatal(err, createErr)
+		}
+		_, _ = p.Write(data)
+		if _, err := p.Commit(store.Proof{}); err != nil {
+			t.Fatal(err)
+		}
+		wantResults(i + 1)
+	}
+	if err := disk.Remove("a.com/m/@v/v1.0.0.zip"); err != nil {
+		t.Fatal(err)
+	}
+	wantResults(1)
+}
+
 // fakeNode behaves as its name says.
 type fakeNode struct {
 	grpc.ClientConnInterface
