@@ -87,6 +87,9 @@ type finding struct {
 }
 
 func (n *onDemandScrub) run(ctx context.Context, before time.Time) error {
+	if disk, ok := n.cfg.Disk.(walker); ok {
+		return n.walk(ctx, disk, before)
+	}
 	for limit := batchSize; ctx.Err() == nil; {
 		b, err := n.cfg.Disk.Unchecked(store.WithProgress(ctx, n.maybeReport), before, limit)
 		if err != nil {

@@ -1,10 +1,8 @@
 package store
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
-	"github.com/ringmod/ringmod/internal/table/codec"
+	"github.com/ringmod/ringmod/node/internal/checktimes"
 )
 
 // Stale is an object that is due for a scrub (Check) or an audit (comparison with upstream).
@@ -45,11 +43,7 @@ func (d *Disk) backlog(ctx context.Context, bucket string, before time.Time, lim
 	}
 	read := func(s *snapshot, name string, payload []byte) (Stale, error) {
 		e, err := decodeEntry(name, payload)
-		at := codec.Decoder{Rest: s.get(bucket, name)}
-		if t := time.Unix(at.Varint(), 0); !at.Bad && t.After(e.Stored) {
-			return Stale{e, t}, err
-		}
-		return Stale{e, e.Stored}, err
+		return Stale{e, checktimes.Last(s.get(bucket, name), e.Stored)}, err
 	}
 	for page, err := range scan(ctx, d.index, bucketObjects, "", read) {
 		if err != nil {
@@ -79,10 +73,9 @@ func (d *Disk) saveTimes(bucket string, at time.Time, names []string) error {
 	if d.ReadOnly() != nil {
 		return nil //nolint:nilerr // a read-only disk drops the timestamps
 	}
-	value := binary.AppendVarint(nil, at.Unix())
 	writes := make([]*indexWrite, len(names))
 	for i, name := range names {
-		writes[i] = &indexWrite{bucket: bucket, name: name, value: seal(bucket, name, bytes.Clone(value))}
+		writes[i] = &indexWrite{bucket: bucket, name: name, value: seal(bucket, name, checktimes.Encode(at))}
 	}
 	return d.checkWriteError(d.index.submit(writes...))
 }

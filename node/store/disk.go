@@ -184,7 +184,7 @@ func (d *Disk) Close() error {
 	d.closing.Do(func() {
 		d.cancel()
 		d.running.Wait()
-		err = errors.Join(d.index.close(), sysfile.Unlock(d.lock), d.lock.Close())
+		err = errors.Join(d.index.close(d.ReadOnly() == nil), sysfile.Unlock(d.lock), d.lock.Close())
 	})
 	return err
 }

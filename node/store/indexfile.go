@@ -72,7 +72,9 @@ func (f *indexFile) prepare() error {
 		for _, name := range ownBuckets {
 			complete = complete && tx.Bucket([]byte(name)) != nil
 		}
-		complete = complete && f.loadTotal(f.snapshot(tx))
+		if complete = complete && f.loadTotal(f.snapshot(tx)); complete {
+			f.loadSums(f.snapshot(tx))
+		}
 		return nil
 	})
 	if err != nil || complete {

@@ -70,7 +70,7 @@ func keyAndSum(e Entry, fixed bool) (Key, Sum) {
 
 // partitionSums holds the Sum of every partition. The first call to Sums or Keys computes them (the
 // initial count), in 0.2 s of CPU time per 100,000 objects, and writes then update them. Persisting
-// them would cost an extra page write per commit, and a wrong sum would survive restarts.
+// them would cost an extra page write per commit, so only Close does; see saveSums.
 //
 // Each object's Key is persisted in bucketKeys, in the same transaction as its entry, so that keys
 // can be listed by partition. An older index may lack keys; the initial count adds them.
@@ -81,9 +81,11 @@ type partitionSums struct {
 	// countMu serializes index writes with each step of the initial count, until counted is set.
 	countMu sync.Mutex
 	next    []byte // first name that has not been counted yet
+	lacked  bool   // the initial count found objects without keys; constant once counted is set
 
-	mu   sync.Mutex // guards sums; may be acquired while countMu is held
-	sums []Sum
+	mu        sync.Mutex // guards sums; may be acquired while countMu is held
+	sums      []Sum
+	countedAt time.Time // when the initial count ended; constant once counted is set
 }
 
 // sumDelta is the effect of one write on a partition's Sum.
@@ -174,7 +176,7 @@ func decodeKey(at, value []byte) (Key, error) {
 }
 
 // Sums returns the sums indexed by partition. Trailing empty partitions may be omitted. The first
-// call scans the whole index.
+// call scans the whole index, unless the Disk was closed cleanly.
 func (d *Disk) Sums(ctx context.Context) ([]Sum, error) {
 	s, err := d.ensureCounted(ctx)
 	if err != nil {
@@ -225,8 +227,10 @@ func (f *indexFile) countPage() (missing []*indexWrite, err error) {
 			}
 			if at := s.count(string(name), value); at != nil && view.bucket(bucketKeys, string(at)).Get(at) == nil {
 				missing = append(missing, &indexWrite{bucket: bucketObjects, name: string(name), keyOnly: true})
+				s.lacked = true
 			}
 		}
+		s.countedAt = time.Now()
 		s.counted.Store(true)
 		return nil
 	})

@@ -114,7 +114,7 @@ func TestPartitionSumsAndKeysAreUnchangedAfterARestart(t *testing.T) {
 	}
 }
 
-func changeIndex(t *testing.T, path string, change func(*bolt.Tx) error) {
+func changeIndex(t testing.TB, path string, change func(*bolt.Tx) error) {
 	t.Helper()
 	db, err := bolt.Open(path, 0o666, nil)
 	if err != nil {
@@ -170,6 +170,7 @@ func TestInitialPartitionSumsCountEachConcurrentWriteOnce(t *testing.T) {
 	<-done
 	got := mustSums(t, d)
 	d.Close()
+	changeIndex(t, filepath.Join(dir, "index.db"), func(*bolt.Tx) error { return nil }) // invalidates the saved sums
 	d = openPartitioned(t, dir)
 	if want := mustSums(t, d); !slices.Equal(got, want) || len(mustKeys(t, d, 0)) != int(want[0].Objects) {
 		t.Errorf("%+v, recounted %+v, %d keys", got, want, len(mustKeys(t, d, 0)))
@@ -200,6 +201,7 @@ func BenchmarkCount(b *testing.B) {
 	d.Close()
 	for b.Loop() {
 		b.StopTimer()
+		changeIndex(b, filepath.Join(dir, "index.db"), func(*bolt.Tx) error { return nil }) // invalidates the saved sums
 		d = openPartitioned(b, dir)
 		b.StartTimer()
 		mustSums(b, d)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -99,23 +100,41 @@ func (d *Disk) adoptOne(ctx context.Context, name string) bool {
 // commitWindow is the assumed maximum time from an interrupted commit to the newest index entry.
 const commitWindow = time.Minute
 
-// dropOrphans deletes recent index entries that have no file, at startup and whenever the disk
-// becomes writable again, until ctx is done. A crash or a failed commit can leave such entries, and
-// they would keep replication from restoring the object. Disk.Check finds any older ones.
+// orphanInterval is how often changed entries are checked. It bounds the work after a restart.
+const orphanInterval = 10 * time.Minute
+
+// dropOrphans deletes the changed index entries that have no file: at startup, whenever the disk
+// becomes writable again, and periodically, until ctx is done. A crash or a failed commit can leave
+// such entries, and they would keep replication from restoring the object. Without a log of changes,
+// it checks the recent entries. Disk.Check finds any others.
 func (d *Disk) dropOrphans(ctx context.Context) {
-	for ctx.Err() == nil {
-		recent, err := d.recentEntries(ctx)
-		for _, e := range recent {
-			if err == nil {
-				err = d.dropMissing(ctx, e.Name)
+	log := changes.Reader{DB: d.Tables(), Name: "orphans"}
+	drop := func(names []string) error {
+		for _, name := range names {
+			if err := d.dropMissing(ctx, name); err != nil {
+				return err
 			}
 		}
-		if err != nil && ctx.Err() == nil {
-			d.logger.WarnContext(ctx, "failed to check for index entries without a file", "err", err)
+		return nil
+	}
+	dropRecent := func() error {
+		recent, err := d.recentEntries(ctx)
+		names := make([]string, len(recent))
+		for i, e := range recent {
+			names[i] = e.Name
+		}
+		return errors.Join(err, drop(names))
+	}
+	for ctx.Err() == nil {
+		if d.ReadOnly() == nil {
+			if err := log.CatchUp(ctx, drop, dropRecent); err != nil && ctx.Err() == nil {
+				d.logger.WarnContext(ctx, "failed to check for index entries without a file", "err", err)
+			}
 		}
 		select {
 		case <-ctx.Done():
 		case <-d.recovered:
+		case <-time.After(orphanInterval):
 		}
 	}
 }

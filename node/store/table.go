@@ -53,7 +53,10 @@ func copyRow(key string, payload []byte) (table.Row, error) {
 }
 
 func (t tables) view(name string, fn func(*snapshot) error) error {
-	if err := cmp.Or(checkTable(name), t.disk.Dead()); err != nil {
+	if err := checkTable(name); err != nil && name != bucketChecks { // the scrubber reads that bucket
+		return err
+	}
+	if err := t.disk.Dead(); err != nil {
 		return err
 	}
 	return t.disk.index.view(fn)
