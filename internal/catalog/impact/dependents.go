@@ -44,7 +44,7 @@ func changedDir(name string) string {
 }
 
 // candidates returns the sorted directories of the modules that may require one of paths. It
-// returns changes.ErrBehind while the table is not built.
+// returns changes.ErrBehind while the table is not built, or if it may hide a candidate.
 func (s *Service) candidates(ctx context.Context, paths []string, progress func()) ([]string, error) {
 	dirs := make(map[string]bool)
 	if err := s.changeReader(s.cfg.Private.Patterns()).Pending(ctx, func(name string) { dirs[changedDir(name)] = true }); err != nil {
@@ -54,7 +54,7 @@ func (s *Service) candidates(ctx context.Context, paths []string, progress func(
 	for _, path := range paths {
 		prefix := path + "\x00"
 		for from := prefix; strings.HasPrefix(from, prefix); {
-			rows, next, err := s.cfg.Tables.Scan(dependentsTable, from, dependentsPerRead)
+			rows, next, err := s.scanDependents(from)
 			if err != nil {
 				return nil, err
 			}
@@ -68,6 +68,19 @@ func (s *Service) candidates(ctx context.Context, paths []string, progress func(
 		}
 	}
 	return slices.Sorted(maps.Keys(dirs)), nil
+}
+
+// scanDependents reads a page of the table. It returns changes.ErrBehind if a corrupt row was omitted.
+func (s *Service) scanDependents(from string) (rows []table.Row, next string, err error) {
+	rows, next, err = s.cfg.Tables.Scan(dependentsTable, from, dependentsPerRead)
+	if err != nil || len(rows) == dependentsPerRead {
+		return rows, next, err
+	}
+	// Corrupt rows count against the limit, so the intact ones reach the end only if there are no others.
+	if _, next, err = s.cfg.Tables.Scan(dependentsTable, from, len(rows)); next != "" {
+		return nil, "", changes.ErrBehind
+	}
+	return rows, "", err
 }
 
 // maintainDependents keeps the table current until ctx ends.

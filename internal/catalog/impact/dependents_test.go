@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -90,6 +91,33 @@ func TestUsesAnswersFromTheTableAsFromAWalk(t *testing.T) {
 	}
 	if answers < 300 {
 		t.Errorf("only %d dependents were compared", answers)
+	}
+}
+
+// corruptRow hides one row of the table of dependents, as the store does with a corrupt one.
+type corruptRow struct {
+	table.DB
+
+	key string
+}
+
+func (c corruptRow) Scan(name, from string, limit int) ([]table.Row, string, error) {
+	rows, next, err := c.DB.Scan(name, from, limit)
+	return slices.DeleteFunc(rows, func(r table.Row) bool { return r.Key == c.key }), next, err
+}
+
+func TestCorruptRowDoesNotHideADependent(t *testing.T) {
+	t.Parallel()
+	for _, following := range []int{0, 1, 2 * dependentsPerRead} {
+		c := newDiskCluster(t)
+		lines := []string{"require example.com/lib v1.0.0"}
+		for i := range following {
+			lines = append(lines, fmt.Sprintf("require example.com/z%d v1.0.0", i))
+		}
+		c.mod("corp.example/app@v1.0.0", strings.Join(lines, "\n"), "n1")
+		c.updateDependents("n1", "n2", "n3")
+		c.nodes["n1"].cfg.Tables = corruptRow{c.nodes["n1"].tables, "example.com/lib\x00corp.example/app/@v/"}
+		expect(t, c.uses(&ringmodv1.UsesRequest{Module: "example.com/lib"}), "corp.example/app@v1.0.0")
 	}
 }
 
