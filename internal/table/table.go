@@ -13,6 +13,8 @@
 //     feature must bound its table and hide the records of purged modules.
 package table
 
+import "errors"
+
 // DB is a set of tables. It is safe for concurrent use, and callers own the values it returns.
 //
 // An update that depends on a read is atomic only if the feature serializes its writers.
@@ -25,6 +27,43 @@ type DB interface {
 	// Apply makes the changes in order, atomically and durably. It delays commits of objects,
 	// so split large updates into a few hundred changes each. It fails while the disk is read-only.
 	Apply(changes ...Change) error
+	// Stats describes the index that contains the tables. It does no I/O.
+	Stats() Stats
+}
+
+// Of returns the tables of a store, or nil if it is an implementation from another module, which
+// cannot have any. Call it once, where the store comes in.
+func Of(store any) DB {
+	if s, ok := store.(interface{ Tables() DB }); ok {
+		return s.Tables()
+	}
+	return nil
+}
+
+// Stats is the state of an index.
+type Stats struct {
+	Objects int64
+	// Rebuilding is set while stored objects may lack an entry, because the index was replaced.
+	Rebuilding bool
+	// PagesRead counts the pages that all transactions have visited. Tests use it as their cost.
+	PagesRead int64
+}
+
+// ErrCorruptRow means that a scan has met a row that it cannot read.
+var ErrCorruptRow = errors.New("a row of the index is corrupt")
+
+// ScanIntact is like db.Scan, but returns ErrCorruptRow instead of omitting a row. A concurrent
+// write to the last page of the table can also cause that error.
+func ScanIntact(db DB, table, from string, limit int) (rows []Row, next string, err error) {
+	rows, next, err = db.Scan(table, from, limit)
+	if err != nil || len(rows) == limit {
+		return rows, next, err
+	}
+	// Corrupt rows count against the limit, so the intact ones reach the end only if there are no others.
+	if _, next, err = db.Scan(table, from, len(rows)); next != "" {
+		return nil, "", ErrCorruptRow
+	}
+	return rows, "", err
 }
 
 // Row is a key and its value.

@@ -59,9 +59,7 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 	i := &importer{service: s, fill: s.cfg.Filler, stream: stream, proofs: proofs{files: map[string][]byte{}}, updated: map[string]bool{}}
 	i.proofSource = &i.proofs
 	i.group.SetLimit(importConcurrency)
-	if err := i.measureRoom(ctx); err != nil {
-		return err
-	}
+	i.prepareRetention()
 	err = i.run(ctx)
 	_ = i.group.Wait() // each goroutine reports its own error to the client
 	i.invalidateLists(ctx)

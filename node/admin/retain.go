@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/table/codec"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
@@ -33,29 +35,64 @@ var importBackoff = work.Backoff{Min: 200 * time.Millisecond, Max: 5 * time.Seco
 type retention struct {
 	secure func(ctx context.Context, t target.Target, obj *cache.Object) error // nil without a writable archive
 
-	limited   bool
-	room      int64 // bytes that this node had available at the start
-	perObject int64
-	share     float64 // estimated fraction of the imported bytes that stays on this node
+	limited bool
+	share   float64 // estimated fraction of the imported bytes that stays on this node
+
+	measure sync.Once
+	failure error // of the measurement
 
 	mu           sync.Mutex
+	room         int64 // bytes that this node had available at the start
+	perObject    int64
 	used         float64
-	acknowledged []string
+	acknowledged nameList
 	stalledSince time.Time
 }
 
-func (i *importer) measureRoom(ctx context.Context) (err error) {
+// Measuring the room takes a pass over the index, which an import needs only if it may cause evictions.
+const (
+	// evictionLevel is the fraction of the disk limit above which the store evicts.
+	evictionLevel = 0.9
+	// An import may use half of the space below that level, and this fraction of the limit, unmeasured.
+	maxUnmeasured = 0.01
+	// assumedOverhead is the space per object besides its content, until the store has reported it.
+	assumedOverhead = 4 << 10
+)
+
+func (i *importer) prepareRetention() {
+	r := &i.retention
 	if i.cfg.Archive != nil {
-		i.retention.secure = i.cfg.Archive.Secure
+		r.secure = i.cfg.Archive.Secure
 	}
-	if i.retention.secure != nil || i.cfg.Room == nil {
-		return nil
+	if r.secure != nil || i.cfg.Room == nil {
+		return
 	}
-	if i.retention.room, i.retention.perObject, err = i.cfg.Room(ctx); err != nil {
-		return fault.Unreadable(err)
+	r.limited, r.share, r.perObject = true, i.ownShare(), assumedOverhead
+	if i.cfg.Reporter != nil {
+		report := i.cfg.Reporter.Report()
+		limit := float64(report.GetDiskLimit())
+		r.room = int64(min((evictionLevel*limit-float64(report.GetDiskUsed()))/2, maxUnmeasured*limit))
 	}
-	i.retention.limited, i.retention.share = true, i.ownShare()
-	return nil
+}
+
+// reserve counts a file against the room, and returns its cost and whether it fits.
+func (i *importer) reserve(ctx context.Context, size int64) (cost float64, fits bool, err error) {
+	r := &i.retention
+	if cost, fits = r.charge(size); fits {
+		return cost, true, nil
+	}
+	r.measure.Do(func() {
+		room, perObject, err := i.cfg.Room(ctx)
+		if err != nil {
+			r.failure = fault.Unreadable(err)
+			return
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.room, r.perObject = max(room, room+int64(r.used)), perObject // the sum overflows without a disk limit
+	})
+	cost, fits = r.charge(size)
+	return cost, fits, r.failure
 }
 
 // ownShare estimates the fraction of its region's objects that this node stores.
@@ -80,20 +117,22 @@ func (s *service) ownShare() float64 {
 // retain calls store() to store the file b, and retries while mayRetry allows it. It fails without
 // calling store() if b exceeds the room left for the import and is not already cached.
 func (i *importer) retain(ctx context.Context, b *importedFile, store func() (existed bool, err error)) (existed bool, err error) {
-	cost := float64(b.size+i.retention.perObject) * i.retention.share
-	if !i.retention.charge(cost) {
+	cost, fits, err := i.reserve(ctx, b.size)
+	if err != nil {
+		return false, err
+	}
+	if !fits {
 		if h, err := i.cfg.Holder.Holding(ctx, b.target); err != nil || h.GetCopy() == nil {
 			return false, &cache.Error{Reason: cache.Busy, Text: "the import does not fit: node " + i.cfg.Self + " had room for " +
 				textfmt.Size(uint64(max(0, i.retention.room))) + " without evicting recently used modules; raise --disk-limit, add nodes or configure --archive"}
 		}
-		cost = 0
 	}
 	existed, err = store()
 	for failures := 0; i.retention.mayRetry(err) && work.Sleep(ctx, importBackoff.Delay(failures)) == nil; failures++ {
 		_, err = store()
 	}
 	if err != nil || existed {
-		i.retention.charge(-cost)
+		i.retention.refund(cost)
 	}
 	if err == nil {
 		i.retention.acknowledge(b.target)
@@ -101,14 +140,20 @@ func (i *importer) retain(ctx context.Context, b *importedFile, store func() (ex
 	return existed, err
 }
 
-func (r *retention) charge(cost float64) bool {
+func (r *retention) charge(size int64) (cost float64, fits bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.limited && cost > 0 && r.used+cost > float64(r.room) {
-		return false
+	if cost = float64(size+r.perObject) * r.share; r.limited && cost > 0 && r.used+cost > float64(r.room) {
+		return 0, false
 	}
 	r.used += cost
-	return true
+	return cost, true
+}
+
+func (r *retention) refund(cost float64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.used -= cost
 }
 
 // mayRetry reports whether to retry after err. Only archive failures and, with a writable archive,
@@ -132,7 +177,7 @@ func (r *retention) acknowledge(t target.Target) {
 	defer r.mu.Unlock()
 	r.stalledSince = time.Time{}
 	if r.limited {
-		r.acknowledged = append(r.acknowledged, t.String())
+		r.acknowledged.add(t.String())
 	}
 }
 
@@ -141,7 +186,7 @@ func (r *retention) acknowledge(t target.Target) {
 // evictions, because it ignores concurrent downloads and other nodes' disks.
 func (i *importer) checkRetained(ctx context.Context) error {
 	var evicted []string
-	for _, name := range i.retention.acknowledged {
+	for name := range i.retention.acknowledged.all {
 		if h, err := i.cfg.Holder.Holding(ctx, target.MustParse(name)); err != nil || h.GetCopy() == nil {
 			evicted = append(evicted, name)
 		}
@@ -169,4 +214,27 @@ func (i *importer) checkRetained(ctx context.Context) error {
 	}
 	return &cache.Error{Reason: cache.Busy, Text: fmt.Sprintf("the import does not fit: %d imported files, such as %s, were evicted again; "+
 		"raise --disk-limit, add nodes or configure --archive, then repeat the import", len(lost), slices.Min(slices.Collect(maps.Keys(lost))))}
+}
+
+// nameList holds the millions of names of a migration. Each is stored as the length of the prefix
+// that it shares with the previous one, and the rest.
+type nameList struct {
+	data []byte
+	last string
+}
+
+func (l *nameList) add(name string) {
+	shared := 0
+	for shared < min(len(name), len(l.last)) && name[shared] == l.last[shared] {
+		shared++
+	}
+	l.data, l.last = codec.AppendText(binary.AppendUvarint(l.data, uint64(shared)), name[shared:]), name
+}
+
+func (l *nameList) all(yield func(string) bool) {
+	for d, name := (codec.Decoder{Rest: l.data}), ""; len(d.Rest) > 0; {
+		if name = name[:d.Uvarint()] + d.Text(); !yield(name) {
+			return
+		}
+	}
 }

@@ -1,7 +1,7 @@
 // Package audit detects cached module versions that have changed or disappeared upstream, and
 // records each as a finding. It never changes what is served. See docs/operate/integrity.md.
 //
-// Each version is checked once per Period, least recently checked first, by the node that
+// Each version is checked once per Period, in the order of the index, by the node that
 // Config.Mine selects. Checks use the sources and rate limits of a fill, so private names are not
 // sent to a public proxy. An upstream failure never counts as a change. Background audits obey
 // robots.txt (see package polite); audits started by an operator do not.
@@ -10,9 +10,11 @@ package audit
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -21,6 +23,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/internal/checktimes"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -36,9 +39,8 @@ const (
 	findingRetention = 30 * 24 * time.Hour // how long a finding is kept after its last check, unless it is open and its version is still cached
 	manualDelay      = 100 * time.Millisecond
 	startupDelay     = 10 * time.Minute // minimum delay before the first round
-	idleInterval     = time.Hour        // between rounds when few versions are due; long, because finding them scans the whole index
-	batchSize        = 1024             // maximum versions per background round, not counting open findings
-	maxManual        = 1 << 16          // maximum versions per call to AuditNow, not counting open findings
+	roundInterval    = time.Hour        // from the start of one round to that of the next
+	roundsPerLap     = 24               // each round examines this fraction of the index
 	maxFindings      = 10_000           // maximum stored findings
 	maxFailures      = 5                // consecutive failures that end a round
 	checkTimeout     = 3 * time.Minute  // per version
@@ -95,6 +97,7 @@ type Auditor struct {
 	cfg     Config
 	log     *slog.Logger
 	metrics *metrics
+	times   checktimes.Source
 	busy    chan struct{} // semaphore held while AuditNow runs
 
 	mu          sync.Mutex // guards numFindings and serializes changes to findings
@@ -105,7 +108,10 @@ type Auditor struct {
 func New(cfg Config) *Auditor {
 	cfg.Rest = cmp.Or(cfg.Rest, DefaultRest)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	return &Auditor{cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics), busy: make(chan struct{}, 1)}
+	times := checktimes.Of(cfg.Disk, checktimes.Audits, func(ctx context.Context, before time.Time, limit int) (store.Backlog, error) {
+		return cfg.Disk.Unaudited(ctx, before, limit, func(name string) bool { return strings.HasSuffix(name, ".info") })
+	})
+	return &Auditor{cfg: cfg, times: times, log: cfg.Logger, metrics: newMetrics(cfg.Metrics), busy: make(chan struct{}, 1)}
 }
 
 // Run audits in the background until ctx is done.
@@ -113,71 +119,90 @@ func (a *Auditor) Run(ctx context.Context) error {
 	a.deleteExpired(ctx, time.Now())
 	pause := startupDelay + rand.N(startupDelay)
 	for work.Sleep(ctx, pause) == nil {
-		pause = idleInterval
+		pause = roundInterval
 		if a.cfg.Disk.ReadOnly() != nil || a.cfg.Upstream.Offline() {
 			continue
 		}
 		now := time.Now()
 		a.deleteExpired(ctx, now)
-		if a.auditDue(ctx, now) > batchSize/2 {
-			pause = 0
+		if _, complete := a.auditDue(ctx, now); complete {
+			pause -= time.Since(now)
 		}
 	}
 	return nil
 }
 
-// auditDue checks one batch of due versions and returns how many it attempted.
-func (a *Auditor) auditDue(ctx context.Context, now time.Time) (done int) {
+var errInterrupted = errors.New("the round was interrupted")
+
+// auditDue checks the due versions in the next slice of the index, and the open findings. It returns
+// how many it attempted, and whether those were all.
+func (a *Auditor) auditDue(ctx context.Context, now time.Time) (done int, complete bool) {
 	ctx = polite.WithBackground(ctx)
-	names, err := a.due(ctx, now.Add(-Period), batchSize, nil, now.Add(-recheckPeriod))
-	if err != nil {
-		if ctx.Err() == nil {
-			a.log.WarnContext(ctx, "audit cannot read the index", "err", err)
-		}
-		return 0
-	}
 	r := a.newRound(a.cfg.Rest)
 	failures := 0
-	for _, name := range names {
-		if ctx.Err() != nil || a.cfg.Disk.ReadOnly() != nil || failures >= maxFailures {
-			break
+	var (
+		pacer  work.Pacer
+		listed time.Time
+	)
+	err := a.times.Next(ctx, roundsPerLap, now.Add(-Period), func(page []store.Stale) error {
+		if failures >= maxFailures {
+			return errInterrupted
 		}
-		v, err := r.check(ctx, name)
-		done++
-		failures++
-		if v != failed {
-			failures = 0
-		} else if ctx.Err() == nil {
-			a.log.DebugContext(ctx, "failed to audit version", "key", name, "err", err)
-			r.markChecked(now.Add(recheckPeriod-Period), name)
+		names := a.mine(page, nil)
+		if time.Since(listed) >= roundInterval { // a round on a large node can take days
+			now = now.Add(time.Since(cmp.Or(listed, time.Now())))
+			names, listed = append(names, a.openFindings(ctx, nil, now.Add(-recheckPeriod))...), time.Now()
 		}
-		r.throttle(ctx)
+		slices.Sort(names) // so that a repository's versions are adjacent
+		for _, name := range slices.Compact(names) {
+			if ctx.Err() != nil || a.cfg.Disk.ReadOnly() != nil {
+				return errInterrupted
+			}
+			if failures >= maxFailures {
+				break // move past the page, so that one failing host does not hold up the others
+			}
+			v, err := r.check(ctx, name)
+			done++
+			failures++
+			if v != failed {
+				failures = 0
+			} else if ctx.Err() == nil {
+				a.log.DebugContext(ctx, "failed to audit version", "key", name, "err", err)
+				r.markChecked(now.Add(recheckPeriod-Period), name)
+			}
+			r.throttle(ctx)
+		}
+		return pacer.Pause(ctx)
+	})
+	if err != nil && !errors.Is(err, errInterrupted) && ctx.Err() == nil {
+		a.log.WarnContext(ctx, "audit cannot read the index", "err", err)
 	}
-	return done
+	return done, err == nil && failures < maxFailures
 }
 
-// due returns the .info targets to check in the given modules (see Match): up to limit of this
-// node's versions last checked before the given time, plus those with an open finding not checked
-// since openBefore. They are sorted by name, so that a repository's versions are adjacent.
-func (a *Auditor) due(ctx context.Context, before time.Time, limit int, modules []string, openBefore time.Time) ([]string, error) {
-	b, err := a.cfg.Disk.Unaudited(ctx, before, limit, func(name string) bool {
-		t, err := target.Parse(name)
-		return err == nil && t.Kind == target.Info && Match(modules, t.Path) && a.cfg.Mine(t)
-	})
-	if err != nil {
-		return nil, err
+// mine returns the names of the .info files in the given modules (see Match) that this node audits.
+func (a *Auditor) mine(objects []store.Stale, modules []string) (names []string) {
+	for _, o := range objects {
+		if !strings.HasSuffix(o.Name, ".info") {
+			continue
+		}
+		if t, err := target.Parse(o.Name); err == nil && t.Kind == target.Info && Match(modules, t.Path) && a.cfg.Mine(t) {
+			names = append(names, o.Name)
+		}
 	}
-	var names []string
-	for _, entry := range b.Oldest {
-		names = append(names, entry.Name)
-	}
+	return names
+}
+
+// openFindings returns the sorted names of the open findings in the given modules that were not
+// checked after a time.
+func (a *Auditor) openFindings(ctx context.Context, modules []string, before time.Time) (names []string) {
 	for _, f := range a.List(ctx, modules) {
-		if f.IsOpen() && !isRepositoryChange(f) && !f.Looked.After(openBefore) {
+		if f.IsOpen() && !isRepositoryChange(f) && !f.Looked.After(before) {
 			names = append(names, f.Name)
 		}
 	}
 	slices.Sort(names)
-	return slices.Compact(names), nil
+	return names
 }
 
 type metrics struct {

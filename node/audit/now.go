@@ -1,9 +1,16 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/store"
 )
 
 const reportInterval = time.Second
@@ -36,26 +43,77 @@ func (a *Auditor) AuditNow(ctx context.Context, modules []string, report func(Pr
 		return ErrOffline
 	}
 	now := time.Now()
-	names, err := a.due(ctx, now, maxManual, modules, now)
+	r, p, reported := a.newRound(manualDelay), Progress{}, now
+	maybeReport := func() error {
+		if time.Since(reported) < reportInterval {
+			return nil
+		}
+		defer func() { reported = time.Now() }()
+		return report(p)
+	}
+	open := a.openFindings(ctx, modules, now)
+	var pacer work.Pacer
+	err := a.eachDue(ctx, modules, open, now, func(names []string) error {
+		p.Total += len(names)
+		return cmp.Or(maybeReport(), pacer.Pause(ctx))
+	})
 	if err != nil {
 		return err
 	}
-	r, p, reported := a.newRound(manualDelay), Progress{Total: len(names)}, time.Time{}
-	for _, name := range names {
-		if time.Since(reported) >= reportInterval {
-			if err := report(p); err != nil {
+	reported = time.Time{}
+	err = a.eachDue(ctx, modules, open, now, func(names []string) error {
+		for _, name := range names {
+			if err := maybeReport(); err != nil {
 				return err
 			}
-			reported = time.Now()
+			v, err := r.check(ctx, name)
+			if ctx.Err() != nil {
+				return context.Cause(ctx)
+			}
+			if p.Looked++; v == failed {
+				p.Troubled, p.Trouble = p.Troubled+1, err.Error()
+			}
+			r.throttle(ctx)
 		}
-		v, err := r.check(ctx, name)
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		if p.Looked++; v == failed {
-			p.Troubled, p.Trouble = p.Troubled+1, err.Error()
-		}
-		r.throttle(ctx)
+		return maybeReport()
+	})
+	if err != nil {
+		return err
 	}
+	p.Total = p.Looked // versions may have been evicted meanwhile
 	return report(p)
+}
+
+// eachDue visits the sorted names in open, and then pages of this node's other versions of the
+// given modules that were last checked before a time.
+func (a *Auditor) eachDue(ctx context.Context, modules, open []string, before time.Time, visit func(names []string) error) error {
+	err := visit(open)
+	for _, prefix := range prefixesOf(modules) {
+		if err != nil {
+			break
+		}
+		err = a.times.Each(ctx, prefix, before, func(page []store.Stale) error {
+			return visit(slices.DeleteFunc(a.mine(page, modules), func(name string) bool {
+				_, visited := slices.BinarySearch(open, name)
+				return visited
+			}))
+		})
+	}
+	return err
+}
+
+// prefixesOf returns the prefixes of the objects of the given modules (see Match).
+func prefixesOf(modules []string) modname.Prefixes {
+	if len(modules) == 0 {
+		return modname.NewPrefixes("")
+	}
+	var prefixes []string
+	for _, m := range modules {
+		if dir, below := strings.CutSuffix(m, "/..."); below {
+			prefixes = append(prefixes, dir+"/")
+		} else {
+			prefixes = append(prefixes, dir+"/@v/")
+		}
+	}
+	return modname.NewPrefixes(prefixes...)
 }

@@ -1,11 +1,13 @@
 package scrub
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"hash/fnv"
 	"io/fs"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -21,10 +23,11 @@ const (
 	// depends on a hash of its name.
 	minAge, maxAge = Period * 6 / 10, Period * 8 / 10
 	// startDelay is the minimum time from startup to the first background pass.
-	startDelay    = 5 * time.Minute
-	idleInterval  = time.Hour // between passes when few objects are due; each pass scans the index
-	batchSize     = 4096      // objects selected per index scan, unless the backlog is large; see batchFor
-	maxScans      = 32
+	startDelay = 5 * time.Minute
+	// A pass starts every passInterval and examines a slice of the index. It takes passesPerLap to
+	// return to an object, which must be well within Period-maxAge.
+	passInterval  = time.Hour
+	passesPerLap  = 72
 	saveBatchSize = 256 // number of check times that are saved in one write
 
 	maxSuspects = 1 << 10 // capacity of the queue that Scrubber.Suspect fills
@@ -36,50 +39,43 @@ const (
 )
 
 func (s *Scrubber) scrubLoop(ctx context.Context) {
-	pause := startDelay + rand.N(startDelay)
-	for limit := batchSize; work.Sleep(ctx, pause) == nil; {
-		if pause = idleInterval; s.cfg.Disk.ReadOnly() != nil {
-			continue
-		}
-		done, next := s.checkDue(ctx, limit)
-		if done > limit/2 {
+	for pause := startDelay + rand.N(startDelay); work.Sleep(ctx, pause) == nil; {
+		start := time.Now()
+		if s.cfg.Disk.ReadOnly() == nil && s.checkDue(ctx) {
 			pause = 0
+		} else {
+			pause = passInterval - time.Since(start)
 		}
-		limit = next
 	}
 }
 
-// batchFor returns a batch size with which a backlog takes at most maxScans scans of the index.
-func batchFor(b store.Backlog) int { return max(batchSize, int(b.Objects/maxScans)) }
-
-// checkDue checks up to limit objects that are due. It returns how many it could check, and the next limit.
-func (s *Scrubber) checkDue(ctx context.Context, limit int) (done, next int) {
-	now := time.Now()
-	b, err := s.cfg.Disk.Unchecked(ctx, now.Add(-minAge), limit)
-	if err != nil {
-		if ctx.Err() == nil {
-			s.log.WarnContext(ctx, "scrub cannot read the index", "err", err)
-		}
-		return 0, limit
-	}
-	s.metrics.oldest.Store(0)
-	if len(b.Oldest) > 0 {
-		s.metrics.oldest.Store(min(b.Oldest[0].Checked.Unix(), now.Unix()))
-	}
+// checkDue checks the due objects in the next slice of the index. It reports whether one of them
+// was past Period, as after a long stop, in which case the next slice is probably late too.
+func (s *Scrubber) checkDue(ctx context.Context) (late bool) {
+	now, oldest := time.Now(), int64(0)
 	p := s.newPass(s.cfg.Rate, backgroundSleepRatio)
-	defer p.saveCheckTimes()
-	for _, o := range b.Oldest {
-		if ctx.Err() != nil || s.cfg.Disk.ReadOnly() != nil {
-			break
+	err := s.times.Next(ctx, passesPerLap, now.Add(-minAge), func(page []store.Stale) error {
+		defer p.saveCheckTimes()
+		slices.SortStableFunc(page, func(a, b store.Stale) int { return a.Checked.Compare(b.Checked) })
+		if len(page) > 0 && (oldest == 0 || page[0].Checked.Unix() < oldest) {
+			oldest = page[0].Checked.Unix()
 		}
-		if !isDue(o, now) {
-			continue
+		s.metrics.oldest.Store(oldest)
+		for _, o := range page {
+			if err := cmp.Or(ctx.Err(), s.cfg.Disk.ReadOnly()); err != nil {
+				return err
+			}
+			if isDue(o, now) {
+				v, _ := p.check(ctx, o)
+				late = late || v == resultGood && now.Sub(o.Checked) > Period
+			}
 		}
-		if v, _ := p.check(ctx, o); v != resultSkipped {
-			done++
-		}
+		return p.pace(ctx, 0)
+	})
+	if err != nil && ctx.Err() == nil && s.cfg.Disk.ReadOnly() == nil {
+		s.log.WarnContext(ctx, "scrub cannot read the index", "err", err)
 	}
-	return done, batchFor(b)
+	return late && err == nil && !p.unsaved
 }
 
 func isDue(o store.Stale, now time.Time) bool {
@@ -109,6 +105,7 @@ type pass struct {
 	sleepDebt  time.Duration // accumulated sleep that has not been taken yet
 	bytes      int64         // bytes read so far from the current object
 	progress   func()        // called after each chunk
+	unsaved    bool          // check times could not be saved
 	passed     []string      // names of good objects whose check time is not saved yet
 }
 
@@ -180,6 +177,7 @@ func (p *pass) checkSumdb(ctx context.Context, o store.Stale) error {
 
 func (p *pass) saveCheckTimes() {
 	if err := p.cfg.Disk.Checked(time.Now(), p.passed...); err != nil {
+		p.unsaved = true
 		p.log.Warn("failed to save scrub times", "err", err)
 	}
 	p.passed = p.passed[:0]

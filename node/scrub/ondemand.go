@@ -86,28 +86,26 @@ type finding struct {
 	repair *repair // nil if no repair was queued
 }
 
+// run counts the objects that were last checked before a time, and then checks them.
 func (n *onDemandScrub) run(ctx context.Context, before time.Time) error {
-	if disk, ok := n.cfg.Disk.(walker); ok {
-		return n.walk(ctx, disk, before)
+	progress := func() { _ = n.pace(ctx, 0) } // Unchecked returns the error of ctx
+	total, err := n.cfg.Disk.Unchecked(store.WithProgress(ctx, progress), before, 0)
+	if err != nil {
+		return err
 	}
-	for limit := batchSize; ctx.Err() == nil; {
-		b, err := n.cfg.Disk.Unchecked(store.WithProgress(ctx, n.maybeReport), before, limit)
-		if err != nil {
-			return err
-		}
-		limit = max(limit, batchFor(b))
-		n.progress.TotalObjects, n.progress.TotalBytes = n.progress.Objects+b.Objects, n.progress.Bytes+b.Bytes
-		done := n.checkAll(ctx, b.Oldest)
-		remaining, readOnly := b.Objects-done, n.cfg.Disk.ReadOnly()
-		switch {
-		case remaining == 0:
-			return nil
-		case readOnly != nil: // check times cannot be saved, so the next batch would be the same
-			return fmt.Errorf("%d objects were not checked: %w", remaining, readOnly)
-		case int64(len(b.Oldest)) == b.Objects || done == 0:
-			return fmt.Errorf("%d objects were not checked: %w", remaining, errUnreadable)
-		}
+	n.progress.TotalObjects, n.progress.TotalBytes = total.Objects, total.Bytes
+	var unreadable int64
+	err = n.times.Each(ctx, "", before, func(due []store.Stale) error {
+		unreadable += int64(len(due)) - n.checkAll(ctx, due)
+		return n.pace(ctx, 0)
+	})
+	switch {
+	case err != nil:
+		return err
+	case unreadable > 0:
+		return fmt.Errorf("%d objects were not checked: %w", unreadable, errUnreadable)
 	}
+	n.progress.TotalObjects, n.progress.TotalBytes = n.progress.Objects, n.progress.Bytes // objects may have been evicted meanwhile
 	return nil
 }
 

@@ -32,6 +32,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
+	"github.com/ringmod/ringmod/node/internal/checktimes"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -109,6 +110,7 @@ type Scrubber struct {
 	cfg     Config
 	log     *slog.Logger
 	metrics *metrics
+	times   checktimes.Source
 
 	busy      chan struct{} // holds a value while ScrubNow runs
 	queue     chan *repair
@@ -131,6 +133,9 @@ func New(cfg Config) *Scrubber {
 	lastQueued, _ := lru.New[conflict, time.Time](maxConflicts)
 	return &Scrubber{
 		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics),
+		times: checktimes.Of(cfg.Disk, checktimes.Scrubs, func(ctx context.Context, before time.Time, limit int) (store.Backlog, error) {
+			return cfg.Disk.Unchecked(ctx, before, limit)
+		}),
 		busy: make(chan struct{}, 1), queue: make(chan *repair, maxRepairs), conflicts: make(chan conflict, maxConflicts),
 		suspects: make(chan string, maxSuspects),
 		repairs:  map[string]*repair{}, retryAt: map[string]time.Time{}, lastQueued: lastQueued,
@@ -184,7 +189,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 			"outcome", kept, replaced, undecided, refused),
 		losses: to.NewGauge(prometheus.GaugeOpts{Name: "ringmod_scrub_lost_objects", Help: "Corrupt objects awaiting repair."}),
 	}
-	to.Gauge("ringmod_scrub_oldest_check_seconds", "Longest time since an object was scrubbed, as of the last index scan; 0 if under 18 days.", func() float64 {
+	to.Gauge("ringmod_scrub_oldest_check_seconds", "Longest time since an object was scrubbed, among those examined in the last hour; 0 if under 18 days.", func() float64 {
 		if at := m.oldest.Load(); at != 0 {
 			return time.Since(time.Unix(at, 0)).Seconds()
 		}

@@ -3,17 +3,25 @@ package store
 import (
 	"bytes"
 	"encoding/binary"
-	"slices"
 
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/changes"
 )
 
-// keyLogged is the key in bucketState of the last transaction that maintained the log of changes:
+// keyLogged is the key in bucketState of the last transaction that maintained all derived state:
 //
-//	logged = id(uvarint)
+//	logged = id(uvarint) derivedRevision(1 byte)
 //
-// A later transaction is from a release without the log.
+// A later transaction is from another release.
 const keyLogged = "logged"
+
+// derivedRevision must increase when a release starts to update more derived state together with
+// its source, such as a changes.Summary. That state is then computed again after a rollback.
+const derivedRevision = 1
+
+func encodeLogged(id int) []byte {
+	return append(binary.AppendUvarint(nil, uint64(id)), derivedRevision)
+}
 
 // isLogComplete reports whether the last committed transaction maintained the log of changes.
 func (s *snapshot) isLogComplete() bool {
@@ -21,23 +29,15 @@ func (s *snapshot) isLogComplete() bool {
 	if s.tx.Writable() {
 		last--
 	}
-	return bytes.Equal(s.get(bucketState, keyLogged), binary.AppendUvarint(nil, uint64(last)))
+	return bytes.Equal(s.get(bucketState, keyLogged), encodeLogged(last))
 }
 
-// logChanges appends to the log of changes. Every write transaction must call it once.
+// logChanges appends to the log of changes. Every write transaction must end with it.
 func (s *snapshot) logChanges(names []string, objects int64) error {
-	if _, err := s.tx.CreateBucketIfNotExists([]byte(changes.Table)); err != nil {
-		return &brokenError{err} // the name is valid, so the root page is corrupt
+	var head []byte
+	if s.has(changes.Table) {
+		head = s.get(changes.Table, changes.HeadKey)
 	}
-	for _, c := range changes.Append(s.get(changes.Table, changes.HeadKey), s.isLogComplete(), objects, names) {
-		var value []byte
-		if !c.Delete {
-			value = seal(c.Table, c.Key, slices.Clip(c.Value))
-		}
-		if err := putOrDelete(s.bucket(c.Table, c.Key), []byte(c.Key), value); err != nil {
-			return err
-		}
-	}
-	id := binary.AppendUvarint(nil, uint64(s.tx.ID()))
-	return s.bucket(bucketState, keyLogged).Put([]byte(keyLogged), seal(bucketState, keyLogged, id))
+	logged := changes.Log(changes.Table).Append(head, s.isLogComplete(), objects, names)
+	return s.write(append(logged, table.Put(bucketState, keyLogged, encodeLogged(s.tx.ID())))...)
 }

@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,7 +12,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
-	"github.com/ringmod/ringmod/node/internal/checktimes"
 )
 
 // Stale is an object that is due for a scrub (Check) or an audit (comparison with upstream).
@@ -41,11 +41,7 @@ func (d *Disk) backlog(ctx context.Context, bucket string, before time.Time, lim
 		slices.SortStableFunc(b.Oldest, func(a, b Stale) int { return a.Checked.Compare(b.Checked) })
 		b.Oldest = b.Oldest[:min(limit, len(b.Oldest))]
 	}
-	read := func(s *snapshot, name string, payload []byte) (Stale, error) {
-		e, err := decodeEntry(name, payload)
-		return Stale{e, checktimes.Last(s.get(bucket, name), e.Stored)}, err
-	}
-	for page, err := range scan(ctx, d.index, bucketObjects, "", read) {
+	for page, err := range scan(ctx, d.index, bucketObjects, "", readStale(bucket)) {
 		if err != nil {
 			return Backlog{}, fmt.Errorf("reading the timestamps of %s: %w", bucket, err)
 		}
@@ -64,6 +60,26 @@ func (d *Disk) backlog(ctx context.Context, bucket string, before time.Time, lim
 	return b, nil
 }
 
+// readStale decodes an entry with its time in bucket, which is in seconds since 1970 (varint).
+func readStale(bucket string) rowDecoder[Stale] {
+	return func(s *snapshot, name string, payload []byte) (Stale, error) {
+		e, err := decodeEntry(name, payload)
+		if seconds, n := binary.Varint(s.get(bucket, name)); n > 0 && time.Unix(seconds, 0).After(e.Stored) {
+			return Stale{e, time.Unix(seconds, 0)}, err
+		}
+		return Stale{e, e.Stored}, err
+	}
+}
+
+// CheckTimes reads up to limit entries with a prefix, starting at from, with their times in
+// bucketChecks or bucketAudits. It serves package checktimes.
+func (t tables) CheckTimes(bucket, prefix, from string, limit int) (page []Stale, next string, err error) {
+	if bucket != bucketChecks && bucket != bucketAudits {
+		return nil, "", fs.ErrInvalid
+	}
+	return readPage(t.disk.index, bucketObjects, prefix, max(prefix, from), limit, readStale(bucket))
+}
+
 // Checked records when the named objects passed Check. It does nothing on a read-only disk.
 func (d *Disk) Checked(at time.Time, names ...string) error {
 	return d.saveTimes(bucketChecks, at, names)
@@ -75,7 +91,7 @@ func (d *Disk) saveTimes(bucket string, at time.Time, names []string) error {
 	}
 	writes := make([]*indexWrite, len(names))
 	for i, name := range names {
-		writes[i] = &indexWrite{bucket: bucket, name: name, value: seal(bucket, name, checktimes.Encode(at))}
+		writes[i] = &indexWrite{bucket: bucket, name: name, value: seal(bucket, name, binary.AppendVarint(nil, at.Unix()))}
 	}
 	return d.checkWriteError(d.index.submit(writes...))
 }

@@ -112,6 +112,7 @@ type Disk struct {
 	uses            useTracker
 	health          health
 	unindexed       atomic.Int64 // bytes of files that an index rebuild has not reached yet
+	rebuilding      atomic.Bool  // files may lack an index entry
 	evicted         [numClasses]evictedCount
 	lastEviction    atomic.Pointer[evictionRecord] // nil before the first eviction
 	recentlyEvicted evictedNames
@@ -119,6 +120,8 @@ type Disk struct {
 	unarchived     atomic.Int64              // number of objects evicted before they were archived, excluding the Orphaned class
 	lastUnarchived atomic.Pointer[time.Time] // when an object was last evicted before it was archived
 	awaitingSince  time.Time                 // when writers started waiting for the archive; used only by evictLoop
+
+	nextPass time.Time // before it, only a lack of space starts an eviction pass; used only by evictLoop
 
 	names    work.KeyLock // per object name; held while the file and its index entry may disagree
 	removing sync.Mutex   // serializes callers that lock several names, to prevent deadlock
@@ -184,7 +187,7 @@ func (d *Disk) Close() error {
 	d.closing.Do(func() {
 		d.cancel()
 		d.running.Wait()
-		err = errors.Join(d.index.close(d.ReadOnly() == nil), sysfile.Unlock(d.lock), d.lock.Close())
+		err = errors.Join(d.index.close(), sysfile.Unlock(d.lock), d.lock.Close())
 	})
 	return err
 }
@@ -211,11 +214,16 @@ func (d *Disk) open(partition Place) error {
 		return err
 	}
 	var err error
-	d.index, err = openIndex(filepath.Join(d.dir, "index.db"), partition, d.logger, d.rebuild.Notify)
+	d.index, err = openIndex(filepath.Join(d.dir, "index.db"), partition, d.logger, func() {
+		d.rebuilding.Store(true)
+		d.rebuild.Notify()
+	})
 	if err != nil {
 		return err
 	}
 	if !d.complete() {
+		found, err := os.ReadDir(d.dirs.root)
+		d.rebuilding.Store(err != nil || len(found) > 0)
 		d.rebuild.Notify()
 	}
 	d.recoverTempFiles()

@@ -1,10 +1,8 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -37,27 +35,6 @@ const evictionInterval = 15 * time.Second
 // evictBatch is how many versions are removed together. Their names stay locked for the whole
 // batch, so it also bounds how long readers wait.
 const evictBatch = 64
-
-// version is the unit of eviction: all objects of one module version, or one other object.
-type version struct {
-	name       string // as returned by versionOf
-	objects    []Entry
-	class      Class
-	score      float64
-	used       time.Time // time of the last use or commit
-	bytes      int64     // including overhead
-	unarchived bool      // at least one of its objects is waiting to be archived
-}
-
-func (v *version) compare(w *version) int {
-	if v.unarchived != w.unarchived {
-		if w.unarchived {
-			return -1
-		}
-		return 1
-	}
-	return cmp.Or(cmp.Compare(v.class, w.class), cmp.Compare(v.score, w.score))
-}
 
 // evictLoop keeps the disk within its limit and periodically saves use counts to the index.
 func (d *Disk) evictLoop(ctx context.Context) {
@@ -100,7 +77,7 @@ func (d *Disk) evict(ctx context.Context) {
 	for ctx.Err() == nil {
 		done := d.budget.beginEviction()
 		need := d.budget.excess()
-		if need == 0 {
+		if need == 0 || time.Now().Before(d.nextPass) && d.budget.shortfall() == 0 {
 			return
 		}
 		if d.hot.shed(need) > 0 { // hot copies are dropped first; recompute the excess afterwards
@@ -133,6 +110,7 @@ func (d *Disk) evict(ctx context.Context) {
 func (d *Disk) evictColdest(ctx context.Context, need int64) (bytes int64, stuck []*version, err error) {
 	selectedAt := time.Now()
 	candidates, blocked, err := d.coldest(ctx, need)
+	defer func() { d.postponePass(bytes < need && len(candidates) < d.maxCandidates()) }()
 	await := blocked && d.awaitsArchive()
 	if candidates = d.filterUnarchived(ctx, candidates, await); await && len(candidates) == 0 {
 		return 0, nil, errAwaitingArchive
@@ -157,10 +135,10 @@ func (d *Disk) evictColdest(ctx context.Context, need int64) (bytes int64, stuck
 			bytes += v.bytes
 			d.recordEviction(v)
 			if v.unarchived && v.class != Orphaned {
-				d.unarchived.Add(int64(len(v.objects)))
+				d.unarchived.Add(int64(len(v.suffixes)))
 				d.lastUnarchived.Store(new(time.Now()))
 			}
-			d.evicted[v.class].objects.Add(int64(len(v.objects)))
+			d.evicted[v.class].objects.Add(int64(len(v.suffixes)))
 			d.evicted[v.class].bytes.Add(v.bytes)
 		}
 		if err != nil {
@@ -170,13 +148,24 @@ func (d *Disk) evictColdest(ctx context.Context, need int64) (bytes int64, stuck
 	return bytes, stuck, err
 }
 
+// passDelayPerPage is how long a pass that found too little postpones the next, per scanPage objects.
+const passDelayPerPage = 200 * time.Millisecond
+
+// postponePass keeps a large index from being scanned for every commit while most of its versions
+// cannot be evicted, as during an outage of the archive.
+func (d *Disk) postponePass(foundTooLittle bool) {
+	if d.nextPass = (time.Time{}); foundTooLittle {
+		d.nextPass = time.Now().Add(time.Duration(d.Tables().Stats().Objects/scanPage) * passDelayPerPage)
+	}
+}
+
 // evictVersions removes a batch of versions. stuck lists those with a file that cannot be removed
 // although the disk is healthy, which happens on Windows while another program has the file open.
 func (d *Disk) evictVersions(ctx context.Context, batch []*version) (stuck []*version, err error) {
 	var names []string
 	for _, v := range batch {
-		for _, e := range v.objects {
-			names = append(names, e.Name)
+		for _, suffix := range v.suffixes {
+			names = append(names, v.name+suffix)
 		}
 	}
 	err = d.evictAll(ctx, names)
@@ -248,7 +237,7 @@ func (d *Disk) filterUnarchived(ctx context.Context, candidates []*version, awai
 			return v.unarchived
 		}
 		shortfall -= v.bytes
-		objects += len(v.objects)
+		objects += len(v.suffixes)
 		return false
 	})
 	if objects > 0 {
@@ -256,121 +245,6 @@ func (d *Disk) filterUnarchived(ctx context.Context, candidates []*version, awai
 	}
 	return candidates
 }
-
-// coldest returns enough eviction candidates to free need bytes, if possible, least valuable first.
-// It scans the whole index but keeps little more than the result in memory. blocked reports that
-// there are unarchived versions and that evicting all others would not be enough.
-func (d *Disk) coldest(ctx context.Context, need int64) (candidates []*version, blocked bool, err error) {
-	trim := func() {
-		slices.SortFunc(candidates, (*version).compare)
-		bytes := int64(0)
-		for i, v := range candidates {
-			if bytes += v.bytes; bytes >= need {
-				candidates = candidates[:i+1]
-				return
-			}
-		}
-	}
-	limit, free, anyUnarchived := scanPage, int64(0), false
-	err = d.eachVersion(ctx, func(v *version) {
-		anyUnarchived = anyUnarchived || v.unarchived
-		if !d.isEvictable(v) {
-			return
-		}
-		if !v.unarchived {
-			free += v.bytes
-		}
-		if candidates = append(candidates, v); len(candidates) > 2*limit {
-			trim()
-			limit = max(limit, len(candidates))
-		}
-	})
-	if err != nil {
-		return nil, false, err
-	}
-	trim()
-	return candidates, anyUnarchived && free < need, nil
-}
-
-// eachVersion visits the versions in the index, one page at a time.
-func (d *Disk) eachVersion(ctx context.Context, visit func(*version)) error {
-	var last *version // not visited yet, because more of its objects may follow on the next page
-	for page, err := range scan(ctx, d.index, bucketObjects, "", d.readVersion) {
-		if err != nil {
-			return err
-		}
-		for _, v := range page {
-			if last != nil && last.name == v.name {
-				last.add(v)
-				continue
-			}
-			if last != nil {
-				visit(last)
-			}
-			last = v
-		}
-	}
-	if last != nil {
-		visit(last)
-	}
-	return nil
-}
-
-// Room returns how many more bytes the disk can store by evicting only Orphaned versions and Public
-// ones unused for about a day. perObject is the overhead in bytes of each stored object.
-func (d *Disk) Room(ctx context.Context) (bytes, perObject int64, err error) {
-	capacity := d.budget.capacity()
-	if capacity == math.MaxInt64 {
-		return capacity, overhead, nil
-	}
-	idle, recent := int64(0), scoreAt(time.Now().Add(-halfLife))
-	err = d.eachVersion(ctx, func(v *version) {
-		if d.isEvictable(v) && (v.class == Orphaned || v.class == Public && v.score < recent) {
-			idle += v.bytes
-		}
-	})
-	taken, _ := d.budget.taken()
-	_, hot := d.hot.Usage()
-	// Staying below lowWatermark leaves space for the index to grow.
-	return int64(lowWatermark*float64(capacity)) + idle - taken + hot, overhead, err
-}
-
-// readVersion decodes an index entry as a version with a single object.
-func (d *Disk) readVersion(s *snapshot, name string, payload []byte) (*version, error) {
-	e, err := decodeEntry(name, payload)
-	unarchived := d.archive != nil && versionOf(name) != name && !s.isArchived(d.archive, &e)
-	version := &version{name: versionOf(name), objects: []Entry{e}, bytes: charge(e.Size), unarchived: unarchived}
-	u := s.savedUses(version.name).merge(usedAt(e.Stored))
-	version.score, version.used = u.score, u.last
-	return version, err
-}
-
-func (v *version) add(other *version) {
-	v.objects = append(v.objects, other.objects...)
-	v.bytes += other.bytes
-	v.unarchived = v.unarchived || other.unarchived
-	v.score = max(v.score, other.score)
-	if other.used.After(v.used) {
-		v.used = other.used
-	}
-}
-
-// isEvictable reports whether v may be evicted. A version must stay if it is pinned (for example by
-// a write), or if it is private and not yet archived. As a side effect, isEvictable sets v.class
-// and adds the uses that are not yet in the index to v.score and v.used.
-func (d *Disk) isEvictable(v *version) bool {
-	unsaved, pinned := d.uses.get(v.name)
-	// Cap the score, so that uses recorded while the clock was ahead do not protect v forever.
-	u := useStats{v.used, v.score}.merge(unsaved)
-	v.score, v.used = min(u.score, scoreAt(time.Now())+maxScore), u.last
-	if v.class = Lasting; v.name != v.objects[0].Name {
-		v.class = d.class(v.objects[0].Name)
-	}
-	return !pinned && !(v.unarchived && v.class == Private)
-}
-
-// maxScore caps a version's current weighted use count at 2^maxScore, about a million.
-const maxScore = 20
 
 type evictedCount struct{ objects, bytes atomic.Int64 }
 

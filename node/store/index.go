@@ -11,7 +11,6 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
-	"github.com/ringmod/ringmod/node/internal/checktimes"
 )
 
 // The store's own buckets. keyComplete is set in bucketState once a rebuild has finished.
@@ -20,10 +19,10 @@ const (
 	bucketDocuments = "documents"
 	bucketUses      = "uses"
 	bucketKeys      = "keys"
-	bucketChecks    = checktimes.Table // when objects were last scrubbed
-	bucketLost      = "lost"           // objects that were quarantined and await repair
-	bucketAudits    = "audits"         // when objects were last compared with upstream
-	bucketArchived  = "archived"       // objects that are in the archive
+	bucketChecks    = "checks"   // when objects were last scrubbed
+	bucketLost      = "lost"     // objects that were quarantined and await repair
+	bucketAudits    = "audits"   // when objects were last compared with upstream
+	bucketArchived  = "archived" // objects that are in the archive
 	bucketState     = "state"
 	keyComplete     = "complete"
 )
@@ -79,9 +78,8 @@ func openIndex(path string, partition Place, logger *slog.Logger, replaced func(
 	return ix, nil
 }
 
-// close waits for running transactions, and saves the partition sums if the disk is writable. Later
-// reads and writes return fs.ErrClosed.
-func (ix *index) close(writable bool) error {
+// close waits for running transactions. Later reads and writes return fs.ErrClosed.
+func (ix *index) close() error {
 	close(ix.stop)
 	<-ix.stopped
 	ix.mu.Lock()
@@ -89,12 +87,6 @@ func (ix *index) close(writable bool) error {
 	ix.closed = true
 	if ix.file == nil {
 		return nil
-	}
-	if writable {
-		if err := guard(ix.file.saveSums); isBroken(err) {
-			go guard(ix.file.bolt.Close) //nolint:errcheck // it may block; see replace
-			return err
-		}
 	}
 	return guard(ix.file.bolt.Close)
 }

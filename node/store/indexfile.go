@@ -113,8 +113,9 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 	last := make(map[string]*indexWrite, len(batch))
 	total := *f.total.Load()
 	var deltas []sumDelta
+	savesSums := f.savesSums()
 	err := f.bolt.Update(func(tx *bolt.Tx) error {
-		if err := createTables(tx, batch); err != nil {
+		if err := createTables(tx, batch...); err != nil {
 			return err
 		}
 		s := f.snapshot(tx)
@@ -144,13 +145,14 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 				return err
 			}
 		}
-		return errors.Join(s.logChanges(changed, total.objects), s.saveTotal(total))
+		return errors.Join(f.saveSums(s, savesSums, deltas), s.saveTotal(total), s.logChanges(changed, total.objects))
 	})
 	if err != nil {
 		return err
 	}
 	f.total.Store(&total)
 	f.partitions.apply(deltas)
+	f.partitions.saved = savesSums
 	f.updateSize()
 	return f.view(func(s *snapshot) error {
 		for _, w := range last {
@@ -167,7 +169,7 @@ func isNewTable(tx *bolt.Tx, bucket string) bool {
 	return !slices.Contains(ownBuckets, bucket) && tx.Bucket([]byte(bucket)) == nil
 }
 
-func createTables(tx *bolt.Tx, batch []*indexWrite) error {
+func createTables(tx *bolt.Tx, batch ...*indexWrite) error {
 	for _, w := range batch {
 		if isNewTable(tx, w.bucket) {
 			if _, err := tx.CreateBucket([]byte(w.bucket)); err != nil {

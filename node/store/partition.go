@@ -15,6 +15,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/ringmod/ringmod/internal/table/codec"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // Place returns an object's partition, from 0 to 65535, or -1 if it has none. fixed reports whether
@@ -69,8 +70,8 @@ func keyAndSum(e Entry, fixed bool) (Key, Sum) {
 }
 
 // partitionSums holds the Sum of every partition. The first call to Sums or Keys computes them (the
-// initial count), in 0.2 s of CPU time per 100,000 objects, and writes then update them. Persisting
-// them would cost an extra page write per commit, so only Close does; see saveSums.
+// initial count), in 0.2 s of CPU time per 100,000 objects, and writes then update them. A
+// large index also saves them; see saveSums.
 //
 // Each object's Key is persisted in bucketKeys, in the same transaction as its entry, so that keys
 // can be listed by partition. An older index may lack keys; the initial count adds them.
@@ -81,11 +82,13 @@ type partitionSums struct {
 	// countMu serializes index writes with each step of the initial count, until counted is set.
 	countMu sync.Mutex
 	next    []byte // first name that has not been counted yet
-	lacked  bool   // the initial count found objects without keys; constant once counted is set
 
-	mu        sync.Mutex // guards sums; may be acquired while countMu is held
-	sums      []Sum
-	countedAt time.Time // when the initial count ended; constant once counted is set
+	// suspect makes the next start count again, because an entry is corrupt or keys were missing.
+	suspect atomic.Bool
+	saved   bool // the last transaction saved the sums; used only by the writer
+
+	mu   sync.Mutex // guards sums; may be acquired while countMu is held
+	sums []Sum
 }
 
 // sumDelta is the effect of one write on a partition's Sum.
@@ -107,6 +110,8 @@ func (s *partitionSums) updateKey(tx *snapshot, name string, old, value []byte) 
 	}
 	if e, err := unsealEntry(name, old); err == nil {
 		_, m.sub = keyAndSum(e, fixed)
+	} else if old != nil {
+		s.suspect.Store(true)
 	}
 	key, _ := keyAndSum(Entry{Name: name}, false)
 	at, sealed := keyAt(p, key), []byte(nil)
@@ -176,7 +181,7 @@ func decodeKey(at, value []byte) (Key, error) {
 }
 
 // Sums returns the sums indexed by partition. Trailing empty partitions may be omitted. The first
-// call scans the whole index, unless the Disk was closed cleanly.
+// call scans the whole index, unless they are saved.
 func (d *Disk) Sums(ctx context.Context) ([]Sum, error) {
 	s, err := d.ensureCounted(ctx)
 	if err != nil {
@@ -188,8 +193,9 @@ func (d *Disk) Sums(ctx context.Context) ([]Sum, error) {
 }
 
 func (d *Disk) ensureCounted(ctx context.Context) (s *partitionSums, err error) {
-	for ctx.Err() == nil {
+	for pacer := new(work.Pacer); pacer.Pause(ctx) == nil; {
 		var missing []*indexWrite
+		save := false
 		err := d.index.withFile(func(f *indexFile) (err error) {
 			if s = &f.partitions; s.counted.Load() {
 				return nil
@@ -197,8 +203,12 @@ func (d *Disk) ensureCounted(ctx context.Context) (s *partitionSums, err error) 
 			s.countMu.Lock()
 			defer s.countMu.Unlock()
 			missing, err = f.countPage()
+			save = f.savesSums()
 			return err
 		})
+		if save && d.ReadOnly() == nil {
+			_ = d.index.transact(nil) // otherwise the next write saves them
+		}
 		if err == nil {
 			err = d.index.submit(missing...)
 		}
@@ -208,6 +218,9 @@ func (d *Disk) ensureCounted(ctx context.Context) (s *partitionSums, err error) 
 	}
 	return nil, context.Cause(ctx)
 }
+
+// countPageSize is how many objects are counted in one step, for which commits wait.
+const countPageSize = 256
 
 // countPage counts the next page of objects and returns writes that add their missing keys.
 // f.partitions.countMu must be held.
@@ -221,16 +234,15 @@ func (f *indexFile) countPage() (missing []*indexWrite, err error) {
 		c := view.cursor(bucketObjects)
 		n := 0
 		for name, value := c.seek(s.next); name != nil; name, value = c.next() {
-			if n++; n > scanPage {
+			if n++; n > countPageSize {
 				s.next = bytes.Clone(name)
 				return nil
 			}
 			if at := s.count(string(name), value); at != nil && view.bucket(bucketKeys, string(at)).Get(at) == nil {
 				missing = append(missing, &indexWrite{bucket: bucketObjects, name: string(name), keyOnly: true})
-				s.lacked = true
+				s.suspect.Store(true)
 			}
 		}
-		s.countedAt = time.Now()
 		s.counted.Store(true)
 		return nil
 	})

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -38,6 +39,7 @@ func (d *Disk) rebuildLoop(ctx context.Context) {
 		}
 		if err == nil && len(d.rebuild) == 0 { // a pending signal means that the index was replaced again
 			err = d.index.put(bucketState, keyComplete, nil)
+			d.rebuilding.Store(err != nil || len(d.rebuild) > 0)
 		}
 		if err != nil {
 			d.logger.ErrorContext(ctx, "index rebuild failed", "objects", adopted, "err", err)
@@ -110,8 +112,9 @@ const orphanInterval = 10 * time.Minute
 func (d *Disk) dropOrphans(ctx context.Context) {
 	log := changes.Reader{DB: d.Tables(), Name: "orphans"}
 	drop := func(names []string) error {
+		var pacer work.Pacer
 		for _, name := range names {
-			if err := d.dropMissing(ctx, name); err != nil {
+			if err := cmp.Or(d.dropMissing(ctx, name), pacer.Pause(ctx)); err != nil {
 				return err
 			}
 		}
@@ -144,6 +147,7 @@ func (d *Disk) recentEntries(ctx context.Context) (entries []Entry, err error) {
 	var last time.Time
 	tooOld := func(e Entry) bool { return last.Sub(e.Stored) > commitWindow }
 	kept := 0
+	var pacer work.Pacer
 	err = d.Walk(ctx, "", func(e Entry) bool {
 		if e.Stored.After(last) {
 			last = e.Stored
@@ -155,9 +159,9 @@ func (d *Disk) recentEntries(ctx context.Context) (entries []Entry, err error) {
 			entries = slices.DeleteFunc(entries, tooOld)
 			kept = len(entries)
 		}
-		return true
+		return pacer.Pause(ctx) == nil
 	})
-	return slices.DeleteFunc(entries, tooOld), err
+	return slices.DeleteFunc(entries, tooOld), cmp.Or(err, ctx.Err())
 }
 
 func (d *Disk) dropMissing(ctx context.Context, name string) error {

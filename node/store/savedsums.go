@@ -2,59 +2,94 @@ package store
 
 import (
 	"encoding/binary"
-	"time"
+	"maps"
+	"slices"
 
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
-// Close saves the partition sums in one row, so that the next start need not count them. The row
-// is valid only while its transaction is the last one.
+// A transaction saves the sums that it changes, so that no start has to count them, even after a
+// crash. sumsTable has a row for each partition, whose number is the key (2 bytes, big endian):
 //
-//	sums = 1 transaction(uvarint) counted { objects(uvarint) bytes(uvarint) high(uvarint) low(uvarint) }
+//	sum = objects(uvarint) bytes(uvarint) high(uvarint) low(uvarint)
+//
+// The rows are valid only if keySummed in bucketState names the last transaction:
+//
+//	summed = id(uvarint) partitions(uvarint)
 const (
-	sumsTable, sumsKey = "partition-sums", "sums"
-	sumsVersion        = 1
-	// maxSumsAge limits how long restarts preserve a sum that a corrupt entry has made wrong.
-	maxSumsAge = 7 * 24 * time.Hour
+	sumsTable = "partition-sums"
+	keySummed = "summed"
 )
 
-// saveSums stores the sums, unless they are unknown or quick to count. No other write may be running.
-func (f *indexFile) saveSums() error {
+func sumKey(partition int) string {
+	return string(binary.BigEndian.AppendUint16(nil, uint16(partition)))
+}
+
+// savesSums reports whether the sums are known, reliable and worth saving.
+func (f *indexFile) savesSums() bool {
 	s := &f.partitions
-	// If keys were missing, the next count confirms that they have been written.
-	if s.partition == nil || !s.counted.Load() || s.lacked || f.total.Load().objects <= scanPage {
+	return s.partition != nil && s.counted.Load() && !s.suspect.Load() && f.total.Load().objects > scanPage
+}
+
+// saveSums writes the sums as they are after deltas, if enabled is set. Otherwise, the transaction
+// makes the saved ones invalid.
+func (f *indexFile) saveSums(tx *snapshot, enabled bool, deltas []sumDelta) error {
+	s := &f.partitions
+	if !enabled || s.suspect.Load() {
 		return nil
 	}
-	var last int
-	if err := f.view(func(view *snapshot) error { last = view.tx.ID(); return nil }); err != nil {
-		return err
-	}
-	s.mu.Lock()
-	b := codec.AppendTime(binary.AppendUvarint([]byte{sumsVersion}, uint64(last+1)), s.countedAt)
-	for _, sum := range s.sums {
+	changed, partitions := s.unsaved(deltas)
+	writes := []table.Change{table.Put(bucketState, keySummed, binary.AppendUvarint(binary.AppendUvarint(nil, uint64(tx.tx.ID())), uint64(partitions)))}
+	for _, p := range slices.Sorted(maps.Keys(changed)) {
+		sum, value := changed[p], []byte(nil)
 		for _, n := range []uint64{uint64(sum.Objects), uint64(sum.Bytes), sum.High, sum.Low} {
-			b = binary.AppendUvarint(b, n)
+			value = binary.AppendUvarint(value, n)
 		}
+		writes = append(writes, table.Put(sumsTable, sumKey(p), value))
 	}
-	s.mu.Unlock()
-	return f.apply([]*indexWrite{{bucket: sumsTable, name: sumsKey, value: seal(sumsTable, sumsKey, b)}})
+	return tx.write(writes...)
+}
+
+// unsaved returns the sums after deltas that differ from the saved ones, and the number of partitions.
+func (s *partitionSums) unsaved(deltas []sumDelta) (changed map[int]Sum, partitions int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	changed, partitions = map[int]Sum{}, len(s.sums)
+	for p := 0; !s.saved && p < partitions; p++ {
+		changed[p] = s.sums[p]
+	}
+	for _, m := range deltas {
+		if m.partition < 0 {
+			continue
+		}
+		for ; partitions <= m.partition; partitions++ {
+			changed[partitions] = Sum{}
+		}
+		sum, ok := changed[m.partition]
+		if !ok {
+			sum = s.sums[m.partition]
+		}
+		changed[m.partition] = sum.minus(m.sub).plus(m.add)
+	}
+	return changed, partitions
 }
 
 // loadSums completes the initial count if the last transaction saved the sums.
 func (f *indexFile) loadSums(view *snapshot) {
 	s := &f.partitions
-	if s.partition == nil || !view.has(sumsTable) {
+	d := codec.Decoder{Rest: view.get(bucketState, keySummed)}
+	transaction, partitions := d.Uvarint(), d.Uvarint()
+	if s.partition == nil || d.Bad || transaction != uint64(view.tx.ID()) || !view.has(sumsTable) {
 		return
 	}
-	d := codec.Decoder{Rest: view.get(sumsTable, sumsKey)}
-	d.Version(sumsVersion)
-	transaction, countedAt := d.Uvarint(), d.Time()
 	var sums []Sum
-	for !d.Bad && len(d.Rest) > 0 {
-		sums = append(sums, Sum{int64(d.Uvarint()), int64(d.Uvarint()), d.Uvarint(), d.Uvarint()})
+	for p := range int(partitions) {
+		d.Rest = view.get(sumsTable, sumKey(p))
+		if sums = append(sums, Sum{int64(d.Uvarint()), int64(d.Uvarint()), d.Uvarint(), d.Uvarint()}); d.Bad {
+			return
+		}
 	}
-	if !d.Bad && transaction == uint64(view.tx.ID()) && time.Since(countedAt).Abs() < maxSumsAge {
-		s.sums, s.countedAt = sums, countedAt
-		s.counted.Store(true)
-	}
+	s.sums, s.saved = sums, true
+	s.counted.Store(true)
 }

@@ -16,8 +16,8 @@ func TestStartWalksTheIndexOnlyIfItsSavedStateIsOutdated(t *testing.T) {
 		whileClosed func(t *testing.T, index string)
 		walks       bool
 	}{
-		"clean restart": {func(*testing.T, string) {}, false},
-		"old sums":      {func(*testing.T, string) { time.Sleep(maxSumsAge) }, true},
+		"clean restart":        {func(*testing.T, string) {}, false},
+		"restart after a year": {func(*testing.T, string) { time.Sleep(365 * 24 * time.Hour) }, false},
 		"write by an older release": {func(t *testing.T, index string) {
 			t.Helper()
 			changeIndex(t, index, func(*bolt.Tx) error { return nil })
@@ -44,5 +44,42 @@ func TestStartWalksTheIndexOnlyIfItsSavedStateIsOutdated(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestSumsAfterACrashAreSavedOnesUnlessAnEntryWasCorrupt(t *testing.T) {
+	t.Parallel()
+	d := openPartitioned(t, t.TempDir())
+	fillIndex(t, d, 2*scanPage)
+	mustSums(t, d)
+	saved := func() *partitionSums {
+		t.Helper()
+		path := filepath.Join(t.TempDir(), "index.db")
+		if err := d.index.file.bolt.View(func(tx *bolt.Tx) error { return tx.CopyFile(path, 0o600) }); err != nil {
+			t.Fatal(err)
+		}
+		f, err := openIndexFile(path, d.index.partition)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer f.bolt.Close()
+		return &f.partitions
+	}
+	names := walkNames(t, d)
+	mustCommit(t, d, names[0], "other content")
+	if err := d.Remove(names[1]); err != nil {
+		t.Fatal(err)
+	}
+	if s := saved(); !s.counted.Load() || !slices.Equal(s.sums, mustSums(t, d)) {
+		t.Errorf("saved the sums %v, want %v", s.sums, mustSums(t, d))
+	}
+
+	if err := d.index.submit(&indexWrite{bucket: bucketObjects, name: names[2], value: []byte("no checksum")}); err != nil {
+		t.Fatal(err)
+	}
+	walkNames(t, d)
+	mustCommit(t, d, names[1], "x")
+	if saved().counted.Load() {
+		t.Error("the sums are still valid after a walk met a corrupt entry")
 	}
 }

@@ -54,6 +54,9 @@ func pageOf[T any](s *snapshot, bucket, prefix, from string, limit int, read row
 			return page, name
 		}
 		payload, _ := unseal(bucket, name, v) // nil if corrupt
+		if payload == nil && bucket == bucketObjects {
+			s.file.partitions.suspect.Store(true)
+		}
 		if value, err := read(s, name, payload); err == nil {
 			page = append(page, value)
 		}

@@ -1,6 +1,10 @@
 package store
 
-import bolt "go.etcd.io/bbolt"
+import (
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/ringmod/ringmod/internal/table"
+)
 
 // snapshot is a transaction that validates each page before bbolt follows it; see tree.
 type snapshot struct {
@@ -47,6 +51,20 @@ func (s *snapshot) bucket(name, key string) *bolt.Bucket {
 func (s *snapshot) get(bucket, name string) []byte {
 	payload, _ := unseal(bucket, name, s.bucket(bucket, name).Get([]byte(name))) // nil if corrupt
 	return payload
+}
+
+// write makes changes that are derived from the transaction's other writes.
+func (s *snapshot) write(all ...table.Change) error {
+	for _, c := range all {
+		w := writeOf(c)
+		if err := createTables(s.tx, w); err != nil {
+			return err
+		}
+		if err := putOrDelete(s.bucket(w.bucket, w.name), []byte(w.name), w.value); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // cursor is a bbolt cursor that validates one leaf ahead. The transaction must not have changed its bucket.

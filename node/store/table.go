@@ -53,7 +53,7 @@ func copyRow(key string, payload []byte) (table.Row, error) {
 }
 
 func (t tables) view(name string, fn func(*snapshot) error) error {
-	if err := checkTable(name); err != nil && name != bucketChecks { // the scrubber reads that bucket
+	if err := checkTable(name); err != nil {
 		return err
 	}
 	if err := t.disk.Dead(); err != nil {
@@ -72,12 +72,25 @@ func (t tables) Apply(all ...table.Change) error {
 		if err := cmp.Or(checkTable(c.Table), checkKey(c.Key)); err != nil {
 			return err
 		}
-		writes[i] = &indexWrite{bucket: c.Table, name: c.Key}
-		if !c.Delete {
-			writes[i].value = seal(c.Table, c.Key, slices.Clip(c.Value))
-		}
+		writes[i] = writeOf(c)
 	}
 	return t.disk.checkWriteError(t.disk.index.transact(writes))
+}
+
+func writeOf(c table.Change) *indexWrite {
+	w := &indexWrite{bucket: c.Table, name: c.Key}
+	if !c.Delete {
+		w.value = seal(c.Table, c.Key, slices.Clip(c.Value))
+	}
+	return w
+}
+
+func (t tables) Stats() table.Stats {
+	s := table.Stats{Rebuilding: t.disk.rebuilding.Load()}
+	if f, err := t.disk.index.current(); err == nil {
+		s.Objects, s.PagesRead = f.total.Load().objects, f.pagesRead.Load()
+	}
+	return s
 }
 
 func checkTable(name string) error {

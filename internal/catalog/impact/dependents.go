@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/table"
@@ -25,8 +24,6 @@ const dependentsTable = "dependents"
 const (
 	dependentsPerWrite = 256
 	dependentsPerRead  = 32
-	// A rebuild pauses for as long as it has worked, once that is minRebuildPause.
-	minRebuildPause = 10 * time.Millisecond
 )
 
 // changeReader returns the table's position in the log. Which modules the table covers depends on the patterns.
@@ -108,13 +105,8 @@ func (s *Service) updateDependents(ctx context.Context) error {
 			func(path string, f modFile) bool { return changed[f.name] || !private.Match(path) })
 	}
 	rebuild := func() error {
-		resumed := time.Now()
-		pace := func() {
-			if worked := time.Since(resumed); worked >= minRebuildPause {
-				_ = work.Sleep(ctx, min(worked, time.Second))
-				resumed = time.Now()
-			}
-		}
+		var pacer work.Pacer
+		pace := func() { _ = pacer.Pause(ctx) } // the walk returns the error
 		return s.addDependents(ctx, moduleWalk{prefixes: []string{""}, private: private, progress: pace}, func(string, modFile) bool { return true })
 	}
 	return s.changeReader(private).CatchUp(ctx, apply, rebuild)

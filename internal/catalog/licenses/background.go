@@ -1,10 +1,12 @@
 package licenses
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -26,7 +29,10 @@ const (
 	passInterval = 6 * time.Hour
 	// A pass pauses for pauseFactor times as long as it has worked.
 	pauseFactor = 9
-	maxQueued   = 10_000
+	// The result of a removed zip cannot be found by its name. Examining this many rows for each keeps
+	// about a tenth of the table outdated.
+	sweptPerRemoval = 8
+	maxQueued       = 10_000
 )
 
 // queue is the set of zips to examine next.
@@ -101,25 +107,20 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // pass examines the zips that have changed since the last pass or, if those are unknown, all zips.
-// It then deletes the results of zips that are gone, if there can be any.
+// It then deletes results of zips that are gone, in proportion to their number.
 func (k *Keeper) pass(ctx context.Context) error {
-	resumed := time.Now()
-	pace := func() bool {
-		if worked := time.Since(resumed); worked >= 10*time.Millisecond {
-			_ = work.Sleep(ctx, min(pauseFactor*worked, time.Minute))
-			resumed = time.Now()
-		}
-		return ctx.Err() == nil
-	}
-	removed := false
+	pacer := work.Pacer{Ratio: pauseFactor}
+	var sweep int64 // rows
 	examine := func(name string) bool {
 		if strings.HasSuffix(name, ".zip") {
 			_, err := k.cfg.Disk.Stat(name)
-			if removed = removed || err != nil; !errors.Is(err, fs.ErrNotExist) {
+			if errors.Is(err, fs.ErrNotExist) {
+				sweep += sweptPerRemoval
+			} else {
 				k.detectStored(ctx, name)
 			}
 		}
-		return pace()
+		return pacer.Pause(ctx) == nil
 	}
 	log := changes.Reader{DB: k.cfg.Disk.Tables(), Name: resultsTable, Revision: strconv.Itoa(license.Revision)}
 	err := log.CatchUp(ctx, func(names []string) error {
@@ -130,18 +131,18 @@ func (k *Keeper) pass(ctx context.Context) error {
 		}
 		return errors.Join(k.results.save(), ctx.Err())
 	}, func() error {
-		removed = true
+		sweep = math.MaxInt64 / 2
 		err := k.cfg.Disk.Walk(ctx, "", func(e store.Entry) bool { return examine(e.Name) })
 		return errors.Join(err, k.results.save(), ctx.Err())
 	})
-	for from := ""; removed && err == nil && pace(); {
-		from, err = k.results.sweep(from, func(name, sum string) bool {
+	if err != nil {
+		return err
+	}
+	return table.Cursor{DB: log.DB, Name: resultsTable}.Advance(sweep, func(from string) (int, string, error) {
+		next, err := k.results.sweep(from, func(name, sum string) bool {
 			entry, err := k.cfg.Disk.Stat(name)
 			return string(entry.SHA256[:]) == sum || err != nil && !errors.Is(err, fs.ErrNotExist)
 		})
-		if from == "" {
-			break
-		}
-	}
-	return err
+		return batchSize, next, cmp.Or(err, pacer.Pause(ctx))
+	})
 }

@@ -19,14 +19,16 @@ import (
 
 const oneDay = 24 * time.Hour
 
-// memTable is a table.DB with the table of downloads and StateTable.
+// memTable is a table.DB with the table of downloads. All other tables share the map state.
 type memTable struct {
+	table.DB
+
 	mu          sync.Mutex
 	rows, state map[string][]byte
 }
 
 func (m *memTable) table(name string) map[string][]byte {
-	if name == StateTable {
+	if name != tableName {
 		return m.state
 	}
 	return m.rows

@@ -1,23 +1,90 @@
-// Package checktimes is the format of the times at which a store's objects were last scrubbed or audited.
-//
-//	time = seconds since 1970(varint)
+// Package checktimes finds the objects that are due for a scrub or an audit, a page at a time.
 package checktimes
 
 import (
-	"encoding/binary"
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"strings"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/node/store"
 )
 
-// Table has the times of scrubs, by object name. Only the store may write it.
-const Table = "checks"
+// Kind selects the times of one kind of check. Its value is the store's bucket for them.
+type Kind string
 
-// Encode returns the value for a time.
-func Encode(at time.Time) []byte { return binary.AppendVarint(nil, at.Unix()) }
+// The kinds of checks.
+const (
+	Scrubs Kind = "checks"
+	Audits Kind = "audits"
+)
 
-// Last returns the time in value or, if that is absent or earlier, the time at which the object was stored.
-func Last(value []byte, stored time.Time) time.Time {
-	if seconds, n := binary.Varint(value); n > 0 && time.Unix(seconds, 0).After(stored) {
-		return time.Unix(seconds, 0)
+// PageSize is the number of entries that are examined together.
+const PageSize = 2048
+
+// index is what the tables of a *store.Disk provide.
+type index interface {
+	table.DB
+	CheckTimes(bucket, prefix, from string, limit int) (page []store.Stale, next string, err error)
+}
+
+// Backlog returns up to limit objects that were last checked before a time.
+type Backlog func(ctx context.Context, before time.Time, limit int) (store.Backlog, error)
+
+// Source reads the times of one kind of check.
+type Source struct {
+	kind    Kind
+	index   index // nil unless the disk is a *store.Disk
+	backlog Backlog
+}
+
+// Of returns the Source for a disk. Other implementations than *store.Disk cannot be read in
+// pages, so their whole backlog is one page.
+func Of(disk any, kind Kind, backlog Backlog) Source {
+	s := Source{kind: kind, backlog: backlog}
+	s.index, _ = table.Of(disk).(index)
+	return s
+}
+
+func (s Source) page(ctx context.Context, prefix, from string, before time.Time) (due []store.Stale, next string, err error) {
+	if s.index != nil {
+		due, next, err = s.index.CheckTimes(string(s.kind), prefix, from, PageSize)
+	} else {
+		var b store.Backlog
+		b, err = s.backlog(ctx, before, math.MaxInt32/2)
+		due = b.Oldest
 	}
-	return stored
+	due = slices.DeleteFunc(due, func(o store.Stale) bool { return !o.Checked.Before(before) || !strings.HasPrefix(o.Name, prefix) })
+	return due, next, cmp.Or(err, context.Cause(ctx))
+}
+
+// Each visits the objects with a prefix that were last checked before a time, in pages that may be empty.
+func (s Source) Each(ctx context.Context, prefix string, before time.Time, visit func([]store.Stale) error) error {
+	for from := ""; ; {
+		due, next, err := s.page(ctx, prefix, from, before)
+		if err == nil {
+			err = visit(due)
+		}
+		if from = next; err != nil || from == "" {
+			return err
+		}
+	}
+}
+
+// Next is like Each for the next of n slices of the index, which has at least one page. It continues
+// where the last call ended, even across restarts, and repeats a page for which visit failed.
+func (s Source) Next(ctx context.Context, n int64, before time.Time, visit func([]store.Stale) error) error {
+	if s.index == nil {
+		return s.Each(ctx, "", before, visit)
+	}
+	return table.Cursor{DB: s.index, Name: string(s.kind)}.Advance(1+s.index.Stats().Objects/n, func(from string) (int, string, error) {
+		due, next, err := s.page(ctx, "", from, before)
+		if err == nil {
+			err = visit(due)
+		}
+		return PageSize, next, err
+	})
 }
