@@ -2,8 +2,8 @@
 package catalog
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"strings"
@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// NodeTimeout limits each call to a node or, for AllWhileProgressing, the time without progress.
+	// NodeTimeout limits the time for which a call to a node reports no [fanout.Progress].
 	NodeTimeout = 2 * time.Second
 	// skipFor is how long a node is not called after a timeout, so that it delays only one page.
 	skipFor = 15 * time.Second
@@ -57,49 +57,6 @@ func WithQuery(ctx context.Context) context.Context {
 func All[T any](ctx context.Context, c *Cluster, local func(context.Context) (T, error),
 	remote func(context.Context, grpc.ClientConnInterface) (T, error),
 ) (results []fanout.Result[T], gaps []*ringmodv1.Gap) {
-	return callAll(ctx, c, NodeTimeout, local, remote)
-}
-
-// AllWhileProgressing is like All for calls that may take long. They must call progress as they
-// advance, and fail only if they do not for NodeTimeout.
-func AllWhileProgressing[T any](ctx context.Context, c *Cluster, local func(ctx context.Context, progress func()) (T, error),
-	remote func(ctx context.Context, conn grpc.ClientConnInterface, progress func()) (T, error),
-) (results []fanout.Result[T], gaps []*ringmodv1.Gap) {
-	return callAll(ctx, c, 0,
-		func(ctx context.Context) (T, error) { return whileProgressing(ctx, c.Logger, local) },
-		func(ctx context.Context, conn grpc.ClientConnInterface) (T, error) {
-			return whileProgressing(ctx, c.Logger, func(ctx context.Context, progress func()) (T, error) { return remote(ctx, conn, progress) })
-		})
-}
-
-// whileProgressing returns the result of call, unless it stalls. A call that then ignores its
-// context, such as on a hung disk, is left running.
-func whileProgressing[T any](ctx context.Context, log *slog.Logger, call func(context.Context, func()) (T, error)) (T, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	progress, done := work.NewSignal(), make(chan fanout.Result[T], 1)
-	go func() {
-		var r fanout.Result[T]
-		defer func() { done <- r }()
-		defer work.Recover(ctx, cmp.Or(log, slog.New(slog.DiscardHandler)), "calling a node", &r.Err)
-		r.Value, r.Err = call(ctx, progress.Notify)
-	}()
-	for {
-		select {
-		case r := <-done:
-			return r.Value, r.Err
-		case <-progress:
-		case <-time.After(NodeTimeout):
-			return *new(T), work.ErrTimeout
-		case <-ctx.Done():
-			return *new(T), ctx.Err()
-		}
-	}
-}
-
-func callAll[T any](ctx context.Context, c *Cluster, timeout time.Duration, local func(context.Context) (T, error),
-	remote func(context.Context, grpc.ClientConnInterface) (T, error),
-) (results []fanout.Result[T], gaps []*ringmodv1.Gap) {
 	timedOut, ok := ctx.Value(queryKey{}).(*sync.Map) // a set of node IDs
 	if !ok {
 		timedOut = new(sync.Map)
@@ -116,9 +73,8 @@ func callAll[T any](ctx context.Context, c *Cluster, timeout time.Duration, loca
 		}
 		return false
 	})
-	start := time.Now()
 	for r := range fanout.Stream(ctx, ids, fanout.Call[T]{
-		Conns: c.Conns, Self: c.Self, Local: local, Timeout: timeout, Logger: c.Logger,
+		Conns: c.Conns, Self: c.Self, Local: local, IdleTimeout: NodeTimeout, Logger: c.Logger,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (T, error) {
 			return remote(ctx, conn)
 		},
@@ -130,7 +86,7 @@ func callAll[T any](ctx context.Context, c *Cluster, timeout time.Duration, loca
 		reason := ringmodv1.GapReason_GAP_REASON_UNREACHABLE
 		if status.Code(r.Err) == codes.Unimplemented {
 			reason = ringmodv1.GapReason_GAP_REASON_OLD_RELEASE
-		} else if ctx.Err() == nil && time.Since(start) >= NodeTimeout*9/10 { // the node's own deadline can expire first
+		} else if errors.Is(r.Err, work.ErrTimeout) {
 			c.skipped.Store(r.ID, time.Now().Add(skipFor))
 			timedOut.Store(r.ID, nil)
 		}

@@ -38,6 +38,8 @@ func cause(gap *ringmodv1.Gap) string {
 		return member + " did not respond"
 	case ringmodv1.GapReason_GAP_REASON_OLD_RELEASE:
 		return member + " runs an older release"
+	case ringmodv1.GapReason_GAP_REASON_INDEX:
+		return member + " is rebuilding its index"
 	case ringmodv1.GapReason_GAP_REASON_ARCHIVE:
 		return "the archive has not been listed"
 	case ringmodv1.GapReason_GAP_REASON_FEED:

@@ -78,6 +78,7 @@ func (b *base) serveQueries(services grpc.ServiceRegistrar, disk Disk, pending l
 	}
 	versions := listing.New(cfg)
 	ringmodv1.RegisterInventoryServiceServer(services, versions)
+	b.run(versions.Run)
 
 	service := impact.New(impact.Config{
 		Self:      b.ID,
@@ -102,6 +103,7 @@ func (b *base) serveAges(services grpc.ServiceRegistrar, disk Disk, c nodeCache,
 		File:    filepath.Join(b.DataDir, agesFile),
 		Peers:   b.peers,
 		Disk:    disk,
+		Tables:  disk.Tables(),
 		Get:     c.node.Get,
 		Peek:    others.Peek,
 		Private: b.private,

@@ -31,6 +31,8 @@ type Call[T any] struct {
 	// Timeout limits the request to each node. Zero is for long-running streams, which only
 	// the context ends. A Local call that outlasts it, such as on a hung disk, is left running.
 	Timeout time.Duration
+	// IdleTimeout is an alternative to Timeout that starts again whenever the call reports [Progress].
+	IdleTimeout time.Duration
 	// Final, if set, reports whether every node would return err, in which case Any stops.
 	Final func(err error) bool
 	// Hedge makes Any also call the next node while the current one does not answer health checks,
@@ -80,6 +82,9 @@ func Stream[T any](ctx context.Context, ids []string, call Call[T]) iter.Seq[Res
 
 // send calls one node.
 func (c Call[T]) send(ctx context.Context, id string) Result[T] {
+	if c.IdleTimeout > 0 {
+		return c.sendWhileProgressing(ctx, id)
+	}
 	r := Result[T]{ID: id}
 	if c.Timeout > 0 {
 		var cancel context.CancelFunc

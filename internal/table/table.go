@@ -13,7 +13,11 @@
 //     feature must bound its table and hide the records of purged modules.
 package table
 
-import "errors"
+import (
+	"errors"
+	"maps"
+	"slices"
+)
 
 // DB is a set of tables. It is safe for concurrent use, and callers own the values it returns.
 //
@@ -47,6 +51,31 @@ type Stats struct {
 	Rebuilding bool
 	// PagesRead counts the pages that all transactions have visited. Tests use it as their cost.
 	PagesRead int64
+}
+
+// ApplyInBatches makes any number of changes in order, but not atomically.
+func ApplyInBatches(db DB, changes []Change) error {
+	for batch := range slices.Chunk(changes, 256) {
+		if err := db.Apply(batch...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Missing returns the changes that add an empty row for each key that a table lacks.
+func Missing(db DB, table string, keys map[string]bool) (changes []Change, err error) {
+	if len(keys) == 0 {
+		return nil, nil
+	}
+	sorted := slices.Sorted(maps.Keys(keys))
+	values, err := db.Get(table, sorted...)
+	for i, value := range values {
+		if value == nil {
+			changes = append(changes, Put(table, sorted[i], nil))
+		}
+	}
+	return changes, err
 }
 
 // ErrCorruptRow means that a scan has met a row that it cannot read.

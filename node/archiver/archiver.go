@@ -38,9 +38,9 @@ const (
 	writers             = 8                      // concurrent write jobs; also limits concurrent deletes and .info reads
 	batchDelay          = 6 * time.Second        // how long to wait for a version's other files; small ones reach the disk up to 5 s late
 	takeoverDelay       = 15 * time.Minute       // age at which a node archives a file that another node should have written
-	sweepInterval       = 10 * time.Minute       // interval between scans of the disk index for unarchived files
+	sweepInterval       = 10 * time.Minute       // interval between searches for unarchived files
 	knownCacheSize      = 1 << 14                // maximum entries in each of Keeper.fetched and Keeper.proofs
-	urgentSweepInterval = 250 * time.Millisecond // between index scans while eviction is waiting for files to be archived
+	urgentSweepInterval = 250 * time.Millisecond // between those searches while eviction is waiting for files to be archived
 )
 
 // Disk is the node's store, which records whether each file is archived. *store.Disk implements it.
@@ -184,30 +184,6 @@ func (k *Keeper) Hurry() bool {
 	return true
 }
 
-// sweep queues the unarchived files that this node should write, or all of them if urgent. It
-// reports false if the queue had no room for some.
-func (k *Keeper) sweep(ctx context.Context, urgent bool) (complete bool) {
-	const page = 2048
-	for next, more := "", true; more && ctx.Err() == nil; more = next != "" {
-		var pending []store.Entry
-		var err error
-		if pending, next, err = k.cfg.Disk.Unarchived(next, page); err != nil {
-			k.log.WarnContext(ctx, "cannot read the index to find unarchived files", "err", err)
-			return true
-		}
-		for _, e := range pending {
-			t, err := target.Parse(e.Name)
-			if err != nil {
-				continue
-			}
-			if (urgent || k.cfg.Mine(t) || time.Since(e.Stored) > takeoverDelay) && !k.queue.add(e, time.Now(), true) {
-				return false
-			}
-		}
-	}
-	return true
-}
-
 // State describes the archive's write backlog and failures.
 type State struct {
 	Objects, Bytes int64
@@ -237,7 +213,7 @@ func (k *Keeper) State() State {
 func (k *Keeper) Store(s store.Store) store.Store { return store.Watch(s, k.onCommit) }
 
 // onCommit queues e if this node is responsible for it or the archived copy is damaged. Other files
-// are left to the periodic index scan (k.sweep). It does not queue checksum database files, because
+// are left to the periodic k.sweep. It does not queue checksum database files, because
 // they are written with their versions.
 func (k *Keeper) onCommit(e store.Entry) {
 	if t, err := target.Parse(e.Name); err == nil && !t.Kind.Sumdb() && !k.cfg.ReadOnly && (k.cfg.Mine(t) || k.problems.isDamaged(e.Name)) {

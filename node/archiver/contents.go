@@ -22,6 +22,7 @@ import (
 	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/codec"
+	"github.com/ringmod/ringmod/internal/table/paths"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
@@ -32,9 +33,9 @@ import (
 const ContentsTable = "archived-versions"
 
 const (
-	maxContents  = 1_000_000 // maximum rows in the table
-	maxUnsaved   = 1 << 14   // maximum rows kept in memory while the disk is failing
-	contentsPage = 512       // rows per read or write
+	maxContents  = 10_000_000 // maximum rows in the table
+	maxUnsaved   = 1 << 14    // maximum rows kept in memory while the disk is failing
+	contentsPage = 512        // rows per read or write
 	saveDelay    = 5 * time.Second
 	maxInfo      = 64 << 10
 	rowFormat    = 1
@@ -224,7 +225,7 @@ func (c *Contents) save() error {
 			return err
 		}
 		var changes []table.Change
-		total, full := c.rows, false
+		total, full, modules := c.rows, false, paths.Rows{}
 		for i, key := range keys {
 			if values[i] == nil {
 				if full = total >= maxContents; full {
@@ -239,11 +240,16 @@ func (c *Contents) save() error {
 				continue
 			}
 			changes = append(changes, table.Put(ContentsTable, key, c.encode(r)))
-		}
-		if len(changes) > 0 {
-			if err := c.cfg.Tables.Apply(changes...); err != nil {
-				return err
+			if modules.Add(key); r.provenance == provenancePublished {
+				modules.AddPublished(key)
 			}
+		}
+		newModules, err := modules.Changes(c.cfg.Tables)
+		if err == nil && len(changes) > 0 {
+			err = c.cfg.Tables.Apply(append(changes, newModules...)...)
+		}
+		if err != nil {
+			return err
 		}
 		c.rows = total
 		c.mu.Lock()

@@ -41,12 +41,15 @@ func (k *Keeper) scan(ctx context.Context) (files int, err error) {
 	layout := layoutCheck{zips: map[string]string{}, lists: map[string]bool{}}
 	start := time.Now()
 	var seen []uint64
+	var pacer work.Pacer
 	for file, err := range k.store.List(ctx, "", "") {
 		if err != nil {
 			k.contents.listed.Store(false)
 			return files, err
 		}
-		files++
+		if files++; files > contentsPage {
+			_ = pacer.Pause(ctx) // the listing returns the error
+		}
 		seen = k.contents.found(file, seen)
 		layout.add(file)
 	}

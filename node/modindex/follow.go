@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/internal/indexorder"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -54,7 +55,7 @@ func (k *Keeper) follow(ctx context.Context, id string) (err error) {
 	req := &ringmodv1.FollowModuleIndexRequest{}
 	_, hours, _ := k.index.sums()
 	for at, h := range hours {
-		req.Hours, req.Sums = append(req.Hours, at), append(req.Sums, h.sum)
+		req.Hours, req.Sums = append(req.Hours, at), append(req.Sums, h.Sum)
 	}
 	stream, err := ringmodv1.NewPeerServiceClient(conn).FollowModuleIndex(ctx, req)
 	for err == nil {
@@ -65,6 +66,9 @@ func (k *Keeper) follow(ctx context.Context, id string) (err error) {
 		k.received.Notify()
 		if err = k.index.merge(decode(resp.GetVersions())); err == nil && resp.GetComplete() {
 			k.ready.Open()
+		}
+		if len(resp.GetVersions()) >= pageSize/2 {
+			_ = k.index.save() // slows a long transfer to the speed of the disk; saveLoop reports errors
 		}
 	}
 	return err
@@ -104,7 +108,7 @@ func (k *Keeper) FollowModuleIndex(req *ringmodv1.FollowModuleIndexRequest, stre
 	}
 	seq, hours, unsaved := k.index.sums()
 	for i, at := range req.GetHours() {
-		if h, ok := hours[at]; ok && h.sum == req.GetSums()[i] {
+		if h, ok := hours[at]; ok && h.Sum == req.GetSums()[i] {
 			delete(hours, at)
 		}
 	}
@@ -145,7 +149,7 @@ func (k *Keeper) streamFeed(seq int, stream grpc.ServerStreamingServer[ringmodv1
 }
 
 // sendHours sends the saved entries of the given hours in time order.
-func (k *Keeper) sendHours(hours map[uint32]hourSum, stream grpc.ServerStreamingServer[ringmodv1.FollowModuleIndexResponse]) error {
+func (k *Keeper) sendHours(hours indexorder.Hours, stream grpc.ServerStreamingServer[ringmodv1.FollowModuleIndexResponse]) error {
 	for _, at := range slices.Sorted(maps.Keys(hours)) {
 		for from, end := startOf(at), startOf(at+1); from != 0; {
 			batch, next, err := k.index.read(from, end)

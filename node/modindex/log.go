@@ -8,10 +8,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/internal/indexorder"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -52,6 +53,7 @@ func (s *span) add(t int64) {
 // index is one node's copy of the module index.
 type index struct {
 	disk      Disk
+	tables    table.DB // of disk; may be nil
 	lastPurge func(m module.Version) time.Time
 	changed   work.Broadcast
 	saves     work.Signal   // notified when there are entries to save
@@ -62,7 +64,7 @@ type index struct {
 	latest  int64
 	closed  int64           // new versions may not be inserted at or before this time
 	ages    [showAfter]span // time range of the entries added in each recent tick, newest tick first
-	hours   map[uint32]hourSum
+	hours   indexorder.Hours
 	unsaved map[string]int64 // times not yet written to disk, by version
 	feed    []store.First    // the most recently added entries
 	seq     int              // total number of entries ever added to x.feed
@@ -72,61 +74,12 @@ func newIndex(disk Disk, lastPurge func(m module.Version) time.Time) *index {
 	if lastPurge == nil {
 		lastPurge = func(module.Version) time.Time { return time.Time{} }
 	}
-	return &index{disk: disk, lastPurge: lastPurge, saves: work.NewSignal(), writing: make(chan struct{}, 1), saving: make(chan struct{}, 1), unsaved: map[string]int64{}}
+	return &index{disk: disk, tables: table.Of(disk), lastPurge: lastPurge, saves: work.NewSignal(), writing: make(chan struct{}, 1), saving: make(chan struct{}, 1), unsaved: map[string]int64{}}
 }
 
 var errUnsaved = errors.New("too many module index entries are waiting to be saved")
 
-// hourSum summarizes the entries of one hour, so that two nodes can compare them.
-type hourSum struct {
-	versions int
-	sum      uint64
-}
-
-func hourOf(t int64) uint32 { return uint32(t / time.Hour.Microseconds()) }
-
 func startOf(hour uint32) int64 { return max(1, int64(hour)*time.Hour.Microseconds()) }
-
-// load recomputes the hourly sums from disk. The first load also hides the newest entries (those
-// within startupHoldback of the latest) from readers for showAfter ticks, so that peers can first
-// send any entries that this node missed.
-func (x *index) load() error {
-	x.writing <- struct{}{}
-	defer func() { <-x.writing }()
-	if err := x.save(); err != nil {
-		return err
-	}
-	hours := make(map[uint32]hourSum)
-	var latest int64
-	for from, more := int64(0), true; more; more = from != 0 {
-		var batch []store.First
-		var err error
-		if batch, from, err = x.disk.Firsts(from, pageSize); err != nil {
-			return err
-		}
-		for _, f := range batch {
-			latest = f.Time
-			countIn(hours, f, 1)
-		}
-	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.hours == nil && latest > 0 {
-		x.ages[0].add(latest - startupHoldback.Microseconds())
-	}
-	x.hours, x.latest = hours, max(x.latest, latest)
-	return nil
-}
-
-// countIn adds an entry to the sum of its hour if delta is 1, or removes it if delta is -1.
-func countIn(hours map[uint32]hourSum, f store.First, delta int) {
-	h := hours[hourOf(f.Time)]
-	h.versions += delta
-	h.sum ^= xxhash.Sum64String(f.Version) * uint64(f.Time|1)
-	if hours[hourOf(f.Time)] = h; h.versions == 0 {
-		delete(hours, hourOf(f.Time))
-	}
-}
 
 func (x *index) advanceTick() {
 	x.mu.Lock()
@@ -146,13 +99,18 @@ func (x *index) add(all []store.First) error {
 // not been purged since then. x.mu must be held.
 func (x *index) localTime(f store.First, known int64) int64 {
 	switch {
-	case known != 0 && known >= x.lastPurge(parse(f.Version)).UnixMicro():
+	case x.isCurrent(f.Version, known):
 		return 0
 	case f.Time > x.latest:
 		return f.Time
 	default:
 		return x.next()
 	}
+}
+
+// isCurrent reports whether a version with an indexed time, which may be 0, needs no new entry.
+func (x *index) isCurrent(version string, known int64) bool {
+	return known != 0 && known >= x.lastPurge(parse(version)).UnixMicro()
 }
 
 // tryAdd is like add, but gives up and returns false on an error or after waiting addTimeout.
@@ -196,11 +154,7 @@ func (x *index) put(all []store.First, decide func(f store.First, known int64) i
 
 // putLocked is like put, but the caller must hold x.writing, and versions must be distinct.
 func (x *index) putLocked(all []store.First, decide func(f store.First, known int64) int64) error {
-	names := make([]string, len(all))
-	for i, f := range all {
-		names[i] = f.Version
-	}
-	known, err := x.times(names)
+	known, err := x.times(all)
 	if err != nil {
 		return err
 	}
@@ -225,11 +179,11 @@ func (x *index) putLocked(all []store.First, decide func(f store.First, known in
 }
 
 // times returns the indexed time of each version, or 0 if it has none.
-func (x *index) times(versions []string) ([]int64, error) {
-	unsaved := make([]int64, len(versions))
+func (x *index) times(all []store.First) ([]int64, error) {
+	versions, unsaved := make([]string, len(all)), make([]int64, len(all))
 	x.mu.Lock() // read x.unsaved before the disk, so that a concurrent save cannot hide an entry
-	for i, v := range versions {
-		unsaved[i] = x.unsaved[v]
+	for i, f := range all {
+		versions[i], unsaved[i] = f.Version, x.unsaved[f.Version]
 	}
 	x.mu.Unlock()
 	times, err := x.disk.FirstTimes(versions...)
@@ -289,10 +243,10 @@ func (x *index) commit(added, old []store.First) {
 		return
 	}
 	for _, f := range old {
-		countIn(x.hours, f, -1)
+		x.hours.Count(f, -1)
 	}
 	for _, f := range added {
-		countIn(x.hours, f, 1)
+		x.hours.Count(f, 1)
 		x.ages[0].add(f.Time)
 		x.unsaved[f.Version] = f.Time
 	}
@@ -317,7 +271,7 @@ func (x *index) since(n int) (added []store.First, more <-chan struct{}, ok bool
 }
 
 // sums returns a consistent snapshot of the sequence number, hourly sums and unsaved entries.
-func (x *index) sums() (seq int, hours map[uint32]hourSum, unsaved []store.First) {
+func (x *index) sums() (seq int, hours indexorder.Hours, unsaved []store.First) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for version, at := range x.unsaved {
@@ -343,13 +297,10 @@ func (x *index) visibleEnd() int64 {
 	return end
 }
 
-func (x *index) count() (n int) {
+func (x *index) count() int {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for _, h := range x.hours {
-		n += h.versions
-	}
-	return n
+	return x.hours.Versions()
 }
 
 // read returns a page of saved entries with times in [from, end). next is 0 on the last page.

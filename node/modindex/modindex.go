@@ -7,10 +7,8 @@
 package modindex
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
@@ -19,7 +17,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/peersync"
-	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/ring"
@@ -114,12 +111,6 @@ func (k *Keeper) enqueue(f store.First) {
 	k.wake.Notify()
 }
 
-// firstOf returns the index entry for e, and reports whether e is a module zip.
-func firstOf(e store.Entry) (store.First, bool) {
-	t, err := target.Parse(e.Name)
-	return store.First{Version: t.Module().String(), Time: e.Stored.UnixMicro()}, err == nil && t.Kind == target.Zip
-}
-
 // Run maintains the index until ctx is done.
 func (k *Keeper) Run(ctx context.Context) error {
 	for k.load(ctx) != nil {
@@ -158,8 +149,8 @@ func (k *Keeper) awaitSync(ctx context.Context) {
 }
 
 func (k *Keeper) load(ctx context.Context) error {
-	err := k.index.load()
-	if err != nil {
+	err := k.index.load(ctx)
+	if err != nil && ctx.Err() == nil {
 		k.log.WarnContext(ctx, "failed to read module index, retrying", "err", err)
 	}
 	return err
@@ -188,7 +179,7 @@ func (k *Keeper) saveLoop(ctx context.Context) {
 // when a rescan is needed: after rescanInterval, a queue overflow or an error.
 func (k *Keeper) round(ctx context.Context) {
 	rescan := time.After(rescanInterval)
-	err := k.addAll(ctx)
+	err := k.reconcile(ctx)
 	for err == nil {
 		select {
 		case <-ctx.Done():
@@ -217,27 +208,4 @@ func (k *Keeper) round(ctx context.Context) {
 	if work.Sleep(ctx, retryDelay) == nil {
 		_ = k.load(ctx) // load logs its errors
 	}
-}
-
-// addAll indexes all stored zips, in the order in which they were stored.
-func (k *Keeper) addAll(ctx context.Context) error {
-	var all []store.First
-	err := k.cfg.Disk.Walk(ctx, "", func(e store.Entry) bool {
-		if f, ok := firstOf(e); ok {
-			all = append(all, f)
-		}
-		return true
-	})
-	if err != nil {
-		return err
-	}
-	slices.SortFunc(all, func(a, b store.First) int {
-		return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.Version, b.Version))
-	})
-	for batch := range slices.Chunk(all, pageSize) {
-		if err := k.index.add(batch); err != nil {
-			return err
-		}
-	}
-	return nil
 }

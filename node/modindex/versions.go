@@ -3,7 +3,6 @@ package modindex
 import (
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/node/internal/indexorder"
 )
 
@@ -11,8 +10,7 @@ import (
 // purged ones. The list is unordered and may have duplicates. Versions contacts no other node. ok
 // is false if the index cannot be read or has not caught up with the cluster yet.
 func (k *Keeper) Versions(path string) (versions []string, ok bool) {
-	disk, ok := k.cfg.Disk.(interface{ Tables() table.DB })
-	if !ok || !k.ready.IsOpen() {
+	if k.index.tables == nil || !k.ready.IsOpen() {
 		return nil, false
 	}
 	k.index.mu.Lock() // read the unsaved entries before the disk, so that a concurrent save cannot hide one
@@ -22,6 +20,6 @@ func (k *Keeper) Versions(path string) (versions []string, ok bool) {
 		}
 	}
 	k.index.mu.Unlock()
-	saved, err := indexorder.Versions(disk.Tables(), path)
+	saved, err := indexorder.Versions(k.index.tables, path)
 	return append(versions, saved...), err == nil
 }

@@ -52,15 +52,15 @@ func (k *Keeper) ExportAges(ctx context.Context, req *ringmodv1.ExportAgesReques
 	}
 
 	var e evidence
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if req.GetTrees() {
-		e = k.set.observations(func(t timeline) timeline { return t.thin(maxExported / len(k.set.trees)) })
+	if trees := k.trees(); req.GetTrees() {
+		e = trees.observations(func(t timeline) timeline { return t.thin(maxExported / len(trees.trees)) })
 	}
 	for _, path := range paths {
-		for _, m := range versionsOf(path, byPath[path]) {
-			e.sightings = append(e.sightings, k.set.sightings[m]...)
+		rows, err := k.sightings.get(versionsOf(path, byPath[path]))
+		if err != nil {
+			return nil, wire.Status(err)
 		}
+		e.sightings = append(e.sightings, slices.Concat(rows...)...)
 	}
 	return &ringmodv1.ExportAgesResponse{Evidence: e.proto()}, nil
 }
@@ -74,7 +74,9 @@ func (k *Keeper) ImportAges(ctx context.Context, req *ringmodv1.ImportAgesReques
 	}
 	e, invalid := evidenceOf(req.GetEvidence(), k.clock.now())
 	e.trees = slices.DeleteFunc(e.trees, func(o observation) bool { return o.key == k.key && !k.plausible(o.point) })
-	k.add(e)
+	if err := k.add(e); err != nil {
+		return nil, wire.Status(err)
+	}
 	k.awaitFlush(ctx)
 	if invalid != nil {
 		return nil, status.Error(codes.InvalidArgument, invalid.Error())

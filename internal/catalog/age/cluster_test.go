@@ -2,6 +2,7 @@ package age
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
@@ -25,6 +26,7 @@ import (
 	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/table/tabletest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/work"
@@ -51,6 +53,7 @@ type cluster struct {
 	t       *testing.T
 	dir     string
 	shipped []observed.Pair
+	tables  map[string]*tabletest.DB // by node; they survive restarts
 
 	mu              sync.Mutex
 	view            *ring.View
@@ -59,6 +62,7 @@ type cluster struct {
 	zips            map[string]string // version to content
 	failure         error             // of lookups
 	lookups, heads  int
+	pulled          int // statements in the responses to pulls
 	running, widest int // concurrent lookups
 }
 
@@ -94,7 +98,7 @@ func (d *datedDisk) Walk(ctx context.Context, prefix string, visit func(store.En
 func inCluster(t *testing.T, test func(t *testing.T, c *cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		test(t, &cluster{t: t, dir: t.TempDir(), nodes: make(map[string]*testNode), zips: make(map[string]string)})
+		test(t, &cluster{t: t, dir: t.TempDir(), nodes: make(map[string]*testNode), zips: make(map[string]string), tables: make(map[string]*tabletest.DB)})
 	})
 }
 
@@ -125,8 +129,10 @@ func (c *cluster) currentView() (view *ring.View) {
 // start starts or restarts a node with an empty store.
 func (c *cluster) start(id string, skew time.Duration) *testNode {
 	n := &testNode{disk: &datedDisk{store.NewMem(), skew}}
+	c.tables[id] = cmp.Or(c.tables[id], &tabletest.DB{})
 	n.Keeper = NewKeeper(Config{
-		File: filepath.Join(c.dir, id), Database: c, Shipped: c.shipped, Private: privacy.New("private.example.com"), Disk: n.disk, Get: c.get,
+		Tables: c.tables[id],
+		File:   filepath.Join(c.dir, id), Database: c, Shipped: c.shipped, Private: privacy.New("private.example.com"), Disk: n.disk, Get: c.get,
 		Peek: func(context.Context, target.Target) (*cache.Object, error) {
 			return nil, &cache.Error{Reason: cache.NotCached}
 		},
@@ -254,7 +260,11 @@ func (c conn) Invoke(ctx context.Context, _ string, req, reply any, _ ...grpc.Ca
 	case *ringmodv1.AgesRequest:
 		resp, err = n.Ages(ctx, req)
 	case *ringmodv1.SyncAgesRequest:
-		resp, err = n.SyncAges(ctx, req)
+		var synced *ringmodv1.SyncAgesResponse
+		synced, err = n.SyncAges(ctx, req)
+		if resp = synced; len(req.GetDigests()) > 0 {
+			c.c.with(func() { c.c.pulled += len(synced.GetEvidence().GetSightings()) })
+		}
 	}
 	if reply, ok := reply.(proto.Message); ok && err == nil {
 		proto.Merge(reply, resp)

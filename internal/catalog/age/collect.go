@@ -1,12 +1,16 @@
 package age
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/time/rate"
 
+	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -20,7 +24,9 @@ const (
 	startDelay = 10 * time.Second
 	// batchInterval is how long new zips and tree heads are gathered for one write.
 	batchInterval = 500 * time.Millisecond
-	maxArrivals   = 10_000
+	// scanInterval is how often the changed zips are examined, which bounds the work after a restart.
+	scanInterval = 10 * time.Minute
+	maxArrivals  = 10_000
 	// Until ages are used, a node keeps one tree head per idleHeadInterval, after idleHeadBurst.
 	idleHeadInterval = 10 * time.Minute
 	idleHeadBurst    = 16
@@ -65,13 +71,22 @@ func (k *Keeper) collect(ctx context.Context) {
 	if wait(ctx, k.ready) != nil {
 		return
 	}
-	k.scanZips(ctx)
+	log := changes.Reader{DB: k.cfg.Tables, Name: sightingsTable}
+	if !k.restored {
+		_ = log.Reset() // the disk reports its own failures
+	}
+	k.scanZips(ctx, log)
+	scans := time.NewTicker(scanInterval)
+	defer scans.Stop()
 	heads := rate.NewLimiter(rate.Every(idleHeadInterval), idleHeadBurst)
 	var postponed <-chan time.Time
 	for {
 		select {
 		case <-k.arrived:
 		case <-postponed:
+		case <-scans.C:
+			k.scanZips(ctx, log)
+			continue
 		case <-ctx.Done():
 			return
 		}
@@ -89,25 +104,50 @@ func (k *Keeper) collect(ctx context.Context) {
 		if p := (point{a.head.size, a.head.time + instant(k.clock.offset())}); k.plausible(p) {
 			e.trees = []observation{{p, k.key}}
 		}
-		if k.add(e); a.rescan {
-			k.scanZips(ctx)
+		if k.add(e) == nil && a.rescan { // after an error, the next scan adds the zips
+			k.scanZips(ctx, log)
 		}
 	}
 }
 
 // scanZips adds the sightings that are missing after an upgrade, a crash or the adoption of files.
-func (k *Keeper) scanZips(ctx context.Context) {
-	var zips []store.Entry
-	err := k.cfg.Disk.Walk(ctx, "", func(e store.Entry) bool {
-		if needsSighting(&e) {
-			zips = append(zips, e)
-		}
-		return len(zips) < maxSightings
-	})
-	if err != nil && ctx.Err() == nil {
+func (k *Keeper) scanZips(ctx context.Context, log changes.Reader) {
+	err := log.CatchUp(ctx, func(names []string) error {
+		return k.addStored(ctx, slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".zip") }))
+	}, func() error { return k.addStored(ctx, []string{""}) })
+	if err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrReadOnly) {
 		k.cfg.Logger.WarnContext(ctx, "cannot list all stored zips, so some versions may count as younger", "err", err)
 	}
-	k.add(k.sightingsOf(zips))
+}
+
+// addStored durably adds the sightings of the zips whose names have one of the prefixes.
+func (k *Keeper) addStored(ctx context.Context, prefixes []string) error {
+	var (
+		zips    []store.Entry
+		pacer   work.Pacer
+		failure error
+	)
+	flush := func() error {
+		err := k.add(k.sightingsOf(zips))
+		zips = zips[:0]
+		k.awaitFlush(ctx) // bounds what waits to be sent
+		return cmp.Or(err, k.save(ctx))
+	}
+	for _, prefix := range prefixes {
+		err := k.cfg.Disk.Walk(ctx, prefix, func(e store.Entry) bool {
+			if needsSighting(&e) {
+				zips = append(zips, e)
+			}
+			if failure = pacer.Pause(ctx); len(zips) == maxStatements {
+				failure = cmp.Or(failure, flush())
+			}
+			return failure == nil
+		})
+		if err := cmp.Or(err, failure); err != nil {
+			return err
+		}
+	}
+	return flush()
 }
 
 // sightingsOf returns the hashes and storage times of zips.

@@ -84,15 +84,16 @@ func (k *Keeper) date(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringm
 	if err != nil {
 		return nil, err
 	}
-	k.sight(ctx, req.GetModule(), versions, records)
-
-	ages := k.agesOf(versions, records)
+	if err := k.sight(ctx, req.GetModule(), versions, records); err != nil {
+		return nil, err
+	}
+	ages, err := k.agesOf(versions, records)
 	recent := k.clock.now().Add(-2 * flushWait)
 	if slices.ContainsFunc(ages, func(a *ringmodv1.VersionAge) bool { return a.GetSighted() || a.GetSince().AsTime().After(recent) }) {
 		k.awaitFlush(ctx) // so that the other nodes return the same date
-		ages = k.agesOf(versions, records)
+		return k.agesOf(versions, records)
 	}
-	return ages, nil
+	return ages, err
 }
 
 // each calls do for 0 to n-1 with bounded concurrency, and returns the first error. The calls have
@@ -209,7 +210,11 @@ func (k *Keeper) get(ctx context.Context, t target.Target, cachedOnly bool) (*ca
 
 // sight adds sightings for the versions that no tree dates exactly, from the zips that nodes store
 // and from those that were just fetched.
-func (k *Keeper) sight(ctx context.Context, path string, versions []module.Version, records []record) {
+func (k *Keeper) sight(ctx context.Context, path string, versions []module.Version, records []record) error {
+	rows, err := k.sightings.get(versions)
+	if err != nil {
+		return err
+	}
 	now := instantOf(k.clock.now())
 	wanted := make(map[string]record)
 	var names []string
@@ -218,7 +223,7 @@ func (k *Keeper) sight(ctx context.Context, path string, versions []module.Versi
 	for i, m := range versions {
 		r := records[i]
 		since, notBefore := tree.date(r.id)
-		seen := k.set.firstSeen(content{m, r.h1})
+		seen := rows[i].firstSeen(r.h1)
 		if r.exists() && (r.h1 == "" || since-notBefore < exactGap) || r.h1 != "" && seen != 0 && seen <= now {
 			continue
 		}
@@ -226,7 +231,7 @@ func (k *Keeper) sight(ctx context.Context, path string, versions []module.Versi
 	}
 	k.mu.Unlock()
 	if len(names) == 0 {
-		return
+		return nil
 	}
 	var e evidence
 	for _, s := range k.clusterZips(ctx, path, names) {
@@ -242,10 +247,14 @@ func (k *Keeper) sight(ctx context.Context, path string, versions []module.Versi
 			e.sightings = append(e.sightings, sighting{content{module.Version{Path: path, Version: version}, r.h1}, now})
 		}
 	}
-	k.add(e)
+	return k.add(e)
 }
 
-func (k *Keeper) agesOf(versions []module.Version, records []record) []*ringmodv1.VersionAge {
+func (k *Keeper) agesOf(versions []module.Version, records []record) ([]*ringmodv1.VersionAge, error) {
+	rows, err := k.sightings.get(versions)
+	if err != nil {
+		return nil, err
+	}
 	ages := make([]*ringmodv1.VersionAge, len(versions))
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -255,7 +264,7 @@ func (k *Keeper) agesOf(versions []module.Version, records []record) []*ringmodv
 			since, notBefore = k.set.trees[k.key].date(r.id)
 		}
 		if !r.exists() || r.h1 != "" {
-			seen = k.set.firstSeen(content{versions[i], r.h1})
+			seen = rows[i].firstSeen(r.h1)
 		}
 		sighted := seen != 0 && (since == 0 || seen < since)
 		if sighted {
@@ -266,5 +275,5 @@ func (k *Keeper) agesOf(versions []module.Version, records []record) []*ringmodv
 			ages[i].H1 = r.h1
 		}
 	}
-	return ages
+	return ages, nil
 }

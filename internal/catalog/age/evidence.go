@@ -60,10 +60,6 @@ type sighting struct {
 	time instant
 }
 
-func (s sighting) compare(t sighting) int {
-	return cmp.Or(cmp.Compare(s.time, t.time), cmp.Compare(s.Path, t.Path), cmp.Compare(s.Version.Version, t.Version.Version), cmp.Compare(s.h1, t.h1))
-}
-
 // evidence is a batch of valid statements.
 type evidence struct {
 	trees     []observation

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -38,10 +39,13 @@ type syncResult = fanout.Result[*ringmodv1.SyncAgesResponse]
 // SyncAges implements ringmodv1.AgeServiceServer.
 func (k *Keeper) SyncAges(ctx context.Context, req *ringmodv1.SyncAgesRequest) (*ringmodv1.SyncAgesResponse, error) {
 	pull := len(req.GetDigests()) > 0
-	if pull && len(req.GetDigests()) != buckets || req.GetFirstBucket() >= buckets || len(req.GetVersions()) > maxVersions {
+	if pull && len(req.GetDigests()) != buckets || len(req.GetVersions()) > maxVersions {
 		return nil, status.Error(codes.InvalidArgument, "invalid digests, or too many versions")
 	}
 	k.active.Open()
+	if err := wait(ctx, k.loaded); err != nil {
+		return nil, status.FromContextError(err).Err()
+	}
 	k.receive(req.GetEvidence(), req.GetUsed())
 	if pull {
 		scan, cancel := context.WithTimeout(ctx, scanWait)
@@ -56,23 +60,27 @@ func (k *Keeper) SyncAges(ctx context.Context, req *ringmodv1.SyncAgesRequest) (
 	}
 	stored := k.storedZips(versions)
 
-	var e evidence
-	var next int
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	var (
+		e    evidence
+		next uint32
+		err  error
+	)
 	switch {
 	case pull:
-		e, next = k.set.differing(req.GetDigests(), int(req.GetFirstBucket()), maxStatements)
+		e, next, err = k.differing(digest(req.GetDigests()), req.GetFirstBucket())
 	case len(versions) > 0:
-		for _, m := range versions {
-			e.sightings = append(e.sightings, k.set.sightings[m]...)
-		}
+		var rows []row
+		rows, err = k.sightings.get(versions)
+		e.sightings = slices.Concat(rows...)
 	default:
 		// The caller may have dated a version that this node saw a moment earlier.
-		e = k.set.observations(func(t timeline) timeline { return t[max(0, len(t)-latestPoints):] })
+		e = k.trees().observations(func(t timeline) timeline { return t[max(0, len(t)-latestPoints):] })
+	}
+	if err != nil {
+		return nil, wire.Status(err)
 	}
 	return &ringmodv1.SyncAgesResponse{
-		Evidence: e.proto(), Used: k.used, NextBucket: uint32(next), Stored: stored.proto().GetSightings(), Now: timestamppb.New(k.cfg.Now()),
+		Evidence: e.proto(), Used: k.inUse(), NextBucket: next, Stored: stored.proto().GetSightings(), Now: timestamppb.New(k.cfg.Now()),
 	}, nil
 }
 
@@ -118,20 +126,6 @@ func (k *Keeper) push(ctx context.Context, e evidence) {
 	}
 }
 
-// pull copies the evidence that a node has and this one lacks.
-func (k *Keeper) pull(ctx context.Context, id string) {
-	k.mu.Lock()
-	digests := k.set.digests()
-	k.mu.Unlock()
-	for first := uint32(0); ; {
-		results := k.exchange(ctx, []string{id}, pullTimeout, &ringmodv1.SyncAgesRequest{Digests: digests, FirstBucket: first})
-		if len(results) == 0 || results[0].Value.GetNextBucket() <= first {
-			return
-		}
-		first = results[0].Value.GetNextBucket()
-	}
-}
-
 // replicate pulls from each node that has come up, and regularly from a random one.
 func (k *Keeper) replicate(ctx context.Context) {
 	// An empty request starts the collection of evidence on the nodes and reads their clocks.
@@ -149,12 +143,15 @@ func (k *Keeper) replicate(ctx context.Context) {
 	}
 	// The loop skips a source that has gone down since.
 	defer time.AfterFunc(time.Duration(len(sources))*pullTimeout, k.ready.Open).Stop()
+	compared := make(map[string]time.Time) // when a thorough pull last had to read a node's whole file
 	// Pulls run one at a time, so that each transfers only what the previous ones did not.
 	k.cfg.Peers.Run(ctx, peersync.Loop{Retry: memberInterval, Sample: compareInterval, Parallel: 1, Exchange: func(ctx context.Context, peer ring.Member) error {
 		if !k.ready.IsOpen() && !slices.Contains(sources, peer.ID) {
 			return errPostponed
 		}
-		k.pull(ctx, peer.ID)
+		if thorough := time.Since(compared[peer.ID]) >= thoroughInterval; k.pull(ctx, peer.ID, thorough) && thorough {
+			compared[peer.ID] = time.Now()
+		}
 		if sources = slices.DeleteFunc(sources, func(id string) bool { return id == peer.ID || !k.cfg.Peers.Nodes.Usable(id) }); len(sources) == 0 {
 			k.ready.Open()
 		}

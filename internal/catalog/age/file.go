@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"os"
 	"strconv"
 	"strings"
@@ -91,66 +92,37 @@ func positive(s string) int64 {
 	return n
 }
 
-// logFile is the state of the file. Only one goroutine uses it.
-type logFile struct {
-	name  string
-	lines int
-	used  bool
-	// intact is set if the file has everything but the unsaved statements, and no corrupt lines.
-	intact bool
-	failed bool // the last write failed
-	// unread is set if the file exists but could not be read, so it must not be replaced.
-	unread bool
+// chunkSize is how much of the file is read together: about maxStatements lines.
+const chunkSize = 256 << 10
+
+// readChunk returns the lines that start within chunkSize bytes from an offset, and the offset of the
+// next line. The last one is incomplete if the file ends with it, or if it is too long to be valid.
+func readChunk(file io.ReaderAt, offset int64) (lines []byte, next int64, err error) {
+	const maxLine = 4 * maxName
+	start := max(0, offset-1)
+	data := make([]byte, chunkSize+maxLine)
+	n, err := file.ReadAt(data, start)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, 0, err
+	}
+	afterNewline := func(from int) int {
+		if i := bytes.IndexByte(data[min(from, n):n], '\n'); i >= 0 {
+			return from + i + 1
+		}
+		return n
+	}
+	from, to := 0, afterNewline(int(offset-start)+chunkSize-1)
+	if offset > 0 {
+		from = afterNewline(0)
+	}
+	return data[from:to], start + int64(to), nil
 }
 
-func (f *logFile) append(data []byte) error {
-	file, err := os.OpenFile(f.name, os.O_WRONLY|os.O_APPEND, 0)
+func appendToFile(name string, data []byte) error {
+	file, err := sysfile.OpenFile(name, os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
 		return err
 	}
 	_, err = file.Write(data)
 	return errors.Join(err, file.Sync(), file.Close())
-}
-
-// save writes the unsaved statements. After an error they are only in memory until the next call.
-func (k *Keeper) save() {
-	f := &k.file
-	k.mu.Lock()
-	e, used := k.unsaved, k.used
-	k.unsaved = evidence{}
-	rewrite := !f.unread && (!f.intact || f.lines > 2*k.set.len()+1000)
-	if rewrite {
-		e, f.lines = k.set.all(), 0
-	}
-	k.mu.Unlock()
-
-	var err error
-	switch {
-	case rewrite:
-		err = sysfile.WriteAtomic(f.name, encode(e, used), 0o600)
-	case e.len() > 0 || used != f.used:
-		err = f.append(encode(e, used != f.used))
-	default:
-		return
-	}
-	if err != nil && !f.failed {
-		k.cfg.Logger.Warn("cannot store the evidence of ages, keeping it in memory", "path", f.name, "err", err)
-	}
-	f.lines, f.used, f.intact, f.failed = f.lines+e.len(), used, err == nil, err != nil
-}
-
-// load reads the file. Its existence records that the node collects evidence.
-func (k *Keeper) load() {
-	data, err := os.ReadFile(k.file.name)
-	if errors.Is(err, os.ErrNotExist) {
-		return
-	}
-	e, used, corrupt := decode(data)
-	if err != nil || corrupt > 0 {
-		k.cfg.Logger.Warn("cannot read all stored evidence of ages, copying it from other nodes", "path", k.file.name, "corrupt_lines", corrupt, "err", err)
-	}
-	k.set.merge(e)
-	k.used, k.restored = used, true
-	k.file.lines, k.file.used, k.file.intact, k.file.unread = e.len(), used, corrupt == 0, err != nil
-	k.active.Open()
 }

@@ -7,7 +7,10 @@ package age
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io/fs"
 	"log/slog"
+	"os"
 	"sync"
 	"time"
 
@@ -18,6 +21,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/age/observed"
 	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -56,6 +60,7 @@ type Config struct {
 	Private  *privacy.Modules
 	Offline  bool
 	Disk     Disk
+	Tables   table.DB // of Disk
 	// Get returns an object as the node does for a gateway, and Peek another node's copy.
 	Get    func(ctx context.Context, req cache.Request) (*cache.Object, error)
 	Peek   func(ctx context.Context, t target.Target) (*cache.Object, error)
@@ -68,16 +73,18 @@ type Config struct {
 type Keeper struct {
 	ringmodv1.UnimplementedAgeServiceServer
 
-	cfg      Config
-	key      string // of cfg.Database
-	clock    clock
-	file     logFile
-	restored bool // the file existed at startup
-	records  *lru.Cache[module.Version, record]
-	slots    chan struct{} // for the lookups of lists
-	flights  *flights[[]*ringmodv1.VersionAge]
+	cfg       Config
+	key       string // of cfg.Database
+	clock     clock
+	file      logFile
+	sightings sightingSet
+	restored  bool // the file existed at startup
+	records   *lru.Cache[module.Version, record]
+	slots     chan struct{} // for the lookups of lists
+	flights   *flights[[]*ringmodv1.VersionAge]
 
 	active  *work.Latch // the node collects evidence
+	loaded  *work.Latch // the stored evidence has been read
 	greeted *work.Latch // the clocks of other nodes have been read
 	scanned *work.Latch // stored lookups have been read
 	ready   *work.Latch // the first exchange with other nodes is over
@@ -91,13 +98,13 @@ type Keeper struct {
 	mu      sync.Mutex
 	set     *set
 	used    bool // a gateway has requested ages
-	unsaved evidence
+	unsaved []observation
 	unsent  evidence
 	// changes counts this node's additions, and flushed those that have been stored and sent.
 	changes, flushed uint64
 }
 
-// NewKeeper returns a Keeper with the stored evidence.
+// NewKeeper returns a Keeper, which reads the stored evidence in Run.
 func NewKeeper(cfg Config) *Keeper {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Now == nil {
@@ -107,18 +114,22 @@ func NewKeeper(cfg Config) *Keeper {
 		cfg: cfg, clock: clock{local: cfg.Now, readings: make(map[string]reading)}, file: logFile{name: cfg.File}, set: newSet(),
 		records: newLRU[module.Version, record](), slots: make(chan struct{}, nodeLookups), flights: newFlights[[]*ringmodv1.VersionAge](cfg.Logger),
 		active: work.NewLatch(), greeted: work.NewLatch(), scanned: work.NewLatch(), ready: work.NewLatch(), dirty: work.NewSignal(),
-		arrived: work.NewSignal(),
+		arrived: work.NewSignal(), loaded: work.NewLatch(), sightings: sightingSet{db: cfg.Tables},
 	}
 	if cfg.Database != nil {
 		k.key = cfg.Database.Key()
 		k.set.trees[k.key] = nil // counts against maxDatabases first
 	}
-	k.load()
+	// The existence of the file records that the node collects evidence.
+	if _, err := os.Stat(cfg.File); !errors.Is(err, fs.ErrNotExist) {
+		k.restored = true
+		k.active.Open()
+	}
 	var shipped evidence
 	for _, p := range cfg.Shipped {
 		shipped.trees = append(shipped.trees, observation{point{p.Size, instantOf(p.Time)}, k.key})
 	}
-	k.set.merge(shipped)
+	k.set.merge(shipped.trees)
 	return k
 }
 
@@ -129,6 +140,10 @@ func (k *Keeper) Run(ctx context.Context) error {
 	if wait(ctx, k.active) != nil {
 		return nil // the node has stopped
 	}
+	if err := k.load(ctx); err != nil && ctx.Err() == nil {
+		k.cfg.Logger.WarnContext(ctx, "cannot read the stored evidence of ages, retrying", "err", err) // in save
+	}
+	k.loaded.Open()
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	tasks.Go(func() { k.replicate(ctx) })
@@ -136,7 +151,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	if wait(ctx, k.scanned) != nil {
 		return nil // without a file, the next start repeats the scan
 	}
-	defer k.save()
+	defer k.save(ctx) //nolint:errcheck // it logs its errors
 	var collector sync.WaitGroup
 	defer collector.Wait()
 	collector.Go(func() { k.collect(ctx) })
@@ -178,7 +193,7 @@ func (k *Keeper) Observe(key string, size int64) {
 
 func (k *Keeper) observe(size int64) {
 	if p := (point{size, instantOf(k.clock.now())}); k.greeted.IsOpen() && k.plausible(p) {
-		k.add(evidence{trees: []observation{{p, k.key}}})
+		_ = k.add(evidence{trees: []observation{{p, k.key}}})
 	}
 }
 
@@ -193,16 +208,29 @@ func (k *Keeper) plausible(p point) bool {
 	return p.size > 0 && p.time > instantOf(earliestTime)
 }
 
-// add merges evidence that other nodes do not have yet.
-func (k *Keeper) add(e evidence) {
+// add merges evidence that other nodes do not have yet. It fails, and waits for the disk, only for sightings.
+func (k *Keeper) add(e evidence) error {
+	added, err := k.merge(e)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if added := k.set.merge(e); added.len() > 0 {
-		k.unsaved.add(added)
+	if added.len() > 0 {
 		k.unsent.add(added)
 		k.changes++
+	}
+	if added.len() > 0 || errors.Is(err, errLoading) {
 		k.dirty.Notify()
 	}
+	return err
+}
+
+// merge adds e, and returns the part of it that was new.
+func (k *Keeper) merge(e evidence) (added evidence, err error) {
+	added.sightings, err = k.sightings.merge(e.sightings)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	added.trees = k.set.merge(e.trees)
+	k.unsaved = append(k.unsaved, added.trees...)
+	return added, err
 }
 
 // receive merges the valid evidence of another node.
@@ -211,10 +239,10 @@ func (k *Keeper) receive(p *ringmodv1.AgeEvidence, used bool) {
 	if err != nil {
 		k.cfg.Logger.Debug("ignoring invalid evidence of ages", "err", err)
 	}
+	added, _ := k.merge(e) // a later comparison makes up for a failure
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if added := k.set.merge(e); added.len() > 0 || used && !k.used {
-		k.unsaved.add(added)
+	if added.len() > 0 || used && !k.used {
 		k.used = k.used || used
 		k.dirty.Notify()
 	}
@@ -233,7 +261,7 @@ func (k *Keeper) flush(ctx context.Context) {
 	k.unsent = evidence{}
 	k.mu.Unlock()
 	k.push(ctx, unsent)
-	k.save()
+	_ = k.save(ctx)
 	k.mu.Lock()
 	k.flushed = changes
 	k.mu.Unlock()

@@ -7,13 +7,11 @@ import (
 	"sort"
 
 	"github.com/cespare/xxhash/v2"
-	"golang.org/x/mod/module"
 )
 
 const (
 	maxPoints    = 1 << 18 // per database
 	maxDatabases = 16
-	maxSightings = 200_000
 	buckets      = 256 // of a comparison between nodes
 )
 
@@ -41,9 +39,13 @@ func (t timeline) implies(p point) bool {
 // with returns the Pareto set of t and more. It does not modify t.
 func (t timeline) with(more []point) timeline {
 	all := slices.Concat(t, more)
-	slices.SortFunc(all, func(a, b point) int { return cmp.Or(cmp.Compare(a.time, b.time), cmp.Compare(b.size, a.size)) })
-	kept := all[:0]
-	for _, p := range all {
+	settled := len(t) // new points are usually the latest, and leave all earlier ones in place
+	for _, p := range more {
+		settled = sort.Search(settled, func(i int) bool { return t[i].time >= p.time })
+	}
+	slices.SortFunc(all[settled:], func(a, b point) int { return cmp.Or(cmp.Compare(a.time, b.time), cmp.Compare(b.size, a.size)) })
+	kept := all[:settled]
+	for _, p := range all[settled:] {
 		if len(kept) == 0 || p.size > kept[len(kept)-1].size {
 			kept = append(kept, p)
 		}
@@ -70,26 +72,27 @@ func (t timeline) thin(limit int) timeline {
 	return kept[excess:]
 }
 
-// set is the evidence of a node. Merging is commutative and idempotent.
+// digest has the sum of the hashes of the statements in each bucket. A hash also selects the bucket.
+type digest [buckets]uint64
+
+func (d *digest) add(hash uint64)    { d[hash%buckets] += hash }
+func (d *digest) remove(hash uint64) { d[hash%buckets] -= hash }
+
+func (o observation) hash() uint64 { return xxhash.Sum64(o.appendText(make([]byte, 0, 256))) }
+func (s sighting) hash() uint64    { return xxhash.Sum64(s.appendText(make([]byte, 0, 256))) }
+
+// set is the observations of a node. Merging is commutative and idempotent.
 type set struct {
-	trees     map[string]timeline // by verifier key
-	sightings map[module.Version][]sighting
-	count     int        // of sightings
-	oldest    []sighting // a prefix of the sightings in the order of their age; see trim
-
-	// The digest of a bucket is the sum of the hashes of its statements.
-	sightingSums [buckets]uint64
-	treeSums     []uint64 // nil after a change of the trees
+	trees  map[string]timeline // by verifier key; replaced, never modified
+	digest digest
 }
 
-func newSet() *set {
-	return &set{trees: make(map[string]timeline), sightings: make(map[module.Version][]sighting)}
-}
+func newSet() *set { return &set{trees: make(map[string]timeline)} }
 
-// merge adds e, and returns the part of it that was new.
-func (s *set) merge(e evidence) (added evidence) {
+// merge adds observations, and returns those that were new.
+func (s *set) merge(all []observation) (added []observation) {
 	byKey := make(map[string][]point)
-	for _, o := range e.trees {
+	for _, o := range all {
 		if !s.trees[o.key].implies(o.point) {
 			byKey[o.key] = append(byKey[o.key], o.point)
 		}
@@ -100,155 +103,58 @@ func (s *set) merge(e evidence) (added evidence) {
 			continue
 		}
 		merged := old.with(points).thin(maxPoints)
-		s.trees[key], s.treeSums = merged, nil
+		s.replace(key, merged)
 		for _, p := range timeline(nil).with(points) {
 			if merged.implies(p) {
-				added.trees = append(added.trees, observation{p, key})
+				added = append(added, observation{p, key})
 			}
 		}
 	}
-	for _, each := range e.sightings {
-		known := s.sightings[each.Version]
-		switch i := slices.IndexFunc(known, func(k sighting) bool { return k.h1 == each.h1 }); {
-		case i < 0:
-		case each.time < known[i].time:
-			s.remove(known[i])
-		default:
-			continue
-		}
-		s.insert(each)
-		added.sightings = append(added.sightings, each)
-	}
-	s.trim(maxSightings)
 	return added
 }
 
-func (s *set) insert(each sighting) {
-	s.sightings[each.Version] = append(s.sightings[each.Version], each)
-	s.count++
-	h := xxhash.Sum64(each.appendText(nil))
-	s.sightingSums[h%buckets] += h
-	if i, _ := slices.BinarySearchFunc(s.oldest, each, sighting.compare); i < len(s.oldest) {
-		s.oldest = slices.Insert(s.oldest[:len(s.oldest)-1], i, each)
-	}
-}
-
-func (s *set) remove(each sighting) {
-	s.sightings[each.Version] = slices.DeleteFunc(s.sightings[each.Version], func(k sighting) bool { return k == each })
-	if len(s.sightings[each.Version]) == 0 {
-		delete(s.sightings, each.Version)
-	}
-	s.count--
-	h := xxhash.Sum64(each.appendText(nil))
-	s.sightingSums[h%buckets] -= h
-	switch i, ok := slices.BinarySearchFunc(s.oldest, each, sighting.compare); {
-	case ok && i == 0:
-		s.oldest = s.oldest[1:]
-	case ok:
-		s.oldest = slices.Delete(s.oldest, i, i+1)
-	}
-}
-
-// trim drops the oldest sightings beyond limit. When it has to sort them, it remembers the next
-// sixteenth, so that the cost per dropped sighting does not grow with the limit.
-func (s *set) trim(limit int) {
-	for s.count > limit {
-		if len(s.oldest) == 0 {
-			all := slices.Concat(slices.Collect(maps.Values(s.sightings))...)
-			slices.SortFunc(all, sighting.compare)
-			s.oldest = slices.Clone(all[:s.count-limit+limit/16])
-		}
-		s.remove(s.oldest[0])
-	}
-}
-
-// firstSeen returns when c was first seen. Without a hash, it returns that time for the content
-// that appeared last.
-func (s *set) firstSeen(c content) (at instant) {
-	for _, each := range s.sightings[c.Version] {
-		if c.h1 == "" || c.h1 == each.h1 {
-			at = max(at, each.time)
+// replace sets a timeline. It hashes only the points that differ.
+func (s *set) replace(key string, t timeline) {
+	old := s.trees[key]
+	for s.trees[key] = t; len(old)+len(t) > 0; {
+		switch {
+		case len(old) > 0 && len(t) > 0 && old[0] == t[0]:
+			old, t = old[1:], t[1:]
+		case len(t) == 0 || len(old) > 0 && old[0].time <= t[0].time:
+			s.digest.remove(observation{old[0], key}.hash())
+			old = old[1:]
+		default:
+			s.digest.add(observation{t[0], key}.hash())
+			t = t[1:]
 		}
 	}
-	return at
 }
 
-func (s *set) len() int {
-	n := s.count
+func (s *set) clone() *set { return &set{maps.Clone(s.trees), s.digest} }
+
+func (s *set) len() (n int) {
 	for _, t := range s.trees {
 		n += len(t)
 	}
 	return n
 }
 
-// observations returns the points that choose selects from each timeline.
-func (s *set) observations(choose func(timeline) timeline) (e evidence) {
+// all yields the observations in order.
+func (s *set) all(yield func(observation) bool) {
 	for _, key := range slices.Sorted(maps.Keys(s.trees)) {
-		for _, p := range choose(s.trees[key]) {
-			e.trees = append(e.trees, observation{p, key})
-		}
-	}
-	return e
-}
-
-func (s *set) all() evidence {
-	e := s.observations(func(t timeline) timeline { return t })
-	for _, each := range s.sightings {
-		e.sightings = append(e.sightings, each...)
-	}
-	return e
-}
-
-// hashTrees visits each observation with its hash, which also selects its bucket.
-func (s *set) hashTrees(visit func(uint64, observation)) {
-	var line []byte
-	for key, t := range s.trees {
-		for _, p := range t {
-			line = observation{p, key}.appendText(line[:0])
-			visit(xxhash.Sum64(line), observation{p, key})
-		}
-	}
-}
-
-// digests returns the digest of each bucket.
-func (s *set) digests() []uint64 {
-	if s.treeSums == nil {
-		s.treeSums = make([]uint64, buckets)
-		s.hashTrees(func(h uint64, _ observation) { s.treeSums[h%buckets] += h })
-	}
-	sums := slices.Clone(s.treeSums)
-	for i, sum := range s.sightingSums {
-		sums[i] += sum
-	}
-	return sums
-}
-
-// differing returns about limit statements from the buckets whose digests differ from theirs,
-// starting at first. It also returns the bucket at which to continue, or 0.
-func (s *set) differing(theirs []uint64, first, limit int) (e evidence, next int) {
-	ours := s.digests()
-	if slices.Equal(ours[first:], theirs[first:]) {
-		return e, 0
-	}
-	var wanted [buckets]bool
-	room := max(1, limit/(s.len()/buckets+1))
-	for next = first; next < buckets && room > 0; next++ {
-		if wanted[next] = ours[next] != theirs[next]; wanted[next] {
-			room--
-		}
-	}
-	s.hashTrees(func(h uint64, o observation) {
-		if wanted[h%buckets] {
-			e.trees = append(e.trees, o)
-		}
-	})
-	var line []byte
-	for _, known := range s.sightings {
-		for _, each := range known {
-			if line = each.appendText(line[:0]); wanted[xxhash.Sum64(line)%buckets] {
-				e.sightings = append(e.sightings, each)
+		for _, p := range s.trees[key] {
+			if !yield(observation{p, key}) {
+				return
 			}
 		}
 	}
-	return e, next % buckets
+}
+
+// observations returns the points that choose selects from each timeline.
+func (s *set) observations(choose func(timeline) timeline) evidence {
+	chosen := newSet()
+	for key, t := range s.trees {
+		chosen.trees[key] = choose(t)
+	}
+	return evidence{trees: slices.Collect(chosen.all)}
 }

@@ -2,6 +2,7 @@ package age
 
 import (
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"testing"
 
@@ -35,46 +36,17 @@ func TestThinningConvergesAndNeverDatesEarlier(t *testing.T) {
 	}
 }
 
-func TestTrimKeepsTheNewestSightings(t *testing.T) {
+func TestObservationsAndTheirDigestDoNotDependOnTheOrderOfMerges(t *testing.T) {
 	t.Parallel()
-	s := newSet()
-	versions := versionsOf(privatePath, manyVersions(3))
-	for i, m := range versions {
-		s.merge(evidence{sightings: []sighting{{content{m, h1Of("")}, instant(i + 1)}}})
-	}
-	s.trim(2)
-	if s.len() != 2 || s.firstSeen(content{Version: versions[0]}) != 0 || s.firstSeen(content{Version: versions[2]}) != 3 {
-		t.Errorf("kept %v", s.all())
-	}
-}
-
-func TestSetAtItsLimitEqualsOneTrimmedOnceAndRarelySorts(t *testing.T) {
-	t.Parallel()
-	const limit, merges = 320, 3000
 	random := rand.New(rand.NewPCG(1, 2))
-	versions := versionsOf(privatePath, manyVersions(merges))
-	s, sorts := newSet(), 0
-	for i := range merges {
-		before := s.all().sightings
-		each := sighting{content{versions[max(0, i-random.IntN(limit))], h1Of("")}, instant(1 + limit + i - random.IntN(2*limit)/2)}
-		if s.merge(evidence{sightings: []sighting{each}}); s.count > limit && len(s.oldest) == 0 {
-			sorts++
-		}
-		s.trim(limit)
-		if i%10 != 0 {
-			continue
-		}
-		want := newSet()
-		want.merge(evidence{sightings: append(before, each)})
-		all := slices.SortedFunc(slices.Values(want.all().sightings), sighting.compare)
-		want = newSet()
-		want.merge(evidence{sightings: all[max(0, len(all)-limit):]})
-		if s.count != want.count || !slices.Equal(s.digests(), want.digests()) {
-			t.Fatalf("after %d merges, the set does not have the newest %d sightings", i+1, want.count)
-		}
+	stepwise, together := newSet(), newSet()
+	var all []observation
+	for i := range int64(1000) {
+		all = append(all, observation{point{1 + i + random.Int64N(9), instant(1 + i + random.Int64N(9))}, testKey})
+		stepwise.merge(all[i:])
 	}
-	if sorts == 0 || sorts > merges/(limit/16) {
-		t.Errorf("%d sorts for %d merges", sorts, merges)
+	if together.merge(all); !reflect.DeepEqual(stepwise, together) {
+		t.Errorf("%d observations, and %d after one merge, or different digests", stepwise.len(), together.len())
 	}
 }
 

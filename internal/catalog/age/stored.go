@@ -48,7 +48,7 @@ func (k *Keeper) scanLookups(ctx context.Context) {
 			e.trees = append(e.trees, observation{p, k.key})
 		}
 	}
-	k.add(e)
+	_ = k.add(e)
 }
 
 // storedTreeSize returns the size of the signed tree in a stored lookup, or 0 if it is unusable.

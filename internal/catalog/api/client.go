@@ -24,6 +24,7 @@ import (
 )
 
 const (
+	// nodeTimeout ends a query on a node that does not answer health checks. Otherwise only the client does.
 	nodeTimeout = 30 * time.Second
 	// maxFailures is the number of nodes that may fail before a query does. Nodes of an older
 	// release do not count.
@@ -95,8 +96,11 @@ func query[T coverage.Response](ctx context.Context, c *Client, unavailable stri
 ) (coverage.Result[T], error) {
 	var failures []error
 	call := fanout.Call[T]{
-		Conns: c.Conns, Timeout: nodeTimeout, Hedge: true, Logger: c.Logger,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (T, error) { return send(ctx, conn) },
+		Conns: c.Conns, IdleTimeout: nodeTimeout, Hedge: true, Logger: c.Logger,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (T, error) {
+			fanout.WhileResponsive(ctx, conn, nodeTimeout/3)
+			return send(ctx, conn)
+		},
 		Final: func(err error) bool {
 			if status.Code(err) != codes.Unimplemented {
 				failures = append(failures, err)

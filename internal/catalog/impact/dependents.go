@@ -1,6 +1,7 @@
 package impact
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -40,18 +41,18 @@ func changedDir(name string) string {
 	return escaped + separator
 }
 
-// candidates returns the sorted directories of the modules that may require one of paths. It
-// returns changes.ErrBehind while the table is not built, or if it may hide a candidate.
-func (s *Service) candidates(ctx context.Context, paths []string, progress func()) ([]string, error) {
+// candidates returns the sorted directories of the modules that may require one of paths, starting
+// at first. It returns changes.ErrBehind while the table is not built.
+func (s *Service) candidates(ctx context.Context, paths []string, first string, progress func()) ([]string, error) {
 	dirs := make(map[string]bool)
 	if err := s.changeReader(s.cfg.Private.Patterns()).Pending(ctx, func(name string) { dirs[changedDir(name)] = true }); err != nil {
 		return nil, err
 	}
-	delete(dirs, "")
+	maps.DeleteFunc(dirs, func(dir string, _ bool) bool { return dir == "" || dir < first })
 	for _, path := range paths {
 		prefix := path + "\x00"
-		for from := prefix; strings.HasPrefix(from, prefix); {
-			rows, next, err := s.scanDependents(from)
+		for from, limit := prefix+first, dependentsPerRead; strings.HasPrefix(from, prefix); limit = min(2*limit, 32*dependentsPerRead) {
+			rows, next, err := table.ScanIntact(s.cfg.Tables, dependentsTable, from, limit)
 			if err != nil {
 				return nil, err
 			}
@@ -65,19 +66,6 @@ func (s *Service) candidates(ctx context.Context, paths []string, progress func(
 		}
 	}
 	return slices.Sorted(maps.Keys(dirs)), nil
-}
-
-// scanDependents reads a page of the table. It returns changes.ErrBehind if a corrupt row was omitted.
-func (s *Service) scanDependents(from string) (rows []table.Row, next string, err error) {
-	rows, next, err = s.cfg.Tables.Scan(dependentsTable, from, dependentsPerRead)
-	if err != nil || len(rows) == dependentsPerRead {
-		return rows, next, err
-	}
-	// Corrupt rows count against the limit, so the intact ones reach the end only if there are no others.
-	if _, next, err = s.cfg.Tables.Scan(dependentsTable, from, len(rows)); next != "" {
-		return nil, "", changes.ErrBehind
-	}
-	return rows, "", err
 }
 
 // maintainDependents keeps the table current until ctx ends.
@@ -144,20 +132,6 @@ func (s *Service) addDependents(ctx context.Context, w moduleWalk, selected func
 
 // putDependents writes the rows that the table lacks.
 func (s *Service) putDependents(keys map[string]bool) error {
-	for batch := range slices.Chunk(slices.Sorted(maps.Keys(keys)), dependentsPerWrite) {
-		values, err := s.cfg.Tables.Get(dependentsTable, batch...)
-		var missing []table.Change
-		for i, value := range values {
-			if value == nil {
-				missing = append(missing, table.Put(dependentsTable, batch[i], nil))
-			}
-		}
-		if err == nil && len(missing) > 0 {
-			err = s.cfg.Tables.Apply(missing...)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	missing, err := table.Missing(s.cfg.Tables, dependentsTable, keys)
+	return cmp.Or(err, table.ApplyInBatches(s.cfg.Tables, missing))
 }

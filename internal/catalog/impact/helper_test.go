@@ -3,13 +3,11 @@ package impact
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -23,6 +21,7 @@ import (
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/table/tabletest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/viewer"
@@ -65,7 +64,7 @@ func newCluster(t testing.TB, records ...vulndbtest.Record) *cluster {
 		c.db.Store(vulndbtest.Snapshot(t, time.Now(), records...))
 	}
 	for _, id := range []string{"n1", "n2", "n3"} {
-		c.nodes[id] = &testNode{objects: store.NewMem(), tables: &memTables{}}
+		c.nodes[id] = &testNode{objects: store.NewMem(), tables: &tabletest.DB{}}
 		c.start(id, true)
 	}
 	return c
@@ -182,25 +181,6 @@ func expect(t *testing.T, got []string, want ...string) {
 	if !slices.Equal(got, want) {
 		t.Errorf("got  %q\nwant %q", got, want)
 	}
-}
-
-type memTables struct {
-	table.DB
-
-	values sync.Map
-}
-
-func (m *memTables) Get(name string, keys ...string) ([][]byte, error) {
-	value, _ := m.values.Load(fmt.Sprint(name, keys[0]))
-	data, _ := value.([]byte)
-	return [][]byte{data}, nil
-}
-
-func (m *memTables) Apply(changes ...table.Change) error {
-	for _, c := range changes {
-		m.values.Store(fmt.Sprint(c.Table, c.Key), c.Value)
-	}
-	return nil
 }
 
 // logBuffer counts the log lines that name a record.

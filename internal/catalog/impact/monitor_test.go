@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/table/tabletest"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -52,7 +53,7 @@ func TestEachFindingIsReportedOnce(t *testing.T) {
 		c.inUse = append(c.inUse, "example.com/a@v1.10.1")
 		check("new use", "n2", 6, 1, 1)
 
-		c.nodes["n1"].tables.(*memTables).values.Clear()
+		c.nodes["n1"].tables.(*tabletest.DB).Clear()
 		c.start("n1", true)
 		c.nodes["n2"].down, c.nodes["n3"].down = true, true
 		if err := c.nodes["n1"].check(t.Context(), c.Current()); !errors.Is(err, errNoQuorum) {

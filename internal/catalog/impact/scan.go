@@ -15,6 +15,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/node/store"
@@ -22,8 +23,9 @@ import (
 )
 
 const (
-	separator = "/@v/" // follows the escaped module path in the name of an object
-	batchSize = 500    // entries per message
+	separator       = "/@v/" // follows the escaped module path in the name of an object
+	batchSize       = 500    // entries per message
+	progressObjects = 1024   // between reports of progress
 	// heartbeatInterval is how often a node that is scanning sends an empty batch.
 	heartbeatInterval = catalog.NodeTimeout / 5
 )
@@ -39,6 +41,11 @@ func (s *Service) ScanRequirements(req *ringmodv1.ScanRequirementsRequest, strea
 	})
 	if err != nil {
 		return status.Error(codes.Unavailable, err.Error())
+	}
+	if all.GetRebuilding() {
+		if err := stream.Send(&ringmodv1.ScanRequirementsResponse{Rebuilding: true}); err != nil {
+			return err
+		}
 	}
 	for batch := range slices.Chunk(all.GetRequirements(), batchSize) {
 		if err := stream.Send(&ringmodv1.ScanRequirementsResponse{Requirements: batch}); err != nil {
@@ -67,8 +74,11 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 	if len(req.GetModules()) == 1 {
 		mention = req.GetModules()[0].GetPath()
 	}
-	resp := &ringmodv1.ScanRequirementsResponse{}
+	resp := &ringmodv1.ScanRequirementsResponse{Rebuilding: s.cfg.Tables.Stats().Rebuilding}
 	from, remaining := fromProto(req.GetFrom()), int(req.GetLimit())
+	if !req.GetAllVersions() {
+		remaining = int(req.GetMaxDependents())
+	}
 	matches := make(map[*directive]bool) // go.mod files share most directives
 	prefixes, err := s.prefixesFor(ctx, req, progress)
 	if err != nil {
@@ -76,10 +86,10 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 	}
 	w := moduleWalk{prefixes: prefixes, viewer: v, private: s.cfg.Private.Patterns(), progress: progress}
 	err = s.eachPrivate(ctx, w, func(path string, files []modFile) (bool, error) {
+		if comparePaths(path, from.Path) < 0 {
+			return true, nil
+		}
 		if req.GetAllVersions() {
-			if comparePaths(path, from.Path) < 0 {
-				return true, nil
-			}
 			files = slices.DeleteFunc(files, func(f modFile) bool { return path == from.Path && compareVersions(f.version, from.Version) < 0 })
 			slices.SortFunc(files, func(a, b modFile) int { return compareVersions(a.version, b.version) })
 		} else {
@@ -107,7 +117,7 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 					resp.Requirements = append(resp.Requirements, d.proto(module.Version{Path: path, Version: f.version}, v))
 				}
 			}
-			if req.GetAllVersions() && len(resp.GetRequirements()) > before {
+			if len(resp.GetRequirements()) > before {
 				if remaining--; remaining == 0 {
 					return false, nil
 				}
@@ -115,6 +125,7 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 		}
 		return true, nil
 	})
+	resp.Rebuilding = resp.GetRebuilding() || s.cfg.Tables.Stats().Rebuilding // the scan may have found the index corrupt
 	return resp, err
 }
 
@@ -134,13 +145,13 @@ func (s *Service) prefixesFor(ctx context.Context, req *ringmodv1.ScanRequiremen
 	case !req.GetAllVersions() && !req.GetPartialNewest():
 		return []string{""}, nil
 	}
-	prefixes, err = s.candidates(ctx, slices.Compact(paths), progress)
-	if errors.Is(err, changes.ErrBehind) {
-		return []string{""}, nil
-	}
+	first := ""
 	if from := req.GetFrom().GetPath(); from != "" {
-		first, _ := slices.BinarySearch(prefixes, indexPrefix(from))
-		prefixes = prefixes[first:]
+		first = indexPrefix(from)
+	}
+	prefixes, err = s.candidates(ctx, slices.Compact(paths), first, progress)
+	if errors.Is(err, changes.ErrBehind) || errors.Is(err, table.ErrCorruptRow) {
+		return []string{""}, nil
 	}
 	return prefixes, err
 }
@@ -173,6 +184,7 @@ func (s *Service) eachPrivate(ctx context.Context, w moduleWalk, visit func(path
 		files             []modFile
 		more              = true
 		failure           error
+		visited           int
 	)
 	flush := func() {
 		if len(files) > 0 && !private {
@@ -184,6 +196,9 @@ func (s *Service) eachPrivate(ctx context.Context, w moduleWalk, visit func(path
 		files, more = files[:0], more && failure == nil
 	}
 	add := func(e store.Entry) bool {
+		if visited++; visited%progressObjects == 0 { // checksum records can be millions of objects without a module
+			w.progress()
+		}
 		stem, ok := strings.CutSuffix(e.Name, ".mod")
 		if !ok {
 			return true

@@ -16,6 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -62,8 +63,9 @@ func (s *Service) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (*ringmo
 	if after.Section == requirementSection {
 		requirements, err := s.requirements(ctx, &ringmodv1.ScanRequirementsRequest{
 			Viewer: v.Proto(), Modules: []*ringmodv1.ModuleVersion{toProto(m)}, AllVersions: req.GetAllVersions(),
-			From:  &ringmodv1.ModuleVersion{Path: after.Path, Version: after.Version},
-			Limit: uint32(size) + 2, // the version that ended the previous page, and the one that starts the next
+			From:          &ringmodv1.ModuleVersion{Path: after.Path, Version: after.Version},
+			Limit:         uint32(size) + 2, // the version that ended the previous page, and the one that starts the next
+			MaxDependents: uint32(size) + 2,
 		}, resp.GetCoverage())
 		if err != nil {
 			return nil, err
@@ -109,22 +111,46 @@ func readerPosition(r *ringmodv1.VersionReader) position {
 // requirements returns the distinct requirements on all nodes, in order. It adds the nodes that
 // failed to coverage.
 func (s *Service) requirements(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, covered *ringmodv1.Coverage) ([]*ringmodv1.Requirement, error) {
-	const maxDependents = 5000 // per request
 	req.PartialNewest = true
-	found, err := s.scanNodes(ctx, req, covered)
-	if err != nil || req.GetAllVersions() || len(s.cluster.Nodes()) == 1 {
-		return found, err
-	}
-	// A node without a match may have a newer version that has dropped the requirement.
-	var dependents []string
-	for _, r := range found {
-		dependents = append(dependents, r.GetBy().GetPath())
-	}
 	var all []*ringmodv1.Requirement
-	for batch := range slices.Chunk(slices.Compact(dependents), maxDependents) {
+	for {
+		found, through, err := s.scanNodes(ctx, req, covered)
+		if err == nil && !req.GetAllVersions() && len(s.cluster.Nodes()) > 1 {
+			found, err = s.dropOutdated(ctx, req, found, covered)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if all = distinct(append(all, found...)); through == "" || len(dependentsOf(all)) >= int(req.GetMaxDependents()) {
+			return all, nil
+		}
+		req = proto.CloneOf(req) // a local scan that timed out may still be reading it
+		req.From = &ringmodv1.ModuleVersion{Path: through}
+	}
+}
+
+func distinct(all []*ringmodv1.Requirement) []*ringmodv1.Requirement {
+	compare := func(a, b *ringmodv1.Requirement) int { return requirementPosition(a).compare(requirementPosition(b)) }
+	slices.SortStableFunc(all, compare)
+	return slices.CompactFunc(all, func(a, b *ringmodv1.Requirement) bool { return compare(a, b) == 0 })
+}
+
+// dependentsOf returns the paths of the modules that have the sorted requirements.
+func dependentsOf(all []*ringmodv1.Requirement) (paths []string) {
+	for _, r := range all {
+		paths = append(paths, r.GetBy().GetPath())
+	}
+	return slices.Compact(paths)
+}
+
+// dropOutdated repeats a request for the modules that matched, because a node without a match may
+// have a newer version that has dropped the requirement.
+func (s *Service) dropOutdated(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, found []*ringmodv1.Requirement, covered *ringmodv1.Coverage) (all []*ringmodv1.Requirement, err error) {
+	const maxDependents = 5000 // per request
+	for batch := range slices.Chunk(dependentsOf(found), maxDependents) {
 		again := proto.CloneOf(req)
-		again.Dependents = batch
-		if found, err = s.scanNodes(ctx, again, covered); err != nil {
+		again.Dependents, again.MaxDependents = batch, 0
+		if found, _, err = s.scanNodes(ctx, again, covered); err != nil {
 			return nil, err
 		}
 		// An older node ignores Dependents.
@@ -136,37 +162,49 @@ func (s *Service) requirements(ctx context.Context, req *ringmodv1.ScanRequireme
 	return all, nil
 }
 
-// scanNodes sends one request to all nodes and merges the results.
-func (s *Service) scanNodes(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, covered *ringmodv1.Coverage) ([]*ringmodv1.Requirement, error) {
+// scanNodes sends one request to all nodes and merges the results. If a node may have stopped at
+// MaxDependents, they end with the module through.
+func (s *Service) scanNodes(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, covered *ringmodv1.Coverage) (all []*ringmodv1.Requirement, through string, err error) {
 	type part = *ringmodv1.ScanRequirementsResponse
-	results, gaps := catalog.AllWhileProgressing(ctx, s.cluster,
-		func(ctx context.Context, progress func()) (part, error) { return s.scan(ctx, req, progress) },
-		func(ctx context.Context, conn grpc.ClientConnInterface, progress func()) (part, error) {
-			return scanRemote(ctx, conn, req, progress)
+	results, gaps := catalog.All(ctx, s.cluster,
+		func(ctx context.Context) (part, error) { return s.scan(ctx, req, fanout.Progress(ctx)) },
+		func(ctx context.Context, conn grpc.ClientConnInterface) (part, error) {
+			return scanRemote(ctx, conn, req)
 		})
-	coverage.Merge(covered, coverage.ForViewer(viewer.FromProto(req.GetViewer()).Admin, gaps...))
 	if err := ctx.Err(); err != nil {
-		return nil, status.FromContextError(err).Err()
+		return nil, "", status.FromContextError(err).Err()
 	}
-	var all []*ringmodv1.Requirement
 	newest := make(map[string]string)
 	for _, r := range results {
-		all = append(all, r.Value.GetRequirements()...)
+		if r.Value.GetRebuilding() {
+			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_INDEX, Member: r.ID})
+		}
+		// An older node ignores From and MaxDependents.
+		found := slices.DeleteFunc(r.Value.GetRequirements(), func(r *ringmodv1.Requirement) bool {
+			return comparePaths(r.GetBy().GetPath(), req.GetFrom().GetPath()) < 0
+		})
+		if paths, limit := dependentsOf(found), int(req.GetMaxDependents()); !req.GetAllVersions() && limit > 0 && len(paths) >= limit {
+			if last := paths[limit-1]; through == "" || comparePaths(last, through) < 0 {
+				through = last
+			}
+		}
+		all = append(all, found...)
 		for _, m := range r.Value.GetNewest() {
 			if old, ok := newest[m.GetPath()]; !ok || compareNewest(m.GetVersion(), old) > 0 {
 				newest[m.GetPath()] = m.GetVersion()
 			}
 		}
 	}
+	coverage.Merge(covered, coverage.ForViewer(viewer.FromProto(req.GetViewer()).Admin, gaps...))
 	if !req.GetAllVersions() {
-		all = slices.DeleteFunc(all, func(r *ringmodv1.Requirement) bool { return r.GetBy().GetVersion() != newest[r.GetBy().GetPath()] })
+		all = slices.DeleteFunc(all, func(r *ringmodv1.Requirement) bool {
+			return r.GetBy().GetVersion() != newest[r.GetBy().GetPath()] || through != "" && comparePaths(r.GetBy().GetPath(), through) > 0
+		})
 	}
-	compare := func(a, b *ringmodv1.Requirement) int { return requirementPosition(a).compare(requirementPosition(b)) }
-	slices.SortStableFunc(all, compare)
-	return slices.CompactFunc(all, func(a, b *ringmodv1.Requirement) bool { return compare(a, b) == 0 }), nil
+	return distinct(all), through, nil
 }
 
-func scanRemote(ctx context.Context, conn grpc.ClientConnInterface, req *ringmodv1.ScanRequirementsRequest, progress func()) (*ringmodv1.ScanRequirementsResponse, error) {
+func scanRemote(ctx context.Context, conn grpc.ClientConnInterface, req *ringmodv1.ScanRequirementsRequest) (*ringmodv1.ScanRequirementsResponse, error) {
 	stream, err := ringmodv1.NewImpactServiceClient(conn).ScanRequirements(ctx, req)
 	if err != nil {
 		return nil, err
@@ -179,7 +217,8 @@ func scanRemote(ctx context.Context, conn grpc.ClientConnInterface, req *ringmod
 		} else if err != nil {
 			return nil, err
 		}
-		progress()
+		fanout.Progress(ctx)()
+		all.Rebuilding = all.GetRebuilding() || batch.GetRebuilding()
 		all.Requirements = append(all.Requirements, batch.GetRequirements()...)
 		all.Newest = append(all.Newest, batch.GetNewest()...)
 	}

@@ -91,12 +91,7 @@ func (r *results) save() error {
 	changes := slices.Collect(maps.Values(r.unsaved))
 	clear(r.unsaved)
 	r.mu.Unlock()
-	for batch := range slices.Chunk(changes, batchSize) {
-		if err := r.db.Apply(batch...); err != nil {
-			return err
-		}
-	}
-	return nil
+	return table.ApplyInBatches(r.db, changes)
 }
 
 // sweep deletes one batch of the rows that are outdated or that keep rejects. It returns the key

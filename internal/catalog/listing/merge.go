@@ -65,6 +65,9 @@ func reportedGaps(results []scanResult) (gaps []*ringmodv1.Gap) {
 		}) {
 			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_ARCHIVE})
 		}
+		if r.Value.GetRebuilding() {
+			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_INDEX, Member: r.ID})
+		}
 		for _, id := range r.Value.GetOldGateways() {
 			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, Member: id})
 		}

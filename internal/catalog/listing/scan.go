@@ -27,7 +27,9 @@ const (
 	// maxBytes ends a response that has many readers.
 	maxBytes = 1 << 20
 	// The number of modules whose files are read in one transaction grows from minBatch to maxBatch.
-	minBatch, maxBatch = 32, 2048
+	minBatch, maxBatch = 2, 16
+	// detailBatch is the number of versions whose licenses and times are read together.
+	detailBatch = 64
 
 	retention = usage.Retention
 	// purgeDuration is how long a purge blocks a version.
@@ -65,6 +67,7 @@ func (s *Service) ScanInventory(ctx context.Context, req *ringmodv1.ScanInventor
 		}
 	}
 	db := s.cfg.Disk.Tables()
+	resp.Rebuilding = db.Stats().Rebuilding
 	// Pending writes are read before the disk, so that none is missed on its way there.
 	sc := &scanner{Service: s, filter: f, pending: s.cfg.Pending.Names(""), archived: &buffered{DB: db}, uses: usage.NewStore(&buffered{DB: db})}
 	sc.pending = slices.DeleteFunc(sc.pending, func(name string) bool { return !strings.Contains(name, separator) })
@@ -78,28 +81,33 @@ func (s *Service) ScanInventory(ctx context.Context, req *ringmodv1.ScanInventor
 	if resp.Through = through.proto(); resp.GetLedger() != nil {
 		resp.OldestArchived = sc.oldestArchived
 	}
+	resp.Rebuilding = resp.GetRebuilding() || db.Stats().Rebuilding // the scan may have found the index corrupt
 	if f.downloads {
 		return resp, nil
 	}
-	for _, v := range resp.GetVersions() {
-		if req.GetLicenses() && s.cfg.Licenses != nil && v.GetReplicas() > 0 {
-			v.Licenses = s.cfg.Licenses(moduleVersion(v))
-		}
-	}
-	return resp, s.setFirstSeen(resp.GetVersions())
+	return resp, s.addDetails(resp, req.GetLicenses() && s.cfg.Licenses != nil)
 }
 
-// modules returns the source of the modules that may match.
-func (s *scanner) modules(ctx context.Context) source {
-	if s.exact {
-		return keySource(s.dirs)
+// addDetails adds the facts that take a lookup per version. On a slow disk, it shortens the response.
+func (s *Service) addDetails(resp *ringmodv1.ScanInventoryResponse, licenses bool) error {
+	start, done := time.Now(), 0
+	for batch := range slices.Chunk(resp.GetVersions(), detailBatch) {
+		if done > 0 && time.Since(start) >= s.scanTime {
+			last := resp.GetVersions()[done-1]
+			resp.Versions, resp.Through = resp.GetVersions()[:done], &ringmodv1.InventoryPosition{Module: last.GetModule(), Version: last.GetVersion()}
+			break
+		}
+		for _, v := range batch {
+			if licenses && v.GetReplicas() > 0 {
+				v.Licenses = s.cfg.Licenses(moduleVersion(v))
+			}
+		}
+		if err := s.setFirstSeen(batch); err != nil {
+			return err
+		}
+		done += len(batch)
 	}
-	db := s.cfg.Disk.Tables()
-	sources := []source{diskSource(s.cfg.Disk), keySource(s.pending), usageSource(ctx, usage.NewStore(&buffered{DB: db}))}
-	if s.cfg.Archive != nil {
-		sources = append(sources, archiveSource(&buffered{DB: db}))
-	}
-	return union(sources...)
+	return nil
 }
 
 // scan adds up to limit versions to resp. It returns where it stopped, or the zero position at the end.
@@ -108,11 +116,11 @@ func (s *scanner) scan(ctx context.Context, resp *ringmodv1.ScanInventoryRespons
 	if from != "" && s.after.version == "" {
 		from = pastDir(from)
 	}
-	for batchSize := s.minBatch; ; batchSize = min(4*batchSize, maxBatch) {
+	for batchSize := s.minBatch; ; batchSize = min(2*batchSize, maxBatch) {
 		var batch []position
 		var last position
 		end := false
-		for examined := 0; len(batch) < batchSize && examined < maxBatch; examined++ {
+		for examined := 0; len(batch) < batchSize && examined < readAhead; examined++ {
 			dir, err := next(from)
 			if err != nil {
 				return position{}, err
@@ -151,6 +159,9 @@ func (s *scanner) scan(ctx context.Context, resp *ringmodv1.ScanInventoryRespons
 					return position{m.path, m.dir, v.GetVersion()}, nil
 				}
 			}
+			if i+1 < len(batch) && time.Since(start) >= s.scanTime {
+				return m, nil
+			}
 		}
 		if end || ctx.Err() != nil {
 			return position{}, ctx.Err()
@@ -166,6 +177,10 @@ func (s *scanner) selects(m position) (bool, error) {
 	if ok := s.matchModule(m.path); !ok || s.private.Match(m.path) {
 		return ok, nil
 	}
+	return s.isPublished(m)
+}
+
+func (s *scanner) isPublished(m position) (bool, error) {
 	archived := versionSet{}
 	err := s.addArchived(m, archived)
 	return slices.ContainsFunc(slices.Collect(maps.Values(archived)), (*ringmodv1.InventoryVersion).GetPublished), err

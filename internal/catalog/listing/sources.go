@@ -1,13 +1,11 @@
 package listing
 
 import (
-	"context"
 	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/table"
-	"github.com/ringmod/ringmod/node/archiver"
 )
 
 // readAhead is the number of modules or rows read per transaction. A query for distant modules
@@ -55,12 +53,14 @@ func keySource(keys []string) source {
 
 func diskSource(disk Disk) source {
 	var paths []string
+	limit := 1
 	return func(from string) (_ string, err error) {
 		for len(paths) > 0 && paths[0]+separator < from {
 			paths = paths[1:]
 		}
 		if len(paths) == 0 {
-			if paths, err = disk.ModulesFrom(from, readAhead); len(paths) == 0 {
+			limit = min(2*limit, readAhead)
+			if paths, err = disk.ModulesFrom(from, limit); len(paths) == 0 {
 				return "", err
 			}
 		}
@@ -68,9 +68,11 @@ func diskSource(disk Disk) source {
 	}
 }
 
-func archiveSource(db table.DB) source {
+// tableSource returns the source of a table that is keyed by version.
+func tableSource(db table.DB, name string) source {
+	db = &buffered{DB: db}
 	return func(from string) (string, error) {
-		rows, _, err := db.Scan(archiver.ContentsTable, from, 1)
+		rows, _, err := db.Scan(name, from, 1)
 		if len(rows) == 0 {
 			return "", err
 		}
@@ -78,14 +80,19 @@ func archiveSource(db table.DB) source {
 	}
 }
 
-func usageSource(ctx context.Context, store *usage.Store) source {
-	return func(from string) (dir string, err error) {
-		// Modules appends separator, which keeps a result of pastDir between the same two modules.
-		err = store.Modules(ctx, strings.TrimSuffix(from, separator), func(escaped string) bool {
-			dir = escaped + separator
-			return false
-		})
-		return dir, err
+// within returns the part of src that is in the ranges.
+func within(ranges modname.Prefixes, src source) source {
+	return func(from string) (string, error) {
+		for from, ok := ranges.Seek(from); ok; {
+			dir, err := src(from)
+			if dir == "" {
+				return "", err
+			}
+			if from, ok = ranges.Seek(dir); from == dir {
+				return dir, nil
+			}
+		}
+		return "", nil
 	}
 }
 

@@ -3,6 +3,7 @@ package usage
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -21,7 +22,7 @@ const (
 	resendInterval = time.Hour
 	maxResendDelay = 5 * time.Minute // after failures
 	strayDelay     = 5 * time.Second // between sends of all rows, if only stray claims call for one
-	maxChanged     = 10_000          // keys; beyond that, the whole table is sent
+	maxChanged     = 10_000          // keys; beyond that, all unconfirmed rows are sent
 )
 
 // ReplicatorConfig configures a Replicator.
@@ -94,12 +95,18 @@ func sameReplicas(a, b *ring.View) bool {
 	if a == b || a == nil || b == nil {
 		return a == b
 	}
-	next := func(v *ring.View) []ring.Member {
-		return slices.DeleteFunc(slices.Clone(v.Members()), func(m ring.Member) bool { return m.State == ring.Leaving })
+	return assignmentOf(a) == assignmentOf(b)
+}
+
+// assignmentOf describes everything that determines the replicas of records.
+func assignmentOf(view *ring.View) string {
+	text := fmt.Append(nil, view.Spec().Replicas)
+	for _, m := range view.Members() {
+		if m.State != ring.Leaving {
+			text = fmt.Appendf(text, " %q %q %q %d", m.ID, m.Region, m.Zone, m.Weight)
+		}
 	}
-	return a.Spec().Replicas == b.Spec().Replicas && slices.EqualFunc(next(a), next(b), func(a, b ring.Member) bool {
-		return a.ID == b.ID && a.Region == b.Region && a.Zone == b.Zone && a.Weight == b.Weight
-	})
+	return string(text)
 }
 
 func (r *Replicator) hasStrays() bool {
@@ -109,7 +116,7 @@ func (r *Replicator) hasStrays() bool {
 }
 
 // Run replicates and prunes the table until ctx is done. It forwards changed rows every second.
-// It sends all rows when their replicas change, when a node restarts or comes back, after a
+// It sends all unconfirmed rows when their replicas change, when a node restarts or comes back, after a
 // failure, and every hour.
 func (r *Replicator) Run(ctx context.Context) error {
 	var (
@@ -168,6 +175,8 @@ func (r *Replicator) replicate(ctx context.Context, view *ring.View, all bool) b
 		batch    [][]*delivery // per row
 		size     int
 		stranded bool
+		position []byte
+		pacer    work.Pacer
 	)
 	flush := func() {
 		s.send(ctx, slices.Concat(batch...))
@@ -181,6 +190,7 @@ func (r *Replicator) replicate(ctx context.Context, view *ring.View, all bool) b
 			batch = append(batch, r.deliveriesOf(view, each))
 			if size += len(each.readers); size >= flushRecords {
 				flush()
+				_ = pacer.Pause(ctx)
 			}
 		}
 		return ctx.Err() == nil
@@ -189,13 +199,16 @@ func (r *Replicator) replicate(ctx context.Context, view *ring.View, all bool) b
 	switch {
 	case len(view.Members()) < 2:
 	case all:
-		err = r.cfg.Store.scan("", visit)
+		position, err = r.eachUnconfirmed(ctx, &s, view, visit)
 	default:
 		err = r.cfg.Store.get(keys, visit)
 	}
 	flush()
 	if all && cmp.Or(err, ctx.Err()) == nil {
 		stranded = r.sendClaims(ctx, &s, view, claims) || stranded
+		if position != nil {
+			s.exchangePositions(ctx, view, position)
+		}
 	}
 	if err = cmp.Or(err, s.err); err != nil {
 		r.cfg.Logger.DebugContext(ctx, "failed to replicate download records", "err", err)

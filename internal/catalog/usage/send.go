@@ -132,13 +132,7 @@ func (s *sender) call(ctx context.Context, id string, batch []*ringmodv1.Downloa
 	if s.dated {
 		req.SentUnix = time.Now().Unix()
 	}
-	call := fanout.Call[*ringmodv1.RecordUsageResponse]{
-		Conns: s.conns, Timeout: sendTimeout,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.RecordUsageResponse, error) {
-			return ringmodv1.NewUsageServiceClient(conn).RecordUsage(ctx, req)
-		},
-	}
-	resp, err := fanout.Any(ctx, []string{id}, call)
+	resp, err := s.invoke(ctx, id, req)
 	// A gateway that has sent no download has no reason to report the loss of the nodes' records.
 	if len(batch) > 0 || packedClaims != nil {
 		_ = s.ledger.merge(withClaims(resp.GetLedger(), nil)) // the next update tries again
@@ -147,6 +141,15 @@ func (s *sender) call(ctx context.Context, id string, batch []*ringmodv1.Downloa
 		return nil // the node stored the valid downloads, and a retry cannot fix the others
 	}
 	return err
+}
+
+func (s *sender) invoke(ctx context.Context, id string, req *ringmodv1.RecordUsageRequest) (*ringmodv1.RecordUsageResponse, error) {
+	return fanout.Any(ctx, []string{id}, fanout.Call[*ringmodv1.RecordUsageResponse]{
+		Conns: s.conns, Timeout: sendTimeout,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.RecordUsageResponse, error) {
+			return ringmodv1.NewUsageServiceClient(conn).RecordUsage(ctx, req)
+		},
+	})
 }
 
 // appendRanks appends the nodes that rank for a partition in a region, unless ids has them.

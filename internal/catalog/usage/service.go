@@ -32,8 +32,15 @@ func (r *Replicator) RecordUsage(ctx context.Context, req *ringmodv1.RecordUsage
 		each.last = min(each.last+skew, dayOf(now))
 		added[key] = append(added[key], each)
 	}
-	changed, err := r.cfg.Store.merge(ctx, added)
+	changed, err := r.cfg.Store.merge(added)
 	r.markChanged(changed)
+	if err == nil {
+		err = r.cfg.Store.trim(context.WithoutCancel(ctx)) // it can outlast the caller's timeout
+	}
+	var position []byte
+	if err == nil {
+		position, err = r.swapPosition(req)
+	}
 	if err == nil {
 		err = r.receive(withClaims(req.GetLedger(), unpackClaims(req.GetClaims())))
 	}
@@ -46,7 +53,7 @@ func (r *Replicator) RecordUsage(ctx context.Context, req *ringmodv1.RecordUsage
 	if invalid != nil {
 		return nil, invalid
 	}
-	return &ringmodv1.RecordUsageResponse{Ledger: withClaims(r.ledger.get(), nil)}, nil
+	return &ringmodv1.RecordUsageResponse{Ledger: withClaims(r.ledger.get(), nil), Position: position}, nil
 }
 
 // Refusing reports whether a gateway is retrying records that no node can store.

@@ -8,7 +8,6 @@ package usage
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -18,6 +17,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/table/changes"
+	"github.com/ringmod/ringmod/internal/table/paths"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -28,10 +29,13 @@ const RetentionDays = 90
 const Retention = RetentionDays * 24 * time.Hour
 
 const (
-	tableName = "downloads" // keyed by the escaped form of MODULE/@v/VERSION
-	separator = "/@v/"
-	maxRows   = 200_000
-	pageRows  = 256 // per read or write of the table
+	// Table is keyed by the escaped form of MODULE/@v/VERSION.
+	Table = "downloads"
+	// changeLog has the keys of the rows that gained a download.
+	changeLog changes.Log = "download-changes"
+	separator             = "/@v/"
+	maxRows               = 10_000_000
+	pageRows              = 256 // per read or write of the table
 )
 
 // Use is the last download of a version by one reader.
@@ -48,7 +52,9 @@ type Store struct {
 	onDrop  func(day) // called before unexpired records of a day are deleted
 
 	mu   sync.Mutex // serializes writers
-	rows int        // counted by prune, plus those added since
+	rows int        // the last stored count or, without one, the rows added since the start
+
+	trimming sync.Mutex
 }
 
 // NewStore returns the Store in db.
@@ -81,7 +87,7 @@ func (s *Store) scan(from string, visit func(row) bool) error {
 	today := dayOf(time.Now())
 	// Most scans end within one module, so the first page is small.
 	for limit := 8; ; limit = min(4*limit, pageRows) {
-		rows, next, err := s.db.Scan(tableName, from, limit)
+		rows, next, err := s.db.Scan(Table, from, limit)
 		if err != nil {
 			return err
 		}
@@ -116,33 +122,11 @@ func (s *Store) Module(path string) ([]Use, error) {
 	return uses, err
 }
 
-// Modules visits the escaped paths of the modules that have records, in the byte order of
-// escaped+"/@v/", until visit returns false. It starts at fromEscaped, inclusive, or at the first
-// module if that is empty.
-func (s *Store) Modules(ctx context.Context, fromEscaped string, visit func(escaped string) bool) error {
-	if fromEscaped != "" {
-		fromEscaped += separator
-	}
-	var last string
-	err := s.scan(fromEscaped, func(r row) bool {
-		if ctx.Err() != nil {
-			return false
-		}
-		escaped, _, _ := strings.Cut(r.key, separator)
-		if len(r.readers) == 0 || escaped == last {
-			return true
-		}
-		last = escaped
-		return visit(escaped)
-	})
-	return cmp.Or(err, ctx.Err())
-}
-
 // get visits the rows with the given keys, until visit returns false.
 func (s *Store) get(keys []string, visit func(row) bool) error {
 	today := dayOf(time.Now())
 	for keys := range slices.Chunk(keys, pageRows) {
-		values, err := s.db.Get(tableName, keys...)
+		values, err := s.db.Get(Table, keys...)
 		if err != nil {
 			return err
 		}
@@ -157,87 +141,40 @@ func (s *Store) get(keys []string, visit func(row) bool) error {
 
 // merge adds readers to the rows with the given keys. It writes only the rows that change, and
 // returns their keys.
-func (s *Store) merge(ctx context.Context, added map[string][]reader) (changed []string, err error) {
+func (s *Store) merge(added map[string][]reader) (changed []string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	today := dayOf(time.Now())
 	for keys := range slices.Chunk(slices.Sorted(maps.Keys(added)), pageRows) {
-		values, err := s.db.Get(tableName, keys...)
+		values, err := s.db.Get(Table, keys...)
 		if err != nil {
 			return changed, err
 		}
-		var changes []table.Change
-		created := 0
+		var writes []table.Change
+		var written []string
+		created, modules := 0, paths.Rows{}
 		for i, key := range keys {
 			readers := normalize(append(decodeRow(values[i], today), added[key]...), today)
 			if value := encodeRow(readers); len(readers) > 0 && !bytes.Equal(value, values[i]) {
-				changes = append(changes, table.Put(tableName, key, value))
+				writes, written = append(writes, table.Put(Table, key, value)), append(written, key)
 				if values[i] == nil {
 					created++
+					modules.Add(key)
 				}
 			}
 		}
-		if len(changes) == 0 {
+		if len(writes) == 0 {
 			continue
 		}
-		if err := s.db.Apply(changes...); err != nil {
+		head, headErr := s.db.Get(string(changeLog), changes.HeadKey)
+		newModules, err := modules.Changes(s.db)
+		if err := cmp.Or(err, headErr); err != nil {
 			return changed, err
 		}
-		for _, c := range changes {
-			changed = append(changed, c.Key)
+		if err := s.applyLocked(slices.Concat(writes, newModules, changeLog.Append(head[0], true, int64(s.rows), written)), created); err != nil {
+			return changed, err
 		}
-		s.rows += created
-	}
-	if s.rows > s.maxRows {
-		return changed, s.pruneLocked(ctx)
+		changed = append(changed, written...)
 	}
 	return changed, nil
-}
-
-// prune deletes expired records. If more than maxRows rows remain, it deletes the least
-// recently downloaded versions until a tenth of the table is free.
-func (s *Store) prune(ctx context.Context) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.pruneLocked(ctx)
-}
-
-func (s *Store) pruneLocked(ctx context.Context) error {
-	var unwanted []string
-	live := make(map[day][]string)
-	rows := 0
-	err := s.scan("", func(r row) bool {
-		if len(r.readers) == 0 {
-			unwanted = append(unwanted, r.key)
-		} else {
-			live[r.readers[0].last] = append(live[r.readers[0].last], r.key)
-			rows++
-		}
-		return ctx.Err() == nil
-	})
-	if err := cmp.Or(err, ctx.Err()); err != nil {
-		return err
-	}
-	if rows > s.maxRows {
-		keep := s.maxRows - s.maxRows/10
-		for _, d := range slices.Sorted(maps.Keys(live)) {
-			n := min(len(live[d]), rows-keep)
-			if n > 0 {
-				s.onDrop(d)
-			}
-			unwanted = append(unwanted, live[d][:n]...)
-			rows -= n
-		}
-	}
-	for keys := range slices.Chunk(unwanted, pageRows) {
-		changes := make([]table.Change, len(keys))
-		for i, key := range keys {
-			changes[i] = table.Delete(tableName, key)
-		}
-		if err := s.db.Apply(changes...); err != nil {
-			return err
-		}
-	}
-	s.rows = rows
-	return nil
 }

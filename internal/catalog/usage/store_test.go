@@ -28,7 +28,7 @@ type memTable struct {
 }
 
 func (m *memTable) table(name string) map[string][]byte {
-	if name != tableName {
+	if name != Table {
 		return m.state
 	}
 	return m.rows
@@ -100,10 +100,10 @@ func ages(t *testing.T, s *Store, path string) map[string]int {
 
 func modules(t *testing.T, s *Store, from string) (got []string) {
 	t.Helper()
-	if err := s.Modules(t.Context(), from, func(escaped string) bool { got = append(got, escaped); return true }); err != nil {
+	if err := s.scan(from+separator, func(r row) bool { got = append(got, strings.Split(r.key, separator)[0]); return true }); err != nil {
 		t.Fatal(err)
 	}
-	return got
+	return slices.Compact(got)
 }
 
 func TestLatestDayWinsUntilItExpires(t *testing.T) {
@@ -143,7 +143,7 @@ func TestGatewayClockSkewIsCorrected(t *testing.T) {
 	})
 }
 
-func TestModulesAreInIndexOrder(t *testing.T) {
+func TestRowsAreInIndexOrder(t *testing.T) {
 	t.Parallel()
 	s, _ := newStore()
 	for _, path := range []string{"a.com/m", "a.com/m/v", "a.com/m/2", "a.com/m-x", "a.com/M"} {

@@ -113,11 +113,20 @@ func putBatch(db table.DB, entries []Entry) error {
 		return err
 	}
 	var changes []table.Change
+	difference := Totals{Hours: Hours{}}
 	for i, e := range entries {
+		difference.Hours.Count(e, 1)
+		if difference.Latest = max(difference.Latest, e.Time); old[i] != 0 {
+			difference.Hours.Count(Entry{e.Version, old[i]}, -1)
+		}
 		changes = append(changes, table.Put(orderTable, orderKey(e), nil), table.Put(timesTable, e.Version, encodeTime(e.Time)))
 		if old[i] != 0 && old[i] != e.Time {
 			changes = append(changes, table.Delete(orderTable, orderKey(Entry{e.Version, old[i]})))
 		}
 	}
-	return db.Apply(changes...)
+	totals, err := totalsAfter(db, difference)
+	if err != nil {
+		return err
+	}
+	return db.Apply(append(changes, totals...)...)
 }

@@ -250,7 +250,7 @@ type SyncAgesRequest struct {
 	Used bool `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
 	// The digests of the caller's 256 buckets of evidence, to request those that differ.
 	Digests []uint64 `protobuf:"fixed64,3,rep,packed,name=digests,proto3" json:"digests,omitempty"`
-	// The first bucket to compare.
+	// The next_bucket of the previous response, or 0.
 	FirstBucket uint32 `protobuf:"varint,4,opt,name=first_bucket,json=firstBucket,proto3" json:"first_bucket,omitempty"`
 	// The module of versions.
 	Module string `protobuf:"bytes,5,opt,name=module,proto3" json:"module,omitempty"`
@@ -339,7 +339,7 @@ type SyncAgesResponse struct {
 	Evidence *AgeEvidence `protobuf:"bytes,1,opt,name=evidence,proto3" json:"evidence,omitempty"`
 	// Whether a gateway has ever requested ages.
 	Used bool `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
-	// The bucket at which to continue, or 0 at the end.
+	// Where to continue, or 0 at the end. It increases, and only the called node interprets it.
 	NextBucket uint32 `protobuf:"varint,3,opt,name=next_bucket,json=nextBucket,proto3" json:"next_bucket,omitempty"`
 	// The hashes and storage times of the requested zips.
 	Stored []*Sighting `protobuf:"bytes,4,rep,name=stored,proto3" json:"stored,omitempty"`

@@ -751,7 +751,10 @@ type ScanRequirementsRequest struct {
 	// must then repeat the request with dependents, to learn whether a match is outdated.
 	PartialNewest bool `protobuf:"varint,6,opt,name=partial_newest,json=partialNewest,proto3" json:"partial_newest,omitempty"`
 	// If not empty, only the modules with these paths need to be scanned.
-	Dependents    []string `protobuf:"bytes,7,rep,name=dependents,proto3" json:"dependents,omitempty"`
+	Dependents []string `protobuf:"bytes,7,rep,name=dependents,proto3" json:"dependents,omitempty"`
+	// Without all_versions, the number of matching modules after which the node may stop. They are
+	// counted from the module of the field from. 0 means no limit.
+	MaxDependents uint32 `protobuf:"varint,8,opt,name=max_dependents,json=maxDependents,proto3" json:"max_dependents,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -835,13 +838,22 @@ func (x *ScanRequirementsRequest) GetDependents() []string {
 	return nil
 }
 
+func (x *ScanRequirementsRequest) GetMaxDependents() uint32 {
+	if x != nil {
+		return x.MaxDependents
+	}
+	return 0
+}
+
 // ScanRequirementsResponse is a batch of one node's requirements. An empty one reports progress.
 type ScanRequirementsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The matching requirements.
 	Requirements []*Requirement `protobuf:"bytes,1,rep,name=requirements,proto3" json:"requirements,omitempty"`
 	// The node's newest version of each private module, matching or not. Empty with all_versions.
-	Newest        []*ModuleVersion `protobuf:"bytes,2,rep,name=newest,proto3" json:"newest,omitempty"`
+	Newest []*ModuleVersion `protobuf:"bytes,2,rep,name=newest,proto3" json:"newest,omitempty"`
+	// Whether the node is rebuilding its index, so that requirements may be missing.
+	Rebuilding    bool `protobuf:"varint,3,opt,name=rebuilding,proto3" json:"rebuilding,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -888,6 +900,13 @@ func (x *ScanRequirementsResponse) GetNewest() []*ModuleVersion {
 		return x.Newest
 	}
 	return nil
+}
+
+func (x *ScanRequirementsResponse) GetRebuilding() bool {
+	if x != nil {
+		return x.Rebuilding
+	}
+	return false
 }
 
 // SyncFindingsRequest carries a history of findings.
@@ -1131,7 +1150,7 @@ const file_ringmod_v1_impact_proto_rawDesc = "" +
 	"\rVersionReader\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12*\n" +
 	"\x06reader\x18\x02 \x01(\v2\x12.ringmod.v1.ReaderR\x06reader\x12\x16\n" +
-	"\x06purged\x18\x03 \x01(\bR\x06purged\"\xa9\x02\n" +
+	"\x06purged\x18\x03 \x01(\bR\x06purged\"\xd0\x02\n" +
 	"\x17ScanRequirementsRequest\x12*\n" +
 	"\x06viewer\x18\x01 \x01(\v2\x12.ringmod.v1.ViewerR\x06viewer\x123\n" +
 	"\amodules\x18\x02 \x03(\v2\x19.ringmod.v1.ModuleVersionR\amodules\x12!\n" +
@@ -1141,10 +1160,14 @@ const file_ringmod_v1_impact_proto_rawDesc = "" +
 	"\x0epartial_newest\x18\x06 \x01(\bR\rpartialNewest\x12\x1e\n" +
 	"\n" +
 	"dependents\x18\a \x03(\tR\n" +
-	"dependents\"\x8a\x01\n" +
+	"dependents\x12%\n" +
+	"\x0emax_dependents\x18\b \x01(\rR\rmaxDependents\"\xaa\x01\n" +
 	"\x18ScanRequirementsResponse\x12;\n" +
 	"\frequirements\x18\x01 \x03(\v2\x17.ringmod.v1.RequirementR\frequirements\x121\n" +
-	"\x06newest\x18\x02 \x03(\v2\x19.ringmod.v1.ModuleVersionR\x06newest\"_\n" +
+	"\x06newest\x18\x02 \x03(\v2\x19.ringmod.v1.ModuleVersionR\x06newest\x12\x1e\n" +
+	"\n" +
+	"rebuilding\x18\x03 \x01(\bR\n" +
+	"rebuilding\"_\n" +
 	"\x13SyncFindingsRequest\x124\n" +
 	"\ahistory\x18\x01 \x01(\v2\x1a.ringmod.v1.FindingHistoryR\ahistory\x12\x12\n" +
 	"\x04pull\x18\x02 \x01(\bR\x04pull\"o\n" +

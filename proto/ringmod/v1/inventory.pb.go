@@ -48,6 +48,8 @@ const (
 	GapReason_GAP_REASON_PRIVATE GapReason = 9
 	// A rule needs the licenses of a version, and their detection failed or has not finished.
 	GapReason_GAP_REASON_LICENSES GapReason = 10
+	// A node is rebuilding its index, and does not know all of its files yet.
+	GapReason_GAP_REASON_INDEX GapReason = 11
 )
 
 // Enum value maps for GapReason.
@@ -64,6 +66,7 @@ var (
 		8:  "GAP_REASON_NO_ACCESS",
 		9:  "GAP_REASON_PRIVATE",
 		10: "GAP_REASON_LICENSES",
+		11: "GAP_REASON_INDEX",
 	}
 	GapReason_value = map[string]int32{
 		"GAP_REASON_UNSPECIFIED":       0,
@@ -77,6 +80,7 @@ var (
 		"GAP_REASON_NO_ACCESS":         8,
 		"GAP_REASON_PRIVATE":           9,
 		"GAP_REASON_LICENSES":          10,
+		"GAP_REASON_INDEX":             11,
 	}
 )
 
@@ -1181,7 +1185,9 @@ type ScanInventoryResponse struct {
 	// seconds. 0 if there is none.
 	OldestArchived int64 `protobuf:"varint,8,opt,name=oldest_archived,json=oldestArchived,proto3" json:"oldest_archived,omitempty"`
 	// The complete_since of the ledger, encoded like RecordUsageRequest.claims.
-	Claims        []byte `protobuf:"bytes,9,opt,name=claims,proto3" json:"claims,omitempty"`
+	Claims []byte `protobuf:"bytes,9,opt,name=claims,proto3" json:"claims,omitempty"`
+	// Whether the node is rebuilding its index, so that versions may be missing. Set for any query.
+	Rebuilding    bool `protobuf:"varint,10,opt,name=rebuilding,proto3" json:"rebuilding,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1277,6 +1283,13 @@ func (x *ScanInventoryResponse) GetClaims() []byte {
 		return x.Claims
 	}
 	return nil
+}
+
+func (x *ScanInventoryResponse) GetRebuilding() bool {
+	if x != nil {
+		return x.Rebuilding
+	}
+	return false
 }
 
 // DownloadLedger tracks which download records may be missing. Times are in Unix milliseconds, and
@@ -1450,7 +1463,7 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\blicenses\x18\x06 \x01(\bR\blicenses\"E\n" +
 	"\x11InventoryPosition\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\tR\aversion\"\x8c\x03\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\"\xac\x03\n" +
 	"\x15ScanInventoryResponse\x128\n" +
 	"\bversions\x18\x01 \x03(\v2\x1c.ringmod.v1.InventoryVersionR\bversions\x127\n" +
 	"\athrough\x18\x02 \x01(\v2\x1d.ringmod.v1.InventoryPositionR\athrough\x12\x18\n" +
@@ -1460,13 +1473,17 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\x06ledger\x18\x06 \x01(\v2\x1a.ringmod.v1.DownloadLedgerR\x06ledger\x12'\n" +
 	"\x0frecords_refused\x18\a \x01(\bR\x0erecordsRefused\x12'\n" +
 	"\x0foldest_archived\x18\b \x01(\x03R\x0eoldestArchived\x12\x16\n" +
-	"\x06claims\x18\t \x01(\fR\x06claims\"\xaa\x01\n" +
+	"\x06claims\x18\t \x01(\fR\x06claims\x12\x1e\n" +
+	"\n" +
+	"rebuilding\x18\n" +
+	" \x01(\bR\n" +
+	"rebuilding\"\xaa\x01\n" +
 	"\x0eDownloadLedger\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\x03R\x06origin\x12#\n" +
 	"\rstarted_empty\x18\x02 \x01(\bR\fstartedEmpty\x12\x18\n" +
 	"\adropped\x18\x03 \x01(\x03R\adropped\x12\x1a\n" +
 	"\baccepted\x18\x04 \x01(\x03R\baccepted\x12%\n" +
-	"\x0ecomplete_since\x18\x05 \x03(\x03R\rcompleteSince*\xae\x02\n" +
+	"\x0ecomplete_since\x18\x05 \x03(\x03R\rcompleteSince*\xc4\x02\n" +
 	"\tGapReason\x12\x1a\n" +
 	"\x16GAP_REASON_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16GAP_REASON_UNREACHABLE\x10\x01\x12\x1a\n" +
@@ -1479,7 +1496,8 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\x14GAP_REASON_NO_ACCESS\x10\b\x12\x16\n" +
 	"\x12GAP_REASON_PRIVATE\x10\t\x12\x17\n" +
 	"\x13GAP_REASON_LICENSES\x10\n" +
-	"2\x8b\x02\n" +
+	"\x12\x14\n" +
+	"\x10GAP_REASON_INDEX\x10\v2\x8b\x02\n" +
 	"\x10InventoryService\x12Q\n" +
 	"\fListVersions\x12\x1f.ringmod.v1.ListVersionsRequest\x1a .ringmod.v1.ListVersionsResponse\x12N\n" +
 	"\vListModules\x12\x1e.ringmod.v1.ListModulesRequest\x1a\x1f.ringmod.v1.ListModulesResponse\x12T\n" +

@@ -35,7 +35,12 @@ type RecordUsageRequest struct {
 	Retry bool `protobuf:"varint,4,opt,name=retry,proto3" json:"retry,omitempty"`
 	// A node's claims to the partitions whose records it has all sent to the receiver: a DownloadLedger
 	// with only complete_since, compressed with DEFLATE. Uncompressed, it would take 24 KiB.
-	Claims        []byte `protobuf:"bytes,5,opt,name=claims,proto3" json:"claims,omitempty"`
+	Claims []byte `protobuf:"bytes,5,opt,name=claims,proto3" json:"claims,omitempty"`
+	// The ID of a node that requests or sets its position.
+	Sender string `protobuf:"bytes,6,opt,name=sender,proto3" json:"sender,omitempty"`
+	// The place in the sender's log up to which it has sent all records. The receiver stores it with
+	// them, so that it loses both together. Only the sender interprets it.
+	Position      []byte `protobuf:"bytes,7,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -101,6 +106,20 @@ func (x *RecordUsageRequest) GetRetry() bool {
 func (x *RecordUsageRequest) GetClaims() []byte {
 	if x != nil {
 		return x.Claims
+	}
+	return nil
+}
+
+func (x *RecordUsageRequest) GetSender() string {
+	if x != nil {
+		return x.Sender
+	}
+	return ""
+}
+
+func (x *RecordUsageRequest) GetPosition() []byte {
+	if x != nil {
+		return x.Position
 	}
 	return nil
 }
@@ -173,7 +192,9 @@ func (x *Download) GetReader() *Reader {
 type RecordUsageResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The node's ledger, without complete_since.
-	Ledger        *DownloadLedger `protobuf:"bytes,1,opt,name=ledger,proto3" json:"ledger,omitempty"`
+	Ledger *DownloadLedger `protobuf:"bytes,1,opt,name=ledger,proto3" json:"ledger,omitempty"`
+	// The position that the sender had set before this request, if any.
+	Position      []byte `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -211,6 +232,13 @@ func (*RecordUsageResponse) Descriptor() ([]byte, []int) {
 func (x *RecordUsageResponse) GetLedger() *DownloadLedger {
 	if x != nil {
 		return x.Ledger
+	}
+	return nil
+}
+
+func (x *RecordUsageResponse) GetPosition() []byte {
+	if x != nil {
+		return x.Position
 	}
 	return nil
 }
@@ -294,19 +322,22 @@ var File_ringmod_v1_usage_proto protoreflect.FileDescriptor
 const file_ringmod_v1_usage_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/usage.proto\x12\n" +
-	"ringmod.v1\x1a\x1aringmod/v1/inventory.proto\"\xc7\x01\n" +
+	"ringmod.v1\x1a\x1aringmod/v1/inventory.proto\"\xfb\x01\n" +
 	"\x12RecordUsageRequest\x122\n" +
 	"\tdownloads\x18\x01 \x03(\v2\x14.ringmod.v1.DownloadR\tdownloads\x12\x1b\n" +
 	"\tsent_unix\x18\x02 \x01(\x03R\bsentUnix\x122\n" +
 	"\x06ledger\x18\x03 \x01(\v2\x1a.ringmod.v1.DownloadLedgerR\x06ledger\x12\x14\n" +
 	"\x05retry\x18\x04 \x01(\bR\x05retry\x12\x16\n" +
-	"\x06claims\x18\x05 \x01(\fR\x06claims\"h\n" +
+	"\x06claims\x18\x05 \x01(\fR\x06claims\x12\x16\n" +
+	"\x06sender\x18\x06 \x01(\tR\x06sender\x12\x1a\n" +
+	"\bposition\x18\a \x01(\fR\bposition\"h\n" +
 	"\bDownload\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12*\n" +
-	"\x06reader\x18\x03 \x01(\v2\x12.ringmod.v1.ReaderR\x06reader\"I\n" +
+	"\x06reader\x18\x03 \x01(\v2\x12.ringmod.v1.ReaderR\x06reader\"e\n" +
 	"\x13RecordUsageResponse\x122\n" +
-	"\x06ledger\x18\x01 \x01(\v2\x1a.ringmod.v1.DownloadLedgerR\x06ledger\"\x1c\n" +
+	"\x06ledger\x18\x01 \x01(\v2\x1a.ringmod.v1.DownloadLedgerR\x06ledger\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\fR\bposition\"\x1c\n" +
 	"\x1aAcceptLostDownloadsRequest\"\x1d\n" +
 	"\x1bAcceptLostDownloadsResponse2\xc6\x01\n" +
 	"\fUsageService\x12N\n" +

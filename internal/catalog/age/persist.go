@@ -1,0 +1,197 @@
+package age
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"slices"
+	"sync/atomic"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/work"
+)
+
+const (
+	// checkpointLines is the number of new lines after which their sightings move to the table.
+	checkpointLines = 2048
+	// loadLines replaces it while a long file is read, because larger batches write fewer pages.
+	loadLines = 16 * checkpointLines
+)
+
+// logFile is the state of the file, which has all evidence even if the index is lost.
+type logFile struct {
+	name    string
+	damaged atomic.Bool // a reader has found a corrupt line
+
+	lock work.KeyLock // guards the fields below, and serializes loads and saves
+
+	size                   int64
+	lines, checkpointLines int
+	used                   bool
+	// intact is set if the file has everything but the unsaved statements, and no corrupt lines.
+	intact bool
+	failed bool // the last write failed
+	// unread is set if the file exists but could not be read, so it must not be replaced.
+	unread bool
+}
+
+// save writes the unsaved statements. After an error they are only in memory until the next call.
+// If the index was replaced, save first reads the file again.
+func (k *Keeper) save(ctx context.Context) (err error) {
+	f := &k.file
+	release, _ := f.lock.Lock(context.WithoutCancel(ctx), "")
+	defer release()
+	if _, _, err = k.sightings.state(); errors.Is(err, errLoading) {
+		err = k.load(ctx)
+	}
+	if err == nil {
+		err = k.write(ctx)
+	}
+	if err != nil && !f.failed && ctx.Err() == nil {
+		k.cfg.Logger.WarnContext(ctx, "cannot store the evidence of ages, keeping it in memory", "path", f.name, "err", err)
+	}
+	f.failed = err != nil
+	return err
+}
+
+func (k *Keeper) write(ctx context.Context) (err error) {
+	f := &k.file
+	// The rows are read first, so that the table gains nothing that the file lacks.
+	rows := k.sightings.inMemory()
+	e := evidence{sightings: k.sightings.take()}
+	k.mu.Lock()
+	used, trees := k.used, k.set.clone()
+	e.trees, k.unsaved = k.unsaved, nil
+	k.mu.Unlock()
+	total, hasRows, _ := k.sightings.state() // rewrite checks it again
+
+	rewrite := !f.unread && (f.damaged.Swap(false) || !f.intact || f.lines > 2*(total.count+trees.len())+1000)
+	size, lines := f.size, f.lines // rows has every sighting up to here
+	switch {
+	case rewrite:
+		f.checkpointLines, rows = 0, k.sightings.inMemory()
+		err = k.rewrite(ctx, used, trees, rows)
+		size, lines = f.size, f.lines
+	case e.len() > 0 || used != f.used:
+		data := encode(e, used != f.used)
+		err = appendToFile(f.name, data)
+		f.size, f.lines = f.size+int64(len(data)), f.lines+e.len()
+	}
+	if f.used, f.intact = used, err == nil; err != nil || f.unread || lines-f.checkpointLines < checkpointLines && !(rewrite && hasRows) {
+		return err
+	}
+	return k.saveCheckpoint(checkpoint{offset: size, lines: lines, used: used, trees: trees}, rows)
+}
+
+// saveCheckpoint stores c. The rows and the table together must have all sightings before its offset.
+func (k *Keeper) saveCheckpoint(c checkpoint, rows map[module.Version]row) (err error) {
+	if err := k.sightings.store(rows); err != nil {
+		return err
+	}
+	if c.fingerprint, err = fingerprint(k.file.name, c.offset); err != nil {
+		k.file.intact = false
+		return err
+	}
+	k.file.checkpointLines = c.lines
+	return k.cfg.Tables.Apply(table.Put(checkpointTable, checkpointKey, c.encode()))
+}
+
+// rewrite replaces the file with the observations, the table and the rows in memory.
+func (k *Keeper) rewrite(ctx context.Context, used bool, trees *set, rows map[module.Version]row) error {
+	f := &k.file
+	return sysfile.FillAtomic(f.name, 0o600, func(to io.Writer) error {
+		w := bufio.NewWriter(to)
+		f.size, f.lines = 0, 0
+		write := func(e evidence, used bool) error {
+			n, err := w.Write(encode(e, used))
+			f.size, f.lines = f.size+int64(n), f.lines+e.len()
+			return err
+		}
+		_ = write(evidence{}, used) // Flush repeats the first error
+		for o := range trees.all {
+			_ = write(evidence{trees: []observation{o}}, false)
+		}
+		var pacer work.Pacer
+		err := k.sightings.eachStored(func(r row) error {
+			if _ = pacer.Pause(ctx); rows[r[0].Version] != nil { // a stopping node finishes without pauses
+				return nil
+			}
+			return write(evidence{sightings: r}, false)
+		})
+		for _, r := range rows {
+			_ = write(evidence{sightings: r}, false)
+		}
+		_, _, lost := k.sightings.state()
+		return cmp.Or(err, lost, w.Flush())
+	})
+}
+
+// load reads the checkpoint and the rest of the file.
+func (k *Keeper) load(ctx context.Context) error {
+	f := &k.file
+	indexed, err := k.sightings.open()
+	if err != nil {
+		return err
+	}
+	values, err := k.cfg.Tables.Get(checkpointTable, checkpointKey)
+	if err != nil {
+		return err
+	}
+	c := decodeCheckpoint(values[0])
+	k.restore(slices.Collect(c.trees.all), c.used)
+	known, _, _ := k.sightings.state()
+	complete := true // the file has all that is known
+	if sum, err := fingerprint(f.name, c.offset); err != nil || sum != c.fingerprint || !indexed {
+		c, complete = checkpoint{}, known.count == 0 && values[0] == nil
+	}
+	f.size, f.lines, f.checkpointLines, f.used = c.offset, c.lines, c.lines, c.used
+	corrupt, err := k.readFile(ctx)
+	if ctx.Err() != nil || cache.ReasonOf(err) == cache.Busy { // the file is not at fault
+		return cmp.Or(err, ctx.Err())
+	}
+	f.intact, f.unread = complete && !f.failed && corrupt == 0 && err == nil, err != nil && !errors.Is(err, fs.ErrNotExist)
+	if f.unread || corrupt > 0 {
+		k.cfg.Logger.WarnContext(ctx, "cannot read all stored evidence of ages, copying it from other nodes", "path", f.name, "corrupt_lines", corrupt, "err", err)
+	}
+	k.sightings.setLoaded()
+	return nil
+}
+
+// readFile merges the lines that follow k.file.size.
+func (k *Keeper) readFile(ctx context.Context) (corrupt int, err error) {
+	f := &k.file
+	file, err := sysfile.Open(f.name)
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close() //nolint:errcheck // read-only file
+	for stored := f.lines; ctx.Err() == nil; {
+		data, next, err := readChunk(file, f.size)
+		if err != nil || next <= f.size {
+			return corrupt, err
+		}
+		e, used, bad := decode(data)
+		k.restore(e.trees, used)
+		if err := k.sightings.replay(e.sightings); err != nil {
+			return corrupt, err
+		}
+		if f.size, f.lines, f.used, corrupt = next, f.lines+e.len(), f.used || used, corrupt+bad; f.lines-stored >= loadLines {
+			stored, _ = f.lines, k.sightings.store(k.sightings.inMemory()) // on a full disk, they stay in memory
+		}
+	}
+	return corrupt, nil
+}
+
+func (k *Keeper) restore(trees []observation, used bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.set.merge(trees)
+	k.used = k.used || used
+}

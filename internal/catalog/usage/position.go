@@ -1,0 +1,104 @@
+package usage
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/ringmod/ringmod/internal/table/changes"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// Each node stores the position in every other node's changeLog up to which it has received that
+// node's rows. A sender that has to make sure of all rows therefore sends only the later ones.
+const (
+	// positionLifetime limits how long a row that was corrupted on a replica stays missing there.
+	positionLifetime = 30 * 24 * time.Hour
+	maxPosition      = 64 // bytes
+)
+
+// swapPosition returns the stored position of a request's sender, and stores any new one.
+func (r *Replicator) swapPosition(req *ringmodv1.RecordUsageRequest) ([]byte, error) {
+	if req.GetSender() == "" || len(req.GetPosition()) > maxPosition {
+		return nil, nil
+	}
+	if _, ok := r.cfg.Cluster.View().Find(req.GetSender()); !ok {
+		return nil, nil
+	}
+	old, put, err := changes.Summary{DB: r.cfg.Store.db, Name: Table + " from " + req.GetSender()}.Get()
+	if err == nil && len(req.GetPosition()) > 0 && !bytes.Equal(old, req.GetPosition()) {
+		err = r.cfg.Store.db.Apply(put(req.GetPosition()))
+	}
+	return old, err
+}
+
+// logEnd returns the end of changeLog, which it starts if necessary, and the epoch of the node's
+// index. Another release may have written rows without logging them, which changes that epoch.
+func (s *Store) logEnd() (end changes.Position, epoch uint64, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if end, err = changeLog.End(s.db); err == nil && end.Epoch == 0 {
+		if err = s.db.Apply(changeLog.Append(nil, false, 0, nil)...); err == nil {
+			end, err = changeLog.End(s.db)
+		}
+	}
+	objects, objectsErr := changes.Log(changes.Table).End(s.db)
+	return end, objects.Epoch, cmp.Or(err, objectsErr)
+}
+
+// eachUnconfirmed visits the rows that a usable node may lack. Once they are sent, the caller passes
+// position to exchangePositions, unless it is nil.
+func (r *Replicator) eachUnconfirmed(ctx context.Context, s *sender, view *ring.View, visit func(row) bool) (position []byte, err error) {
+	store := r.cfg.Store
+	// A leaving node has to find out whether any row is left without a copy.
+	if self, ok := view.Find(r.cfg.Self); store.size() <= pageRows || !ok || view.Member(self).State == ring.Leaving {
+		return nil, store.scan("", visit)
+	}
+	end, epoch, err := store.logEnd()
+	if err != nil || epoch == 0 {
+		return nil, store.scan("", visit)
+	}
+	period := (uint64(time.Now().UnixNano()) + xxhash.Sum64String(r.cfg.Self)/4) / uint64(positionLifetime) // ends at another time on each node
+	revision, from := fmt.Sprint(epoch, period, assignmentOf(view)), end
+	for _, theirs := range s.exchangePositions(ctx, view, nil) {
+		if p := changes.DecodePosition(theirs, revision); p.Epoch == end.Epoch && p.Next <= end.Next {
+			from.Next = min(from.Next, p.Next)
+		} else {
+			from = changes.Position{}
+		}
+	}
+	err = changeLog.Read(ctx, store.db, from, func(keys []string, _ changes.Position) error { return store.get(keys, visit) })
+	if errors.Is(err, changes.ErrBehind) {
+		err = store.scan("", visit)
+	}
+	return end.Encode(revision), err
+}
+
+// exchangePositions returns the positions that the usable nodes have for this one. If position is
+// not nil, it replaces them.
+func (s *sender) exchangePositions(ctx context.Context, view *ring.View, position []byte) (old [][]byte) {
+	var ids []string
+	for _, m := range view.Members() {
+		if m.ID != s.self && s.usable(m.ID) {
+			ids = append(ids, m.ID)
+		}
+	}
+	var mu sync.Mutex
+	s.each(ctx, ids, func(ctx context.Context, id string) error {
+		resp, err := s.invoke(ctx, id, &ringmodv1.RecordUsageRequest{Sender: s.self, Position: position})
+		if err == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			old = append(old, resp.GetPosition())
+		}
+		return err
+	})
+	return old
+}
