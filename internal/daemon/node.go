@@ -44,7 +44,7 @@ type NodeRole struct {
 	vulnDB   *vulnsync.Keeper
 	server   *rpcServer
 	admin    ringmodv1.AdminServiceServer
-	reporter *admin.Local
+	reporter admin.Reporter
 }
 
 // lateComponents holds components that are built after the components that call them. Its fields

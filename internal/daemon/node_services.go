@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/daemon/internal/estimate"
 	"github.com/ringmod/ringmod/internal/rpc/inproc"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
@@ -137,8 +138,8 @@ func (n *NodeRole) servePeers(r replication, vcs *direct.Direct) *admin.Refreshe
 }
 
 // newReporter returns the component that describes this node in 'ringmod status'.
-func (n *NodeRole) newReporter(replicas replication, r routes, a nodeArchive, dbs []*sumdb.DB) *admin.Local {
-	return &admin.Local{
+func (n *NodeRole) newReporter(replicas replication, r routes, a nodeArchive, dbs []*sumdb.DB) admin.Reporter {
+	local := &admin.Local{
 		Version:      Version(),
 		Started:      time.Now(),
 		View:         n.members.View,
@@ -163,6 +164,9 @@ func (n *NodeRole) newReporter(replicas replication, r routes, a nodeArchive, db
 			return n.Membership.Entry().Replicas.Count, n.Membership.IgnoredReplicas()
 		},
 	}
+	reporter := &estimate.Reporter{Inner: local.Report, Moved: n.Life.Moved, Changed: n.Membership.Changed}
+	n.run(reporter.Run)
+	return reporter
 }
 
 func (n *NodeRole) serveAdmin(s storage, a nodeArchive, auditor *audit.Auditor, refreshes *admin.Refreshes) ringmodv1.AdminServiceServer {

@@ -22,7 +22,7 @@ func archiveDown(c *cluster) []finding {
 	if len(down) == 0 {
 		return nil
 	}
-	found := c.findingFor(down, placeholders{"age": formatDuration(maxDuration(down, failing)), "error": down[0].GetReport().GetArchive().GetTrouble()})
+	found := c.findingFor(down, placeholders{"age": textfmt.Duration(maxDuration(down, failing)), "error": down[0].GetReport().GetArchive().GetTrouble()})
 	if maxDuration(down, failing) < archiveFailureGrace {
 		found[0].verdict = ok
 	}
@@ -36,7 +36,7 @@ func archiveLate(c *cluster) []finding {
 	for _, m := range late {
 		size += m.GetReport().GetArchive().GetBytes()
 	}
-	return c.findingFor(late, placeholders{"age": formatDuration(maxDuration(late, lag)), "size": textfmt.Size(size)})
+	return c.findingFor(late, placeholders{"age": textfmt.Duration(maxDuration(late, lag)), "size": textfmt.Size(size)})
 }
 
 const evictionReportPeriod = 24 * time.Hour
@@ -83,5 +83,5 @@ func archiveEvicted(c *cluster) []finding {
 	for _, m := range found {
 		count, latest = count+archiveOf(m).GetEvictedObjects(), min(latest, archiveOf(m).GetEvictedAge().AsDuration())
 	}
-	return c.findingFor(found, placeholders{"count": strconv.FormatUint(count, 10), "age": formatDuration(latest)})
+	return c.findingFor(found, placeholders{"count": strconv.FormatUint(count, 10), "age": textfmt.Duration(latest)})
 }

@@ -201,24 +201,11 @@ func mostCommon[V cmp.Ordered](values []V) (best V) {
 	return best
 }
 
-func formatDuration(d time.Duration) string {
-	for _, unit := range []struct {
-		size time.Duration
-		name string
-	}{{24 * time.Hour, "day"}, {time.Hour, "hour"}, {time.Minute, "minute"}} {
-		if d >= 2*unit.size || d >= unit.size && unit.size > time.Minute {
-			n := int((d + unit.size/2) / unit.size)
-			return textfmt.Number(n, unit.name, unit.name+"s")
-		}
-	}
-	return textfmt.Number(max(1, int(d.Round(time.Second)/time.Second)), "second", "seconds")
-}
-
 func formatETA(d time.Duration) string {
 	if d < time.Minute {
 		return "within a minute"
 	}
-	return "in about " + formatDuration(d)
+	return "in about " + textfmt.Duration(d)
 }
 
 // formatCount formats n with thousands separators.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -32,7 +33,7 @@ func clusterKeyExpiring(c *cluster) []finding {
 	if len(who) == 0 {
 		return nil
 	}
-	return []finding{{who: c.group(unique(who)...), verdict: verdict, values: withExpiry(placeholders{}, 1, shortest < 0, formatDuration(shortest.Abs()))}}
+	return []finding{{who: c.group(unique(who)...), verdict: verdict, values: withExpiry(placeholders{}, 1, shortest < 0, textfmt.Duration(shortest.Abs()))}}
 }
 
 func isClusterKey(cert *ringmodv1.CertificateStatus) bool {

@@ -70,7 +70,7 @@ func evictingEarly(c *cluster) []finding {
 		return nil
 	}
 	return c.findingFor(all, placeholders{
-		"age":     formatDuration(unused(slices.MinFunc(all, func(a, b *ringmodv1.MemberStatus) int { return cmp.Compare(unused(a), unused(b)) }))),
+		"age":     textfmt.Duration(unused(slices.MinFunc(all, func(a, b *ringmodv1.MemberStatus) int { return cmp.Compare(unused(a), unused(b)) }))),
 		"weights": c.weightAdvice(all),
 	})
 }
@@ -127,7 +127,7 @@ func (c *cluster) certificates(match func(h memberCert, left time.Duration) bool
 	}
 	first := expiring[0].GetNotAfter().AsTime()
 	w := placeholders{"s": "", "files": textfmt.List(files), "issuer": textfmt.List(unique(issuers)), "refused": textfmt.List(unique(refused))}
-	return []finding{{who: c.group(unique(who)...), values: withExpiry(w, len(expiring), first.Before(c.now), formatDuration(first.Sub(c.now).Abs()))}}
+	return []finding{{who: c.group(unique(who)...), values: withExpiry(w, len(expiring), first.Before(c.now), textfmt.Duration(first.Sub(c.now).Abs()))}}
 }
 
 // withExpiry sets the placeholders {end} and {s} for n certificates. The argument when is the time
@@ -209,7 +209,7 @@ func clockDiffers(c *cluster) (found []finding) {
 			direction = " behind"
 		}
 		if skew.Abs() > maxClockSkew+k.rtt {
-			w := placeholders{"difference": formatDuration(skew.Abs()) + direction, "others": "the others"}
+			w := placeholders{"difference": textfmt.Duration(skew.Abs()) + direction, "others": "the others"}
 			if len(all) == 2 {
 				w["others"] = c.group(median.id)
 			}

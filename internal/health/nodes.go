@@ -62,7 +62,7 @@ func nodeDown(c *cluster) (found []finding) {
 			continue
 		}
 		f := finding{who: c.group(ids(down)...), values: placeholders{
-			"age": formatDuration(longestSince(down)), "copies": c.fewerCopies(name), "when": formatETA(forgetAfter - longestSince(down)), "region": name,
+			"age": textfmt.Duration(longestSince(down)), "copies": c.fewerCopies(name), "when": formatETA(forgetAfter - longestSince(down)), "region": name,
 		}}
 		switch want := int(c.GetView().GetSpec().GetReplicas()); {
 		case len(down) > len(up):
@@ -114,7 +114,7 @@ func tooFewNodes(c *cluster) (found []finding) {
 
 func gatewayDown(c *cluster) []finding {
 	down := c.members(func(m *ringmodv1.MemberStatus) bool { return !isNode(m) && isDown(m) })
-	return c.findingFor(down, placeholders{"age": formatDuration(longestSince(down)), "when": formatETA(forgetAfter - longestSince(down))})
+	return c.findingFor(down, placeholders{"age": textfmt.Duration(longestSince(down)), "when": formatETA(forgetAfter - longestSince(down))})
 }
 
 func inState(s ringmodv1.MemberState) predicate {
@@ -159,7 +159,12 @@ func progress(members []*ringmodv1.MemberStatus, format string) string {
 	if len(members) != 1 || members[0].GetReport() == nil || members[0].GetReport().MovedPerMille == nil {
 		return ""
 	}
-	return fmt.Sprintf(format, min(members[0].GetReport().GetMovedPerMille(), 1000)/10)
+	report := members[0].GetReport()
+	text := fmt.Sprintf(format, min(report.GetMovedPerMille(), 1000)/10)
+	if left := report.GetTimeLeft(); left != nil {
+		text += ", with about " + textfmt.Duration(left.AsDuration()) + " of copying left"
+	}
+	return text
 }
 
 func copiesMissing(c *cluster) []finding {
@@ -176,5 +181,5 @@ func copiesMissing(c *cluster) []finding {
 func copiesLate(c *cluster) []finding {
 	lag := func(m *ringmodv1.MemberStatus) time.Duration { return m.GetReport().GetReplicationLag().AsDuration() }
 	late := c.members(func(m *ringmodv1.MemberStatus) bool { return lag(m) >= maxReplicationLag })
-	return c.findingFor(late, placeholders{"age": formatDuration(maxDuration(late, lag))})
+	return c.findingFor(late, placeholders{"age": textfmt.Duration(maxDuration(late, lag))})
 }

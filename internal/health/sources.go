@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -113,7 +114,7 @@ func hasFailed(g *ringmodv1.GatewayReport) bool { return g.GetFailures() > 0 }
 
 func upstreamThrottled(c *cluster) (found []finding) {
 	for _, s := range c.hosts(ringmodv1.HostState_HOST_STATE_HELD, func(h *ringmodv1.HostReport) bool { return h.GetUpstream() || c.isDatabase(h.GetHost()) }) {
-		found = append(found, finding{who: group{"upstream", []string{s.name}, true}, values: placeholders{"error": s.lastError, "left": formatDuration(s.throttled)}})
+		found = append(found, finding{who: group{"upstream", []string{s.name}, true}, values: placeholders{"error": s.lastError, "left": textfmt.Duration(s.throttled)}})
 	}
 	return found
 }
@@ -151,7 +152,7 @@ func (c *cluster) rejectedDatabases(match func(cause string) bool) (found []find
 		func(db *ringmodv1.ChecksumDatabase) string { return db.GetText() + " (" + db.GetTrouble() + ")" },
 	) {
 		found = append(found, finding{
-			who: group{"checksum database", []string{s.name}, true}, age: s.age, values: placeholders{"age": formatDuration(s.age), "seers": c.reportedBy(s.reporters), "error": s.lastError},
+			who: group{"checksum database", []string{s.name}, true}, age: s.age, values: placeholders{"age": textfmt.Duration(s.age), "seers": c.reportedBy(s.reporters), "error": s.lastError},
 		})
 	}
 	return found
@@ -177,7 +178,7 @@ func gatewayErrors(c *cluster) (found []finding) {
 				"failures": formatCount(uint32(n)), "requests": formatCount(uint32(g.GetRequests())), "error": g.GetLastError(),
 			}}
 			if age := g.GetLastErrorAge().AsDuration() + g.GetAge().AsDuration(); g.GetLastErrorAge() != nil && age >= gatewayRecoveryTime {
-				f.verdict, f.effect = ok, "No request has failed for "+formatDuration(age)+"."
+				f.verdict, f.effect = ok, "No request has failed for "+textfmt.Duration(age)+"."
 			}
 			found = append(found, f)
 		}

@@ -68,6 +68,9 @@ func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 		}
 		r := drainProgress(h)
 		r.Replicated = h.Gone && h.Known && h.Declined == 0 && h.Lost == 0
+		if s.cfg.Reporter != nil && h.Objects > 0 {
+			r.TimeLeft = s.cfg.Reporter.Report().GetTimeLeft()
+		}
 		if err := stream.Send(r); err != nil || h.Gone {
 			return err
 		}

@@ -173,8 +173,10 @@ func (c *Comparer) Run(ctx context.Context) error {
 		view := c.cfg.View()
 		pause := work.Jitter(c.cfg.Period, 0.2)
 		if view != nil {
+			start := time.Now()
 			switch complete, leaving := c.round(ctx, view); {
 			case leaving:
+				c.restAfter(ctx, time.Since(start))
 				pause = drainInterval
 			case complete:
 				failures = 0

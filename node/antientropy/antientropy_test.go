@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -209,6 +210,30 @@ func TestNodePullsMissingObjectsFromAReplicaThatComesBackUp(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		if !w.nodes["a2"].holds(modName(1)) {
 			t.Error("not pulled")
+		}
+	})
+}
+
+func TestObjectThatBothReplicasGainDoesNotRepeatTheComparisonOfItsPartition(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(30 * 24 * time.Hour)
+		w, stem := newCluster(t, "a1", "a2"), strings.TrimSuffix(modName(0), "mod")
+		a1, a2 := w.nodes["a1"], w.nodes["a2"]
+		a1.put(stem+"mod", "unused")
+		a1.used[stem+"mod"] = time.Now().Add(-8 * 24 * time.Hour)
+		w.run()
+		time.Sleep(7 * time.Minute)
+		keys := w.count("/ringmod.v1.PeerService/Keys")
+		a1.put(stem+"info", "replicated")
+		a2.put(stem+"info", "replicated")
+		time.Sleep(7 * time.Minute)
+		if more := w.count("/ringmod.v1.PeerService/Keys") - keys; keys == 0 || more > 0 {
+			t.Errorf("%d comparisons, and then %d more", keys, more)
+		}
+		a1.put(stem+"zip", "not announced")
+		if time.Sleep(7 * time.Minute); !a2.holds(stem + "zip") {
+			t.Error("a missing object was not pulled")
 		}
 	})
 }

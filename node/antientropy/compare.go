@@ -15,12 +15,13 @@ import (
 // lacks to r.wants, and reports objects whose content differs.
 func (r *round) compare(ctx context.Context, ch check) error {
 	var mismatched []uint64
-	cold := int64(0)
+	var cold, missing int64
 	err := r.merge(ctx, ch.key.peer, ch.key.partition, func(ours *store.Key, theirs *ringmodv1.Key) {
 		switch {
 		case ours != nil && unusedDays(ours.Used, r.now) >= recentDays:
 			cold += ours.Size
 		case ours == nil && theirs.GetUnusedDays() < recentDays && theirs.GetSize() <= uint64(upstream.Limit(target.Zip)):
+			missing += int64(theirs.GetSize())
 			r.addWant(&want{wantKey{ch.key.partition, theirs.GetHash()}, theirs.GetDigest(), int64(theirs.GetSize()), theirs.GetUnusedDays(), ch.key.peer})
 		}
 		if ours != nil && theirs != nil && ours.Digest != theirs.GetDigest() && len(mismatched) < maxPage {
@@ -36,6 +37,7 @@ func (r *round) compare(ctx context.Context, ch check) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.coldBytes[ch.key.partition] = cold
+	r.mostMissing[ch.key.partition] = max(r.mostMissing[ch.key.partition], missing)
 	r.checks = append(r.checks, ch)
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"slices"
@@ -27,9 +28,11 @@ import (
 const (
 	// drainGrace limits how long new and declined objects delay a drain that is otherwise complete.
 	// Without it, a node that keeps serving misses, or whose heirs keep evicting, would never leave.
-	drainGrace   = 30 * time.Second
-	recentAge    = 10 * time.Second // for a drain, objects stored more recently than this count as new; see drainGrace
-	stallTimeout = 30 * time.Second // after this long without progress, a drain reports the heirs that it is waiting for
+	drainGrace         = 30 * time.Second
+	recentAge          = 10 * time.Second // for a drain, objects stored more recently than this count as new; see drainGrace
+	maxDrainRest       = 10 * time.Second
+	verificationNotice = 10 * time.Second // a drain reports a verification that takes longer
+	stallTimeout       = 30 * time.Second // after this long without progress, a drain reports the heirs that it is waiting for
 
 	lossPageSize  = 1024
 	documentBatch = 32
@@ -238,6 +241,24 @@ func (r *round) finishDrainRound(ctx context.Context, left remainder) {
 		}
 	}
 	c.drain, c.drainKnown = d, err == nil && ctx.Err() == nil
+}
+
+// reportVerification explains why a drain stands still while the heirs read many files. They have reached p.
+func (c *Comparer) reportVerification(p ring.Partition, elapsed time.Duration) {
+	if elapsed < verificationNotice {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.drain.waiting = fmt.Sprintf("the other nodes have verified %d%% of their copies; no action is needed", 10*(10*int(p)/ring.Partitions))
+}
+
+// restAfter pauses a large drain for longer than its last round took. The heirs' queues have work
+// for that long, and the next round would mostly announce the same objects again.
+func (c *Comparer) restAfter(ctx context.Context, took time.Duration) {
+	if objects, _, _ := c.Left(); objects > ring.Partitions {
+		_ = work.Sleep(ctx, min(4*took, maxDrainRest))
+	}
 }
 
 type documentKey struct{ heir, name string }

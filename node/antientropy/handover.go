@@ -60,6 +60,7 @@ func (r *round) handOver(ctx context.Context) (left remainder) {
 		}
 		sums[id] = differing
 	}
+	start := time.Now()
 	var mu sync.Mutex
 	since, orphans := make(map[ring.Partition]time.Time), new([ring.Partitions]bool)
 	var group errgroup.Group
@@ -73,6 +74,9 @@ func (r *round) handOver(ctx context.Context) (left remainder) {
 			began = r.now
 		}
 		since[p] = began
+		if r.verifying {
+			r.reportVerification(p, time.Since(start))
+		}
 		group.Go(func() error {
 			rest := r.handOverPartition(ctx, p, sums)
 			mu.Lock()
@@ -105,9 +109,24 @@ func (r *round) handOverPartition(ctx context.Context, p ring.Partition, sums he
 	}
 	if failed {
 		r.markIncomplete()
-		return remainder{objects: r.sums[p].Objects, bytes: r.sums[p].Bytes}
+		return r.estimateRemainder(p, ids, sums)
 	}
 	return outstanding.total()
+}
+
+// estimateRemainder derives what remains of a partition from its sums. Most partitions of a large
+// drain are counted this way, because an heir's pull queue fills up. The result is never empty.
+func (r *round) estimateRemainder(p ring.Partition, ids []string, sums heirSums) remainder {
+	ours, left := r.sums[p], remainder{objects: 1}
+	if len(ids) == 0 || slices.ContainsFunc(ids, func(id string) bool { return sums[id] == nil }) {
+		return remainder{objects: ours.Objects, bytes: ours.Bytes}
+	}
+	for _, id := range ids {
+		if theirs, differs := sums[id][p]; differs {
+			left.objects, left.bytes = max(left.objects, ours.Objects-theirs.Objects), max(left.bytes, ours.Bytes-theirs.Bytes)
+		}
+	}
+	return left
 }
 
 var errNoHeir = errors.New("no new replica is reachable")

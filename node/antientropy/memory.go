@@ -1,6 +1,7 @@
 package antientropy
 
 import (
+	"math/bits"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/work"
@@ -52,10 +53,18 @@ func newMemory() memory {
 	}
 }
 
-// isSettled reports whether a comparison with the same two sums recently found nothing to copy.
+// isSettled reports whether a recent comparison found nothing to copy, and both nodes have gained
+// and lost the same objects since. Replicas differ permanently in unused objects, so without the
+// second condition each new version would cost a comparison of its whole partition.
 func (m *memory) isSettled(key pairKey, ours, theirs store.Sum) bool {
 	p, ok := m.settled[key]
-	return ok && p.ours == ours && p.theirs == theirs && time.Since(p.at) < settledTTL
+	return ok && difference(p.ours, p.theirs) == difference(ours, theirs) && time.Since(p.at) < settledTTL
+}
+
+func difference(a, b store.Sum) store.Sum {
+	low, borrow := bits.Sub64(a.Low, b.Low, 0)
+	high, _ := bits.Sub64(a.High, b.High, borrow)
+	return store.Sum{Objects: a.Objects - b.Objects, Bytes: a.Bytes - b.Bytes, High: high, Low: low}
 }
 
 // prune deletes the entries of m.settled whose peer has left or whose partition this node has since

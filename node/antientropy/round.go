@@ -34,7 +34,9 @@ type round struct {
 
 	mu             sync.Mutex // guards the fields below and Comparer.mem
 	wants          map[wantKey]*want
-	missing        int64 // bytes of all missing objects, including those in backoff after a failed pull
+	missing        int64                    // bytes of all missing objects, including those in backoff after a failed pull
+	mostMissing    map[ring.Partition]int64 // the most bytes that one other replica has and this node lacks
+	trimmed        bool                     // r.missing may count an object once per replica
 	coldBytes      map[ring.Partition]int64
 	checks         []check
 	openWants      map[ring.Partition]int // missing objects by partition, excluding declined ones
@@ -74,7 +76,7 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leavin
 	r := &round{
 		Comparer: c, plan: c.mem.plan, now: time.Now(), hasRoom: c.cfg.Store.HasRoom(),
 		wants: map[wantKey]*want{}, openWants: map[ring.Partition]int{}, coldBytes: map[ring.Partition]int64{}, excluded: map[string]bool{},
-		obstacles: map[string]string{},
+		obstacles: map[string]string{}, mostMissing: map[ring.Partition]int64{},
 	}
 	var err error
 	if r.sums, err = c.sums(ctx); err != nil {
@@ -169,7 +171,7 @@ func (r *round) trimWants() {
 	for _, w := range r.sorted()[maxWants/2:] {
 		delete(r.wants, w.wantKey)
 	}
-	r.incomplete = true
+	r.incomplete, r.trimmed = true, true
 }
 
 // sorted returns the wanted objects in pull order: most recently used first, then grouped by
@@ -189,6 +191,12 @@ func (r *round) sorted() []*want {
 
 // publish makes the results of the comparisons available to Progress.
 func (r *round) publish(compared bool) {
+	if r.trimmed {
+		r.missing = 0
+		for _, bytes := range r.mostMissing {
+			r.missing += bytes
+		}
+	}
 	p := Progress{Missing: r.missing, Total: r.missing, Partitions: len(r.openWants)}
 	for part, owned := range r.plan.owned {
 		if owned {
@@ -214,7 +222,7 @@ func (c *Comparer) reduceMissing(n int64) {
 }
 
 // recordSettled remembers the comparisons that found nothing to pull, so that later rounds can skip
-// them while the partition's sums are unchanged. It does nothing if the store is full, because
+// them while the nodes differ in the same objects. It does nothing if the store is full, because
 // objects may have been declined for lack of room.
 func (r *round) recordSettled() {
 	if !r.cfg.Store.HasRoom() {

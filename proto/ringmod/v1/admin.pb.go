@@ -805,6 +805,8 @@ type MemberReport struct {
 	// The progress of joining or leaving, in thousandths of the bytes to move. Unset in
 	// other states.
 	MovedPerMille *uint32 `protobuf:"varint,11,opt,name=moved_per_mille,json=movedPerMille,proto3,oneof" json:"moved_per_mille,omitempty"`
+	// The time until that transfer ends at its recent rate. Unset without recent progress.
+	TimeLeft *durationpb.Duration `protobuf:"bytes,44,opt,name=time_left,json=timeLeft,proto3" json:"time_left,omitempty"`
 	// The number of quarantined objects.
 	Quarantined uint64 `protobuf:"varint,12,opt,name=quarantined,proto3" json:"quarantined,omitempty"`
 	// The digest of the member's view. Ignored if view_seq is 0.
@@ -971,6 +973,13 @@ func (x *MemberReport) GetMovedPerMille() uint32 {
 		return *x.MovedPerMille
 	}
 	return 0
+}
+
+func (x *MemberReport) GetTimeLeft() *durationpb.Duration {
+	if x != nil {
+		return x.TimeLeft
+	}
+	return nil
 }
 
 func (x *MemberReport) GetQuarantined() uint64 {
@@ -2481,7 +2490,9 @@ type DrainResponse struct {
 	// false if that is unknown: the node runs an older release or had already left.
 	Replicated bool `protobuf:"varint,8,opt,name=replicated,proto3" json:"replicated,omitempty"`
 	// The number of objects that were corrupt on the node and could not be repaired.
-	ObjectsLost   uint64 `protobuf:"varint,9,opt,name=objects_lost,json=objectsLost,proto3" json:"objects_lost,omitempty"`
+	ObjectsLost uint64 `protobuf:"varint,9,opt,name=objects_lost,json=objectsLost,proto3" json:"objects_lost,omitempty"`
+	// See MemberReport.time_left.
+	TimeLeft      *durationpb.Duration `protobuf:"bytes,10,opt,name=time_left,json=timeLeft,proto3" json:"time_left,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2577,6 +2588,13 @@ func (x *DrainResponse) GetObjectsLost() uint64 {
 		return x.ObjectsLost
 	}
 	return 0
+}
+
+func (x *DrainResponse) GetTimeLeft() *durationpb.Duration {
+	if x != nil {
+		return x.TimeLeft
+	}
+	return nil
 }
 
 // SetStateRequest is the request of AdminService.SetState.
@@ -4864,7 +4882,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xbd\v\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xf5\v\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -4878,7 +4896,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x05hints\x18\t \x01(\x04R\x05hints\x12B\n" +
 	"\x0freplication_lag\x18\n" +
 	" \x01(\v2\x19.google.protobuf.DurationR\x0ereplicationLag\x12+\n" +
-	"\x0fmoved_per_mille\x18\v \x01(\rH\x00R\rmovedPerMille\x88\x01\x01\x12 \n" +
+	"\x0fmoved_per_mille\x18\v \x01(\rH\x00R\rmovedPerMille\x88\x01\x01\x126\n" +
+	"\ttime_left\x18, \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\x12 \n" +
 	"\vquarantined\x18\f \x01(\x04R\vquarantined\x12\x1f\n" +
 	"\vview_digest\x18\r \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
@@ -5020,7 +5039,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x05_rank\"i\n" +
 	"\fDrainRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12@\n" +
-	"\x0estream_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\rstreamTimeout\"\xc5\x02\n" +
+	"\x0estream_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\rstreamTimeout\"\xfd\x02\n" +
 	"\rDrainResponse\x12-\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x17.ringmod.v1.MemberStateR\x05state\x12!\n" +
 	"\fobjects_left\x18\x02 \x01(\x04R\vobjectsLeft\x12\x1d\n" +
@@ -5033,7 +5052,9 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"replicated\x18\b \x01(\bR\n" +
 	"replicated\x12!\n" +
-	"\fobjects_lost\x18\t \x01(\x04R\vobjectsLost\"s\n" +
+	"\fobjects_lost\x18\t \x01(\x04R\vobjectsLost\x126\n" +
+	"\ttime_left\x18\n" +
+	" \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\"s\n" +
 	"\x0fSetStateRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\tR\bmemberId\x12-\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x17.ringmod.v1.MemberStateR\x05state\x12\x14\n" +
@@ -5311,124 +5332,126 @@ var file_ringmod_v1_admin_proto_goTypes = []any{
 	(*RingSpec)(nil),              // 70: ringmod.v1.RingSpec
 }
 var file_ringmod_v1_admin_proto_depIdxs = []int32{
-	55, // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
-	10, // 1: ringmod.v1.StatusResponse.members:type_name -> ringmod.v1.MemberStatus
-	16, // 2: ringmod.v1.StatusResponse.regions:type_name -> ringmod.v1.RegionStatus
-	8,  // 3: ringmod.v1.StatusResponse.health:type_name -> ringmod.v1.Health
-	5,  // 4: ringmod.v1.StatusResponse.rotations:type_name -> ringmod.v1.Rotation
-	6,  // 5: ringmod.v1.Rotation.groups:type_name -> ringmod.v1.RotationGroup
-	7,  // 6: ringmod.v1.RotationGroup.uses:type_name -> ringmod.v1.RotationKey
-	7,  // 7: ringmod.v1.RotationGroup.trusts:type_name -> ringmod.v1.RotationKey
-	0,  // 8: ringmod.v1.Health.verdict:type_name -> ringmod.v1.HealthVerdict
-	9,  // 9: ringmod.v1.Health.reasons:type_name -> ringmod.v1.HealthReason
-	0,  // 10: ringmod.v1.HealthReason.verdict:type_name -> ringmod.v1.HealthVerdict
-	56, // 11: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
-	57, // 12: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
-	57, // 13: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
-	11, // 14: ringmod.v1.MemberStatus.report:type_name -> ringmod.v1.MemberReport
-	57, // 15: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
-	57, // 16: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
-	14, // 17: ringmod.v1.MemberReport.hosts:type_name -> ringmod.v1.HostReport
-	15, // 18: ringmod.v1.MemberReport.checksum_databases:type_name -> ringmod.v1.ChecksumDatabase
-	57, // 19: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
-	58, // 20: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	59, // 21: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
-	13, // 22: ringmod.v1.MemberReport.closed_ports:type_name -> ringmod.v1.ClosedPort
-	60, // 23: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
-	12, // 24: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
-	61, // 25: ringmod.v1.MemberReport.routes:type_name -> ringmod.v1.UpstreamRoute
-	62, // 26: ringmod.v1.MemberReport.keys:type_name -> ringmod.v1.KeyStatus
-	57, // 27: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
-	57, // 28: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
-	57, // 29: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
-	57, // 30: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
-	63, // 31: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
-	57, // 32: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
-	57, // 33: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
-	57, // 34: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
-	57, // 35: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
-	2,  // 36: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
-	23, // 37: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
-	42, // 38: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
-	21, // 39: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
-	19, // 40: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
-	64, // 41: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
-	20, // 42: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
-	57, // 43: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
-	22, // 44: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
-	24, // 45: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
-	65, // 46: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
-	66, // 47: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
-	67, // 48: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
-	68, // 49: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
-	57, // 50: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
-	57, // 51: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
-	66, // 52: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
-	66, // 53: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
-	56, // 54: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
-	69, // 55: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
-	31, // 56: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
-	2,  // 57: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
-	65, // 58: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	44, // 59: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
-	36, // 60: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
-	64, // 61: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
-	57, // 62: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
-	57, // 63: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
-	39, // 64: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
-	68, // 65: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
-	42, // 66: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
-	68, // 67: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,  // 68: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
-	57, // 69: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
-	57, // 70: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
-	57, // 71: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
-	57, // 72: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
-	20, // 73: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
-	64, // 74: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
-	70, // 75: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
-	55, // 76: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
-	68, // 77: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,  // 78: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
-	1,  // 79: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
-	51, // 80: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
-	51, // 81: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
-	2,  // 82: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
-	54, // 83: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
-	68, // 84: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
-	3,  // 85: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
-	17, // 86: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
-	25, // 87: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
-	27, // 88: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
-	29, // 89: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
-	32, // 90: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
-	34, // 91: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
-	37, // 92: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
-	40, // 93: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
-	43, // 94: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
-	45, // 95: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
-	47, // 96: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
-	52, // 97: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
-	49, // 98: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
-	4,  // 99: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
-	18, // 100: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
-	26, // 101: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
-	28, // 102: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
-	30, // 103: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
-	33, // 104: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
-	35, // 105: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
-	38, // 106: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
-	41, // 107: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
-	44, // 108: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
-	46, // 109: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
-	48, // 110: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
-	53, // 111: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
-	50, // 112: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
-	99, // [99:113] is the sub-list for method output_type
-	85, // [85:99] is the sub-list for method input_type
-	85, // [85:85] is the sub-list for extension type_name
-	85, // [85:85] is the sub-list for extension extendee
-	0,  // [0:85] is the sub-list for field type_name
+	55,  // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
+	10,  // 1: ringmod.v1.StatusResponse.members:type_name -> ringmod.v1.MemberStatus
+	16,  // 2: ringmod.v1.StatusResponse.regions:type_name -> ringmod.v1.RegionStatus
+	8,   // 3: ringmod.v1.StatusResponse.health:type_name -> ringmod.v1.Health
+	5,   // 4: ringmod.v1.StatusResponse.rotations:type_name -> ringmod.v1.Rotation
+	6,   // 5: ringmod.v1.Rotation.groups:type_name -> ringmod.v1.RotationGroup
+	7,   // 6: ringmod.v1.RotationGroup.uses:type_name -> ringmod.v1.RotationKey
+	7,   // 7: ringmod.v1.RotationGroup.trusts:type_name -> ringmod.v1.RotationKey
+	0,   // 8: ringmod.v1.Health.verdict:type_name -> ringmod.v1.HealthVerdict
+	9,   // 9: ringmod.v1.Health.reasons:type_name -> ringmod.v1.HealthReason
+	0,   // 10: ringmod.v1.HealthReason.verdict:type_name -> ringmod.v1.HealthVerdict
+	56,  // 11: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
+	57,  // 12: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
+	57,  // 13: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
+	11,  // 14: ringmod.v1.MemberStatus.report:type_name -> ringmod.v1.MemberReport
+	57,  // 15: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
+	57,  // 16: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
+	57,  // 17: ringmod.v1.MemberReport.time_left:type_name -> google.protobuf.Duration
+	14,  // 18: ringmod.v1.MemberReport.hosts:type_name -> ringmod.v1.HostReport
+	15,  // 19: ringmod.v1.MemberReport.checksum_databases:type_name -> ringmod.v1.ChecksumDatabase
+	57,  // 20: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
+	58,  // 21: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
+	59,  // 22: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
+	13,  // 23: ringmod.v1.MemberReport.closed_ports:type_name -> ringmod.v1.ClosedPort
+	60,  // 24: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
+	12,  // 25: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
+	61,  // 26: ringmod.v1.MemberReport.routes:type_name -> ringmod.v1.UpstreamRoute
+	62,  // 27: ringmod.v1.MemberReport.keys:type_name -> ringmod.v1.KeyStatus
+	57,  // 28: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
+	57,  // 29: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
+	57,  // 30: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
+	57,  // 31: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
+	63,  // 32: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
+	57,  // 33: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
+	57,  // 34: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
+	57,  // 35: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
+	57,  // 36: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
+	2,   // 37: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
+	23,  // 38: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
+	42,  // 39: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
+	21,  // 40: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
+	19,  // 41: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
+	64,  // 42: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
+	20,  // 43: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
+	57,  // 44: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
+	22,  // 45: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
+	24,  // 46: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
+	65,  // 47: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
+	66,  // 48: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
+	67,  // 49: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
+	68,  // 50: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
+	57,  // 51: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
+	57,  // 52: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
+	66,  // 53: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
+	57,  // 54: ringmod.v1.DrainResponse.time_left:type_name -> google.protobuf.Duration
+	66,  // 55: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
+	56,  // 56: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
+	69,  // 57: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
+	31,  // 58: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
+	2,   // 59: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
+	65,  // 60: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	44,  // 61: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
+	36,  // 62: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
+	64,  // 63: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
+	57,  // 64: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
+	57,  // 65: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
+	39,  // 66: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
+	68,  // 67: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
+	42,  // 68: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
+	68,  // 69: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,   // 70: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
+	57,  // 71: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
+	57,  // 72: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
+	57,  // 73: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
+	57,  // 74: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
+	20,  // 75: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
+	64,  // 76: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
+	70,  // 77: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
+	55,  // 78: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
+	68,  // 79: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,   // 80: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
+	1,   // 81: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
+	51,  // 82: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
+	51,  // 83: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
+	2,   // 84: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
+	54,  // 85: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
+	68,  // 86: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
+	3,   // 87: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
+	17,  // 88: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
+	25,  // 89: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
+	27,  // 90: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
+	29,  // 91: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
+	32,  // 92: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
+	34,  // 93: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
+	37,  // 94: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
+	40,  // 95: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
+	43,  // 96: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
+	45,  // 97: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
+	47,  // 98: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
+	52,  // 99: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
+	49,  // 100: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
+	4,   // 101: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
+	18,  // 102: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
+	26,  // 103: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
+	28,  // 104: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
+	30,  // 105: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
+	33,  // 106: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
+	35,  // 107: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
+	38,  // 108: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
+	41,  // 109: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
+	44,  // 110: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
+	46,  // 111: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
+	48,  // 112: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
+	53,  // 113: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
+	50,  // 114: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
+	101, // [101:115] is the sub-list for method output_type
+	87,  // [87:101] is the sub-list for method input_type
+	87,  // [87:87] is the sub-list for extension type_name
+	87,  // [87:87] is the sub-list for extension extendee
+	0,   // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_admin_proto_init() }

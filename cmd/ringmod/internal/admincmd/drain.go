@@ -144,6 +144,9 @@ func (v *drainView) text(r *ringmodv1.DrainResponse) string {
 	case !r.GetCounted():
 		return node + " is leaving: counting objects to hand off" + streams
 	case r.GetObjectsLeft() > 0:
+		if left := r.GetTimeLeft(); left != nil {
+			streams = ", about " + textfmt.Duration(left.AsDuration()) + " left" + streams
+		}
 		return fmt.Sprintf("%s is leaving: %s (%s) to hand off%s", node, textfmt.Number(int(r.GetObjectsLeft()), "object", "objects"), textfmt.Size(r.GetBytesLeft()), streams)
 	default:
 		return node + " is leaving: handoff complete" + streams
