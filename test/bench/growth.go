@@ -2,17 +2,18 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/csv"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,7 +25,7 @@ import (
 
 const (
 	// A node is idle if it uses less than idleShare of a CPU for idleWindow.
-	idleShare, idleWindow = 0.02, 2 * time.Second
+	idleShare, idleWindow = 0.02, 6 * time.Second
 	idleTimeout           = time.Hour
 	// New versions come from blocks that no data directory has.
 	firstNewBlock = 10_000
@@ -35,6 +36,8 @@ type growthCost struct {
 	name      string
 	cpu, wall time.Duration // per item
 	rss       float64       // peak, in MB
+	anonymous float64       // the part of the RSS that cannot be reclaimed, at the end
+	p99       time.Duration // of concurrent hits, instead of the other figures
 	err       error
 }
 
@@ -42,6 +45,7 @@ type growthCost struct {
 type growthBench struct {
 	*bench
 
+	server                     *bench // starts the node, in any cgroup
 	upstream, data, advisories string
 	node                       *process
 	size                       int
@@ -53,7 +57,16 @@ type growthBench struct {
 func growthRow(ctx context.Context, b *bench) ([]comparison, error) {
 	upstream := httptest.NewServer(http.HandlerFunc(serveGenerated))
 	defer upstream.Close()
-	g := &growthBench{bench: b, upstream: upstream.URL, data: filepath.Join(b.dir, "growth"), advisories: filepath.Join(b.dir, "advisories")}
+	g := &growthBench{bench: b, server: b, upstream: upstream.URL, advisories: filepath.Join(b.dir, "advisories"), newBlocks: int(time.Now().Unix() % 1e6 * 100)}
+	if b.cgroup != "" {
+		group, script, err := confine(b.cgroup, b.dir, b.ringmod, int64(b.container))
+		if err != nil {
+			return nil, err
+		}
+		defer os.Remove(group)
+		g.server = new(*b)
+		g.server.ringmod = script
+	}
 	if err := writeAdvisories(g.advisories, slices.Max(b.sizes)/blockVersions+1); err != nil {
 		return nil, err
 	}
@@ -61,18 +74,20 @@ func growthRow(ctx context.Context, b *bench) ([]comparison, error) {
 	var failures []error
 	for _, size := range b.sizes {
 		start := time.Now()
-		if err := bulkLoad(ctx, g.data, g.size, size); err != nil {
-			return nil, fmt.Errorf("loading %d versions: %w", size, err)
+		g.data = filepath.Join(cmp.Or(b.keep, b.dir), fmt.Sprint("growth-", size))
+		_, missing := os.Stat(g.data)
+		if missing != nil {
+			if err := bulkLoad(ctx, g.data, size); err != nil {
+				return nil, errors.Join(fmt.Errorf("loading %d versions: %w", size, err), os.RemoveAll(g.data))
+			}
 		}
 		fmt.Fprintf(b.out, "\ngrowth: %d versions, loaded in %s\n", size, time.Since(start).Round(time.Second))
-		if g.size, g.costs = size, nil; first == nil {
+		if g.size, g.costs = size, nil; size == blockVersions && missing != nil {
 			if err := g.compareWithFill(ctx); err != nil {
 				return nil, err
 			}
 		}
-		if err := g.measureAll(ctx); err != nil {
-			return nil, err
-		}
+		failures = append(failures, g.measureAll(ctx))
 		if first == nil {
 			first = g.costs
 		}
@@ -81,10 +96,19 @@ func growthRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return nil, errors.Join(failures...)
 }
 
-func (g *growthBench) start(ctx context.Context, dir string) (err error) {
-	g.node, err = g.startRingmod(ctx, serveConfig{dataDir: dir, upstream: g.upstream, sumdb: "off", flags: []string{
-		"--private", privateHost, "--private-upstream", g.upstream, "--vulndb", "file://" + filepath.ToSlash(g.advisories), "--host-rate", "100000",
-	}})
+func generatedFlags(upstream string) []string {
+	return []string{"--private", privateHost, "--private-upstream", upstream, "--host-rate", "100000"}
+}
+
+func (g *growthBench) start(ctx context.Context, dir string, flags ...string) (err error) {
+	if g.cgroup != "" { // pages that another group has read would not count against the limit
+		if out, err := exec.CommandContext(ctx, "dd", "if="+filepath.Join(g.data, "index.db"), "iflag=nocache", "count=0").CombinedOutput(); err != nil {
+			return fmt.Errorf("dropping the index from the page cache: %w: %s", err, out)
+		}
+	}
+	flags = append(append(flags, generatedFlags(g.upstream)...), "--vulndb", "file://"+filepath.ToSlash(g.advisories))
+	node, err := g.server.startRingmod(ctx, serveConfig{dataDir: dir, upstream: g.upstream, sumdb: "off", flags: flags})
+	g.node = cmp.Or(node, g.node)
 	return err
 }
 
@@ -187,47 +211,12 @@ func (g *growthBench) measure(name string, operation func() (items int, err erro
 func (g *growthBench) record(name string, items int, cpu, wall time.Duration, err error) {
 	used, gone := readTree(g.node.pid())
 	n := time.Duration(max(1, items))
-	g.costs = append(g.costs, growthCost{name, cpu / n, wall / n, used.rss, errors.Join(err, gone)})
-}
-
-func (g *growthBench) measureAll(ctx context.Context) error {
-	runtime.GC() // so that the loader's garbage does not compete with the node
-	for _, name := range []string{"first start", "clean start"} {
-		if name == "clean start" {
-			g.node.stop()
-		}
-		start := time.Now()
-		if err := g.start(ctx, g.data); err != nil {
-			return err
-		}
-		err := g.awaitIdle(ctx)
-		g.record(name, 1, g.cpu(), time.Since(start)-idleWindow, err)
-	}
-	defer g.node.stop()
-	g.measure("idle minute", func() (int, error) { return 1, work.Sleep(ctx, time.Minute) })
-	g.measureQuestions(ctx)
-
-	const batch = 300
-	small := blockVersions - batch // the position of modules with few versions
-	g.measure("hit", func() (int, error) { return 3 * batch, g.download(ctx, 1, g.size-batch, g.size) })
-	g.measure("miss", func() (int, error) {
-		from := g.newBlock() + small
-		return batch, errors.Join(g.download(ctx, 1, from, from+batch), g.awaitIdle(ctx))
-	})
-	tree := filepath.Join(g.dir, "import")
-	defer os.RemoveAll(tree)
-	if err := writeTree(tree, g.newBlock()+small, batch); err != nil {
-		return err
-	}
-	g.measure("import a version", func() (int, error) {
-		_, err := g.command(ctx, 0, "import", tree)
-		return batch, err
-	})
-	g.measure("scrub a file", func() (int, error) {
-		_, err := g.command(ctx, 0, "scrub", "--all")
-		return len(fileKinds) * g.size, err
-	})
-	return nil
+	c := growthCost{name: name, cpu: cpu / n, wall: wall / n, rss: used.rss, err: errors.Join(err, gone)}
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", g.node.pid())) // readTree reports a process that is gone
+	_, kib, _ := strings.Cut(string(status), "RssAnon:")
+	_, _ = fmt.Sscan(kib, &c.anonymous)
+	c.anonymous *= 1024 / 1e6
+	g.costs = append(g.costs, c)
 }
 
 // newBlock returns the first position of a block that has not been used.
@@ -236,42 +225,26 @@ func (g *growthBench) newBlock() int {
 	return (firstNewBlock + g.newBlocks) * blockVersions
 }
 
-func (g *growthBench) measureQuestions(ctx context.Context) {
-	m := growthVersion{growthModule{number: 44}, 0}.module()
-	for _, args := range [][]string{{"uses", m.Path}, {"explain", m.String()}, {"list", m.Path}, {"list", "--search", "no-such-module"}} {
-		g.measure(strings.NewReplacer(m.String(), "MODULE@VERSION", m.Path, "MODULE").Replace(strings.Join(args, " ")), func() (int, error) {
-			_, err := g.command(ctx, 0, args...)
-			return 1, err
-		})
-	}
-	for _, page := range [][2]string{{"page of modules", "/-/search"}, {"module page", "/-/m/" + m.String()}} {
-		g.measure(page[0], func() (int, error) {
-			_, err := fetch(ctx, g.node.addr, page[1])
-			return 1, err
-		})
-	}
-	g.measure("vuln, per finding", func() (int, error) {
-		const hasFindings = 3
-		out, err := g.command(ctx, hasFindings, "vuln", "--json")
-		if bytes.Contains(out, []byte(`"GAP_REASON_`)) {
-			err = errors.New("the result is partial")
-		}
-		return bytes.Count(out, []byte(`"GO-2026-`)), err
-	})
-}
-
 // printGrowth prints costs, with each CPU time also as a multiple of the one in first. It returns
 // the errors of the operations.
 func printGrowth(out io.Writer, first, costs []growthCost) (failures error) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "operation\tCPU ms\tratio\twall ms\tpeak RSS MB")
+	fmt.Fprintln(w, "operation\tCPU ms\tratio\twall ms\tpeak RSS MB\tanonymous MB\tp99 of hits ms")
 	for i, c := range costs {
 		if c.err != nil {
-			fmt.Fprintf(w, "%s\tfailed\t\t\t\n", c.name)
+			fmt.Fprintf(w, "%s\tfailed\t\t\t\t\t\n", c.name)
 			failures = errors.Join(failures, fmt.Errorf("%s: %w", c.name, c.err))
 			continue
 		}
-		fmt.Fprintf(w, "%s\t%.3f\t%.1f\t%.3f\t%.0f\n", c.name, c.cpu.Seconds()*1e3, c.cpu.Seconds()/first[i].cpu.Seconds(), c.wall.Seconds()*1e3, c.rss)
+		if c.p99 > 0 {
+			fmt.Fprintf(w, "%s\t\t\t\t\t\t%.2f\n", c.name, c.p99.Seconds()*1e3)
+			continue
+		}
+		ratio := math.NaN()
+		if i < len(first) {
+			ratio = c.cpu.Seconds() / first[i].cpu.Seconds()
+		}
+		fmt.Fprintf(w, "%s\t%.3f\t%.1f\t%.3f\t%.0f\t%.0f\t\n", c.name, c.cpu.Seconds()*1e3, ratio, c.wall.Seconds()*1e3, c.rss, c.anonymous)
 	}
 	return errors.Join(failures, w.Flush())
 }

@@ -25,9 +25,9 @@ const (
 	loadBatch = 500 // versions per write of download records and licenses
 )
 
-// bulkLoad adds the versions at positions [from, to) to a data directory, with their download
+// bulkLoad stores the first versions in a new data directory, with their download
 // records and licenses. The node derives the module index and the ages when it starts.
-func bulkLoad(ctx context.Context, dir string, from, to int) (err error) {
+func bulkLoad(ctx context.Context, dir string, to int) (err error) {
 	disk, err := store.OpenDisk(store.DiskConfig{Dir: dir, Place: antientropy.Place}) //nolint:contextcheck // recovery at startup is not cancelable
 	if err != nil {
 		return err
@@ -37,8 +37,8 @@ func bulkLoad(ctx context.Context, dir string, from, to int) (err error) {
 	if _, err := disk.Sums(ctx); err != nil {
 		return err
 	}
-	downloads := recording.NewReplicator(recording.ReplicatorConfig{Store: recording.NewStore(disk.Tables()), Empty: from == 0})
-	for ; from < to; from += loadBatch {
+	downloads := recording.NewReplicator(recording.ReplicatorConfig{Store: recording.NewStore(disk.Tables()), Empty: true})
+	for from := 0; from < to; from += loadBatch {
 		results := make([]table.Change, min(loadBatch, to-from))
 		err := eachPosition(ctx, loaders, 0, len(results), func(i int) (err error) {
 			results[i], err = commitVersion(ctx, disk, nthVersion(from+i))

@@ -29,15 +29,17 @@
 //	neighbour  effect of readahead on another client          at most 1.05 of readahead off
 //	clients    50 clients with different go.mod files         no slower than readahead off
 //	regions    a cold download with a second region           see twoRegions in regions.go
+//	rebalance  a join and a drain under load, with -versions  time, bytes moved and latency of hits
 //	growth     cost of each operation at each of -sizes       CPU time relative to the first size
 //
-// The growth row loads a generated data set into one directory with the store's own code, and
-// compares the first size with a node that downloads it. -only selects operations.
+// The growth row loads a generated data set into a directory per size with the store's own code, and
+// compares the one with 10,000 versions with a node that downloads it. -only selects operations. The eviction
+// operations delete a tenth of a directory, so omit them with -keep.
 //
 // The fleet and overflow rows print their method. Like the zip row, they first apply load until the
 // zip memory stops growing. With -cgroup, the overflow row runs each server under a real memory limit.
 //
-// All but goproxy, growth and overflow use a local upstream that delays each response and by default sends
+// All but goproxy, growth, rebalance and overflow use a local upstream that delays each response and by default sends
 // it at 25 MB/s. It serves a copy of the responses of the proxy in `go env GOPROXY`, stored on
 // demand in the -mirror directory, so the first run takes longer.
 //
@@ -106,6 +108,8 @@ type options struct {
 	results   string
 	render    bool
 	sizes     []int
+	keep      string
+	versions  int
 }
 
 // bench holds the state that all rows (groups of measurements) share.
@@ -164,8 +168,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	fs.DurationVar(&o.time, "time", 3*time.Second, "length of a run in the rows warm, zip, cluster, fleet and overflow")
 	fs.StringVar(&o.ringmod, "ringmod", "", "path of the ringmod program (default: build ./cmd/ringmod)")
 	fs.StringVar(&o.baseline, "baseline", "", "ringmod binary that the overflow row compares with (default: -ringmod with --zip-memory off)")
-	fs.StringVar(&o.cgroup, "cgroup", "", "`directory` of a memory cgroup, in which the overflow row creates one for each server")
-	mebibytes := fs.Uint("container", 256, "memory limit of the server in the overflow row, in `MiB`")
+	fs.StringVar(&o.cgroup, "cgroup", "", "`directory` of a memory cgroup, in which the overflow and growth rows create one for each server")
+	mebibytes := fs.Uint("container", 256, "memory limit of the server in the overflow row and under -cgroup, in `MiB`")
 	fs.StringVar(&o.logLevel, "log-level", "warn", "ringmod's log level; warn is without access lines, as nginx runs here")
 	fs.StringVar(&o.profile, "profile", "", "file for a CPU profile of the rows cluster, fleet and projects, for cmd/ringmod/default.pgo; it slows ringmod down")
 	fs.StringVar(&o.mirror, "mirror", defaultMirror(), "folder that keeps real modules for the rows that are about them")
@@ -186,6 +190,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 		}
 		return nil
 	})
+	fs.StringVar(&o.keep, "keep", "", "`directory` in which the growth row keeps its data directories, to reuse them")
+	fs.IntVar(&o.versions, "versions", 100_000, "number of versions in the rebalance row")
 	fs.StringVar(&o.results, "results", "", "JSON `file` that the projects and regions rows read earlier results from and add their results to")
 	fs.BoolVar(&o.render, "render", false, "measure nothing; update the chart NAME.svg and the tables in NAME.md from -results NAME.json")
 	fs.BoolVar(&o.check, "check", false, "exit with 1 when a goal is missed")
@@ -298,6 +304,7 @@ func rows() []row {
 		{name: "neighbour", run: neighbourRow, extra: true},
 		{name: "clients", run: clientsRow, extra: true},
 		{name: "regions", run: regionsRow, extra: true},
+		{name: "rebalance", run: rebalanceRow, extra: true},
 		{name: "growth", run: growthRow, extra: true},
 	}
 }
