@@ -49,8 +49,8 @@ type Stats struct {
 	Objects int64
 	// Rebuilding is set while stored objects may lack an entry, because the index was replaced.
 	Rebuilding bool
-	// PagesRead counts the pages that all transactions have visited. Tests use it as their cost.
-	PagesRead int64
+	// RowsRead counts the rows that transactions have visited. Tests use it as their cost.
+	RowsRead int64
 }
 
 // ApplyInBatches makes any number of changes in order, but not atomically.

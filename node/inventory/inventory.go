@@ -1,8 +1,8 @@
 // Package inventory lists the module versions cached on a node and suggests similar names.
 //
 // It reads only the index, never objects. Versions returns up to 1000 versions, and Describe
-// returns all versions of one module. Near reads one name per module, which takes about 0.25 s of
-// CPU time for a million objects, so only one call of Near runs at a time.
+// returns all versions of one module. Near reads one name per module, so only one call of it runs
+// at a time.
 package inventory
 
 import (
@@ -16,6 +16,8 @@ import (
 	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/table/paths"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/store"
 )
@@ -38,13 +40,14 @@ type Disk interface {
 // Inventory lists the versions on a Disk. It is safe for concurrent use.
 type Inventory struct {
 	disk    Disk
+	tables  table.DB // of disk; may be nil
 	pending func(prefix string) []string
 	reading chan struct{} // semaphore held while Near scans all modules
 }
 
 // New returns an Inventory of disk.
 func New(disk Disk) *Inventory {
-	return &Inventory{disk, func(string) []string { return nil }, make(chan struct{}, 1)}
+	return &Inventory{disk, table.Of(disk), func(string) []string { return nil }, make(chan struct{}, 1)}
 }
 
 // Use makes results include objects that are waiting to be written to disk. The pending function
@@ -162,10 +165,38 @@ func (i *Inventory) Near(ctx context.Context, n modname.Name) ([]modname.Name, e
 				return
 			}
 		}
-		err = i.disk.Modules(ctx, func(escaped string) bool {
+		err = i.modules(ctx, func(escaped string) bool {
 			path, unescapeErr := module.UnescapePath(escaped)
 			return unescapeErr != nil || yield(modname.Name{Path: path})
 		})
-	}, MostNear)
-	return near, err
+	}, 4*MostNear)
+	near = slices.DeleteFunc(near, func(name modname.Name) bool { // the table of paths keeps evicted and purged modules
+		cached, _, _ := i.Versions(ctx, name)
+		return len(cached) == 0
+	})
+	return near[:min(len(near), MostNear)], err
+}
+
+// maxSearched is the number of objects above which Near reads the table of paths. That is much
+// smaller than the index, but lacks the last few seconds.
+const maxSearched = 10_000
+
+// modules visits the escaped paths of the modules that may be cached, until visit returns false.
+func (i *Inventory) modules(ctx context.Context, visit func(escaped string) bool) error {
+	if i.tables == nil || i.tables.Stats().Objects <= maxSearched {
+		return i.disk.Modules(ctx, visit)
+	}
+	for from := paths.All; strings.HasPrefix(from, paths.All); {
+		rows, next, err := i.tables.Scan(paths.Table, from, 1024)
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return err
+		}
+		for _, row := range rows {
+			if dir, ok := strings.CutPrefix(row.Key, paths.All); !ok || !visit(strings.TrimSuffix(dir, "/@v/")) {
+				return nil
+			}
+		}
+		from = next
+	}
+	return nil
 }

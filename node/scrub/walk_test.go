@@ -4,8 +4,12 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ringmod/ringmod/node/internal/checktimes"
 	"github.com/ringmod/ringmod/node/scrub"
 	"github.com/ringmod/ringmod/node/store"
 )
@@ -59,4 +63,50 @@ func TestScrubNowWalksADiskOnceAndResumesWithTheUncheckedObjects(t *testing.T) {
 	if err := scrubNow(); err != nil || last.Objects != 1 || last.TotalObjects != 1 {
 		t.Errorf("%v, %+v, want only the remaining object", err, last)
 	}
+}
+
+func TestBackgroundScrubOfSeveralPagesKeepsItsPeriodDespiteHourlyRestarts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := dirWith(t, checktimes.PageSize+100)
+		time.Sleep(25 * day)
+		disk, err := store.OpenDisk(store.DiskConfig{Dir: dir})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer disk.Close()
+		for range 2 {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			_ = scrub.New(scrub.Config{Disk: disk}).Run(ctx)
+			cancel()
+		}
+		if b, err := disk.Unchecked(t.Context(), time.Now().Add(-day), 0); err != nil || b.Objects != 0 {
+			t.Errorf("%d objects are unchecked: %v", b.Objects, err)
+		}
+	})
+}
+
+// dirWith returns a data directory with empty objects.
+func dirWith(t *testing.T, objects int) string {
+	t.Helper()
+	dir := t.TempDir()
+	disk, err := store.OpenDisk(store.DiskConfig{Dir: dir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var commits errgroup.Group
+	commits.SetLimit(128)
+	for i := range objects {
+		commits.Go(func() error {
+			p, err := disk.Create(name(i))
+			if err == nil {
+				_, err = p.Commit(store.Proof{Verified: true})
+			}
+			return err
+		})
+	}
+	if err := errors.Join(commits.Wait(), disk.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return dir
 }

@@ -21,6 +21,7 @@ type indexFile struct {
 	total      atomic.Pointer[total] // number and size of the objects in bucketObjects
 	partitions partitionSums
 	size       atomic.Int64 // allocated size of the file in bytes
+	rowsRead   atomic.Int64 // see table.Stats
 	pagesRead  atomic.Int64 // by validation; tests use it as the cost of an operation
 }
 
@@ -100,7 +101,11 @@ func (f *indexFile) updateSize() {
 }
 
 func (f *indexFile) view(fn func(*snapshot) error) error {
-	return f.bolt.View(func(tx *bolt.Tx) error { return fn(f.snapshot(tx)) })
+	return f.bolt.View(func(tx *bolt.Tx) error {
+		s := f.snapshot(tx)
+		defer s.release()
+		return fn(s)
+	})
 }
 
 // apply performs all writes in one transaction and then reads them back, because a write to a tree
@@ -119,6 +124,7 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 			return err
 		}
 		s := f.snapshot(tx)
+		defer s.release()
 		var changed []string
 		for _, w := range batch {
 			b, value := s.bucket(w.bucket, w.name), w.value

@@ -11,6 +11,7 @@ type snapshot struct {
 	file    *indexFile
 	tx      *bolt.Tx
 	buckets []*openBucket
+	rows    int64 // visited so far
 }
 
 type openBucket struct {
@@ -21,6 +22,14 @@ type openBucket struct {
 }
 
 func (f *indexFile) snapshot(tx *bolt.Tx) *snapshot { return &snapshot{file: f, tx: tx} }
+
+// release ends the use of s.
+func (s *snapshot) release() {
+	s.file.rowsRead.Add(s.rows)
+	for _, b := range s.buckets {
+		b.tree.release()
+	}
+}
 
 // has reports whether a bucket exists. It is false only for a table that has never been written.
 func (s *snapshot) has(bucket string) bool { return !isNewTable(s.tx, bucket) }
@@ -42,6 +51,7 @@ func (s *snapshot) open(name string) *openBucket {
 
 // bucket returns a bucket in which it is safe to read, write or delete key.
 func (s *snapshot) bucket(name, key string) *bolt.Bucket {
+	s.rows++
 	b := s.open(name)
 	b.path, _ = b.tree.search(b.path[:0], []byte(key))
 	return b.bolt
@@ -69,6 +79,7 @@ func (s *snapshot) write(all ...table.Change) error {
 
 // cursor is a bbolt cursor that validates one leaf ahead. The transaction must not have changed its bucket.
 type cursor struct {
+	rows *int64
 	bolt *bolt.Cursor
 	tree *tree
 	path []treeStep // to the last validated leaf; empty if none follows
@@ -77,7 +88,7 @@ type cursor struct {
 
 func (s *snapshot) cursor(bucket string) *cursor {
 	b := s.open(bucket)
-	return &cursor{bolt: b.bolt.Cursor(), tree: b.tree}
+	return &cursor{rows: &s.rows, bolt: b.bolt.Cursor(), tree: b.tree}
 }
 
 // seek returns the first row at or after a key, with its sealed value. The key is nil at the end.
@@ -98,4 +109,5 @@ func (c *cursor) advance() {
 		c.path, c.safe = c.tree.nextLeaf(c.path)
 	}
 	c.safe--
+	*c.rows++
 }

@@ -88,7 +88,7 @@ func writeOf(c table.Change) *indexWrite {
 func (t tables) Stats() table.Stats {
 	s := table.Stats{Rebuilding: t.disk.rebuilding.Load()}
 	if f, err := t.disk.index.current(); err == nil {
-		s.Objects, s.PagesRead = f.total.Load().objects, f.pagesRead.Load()
+		s.Objects, s.RowsRead = f.total.Load().objects, f.rowsRead.Load()
 	}
 	return s
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"sort"
+	"sync"
 	"sync/atomic"
 )
 
@@ -25,6 +26,20 @@ type tree struct {
 	branches map[uint64]treePage
 	leaf     treePage // the leaf that was read last, without its overflow pages
 	leafID   uint64
+	buffers  []*pageBuffer
+}
+
+// pageBuffer has the usual size of a page.
+type pageBuffer [4 << 10]byte
+
+// pageBuffers keeps a lookup from allocating a page for each level of the tree.
+var pageBuffers = sync.Pool{New: func() any { return new(pageBuffer) }} //nolint:gochecknoglobals // a pool
+
+// release ends the use of t and its pages.
+func (t *tree) release() {
+	for _, b := range t.buffers {
+		pageBuffers.Put(b)
+	}
 }
 
 const (
@@ -121,6 +136,10 @@ func (t *tree) read(buf treePage, id, pages uint64) treePage {
 		panic(errTree)
 	}
 	size := t.pageSize * int(pages)
+	if buf == nil {
+		b := pageBuffers.Get().(*pageBuffer) //nolint:errcheck,forcetypeassert // the pool has one type
+		buf, t.buffers = b[:], append(t.buffers, b)
+	}
 	buf = slices.Grow(buf[:0], size)[:size]
 	t.reads.Add(1)
 	if _, err := t.file.ReadAt(buf, int64(id)*int64(t.pageSize)); err != nil {

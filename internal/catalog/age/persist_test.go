@@ -93,10 +93,10 @@ func TestSingleNodeKeepsAllSightingsIfItsFileOrItsTableSurvives(t *testing.T) {
 				c.wantSightings(a, manySightings+more)
 
 				a.stop()
-				before := c.tables["a"].RowsRead()
+				before := c.tables["a"].Stats().RowsRead
 				a = c.start("a", 0)
-				if c.pass(time.Minute); c.tables["a"].RowsRead()-before > checkpointLines+100 {
-					t.Errorf("the next start read %d rows", c.tables["a"].RowsRead()-before)
+				if c.pass(time.Minute); c.tables["a"].Stats().RowsRead-before > checkpointLines+100 {
+					t.Errorf("the next start read %d rows", c.tables["a"].Stats().RowsRead-before)
 				}
 				c.wantSightings(a, manySightings+more)
 			})

@@ -138,3 +138,18 @@ func TestUsesAndItsTableReadOnlyTheModulesConcerned(t *testing.T) {
 		t.Errorf("one update and two scans read %d entries", n)
 	}
 }
+
+func TestPagesOfUsesSkipLongRunsOfOutdatedDependents(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	for i := range 40 {
+		c.mod(fmt.Sprintf("corp.example/m%02d@v1.0.0", i), "require example.com/a v1.0.0", fmt.Sprint("n", 1+i%2))
+		if i%13 != 0 {
+			c.mod(fmt.Sprintf("corp.example/m%02d@v1.1.0", i), "", "n3")
+		}
+	}
+	want := c.uses(&ringmodv1.UsesRequest{Module: "example.com/a"})
+	if expect(t, c.uses(&ringmodv1.UsesRequest{Module: "example.com/a", PageSize: 1}), want...); len(want) != 4 {
+		t.Errorf("got %q, want four dependents", want)
+	}
+}

@@ -160,7 +160,9 @@ func (s *Service) ListModules(ctx context.Context, req *ringmodv1.ListModulesReq
 	if _, err := catalog.Pattern(req.GetPattern()); err != nil {
 		return nil, err
 	}
-	query := &ringmodv1.ListVersionsRequest{Viewer: req.GetViewer(), Pattern: req.GetPattern(), Search: req.GetSearch(), PageSize: catalog.MaxPageSize}
+	const versionsPerModule = 50 // few modules have more, so one round usually fills the page
+	batch := min(catalog.MaxPageSize, versionsPerModule*catalog.PageSize(req.GetPageSize()))
+	query := &ringmodv1.ListVersionsRequest{Viewer: req.GetViewer(), Pattern: req.GetPattern(), Search: req.GetSearch(), PageSize: uint32(batch)}
 	resp := &ringmodv1.ListModulesResponse{}
 	var m *ringmodv1.InventoryModule
 	gaps, err := s.walk(ctx, &ringmodv1.ScanInventoryRequest{Query: query, Private: req.GetPrivate()}, after, func(v *ringmodv1.InventoryVersion) bool {

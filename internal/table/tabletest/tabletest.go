@@ -63,18 +63,15 @@ func (db *DB) Apply(changes ...table.Change) error {
 }
 
 // Stats implements table.DB.
-func (*DB) Stats() table.Stats { return table.Stats{} }
+func (db *DB) Stats() table.Stats {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	return table.Stats{RowsRead: int64(db.read)}
+}
 
 // Clear empties all tables, like the replacement of a corrupt index.
 func (db *DB) Clear() {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	db.tables = nil
-}
-
-// RowsRead returns how many rows have been requested or scanned.
-func (db *DB) RowsRead() int {
-	db.mu.Lock()
-	defer db.mu.Unlock()
-	return db.read
 }

@@ -83,13 +83,14 @@ func (d *Documents) Name(ctx context.Context, m module.Version) {
 		old = d.stored(ctx, t)
 		d.importRefreshes.Add(m.Path, time.Now())
 	}
-	added := additions(old.Body, imported)
-	if len(added) == 0 {
+	if bytes.Contains(old.Body, []byte(m.Version)) && mentions(t, old.Body, m.Version) {
 		return
 	}
-	doc := store.Document{Fetched: bumpTime(old.Fetched), Body: withLines(old.Body, added)}
+	doc := store.Document{Fetched: bumpTime(old.Fetched), Body: withLines(old.Body, []string{m.Version})}
 	if old.Fetched.IsZero() { // backdate the list so that it counts as expired; the version is carried over into the next list from upstream
 		doc.Fetched = time.Now().Add(-2 * staleOnError)
+	} else if _, err := d.replaceWithin(ctx, t, old, doc); err == nil {
+		return // it has all versions of old, so a merge would only read the module's index again
 	}
 	d.save(ctx, t, doc)
 }

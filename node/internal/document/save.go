@@ -24,14 +24,19 @@ func (d *Documents) save(ctx context.Context, t target.Target, doc store.Documen
 		if isSame(old, merged) {
 			return old
 		}
-		saved, err := work.Within(store.Patience, func() (store.Document, error) { return d.replace(ctx, t, old, merged) }, func(store.Document, error) {})
-		switch {
-		case err == nil:
+		if saved, err := d.replaceWithin(ctx, t, old, merged); err == nil {
 			return saved
-		case errors.Is(err, work.ErrTimeout): // the write is slow; serve the document without waiting for it
-			return merged
 		}
 	}
+}
+
+// replaceWithin is like replace, but returns doc without waiting for a slow write.
+func (d *Documents) replaceWithin(ctx context.Context, t target.Target, old, doc store.Document) (store.Document, error) {
+	saved, err := work.Within(store.Patience, func() (store.Document, error) { return d.replace(ctx, t, old, doc) }, func(store.Document, error) {})
+	if errors.Is(err, work.ErrTimeout) {
+		return doc, nil
+	}
+	return saved, err
 }
 
 // merge returns the newer of the two documents; old may be zero. For a version list, it adds the

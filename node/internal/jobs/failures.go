@@ -108,6 +108,9 @@ func (j *Jobs) ClearNotFound(t target.Target, exists func(version string) bool) 
 	}
 	negatives := j.failures.negatives
 	negatives.Remove(t.String())
+	for _, oldest, ok := negatives.GetOldest(); ok && time.Now().After(oldest.expires); _, oldest, ok = negatives.GetOldest() {
+		negatives.RemoveOldest() // otherwise the scan grows to maxAbsent entries over time
+	}
 	for _, name := range negatives.Keys() {
 		if !strings.HasPrefix(name, escaped+"/@v/") {
 			continue
