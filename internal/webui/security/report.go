@@ -5,6 +5,7 @@ import (
 	goversion "go/version"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/mod/semver"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -21,12 +22,13 @@ const (
 
 // report is the result of a query. It is shared, and immutable once it is built.
 type report struct {
-	// Versions is ordered by urgency.
+	// Versions has the most urgent versions, in that order. The counts cover all.
 	Versions []*version
-	// Advisories counts distinct IDs. Fixable and Malware count versions.
-	Advisories, Fixable, Malware int
+	// Advisories counts distinct IDs. The others count versions.
+	Advisories, Vulnerable, Fixable, Malware int
 	// Omitted counts the findings beyond maxFindings.
 	Omitted   int
+	Checked   time.Time
 	Withdrawn bool
 	Coverage  *ringmodv1.Coverage
 	// Unused has the patterns for which nothing was checked, because they match no version in use.
@@ -60,42 +62,68 @@ func (v *version) Shown() []*ringmodv1.VulnFinding {
 // Collapsed returns the other findings.
 func (v *version) Collapsed() []*ringmodv1.VulnFinding { return v.Findings[len(v.Shown()):] }
 
-// group fills the report from findings that are sorted by module version.
-func (r *report) group(findings []*ringmodv1.VulnFinding, db *vulndb.Snapshot) {
-	ids := map[string]bool{}
-	var last *version
-	for _, f := range findings {
-		if last == nil || last.Module != f.GetModule() || last.Version != f.GetVersion() {
-			last = &version{Module: f.GetModule(), Version: f.GetVersion(), LastUsed: f.GetLastUsed(), Purged: f.GetPurged()}
-			last.RequiredBy, last.MoreRequiredBy = firstUsers(f.GetRequiredBy())
-			last.Readers, last.MoreReaders = firstUsers(f.GetReaders())
-			r.Versions = append(r.Versions, last)
+// builder fills a report from findings that are sorted by module version.
+type builder struct {
+	*report
+
+	db   *vulndb.Snapshot
+	ids  map[string]bool
+	last *version // may get more findings
+	kept int      // findings in Versions
+}
+
+func (b *builder) add(f *ringmodv1.VulnFinding) {
+	if b.last == nil || b.last.Module != f.GetModule() || b.last.Version != f.GetVersion() {
+		if b.endVersion(); b.kept > 2*maxFindings {
+			b.trim()
 		}
-		// Each finding repeats the users of its version, which would dominate the size of a report.
-		last.Findings = append(last.Findings, &ringmodv1.VulnFinding{
-			Id: f.GetId(), Aliases: f.GetAliases(), Summary: f.GetSummary(), Reviewed: f.GetReviewed(), Malware: f.GetMalware(),
-			Module: f.GetModule(), Fixed: f.GetFixed(), Packages: f.GetPackages(), Uncertain: f.GetUncertain(),
-		})
-		last.Malware = last.Malware || f.GetMalware()
-		ids[f.GetId()] = true
+		b.last = &version{Module: f.GetModule(), Version: f.GetVersion(), LastUsed: f.GetLastUsed(), Purged: f.GetPurged()}
+		b.last.RequiredBy, b.last.MoreRequiredBy = firstUsers(f.GetRequiredBy())
+		b.last.Readers, b.last.MoreReaders = firstUsers(f.GetReaders())
 	}
-	r.Advisories = len(ids)
-	for _, v := range r.Versions {
-		v.findUpgrade(db)
-		slices.SortFunc(v.Findings, func(a, b *ringmodv1.VulnFinding) int {
-			return cmp.Or(trueFirst(a.GetMalware(), b.GetMalware()), trueFirst(a.GetFixed() != "", b.GetFixed() != ""),
-				trueFirst(a.GetReviewed(), b.GetReviewed()), strings.Compare(b.GetId(), a.GetId()))
-		})
-		if v.Upgrade != "" {
-			r.Fixable++
-		}
-		if v.Malware {
-			r.Malware++
-		}
+	// Each finding repeats the users of its version, which would dominate the size of a report.
+	b.last.Findings = append(b.last.Findings, &ringmodv1.VulnFinding{
+		Id: f.GetId(), Aliases: f.GetAliases(), Summary: f.GetSummary(), Reviewed: f.GetReviewed(), Malware: f.GetMalware(),
+		Module: f.GetModule(), Fixed: f.GetFixed(), Packages: f.GetPackages(), Uncertain: f.GetUncertain(),
+	})
+	b.last.Malware = b.last.Malware || f.GetMalware()
+	b.ids[f.GetId()] = true
+}
+
+func (b *builder) endVersion() {
+	v := b.last
+	if v == nil {
+		return
 	}
-	slices.SortStableFunc(r.Versions, func(a, b *version) int {
+	v.findUpgrade(b.db)
+	slices.SortFunc(v.Findings, func(a, b *ringmodv1.VulnFinding) int {
+		return cmp.Or(trueFirst(a.GetMalware(), b.GetMalware()), trueFirst(a.GetFixed() != "", b.GetFixed() != ""),
+			trueFirst(a.GetReviewed(), b.GetReviewed()), strings.Compare(b.GetId(), a.GetId()))
+	})
+	if b.Vulnerable++; v.Upgrade != "" {
+		b.Fixable++
+	}
+	if v.Malware {
+		b.Malware++
+	}
+	b.Versions, b.kept = append(b.Versions, v), b.kept+len(v.Findings)
+}
+
+// trim sorts the versions by urgency, and drops those beyond maxFindings.
+func (b *builder) trim() {
+	slices.SortStableFunc(b.Versions, func(a, b *version) int {
 		return cmp.Or(trueFirst(a.Malware, b.Malware), trueFirst(a.Upgrade != "", b.Upgrade != ""), b.LastUsed.AsTime().Compare(a.LastUsed.AsTime()))
 	})
+	for n := len(b.Versions); b.kept > maxFindings && n > 1; n-- {
+		dropped := len(b.Versions[n-1].Findings)
+		b.Versions, b.kept, b.Omitted = slices.Delete(b.Versions, n-1, n), b.kept-dropped, b.Omitted+dropped
+	}
+}
+
+func (b *builder) finish() {
+	b.endVersion()
+	b.trim()
+	b.Advisories = len(b.ids)
 }
 
 func (v *version) findUpgrade(db *vulndb.Snapshot) {

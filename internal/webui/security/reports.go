@@ -23,13 +23,15 @@ const (
 	// A live update reuses a report for liveAge, or for retryAge if it failed or is partial.
 	liveAge  = time.Minute
 	retryAge = 15 * time.Second
+	// Every request reuses a report with more than maxFindings, for largeAgeFactor times as long as it took.
+	largeAgeFactor = 20
 
 	// These limits keep the page from competing with downloads for memory and CPU.
 	maxReports   = 16
 	maxFindings  = 10_000 // per report
 	maxQueries   = 2
 	queueTimeout = 5 * time.Second
-	queryTimeout = 30 * time.Second
+	queryTimeout = 5 * time.Minute
 )
 
 var errBusy = status.Error(codes.Unavailable, "too many queries are running: retry in a few seconds")
@@ -54,12 +56,12 @@ func newReports(c Catalog, log *slog.Logger) *reports {
 	return &reports{catalog: c, log: log, recent: recent, slots: make(chan struct{}, maxQueries)}
 }
 
-// get returns the report for the viewer in ctx. Only live updates reuse an earlier one, so a
+// get returns the report for the viewer in ctx. Only live updates reuse a small one, so a
 // reload shows a download or a purge immediately.
 func (r *reports) get(ctx context.Context, db *vulndb.Snapshot, f filter, live bool) (*report, error) {
 	v := viewer.FromContext(ctx)
 	key := fmt.Sprintf("%q %t %q %s", v.Read, v.Admin, f, db.Meta().Digest)
-	if last, ok := r.recent.Get(key); ok && live && time.Now().Before(last.expires) {
+	if last, ok := r.recent.Get(key); ok && (live || last.err == nil && last.report.Omitted > 0) && time.Now().Before(last.expires) {
 		return last.report, last.err
 	}
 	done := r.running.DoChan(key, func() (_ any, err error) {
@@ -70,6 +72,9 @@ func (r *reports) get(ctx context.Context, db *vulndb.Snapshot, f filter, live b
 		age := liveAge
 		if err != nil || found.Coverage.GetPartial() {
 			age = retryAge
+		}
+		if err == nil && found.Omitted > 0 {
+			age = max(age, largeAgeFactor*time.Since(found.Checked))
 		}
 		r.recent.Add(key, result{found, err, time.Now().Add(age)})
 		return found, err
@@ -91,8 +96,9 @@ func (r *reports) query(ctx context.Context, db *vulndb.Snapshot, f filter) (*re
 	case <-time.After(queueTimeout):
 		return nil, errBusy
 	}
-	found := &report{Coverage: &ringmodv1.Coverage{}}
-	var findings []*ringmodv1.VulnFinding
+	found := &report{Coverage: &ringmodv1.Coverage{}, Checked: time.Now()}
+	b := builder{report: found, db: db, ids: map[string]bool{}}
+	var findings []*ringmodv1.VulnFinding // one per module
 	for token := ""; ; {
 		result, err := r.catalog.Vulns(ctx, &ringmodv1.VulnsRequest{Pattern: f.Pattern, Id: f.ID, PageSize: catalog.MaxPageSize, PageToken: token})
 		if err != nil {
@@ -100,17 +106,18 @@ func (r *reports) query(ctx context.Context, db *vulndb.Snapshot, f filter) (*re
 		}
 		resp, covered := result.Partial()
 		coverage.Merge(found.Coverage, covered)
-		findings = append(findings, resp.GetFindings()...)
+		for _, finding := range resp.GetFindings() {
+			if b.last == nil || b.last.Module != finding.GetModule() {
+				findings = append(findings, &ringmodv1.VulnFinding{Module: finding.GetModule()})
+			}
+			b.add(finding)
+		}
 		found.Withdrawn = resp.GetWithdrawn()
 		if token = resp.GetNextPageToken(); token == "" {
 			break
 		}
-		if len(findings) >= maxFindings {
-			found.Omitted = max(1, int(resp.GetTotal())-len(findings))
-			break
-		}
 	}
-	found.group(findings, db)
+	b.finish()
 	var err error
 	found.Unused, _, err = catalog.Unused(f.Pattern, findings, found.Coverage, func(req *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error) {
 		result, err := r.catalog.ListVersions(ctx, req)

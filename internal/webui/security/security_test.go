@@ -136,14 +136,18 @@ func TestVersionsAreOrderedByUrgency(t *testing.T) {
 	t.Parallel()
 	at := func(s int64) *timestamppb.Timestamp { return &timestamppb.Timestamp{Seconds: s} }
 	var r report
-	r.group([]*ringmodv1.VulnFinding{
+	b := builder{report: &r, db: vulndbtest.Snapshot(t, time.Now(), vulndbtest.Record{ID: "GO-2000-0001", Module: "example.com/m", Introduced: "1.5.0"}), ids: map[string]bool{}}
+	for _, f := range []*ringmodv1.VulnFinding{
 		{Id: "A", Module: "example.com/unfixed", LastUsed: at(9)},
 		{Id: "GO-2000-0001", Module: "example.com/m", Fixed: "v1.2.0", LastUsed: at(1)},
 		{Id: "A", Module: "example.com/m", Fixed: "v1.10.0", LastUsed: at(1)},
 		{Id: "A", Module: "golang.org/toolchain", Fixed: "go1.26.9", LastUsed: at(2)},
 		{Id: "B", Module: "golang.org/toolchain", Fixed: "go1.26.10", LastUsed: at(2)},
 		{Id: "C", Module: "example.com/malware", Malware: true},
-	}, vulndbtest.Snapshot(t, time.Now(), vulndbtest.Record{ID: "GO-2000-0001", Module: "example.com/m", Introduced: "1.5.0"}))
+	} {
+		b.add(f)
+	}
+	b.finish()
 	var got []string
 	for _, v := range r.Versions {
 		got = append(got, fmt.Sprint(v.Module, " ", v.Upgrade, " ", v.Fixes))
@@ -228,3 +232,13 @@ func TestUntrustedTextStaysText(t *testing.T) {
 }
 
 func isCorporate(path string) bool { return strings.HasPrefix(path, "corp.example") }
+
+func TestMalwareBeyondTheLimitOnFindingsIsCountedAndListedFirst(t *testing.T) {
+	t.Parallel()
+	c := &fakeCatalog{findings: manyFindings(3 * maxFindings)}
+	last := c.findings[len(c.findings)-1]
+	last.Malware = true
+	if _, body := get(t, c.handler(t), viewer.Unrestricted(), "", false); !strings.Contains(body, last.GetModule()) || !strings.Contains(body, `class="alarm">1<`) {
+		t.Errorf("the page does not report %s", last.GetModule())
+	}
+}
