@@ -400,3 +400,20 @@ func TestAuditNowRejectsConcurrentCallsAndStopsIfItsCallbackFails(t *testing.T) 
 		}
 	})
 }
+
+func TestChangeBeyondTheLimitOnFindingsFailsItsCheck(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newFakeEnv(t)
+		for i := range 9_999 {
+			other := fmt.Sprintf("example.com/other/@v/v1.0.%d.info", i)
+			w.findings[other] = store.Finding{Name: other}
+		}
+		w.addVersion("v1.0.0", "a")
+		w.addVersion("v1.1.0", "b")
+		clear(w.upstream)
+		if p := w.auditNow(w.auditor(), "example.com/m"); p.Looked != 2 || p.Troubled != 1 {
+			t.Errorf("got %+v, want one finding and one failure", p)
+		}
+	})
+}

@@ -110,7 +110,9 @@ func (r *round) compare(ctx context.Context, name string) (verdict, error) {
 		return failed, err
 	}
 	v := verdictOf(cached, reply)
-	r.record(ctx, t, v, cached, reply)
+	if err := r.record(ctx, t, v, cached, reply); err != nil {
+		return failed, err
+	}
 	return v, nil
 }
 

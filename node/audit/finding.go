@@ -3,6 +3,7 @@ package audit
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
 	"strings"
@@ -42,8 +43,9 @@ func Match(modules []string, path string) bool {
 	})
 }
 
-// record opens, updates or closes t's finding according to a check, and logs any change.
-func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, cached origin, reply upstreamReply) {
+// record opens, updates or closes t's finding according to a check, and logs any change. It fails
+// if the result cannot be stored.
+func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, cached origin, reply upstreamReply) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	old, err := a.cfg.Disk.Finding(t.String())
@@ -60,7 +62,7 @@ func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, cached
 			f.First = old.First
 		} else if a.numFindings >= maxFindings {
 			a.log.WarnContext(ctx, "too many audit findings, discarding this one", "module", t.Path, "version", t.Version)
-			return
+			return fmt.Errorf("%s has changed upstream, but the node already has %d findings: purge the versions that you no longer need", t.Module(), maxFindings)
 		}
 		if !known || old.New != f.New {
 			event = v
@@ -68,19 +70,20 @@ func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, cached
 				"old_commit", f.Old, "new_commit", f.New, "upstream", f.Source, "said", f.Text)
 		}
 	case !known:
-		return
+		return nil
 	case v == same || v == exists && old.New == "":
 		f.Closed, event = now, restored
 		a.log.InfoContext(ctx, "upstream version matches the cached copy again", "module", t.Path, "version", t.Version,
 			"commit", old.Old, "first_seen", old.First, "upstream", reply.source)
 	}
-	if err := a.cfg.Disk.PutFinding(f); err != nil { // only log the error, because the next check detects the change again
+	if err = a.cfg.Disk.PutFinding(f); err != nil {
 		a.log.WarnContext(ctx, "failed to save audit finding", "key", f.Name, "err", err)
 	}
 	if event != "" {
 		a.metrics.events.WithLabelValues(string(event)).Inc()
 		a.recount(ctx)
 	}
+	return err
 }
 
 // deleteExpired deletes the findings that have not been checked for findingRetention, except open
