@@ -151,7 +151,7 @@ func auditCommand() *cobra.Command {
 		Long: `List cached versions whose tag now points to a different commit, or that no longer exist
 at any upstream. The cached files are still served.
 
-Nodes check every version in the background within 14 days. With --now, they check the
+Nodes check every version in the background every 14 days. With --now, they check the
 given modules, or all modules, immediately at a limited rate. MODULE/... selects all
 modules under a path.
 

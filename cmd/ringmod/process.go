@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/sysmem"
 )
 
 const serverHelp = `
@@ -89,7 +90,7 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 	}
 	defer out.Flush()
 	o.ApplyFileLimit()
-	tuneGC()
+	tuneGC(o.Node)
 	ctx, abortCtx, stop := signalContexts(ctx)
 	defer stop()
 	p, err := daemon.New(ctx, &o.Options, daemon.Machine{}, log)
@@ -112,10 +113,15 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 }
 
 // tuneGC makes garbage collection less frequent, because a gateway's many small objects make each
-// cycle costly. It does nothing if GOGC is set.
-func tuneGC() {
+// cycle costly. On a node, it also keeps the garbage of large queries from taking the memory that
+// the index, the workers and popular zips need. GOGC and GOMEMLIMIT override these settings.
+func tuneGC(node bool) {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(150)
+	}
+	const recommended = 512 << 20 // with less, full caches could make the collector run constantly
+	if total := sysmem.Total(os.DirFS("/")); node && total > 0 && os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(max(total, recommended) / 8 * 5)
 	}
 }
 

@@ -86,11 +86,15 @@ func (g group) read(name string) string {
 	return strings.TrimSpace(string(data))
 }
 
-// used returns the group's usage without the page cache, which the kernel reclaims first.
+// used returns the group's usage without the caches of pages, inodes and directory entries, which the
+// kernel reclaims first. The last two fill half of a small group once a node has opened many files.
 func (g group) used() int64 {
 	used, _ := strconv.ParseInt(g.read(g.files.usage), 10, 64)
+	// Version 1 reports only the total of kernel memory, most of which is those caches.
+	kernel, _ := strconv.ParseInt(g.read("memory.kmem.usage_in_bytes"), 10, 64)
+	used -= kernel
 	for line := range strings.SplitSeq(g.read("memory.stat"), "\n") {
-		if key, value, _ := strings.Cut(line, " "); key == g.files.statPrefix+"active_file" || key == g.files.statPrefix+"inactive_file" {
+		if key, value, _ := strings.Cut(line, " "); key == g.files.statPrefix+"active_file" || key == g.files.statPrefix+"inactive_file" || key == "slab_reclaimable" {
 			cached, _ := strconv.ParseInt(value, 10, 64)
 			used -= cached
 		}

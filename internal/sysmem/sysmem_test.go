@@ -26,6 +26,14 @@ func TestFreeMemoryFollowsTheTightestControlGroup(t *testing.T) {
 			"proc/self/cgroup": "0::/", "sys/fs/cgroup/memory.max": "1000", "sys/fs/cgroup/memory.current": "900",
 			"sys/fs/cgroup/memory.stat": "anon 600\nfile 300\nactive_file 100\ninactive_file 200",
 		}, 400},
+		"cached inodes": {map[string]string{
+			"proc/self/cgroup": "0::/", "sys/fs/cgroup/memory.max": "1000", "sys/fs/cgroup/memory.current": "1000",
+			"sys/fs/cgroup/memory.stat": "slab_reclaimable 500\nslab_unreclaimable 10",
+		}, 500},
+		"cached inodes in version 1": {map[string]string{
+			"proc/self/cgroup": "4:memory:/", "sys/fs/cgroup/memory/memory.limit_in_bytes": "1000",
+			"sys/fs/cgroup/memory/memory.usage_in_bytes": "1000", "sys/fs/cgroup/memory/memory.kmem.usage_in_bytes": "500",
+		}, 500},
 		"limit of a parent": {map[string]string{
 			"proc/self/cgroup": "0::/a.slice/b.service", "sys/fs/cgroup/a.slice/b.service/memory.max": "5000",
 			"sys/fs/cgroup/a.slice/memory.max": "1000", "sys/fs/cgroup/a.slice/memory.current": "700",

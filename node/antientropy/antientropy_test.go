@@ -63,7 +63,7 @@ func converge(t *testing.T, ids []string, random *rand.Rand) {
 	for _, id := range ids {
 		w.nodes[id].takePulled()
 	}
-	keys := w.count("/ringmod.v1.PeerService/Keys")
+	keys := w.keysCalls()
 	time.Sleep(time.Hour)
 	for _, id := range ids {
 		if again := w.nodes[id].takePulled(); len(again) > 0 {
@@ -74,7 +74,7 @@ func converge(t *testing.T, ids []string, random *rand.Rand) {
 		}
 	}
 	// Partitions that differ only in old objects must not be compared again in every round.
-	if more := w.count("/ringmod.v1.PeerService/Keys") - keys; more > 2*len(old)*len(ids) {
+	if more := w.keysCalls() - keys; more > 2*len(old)*len(ids) {
 		t.Errorf("%d repeated partition comparisons, with %d old objects", more, len(old))
 	}
 }
@@ -174,7 +174,7 @@ func TestEvictedObjectsAreNotPulledBack(t *testing.T) {
 		if p, known := b.Progress(); !known || p.Missing != 0 {
 			t.Errorf("%+v, %v: evicted objects count as missing", p, known)
 		}
-		calls := w.count("/ringmod.v1.PeerService/Keys")
+		calls := w.keysCalls()
 		if calls > 150 {
 			t.Errorf("%d comparisons in 4 hours", calls)
 		}
@@ -224,11 +224,11 @@ func TestObjectThatBothReplicasGainDoesNotRepeatTheComparisonOfItsPartition(t *t
 		a1.used[stem+"mod"] = time.Now().Add(-8 * 24 * time.Hour)
 		w.run()
 		time.Sleep(7 * time.Minute)
-		keys := w.count("/ringmod.v1.PeerService/Keys")
+		keys := w.keysCalls()
 		a1.put(stem+"info", "replicated")
 		a2.put(stem+"info", "replicated")
 		time.Sleep(7 * time.Minute)
-		if more := w.count("/ringmod.v1.PeerService/Keys") - keys; keys == 0 || more > 0 {
+		if more := w.keysCalls() - keys; keys == 0 || more > 0 {
 			t.Errorf("%d comparisons, and then %d more", keys, more)
 		}
 		a1.put(stem+"zip", "not announced")

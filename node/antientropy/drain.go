@@ -256,7 +256,10 @@ func (c *Comparer) reportVerification(p ring.Partition, elapsed time.Duration) {
 // restAfter pauses a large drain for longer than its last round took. The heirs' queues have work
 // for that long, and the next round would mostly announce the same objects again.
 func (c *Comparer) restAfter(ctx context.Context, took time.Duration) {
-	if objects, _, _ := c.Left(); objects > ring.Partitions {
+	c.mu.Lock()
+	objects := c.drain.objects
+	c.mu.Unlock()
+	if objects > ring.Partitions {
 		_ = work.Sleep(ctx, min(4*took, maxDrainRest))
 	}
 }

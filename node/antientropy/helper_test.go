@@ -103,7 +103,8 @@ func (w *cluster) set(change func()) {
 	change()
 }
 
-func (w *cluster) count(method string) int {
+func (w *cluster) keysCalls() int {
+	const method = "/ringmod.v1.PeerService/Keys"
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.calls[method]

@@ -38,7 +38,7 @@ type catalog struct {
 	dirty  work.Signal
 
 	mu      sync.Mutex
-	entries map[uint64]struct{}
+	entries hashSet
 	unsaved []byte
 	rewrite bool // the file must be replaced, not appended to
 }
@@ -46,7 +46,7 @@ type catalog struct {
 // loadCatalog reads the catalog at path. It starts empty if the file is for an archive other than
 // url.
 func loadCatalog(path, url string, log *slog.Logger) *catalog {
-	c := &catalog{path: path, header: []byte(catalogHeader + url + "\n"), log: log, dirty: work.NewSignal(), entries: map[uint64]struct{}{}}
+	c := &catalog{path: path, header: []byte(catalogHeader + url + "\n"), log: log, dirty: work.NewSignal()}
 	data, err := sysfile.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		log.Warn("cannot read the archive catalog, rebuilding it", "path", path, "err", err)
@@ -58,8 +58,9 @@ func loadCatalog(path, url string, log *slog.Logger) *catalog {
 func (c *catalog) decode(data []byte) {
 	data, ok := bytes.CutPrefix(data, c.header)
 	for ; ok && len(data) >= entrySize; data = data[entrySize:] {
-		c.entries[binary.LittleEndian.Uint64(data)] = struct{}{}
+		c.entries.sorted = append(c.entries.sorted, binary.LittleEndian.Uint64(data))
 	}
+	c.entries.compact()
 	c.rewrite = !ok || len(data) > 0
 }
 
@@ -67,8 +68,8 @@ func (c *catalog) add(key string) {
 	entry := xxhash.Sum64String(key)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, ok := c.entries[entry]; !ok {
-		c.entries[entry] = struct{}{}
+	if !c.entries.contains(entry) {
+		c.entries.add(entry)
 		c.unsaved = binary.LittleEndian.AppendUint64(c.unsaved, entry)
 		c.dirty.Notify()
 	}
@@ -77,8 +78,7 @@ func (c *catalog) add(key string) {
 func (c *catalog) contains(key string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	_, ok := c.entries[xxhash.Sum64String(key)]
-	return ok
+	return c.entries.contains(xxhash.Sum64String(key))
 }
 
 // addFile adds a module file and its module. Other names are ignored.
@@ -129,7 +129,7 @@ func (c *catalog) save() error {
 	data, rewrite := c.unsaved, c.rewrite
 	if rewrite {
 		data = bytes.Clone(c.header)
-		for entry := range c.entries {
+		for _, entry := range c.entries.compact() {
 			data = binary.LittleEndian.AppendUint64(data, entry)
 		}
 	}

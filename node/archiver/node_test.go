@@ -319,8 +319,8 @@ func FuzzCatalog(f *testing.F) {
 		if err := c.save(); err != nil {
 			t.Fatal(err)
 		}
-		if again := loadCatalog(path, "url", c.log); !again.contains(libZip) || len(again.entries) != len(c.entries) {
-			t.Errorf("reloaded %d of %d entries", len(again.entries), len(c.entries))
+		if again := loadCatalog(path, "url", c.log); !again.contains(libZip) || len(again.entries.compact()) != len(c.entries.compact()) {
+			t.Errorf("reloaded %d of %d entries", len(again.entries.compact()), len(c.entries.compact()))
 		}
 	})
 }

@@ -132,7 +132,8 @@ func (k *Keeper) oldestMissing(ctx context.Context, pacer *work.Pacer, prefixes 
 	before := int64(math.MaxInt64) // no later zip can be among the first
 	trim := func() {
 		if slices.SortFunc(missing, compareAge); len(missing) > limit {
-			before, missing = missing[limit].Time, slices.Delete(missing, limit, len(missing))
+			before = missing[limit].Time
+			missing = slices.Delete(missing, limit, len(missing))
 		}
 	}
 	flush := func() error {

@@ -98,6 +98,10 @@ func (s *Set) Find(name string) (Tombstone, bool) {
 // CheckVersion is like Check for a version, which counts as purged if any of its files is purged.
 func (s *Set) CheckVersion(m module.Version) error {
 	r := s.rules.Load()
+	// Listings check each version, and validating the path is most of the cost.
+	if strings.ToLower(m.Path) == m.Path && !r.touches(m.Path+"/@v/") {
+		return nil
+	}
 	dir, ok := versionPrefix(m.Path)
 	if !ok || !r.touches(dir) {
 		return nil

@@ -78,6 +78,8 @@ func TestReaderReceivesEveryChangeOrRebuilds(t *testing.T) {
 func TestLogOfChangesIsBoundedAndOnlyAReaderBehindItRebuilds(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
+	d.cancel() // the search for entries without a file would remove those of this test
+	d.running.Wait()
 	catchUp(t, d, "")
 	for _, n := range []int{1000, 1000, 3000, 1000} {
 		names := make([]string, n)

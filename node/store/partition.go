@@ -80,8 +80,9 @@ type partitionSums struct {
 	counted   atomic.Bool // the initial count is complete
 
 	// countMu serializes index writes with each step of the initial count, until counted is set.
-	countMu sync.Mutex
-	next    []byte // first name that has not been counted yet
+	countMu  sync.Mutex
+	examined int    // objects that have been counted
+	next     []byte // first name that has not been counted yet
 
 	// suspect makes the next start count again, because an entry is corrupt or keys were missing.
 	suspect atomic.Bool
@@ -222,6 +223,10 @@ func (d *Disk) ensureCounted(ctx context.Context) (s *partitionSums, err error) 
 // countPageSize is how many objects are counted in one step, for which commits wait.
 const countPageSize = 256
 
+// keySample is how many objects must have their keys for the count to trust the rest. Every release
+// writes them, and each lookup reads a random page, which would take hours on a large, cold index.
+const keySample = 8 * scanPage
+
 // countPage counts the next page of objects and returns writes that add their missing keys.
 // f.partitions.countMu must be held.
 func (f *indexFile) countPage() (missing []*indexWrite, err error) {
@@ -238,7 +243,9 @@ func (f *indexFile) countPage() (missing []*indexWrite, err error) {
 				s.next = bytes.Clone(name)
 				return nil
 			}
-			if at := s.count(string(name), value); at != nil && view.bucket(bucketKeys, string(at)).Get(at) == nil {
+			s.examined++
+			checksKey := s.examined <= keySample || s.suspect.Load()
+			if at := s.count(string(name), value); at != nil && checksKey && view.bucket(bucketKeys, string(at)).Get(at) == nil {
 				missing = append(missing, &indexWrite{bucket: bucketObjects, name: string(name), keyOnly: true})
 				s.suspect.Store(true)
 			}

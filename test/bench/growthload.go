@@ -26,7 +26,7 @@ const (
 )
 
 // bulkLoad stores the first versions in a new data directory, with their download
-// records and licenses. The node derives the module index and the ages when it starts.
+// records, licenses and module index. The node derives the ages and the other tables when it starts.
 func bulkLoad(ctx context.Context, dir string, to int) (err error) {
 	disk, err := store.OpenDisk(store.DiskConfig{Dir: dir, Place: antientropy.Place}) //nolint:contextcheck // recovery at startup is not cancelable
 	if err != nil {
@@ -48,14 +48,16 @@ func bulkLoad(ctx context.Context, dir string, to int) (err error) {
 			return err
 		}
 		req := &ringmodv1.RecordUsageRequest{}
+		firsts, now := make([]store.First, len(results)), time.Now().UnixMicro()
 		for i := range results {
 			m := nthVersion(from + i).module()
+			firsts[i] = store.First{Version: m.String(), Time: now + int64(i)}
 			req.Downloads = append(req.Downloads, &ringmodv1.Download{
 				Module: m.Path, Version: m.Version, Reader: &ringmodv1.Reader{LastDay: time.Now().UTC().Format(time.DateOnly)},
 			})
 		}
 		_, err = downloads.RecordUsage(ctx, req)
-		if err := errors.Join(err, disk.Tables().Apply(results...)); err != nil {
+		if err := errors.Join(err, disk.Tables().Apply(results...), disk.PutFirsts(firsts...)); err != nil {
 			return err
 		}
 	}

@@ -92,7 +92,7 @@ func (g *growthBench) measureQuestions(ctx context.Context) {
 	ask := func(question string) (out []byte, err error) {
 		switch {
 		case strings.HasPrefix(question, "/"):
-			out, err = fetch(ctx, g.node.addr, expand(question))
+			out, err = fetchWith(ctx, &http.Client{Transport: browser{}}, g.node.addr, expand(question))
 		case strings.HasPrefix(question, "vuln"):
 			out, err = g.command(ctx, vulnerable, strings.Fields(expand(question))...)
 		default:
@@ -113,6 +113,13 @@ func (g *growthBench) measureQuestions(ctx context.Context) {
 		}
 		_, err := ask(question) // may start background work, such as loading the vulnerability database
 		err = errors.Join(err, g.awaitIdle(ctx))
+		if question == "/-/security" { // a large report is reused
+			g.measure(question, func() (int, error) {
+				_, again := ask(question + "?pattern=code.example")
+				return 1, errors.Join(err, again)
+			})
+			continue
+		}
 		g.measure(question, func() (int, error) {
 			for i := 0; i < repeats && err == nil; i++ {
 				_, err = ask(question)
@@ -134,8 +141,17 @@ func (g *growthBench) measureQuestions(ctx context.Context) {
 	})
 }
 
+// browser is a transport that requests pages as HTML.
+type browser struct{}
+
+func (browser) RoundTrip(req *http.Request) (*http.Response, error) {
+	req = req.Clone(req.Context())
+	req.Header.Set("Accept", "text/html")
+	return http.DefaultTransport.RoundTrip(req)
+}
+
 // partialResult matches the marks of a gap in JSON and in pages. Commands also fail with one.
-var partialResult = regexp.MustCompile(`GAP_REASON_\w+|did not respond|is rebuilding|may be missing`)
+var partialResult = regexp.MustCompile(`GAP_REASON_\w+|did not respond|is rebuilding|may be missing|id="problem"`)
 
 // measureBackground measures hits during each kind of long work, and then the cost of eviction.
 func (g *growthBench) measureBackground(ctx context.Context, startCost time.Duration) error {

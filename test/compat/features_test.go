@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/ringmod/ringmod/node/store"
@@ -211,4 +212,26 @@ func vanityRecordsAreRead(t *testing.T, program string) {
 	const mod = "module " + path + "\n\ngo 1.24\n"
 	repo.Commit(map[string]string{"go.mod": mod}, "v1.1.0")
 	wantBody(t, harness.ServeEnv(t, env, flags...), path+"/@v/v1.1.0.mod", mod)
+}
+
+func TestQueriesFindWhatTheReleaseStoredDuringARollback(t *testing.T) {
+	t.Parallel()
+	fake, _ := newUpstream(t)
+	flags := []string{"--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--private", "corp.example", "--private-upstream", "off"}
+	for i, program := range []string{harness.Binary(t), released(t), harness.Binary(t)} {
+		p, tree, path := harness.ServeProgram(t, program, nil, flags...), t.TempDir(), fmt.Sprint("corp.example/app", i)
+		if err := os.CopyFS(tree, fstest.MapFS{path + "/@v/v1.0.0.mod": {Data: []byte("module " + path + "\nrequire example.com/lib v1.0.0\n")}}); err != nil {
+			t.Fatal(err)
+		}
+		run(t, program, "import", tree, "--addr", p.GRPC)
+		// The answers must hold before and after the node updates its tables, which it does every 5 s.
+		for start := time.Now(); time.Since(start) < 7*time.Second; time.Sleep(time.Second) {
+			for _, query := range []string{"uses?module=example.com/lib", "modules?search=app"} {
+				if body := mustGet(t, p, "-/api/v1/"+query); strings.Count(body, "corp.example/app") != i+1 {
+					t.Fatalf("start %d: %s returned %s", i+1, query, body)
+				}
+			}
+		}
+		p.Stop()
+	}
 }

@@ -42,11 +42,12 @@ func changedDir(name string) string {
 }
 
 // candidates returns the sorted directories of the modules that may require one of paths, starting
-// at first. It returns changes.ErrBehind while the table is not built.
+// at first. While the table is not built, it returns those that it has, and changes.ErrBehind.
 func (s *Service) candidates(ctx context.Context, paths []string, first string, progress func()) ([]string, error) {
 	dirs := make(map[string]bool)
-	if err := s.changeReader(s.cfg.Private.Patterns()).Pending(ctx, func(name string) { dirs[changedDir(name)] = true }); err != nil {
-		return nil, err
+	behind := s.changeReader(s.cfg.Private.Patterns()).Pending(ctx, func(name string) { dirs[changedDir(name)] = true })
+	if behind != nil && !errors.Is(behind, changes.ErrBehind) {
+		return nil, behind
 	}
 	maps.DeleteFunc(dirs, func(dir string, _ bool) bool { return dir == "" || dir < first })
 	for _, path := range paths {
@@ -65,7 +66,7 @@ func (s *Service) candidates(ctx context.Context, paths []string, first string, 
 			progress()
 		}
 	}
-	return slices.Sorted(maps.Keys(dirs)), nil
+	return slices.Sorted(maps.Keys(dirs)), behind
 }
 
 // maintainDependents keeps the table current until ctx ends.

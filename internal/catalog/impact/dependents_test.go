@@ -153,3 +153,28 @@ func TestPagesOfUsesSkipLongRunsOfOutdatedDependents(t *testing.T) {
 		t.Errorf("got %q, want four dependents", want)
 	}
 }
+
+// tablesWithStats pretends to belong to another store.
+type tablesWithStats struct {
+	table.DB
+
+	stats table.Stats
+}
+
+func (t tablesWithStats) Stats() table.Stats { return t.stats }
+
+func TestUsesIsPartialWhileANodeBuildsItsIndexOrALargeTable(t *testing.T) {
+	t.Parallel()
+	for _, stats := range []table.Stats{{Rebuilding: true}, {Objects: maxWalked + 1}} {
+		c := newDiskCluster(t)
+		c.nodes["n2"].cfg.Tables = tablesWithStats{c.nodes["n2"].tables, stats}
+		for _, wantGap := range []bool{true, stats.Rebuilding} {
+			resp, err := c.nodes["n1"].Uses(t.Context(), &ringmodv1.UsesRequest{Module: "example.com/a"})
+			gaps := resp.GetCoverage().GetGaps()
+			if got := len(gaps) == 1 && gaps[0].GetReason() == ringmodv1.GapReason_GAP_REASON_INDEX; err != nil || got != wantGap {
+				t.Errorf("%+v: got the gaps %v, %v", stats, gaps, err)
+			}
+			c.updateDependents("n2")
+		}
+	}
+}

@@ -89,13 +89,19 @@ func (s *Service) check(ctx context.Context, db *vulndb.Snapshot) error {
 	}
 
 	q := vulnQuery{db: db, pattern: "*", viewer: viewer.Unrestricted()}
+	var pacer work.Pacer
 	var inUse []module.Version
 	covered, total := &ringmodv1.Coverage{}, 0
 	if err := s.eachInUse(ctx, q, covered, func(m module.Version, purged bool) {
 		// A purged version is reported once, but not counted, so that a purge ends an alert.
-		if inUse = append(inUse, m); !purged {
-			total += len(q.matches(m))
+		findings := len(q.matches(m))
+		if findings > 0 {
+			inUse = append(inUse, m)
 		}
+		if !purged {
+			total += findings
+		}
+		_ = pacer.Pause(ctx) // the listing returns the error
 	}); err != nil {
 		return err
 	}

@@ -26,6 +26,9 @@ const (
 	separator       = "/@v/" // follows the escaped module path in the name of an object
 	batchSize       = 500    // entries per message
 	progressObjects = 1024   // between reports of progress
+	// maxWalked is the number of objects up to which a query walks the store while the table of dependents
+	// is being built. With more, that can take minutes, so the result is partial instead.
+	maxWalked = 100_000
 	// heartbeatInterval is how often a node that is scanning sends an empty batch.
 	heartbeatInterval = catalog.NodeTimeout / 5
 )
@@ -81,7 +84,10 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 	}
 	matches := make(map[*directive]bool) // go.mod files share most directives
 	prefixes, err := s.prefixesFor(ctx, req, progress)
-	if err != nil {
+	// Older callers, which do not set MaxDependents, would take a partial result for a complete one.
+	if errors.Is(err, changes.ErrBehind) && req.GetMaxDependents() > 0 {
+		resp.Rebuilding = true
+	} else if err != nil {
 		return nil, err
 	}
 	w := moduleWalk{prefixes: prefixes, viewer: v, private: s.cfg.Private.Patterns(), progress: progress}
@@ -129,7 +135,8 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 	return resp, err
 }
 
-// prefixesFor returns the sorted prefixes of the objects that a scan has to examine.
+// prefixesFor returns the sorted prefixes of the objects that a scan has to examine. With
+// changes.ErrBehind, some are missing.
 func (s *Service) prefixesFor(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, progress func()) (prefixes []string, err error) {
 	var paths []string
 	for _, m := range req.GetModules() {
@@ -150,7 +157,7 @@ func (s *Service) prefixesFor(ctx context.Context, req *ringmodv1.ScanRequiremen
 		first = indexPrefix(from)
 	}
 	prefixes, err = s.candidates(ctx, slices.Compact(paths), first, progress)
-	if errors.Is(err, changes.ErrBehind) || errors.Is(err, table.ErrCorruptRow) {
+	if errors.Is(err, changes.ErrBehind) && s.cfg.Tables.Stats().Objects <= maxWalked || errors.Is(err, table.ErrCorruptRow) {
 		return []string{""}, nil
 	}
 	return prefixes, err

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -77,6 +78,10 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 		if matches := q.matches(m); len(matches) > 0 {
 			resp.Total += uint32(len(matches))
 			affected, gaps = append(affected, m), append(gaps, vulndb.MatchGaps(matches)...)
+		}
+		if len(affected) > 4*catalog.MaxPageSize { // the versions at both ends may add nothing to the page
+			affected = sortedFrom(affected, after)
+			affected, gaps = affected[:min(len(affected), size+2)], coverage.New(gaps...).GetGaps()
 		}
 	}
 	if len(req.GetVersions()) > 0 {
@@ -206,8 +211,10 @@ func (s *Service) eachInUse(ctx context.Context, q vulnQuery, covered *ringmodv1
 		err := s.eachVersion(ctx, query, covered, func(v *ringmodv1.InventoryVersion) bool {
 			m := module.Version{Path: v.GetModule(), Version: v.GetVersion()}
 			if !seen[m] {
-				seen[m] = true
 				visit(m, v.GetPurged())
+			}
+			if query.GetAnySpelling() && len(paths) > maxModules {
+				seen[m] = true
 			}
 			if q.limit > 0 {
 				findings += len(q.matches(m))
@@ -221,14 +228,22 @@ func (s *Service) eachInUse(ctx context.Context, q vulnQuery, covered *ringmodv1
 	return nil
 }
 
+// sortedFrom sorts versions and returns those at or after a position.
+func sortedFrom(versions []module.Version, p position) []module.Version {
+	compare := func(a, b module.Version) int {
+		if a.Path != b.Path {
+			return comparePaths(a.Path, b.Path)
+		}
+		return compareVersions(a.Version, b.Version)
+	}
+	slices.SortFunc(versions, compare)
+	start, _ := slices.BinarySearchFunc(versions, module.Version{Path: p.Path, Version: p.Version}, compare)
+	return versions[start:]
+}
+
 // page returns up to size findings after a position, and whether more follow. It sorts affected.
 func (q vulnQuery) page(affected []module.Version, after position, size int) (findings []*ringmodv1.VulnFinding, more bool) {
-	compare := func(a, b module.Version) int {
-		return cmp.Or(comparePaths(a.Path, b.Path), compareVersions(a.Version, b.Version))
-	}
-	slices.SortFunc(affected, compare)
-	start, _ := slices.BinarySearchFunc(affected, module.Version{Path: after.Path, Version: after.Version}, compare)
-	for _, m := range affected[start:] {
+	for _, m := range sortedFrom(affected, after) {
 		for _, match := range q.matches(m) {
 			if m.Path == after.Path && m.Version == after.Version && match.ID <= after.Name {
 				continue
@@ -252,7 +267,7 @@ func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*rin
 	}
 	byVersion := make(map[module.Version][]*ringmodv1.VulnFinding)
 	list := &ringmodv1.ListVersionsRequest{Viewer: v.Proto(), Readers: v.Admin, Downloads: true}
-	scan := &ringmodv1.ScanRequirementsRequest{Viewer: v.Proto()}
+	scan := &ringmodv1.ScanRequirementsRequest{Viewer: v.Proto(), MaxDependents: math.MaxInt32}
 	for _, f := range findings {
 		m := module.Version{Path: f.GetModule(), Version: f.GetVersion()}
 		if byVersion[m] == nil {

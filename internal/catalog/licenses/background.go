@@ -132,7 +132,12 @@ func (k *Keeper) pass(ctx context.Context) error {
 		return errors.Join(k.results.save(), ctx.Err())
 	}, func() error {
 		sweep = math.MaxInt64 / 2
-		err := k.cfg.Disk.Walk(ctx, "", func(e store.Entry) bool { return examine(e.Name) })
+		err := k.cfg.Disk.Walk(ctx, "", func(e store.Entry) bool {
+			if strings.HasSuffix(e.Name, ".zip") && license.IsFinal(k.results.get(e.SHA256).GetStatus()) { // without touching the file
+				return pacer.Pause(ctx) == nil
+			}
+			return examine(e.Name)
+		})
 		return errors.Join(err, k.results.save(), ctx.Err())
 	})
 	if err != nil {
@@ -140,8 +145,12 @@ func (k *Keeper) pass(ctx context.Context) error {
 	}
 	return table.Cursor{DB: log.DB, Name: resultsTable}.Advance(sweep, func(from string) (int, string, error) {
 		next, err := k.results.sweep(from, func(name, sum string) bool {
-			entry, err := k.cfg.Disk.Stat(name)
-			return string(entry.SHA256[:]) == sum || err != nil && !errors.Is(err, fs.ErrNotExist)
+			stored := false // by the index alone, because the rows are in random order
+			err := k.cfg.Disk.Walk(ctx, name, func(e store.Entry) bool {
+				stored = e.Name == name && string(e.SHA256[:]) == sum
+				return false
+			})
+			return stored || err != nil
 		})
 		return batchSize, next, cmp.Or(err, pacer.Pause(ctx))
 	})

@@ -92,7 +92,9 @@ type walkCounter struct {
 }
 
 func (w *walkCounter) Walk(ctx context.Context, prefix string, visit func(store.Entry) bool) error {
-	w.walks++
+	if prefix == "" {
+		w.walks++
+	}
 	return w.Disk.Walk(ctx, prefix, visit)
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/table/tabletest"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -30,7 +31,7 @@ type world struct {
 	view    *ring.View
 	epoch   uint64
 	members map[string]ring.Member
-	disks   map[string]*memTable
+	disks   map[string]*tabletest.DB
 	running map[string]*runningNode
 }
 
@@ -49,7 +50,7 @@ func (n *runningNode) Invoke(ctx context.Context, _ string, req, reply any, _ ..
 
 func newWorld(t *testing.T, ids ...string) *world {
 	t.Helper()
-	w := &world{t: t, members: map[string]ring.Member{}, disks: map[string]*memTable{}, running: map[string]*runningNode{}}
+	w := &world{t: t, members: map[string]ring.Member{}, disks: map[string]*tabletest.DB{}, running: map[string]*runningNode{}}
 	w.gateway = NewRecorder(RecorderConfig{Self: "g1", Region: "eu", Cluster: w, Conns: w, Peers: peersync.Cluster{View: w.View, Nodes: w}})
 	for _, id := range ids {
 		w.start(id)
@@ -276,7 +277,8 @@ func TestOlderArchiveRevealsALossUnlessTheNodeWasUpgraded(t *testing.T) {
 	for _, upgraded := range []bool{false, true} {
 		_, db := newStore()
 		if upgraded {
-			db.state[SinceKey], _ = time.Now().MarshalBinary()
+			since, _ := time.Now().MarshalBinary()
+			_ = db.Apply(table.Put(StateTable, SinceKey, since))
 		}
 		var l ledger
 		l.open(db, true)

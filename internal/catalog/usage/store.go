@@ -32,10 +32,10 @@ const (
 	// Table is keyed by the escaped form of MODULE/@v/VERSION.
 	Table = "downloads"
 	// changeLog has the keys of the rows that gained a download.
-	changeLog changes.Log = "download-changes"
-	separator             = "/@v/"
-	maxRows               = 10_000_000
-	pageRows              = 256 // per read or write of the table
+	changeLog = changes.Log("download-changes")
+	separator = "/@v/"
+	maxRows   = 10_000_000
+	pageRows  = 256 // per read or write of the table
 )
 
 // Use is the last download of a version by one reader.

@@ -3,9 +3,9 @@ package usage
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,62 +14,24 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/table/tabletest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 const oneDay = 24 * time.Hour
 
-// memTable is a table.DB with the table of downloads. All other tables share the map state.
-type memTable struct {
-	table.DB
-
-	mu          sync.Mutex
-	rows, state map[string][]byte
-}
-
-func (m *memTable) table(name string) map[string][]byte {
-	if name != Table {
-		return m.state
+// rowsOf returns the values in the table of downloads.
+func rowsOf(db table.DB) map[string][]byte {
+	all := map[string][]byte{}
+	rows, _, _ := db.Scan(Table, "", math.MaxInt)
+	for _, r := range rows {
+		all[r.Key] = r.Value
 	}
-	return m.rows
+	return all
 }
 
-func (m *memTable) Get(name string, keys ...string) (values [][]byte, _ error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, key := range keys {
-		values = append(values, m.table(name)[key])
-	}
-	return values, nil
-}
-
-func (m *memTable) Scan(_, from string, limit int) (rows []table.Row, next string, _ error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, key := range slices.Sorted(maps.Keys(m.rows)) {
-		if len(rows) == limit {
-			return rows, key, nil
-		}
-		if key >= from {
-			rows = append(rows, table.Row{Key: key, Value: m.rows[key]})
-		}
-	}
-	return rows, "", nil
-}
-
-func (m *memTable) Apply(changes ...table.Change) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, c := range changes {
-		if m.table(c.Table)[c.Key] = c.Value; c.Delete {
-			delete(m.table(c.Table), c.Key)
-		}
-	}
-	return nil
-}
-
-func newStore() (*Store, *memTable) {
-	db := &memTable{rows: map[string][]byte{}, state: map[string][]byte{}}
+func newStore() (*Store, *tabletest.DB) {
+	db := &tabletest.DB{}
 	return NewStore(db), db
 }
 
@@ -121,8 +83,8 @@ func TestLatestDayWinsUntilItExpires(t *testing.T) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 		time.Sleep(oneDay)
-		if err := s.prune(t.Context()); err != nil || len(db.rows) != 0 {
-			t.Errorf("got %v and rows %q", err, db.rows)
+		if err := s.prune(t.Context()); err != nil || len(rowsOf(db)) != 0 {
+			t.Errorf("got %v and rows %q", err, rowsOf(db))
 		}
 	})
 }
@@ -172,7 +134,7 @@ func TestLimitsDropTheOldestRecords(t *testing.T) {
 		for age := 50; age > 0; age-- {
 			put(t, s, 0, downloadOf(fmt.Sprint("b.com/m", age), "", time.Now().Add(-time.Duration(age)*oneDay)))
 		}
-		if got := modules(t, s, ""); len(db.rows) > s.maxRows || !slices.Contains(got, "a.com/m") || !slices.Contains(got, "b.com/m17") {
+		if got := modules(t, s, ""); len(rowsOf(db)) > s.maxRows || !slices.Contains(got, "a.com/m") || !slices.Contains(got, "b.com/m17") {
 			t.Errorf("got %q", got)
 		}
 	})
@@ -200,8 +162,8 @@ func TestRowFormatIsStable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, db := newStore()
 		put(t, s, 0, downloadOf("a.com/M", "ci", time.Now())) // 2000-01-01
-		if got, want := string(db.rows["a.com/!m/@v/v1.0.0-!r!c1"]), "\x01\x9a\xab\x01\x02ci"; got != want {
-			t.Errorf("got rows %q, want the value %q", db.rows, want)
+		if got, want := string(rowsOf(db)["a.com/!m/@v/v1.0.0-!r!c1"]), "\x01\x9a\xab\x01\x02ci"; got != want {
+			t.Errorf("got rows %q, want the value %q", rowsOf(db), want)
 		}
 	})
 }
