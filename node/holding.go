@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/document"
 	"github.com/ringmod/ringmod/node/internal/fault"
@@ -27,7 +28,10 @@ func (n *Node) Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding
 	switch {
 	case n.cfg.Purges.Check(t.String()) != nil:
 	case t.Kind.Immutable():
-		h.Copy, err = n.copyOf(t)
+		isWhole := table.WatchObjects(table.Of(n.cfg.Store))
+		if h.Copy, err = n.copyOf(t); errors.Is(err, fs.ErrNotExist) && !isWhole() {
+			h.Copy, err = n.unindexedCopy(ctx, t)
+		}
 	default:
 		h.Copy, err = n.documentCopy(t)
 	}
@@ -39,6 +43,16 @@ func (n *Node) Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding
 		archive.Annotate(t, h)
 	}
 	return h, nil
+}
+
+// unindexedCopy is copyOf for a file that an index rebuild has not reached.
+func (n *Node) unindexedCopy(ctx context.Context, t target.Target) (*ringmodv1.Copy, error) {
+	obj, err := n.cfg.Store.Open(store.Unused(ctx), t.String())
+	if err != nil {
+		return nil, err
+	}
+	obj.File.Close()
+	return n.copyOf(t)
 }
 
 func (n *Node) copyOf(t target.Target) (*ringmodv1.Copy, error) {

@@ -164,7 +164,12 @@ func (n *NodeRole) newReporter(replicas replication, r routes, a nodeArchive, db
 			return n.Membership.Entry().Replicas.Count, n.Membership.IgnoredReplicas()
 		},
 	}
-	reporter := &estimate.Reporter{Inner: local.Report, Moved: n.Life.Moved, Changed: n.Membership.Changed}
+	report := func() *ringmodv1.MemberReport {
+		r := local.Report()
+		r.RebuildingIndex = n.disk.Tables().Stats().Rebuilding
+		return r
+	}
+	reporter := &estimate.Reporter{Inner: report, Moved: n.Life.Moved, Changed: n.Membership.Changed}
 	n.run(reporter.Run)
 	return reporter
 }

@@ -47,7 +47,8 @@ func mayHideVersions(view *ring.View, gaps []*ringmodv1.Gap) bool {
 	for _, g := range gaps {
 		switch reason := g.GetReason(); {
 		case reason == ringmodv1.GapReason_GAP_REASON_LOST_DOWNLOADS:
-		case reason != ringmodv1.GapReason_GAP_REASON_UNREACHABLE && reason != ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, g.GetMember() == "", view == nil:
+		case reason != ringmodv1.GapReason_GAP_REASON_UNREACHABLE && reason != ringmodv1.GapReason_GAP_REASON_OLD_RELEASE && reason != ringmodv1.GapReason_GAP_REASON_INDEX,
+			g.GetMember() == "", view == nil:
 			return true
 		default:
 			missing[g.GetMember()] = true

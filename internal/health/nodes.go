@@ -183,3 +183,7 @@ func copiesLate(c *cluster) []finding {
 	late := c.members(func(m *ringmodv1.MemberStatus) bool { return lag(m) >= maxReplicationLag })
 	return c.findingFor(late, placeholders{"age": textfmt.Duration(maxDuration(late, lag))})
 }
+
+func indexRebuilding(c *cluster) []finding {
+	return c.findingFor(c.members(func(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetRebuildingIndex() }), nil)
+}

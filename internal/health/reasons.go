@@ -233,6 +233,11 @@ func reasons() []reason {
 			effect: "No requests fail: other nodes serve these modules.",
 			cure:   "No action is needed; replication is in progress.",
 		}, {
+			code: "index-rebuilding", verdict: degraded, find: indexRebuilding,
+			text:   "{Who} {is} rebuilding a damaged or outdated index.",
+			effect: "Downloads continue. Listings are partial, scrubs and audits fail, and a drain waits.",
+			cure:   "The rebuild finishes automatically. Check {its} log for the cause.",
+		}, {
 			code: "copies-late", verdict: degraded, find: copiesLate, causes: []string{"region-down", "node-down", "disk-read-only", "grpc-port-closed", "member-silent"},
 			text:   "Modules fetched by {who} have been waiting for replication for {age}.",
 			effect: "No requests fail, but these modules must be fetched again if their only replica is lost.",

@@ -6,17 +6,19 @@
 //
 // Tables are part of the node's index file, which has these consequences:
 //
-//   - Every value has a checksum. A corrupt value is reported as absent.
+//   - Every row has a checksum. A corrupt row is reported as absent, and then deleted.
 //   - A missing or corrupt index is replaced by an empty one. Only object entries are rebuilt, so a
 //     table can become empty at any time. Records that matter must be recoverable from other nodes.
+//   - DB.Damage reveals both. A feature that takes an absent row for a fact must check it after reading.
 //   - Tables count against the disk limit, but eviction and purges do not delete from them. The
 //     feature must bound its table and hide the records of purged modules.
 package table
 
 import (
-	"errors"
+	"context"
 	"maps"
 	"slices"
+	"strconv"
 )
 
 // DB is a set of tables. It is safe for concurrent use, and callers own the values it returns.
@@ -33,6 +35,25 @@ type DB interface {
 	Apply(changes ...Change) error
 	// Stats describes the index that contains the tables. It does no I/O.
 	Stats() Stats
+	// Damage returns the last damage that may have cost a table rows. It does no I/O.
+	Damage(table string) Damage
+	// Unindexed visits the names of the files with a prefix that a rebuild of the index has yet to
+	// reach, until visit returns false. To miss no object, call it before reading the index.
+	Unindexed(ctx context.Context, prefix string, visit func(name string) bool) error
+}
+
+// Objects stands for the entries of objects in a call of DB.Damage.
+const Objects = "objects"
+
+// Damage identifies a loss of rows, also across restarts. Later ones in an index are greater, and zero means none.
+type Damage int64
+
+// Encode returns the stored form of d, which is empty for none.
+func (d Damage) Encode() string {
+	if d == 0 {
+		return ""
+	}
+	return strconv.FormatInt(int64(d), 10)
 }
 
 // Of returns the tables of a store, or nil if it is an implementation from another module, which
@@ -47,10 +68,21 @@ func Of(store any) DB {
 // Stats is the state of an index.
 type Stats struct {
 	Objects int64
-	// Rebuilding is set while stored objects may lack an entry, because the index was replaced.
+	// Rebuilding is set while stored objects may lack an entry, because the index was damaged.
 	Rebuilding bool
 	// RowsRead counts the rows that transactions have visited. Tests use it as their cost.
 	RowsRead int64
+}
+
+// WatchObjects returns a function that reports whether db, which may be nil, has had an entry for
+// every object since the call.
+func WatchObjects(db DB) (isWhole func() bool) {
+	if db == nil {
+		return func() bool { return true }
+	}
+	damage := db.Damage(Objects)
+	rebuilding := db.Stats().Rebuilding
+	return func() bool { return !rebuilding && db.Damage(Objects) == damage }
 }
 
 // ApplyInBatches makes any number of changes in order, but not atomically.
@@ -76,23 +108,6 @@ func Missing(db DB, table string, keys map[string]bool) (changes []Change, err e
 		}
 	}
 	return changes, err
-}
-
-// ErrCorruptRow means that a scan has met a row that it cannot read.
-var ErrCorruptRow = errors.New("a row of the index is corrupt")
-
-// ScanIntact is like db.Scan, but returns ErrCorruptRow instead of omitting a row. A concurrent
-// write to the last page of the table can also cause that error.
-func ScanIntact(db DB, table, from string, limit int) (rows []Row, next string, err error) {
-	rows, next, err = db.Scan(table, from, limit)
-	if err != nil || len(rows) == limit {
-		return rows, next, err
-	}
-	// Corrupt rows count against the limit, so the intact ones reach the end only if there are no others.
-	if _, next, err = db.Scan(table, from, len(rows)); next != "" {
-		return nil, "", ErrCorruptRow
-	}
-	return rows, "", err
 }
 
 // Row is a key and its value.

@@ -30,6 +30,7 @@ const (
 	// Without it, a node that keeps serving misses, or whose heirs keep evicting, would never leave.
 	drainGrace         = 30 * time.Second
 	recentAge          = 10 * time.Second // for a drain, objects stored more recently than this count as new; see drainGrace
+	progressInterval   = 2 * time.Second
 	maxDrainRest       = 10 * time.Second
 	verificationNotice = 10 * time.Second // a drain reports a verification that takes longer
 	stallTimeout       = 30 * time.Second // after this long without progress, a drain reports the heirs that it is waiting for
@@ -104,6 +105,7 @@ func (u unconfirmed) total() (sum remainder) {
 type drainState struct {
 	remainder
 
+	isWhole  func() bool // see round
 	sums     []store.Sum // the store's per-partition summaries at the start of the round
 	lost     int64       // see Comparer.Lost
 	waiting  string
@@ -119,7 +121,7 @@ type drainState struct {
 func (c *Comparer) Left() (objects, bytes int64, known bool) {
 	digest := c.cfg.View().Digest()
 	c.mu.Lock()
-	d, known := c.drain, c.leaving && c.drainKnown && c.digest == digest
+	d, known := c.drain, c.leaving && c.drainKnown && c.digest == digest && c.drain.isWhole()
 	c.mu.Unlock()
 	switch {
 	case !known || d.caughtUp.IsZero():
@@ -204,7 +206,7 @@ func (r *round) countLost() (lost int64, err error) {
 func (r *round) finishDrainRound(ctx context.Context, left remainder) {
 	// So far only indexes have been compared. The heirs verify their files at the end, so that
 	// damage done during the drain is found too.
-	if left.objects == left.recent {
+	if left.objects == left.recent && r.isWhole() {
 		r.verifying = true
 		left = r.handOver(ctx)
 	}
@@ -219,7 +221,7 @@ func (r *round) finishDrainRound(ctx context.Context, left remainder) {
 	c := r.Comparer
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	d := drainState{remainder: left, sums: r.sums, lost: lost, changed: c.drain.changed}
+	d := drainState{remainder: left, sums: r.sums, isWhole: r.isWhole, lost: lost, changed: c.drain.changed}
 	if left.objects != c.drain.objects {
 		d.changed = time.Now()
 	}
@@ -233,6 +235,9 @@ func (r *round) finishDrainRound(ctx context.Context, left remainder) {
 	}
 	if err != nil {
 		waiting = append(waiting, "cannot read its own index: "+err.Error())
+	}
+	if !r.isWhole() {
+		waiting = append(waiting, "this node is rebuilding its index; no action is needed")
 	}
 	d.waiting = strings.Join(waiting, "; ")
 	if left.objects == left.recent && len(waiting) == 0 {
@@ -251,6 +256,27 @@ func (c *Comparer) reportVerification(p ring.Partition, elapsed time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.drain.waiting = fmt.Sprintf("the other nodes have verified %d%% of their copies; no action is needed", 10*(10*int(p)/ring.Partitions))
+}
+
+// trackProgress estimates what remains of a large drain from the heirs' sums, until ctx ends. A round
+// counts only at its end, and can last as long as the whole transfer.
+func (r *round) trackProgress(ctx context.Context) {
+	for work.Sleep(ctx, progressInterval) == nil {
+		sums := heirSums{}
+		for id, parts := range r.plan.heirs {
+			sums[id], _ = r.digests(ctx, id, parts, r.sums) // an heir that fails counts as empty
+		}
+		var left remainder
+		for p := range ring.Partition(ring.Partitions) {
+			left.add(r.estimateRemainder(p, r.plan.heirIDs(p), sums))
+		}
+		c := r.Comparer
+		c.mu.Lock()
+		if ctx.Err() == nil && left.objects > ring.Partitions && (!c.drainKnown || left.objects < c.drain.objects) {
+			c.drain, c.drainKnown = drainState{remainder: left, isWhole: r.isWhole, waiting: c.drain.waiting, changed: time.Now()}, true
+		}
+		c.mu.Unlock()
+	}
 }
 
 // restAfter pauses a large drain for longer than its last round took. The heirs' queues have work

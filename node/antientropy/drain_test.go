@@ -274,3 +274,25 @@ func TestDrainWaitsBrieflyForRepairsAndCountsLostObjects(t *testing.T) {
 		}
 	})
 }
+
+func TestLargeDrainShowsProgressDuringItsFirstRound(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, "a1", "a2")
+		before := int64(ring.Partitions + 500)
+		for i := range int(before) {
+			w.nodes["a1"].putCold(modName(i))
+		}
+		w.nodes["a2"].delay = time.Second
+		w.place(map[string]ring.State{"a1": ring.Leaving})
+		w.start(w.nodes["a1"])
+		for range 3 {
+			time.Sleep(3 * time.Second)
+			objects, _, known := w.nodes["a1"].Left()
+			if !known || objects == 0 || objects >= before {
+				t.Fatalf("%d objects are left after %d; known: %t", objects, before, known)
+			}
+			before = objects
+		}
+	})
+}

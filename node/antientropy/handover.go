@@ -60,6 +60,13 @@ func (r *round) handOver(ctx context.Context) (left remainder) {
 		}
 		sums[id] = differing
 	}
+	if r.plan.leaving && !r.verifying {
+		tracking, stop := context.WithCancel(ctx)
+		var tracker sync.WaitGroup
+		defer tracker.Wait()
+		defer stop()
+		tracker.Go(func() { r.trackProgress(tracking) })
+	}
 	start := time.Now()
 	var mu sync.Mutex
 	since, orphans := make(map[ring.Partition]time.Time), new([ring.Partitions]bool)
@@ -109,15 +116,17 @@ func (r *round) handOverPartition(ctx context.Context, p ring.Partition, sums he
 	}
 	if failed {
 		r.markIncomplete()
-		return r.estimateRemainder(p, ids, sums)
+		left := r.estimateRemainder(p, ids, sums)
+		left.objects = max(1, left.objects)
+		return left
 	}
 	return outstanding.total()
 }
 
 // estimateRemainder derives what remains of a partition from its sums. Most partitions of a large
-// drain are counted this way, because an heir's pull queue fills up. The result is never empty.
+// drain are counted this way, because an heir's pull queue fills up.
 func (r *round) estimateRemainder(p ring.Partition, ids []string, sums heirSums) remainder {
-	ours, left := r.sums[p], remainder{objects: 1}
+	ours, left := r.sums[p], remainder{}
 	if len(ids) == 0 || slices.ContainsFunc(ids, func(id string) bool { return sums[id] == nil }) {
 		return remainder{objects: ours.Objects, bytes: ours.Bytes}
 	}

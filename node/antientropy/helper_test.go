@@ -15,6 +15,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -126,9 +127,10 @@ type node struct {
 	used      map[string]time.Time
 	pulled    []string // names of the pulled objects, in order
 	pulling   int
-	refuses   bool // Announce declines every object
-	old       bool // Announce behaves like an older release that does not set SupportsHandover
-	stuck     bool // Announce responds WANTED but never pulls the objects
+	refuses   bool          // Announce declines every object
+	old       bool          // Announce behaves like an older release that does not set SupportsHandover
+	stuck     bool          // Announce responds WANTED but never pulls the objects
+	delay     time.Duration // of each Announce; set before the node starts
 	receiving bool
 	unflushed atomic.Bool
 	damaged   map[string]bool // objects that are in the index but whose files are corrupt
@@ -325,6 +327,7 @@ func (n *node) fetch(ctx context.Context, t target.Target, sum [32]byte, holder 
 
 // announce imitates the Announce handler of package copies, but pulls synchronously.
 func (n *node) announce(ctx context.Context, req *ringmodv1.AnnounceRequest) *ringmodv1.AnnounceResponse {
+	_ = work.Sleep(ctx, n.delay)
 	resp := &ringmodv1.AnnounceResponse{ViewDigest: req.GetViewDigest(), ViewSeq: req.GetViewSeq()}
 	n.mu.Lock()
 	refuses, stuck := n.refuses || n.old && req.GetHolder()[0] != n.id[0], n.stuck

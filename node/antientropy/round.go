@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/ring"
@@ -29,6 +30,7 @@ type round struct {
 	sums    []store.Sum
 	now     time.Time
 	hasRoom bool
+	isWhole func() bool // the index has had all objects since the start of the round
 
 	verifying bool // if set, handOver makes the heirs verify their files
 
@@ -76,7 +78,7 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leavin
 	r := &round{
 		Comparer: c, plan: c.mem.plan, now: time.Now(), hasRoom: c.cfg.Store.HasRoom(),
 		wants: map[wantKey]*want{}, openWants: map[ring.Partition]int{}, coldBytes: map[ring.Partition]int64{}, excluded: map[string]bool{},
-		obstacles: map[string]string{}, mostMissing: map[ring.Partition]int64{},
+		obstacles: map[string]string{}, mostMissing: map[ring.Partition]int64{}, isWhole: table.WatchObjects(table.Of(c.cfg.Store)),
 	}
 	var err error
 	if r.sums, err = c.sums(ctx); err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/archive/archivetest"
@@ -32,6 +33,7 @@ type fixture struct {
 	archive *archivetest.Moody
 	purges  *purge.Set
 	mine    bool
+	tables  table.DB
 	keeper  *Keeper
 	stop    func()
 }
@@ -53,7 +55,7 @@ func newFixture(t *testing.T) *fixture {
 // start starts a new Keeper, as after a process restart.
 func (w *fixture) start() {
 	ctx, cancel := context.WithCancel(context.Background())
-	w.keeper = New(Config{Archive: w.archive, Disk: w.disk, Purges: w.purges, Mine: func(target.Target) bool { return w.mine }})
+	w.keeper = New(Config{Archive: w.archive, Disk: w.disk, Tables: w.tables, Purges: w.purges, Mine: func(target.Target) bool { return w.mine }})
 	w.keeper.Use(stubNode{}, func(string) Database { return Database{} })
 	done := make(chan struct{})
 	go func() { defer close(done); _ = w.keeper.Run(ctx) }()

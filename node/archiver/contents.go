@@ -82,6 +82,7 @@ type Contents struct {
 	id     int64 // identifies the archive, so that rows of another one are ignored
 	dirty  work.Signal
 	listed atomic.Bool
+	damage atomic.Int64 // the table.Damage at the start of the last listing
 
 	saving sync.Mutex // serializes writes to the table, and guards the rows field
 	rows   int
@@ -113,7 +114,19 @@ func (c *Contents) Decode(m module.Version, value []byte) (Version, bool) {
 }
 
 // Sync writes the queued rows to ContentsTable and reports whether the table is complete.
-func (c *Contents) Sync() bool { return c.save() == nil && c.listed.Load() }
+func (c *Contents) Sync() bool { return c.save() == nil && !c.isDamaged() && c.listed.Load() }
+
+// isDamaged reports whether the table has lost rows since the start of the last listing.
+func (c *Contents) isDamaged() bool {
+	return c.cfg.Tables != nil && int64(c.cfg.Tables.Damage(ContentsTable)) != c.damage.Load()
+}
+
+func (c *Contents) startListing() {
+	if c.isDamaged() {
+		c.listed.Store(false)
+		c.damage.Store(int64(c.cfg.Tables.Damage(ContentsTable)))
+	}
+}
 
 func (c *Contents) decode(m module.Version, value []byte) contentsRow {
 	d := codec.Decoder{Rest: value}

@@ -16,6 +16,7 @@ const (
 	minScanInterval     = 10 * time.Minute
 	maxScanInterval     = 24 * time.Hour
 	scanIntervalPerFile = 100 * time.Millisecond
+	damageInterval      = time.Minute // between checks for damage to the table, which causes a listing
 	scanTimeout         = 2 * time.Hour
 )
 
@@ -30,7 +31,9 @@ func (k *Keeper) scanLoop(ctx context.Context) {
 		} else {
 			failures = 0
 		}
-		_ = work.Sleep(ctx, delay)
+		for work.Sleep(ctx, min(delay, damageInterval)) == nil && delay > damageInterval && !k.contents.isDamaged() {
+			delay -= damageInterval
+		}
 	}
 }
 
@@ -40,6 +43,7 @@ func (k *Keeper) scan(ctx context.Context) (files int, err error) {
 	defer work.Recover(ctx, k.log, "listing the archive", &err)
 	layout := layoutCheck{zips: map[string]string{}, lists: map[string]bool{}}
 	start := time.Now()
+	k.contents.startListing()
 	var seen []uint64
 	var pacer work.Pacer
 	for file, err := range k.store.List(ctx, "", "") {

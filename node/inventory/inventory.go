@@ -1,6 +1,6 @@
 // Package inventory lists the module versions cached on a node and suggests similar names.
 //
-// It reads only the index, never objects. Versions returns up to 1000 versions, and Describe
+// It never opens objects. Versions returns up to 1000 versions, and Describe
 // returns all versions of one module. Near reads one name per module, so only one call of it runs
 // at a time.
 package inventory
@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/paths"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/internal/stored"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -78,7 +79,7 @@ func (i *Inventory) versions(ctx context.Context, prefix string, wanted func(tar
 		}
 	}
 	last := module.Version{}
-	err = i.disk.Walk(ctx, prefix, func(e store.Entry) bool {
+	err = stored.Walk(ctx, i.disk, prefix, func(e store.Entry) bool {
 		t, err := target.Parse(e.Name)
 		if err != nil || t.Kind.Sumdb() || t.Module() == last || !wanted(t) {
 			return true
@@ -106,7 +107,7 @@ type Version struct {
 // Describe returns all versions of a module that have at least one cached file.
 func (i *Inventory) Describe(ctx context.Context, path string) (map[string]Version, error) {
 	prefix := modname.Name{Path: path}.Escaped() + "/@v/"
-	versions := make(map[string]Version)
+	versions, sizes := make(map[string]Version), make(map[string]int64)
 	add := func(name string, size int64) {
 		t, err := target.Parse(name)
 		if err != nil {
@@ -116,14 +117,15 @@ func (i *Inventory) Describe(ctx context.Context, path string) (map[string]Versi
 		if !known {
 			v.Used, _ = i.disk.Used(name)
 		}
-		v.Size, v.Zip = v.Size+size, v.Zip || t.Kind == target.Zip
+		v.Size, v.Zip = v.Size+size-sizes[name], v.Zip || t.Kind == target.Zip
+		sizes[name] = size
 		v.Mod, v.Info = v.Mod || t.Kind == target.Mod, v.Info || t.Kind == target.Info
 		versions[t.Version] = v
 	}
 	for _, name := range i.pending(prefix) {
 		add(name, 0)
 	}
-	err := i.disk.Walk(ctx, prefix, func(e store.Entry) bool {
+	err := stored.Walk(ctx, i.disk, prefix, func(e store.Entry) bool {
 		add(e.Name, e.Size)
 		return true
 	})

@@ -66,6 +66,7 @@ type DiskConfig struct {
 //	                      cache, so that GOPROXY=file://<dir>/objects works
 //	<dir>/index.db        object entries, totals, keys by partition, use and check times,
 //	                      losses, documents and feature tables
+//	<dir>/index.stamp     the last transaction of the index
 //	<dir>/quarantine/     corrupt files, up to 1 GiB, 5% of the limit or 1000 files;
 //	                      the oldest are deleted first
 //	<dir>/tmp/            objects being written; emptied at startup, after complete ones are committed
@@ -112,7 +113,8 @@ type Disk struct {
 	uses            useTracker
 	health          health
 	unindexed       atomic.Int64 // bytes of files that an index rebuild has not reached yet
-	rebuilding      atomic.Bool  // files may lack an index entry
+	damage          *damageLog
+	repaired        atomic.Int64 // the table.Damage after which all files were indexed, or -1
 	evicted         [numClasses]evictedCount
 	lastEviction    atomic.Pointer[evictionRecord] // nil before the first eviction
 	recentlyEvicted evictedNames
@@ -214,16 +216,19 @@ func (d *Disk) open(partition Place) error {
 		return err
 	}
 	var err error
-	d.index, err = openIndex(filepath.Join(d.dir, "index.db"), partition, d.logger, func() {
-		d.rebuilding.Store(true)
+	d.damage = newDamageLog(func(bucket string, cause error) {
+		d.logger.Warn("index has lost records", "table", bucket, "err", cause)
 		d.rebuild.Notify()
 	})
+	d.index, err = openIndex(filepath.Join(d.dir, "index.db"), partition, d.logger, d.damage)
 	if err != nil {
 		return err
 	}
+	d.repaired.Store(int64(d.damage.of(bucketObjects)))
 	if !d.complete() {
-		found, err := os.ReadDir(d.dirs.root)
-		d.rebuilding.Store(err != nil || len(found) > 0)
+		if hasObjects(d.dir) {
+			d.repaired.Store(-1)
+		}
 		d.rebuild.Notify()
 	}
 	d.recoverTempFiles()

@@ -5,17 +5,20 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"path/filepath"
 	"slices"
 	"sync"
 
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/table"
 )
 
-// The store's own buckets. keyComplete is set in bucketState once a rebuild has finished.
+// The store's own buckets. keyComplete is set in bucketState once a rebuild has finished. Its value
+// is the table.Damage that the rebuild has repaired.
 const (
-	bucketObjects   = "objects"
+	bucketObjects   = table.Objects
 	bucketDocuments = "documents"
 	bucketUses      = "uses"
 	bucketKeys      = "keys"
@@ -40,7 +43,8 @@ type index struct {
 	path      string
 	partition Place
 	logger    *slog.Logger
-	replaced  func() // called with mu held after the file has been replaced; must not block
+	damage    *damageLog
+	stamp     stamp
 
 	writes  chan *indexBatch
 	stop    chan struct{}
@@ -55,6 +59,7 @@ type indexWrite struct {
 	bucket, name string
 	value        []byte // as returned by seal; nil deletes the key
 	keyOnly      bool   // leave the object's entry unchanged and only rewrite its row in bucketKeys
+	ifCorrupt    bool   // leave an intact row unchanged
 }
 
 type indexBatch struct {
@@ -66,16 +71,30 @@ type indexBatch struct {
 const maxBatch = 512
 
 // openIndex opens or creates the index at path, replacing it if it is corrupt.
-func openIndex(path string, partition Place, logger *slog.Logger, replaced func()) (*index, error) {
+func openIndex(path string, partition Place, logger *slog.Logger, damage *damageLog) (*index, error) {
 	ix := &index{
-		path: path, partition: partition, logger: logger, replaced: replaced,
+		path: path, partition: partition, logger: logger, damage: damage,
 		writes: make(chan *indexBatch), stop: make(chan struct{}), stopped: make(chan struct{}),
 	}
 	if err := ix.openLocked(); err != nil {
 		return nil, err
 	}
+	ix.checkStamp()
 	go ix.writeLoop()
 	return ix, nil
+}
+
+// checkStamp opens the stamp, and records damage if the index is behind the other files.
+func (ix *index) checkStamp() {
+	dir := filepath.Dir(ix.path)
+	stamp, transaction, copiedInUse := openStamp(dir)
+	switch ix.stamp = stamp; {
+	case ix.file.created && ix.damage.of(allBuckets) != 0: // it has just been replaced
+	case transaction > ix.file.lastID, ix.file.created && hasObjects(dir):
+		ix.damage.add(allBuckets, errOutdated)
+	case copiedInUse:
+		ix.damage.add(bucketObjects, errCopiedInUse)
+	}
 }
 
 // close waits for running transactions. Later reads and writes return fs.ErrClosed.
@@ -190,16 +209,15 @@ func (ix *index) current() (*indexFile, error) {
 		if err := ix.openLocked(); err != nil {
 			return nil, err
 		}
-		ix.replaced()
 	}
 	return ix.file, nil
 }
 
 func (ix *index) openLocked() (err error) {
-	ix.file, err = openIndexFile(ix.path, ix.partition)
+	ix.file, err = openIndexFile(ix.path, ix.partition, ix.damage)
 	if isBroken(err) {
 		if err = ix.renameCorrupt(err); err == nil {
-			ix.file, err = openIndexFile(ix.path, ix.partition)
+			ix.file, err = openIndexFile(ix.path, ix.partition, ix.damage)
 		}
 	}
 	return err
@@ -223,12 +241,12 @@ func (ix *index) replace(f *indexFile, cause error) {
 	if err != nil {
 		ix.logger.Error("failed to replace corrupt index", "path", ix.path, "err", err)
 	}
-	ix.replaced()
 }
 
 func (ix *index) renameCorrupt(cause error) error {
 	aside := ix.path + ".broken"
 	ix.logger.Error("index is corrupt, rebuilding it", "path", ix.path, "aside", aside, "err", cause)
+	ix.damage.add(allBuckets, cause)
 	if err := sysfile.Rename(ix.path, aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("renaming the corrupt index: %w", err)
 	}
@@ -237,13 +255,25 @@ func (ix *index) renameCorrupt(cause error) error {
 
 func (ix *index) writeLoop() {
 	defer close(ix.stopped)
+	defer ix.stamp.file.Close() //nolint:errcheck // see stamp
+	var last uint64
 	for {
 		select {
 		case <-ix.stop:
+			if last != 0 { // otherwise, the next start may have to find the damage again
+				stamp{file: ix.stamp.file}.write(last)
+			}
 			return
 		case batch := <-ix.writes:
 			ix.gather(batch)
-			err := ix.withFile(func(f *indexFile) error { return f.apply(batch.writes) })
+			err := ix.withFile(func(f *indexFile) error {
+				err := f.apply(batch.writes)
+				if err == nil {
+					last = f.lastID
+					ix.stamp.write(last)
+				}
+				return err
+			})
 			for _, done := range batch.done {
 				done <- err
 			}

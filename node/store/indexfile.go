@@ -20,6 +20,9 @@ type indexFile struct {
 	file       *os.File              // opened and closed by bolt
 	total      atomic.Pointer[total] // number and size of the objects in bucketObjects
 	partitions partitionSums
+	damage     *damageLog
+	created    bool         // the file was empty when it was opened
+	lastID     uint64       // of the last transaction; used only by the writer
 	size       atomic.Int64 // allocated size of the file in bytes
 	rowsRead   atomic.Int64 // see table.Stats
 	pagesRead  atomic.Int64 // by validation; tests use it as the cost of an operation
@@ -28,8 +31,8 @@ type indexFile struct {
 // lockTimeout is how long to wait for another process to release the index.
 const lockTimeout = time.Second
 
-func openIndexFile(path string, partition Place) (*indexFile, error) {
-	f := &indexFile{partitions: partitionSums{partition: partition}}
+func openIndexFile(path string, partition Place, damage *damageLog) (*indexFile, error) {
+	f := &indexFile{partitions: partitionSums{partition: partition}, damage: damage}
 	options := &bolt.Options{
 		Timeout: lockTimeout, FreelistType: bolt.FreelistMapType, NoStatistics: true,
 		OpenFile: func(path string, flag int, mode os.FileMode) (_ *os.File, err error) {
@@ -66,10 +69,12 @@ func indexError(err error) error {
 	return &brokenError{err}
 }
 
-// prepare creates missing buckets and loads the totals.
+// prepare creates missing buckets and loads the totals and the damage.
 func (f *indexFile) prepare() error {
 	complete := true
 	err := f.bolt.View(func(tx *bolt.Tx) error {
+		f.lastID, f.created = uint64(tx.ID()), tx.Bucket([]byte(bucketObjects)) == nil
+		f.damage.load(f.snapshot(tx))
 		for _, name := range ownBuckets {
 			complete = complete && tx.Bucket([]byte(name)) != nil
 		}
@@ -115,49 +120,48 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 		f.partitions.countMu.Lock()
 		defer f.partitions.countMu.Unlock()
 	}
-	last := make(map[string]*indexWrite, len(batch))
-	total := *f.total.Load()
-	var deltas []sumDelta
+	last := make(map[rowID]*indexWrite, len(batch))
+	entries := entryChanges{total: *f.total.Load()}
 	savesSums := f.savesSums()
+	repairs, repaired := f.damage.unsaved()
+	batch = append(repairs, batch...)
+	var id int
 	err := f.bolt.Update(func(tx *bolt.Tx) error {
+		id = tx.ID()
 		if err := createTables(tx, batch...); err != nil {
 			return err
 		}
 		s := f.snapshot(tx)
 		defer s.release()
-		var changed []string
 		for _, w := range batch {
-			b, value := s.bucket(w.bucket, w.name), w.value
+			b := s.bucket(w.bucket, w.name)
+			if w.ifCorrupt && s.get(w.bucket, w.name) != nil {
+				continue
+			}
 			if w.bucket == bucketObjects {
-				old := b.Get([]byte(w.name))
-				if w.keyOnly {
-					value = old
-				}
-				if !w.keyOnly && (old != nil || value != nil) {
-					changed = append(changed, w.name)
-				}
-				total = total.replace(old, value)
-				delta, err := f.partitions.updateKey(s, w.name, old, value)
-				if err != nil {
+				if err := entries.add(s, w, b.Get([]byte(w.name))); err != nil {
 					return err
 				}
-				deltas = append(deltas, delta)
 			}
 			if w.keyOnly {
 				continue
 			}
-			last[w.bucket+"\x00"+w.name] = w
-			if err := putOrDelete(b, []byte(w.name), value); err != nil {
+			if !w.ifCorrupt { // the end of the transaction may write that row again
+				last[rowID{w.bucket, w.name}] = w
+			}
+			if err := putOrDelete(b, []byte(w.name), w.value); err != nil {
 				return err
 			}
 		}
-		return errors.Join(f.saveSums(s, savesSums, deltas), s.saveTotal(total), s.logChanges(changed, total.objects))
+		return errors.Join(f.saveSums(s, savesSums, entries.deltas), s.saveTotal(entries.total), s.logChanges(entries.names, entries.total.objects))
 	})
 	if err != nil {
 		return err
 	}
-	f.total.Store(&total)
-	f.partitions.apply(deltas)
+	repaired()
+	f.lastID = uint64(id)
+	f.total.Store(new(entries.total))
+	f.partitions.apply(entries.deltas)
 	f.partitions.saved = savesSums
 	f.updateSize()
 	return f.view(func(s *snapshot) error {
@@ -168,6 +172,26 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 		}
 		return nil
 	})
+}
+
+// entryChanges is the effect of a transaction's writes to bucketObjects.
+type entryChanges struct {
+	total  total
+	deltas []sumDelta
+	names  []string // for the log of changes
+}
+
+// add accounts for a write that replaces the sealed entry old, and updates the object's key.
+func (c *entryChanges) add(s *snapshot, w *indexWrite, old []byte) error {
+	value := w.value
+	if w.keyOnly {
+		value = old
+	} else if !w.ifCorrupt && (old != nil || value != nil) { // a corrupt row may have an invalid name
+		c.names = append(c.names, w.name)
+	}
+	delta, err := s.file.partitions.updateKey(s, w.name, old, value)
+	c.total, c.deltas = c.total.replace(old, value), append(c.deltas, delta)
+	return err
 }
 
 // isNewTable reports whether bucket is a table (not one of ownBuckets) that does not exist yet.

@@ -44,6 +44,7 @@ func TestIndexEntryWithoutAFileIsDropped(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			dir := t.TempDir()
 			d := openTest(t, dir)
+			synctest.Wait() // otherwise the check of this start may see the file before it is deleted
 			deleteFile(t, d)
 			if err := d.Close(); err != nil {
 				t.Fatal(err)

@@ -34,12 +34,16 @@ func (d *Disk) ModulesFrom(from string, limit int) (paths []string, err error) {
 	err = d.index.view(func(s *snapshot) error {
 		paths = nil
 		c := s.cursor(bucketObjects)
-		for k, _ := c.seek([]byte(from)); k != nil && len(paths) < limit; {
+		for k, v := c.seek([]byte(from)); k != nil && len(paths) < limit; {
+			if s.payload(bucketObjects, string(k), v) == nil { // a corrupt name could skip other modules
+				k, v = c.next()
+				continue
+			}
 			path, next := moduleOf(string(k))
 			if path != "" {
 				paths = append(paths, path)
 			}
-			k, _ = c.seek([]byte(next))
+			k, v = c.seek([]byte(next))
 		}
 		return nil
 	})
@@ -85,8 +89,7 @@ func (d *Disk) versionsIn(s *snapshot, c *cursor, dir string) (all []Version) {
 	positions := map[string]int{}
 	for k, value := c.seek(prefix); bytes.HasPrefix(k, prefix); k, value = c.next() {
 		name := string(k)
-		payload, _ := unseal(bucketObjects, name, value) // nil if corrupt
-		e, err := decodeEntry(name, payload)
+		e, err := decodeEntry(name, s.payload(bucketObjects, name, value))
 		key := versionOf(name)
 		if err != nil || key == name {
 			continue

@@ -245,7 +245,7 @@ func (f *indexFile) countPage() (missing []*indexWrite, err error) {
 			}
 			s.examined++
 			checksKey := s.examined <= keySample || s.suspect.Load()
-			if at := s.count(string(name), value); at != nil && checksKey && view.bucket(bucketKeys, string(at)).Get(at) == nil {
+			if at := s.count(string(name), view.payload(bucketObjects, string(name), value)); at != nil && checksKey && view.bucket(bucketKeys, string(at)).Get(at) == nil {
 				missing = append(missing, &indexWrite{bucket: bucketObjects, name: string(name), keyOnly: true})
 				s.suspect.Store(true)
 			}
@@ -258,9 +258,9 @@ func (f *indexFile) countPage() (missing []*indexWrite, err error) {
 
 // count adds an object to its partition's Sum and returns its key in bucketKeys. It returns nil if
 // the object has no partition or its entry is corrupt.
-func (s *partitionSums) count(name string, value []byte) (at []byte) {
+func (s *partitionSums) count(name string, payload []byte) (at []byte) {
 	p, fixed := s.partition(name)
-	e, err := unsealEntry(name, value)
+	e, err := decodeEntry(name, payload)
 	if p < 0 || err != nil {
 		return nil
 	}

@@ -30,18 +30,9 @@ const purgeBatch = 256
 // including unindexed files, hot copies and quarantined copies. To keep them from being stored
 // again, DiskConfig.Purged must match them before the call.
 func (d *Disk) Purge(ctx context.Context, prefix string, match func(name string) bool) (removed Purged, err error) {
-	path := d.dirs.root
-	if dir := prefix[:strings.LastIndexByte(prefix, '/')+1]; dir != "" {
-		if path, err = d.path("purge", strings.TrimSuffix(dir, "/")); err != nil {
-			return Purged{}, err
-		}
-	}
 	matches := func(name string) bool { return strings.HasPrefix(name, prefix) && match(name) }
 	var names []string
-	err = d.walkFiles(ctx, path, func(name string, size int64) error {
-		if !matches(name) {
-			return nil
-		}
+	err = d.walkFiles(ctx, prefix, match, func(name string, size int64) error {
 		names = append(names, name)
 		if !isListFile(name) {
 			removed.Objects, removed.Bytes = removed.Objects+1, removed.Bytes+size
@@ -164,8 +155,14 @@ func (d *Disk) removePurged(name string) error {
 	return errors.Join(ErrPurged, d.removeLocked([]string{name}, bucketObjects, bucketDocuments))
 }
 
-// walkFiles visits the regular files under path, which must be within the objects directory.
-func (d *Disk) walkFiles(ctx context.Context, path string, visit func(name string, size int64) error) error {
+// walkFiles visits the regular files whose names start with prefix and satisfy match.
+func (d *Disk) walkFiles(ctx context.Context, prefix string, match func(name string) bool, visit func(name string, size int64) error) (err error) {
+	path := d.dirs.root
+	if end := strings.LastIndexByte(prefix, '/'); end >= 0 {
+		if path, err = d.path("walk", prefix[:end]); err != nil {
+			return err
+		}
+	}
 	return filepath.WalkDir(path, func(path string, e fs.DirEntry, err error) error {
 		switch {
 		case ctx.Err() != nil:
@@ -178,13 +175,14 @@ func (d *Disk) walkFiles(ctx context.Context, path string, visit func(name strin
 			return nil
 		}
 		local, err := filepath.Rel(d.dirs.root, path)
-		if err != nil {
+		name := filepath.ToSlash(local)
+		if err != nil || !strings.HasPrefix(name, prefix) || !match(name) {
 			return err
 		}
 		info, err := e.Info()
 		if err != nil {
 			return nil //nolint:nilerr // removed concurrently
 		}
-		return visit(filepath.ToSlash(local), info.Size())
+		return visit(name, info.Size())
 	})
 }

@@ -58,7 +58,7 @@ func TestSumsAfterACrashAreSavedOnesUnlessAnEntryWasCorrupt(t *testing.T) {
 		if err := d.index.file.bolt.View(func(tx *bolt.Tx) error { return tx.CopyFile(path, 0o600) }); err != nil {
 			t.Fatal(err)
 		}
-		f, err := openIndexFile(path, d.index.partition)
+		f, err := openIndexFile(path, d.index.partition, newDamageLog(func(string, error) {}))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -53,11 +53,7 @@ func pageOf[T any](s *snapshot, bucket, prefix, from string, limit int, read row
 		if n++; n > limit {
 			return page, name
 		}
-		payload, _ := unseal(bucket, name, v) // nil if corrupt
-		if payload == nil && bucket == bucketObjects {
-			s.file.partitions.suspect.Store(true)
-		}
-		if value, err := read(s, name, payload); err == nil {
+		if value, err := read(s, name, s.payload(bucket, name, v)); err == nil {
 			page = append(page, value)
 		}
 	}

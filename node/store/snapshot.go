@@ -59,8 +59,7 @@ func (s *snapshot) bucket(name, key string) *bolt.Bucket {
 
 // get returns a payload, valid only during the transaction, or nil if it is missing or corrupt.
 func (s *snapshot) get(bucket, name string) []byte {
-	payload, _ := unseal(bucket, name, s.bucket(bucket, name).Get([]byte(name))) // nil if corrupt
-	return payload
+	return s.payload(bucket, name, s.bucket(bucket, name).Get([]byte(name)))
 }
 
 // write makes changes that are derived from the transaction's other writes.

@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"io/fs"
 	"slices"
@@ -30,7 +31,9 @@ func (t tables) Get(name string, keys ...string) (values [][]byte, err error) {
 			return nil
 		}
 		for i, key := range keys {
-			values[i] = bytes.Clone(s.get(name, key))
+			if values[i] = bytes.Clone(s.get(name, key)); values[i] == nil {
+				s.checkNeighbors(name, key)
+			}
 		}
 		return nil
 	})
@@ -86,11 +89,28 @@ func writeOf(c table.Change) *indexWrite {
 }
 
 func (t tables) Stats() table.Stats {
-	s := table.Stats{Rebuilding: t.disk.rebuilding.Load()}
+	s := table.Stats{Rebuilding: t.disk.isRebuilding()}
 	if f, err := t.disk.index.current(); err == nil {
 		s.Objects, s.RowsRead = f.total.Load().objects, f.rowsRead.Load()
 	}
 	return s
+}
+
+func (t tables) Damage(name string) table.Damage { return t.disk.damage.of(name) }
+
+func (t tables) Unindexed(ctx context.Context, prefix string, visit func(name string) bool) error {
+	if !t.disk.isRebuilding() {
+		return nil
+	}
+	if err := t.disk.Dead(); err != nil {
+		return err
+	}
+	return t.disk.walkFiles(ctx, prefix, t.disk.isUnindexed, func(name string, _ int64) error {
+		if !t.disk.purged(name) && !visit(name) {
+			return fs.SkipAll
+		}
+		return nil
+	})
 }
 
 func checkTable(name string) error {

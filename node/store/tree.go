@@ -105,6 +105,11 @@ func (t *tree) nextLeaf(path []treeStep) (_ []treeStep, rows int) {
 	return path, 0
 }
 
+// isAfterFirst reports whether a cursor at key can step back without leaving the leaf of the last search.
+func (t *tree) isAfterFirst(key []byte) bool {
+	return t.root == 0 || t.leaf.count() > 0 && t.leaf.key(0) != nil && bytes.Compare(t.leaf.key(0), key) < 0
+}
+
 // page returns a page. Unless it is a branch, it is valid only until the next call.
 func (t *tree) page(id uint64) treePage {
 	if p := t.branches[id]; p != nil {
@@ -187,7 +192,7 @@ func (p treePage) key(i int) []byte {
 }
 
 // isWithin reports whether the page can belong to the key range [from, to). One of its first two
-// keys suffices, so that a corrupt key costs only its row. A leaf passes if they are not in p.
+// keys suffices, because a corrupt key may cost only its row. A leaf passes if they are not in p.
 func (p treePage) isWithin(from, to []byte) bool {
 	for i := range min(2, p.count()) {
 		key := p.key(i)

@@ -26,6 +26,7 @@ type disk struct {
 	limit int64 // in bytes; 0 means no limit
 
 	failWrites, failReads atomic.Bool
+	slowChecks            atomic.Bool                   // verifying a file takes a second
 	hung                  atomic.Pointer[chan struct{}] // non-nil while the disk hangs; closed when it resumes
 
 	mu         sync.Mutex // guards the following fields
@@ -92,6 +93,9 @@ func (d *disk) restoreHints() error {
 func (d *disk) fault(step string) error {
 	if hung := d.hung.Load(); hung != nil && step != "indexed" && step != "renamed" { // never block these two steps, during which the store holds locks
 		<-*hung
+	}
+	if step == "check" && d.slowChecks.Load() {
+		time.Sleep(time.Second)
 	}
 	reads := step == "open" || step == "check" || step == "pulse"
 	if reads && d.failReads.Load() || !reads && d.failWrites.Load() {

@@ -158,7 +158,12 @@ func (w *grownWorld) killAll() {
 // call sends a request to n1, and reads all responses into resp.
 func (w *grownWorld) call(method string, req, resp proto.Message) {
 	w.t.Helper()
-	w.must(w.connect(w.machines["n1"], func(ctx context.Context, conn grpc.ClientConnInterface) error {
+	w.must(w.try(method, req, resp))
+}
+
+// try is like call, but returns an error, also for a partial result.
+func (w *grownWorld) try(method string, req, resp proto.Message) error {
+	return w.connect(w.machines["n1"], func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/ringmod.v1."+method)
 		if err == nil {
 			err = errors.Join(stream.SendMsg(req), stream.CloseSend())
@@ -173,7 +178,7 @@ func (w *grownWorld) call(method string, req, resp proto.Message) {
 			return coverage.Check(covered.GetCoverage())
 		}
 		return nil
-	}))
+	})
 }
 
 func (w *grownWorld) recordDownloads(from, to int, reader string) {

@@ -116,6 +116,7 @@ func NewKeeper(cfg Config) *Keeper {
 		active: work.NewLatch(), greeted: work.NewLatch(), scanned: work.NewLatch(), ready: work.NewLatch(), dirty: work.NewSignal(),
 		arrived: work.NewSignal(), loaded: work.NewLatch(), sightings: sightingSet{db: cfg.Tables},
 	}
+	k.sightings.onDamage = k.dirty.Notify
 	if cfg.Database != nil {
 		k.key = cfg.Database.Key()
 		k.set.trees[k.key] = nil // counts against maxDatabases first

@@ -43,7 +43,7 @@ type logFile struct {
 }
 
 // save writes the unsaved statements. After an error they are only in memory until the next call.
-// If the index was replaced, save first reads the file again.
+// If the table has lost rows, save first reads the file again.
 func (k *Keeper) save(ctx context.Context) (err error) {
 	f := &k.file
 	release, _ := f.lock.Lock(context.WithoutCancel(ctx), "")

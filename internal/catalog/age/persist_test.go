@@ -104,19 +104,24 @@ func TestSingleNodeKeepsAllSightingsIfItsFileOrItsTableSurvives(t *testing.T) {
 	}
 }
 
-func TestAgesFailInsteadOfRestartingWhileALostTableIsRebuilt(t *testing.T) {
+func TestAgesFailInsteadOfRestartingWhileLostRowsAreRestored(t *testing.T) {
 	t.Parallel()
-	inCluster(t, func(t *testing.T, c *cluster) {
-		t.Helper()
-		a := c.start("a", 0)
-		c.importSightings(a, numbered(0, manySightings))
-		c.tables["a"].Clear()
-		if _, err := c.gateway("a").Ages(t.Context(), policy.AgeQuery{Path: privatePath, Versions: []string{"v1.0.0"}}); cache.ReasonOf(err) != cache.Busy {
-			t.Errorf("got %v, want busy", err)
-		}
-		c.pass(time.Minute)
-		c.wantSightings(a, manySightings)
-	})
+	for _, lose := range []func(*tabletest.DB){
+		(*tabletest.DB).Clear,
+		func(db *tabletest.DB) { db.Corrupt(sightingsTable, privatePath+"@v1.0.0") },
+	} {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			t.Helper()
+			a := c.start("a", 0)
+			c.importSightings(a, numbered(0, manySightings))
+			lose(c.tables["a"])
+			if _, err := c.gateway("a").Ages(t.Context(), policy.AgeQuery{Path: privatePath, Versions: []string{"v1.0.0"}}); cache.ReasonOf(err) != cache.Busy {
+				t.Errorf("got %v, want busy", err)
+			}
+			c.pass(time.Minute)
+			c.wantSightings(a, manySightings)
+		})
+	}
 }
 
 func TestNewNodePullsAllSightingsAndAReturningOneOnlyRecentOnes(t *testing.T) {

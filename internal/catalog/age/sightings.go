@@ -19,7 +19,7 @@ import (
 //
 //	MODULE@VERSION → { h1(string) time(varint) }
 //	tallyKey       → count(uvarint) { sum(uvarint) }, of the other rows
-//	wholeKey       → empty; written once, because a later write may reach an index that has just been replaced
+//	wholeKey       → the table.Damage after which the rows were tallied
 const (
 	sightingsTable = "sightings"
 	tallyKey       = "\x00"
@@ -91,13 +91,15 @@ func (t *tally) change() table.Change {
 // sightingSet is the sightings of a node: those in the table, and later ones in memory. Merging is
 // commutative and idempotent. Calls of open, replay, take and store must not overlap.
 type sightingSet struct {
-	db     table.DB
-	stored tally // of the table
+	db       table.DB
+	stored   tally  // of the table
+	onDamage func() // requests that the set be opened again
 
-	mu      sync.Mutex // held during reads of the table
-	loaded  bool       // the set has all sightings in the file
-	indexed bool       // the table has wholeKey, without which it was lost
-	hasRows bool       // the table is in use
+	mu      sync.Mutex   // held during reads of the table
+	loaded  bool         // the set has all sightings in the file
+	indexed bool         // the table has a current wholeKey
+	damage  table.Damage // as of the last open
+	hasRows bool         // the table is in use
 	total   tally
 	recent  map[module.Version]row // replaces rows of the table
 	unsaved []sighting             // not in the file yet
@@ -110,12 +112,12 @@ func (s *sightingSet) open() (indexed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	d := codec.Decoder{Rest: values[0]}
+	d, damage := codec.Decoder{Rest: values[0]}, s.db.Damage(sightingsTable)
 	s.stored.count = int(d.Uvarint())
 	for i := range s.stored.digest {
 		s.stored.digest[i] = d.Uvarint()
 	}
-	if indexed = !d.Bad && values[1] != nil; !indexed {
+	if indexed = !d.Bad && values[1] != nil && string(values[1]) == damage.Encode(); !indexed {
 		s.stored = tally{}
 		if err := s.eachStored(func(r row) error { s.stored.replace(nil, r); return nil }); err != nil {
 			return false, err
@@ -124,6 +126,7 @@ func (s *sightingSet) open() (indexed bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	kept := s.recent
+	s.damage = damage
 	s.loaded, s.indexed, s.hasRows, s.total, s.recent = false, indexed, s.stored.count > 0, s.stored, make(map[module.Version]row)
 	if _, err = s.mergeLocked(slices.Concat(slices.Collect(maps.Values(kept))...)); err != nil {
 		s.recent = kept
@@ -168,20 +171,21 @@ func (s *sightingSet) readLocked(versions []module.Version) ([]row, error) {
 	if !s.hasRows {
 		return rows, nil
 	}
-	keys := []string{wholeKey}
-	for _, m := range versions {
-		keys = append(keys, m.String())
+	keys := make([]string, len(versions))
+	for i, m := range versions {
+		keys[i] = m.String()
 	}
 	values, err := s.db.Get(sightingsTable, keys...)
 	if err != nil {
 		return nil, &cache.Error{Reason: cache.Busy, Text: "the node cannot read the ages of versions; check its disk", Err: err}
 	}
-	if s.indexed && values[0] == nil { // the index was replaced
+	if s.db.Damage(sightingsTable) != s.damage {
 		s.loaded = false
+		s.onDamage()
 		return nil, errLoading
 	}
 	for i, m := range versions {
-		rows[i] = decodeRow(m, values[1+i])
+		rows[i] = decodeRow(m, values[i])
 	}
 	return rows, nil
 }
@@ -263,7 +267,7 @@ func (s *sightingSet) store(rows map[module.Version]row) error {
 		}
 		stored, writes := s.stored, []table.Change(nil)
 		if !s.indexed {
-			writes = append(writes, table.Put(sightingsTable, wholeKey, nil), table.Delete(checkpointTable, checkpointKey))
+			writes = append(writes, table.Put(sightingsTable, wholeKey, []byte(s.damage.Encode())), table.Delete(checkpointTable, checkpointKey))
 		}
 		for i, m := range batch {
 			stored.replace(old[i], rows[m])

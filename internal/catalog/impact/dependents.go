@@ -44,7 +44,7 @@ func changedDir(name string) string {
 // candidates returns the sorted directories of the modules that may require one of paths, starting
 // at first. While the table is not built, it returns those that it has, and changes.ErrBehind.
 func (s *Service) candidates(ctx context.Context, paths []string, first string, progress func()) ([]string, error) {
-	dirs := make(map[string]bool)
+	dirs, damage := make(map[string]bool), s.cfg.Tables.Damage(dependentsTable)
 	behind := s.changeReader(s.cfg.Private.Patterns()).Pending(ctx, func(name string) { dirs[changedDir(name)] = true })
 	if behind != nil && !errors.Is(behind, changes.ErrBehind) {
 		return nil, behind
@@ -53,7 +53,7 @@ func (s *Service) candidates(ctx context.Context, paths []string, first string, 
 	for _, path := range paths {
 		prefix := path + "\x00"
 		for from, limit := prefix+first, dependentsPerRead; strings.HasPrefix(from, prefix); limit = min(2*limit, 32*dependentsPerRead) {
-			rows, next, err := table.ScanIntact(s.cfg.Tables, dependentsTable, from, limit)
+			rows, next, err := s.cfg.Tables.Scan(dependentsTable, from, limit)
 			if err != nil {
 				return nil, err
 			}
@@ -65,6 +65,9 @@ func (s *Service) candidates(ctx context.Context, paths []string, first string, 
 			from = next
 			progress()
 		}
+	}
+	if s.cfg.Tables.Damage(dependentsTable) != damage {
+		behind = changes.ErrBehind
 	}
 	return slices.Sorted(maps.Keys(dirs)), behind
 }
@@ -93,7 +96,15 @@ func (s *Service) updateDependents(ctx context.Context) error {
 		return s.addDependents(ctx, moduleWalk{prefixes: slices.Sorted(maps.Keys(dirs)), private: private, progress: func() {}},
 			func(path string, f modFile) bool { return changed[f.name] || !private.Match(path) })
 	}
-	rebuild := func() error {
+	rebuild := func() (err error) {
+		if objects := s.cfg.Tables.Stats().Objects; objects > maxWalked {
+			s.cfg.Logger.InfoContext(ctx, "indexing private go.mod files; until then, uses and vuln are partial", "objects", objects)
+			defer func() {
+				if err == nil {
+					s.cfg.Logger.InfoContext(ctx, "private go.mod files indexed")
+				}
+			}()
+		}
 		var pacer work.Pacer
 		pace := func() { _ = pacer.Pause(ctx) } // the walk returns the error
 		return s.addDependents(ctx, moduleWalk{prefixes: []string{""}, private: private, progress: pace}, func(string, modFile) bool { return true })

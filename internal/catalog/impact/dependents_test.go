@@ -98,12 +98,24 @@ func TestUsesAnswersFromTheTableAsFromAWalk(t *testing.T) {
 type corruptRow struct {
 	table.DB
 
-	key string
+	key    string
+	damage table.Damage
 }
 
-func (c corruptRow) Scan(name, from string, limit int) ([]table.Row, string, error) {
+func (c *corruptRow) Damage(name string) table.Damage {
+	if name != dependentsTable {
+		return 0
+	}
+	return c.damage
+}
+
+func (c *corruptRow) Scan(name, from string, limit int) ([]table.Row, string, error) {
 	rows, next, err := c.DB.Scan(name, from, limit)
-	return slices.DeleteFunc(rows, func(r table.Row) bool { return r.Key == c.key }), next, err
+	intact := slices.DeleteFunc(rows, func(r table.Row) bool { return r.Key == c.key })
+	if len(intact) < len(rows) {
+		c.damage = 1
+	}
+	return intact, next, err
 }
 
 func TestCorruptRowDoesNotHideADependent(t *testing.T) {
@@ -116,7 +128,7 @@ func TestCorruptRowDoesNotHideADependent(t *testing.T) {
 		}
 		c.mod("corp.example/app@v1.0.0", strings.Join(lines, "\n"), "n1")
 		c.updateDependents("n1", "n2", "n3")
-		c.nodes["n1"].cfg.Tables = corruptRow{c.nodes["n1"].tables, "example.com/lib\x00corp.example/app/@v/"}
+		c.nodes["n1"].cfg.Tables = &corruptRow{DB: c.nodes["n1"].tables, key: "example.com/lib\x00corp.example/app/@v/"}
 		expect(t, c.uses(&ringmodv1.UsesRequest{Module: "example.com/lib"}), "corp.example/app@v1.0.0")
 	}
 }

@@ -77,7 +77,7 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 	if len(req.GetModules()) == 1 {
 		mention = req.GetModules()[0].GetPath()
 	}
-	resp := &ringmodv1.ScanRequirementsResponse{Rebuilding: s.cfg.Tables.Stats().Rebuilding}
+	resp, isWhole := &ringmodv1.ScanRequirementsResponse{}, table.WatchObjects(s.cfg.Tables)
 	from, remaining := fromProto(req.GetFrom()), int(req.GetLimit())
 	if !req.GetAllVersions() {
 		remaining = int(req.GetMaxDependents())
@@ -131,7 +131,7 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 		}
 		return true, nil
 	})
-	resp.Rebuilding = resp.GetRebuilding() || s.cfg.Tables.Stats().Rebuilding // the scan may have found the index corrupt
+	resp.Rebuilding = resp.GetRebuilding() || !isWhole()
 	return resp, err
 }
 
@@ -157,7 +157,7 @@ func (s *Service) prefixesFor(ctx context.Context, req *ringmodv1.ScanRequiremen
 		first = indexPrefix(from)
 	}
 	prefixes, err = s.candidates(ctx, slices.Compact(paths), first, progress)
-	if errors.Is(err, changes.ErrBehind) && s.cfg.Tables.Stats().Objects <= maxWalked || errors.Is(err, table.ErrCorruptRow) {
+	if errors.Is(err, changes.ErrBehind) && s.cfg.Tables.Stats().Objects <= maxWalked {
 		return []string{""}, nil
 	}
 	return prefixes, err

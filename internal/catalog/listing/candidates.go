@@ -10,6 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/table/paths"
 	"github.com/ringmod/ringmod/node/archiver"
 )
@@ -62,13 +63,13 @@ func orElse(preferred, fallback source) source {
 // fromPaths returns the candidates in the table of paths, and those that it has yet to gain. The
 // source fails if the table is not built or has a corrupt row.
 func (s *scanner) fromPaths(ctx context.Context) source {
+	db := intact{s.cfg.Disk.Tables(), s.cfg.Disk.Tables().Damage(paths.Table)}
 	recent := slices.Clone(s.pending)
 	err := s.changeReader().Pending(ctx, func(name string) {
 		if dir := paths.Dir(name); dir != "" {
 			recent = append(recent, dir)
 		}
 	})
-	db := intact{s.cfg.Disk.Tables()}
 	var sources []source
 	if s.aliases == nil {
 		private, _ := modname.PatternPrefixes(string(s.private))
@@ -110,9 +111,17 @@ func pathSource(db table.DB, prefix string) source {
 	}
 }
 
-// intact is a DB whose scans fail at a corrupt row.
-type intact struct{ table.DB }
+// intact is a DB whose scans fail once their table has more than the known damage.
+type intact struct {
+	table.DB
+
+	known table.Damage
+}
 
 func (db intact) Scan(name, from string, limit int) ([]table.Row, string, error) {
-	return table.ScanIntact(db.DB, name, from, limit)
+	rows, next, err := db.DB.Scan(name, from, limit)
+	if db.Damage(name) != db.known {
+		return nil, "", changes.ErrBehind
+	}
+	return rows, next, err
 }

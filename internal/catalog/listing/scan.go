@@ -15,6 +15,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -51,6 +52,21 @@ type scanner struct {
 
 // ScanInventory implements ringmodv1.InventoryServiceServer.
 func (s *Service) ScanInventory(ctx context.Context, req *ringmodv1.ScanInventoryRequest) (*ringmodv1.ScanInventoryResponse, error) {
+	db := s.cfg.Disk.Tables()
+	damage := func() table.Damage {
+		return max(db.Damage(table.Objects), db.Damage(usage.Table), db.Damage(archiver.ContentsTable))
+	}
+	for ctx.Err() == nil {
+		// A scan states what is complete before it reads, so one that finds damage is repeated.
+		before := damage()
+		if resp, err := s.scanOnce(ctx, req); err != nil || damage() == before {
+			return resp, err
+		}
+	}
+	return nil, ctx.Err()
+}
+
+func (s *Service) scanOnce(ctx context.Context, req *ringmodv1.ScanInventoryRequest) (*ringmodv1.ScanInventoryResponse, error) {
 	f, err := newFilter(req, s.cfg.Private)
 	if err != nil {
 		return nil, err
@@ -81,7 +97,6 @@ func (s *Service) ScanInventory(ctx context.Context, req *ringmodv1.ScanInventor
 	if resp.Through = through.proto(); resp.GetLedger() != nil {
 		resp.OldestArchived = sc.oldestArchived
 	}
-	resp.Rebuilding = resp.GetRebuilding() || db.Stats().Rebuilding // the scan may have found the index corrupt
 	if f.downloads {
 		return resp, nil
 	}

@@ -20,6 +20,7 @@ const (
 	// SinceKey is a row of StateTable.
 	SinceKey  = "recording-since"
 	ledgerKey = "download-ledger"
+	damageKey = "download-damage" // the table.Damage that the ledger accounts for
 
 	// Special values of DownloadLedger.complete_since.
 	noClaim int64 = 0
@@ -32,6 +33,7 @@ type ledger struct {
 
 	mu      sync.Mutex
 	state   *ringmodv1.DownloadLedger // replaced, never modified
+	damage  string                    // the value of damageKey
 	unsaved bool
 }
 
@@ -39,8 +41,9 @@ type ledger struct {
 // unless it was upgraded from a release that kept records but no ledger.
 func (l *ledger) open(db table.DB, empty bool) {
 	l.db, l.state = db, &ringmodv1.DownloadLedger{}
-	values, err := db.Get(StateTable, ledgerKey, SinceKey)
+	values, err := db.Get(StateTable, ledgerKey, SinceKey, damageKey)
 	if err == nil && proto.Unmarshal(values[0], l.state) == nil && len(l.state.GetCompleteSince()) == ring.Partitions {
+		l.damage = string(values[2])
 		return
 	}
 	start := time.Now()
@@ -56,13 +59,38 @@ func (l *ledger) open(db table.DB, empty bool) {
 func (l *ledger) get() *ringmodv1.DownloadLedger {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.applyDamageLocked()
 	return l.state
+}
+
+// damageOf returns the last damage that may have cost a node records or its ledger.
+func damageOf(db table.DB) table.Damage { return max(db.Damage(Table), db.Damage(StateTable)) }
+
+// applyDamageLocked limits the claims to the present if the node has lost rows. A corrupt key does
+// not identify its partition. Other replicas restore the claims together with the rows.
+func (l *ledger) applyDamageLocked() {
+	if l.db == nil {
+		return
+	}
+	damage := damageOf(l.db).Encode()
+	if damage == l.damage {
+		return
+	}
+	next, now := withClaims(l.state, slices.Clone(l.state.GetCompleteSince())), time.Now().UnixMilli()
+	next.Origin = min(next.GetOrigin(), now-1) // the ledger itself may have been lost
+	for p, claim := range next.GetCompleteSince() {
+		if claim != noClaim {
+			next.CompleteSince[p] = now
+		}
+	}
+	l.state, l.damage, l.unsaved = next, damage, true
 }
 
 // update applies a change, which stays in effect even if it cannot be stored.
 func (l *ledger) update(change func(*ringmodv1.DownloadLedger)) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.applyDamageLocked()
 	next := withClaims(l.state, slices.Clone(l.state.GetCompleteSince()))
 	change(next)
 	if !l.unsaved && slices.Equal(next.GetCompleteSince(), l.state.GetCompleteSince()) && proto.Equal(withClaims(next, nil), withClaims(l.state, nil)) {
@@ -73,7 +101,7 @@ func (l *ledger) update(change func(*ringmodv1.DownloadLedger)) error {
 	}
 	data, err := proto.Marshal(next)
 	if err == nil {
-		err = l.db.Apply(table.Put(StateTable, ledgerKey, data))
+		err = l.db.Apply(table.Put(StateTable, ledgerKey, data), table.Put(StateTable, damageKey, []byte(l.damage)))
 	}
 	l.unsaved = err != nil
 	return err

@@ -128,6 +128,15 @@ func (w *world) replaceDisks(ids ...string) {
 	w.start(ids...)
 }
 
+// corrupt makes running nodes lose the row of the download.
+func (w *world) corrupt(ids ...string) {
+	for _, id := range ids {
+		w.disks[id].Corrupt(Table, someVersion().Path+separator+someVersion().Version)
+	}
+	w.settle()
+	w.settle()
+}
+
 func (w *world) forget(ids ...string) {
 	w.stop(ids...)
 	for _, id := range ids {
@@ -164,6 +173,7 @@ func TestEventsWithASurvivingReplicaLeaveNoGap(t *testing.T) {
 	for name, event := range map[string]func(*world){
 		"restart":           func(w *world) { w.stop("n1", "n2", "n3"); w.start("n1", "n2", "n3") },
 		"each disk in turn": func(w *world) { w.replaceDisks("n1"); w.replaceDisks("n2"); w.replaceDisks("n3") },
+		"each row in turn":  func(w *world) { w.corrupt("n1"); w.corrupt("n2"); w.corrupt("n3") },
 		"forget in turn":    func(w *world) { w.forget("n1"); w.forget("n2") },
 		"move to new nodes": func(w *world) { w.start("n4", "n5"); w.drain("n1", "n2", "n3") },
 	} {
@@ -183,6 +193,7 @@ func TestLossOfAllReplicasIsAGapUntilAnOperatorAcceptsIt(t *testing.T) {
 	for name, event := range map[string]func(*world){
 		"two disks":           func(w *world) { w.replaceDisks("n2", "n3") },
 		"two nodes forgotten": func(w *world) { w.forget("n2", "n3") },
+		"two rows":            func(w *world) { w.corrupt("n2", "n3") },
 		"all disks":           func(w *world) { w.replaceDisks("n1", "n2", "n3") },
 		"before the repair":   func(w *world) { w.stop("n3"); w.replaceDisks("n2"); delete(w.disks, "n3"); w.start("n3") },
 		"queue overflow": func(w *world) {

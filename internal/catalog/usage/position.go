@@ -7,10 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"time"
 
-	"github.com/cespare/xxhash/v2"
-
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/changes"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -18,11 +16,9 @@ import (
 
 // Each node stores the position in every other node's changeLog up to which it has received that
 // node's rows. A sender that has to make sure of all rows therefore sends only the later ones.
-const (
-	// positionLifetime limits how long a row that was corrupted on a replica stays missing there.
-	positionLifetime = 30 * 24 * time.Hour
-	maxPosition      = 64 // bytes
-)
+const maxPosition = 64 // bytes
+
+var errDamaged = errors.New("the table of downloads lost rows during the transfer")
 
 // swapPosition returns the stored position of a request's sender, and stores any new one.
 func (r *Replicator) swapPosition(req *ringmodv1.RecordUsageRequest) ([]byte, error) {
@@ -32,11 +28,29 @@ func (r *Replicator) swapPosition(req *ringmodv1.RecordUsageRequest) ([]byte, er
 	if _, ok := r.cfg.Cluster.View().Find(req.GetSender()); !ok {
 		return nil, nil
 	}
-	old, put, err := changes.Summary{DB: r.cfg.Store.db, Name: Table + " from " + req.GetSender()}.Get()
+	damage := damageOf(r.cfg.Store.db)
+	if !r.continueTransfer(req, damage) {
+		return nil, errDamaged
+	}
+	stored, put, err := changes.Summary{DB: r.cfg.Store.db, Name: Table + " from " + req.GetSender()}.Get()
+	old, valid := bytes.CutPrefix(stored, []byte(damage.Encode()))
+	if !valid {
+		old = nil
+	}
 	if err == nil && len(req.GetPosition()) > 0 && !bytes.Equal(old, req.GetPosition()) {
-		err = r.cfg.Store.db.Apply(put(req.GetPosition()))
+		err = r.cfg.Store.db.Apply(put(append([]byte(damage.Encode()), req.GetPosition()...)))
 	}
 	return old, err
+}
+
+// continueTransfer reports whether the claims or the position that end a transfer still hold. They do
+// not if the table was damaged after the sender had requested its position.
+func (r *Replicator) continueTransfer(req *ringmodv1.RecordUsageRequest, damage table.Damage) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	before, started := r.transfers[req.GetSender()]
+	r.transfers[req.GetSender()] = damage
+	return !started || before == damage || len(req.GetClaims())+len(req.GetPosition()) == 0
 }
 
 // logEnd returns the end of changeLog, which it starts if necessary, and the epoch of the node's
@@ -65,8 +79,7 @@ func (r *Replicator) eachUnconfirmed(ctx context.Context, s *sender, view *ring.
 	if err != nil || epoch == 0 {
 		return nil, store.scan("", visit)
 	}
-	period := (uint64(time.Now().UnixNano()) + xxhash.Sum64String(r.cfg.Self)/4) / uint64(positionLifetime) // ends at another time on each node
-	revision, from := fmt.Sprint(epoch, period, assignmentOf(view)), end
+	revision, from := fmt.Sprint(epoch, damageOf(store.db), assignmentOf(view)), end
 	for _, theirs := range s.exchangePositions(ctx, view, nil) {
 		if p := changes.DecodePosition(theirs, revision); p.Epoch == end.Epoch && p.Next <= end.Next {
 			from.Next = min(from.Next, p.Next)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -41,10 +42,11 @@ type ReplicatorConfig struct {
 type Replicator struct {
 	ringmodv1.UnimplementedUsageServiceServer
 
-	cfg     ReplicatorConfig
-	ledger  ledger
-	claimed atomic.Pointer[ring.View] // the last view whose partitions were claimed
-	refused atomic.Pointer[time.Time] // when a gateway's retry last failed
+	cfg       ReplicatorConfig
+	ledger    ledger
+	claimed   atomic.Pointer[ring.View] // the last view whose partitions were claimed
+	announced table.Damage              // the other nodes have been asked to repair it; used only by Run
+	refused   atomic.Pointer[time.Time] // when a gateway's retry last failed
 
 	mu       sync.Mutex
 	changed  map[string]struct{} // keys of rows to forward
@@ -54,13 +56,16 @@ type Replicator struct {
 	// stranded is set if a row may exist only on this node, in the view for which all rows were sent.
 	stranded bool
 	sent     *ring.View
+	// transfers has the damage of the table when each node last requested its position.
+	transfers map[string]table.Damage
 }
 
 // NewReplicator returns a Replicator, which sends nothing until Run is called.
 func NewReplicator(cfg ReplicatorConfig) *Replicator {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	r := &Replicator{cfg: cfg, changed: make(map[string]struct{})}
+	r := &Replicator{cfg: cfg, changed: make(map[string]struct{}), transfers: make(map[string]table.Damage)}
 	r.ledger.open(cfg.Store.db, cfg.Empty)
+	r.announced = damageOf(cfg.Store.db) // they also react to a start
 	cfg.Store.onDrop = func(d day) {
 		dropped := min((d + 1).time().UnixMilli(), time.Now().UnixMilli())
 		_ = r.ledger.merge(&ringmodv1.DownloadLedger{Dropped: dropped}) // the next update tries again
@@ -139,7 +144,7 @@ func (r *Replicator) Run(ctx context.Context) error {
 			continue
 		}
 		// A node that has returned may have missed records or lost its table.
-		if len(peers.Returned(peersync.Nearest(view, "", r.cfg.Cluster.Up))) > 0 || !sameReplicas(last, view) {
+		if len(peers.Returned(peersync.Nearest(view, "", r.cfg.Cluster.Up))) > 0 || !sameReplicas(last, view) || r.announced != damageOf(r.cfg.Store.db) {
 			resendAt, failures = time.Time{}, 0
 		}
 		last = view
@@ -169,7 +174,8 @@ func (r *Replicator) replicate(ctx context.Context, view *ring.View, all bool) b
 	r.overflow, r.strays, r.sending = false, r.strays && !all, true
 	r.mu.Unlock()
 
-	s := sender{cluster: r.cfg.Cluster, conns: r.cfg.Conns, self: r.cfg.Self, ledger: &r.ledger}
+	damage := damageOf(r.cfg.Store.db)
+	s := sender{cluster: r.cfg.Cluster, conns: r.cfg.Conns, self: r.cfg.Self, ledger: &r.ledger, resend: r.announced != damage}
 	claims := r.Ledger().GetCompleteSince()
 	var (
 		batch    [][]*delivery // per row
@@ -204,6 +210,9 @@ func (r *Replicator) replicate(ctx context.Context, view *ring.View, all bool) b
 		err = r.cfg.Store.get(keys, visit)
 	}
 	flush()
+	if damageOf(r.cfg.Store.db) != damage {
+		err, stranded = errDamaged, true // the claims no longer hold
+	}
 	if all && cmp.Or(err, ctx.Err()) == nil {
 		stranded = r.sendClaims(ctx, &s, view, claims) || stranded
 		if position != nil {
@@ -220,7 +229,7 @@ func (r *Replicator) replicate(ctx context.Context, view *ring.View, all bool) b
 	defer r.mu.Unlock()
 	r.sending = false
 	if all {
-		r.sent, r.stranded = view, false
+		r.sent, r.stranded, r.announced = view, false, damage
 	}
 	r.stranded = r.stranded || stranded
 	return err == nil && !stranded

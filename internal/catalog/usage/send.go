@@ -38,12 +38,12 @@ type delivery struct {
 
 // sender makes deliveries. It calls a failed node only once, so create one for each attempt.
 type sender struct {
-	cluster Cluster
-	conns   fanout.Conns
-	self    string
-	dated   bool // requests carry the sender's clock
-	retry   bool // see RecordUsageRequest
-	ledger  *ledger
+	cluster       Cluster
+	conns         fanout.Conns
+	self          string
+	dated         bool // requests carry the sender's clock
+	retry, resend bool // see RecordUsageRequest
+	ledger        *ledger
 
 	down   map[string]bool // nodes that were skipped
 	failed map[string]bool
@@ -129,6 +129,9 @@ func (s *sender) sendTo(ctx context.Context, id string, deliveries []*delivery) 
 
 func (s *sender) call(ctx context.Context, id string, batch []*ringmodv1.Download, packedClaims []byte) error {
 	req := &ringmodv1.RecordUsageRequest{Downloads: batch, Ledger: withClaims(s.ledger.get(), nil), Claims: packedClaims, Retry: s.retry}
+	if packedClaims != nil {
+		req.Sender, req.Resend = s.self, s.resend
+	}
 	if s.dated {
 		req.SentUnix = time.Now().Unix()
 	}

@@ -37,6 +37,9 @@ func (r *Replicator) RecordUsage(ctx context.Context, req *ringmodv1.RecordUsage
 	if err == nil {
 		err = r.cfg.Store.trim(context.WithoutCancel(ctx)) // it can outlast the caller's timeout
 	}
+	if req.GetResend() {
+		r.sendAllSoon()
+	}
 	var position []byte
 	if err == nil {
 		position, err = r.swapPosition(req)

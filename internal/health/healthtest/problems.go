@@ -183,6 +183,7 @@ var problems = []struct { //nolint:gochecknoglobals // constant
 	{"copies-missing", func(r *ringmodv1.StatusResponse) {
 		reports(r)[1].PartitionsLacking, reports(r)[1].BytesLacking = 412, 5*gib/4
 	}},
+	{"index-rebuilding", func(r *ringmodv1.StatusResponse) { reports(r)[0].RebuildingIndex = true }},
 	{"copies-late", func(r *ringmodv1.StatusResponse) { reports(r)[0].ReplicationLag = durationpb.New(12 * time.Minute) }},
 	{"archive-down", func(r *ringmodv1.StatusResponse) {
 		for _, report := range withArchive(r)[:2] {

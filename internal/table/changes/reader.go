@@ -11,7 +11,8 @@ const readersTable = "change-readers"
 
 // Reader is a feature's durable position in the log.
 type Reader struct {
-	DB   table.DB
+	DB table.DB
+	// Name is that of the table with the derived state, if there is one. Damage to it invalidates the position.
 	Name string
 	// Revision stands for everything but the objects on which the derived state depends. The position
 	// is valid only for the revision that saved it.
@@ -36,6 +37,7 @@ func (r Reader) Reset() error { return r.DB.Apply(table.Delete(readersTable, r.N
 // Pending visits the names that CatchUp has yet to apply, without writing. It returns ErrBehind if
 // CatchUp has to rebuild. To miss nothing, call it before reading the derived state.
 func (r Reader) Pending(ctx context.Context, visit func(name string)) error {
+	r.Revision += r.DB.Damage(r.Name).Encode()
 	return r.read(ctx, func(names []string, _ Position) error {
 		for _, name := range names {
 			visit(name)
@@ -48,6 +50,7 @@ func (r Reader) Pending(ctx context.Context, visit func(name string)) error {
 // examine all objects. Both must have made their work durable when they return nil, and must
 // tolerate a repetition. Calls for one name must not overlap.
 func (r Reader) CatchUp(ctx context.Context, apply func(names []string) error, rebuild func() error) error {
+	r.Revision += r.DB.Damage(r.Name).Encode()
 	err := r.read(ctx, func(names []string, next Position) error {
 		if err := apply(names); err != nil {
 			return err

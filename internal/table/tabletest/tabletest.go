@@ -3,6 +3,7 @@ package tabletest
 
 import (
 	"bytes"
+	"context"
 	"maps"
 	"slices"
 	"sync"
@@ -15,6 +16,7 @@ type DB struct {
 	mu     sync.Mutex
 	tables map[string]map[string][]byte
 	read   int
+	damage table.Damage // of all tables
 }
 
 // Get implements table.DB.
@@ -74,4 +76,23 @@ func (db *DB) Clear() {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	db.tables = nil
+	db.damage++
 }
+
+// Corrupt loses a row, like a failed checksum.
+func (db *DB) Corrupt(name, key string) {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	delete(db.tables[name], key)
+	db.damage++
+}
+
+// Damage implements table.DB.
+func (db *DB) Damage(string) table.Damage {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	return db.damage
+}
+
+// Unindexed implements table.DB.
+func (*DB) Unindexed(context.Context, string, func(string) bool) error { return nil }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/node/store"
 )
@@ -61,10 +62,17 @@ func (s Source) page(ctx context.Context, prefix, from string, before time.Time)
 	return due, next, cmp.Or(err, context.Cause(ctx))
 }
 
+// ErrRebuilding means that a pass may have missed objects.
+var ErrRebuilding = &cache.Error{Reason: cache.Busy, Text: "the node is rebuilding its index; retry when 'ringmod status' no longer reports index-rebuilding"}
+
 // Each visits the objects with a prefix that were last checked before a time, in pages that may be empty.
 func (s Source) Each(ctx context.Context, prefix string, before time.Time, visit func([]store.Stale) error) error {
+	isWhole := table.WatchObjects(s.index)
 	for from := ""; ; {
 		due, next, err := s.page(ctx, prefix, from, before)
+		if err == nil && !isWhole() {
+			return ErrRebuilding
+		}
 		if err == nil {
 			err = visit(due)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/node/internal/stored"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/verify"
 )
@@ -41,7 +42,7 @@ func (d *Documents) factsOf(ctx context.Context, path string, list []byte) *fact
 	for _, name := range d.Files.Writes.Names(escaped + "/@v/") { // read pending writes before the store, so that a concurrent commit is not missed
 		f.cached.Add(name)
 	}
-	err = d.Files.Store.Walk(ctx, escaped+"/@v/", func(e store.Entry) bool {
+	err = stored.Walk(ctx, d.Files.Store, escaped+"/@v/", func(e store.Entry) bool {
 		f.cached.Add(e.Name)
 		return true
 	})

@@ -807,6 +807,8 @@ type MemberReport struct {
 	MovedPerMille *uint32 `protobuf:"varint,11,opt,name=moved_per_mille,json=movedPerMille,proto3,oneof" json:"moved_per_mille,omitempty"`
 	// The time until that transfer ends at its recent rate. Unset without recent progress.
 	TimeLeft *durationpb.Duration `protobuf:"bytes,44,opt,name=time_left,json=timeLeft,proto3" json:"time_left,omitempty"`
+	// Whether the node is searching its disk for objects that its damaged index lacks.
+	RebuildingIndex bool `protobuf:"varint,45,opt,name=rebuilding_index,json=rebuildingIndex,proto3" json:"rebuilding_index,omitempty"`
 	// The number of quarantined objects.
 	Quarantined uint64 `protobuf:"varint,12,opt,name=quarantined,proto3" json:"quarantined,omitempty"`
 	// The digest of the member's view. Ignored if view_seq is 0.
@@ -980,6 +982,13 @@ func (x *MemberReport) GetTimeLeft() *durationpb.Duration {
 		return x.TimeLeft
 	}
 	return nil
+}
+
+func (x *MemberReport) GetRebuildingIndex() bool {
+	if x != nil {
+		return x.RebuildingIndex
+	}
+	return false
 }
 
 func (x *MemberReport) GetQuarantined() uint64 {
@@ -4882,7 +4891,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xf5\v\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xa0\f\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -4897,7 +4906,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x0freplication_lag\x18\n" +
 	" \x01(\v2\x19.google.protobuf.DurationR\x0ereplicationLag\x12+\n" +
 	"\x0fmoved_per_mille\x18\v \x01(\rH\x00R\rmovedPerMille\x88\x01\x01\x126\n" +
-	"\ttime_left\x18, \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\x12 \n" +
+	"\ttime_left\x18, \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\x12)\n" +
+	"\x10rebuilding_index\x18- \x01(\bR\x0frebuildingIndex\x12 \n" +
 	"\vquarantined\x18\f \x01(\x04R\vquarantined\x12\x1f\n" +
 	"\vview_digest\x18\r \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +

@@ -36,11 +36,13 @@ type RecordUsageRequest struct {
 	// A node's claims to the partitions whose records it has all sent to the receiver: a DownloadLedger
 	// with only complete_since, compressed with DEFLATE. Uncompressed, it would take 24 KiB.
 	Claims []byte `protobuf:"bytes,5,opt,name=claims,proto3" json:"claims,omitempty"`
-	// The ID of a node that requests or sets its position.
+	// The ID of a node that sends claims, or requests or sets its position.
 	Sender string `protobuf:"bytes,6,opt,name=sender,proto3" json:"sender,omitempty"`
 	// The place in the sender's log up to which it has sent all records. The receiver stores it with
 	// them, so that it loses both together. Only the sender interprets it.
-	Position      []byte `protobuf:"bytes,7,opt,name=position,proto3" json:"position,omitempty"`
+	Position []byte `protobuf:"bytes,7,opt,name=position,proto3" json:"position,omitempty"`
+	// Whether the sender has lost records, and requests those of the receiver again.
+	Resend        bool `protobuf:"varint,8,opt,name=resend,proto3" json:"resend,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -122,6 +124,13 @@ func (x *RecordUsageRequest) GetPosition() []byte {
 		return x.Position
 	}
 	return nil
+}
+
+func (x *RecordUsageRequest) GetResend() bool {
+	if x != nil {
+		return x.Resend
+	}
+	return false
 }
 
 // Download records that a client downloaded a zip.
@@ -322,7 +331,7 @@ var File_ringmod_v1_usage_proto protoreflect.FileDescriptor
 const file_ringmod_v1_usage_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/usage.proto\x12\n" +
-	"ringmod.v1\x1a\x1aringmod/v1/inventory.proto\"\xfb\x01\n" +
+	"ringmod.v1\x1a\x1aringmod/v1/inventory.proto\"\x93\x02\n" +
 	"\x12RecordUsageRequest\x122\n" +
 	"\tdownloads\x18\x01 \x03(\v2\x14.ringmod.v1.DownloadR\tdownloads\x12\x1b\n" +
 	"\tsent_unix\x18\x02 \x01(\x03R\bsentUnix\x122\n" +
@@ -330,7 +339,8 @@ const file_ringmod_v1_usage_proto_rawDesc = "" +
 	"\x05retry\x18\x04 \x01(\bR\x05retry\x12\x16\n" +
 	"\x06claims\x18\x05 \x01(\fR\x06claims\x12\x16\n" +
 	"\x06sender\x18\x06 \x01(\tR\x06sender\x12\x1a\n" +
-	"\bposition\x18\a \x01(\fR\bposition\"h\n" +
+	"\bposition\x18\a \x01(\fR\bposition\x12\x16\n" +
+	"\x06resend\x18\b \x01(\bR\x06resend\"h\n" +
 	"\bDownload\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12*\n" +
