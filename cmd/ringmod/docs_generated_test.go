@@ -179,7 +179,7 @@ func packageGroups() []struct{ title, dirs string } {
 		{"Gateway", `gateway(/.*)?`},
 		{"Node: request handling", `node|node/internal/(document|fault|fill|gate|jobs|local|route|serve)`},
 		{"Node: fetching", `node/(upstream|direct|credentials|polite|sumdb|verify|audit|internal/findings)(/.*)?`},
-		{"Node: storage", `node/(store|scrub|internal/checktimes|inventory|archive|archiver|publisher|internal/archivefile)(/.*)?`},
+		{"Node: storage", `node/(store|scrub|internal/checktimes|internal/stored|inventory|archive|archiver|publisher|internal/archivefile)(/.*)?`},
 		{"Node: cluster", `node/(member|life|peer|copies|antientropy|hot|purge|modindex|admin|internal/indexorder)(/.*)?`},
 		{"Shared", `ring|(internal|proto)/.*`},
 	}
