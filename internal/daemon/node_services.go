@@ -16,6 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon/internal/estimate"
 	"github.com/ringmod/ringmod/internal/rpc/inproc"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
@@ -164,14 +165,18 @@ func (n *NodeRole) newReporter(replicas replication, r routes, a nodeArchive, db
 			return n.Membership.Entry().Replicas.Count, n.Membership.IgnoredReplicas()
 		},
 	}
-	report := func() *ringmodv1.MemberReport {
-		r := local.Report()
-		r.RebuildingIndex = n.disk.Tables().Stats().Rebuilding
-		return r
-	}
-	reporter := &estimate.Reporter{Inner: report, Moved: n.Life.Moved, Changed: n.Membership.Changed}
+	reporter := &estimate.Reporter{Inner: withIndexState(local.Report, n.disk.Tables()), Moved: n.Life.Moved, Changed: n.Membership.Changed}
 	n.run(reporter.Run)
 	return reporter
+}
+
+// withIndexState adds the state of the index to a node's reports.
+func withIndexState(report func() *ringmodv1.MemberReport, index table.Index) func() *ringmodv1.MemberReport {
+	return func() *ringmodv1.MemberReport {
+		r := report()
+		r.RebuildingIndex = index.Stats().Rebuilding
+		return r
+	}
 }
 
 func (n *NodeRole) serveAdmin(s storage, a nodeArchive, auditor *audit.Auditor, refreshes *admin.Refreshes) ringmodv1.AdminServiceServer {

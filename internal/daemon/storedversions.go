@@ -45,13 +45,15 @@ func (b *base) storedVersions(ctx context.Context, client *api.Client, paths []s
 func mayHideVersions(view *ring.View, gaps []*ringmodv1.Gap) bool {
 	missing := map[string]bool{}
 	for _, g := range gaps {
-		switch reason := g.GetReason(); {
-		case reason == ringmodv1.GapReason_GAP_REASON_LOST_DOWNLOADS:
-		case reason != ringmodv1.GapReason_GAP_REASON_UNREACHABLE && reason != ringmodv1.GapReason_GAP_REASON_OLD_RELEASE && reason != ringmodv1.GapReason_GAP_REASON_INDEX,
-			g.GetMember() == "", view == nil:
-			return true
-		default:
+		switch g.GetReason() {
+		case ringmodv1.GapReason_GAP_REASON_LOST_DOWNLOADS:
+		case ringmodv1.GapReason_GAP_REASON_UNREACHABLE, ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, ringmodv1.GapReason_GAP_REASON_INDEX:
+			if g.GetMember() == "" || view == nil {
+				return true
+			}
 			missing[g.GetMember()] = true
+		default:
+			return true
 		}
 	}
 	return len(missing) > 0 && slices.ContainsFunc(view.Current().Regions(), func(region string) bool {

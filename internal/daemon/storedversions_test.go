@@ -23,6 +23,7 @@ func TestGapsHideVersionsOnlyIfTheyCoverAllReplicasOrTheArchive(t *testing.T) {
 		"none":           {nil, false},
 		"one replica":    {[]*ringmodv1.Gap{down("n1"), old("gateway")}, false},
 		"lost downloads": {[]*ringmodv1.Gap{{Reason: ringmodv1.GapReason_GAP_REASON_LOST_DOWNLOADS}}, false},
+		"one rebuilding": {[]*ringmodv1.Gap{{Reason: ringmodv1.GapReason_GAP_REASON_INDEX, Member: "n1"}}, false},
 		"both replicas":  {[]*ringmodv1.Gap{down("n1"), old("n2")}, true},
 		"whole region":   {[]*ringmodv1.Gap{down("n4")}, true},
 		"unnamed node":   {[]*ringmodv1.Gap{down("")}, true},

@@ -25,6 +25,8 @@ import (
 //
 // An update that depends on a read is atomic only if the feature serializes its writers.
 type DB interface {
+	Index
+
 	// Get returns the value of each key from one snapshot, with nil for an absent key.
 	Get(table string, keys ...string) ([][]byte, error)
 	// Scan reads up to limit rows in byte order, starting at the key from. It also returns the key
@@ -33,7 +35,11 @@ type DB interface {
 	// Apply makes the changes in order, atomically and durably. It delays commits of objects,
 	// so split large updates into a few hundred changes each. It fails while the disk is read-only.
 	Apply(changes ...Change) error
-	// Stats describes the index that contains the tables. It does no I/O.
+}
+
+// Index describes the index that contains the tables.
+type Index interface {
+	// Stats returns its state. It does no I/O.
 	Stats() Stats
 	// Damage returns the last damage that may have cost a table rows. It does no I/O.
 	Damage(table string) Damage
