@@ -41,13 +41,14 @@ systemctl() { case $* in "enable --now "* | "restart "*) echo "${!#}" >>"$ROOT/s
 const unitShell = `unit=/etc/systemd/system/$1.service
 value() { sed -n "s/^$1=-\?//p" "$unit"; }
 user=$(value User)
-for dir in $(value StateDirectory); do install -d -o "$user" -g "$user" "/var/lib/$dir"; done
+group=$(id -g "$user")
+for dir in $(value StateDirectory); do install -d -o "$user" -g "$group" "/var/lib/$dir"; done
 set -a
-for dir in $(value CacheDirectory); do CACHE_DIRECTORY=/var/lib/cache/$dir; install -d -o "$user" -g "$user" "$CACHE_DIRECTORY"; done
+for dir in $(value CacheDirectory); do CACHE_DIRECTORY=/var/lib/cache/$dir; install -d -o "$user" -g "$group" "$CACHE_DIRECTORY"; done
 while read -r line; do export "$line"; done < <(value Environment)
 file=$(value EnvironmentFile)
 [ ! -e "$file" ] || . "$file"
-exec setpriv --pdeathsig KILL --reuid "$user" --regid "$user" --init-groups $(value ExecStart)
+exec setpriv --pdeathsig KILL --reuid "$user" --regid "$group" --init-groups $(value ExecStart)
 `
 
 // NewMachine returns a machine on host. Its /etc is a copy of the real one, with the given files
