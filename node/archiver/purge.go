@@ -71,7 +71,7 @@ func (d *deletions) take() (due []deletion, delay time.Duration) {
 // Purge deletes the archived files that the tombstones cover. After an error, it retries in the
 // background, unless the archive is read-only.
 func (k *Keeper) Purge(ctx context.Context, tombstones []purge.Tombstone) error {
-	err := k.deleteNow(ctx, tombstones, func(context.Context, purge.Tombstone) error { return nil })
+	err := k.deleteNow(ctx, tombstones, true, func(context.Context, purge.Tombstone) error { return nil })
 	if err != nil && !k.cfg.ReadOnly {
 		for _, t := range tombstones {
 			k.deletions.add(deletion{tombstone: t, due: time.Now(), local: true})
@@ -82,24 +82,25 @@ func (k *Keeper) Purge(ctx context.Context, tombstones []purge.Tombstone) error 
 
 // Lift prepares the archive for undoing the given purges. It deletes any remaining purged files,
 // then writes a fence (see fenceName) so that nodes unaware of the lift do not delete republished
-// files. It does nothing if the archive is read-only.
+// files. It deletes nothing for a purge that was lifted before and has come back from a backup.
+// It does nothing if the archive is read-only.
 func (k *Keeper) Lift(ctx context.Context, tombstones []purge.Tombstone) error {
 	if k.cfg.ReadOnly {
 		return nil
 	}
-	return k.deleteNow(ctx, tombstones, func(ctx context.Context, t purge.Tombstone) error {
+	return k.deleteNow(ctx, tombstones, false, func(ctx context.Context, t purge.Tombstone) error {
 		return k.store.Update(ctx, fenceName(t.Name), func([]byte) []byte { return append(strconv.AppendUint(nil, t.Epoch, 10), '\n') })
 	})
 }
 
-func (k *Keeper) deleteNow(ctx context.Context, tombstones []purge.Tombstone, then func(context.Context, purge.Tombstone) error) error {
+func (k *Keeper) deleteNow(ctx context.Context, tombstones []purge.Tombstone, local bool, then func(context.Context, purge.Tombstone) error) error {
 	limit := purgeTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		limit = time.Until(deadline)
 	}
 	_, err := retry(ctx, k, limit, quickAttempts+2, func(ctx context.Context) (any, error) {
 		for _, t := range tombstones {
-			if err := k.delete(ctx, t, true); err != nil {
+			if err := k.delete(ctx, t, local); err != nil {
 				return nil, err
 			}
 			if err := then(ctx, t); err != nil {
