@@ -59,14 +59,13 @@ func TestGeneratedTables(t *testing.T) {
 // healthTable lists each health code with an example of the output of 'ringmod status'.
 func healthTable() string {
 	var b strings.Builder
-	b.WriteString("| Code | Status | Example and impact | Action |\n|---|---|---|---|\n")
 	for _, state := range healthtest.States() {
 		for _, r := range health.Judge(state.Status, healthtest.Now).GetReasons() {
 			verdict := strings.ToLower(strings.TrimPrefix(r.GetVerdict().String(), "HEALTH_VERDICT_"))
-			fmt.Fprintf(&b, "| `%s` | %s | %s<br>%s | %s |\n", r.GetCode(), verdict, r.GetText(), r.GetEffect(), r.GetCure())
+			fmt.Fprintf(&b, "\n### %s\n\n`%s`: %s %s\n\n**Action:** %s\n", r.GetCode(), verdict, r.GetText(), r.GetEffect(), r.GetCure())
 		}
 	}
-	return b.String()
+	return strings.TrimPrefix(b.String(), "\n")
 }
 
 // alertTable lists the alert rules, each linked to its runbook.

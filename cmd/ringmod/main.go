@@ -91,7 +91,8 @@ it across nodes.`,
 	root.SetFlagErrorFunc(flagError)
 	addGroup(root, "server", "Server Commands:", serveCommand(), nodeCommand(), gatewayCommand(), devCommand())
 	addGroup(root, "cluster", "Cluster Commands:",
-		initCommand(), statusCommand(), drainCommand(), forgetCommand(), replicasCommand(), scrubCommand(), rotateCommand(), certsCommand())
+		initCommand(), statusCommand(), drainCommand(), forgetCommand(), replicasCommand(), scrubCommand(), backupCommand(), restoreCommand(),
+		rotateCommand(), certsCommand())
 	addGroup(root, "module", "Module Commands:", explainCommand(), refreshCommand(), purgeCommand(), publishCommand(), auditCommand(), rulesCommand())
 	addGroup(root, "inventory", "Inventory Commands:", listCommand(), vulnCommand(), usesCommand())
 	addGroup(root, "transfer", "Prefetch and Transfer Commands:", downloadCommand(), warmCommand(), exportCommand(), importCommand())

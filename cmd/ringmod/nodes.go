@@ -86,7 +86,8 @@ region, name all of its nodes. A node that still appears to be up is probed for 
 seconds, and removed if it does not respond.
 
 The cluster does this automatically after 10 minutes if at least half of the nodes in
-the region are up. A forgotten node that comes back rejoins the cluster.
+the region are up. A forgotten node that comes back rejoins the cluster. The command also
+accepts the ID of a gateway that is down.
 
 If download records are lost, 'ringmod vuln', 'uses' and 'list --in-use' report partial
 results for 90 days. To accept the loss, run this command with --lost-downloads and no node.`,

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -93,13 +94,7 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 	tuneGC(o.Node)
 	ctx, abortCtx, stop := signalContexts(ctx)
 	defer stop()
-	p, err := daemon.New(ctx, &o.Options, daemon.Machine{}, log)
-	out.Started(err)
-	if err != nil {
-		return err
-	}
-	defer p.Close()
-	return p.Run(ctx, abortCtx, func() {
+	ready := func(p *daemon.Process) {
 		o.logSettingWarnings(ctx, log)
 		out.Flush()
 		fmt.Fprintln(stdout, p.Listeners)
@@ -109,7 +104,20 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 				fmt.Fprintf(stdout, "Web UI: %s/\n", p.URL())
 			}
 		}
-	})
+	}
+	for first := true; ; first = false {
+		p, err := daemon.New(ctx, new(o.Options), daemon.Machine{}, log) // the process completes its copy
+		if first {
+			out.Started(err)
+		}
+		if err != nil {
+			return err
+		}
+		err = p.Run(ctx, abortCtx, func() { ready(p) })
+		if p.Close(); !errors.Is(err, daemon.ErrAddressChanged) {
+			return err
+		}
+	}
 }
 
 // tuneGC makes garbage collection less frequent, because a gateway's many small objects make each

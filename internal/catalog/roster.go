@@ -28,8 +28,8 @@ type Members interface {
 	JoinError() error
 }
 
-// Roster detects nodes that are missing from the view. Members keep the view only in memory, so
-// nodes that restart together behind a network partition would take themselves for the whole cluster.
+// Roster detects nodes that are missing from the view. That happens if members.json is lost or was
+// written by an older release, and the node restarts behind a network partition.
 type Roster struct {
 	self    string
 	members Members
@@ -70,11 +70,11 @@ func (r *Roster) Gaps() (gaps []*ringmodv1.Gap) {
 	if r == nil {
 		return nil
 	}
-	present, missing := r.nodes()
+	_, missing := r.nodes()
 	for _, id := range missing {
 		gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id, Detail: r.self + " has not found it since its restart"})
 	}
-	if err := r.members.JoinError(); err != nil && len(present) == 0 {
+	if err := r.members.JoinError(); err != nil {
 		gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Detail: r.self + " has not found its cluster: " + err.Error()})
 	}
 	return gaps

@@ -22,7 +22,7 @@ const (
 // available returns an error unless the gateway can serve from a node or from upstream.
 func (g *gatewayRole) available() error {
 	nodeErr := g.ready()
-	if nodeErr == nil || errors.Is(nodeErr, errStopping) {
+	if nodeErr == nil || errors.Is(nodeErr, errStopping) || errors.Is(nodeErr, errLockedOut) {
 		return nodeErr
 	}
 	if g.nodes.fallback == nil {

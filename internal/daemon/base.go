@@ -42,16 +42,19 @@ type base struct {
 	tracers     trace.TracerProvider
 	nodeMetrics *node.Metrics
 
-	creds     *identity.Credentials // nil without mTLS
-	members   members
-	follower  *purge.Follower     // nil in a process with a node
-	state     *clusterstate.State // nil in a process with a node
-	sync      *member.Syncer
-	conns     *conns.Set
-	peers     peersync.Cluster
-	pool      *wire.Pool
-	refreshes *refresh.Orders
-	private   *privacy.Modules
+	creds      *identity.Credentials // nil without mTLS
+	members    members
+	follower   *purge.Follower     // nil in a process with a node
+	state      *clusterstate.State // nil in a process with a node
+	patterns   *clusterstate.State // nil in a process without a node
+	lockout    lockout
+	advertised advertised
+	sync       *member.Syncer
+	conns      *conns.Set
+	peers      peersync.Cluster
+	pool       *wire.Pool
+	refreshes  *refresh.Orders
+	private    *privacy.Modules
 
 	hosts    *polite.Hosts
 	upstream Upstream

@@ -50,11 +50,9 @@ func (h usageHandover) Left() (objects, bytes int64, known bool) {
 }
 
 // serveQueries serves the queries about the whole cluster's versions, findings and users.
-func (b *base) serveQueries(services grpc.ServiceRegistrar, disk Disk, pending listing.Pending, a nodeArchive,
+func (b *base) serveQueries(services grpc.ServiceRegistrar, roster *catalog.Roster, disk Disk, pending listing.Pending, a nodeArchive,
 	downloads *usage.Replicator, vulns impact.Database, detected *licenses.Keeper,
 ) {
-	roster := catalog.OpenRoster(b.ID, b.Membership, disk.Tables())
-	b.run(roster.Run)
 	cfg := listing.Config{
 		Cluster:   &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log, Roster: roster},
 		Disk:      disk,

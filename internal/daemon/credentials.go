@@ -3,14 +3,11 @@ package daemon
 import (
 	"context"
 	"log/slog"
-	"net"
-	"net/netip"
-	"slices"
+	"path/filepath"
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/config/gossipkey"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/daemon/internal/localaddr"
 	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -47,33 +44,6 @@ func (o *Options) resolveKey() error {
 	return nil
 }
 
-// findAdvertiseAddr sets AdvertiseAddr for a node with a cluster key that listens on all addresses.
-func (b *base) findAdvertiseAddr(ctx context.Context, log *slog.Logger) error {
-	if !b.Node || b.ClusterKeyFile == "" || b.AdvertiseAddr != "" {
-		return nil
-	}
-	grpcAddr, _ := netip.ParseAddrPort(b.Listeners.GRPC.Addr().String())
-	specific := slices.DeleteFunc([]netip.Addr{grpcAddr.Addr(), b.Listeners.Gossip.Addr().Addr()}, netip.Addr.IsUnspecified)
-	if len(specific) == 1 {
-		b.AdvertiseAddr = specific[0].String()
-	}
-	if len(specific) > 0 {
-		return nil
-	}
-	var hosts []string
-	for _, seed := range b.Join {
-		host, _, _ := net.SplitHostPort(seed) // checkSeeds has validated it
-		hosts = append(hosts, host)
-	}
-	addr, reason, err := localaddr.System().Find(ctx, hosts)
-	if err != nil {
-		return settings.Usagef("cannot choose the address at which other members reach this node: %w; set --advertise-addr", err)
-	}
-	b.AdvertiseAddr = addr.String()
-	log.InfoContext(ctx, "advertising this address to other members; --advertise-addr overrides it", "addr", b.AdvertiseAddr, "from", reason)
-	return nil
-}
-
 // openMTLS loads the cluster key or mTLS certificate of the process, if one is configured.
 func (b *base) openMTLS(ctx context.Context, log *slog.Logger) (err error) {
 	if b.PeerCert == "" && b.ClusterKeyFile == "" {
@@ -81,10 +51,11 @@ func (b *base) openMTLS(ctx context.Context, log *slog.Logger) (err error) {
 	}
 	cfg := identity.Config{
 		Cert: b.PeerCert, Key: b.PeerKey, CA: b.PeerCA, KeyFile: b.ClusterKeyFile,
-		Self:      identity.Identity{Cluster: b.Cluster, Role: identity.Gateway, ID: b.NodeID},
-		DefaultID: b.identity,
-		Lifetime:  b.machine.CertificateLifetime,
-		Logger:    log,
+		Self:        identity.Identity{Cluster: b.Cluster, Role: identity.Gateway, ID: b.NodeID},
+		RetiredFile: b.retiredKeysFile(),
+		DefaultID:   b.identity,
+		Lifetime:    b.machine.CertificateLifetime,
+		Logger:      log,
 	}
 	if b.Node {
 		cfg.Self.Role = identity.Node
@@ -104,6 +75,17 @@ func (b *base) openMTLS(ctx context.Context, log *slog.Logger) (err error) {
 	b.NodeID = b.creds.Self().ID
 	b.run(b.creds.Run)
 	return nil
+}
+
+// retiredKeysFile returns identity.Config.RetiredFile. Gateways with different key files can share a directory.
+func (o *Options) retiredKeysFile() string {
+	switch {
+	case o.Node:
+		return filepath.Join(o.DataDir, "key-generation")
+	case o.CacheDir != "":
+		return filepath.Join(o.CacheDir, "key-generation-"+identity.Fingerprint([]byte(o.ClusterKeyFile)))
+	}
+	return ""
 }
 
 // clusterGossipKeys returns the gossip keys of a node that has a cluster key.

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/access"
@@ -16,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/daemon/internal/checkin"
 	"github.com/ringmod/ringmod/internal/daemon/internal/pagestatus"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/node/admin"
@@ -27,10 +29,11 @@ import (
 type gatewayRole struct {
 	*base
 
-	nodes  *nodeClient
-	ages   *age.Client
-	usage  *usage.Recorder
-	server *http.Server
+	nodes   *nodeClient
+	ages    *age.Client
+	usage   *usage.Recorder
+	server  *http.Server
+	checkIn *checkin.Client // nil in a process with a node
 }
 
 // openGateway builds the gateway role. localStatus describes the cluster without calling a node.
@@ -69,7 +72,11 @@ func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.Statu
 	if err != nil {
 		return nil, err
 	}
-	b.gatewayReporter = b.reportGateway(front, nodes, rules)
+	about := b.aboutGateway()
+	if !b.Node {
+		g.checkIn = b.newCheckIn(about)
+	}
+	b.gatewayReporter = b.reportGateway(about, front, nodes, rules)
 	g.server = b.newHTTPServer(front)
 	return g, nil
 }
@@ -99,7 +106,7 @@ func (g *gatewayRole) newFrontend(
 		Ours:          g.isNodePseudonym,
 		Cache:         g.nodes.cache,
 		Access:        tokens,
-		Purges:        g.Purges,
+		Purges:        guardedPurges{g.Purges, &g.lockout},
 		Refreshes:     g.refreshes,
 		PublicURL:     g.public,
 		Sumdbs:        sumdbs,
@@ -157,6 +164,11 @@ func (g *gatewayRole) serve() error {
 
 // drain stops the HTTP server and waits until active requests finish or ctx ends.
 func (g *gatewayRole) drain(ctx context.Context) {
+	var notice sync.WaitGroup
+	defer notice.Wait()
+	if g.checkIn != nil {
+		notice.Go(func() { g.checkIn.Stop(ctx) })
+	}
 	if listener, ok := g.Listeners.HTTP.(interface{ Leave(ctx context.Context) }); ok {
 		listener.Leave(ctx)
 	}
@@ -171,6 +183,9 @@ func (g *gatewayRole) drain(ctx context.Context) {
 func (g *gatewayRole) ready() error {
 	if g.stopping.Load() {
 		return errStopping
+	}
+	if g.lockout.err() != nil {
+		return errLockedOut
 	}
 	return g.nodes.cluster.Ready()
 }

@@ -45,7 +45,7 @@ func (b *base) newLastResort() *lastResort {
 	for _, spec := range b.specs() {
 		specs[spec.Name] = spec
 	}
-	return &lastResort{upstream: b.upstream, specs: specs, state: b.state, private: b.private}
+	return &lastResort{upstream: b.upstream, specs: specs, state: guardedState{b.state, &b.lockout}, private: b.private}
 }
 
 // Get fetches an object from upstream. The caller must close the body.

@@ -2,14 +2,17 @@ package daemon
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/age"
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
+	"github.com/ringmod/ringmod/internal/daemon/internal/checkin"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/archiver"
@@ -45,6 +48,7 @@ type NodeRole struct {
 	server   *rpcServer
 	admin    ringmodv1.AdminServiceServer
 	reporter admin.Reporter
+	registry *checkin.Registry
 }
 
 // lateComponents holds components that are built after the components that call them. Its fields
@@ -105,7 +109,12 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	}
 	downloads := b.serveUsage(server.services, stored.disk)
 	later.licenses.Store(b.serveLicenses(server.services, stored.disk, cached))
-	b.serveQueries(server.services, stored.disk, later.writes, archived, downloads, vulnDB, later.licenses.Load())
+	roster := catalog.OpenRoster(b.ID, b.Membership, stored.disk.Tables())
+	b.run(roster.Run, b.watchAddress)
+	if b.creds != nil {
+		b.run(b.probeDownNodes)
+	}
+	b.serveQueries(server.services, roster, stored.disk, later.writes, archived, downloads, vulnDB, later.licenses.Load())
 	later.ages.Store(b.serveAges(server.services, stored.disk, cached, routes.peers))
 
 	n := &NodeRole{
@@ -121,6 +130,8 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		server:   server,
 	}
 	refreshes := n.servePeers(replicas, vcs)
+	n.registry = n.serveGateways()
+	n.serveBackups(roster, later.ages.Load(), downloads, routes.peers)
 	n.reporter = n.newReporter(replicas, routes, archived, cached.dbs)
 	n.admin = n.serveAdmin(stored, archived, later.auditor, refreshes)
 	b.run(func(ctx context.Context) error { return n.watchDisk(ctx, replicas.comparer.Wake) })
@@ -130,6 +141,10 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 func (n *NodeRole) ready() error {
 	if err := n.disk.Dead(); err != nil {
 		return err
+	}
+	if n.advertised.lost.Load() {
+		return fmt.Errorf("this machine no longer has the advertised address %s: restore it, or correct --advertise-addr and restart",
+			n.Membership.GossipAddr().Addr())
 	}
 	return n.Life.Ready()
 }

@@ -12,11 +12,15 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/reflection"
 
+	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/catalog/age"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/daemon/internal/backup"
+	"github.com/ringmod/ringmod/internal/daemon/internal/checkin"
 	"github.com/ringmod/ringmod/internal/daemon/internal/estimate"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/inproc"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
-	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
@@ -26,6 +30,7 @@ import (
 	"github.com/ringmod/ringmod/node/life"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/modindex"
+	"github.com/ringmod/ringmod/node/peer"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/publisher"
 	"github.com/ringmod/ringmod/node/sumdb"
@@ -43,7 +48,7 @@ type rpcServer struct {
 
 func (b *base) newRPCServer() *rpcServer {
 	s := &rpcServer{health: grpchealth.NewServer(), streams: &admin.Streams{}, ending: make(chan struct{})}
-	intercept := []grpc.StreamServerInterceptor{s.streams.Intercept}
+	intercept := []grpc.StreamServerInterceptor{s.streams.Intercept, b.patterns.Intercept}
 	if b.machine.Intercept != nil {
 		intercept = append(intercept, b.machine.Intercept)
 	}
@@ -165,19 +170,58 @@ func (n *NodeRole) newReporter(replicas replication, r routes, a nodeArchive, db
 			return n.Membership.Entry().Replicas.Count, n.Membership.IgnoredReplicas()
 		},
 	}
-	reporter := &estimate.Reporter{Inner: withIndexState(local.Report, n.disk.Tables()), Moved: n.Life.Moved, Changed: n.Membership.Changed}
+	reporter := &estimate.Reporter{Inner: n.withStoredState(local.Report), Moved: n.Life.Moved, Changed: n.Membership.Changed}
 	n.run(reporter.Run)
 	return reporter
 }
 
-// withIndexState adds the state of the index to a node's reports.
-func withIndexState(report func() *ringmodv1.MemberReport, index table.Index) func() *ringmodv1.MemberReport {
+// withStoredState completes a node's reports.
+func (n *NodeRole) withStoredState(report func() *ringmodv1.MemberReport) func() *ringmodv1.MemberReport {
 	return func() *ringmodv1.MemberReport {
 		r := report()
-		r.RebuildingIndex = index.Stats().Rebuilding
+		r.RebuildingIndex, r.PurgeDigest, r.Rejections = n.disk.Tables().Stats().Rebuilding, new(n.Purges.Digest()), n.rejections()
+		view := n.members.View()
+		outdated := slices.ContainsFunc(n.members.Members(), func(s member.Status) bool { // the view follows the member table with a delay
+			_, placed := view.Find(s.Entry.ID)
+			return placed != view.Spec().Places(s.Entry)
+		})
+		r.Comparing = outdated || r.GetComparing() && view.Next().Size(n.Region) > 1
+		r.Watchers = n.Membership.Watchers()
+		n.registry.AddTo(r)
 		return r
 	}
 }
+
+// allConns returns connections to all nodes, including this one.
+func (n *NodeRole) allConns() localConns {
+	return localConns{n.conns, n.ID, n.node, n.hot, n.server.services}
+}
+
+func (n *NodeRole) serveGateways() *checkin.Registry {
+	registry := checkin.Open(checkin.Config{
+		Peers: n.peers, Conns: n.allConns(), Tables: n.disk.Tables(), Purges: n.Purges, OnPrivate: n.patterns.LearnFromGateway,
+		Ending: n.server.ending, Logger: n.log,
+	})
+	ringmodv1.RegisterGatewayServiceServer(n.server.services, registry)
+	n.run(registry.Run)
+	return registry
+}
+
+func (n *NodeRole) serveBackups(roster *catalog.Roster, ages *age.Keeper, downloads *usage.Replicator, others *peer.Peers) {
+	service := &backup.Service{
+		Cluster: n.Cluster, Peers: n.peers, Conns: n.allConns(), Membership: n.Membership, Roster: roster, Purges: n.Purges, Ages: ages, Usage: downloads,
+		Patterns: n.patterns, Findings: n.disk, Audits: coordinates(others), Logger: n.log,
+	}
+	if key := n.creds.ClusterKey(); key != nil {
+		service.KeySeries = identity.Fingerprint(key.Series[:])
+	}
+	ringmodv1.RegisterBackupServiceServer(n.server.services, service)
+}
+
+// noRegistrar is for a service that is wrapped before it is registered.
+type noRegistrar struct{}
+
+func (noRegistrar) RegisterService(*grpc.ServiceDesc, any) {}
 
 func (n *NodeRole) serveAdmin(s storage, a nodeArchive, auditor *audit.Auditor, refreshes *admin.Refreshes) ringmodv1.AdminServiceServer {
 	cfg := admin.Config{
@@ -200,7 +244,9 @@ func (n *NodeRole) serveAdmin(s storage, a nodeArchive, auditor *audit.Auditor, 
 		SetReplicas: n.Membership.SetReplicas,
 	}
 	a.addTo(&cfg, n.ArchiveReadOnly)
-	return admin.Register(n.server.services, cfg)
+	service := admin.Register(noRegistrar{}, cfg)
+	ringmodv1.RegisterAdminServiceServer(n.server.services, checkin.Admin{AdminServiceServer: service, Registry: n.registry})
+	return service
 }
 
 // indexingPublisher adds published versions to the module index.

@@ -70,7 +70,7 @@ func (b *base) remoteNodeClient() *nodeClient {
 
 // localNodeClient returns the nodeClient for a gateway that shares its process with n.
 func (b *base) localNodeClient(n *NodeRole) *nodeClient {
-	nodes := localConns{b.conns, b.ID, n.node, n.hot, n.server.services}
+	nodes := n.allConns()
 	routing := b.newRouting(nodes, nil)
 	return &nodeClient{
 		cluster:   routing,

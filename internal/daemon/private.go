@@ -22,8 +22,9 @@ import (
 // learnPrivate makes a node follow the private patterns of the other nodes, also across restarts.
 func (b *base) learnPrivate(ctx context.Context, tables table.DB) {
 	state := clusterstate.Open(ctx, clusterstate.Config{
-		Cluster: b.Cluster, Self: b.ID, Tables: tables, Joined: b.Membership.Joined(), Private: b.private, Logger: b.log,
+		Cluster: b.Cluster, Self: b.ID, Tables: tables, Joined: b.Membership.Joined(), Membership: b.Membership, Private: b.private, Logger: b.log,
 	})
+	b.patterns = state
 	b.run(func(ctx context.Context) error { return state.Survey(ctx, b.members, b.conns) },
 		func(ctx context.Context) error { return state.Save(ctx, b.members) })
 }
@@ -70,19 +71,27 @@ func (b *base) publishHandler(nodes *nodeClient, cfg publish.Config) http.Handle
 type guardedUpstream struct {
 	Upstream
 
-	private *privacy.Modules
+	private  *privacy.Modules
+	patterns *clusterstate.State // nil on a gateway
 }
 
 func (u guardedUpstream) check(ctx context.Context, path string) error {
 	if path == "" || path == egress.PublicProbe || path == egress.PrivateProbe || u.Offline() {
 		return nil
 	}
+	if u.patterns != nil && u.private.Own() == "" && !u.patterns.AwaitInformed(ctx) {
+		return &cache.Error{
+			Reason: cache.Busy, RetryAfter: noNodeRetryAfter, Err: privacy.ErrOtherNode,
+			Text: "the node has not heard from its cluster, so it cannot tell which modules are private: " +
+				"ask the proxy operator to start another node, or to set --private (or --private none)",
+		}
+	}
 	if err := u.private.Wait(ctx); err != nil || !u.private.OnlyElsewhere(path) {
 		return err
 	}
 	return &cache.Error{
 		Reason: cache.Busy, RetryAfter: noNodeRetryAfter, Err: privacy.ErrOtherNode,
-		Text: "the module matches --private on only some nodes: ask the proxy operator to set the same patterns on all of them",
+		Text: "the module matches --private on only some nodes, or only in a restored backup: ask the proxy operator to set the same patterns on all of them",
 	}
 }
 

@@ -19,7 +19,7 @@ func TestAnotherNodesPatternBlocksUpstreamRequestsUntilItIsRemoved(t *testing.T)
 	if err != nil {
 		t.Fatal(err)
 	}
-	guarded := guardedUpstream{client, privacy.New("")}
+	guarded := guardedUpstream{client, privacy.New(""), nil}
 	guarded.private.Learn("corp.example")
 	guarded.private.SetReady()
 	if err := requestList(t.Context(), guarded, "corp.example/m"); !errors.Is(err, privacy.ErrOtherNode) || server.Count("/list") > 0 {

@@ -89,6 +89,9 @@ func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Proce
 	if err != nil {
 		return nil, err
 	}
+	if p.creds != nil {
+		p.run(p.watchLockout)
+	}
 	p.Metrics.MustRegister(health.Metric(p.localStatus))
 	p.admin = gateway.Server(gateway.Admin(p.Metrics, p.ready), p.log)
 	if p.gateway != nil {
@@ -169,6 +172,11 @@ func (p *Process) Run(ctx, abort context.Context, ready func()) error {
 	p.stopping.Store(true)
 	p.log.InfoContext(ctx, "stopping", "drain_ms", drainTime.Milliseconds())
 	leave()
+	if errors.Is(context.Cause(serving), ErrAddressChanged) { // streams to the old address cannot finish
+		var cancel context.CancelFunc
+		abort, cancel = context.WithTimeout(abort, fillGrace)
+		defer cancel()
+	}
 	p.drain(abort)
 	endTasks()
 	if err := group.Wait(); err != nil {
@@ -195,6 +203,9 @@ func (p *Process) drain(ctx context.Context) {
 func (p *Process) ready() error {
 	if p.stopping.Load() {
 		return errStopping
+	}
+	if err := p.lockout.err(); err != nil {
+		return err
 	}
 	if p.gateway != nil {
 		if err := p.gateway.ready(); err != nil {

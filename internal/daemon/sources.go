@@ -30,7 +30,7 @@ import (
 // openUpstream sets b.upstream. vcs is nil without a node, because git clones need a disk.
 func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 	if b.machine.Upstream != nil {
-		b.upstream = guardedUpstream{b.machine.Upstream, b.private}
+		b.upstream = guardedUpstream{b.machine.Upstream, b.private, b.patterns}
 		return nil
 	}
 	warnIfNetrcMissing(b.log)
@@ -81,7 +81,7 @@ func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 	}
 	b.run(client.Run)
 	b.hosts.UseRobots(client.Robots)
-	b.upstream = guardedUpstream{client, b.private}
+	b.upstream = guardedUpstream{client, b.private, b.patterns}
 	return nil
 }
 

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"errors"
+	"math/rand/v2"
 	"net"
 	"os"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/report"
+	"github.com/ringmod/ringmod/internal/daemon/internal/checkin"
 	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -117,18 +119,9 @@ func (b *base) certificates() []*ringmodv1.CertificateStatus {
 }
 
 // reportGateway makes the gateway's state visible in 'ringmod status'.
-func (b *base) reportGateway(front *gateway.Gateway, nodes *nodeClient, rules *engine.Engine) *report.Reporter {
-	host, _ := os.Hostname()
+func (b *base) reportGateway(about *ringmodv1.GatewayReport, front *gateway.Gateway, nodes *nodeClient, rules *engine.Engine) *report.Reporter {
 	reporter := report.New(report.Config{
-		About: &ringmodv1.GatewayReport{
-			Id:           b.ID,
-			Region:       b.Region,
-			Version:      Version(),
-			Follows:      !b.Gossips(),
-			Host:         host,
-			Address:      b.Listeners.HTTP.Addr().String(),
-			RecordsUsage: true,
-		},
+		About:        about,
 		Tally:        front.Tally,
 		Reachable:    nodes.cluster.Reachable,
 		Certificates: b.certificates,
@@ -143,4 +136,30 @@ func (b *base) reportGateway(front *gateway.Gateway, nodes *nodeClient, rules *e
 	}))
 	b.run(reporter.Run)
 	return reporter
+}
+
+func (b *base) aboutGateway() *ringmodv1.GatewayReport {
+	host, _ := os.Hostname()
+	return &ringmodv1.GatewayReport{
+		Id:           b.ID,
+		Region:       b.Region,
+		Version:      Version(),
+		Follows:      !b.Gossips(),
+		Host:         host,
+		Address:      b.Listeners.HTTP.Addr().String(),
+		RecordsUsage: true,
+	}
+}
+
+// newCheckIn gives about a boot ID, and checks the gateway in under it.
+func (b *base) newCheckIn(about *ringmodv1.GatewayReport) *checkin.Client {
+	about.BootId = max(rand.Uint64(), 1)
+	client := &checkin.Client{About: about, Started: time.Now(), Peers: b.peers, Purges: b.follower, Private: func() *string {
+		if b.state.Known() != nil {
+			return nil
+		}
+		return new(b.state.All())
+	}}
+	b.run(client.Run)
+	return client
 }

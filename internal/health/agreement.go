@@ -105,7 +105,7 @@ func memberUnresponsive(c *cluster) []finding {
 	if c.GetView() == nil { // no member was queried
 		return nil
 	}
-	return c.findingFor(c.members(isUnresponsive), placeholders{})
+	return c.findingFor(c.members(isUnresponsive, c.isAccepted), placeholders{})
 }
 
 func viewDiffers(c *cluster) []finding {
@@ -116,6 +116,17 @@ func viewDiffers(c *cluster) []finding {
 		r := m.GetReport()
 		return r != nil && (r.GetViewDigest() != c.GetView().GetViewDigest() || r.GetViewSeq() == 0)
 	}), placeholders{"self": c.GetMemberId()})
+}
+
+// purgesDiffer finds the nodes that do not have the most common set of purges.
+func purgesDiffer(c *cluster) []finding {
+	reports := func(m *ringmodv1.MemberStatus) bool { return m.GetReport() != nil && m.GetReport().PurgeDigest != nil }
+	var digests []uint64
+	for _, m := range c.members(reports) {
+		digests = append(digests, m.GetReport().GetPurgeDigest())
+	}
+	common := mostCommon(digests)
+	return c.findingFor(c.members(reports, func(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetPurgeDigest() != common }), nil)
 }
 
 // regionOfOne finds regions with a single node, if another region has several.

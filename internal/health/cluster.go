@@ -19,19 +19,20 @@ import (
 type cluster struct {
 	*ringmodv1.StatusResponse
 
-	now      time.Time
-	current  []*ringmodv1.MemberStatus  // members that have not left or been forgotten
-	reports  []*ringmodv1.GatewayReport // the newest report of each gateway, sorted by ID
-	gateways map[string]bool            // whether an ID belongs to a gateway
+	now        time.Time
+	current    []*ringmodv1.MemberStatus  // members that have not left or been forgotten
+	reports    []*ringmodv1.GatewayReport // the newest report of each gateway, sorted by ID
+	rejections []*ringmodv1.Rejection
+	gateways   map[string]bool // whether an ID belongs to a gateway
 }
 
 func newCluster(r *ringmodv1.StatusResponse, now time.Time) *cluster {
-	c := &cluster{StatusResponse: r, now: now, gateways: make(map[string]bool), reports: Gateways(r)}
+	c := &cluster{StatusResponse: r, now: now, gateways: make(map[string]bool), reports: Gateways(r), rejections: Rejections(r)}
 	for _, g := range c.reports {
 		c.gateways[g.GetId()] = true
 	}
-	for _, m := range r.GetMembers() {
-		if m.GetMember().GetState() != left && m.GetMember().GetState() != forgotten && !NowFollows(m, c.reports) {
+	for _, m := range Members(r) {
+		if m.GetMember().GetState() != left && m.GetMember().GetState() != forgotten {
 			c.current = append(c.current, m)
 			c.gateways[m.GetMember().GetId()] = !isNode(m)
 		}
@@ -39,20 +40,16 @@ func newCluster(r *ringmodv1.StatusResponse, now time.Time) *cluster {
 	return c
 }
 
-// NowFollows reports whether m is the old entry of a gateway that has stopped gossiping and follows a
-// node instead, as every gateway does when it gets a cluster key.
-func NowFollows(m *ringmodv1.MemberStatus, reports []*ringmodv1.GatewayReport) bool {
-	return !isNode(m) && !isUp(m) && slices.ContainsFunc(reports, func(g *ringmodv1.GatewayReport) bool {
-		return g.GetFollows() && g.GetId() == m.GetMember().GetId()
-	})
-}
-
 // Gateways returns the newest report of each gateway, sorted by ID. Gateways with --view-from and
 // the same certificate share an ID, so each one's host and address are appended to its ID.
 func Gateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayReport {
 	newest, idCount := make(map[string]*ringmodv1.GatewayReport), make(map[string]int)
+	isObsolete := obsoleteReports(r)
 	for _, m := range r.GetMembers() {
 		for _, g := range m.GetReport().GetGateways() {
+			if isObsolete(g) {
+				continue
+			}
 			key := g.GetId()
 			if g.GetFollows() {
 				key = strings.Join([]string{key, g.GetHost(), g.GetAddress()}, " ")

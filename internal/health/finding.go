@@ -82,7 +82,7 @@ func (r reason) render(f finding, public bool) *ringmodv1.HealthReason {
 		subject = f.who.names[0]
 	}
 	return &ringmodv1.HealthReason{
-		Code: r.code, Verdict: cmp.Or(f.verdict, r.verdict), Subject: subject, Text: f.expand(r.text, public),
+		Code: r.code, Verdict: cmp.Or(f.verdict, r.verdict), Subject: subject, Text: f.expand(r.text, public), Manual: manualURL + r.code,
 		Effect: f.expand(cmp.Or(f.effect, r.effect), public), Cure: cmp.Or(f.expand(f.cure, public), f.expand(r.cure, public)),
 	}
 }

@@ -197,19 +197,15 @@ func (c *cluster) clocks() (all []clock) {
 
 // clockDiffers finds members whose clock is too far from the median.
 func clockDiffers(c *cluster) (found []finding) {
-	all := c.clocks()
+	all, found := c.clocks(), lockedOut(c, true)
 	if len(all) < 2 {
-		return nil
+		return found
 	}
 	byTime := slices.SortedFunc(slices.Values(all), func(a, b clock) int { return cmp.Compare(a.offset, b.offset) })
 	median := byTime[(len(all)-1)/2]
 	for _, k := range all {
-		skew, direction := k.offset-median.offset, " ahead of"
-		if skew < 0 {
-			direction = " behind"
-		}
-		if skew.Abs() > maxClockSkew+k.rtt {
-			w := placeholders{"difference": textfmt.Duration(skew.Abs()) + direction, "others": "the others"}
+		if skew := k.offset - median.offset; skew.Abs() > maxClockSkew+k.rtt && !c.isRejected(k.id) {
+			w := placeholders{"difference": formatSkew(skew), "others": "the others"}
 			if len(all) == 2 {
 				w["others"] = c.group(median.id)
 			}

@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -65,6 +66,8 @@ func nodeDown(c *cluster) (found []finding) {
 			"age": textfmt.Duration(longestSince(down)), "copies": c.fewerCopies(name), "when": formatETA(forgetAfter - longestSince(down)), "region": name,
 		}}
 		switch want := int(c.GetView().GetSpec().GetReplicas()); {
+		case !slices.ContainsFunc(ids(down), func(id string) bool { return !c.isRejected(id) }):
+			f.cure = "Correct {its} key or clock: {it} {is} running, but locked out."
 		case len(down) > len(up):
 			f.cure = "Restart {them}. While most nodes in region {region} are down, none is forgotten automatically[; to remove one, run `ringmod forget {first}`]."
 		case len(up) < want:
@@ -112,23 +115,28 @@ func tooFewNodes(c *cluster) (found []finding) {
 	return found
 }
 
-func gatewayDown(c *cluster) []finding {
-	down := c.members(func(m *ringmodv1.MemberStatus) bool { return !isNode(m) && isDown(m) })
-	return c.findingFor(down, placeholders{"age": textfmt.Duration(longestSince(down)), "when": formatETA(forgetAfter - longestSince(down))})
-}
-
 func inState(s ringmodv1.MemberState) predicate {
 	return func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetState() == s }
 }
 
 func cannotJoin(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetJoinError() != "" }
 
+// UnmetSeeds names the nodes that may belong to the cluster although no running member knows them.
+func UnmetSeeds(r *ringmodv1.StatusResponse) (names []string) {
+	for _, m := range r.GetMembers() {
+		if cannotJoin(m) && inState(active)(m) {
+			names = append(names, "a seed of "+m.GetMember().GetId())
+		}
+	}
+	return names
+}
+
 func joinFailed(c *cluster) (found []finding) {
 	for _, m := range c.members(cannotJoin) {
 		f := finding{who: c.group(m.GetMember().GetId()), values: placeholders{"error": m.GetReport().GetJoinError()}}
 		if !inState(joining)(m) {
-			f.effect = "It serves requests on its own, without the modules and purges of other nodes."
-			f.cure = "Start the other nodes, or check its --join addresses, --cluster, gossip key and the firewalls."
+			f.effect = "It lacks the modules, purges and private patterns of the missing nodes. While it is alone and has no --private, it may refuse to fetch."
+			f.cure = "Start the other nodes, or remove those that do not exist from its --join. If they are running, check its --cluster, gossip key and the firewalls."
 		}
 		found = append(found, f)
 	}
@@ -136,7 +144,7 @@ func joinFailed(c *cluster) (found []finding) {
 }
 
 func nodeJoining(c *cluster) []finding {
-	all := c.members(isNode, isUp, inState(joining), not(cannotJoin))
+	all := c.members(isNode, isUp, inState(joining), not(cannotJoin), c.isAccepted)
 	return c.findingFor(all, placeholders{"moved": progress(all, " and has %d%% of its share"), "when": formatETA(maxJoinTime - longestSince(all))})
 }
 
@@ -176,6 +184,10 @@ func copiesMissing(c *cluster) []finding {
 		size += m.GetReport().GetBytesLacking()
 	}
 	return c.findingFor(all, placeholders{"size": textfmt.Size(size)})
+}
+
+func copiesUnchecked(c *cluster) []finding {
+	return c.findingFor(c.members(inState(active), func(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetComparing() }), nil)
 }
 
 func copiesLate(c *cluster) []finding {

@@ -8,6 +8,9 @@ const (
 	failing  = ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING
 )
 
+// manualURL is followed by a code.
+const manualURL = "https://github.com/ringmod/ringmod/blob/main/docs/reference/health-codes.md#"
+
 // reason is one kind of problem. Its sentences contain {placeholders} that a finding fills in. A
 // part in [brackets] is omitted from public output, or if one of its placeholders is empty.
 type reason struct {
@@ -32,6 +35,11 @@ func reasons() []reason {
 			effect: "It is not ready and stores no replicas until it has joined.",
 			cure:   "Check its --join addresses, --cluster, gossip key and the firewalls. To start a new cluster, start one node without --join.",
 		}, {
+			code: "member-locked-out", verdict: degraded, find: func(c *cluster) []finding { return lockedOut(c, false) },
+			text:   "{Who} keeps failing to authenticate[: {error}].",
+			effect: "It receives no purges and is not ready. A gateway stops serving within 5 minutes, unless it runs an older release.",
+			cure:   "Copy the current key file or certificate to it, or stop it.",
+		}, {
 			code: "copies-unreachable", verdict: failing, find: copiesUnreachable,
 			text:   "{Who} {is} down, so {lost} of {all} partitions in region {region} have no reachable replica.",
 			effect: "Their modules are fetched again; versions that upstream no longer has fail.",
@@ -45,7 +53,7 @@ func reasons() []reason {
 			code: "node-down", verdict: degraded, find: nodeDown,
 			text:   "{Who} {has} been down for {age}{copies}.",
 			effect: "Other nodes serve downloads.",
-			cure:   "Re-replication starts {when}[, or now with `ringmod forget {first}`]. No data moves if {it} {is} back before then.",
+			cure:   "Restart {them}. Otherwise re-replication starts {when}[, or now with `ringmod forget {first}`]. No data moves if {it} {is} back before then.",
 		}, {
 			code: "too-few-nodes", verdict: degraded, find: tooFewNodes,
 			text:   "Region {region} has {nodes} left since {who} {was} forgotten, so each module has {copies} instead of {want}.",
@@ -55,7 +63,7 @@ func reasons() []reason {
 			code: "gateway-down", verdict: degraded, find: gatewayDown,
 			text:   "{Who} {has} been down for {age}.",
 			effect: "Requests to {them} fail unless clients fail over to another gateway.",
-			cure:   "Restart {them}. Otherwise {it} {is} forgotten {when}[, or now with `ringmod forget {first}`].",
+			cure:   "Restart {them}, or repair {its} network path to the nodes, including its MTU. Otherwise {it} {is} forgotten {when}[, or now with `ringmod forget {first}`].",
 		}, {
 			code: "upstream-down", verdict: failing, find: upstreamDown,
 			text:   "{Who} cannot be reached[ from {seers}][: {error}].",
@@ -100,7 +108,7 @@ func reasons() []reason {
 			code: "gateway-without-nodes", verdict: failing, find: gatewayWithoutNodes, causes: []string{"no-nodes"},
 			text:   "{Who} cannot reach any node.",
 			effect: "Public modules are fetched from upstream with limited concurrency; all other requests to {them} fail.",
-			cure:   "Check {its} log for connection errors.",
+			cure:   "Open the nodes' --grpc-addr port to {them}, and check {its} log for connection errors.",
 		}, {
 			code: "gateway-errors", verdict: failing, find: gatewayErrors,
 			causes: []string{"no-nodes", "copies-unreachable", "upstream-down", "upstream-held", "sumdb-down", "no-route", "sumdb-refused", "gateway-without-nodes"},
@@ -193,7 +201,12 @@ func reasons() []reason {
 			effect: "Node failures are detected late, which delays downloads.",
 			cure:   "Open the --gossip-addr port for UDP in the firewalls between them. If the address is wrong, set --advertise-addr on the node that cannot be reached.",
 		}, {
-			code: "member-silent", verdict: degraded, find: memberUnresponsive, causes: []string{"grpc-port-closed"},
+			code: "large-packets-dropped", verdict: degraded, find: portClosed("large-packets"),
+			text:   "Small packets from {who} reach {others}[ at {addresses}], but large ones do not.",
+			effect: "Transfers between them stall, so downloads are delayed and modules are fetched twice.",
+			cure:   "Lower the MTU of their interfaces to that of the path, clamp the TCP MSS on the tunnel, or let ICMP through the firewalls.",
+		}, {
+			code: "member-silent", verdict: degraded, find: memberUnresponsive, causes: []string{"grpc-port-closed", "large-packets-dropped"},
 			text:   "{Who} {is} up, but did not respond within 2 seconds.",
 			effect: "Downloads fail over to another node after a few seconds.",
 			cure:   "Check {its} load and log, and restart {them} if {it} {is} unresponsive.",
@@ -202,6 +215,16 @@ func reasons() []reason {
 			text:   "{Who} {has} a different view of the cluster's membership[ than {self}].",
 			effect: "Some requests go to the wrong nodes, and modules may be fetched twice.",
 			cure:   "Views normally converge within seconds. If not, check {its} log for connection errors.",
+		}, {
+			code: "purges-differ", verdict: degraded, find: purgesDiffer, causes: []string{"grpc-port-closed"},
+			text:   "The purges of {who} differ from those of the other nodes.",
+			effect: "A purged version may still be served.",
+			cure:   "Nodes exchange purges every minute. If this persists, check {its} log for connection errors.",
+		}, {
+			code: "purges-lost", verdict: degraded, find: purgesLost, causes: []string{"purges-differ"},
+			text:   "{Who} {has} purges that the nodes have lost, as happens when a cluster is rebuilt.",
+			effect: "Other gateways serve those versions, and the nodes and the archive keep them.",
+			cure:   "Run `ringmod purge --list`, and repeat or lift each purge that is only on gateways.",
 		}, {
 			code: "clock-differs", verdict: degraded, find: clockDiffers,
 			text:   "The clock of {who} is {difference} {others}.",
@@ -232,6 +255,12 @@ func reasons() []reason {
 			text:   "{Who} {is} missing {size} of replicas.",
 			effect: "No requests fail: other nodes serve these modules.",
 			cure:   "No action is needed; replication is in progress.",
+		}, {
+			code: "copies-unchecked", verdict: degraded, find: copiesUnchecked,
+			causes: []string{"copies-unreachable", "region-down", "node-down", "grpc-port-closed", "member-silent", "member-locked-out", "node-joining", "node-leaving", "copies-missing"},
+			text:   "{Who} {has} not yet compared {its} modules with the other replicas.",
+			effect: "No requests fail, but some modules may have fewer copies than they should.",
+			cure:   "The comparison follows each start and membership change. If this persists, check {its} log.",
 		}, {
 			code: "index-rebuilding", verdict: degraded, find: indexRebuilding,
 			text:   "{Who} {is} rebuilding a damaged or outdated index.",

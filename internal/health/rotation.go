@@ -72,6 +72,15 @@ func (c *cluster) keyHolders() []keyHolder {
 		}
 		all = append(all, h)
 	}
+	unknown := UnmetSeeds(c.StatusResponse)
+	for _, g := range DownGateways(c.StatusResponse) {
+		unknown = append(unknown, g.GetId())
+	}
+	for _, id := range unknown {
+		if !slices.ContainsFunc(all, func(h keyHolder) bool { return h.id == id }) {
+			all = append(all, keyHolder{id: id})
+		}
+	}
 	slices.SortStableFunc(all, func(a, b keyHolder) int { return cmp.Compare(a.id, b.id) })
 	return all
 }

@@ -69,14 +69,20 @@ func rulesWithoutVulnDB(c *cluster) []finding {
 	var (
 		missing []string
 		gaps    string
+		f       finding
 	)
 	for _, g := range c.reports {
 		if rules := g.GetRules(); rules.GetDatabaseMissing() || rules.GetDatabaseGaps() != "" {
 			missing, gaps = append(missing, g.GetId()), cmp.Or(gaps, rules.GetDatabaseGaps())
 		}
+		if g.GetRules().GetRefusesZips() {
+			f.verdict, f.effect = failing, "Zips under `vulnerable: deny` get 503 until the cluster has read each source that it was started with."
+			f.cure = "Start any nodes that are down. Make the source readable, or remove it from --vulndb on all nodes. Their logs have the error."
+		}
 	}
 	if len(missing) == 0 {
 		return nil
 	}
-	return []finding{{who: group{kind: "gateway", names: missing}, values: placeholders{"error": gaps}}}
+	f.who, f.values = group{kind: "gateway", names: missing}, placeholders{"error": gaps}
+	return []finding{f}
 }

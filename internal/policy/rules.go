@@ -84,6 +84,11 @@ func (r *Rules) UsesAge() bool { return r.restricts(minAge) }
 // UsesVulnDB reports whether any rule denies vulnerable versions.
 func (r *Rules) UsesVulnDB() bool { return r.restricts(vulnerable) }
 
+// EnforcesVulns is like UsesVulnDB, but ignores dry runs.
+func (r *Rules) EnforcesVulns() bool {
+	return r != nil && slices.ContainsFunc(r.rules, func(r *rule) bool { return r.effects[vulnerable] == restrict && !r.dryRun })
+}
+
 func (r *Rules) restricts(p property) bool {
 	return r != nil && slices.ContainsFunc(r.rules, func(r *rule) bool { return r.effects[p] == restrict })
 }

@@ -30,6 +30,8 @@ type Source struct {
 	Due time.Time `json:"due,omitzero"`
 	// Unread is set if the source's records are missing or may be outdated.
 	Unread bool `json:"unread,omitempty"`
+	// Initial is set if the cluster was started with the source and has never read it.
+	Initial bool `json:"initial,omitempty"`
 }
 
 // Database is the immutable set of records from one source.

@@ -33,6 +33,10 @@ const (
 var (
 	// ErrUnavailable means that no snapshot has been loaded.
 	ErrUnavailable = errors.New("the vulnerability database is not available")
+	// ErrNeverRead means that the cluster has never read a source that it was started with.
+	ErrNeverRead = errors.New("the nodes have not been able to read the --vulndb sources yet")
+	// ErrNoSource means that the cluster can get a snapshot only from an import.
+	ErrNoSource = errors.New("the cluster is offline")
 	// ErrNotLoaded means that nothing has asked the cluster to load a snapshot yet.
 	ErrNotLoaded = errors.New("the vulnerability database has not been loaded")
 	// ErrDisabled means that the database is turned off.
@@ -118,6 +122,12 @@ func (s *Snapshot) Gaps() (gaps []*ringmodv1.Gap) {
 		}
 	}
 	return gaps
+}
+
+// LacksInitialSource reports whether s has nothing from a source that the cluster was started with.
+// It returns false for nil.
+func (s *Snapshot) LacksInitialSource() bool {
+	return s != nil && slices.ContainsFunc(s.databases, func(d *Database) bool { return d.source.Initial && len(d.entries) == 0 })
 }
 
 // Databases returns the snapshot's records by source, for reuse in [Merge]. It returns nil for nil.

@@ -80,6 +80,7 @@ func (s *service) addReports(ctx context.Context, members []*ringmodv1.MemberSta
 		m.Report = reports[m.GetMember().GetId()]
 	}
 	dedupeGateways(members)
+	health.DedupeRuns(members)
 }
 
 // dedupeGateways keeps only the newest report of a gateway that reported to several members.
@@ -246,7 +247,8 @@ func (l *Local) Report() *ringmodv1.MemberReport {
 		}
 	}
 	if l.Compared != nil {
-		p, _ := l.Compared.Progress()
+		p, known := l.Compared.Progress()
+		r.Comparing = !known
 		r.PartitionsLacking, r.BytesLacking = uint32(p.Partitions), uint64(p.Missing)
 	}
 	if l.Moved != nil {

@@ -23,6 +23,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -129,9 +130,10 @@ type Comparer struct {
 	mu         sync.Mutex
 	digest     uint64 // digest of the view to which the fields below apply
 	progress   Progress
-	compared   bool // all reachable partners were compared
-	leaving    bool // this node is Leaving
-	drainKnown bool // c.drain is valid
+	compared   bool     // all reachable partners were compared
+	skipped    []string // partners that were not usable in the last round; replaced, never modified
+	leaving    bool     // this node is Leaving
+	drainKnown bool     // c.drain is valid
 	drain      drainState
 }
 
@@ -159,10 +161,18 @@ func (c *Comparer) Wake() { c.wake.Notify() }
 // seconds of Run, every partner must be reached, because connections might not be established yet.
 // Objects that this node has no room for or declines do not count as missing.
 func (c *Comparer) Progress() (p Progress, known bool) {
-	digest := c.cfg.View().Digest()
+	digest, returned := c.cfg.View().Digest(), c.partnerReturned()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.progress, c.compared && c.digest == digest
+	return c.progress, c.compared && c.digest == digest && !returned
+}
+
+// partnerReturned reports whether a partner that the last round skipped has become usable.
+func (c *Comparer) partnerReturned() bool {
+	c.mu.Lock()
+	skipped := c.skipped
+	c.mu.Unlock()
+	return slices.ContainsFunc(skipped, func(id string) bool { return c.cfg.Nodes.Usable(id) })
 }
 
 // Run runs anti-entropy rounds until ctx is done.
@@ -190,13 +200,13 @@ func (c *Comparer) Run(ctx context.Context) error {
 	return nil
 }
 
-// waitForNextRound sleeps for the given pause. A call to Wake or a placement change ends the sleep
-// after debounceDelay instead.
+// waitForNextRound sleeps for the given pause. A call to Wake, a placement change or the return of a
+// partner ends the sleep after debounceDelay instead.
 func (c *Comparer) waitForNextRound(ctx context.Context, view *ring.View, pause time.Duration) {
 	timeout := time.After(pause)
 	for woken := false; !woken; {
 		changed := c.cfg.Changed()
-		if c.cfg.View().Digest() != view.Digest() {
+		if c.cfg.View().Digest() != view.Digest() || c.partnerReturned() {
 			break
 		}
 		select {
@@ -207,6 +217,7 @@ func (c *Comparer) waitForNextRound(ctx context.Context, view *ring.View, pause 
 		case <-c.wake:
 			woken = true
 		case <-changed:
+		case <-time.After(minRetryDelay): // a circuit breaker closes without a notification
 		}
 	}
 	_ = work.Sleep(ctx, debounceDelay)

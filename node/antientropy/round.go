@@ -32,7 +32,8 @@ type round struct {
 	hasRoom bool
 	isWhole func() bool // the index has had all objects since the start of the round
 
-	verifying bool // if set, handOver makes the heirs verify their files
+	unusable  []string // the partners that were skipped
+	verifying bool     // if set, handOver makes the heirs verify their files
 
 	mu             sync.Mutex // guards the fields below and Comparer.mem
 	wants          map[wantKey]*want
@@ -96,7 +97,7 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leavin
 		case c.cfg.Nodes.Usable(id):
 			r.compareWith(ctx, id)
 		default: // the other replica is down, or is in the view but not connected yet
-			r.incomplete = true
+			r.incomplete, r.unusable = true, append(r.unusable, id)
 			r.partnerSkipped = r.partnerSkipped || r.now.Sub(c.mem.started) < startupGrace
 		}
 	}
@@ -209,7 +210,7 @@ func (r *round) publish(compared bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	digest := r.plan.view.Digest()
-	c.drainKnown = c.drainKnown && c.digest == digest
+	c.drainKnown, c.skipped = c.drainKnown && c.digest == digest, r.unusable
 	c.digest, c.leaving, c.progress, c.compared = digest, r.plan.leaving, p, compared
 }
 

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -29,6 +31,8 @@ type seedReport struct {
 	self     bool                       // the seeds include this process
 	first    bool                       // the first seed resolves to this process and to no other address of the same IP family
 	addrs    []netip.AddrPort           // the resolved addresses of the seeds
+	named    []seed                     // the seeds with their addresses, except those of this process
+	refusals int                        // addresses that have rejected this process
 	outcomes map[netip.AddrPort]outcome // join results for the seeds that are not known to be up
 	failures []string                   // every failed address and lookup, with its cause
 	blocked  bool                       // some address is unreachable or has rejected this process
@@ -61,9 +65,15 @@ func (r *rejoiner) publish(wanted []netip.AddrPort) {
 		if a.cause != "" {
 			s.failures = append(s.failures, addr.String()+": "+a.cause)
 		}
+		if a.outcome == rejected {
+			s.refusals++
+		}
 		s.blocked = s.blocked || a.outcome == unreachable || a.outcome == rejected
 	}
 	for _, sd := range r.seeds.all {
+		if sd.addrs = r.otherAddrs(sd); len(sd.addrs) > 0 || sd.err != nil {
+			s.named = append(s.named, sd)
+		}
 		if sd.err != nil {
 			s.failures = append(s.failures, sd.err.Error())
 		}
@@ -75,8 +85,16 @@ func (r *rejoiner) publish(wanted []netip.AddrPort) {
 //
 // A Joining node must not become Active until the result is nil, which means that the node has
 // contacted an existing cluster or is allowed to start a new one. In other states, there is an
-// error only if the process knows no other member and a seed is unreachable or rejects it.
+// error if the node has started a cluster without some of its seeds, if several members reject it
+// and none accepts it, or if it knows no other member and a seed is unreachable or rejects it.
 func (m *Membership) JoinError() error {
+	if unmet := m.unmetSeeds(); len(unmet) > 0 {
+		return fmt.Errorf("it started without data and has not heard from %s in --join", textfmt.List(unmet))
+	}
+	// With a cluster key, certificates show which side is outdated.
+	if seeds := m.rejoin.report.Load(); seeds.refusals > 1 && m.cfg.Keys == nil && len(m.others()) == 0 {
+		return fmt.Errorf("%w: %w", identity.ErrLockedOut, seeds.err())
+	}
 	if m.joined.IsOpen() && m.knowsActiveNode() { // the usual case must be cheap, because status requests from every node end here
 		return nil
 	}
@@ -119,8 +137,8 @@ func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
 	select {
 	case <-m.Joined():
 	default:
-		if len(members) > 1 {
-			return false // the first exchange of member tables is still in progress
+		if len(m.others()) > 0 || m.hasMerged() || m.knowsActiveNode() {
+			return false // the first exchange of member tables is in progress, or the remembered nodes are down
 		}
 	}
 	newNodes := 0

@@ -87,10 +87,15 @@ func (m *Membership) probePorts(ctx context.Context, list *memberlist.Memberlist
 				// ID.
 				GossipTCP: func() error {
 					return list.SendReliable(&memberlist.Node{Name: to, Addr: in.gossip.Addr().AsSlice(), Port: in.gossip.Port()},
-						claim{m.id, bootNumber(m.boot), bootNumber(in.boot), time.Since(m.started)}.encode())
+						claim{m.id, bootNumber(m.boot), bootNumber(in.boot), m.tenure()}.encode())
 				},
+				largePackets: func() error { return m.probeMTU(in.gossip) },
 			} {
-				if p := (portKey{to, kind}); m.ports.due(p, max(portProbeInterval, time.Duration(len(others))*portProbeSpacing)) {
+				interval := max(portProbeInterval, time.Duration(len(others))*portProbeSpacing)
+				if kind == largePackets {
+					interval *= mtuProbeFactor
+				}
+				if p := (portKey{to, kind}); m.ports.due(p, interval) {
 					probes.Go(func() error {
 						m.ports.record(p, in, probe())
 						return nil

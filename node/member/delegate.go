@@ -63,7 +63,7 @@ func (d delegate) NotifyMsg(b []byte) {
 		d.m.refused.Add(1)
 		return
 	}
-	if err := d.m.handleClaim(c, time.Since(d.m.started)); err != nil {
+	if err := d.m.handleClaim(c, d.m.tenure()); err != nil {
 		select {
 		case d.m.fatal <- err:
 		default:

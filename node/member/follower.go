@@ -222,6 +222,7 @@ func (f *Follower) commit(ws *watchState, up map[string]bool) {
 	if time.Since(ws.started) >= authoritativeAfter {
 		f.members = *ws.members.Clone()
 	} else {
+		f.dropRebuilt(ws, up)
 		f.members.Merge(&ws.members)
 	}
 	after := f.members.All()
@@ -243,4 +244,20 @@ func (f *Follower) commit(ws *watchState, up map[string]bool) {
 		_, known := f.members.Get(id)
 		return !known
 	})
+}
+
+// dropRebuilt removes the entries of members that now run with a lower epoch. Epochs start again
+// when a cluster is rebuilt, so a merge would keep their old addresses. The caller must hold mu.
+func (f *Follower) dropRebuilt(ws *watchState, up map[string]bool) {
+	all := f.members.All()
+	kept := slices.DeleteFunc(all, func(old ring.Member) bool {
+		e, _ := ws.members.Get(old.ID)
+		return up[old.ID] && e.Boot != old.Boot && e.Epoch <= old.Epoch
+	})
+	if len(kept) < len(all) {
+		f.members = ring.Members{}
+		for _, e := range kept {
+			_, _ = f.members.Put(e) // it has been checked
+		}
+	}
 }

@@ -213,6 +213,7 @@ func TestFollowerRejectsAnInvalidViewAndTriesAnotherMember(t *testing.T) {
 
 // A member that has just started may have an incomplete table, so a Follower must not adopt that
 // table immediately. The Follower must adopt it eventually, in case the cluster was recreated.
+// The address of a running member applies at once.
 func TestFollowerReplacesItsTableOnlyAfterFiveMinutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -229,7 +230,7 @@ func TestFollowerReplacesItsTableOnlyAfterFiveMinutes(t *testing.T) {
 		})
 		defer stop()
 		time.Sleep(4 * time.Minute)
-		if a, _ := f.Addr("n1"); f.up() != "n1 n2 n3" || a != "n1:8082" || len(f.View().Members()) != 3 {
+		if a, _ := f.Addr("n1"); f.up() != "n1 n2 n3" || a != recreated.Addr || len(f.View().Members()) != 3 {
 			t.Errorf("table replaced after only 4m: %s, n1 at %s", f.up(), a)
 		}
 		time.Sleep(2 * time.Minute)

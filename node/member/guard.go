@@ -18,7 +18,9 @@ const (
 	guardTick          = time.Second
 	duplicateGrace     = 3 * time.Second  // time allowed for another process with this node ID to send its claim message
 	claimRetryInterval = 15 * time.Second // time between claim messages once duplicateGrace has passed
-	ageMargin          = 5 * time.Second  // two processes whose uptimes differ by at most this count as equally old; the one with the smaller boot ID then keeps running
+	ageMargin          = 5 * time.Second  // the longest expected delay of a claim
+	tieClaims          = 3                // claims sent without a decision before the smaller boot ID wins
+	yieldTime          = time.Hour        // after losing a conflict, a data directory loses all others for this long
 	claimKind          = 1
 	claimHeaderLen     = 25 // bytes before the node ID in an encoded claim
 )
@@ -26,6 +28,7 @@ const (
 // duplicate tracks the conflict with another process that uses this process's node ID.
 type duplicate struct {
 	lastClaim time.Time // when the last claim was sent to the other process
+	sent      int       // claims sent since the first one was received
 	lost      bool      // the other process lost the conflict and must stop
 }
 
@@ -58,27 +61,34 @@ func decodeClaim(b []byte) (claim, bool) {
 	}, true
 }
 
+// tenure returns for how long the node has used its ID at its present address, including earlier
+// runs. A copy of its data directory on another machine starts at zero.
+func (t *table) tenure() time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return max(0, time.Since(t.since))
+}
+
 // handleClaim decides which of two processes with the same node ID keeps running, by comparing the
-// sender's uptime (c.age) with this process's (age). It returns an error matching ErrDuplicate if
+// sender's tenure (c.age) with this process's (age). It returns an error matching ErrDuplicate if
 // this process must stop, and ignores messages meant for another process.
 func (t *table) handleClaim(c claim, age time.Duration) error {
 	own := bootNumber(t.boot)
 	if c.id != t.id || c.to != own || c.from == own {
 		return nil
 	}
-	wins := own < c.from
-	if d := age - c.age; d > ageMargin || d < -ageMargin {
-		wins = d > 0
-	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	in := t.alive[gossipName(t.id, bootString(c.from))]
-	if !wins {
-		where := "unknown address"
+	// The delay of a claim makes its sender look newer, so both processes can appear to win, but never to lose.
+	tie := in != nil && in.dup.sent >= tieClaims && age-c.age <= ageMargin
+	if age < c.age || tie && own > c.from {
+		t.since = time.Now().Add(yieldTime)
+		where := "another address"
 		if in != nil {
 			where = in.gossip.String()
 		}
-		return fmt.Errorf("%w: %s at %s has been running for %s: stop it, or use a different --node-id",
+		return fmt.Errorf("%w: %s at %s has had it for %s: stop that process or, to add this one, give it another --node-id and an empty --data-dir",
 			ErrDuplicate, t.id, where, c.age.Round(time.Second))
 	}
 	if in != nil && !in.dup.lost {
@@ -98,7 +108,7 @@ func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 	due := make(map[uint64]memberlist.Node)
 	for name, in := range t.alive {
 		interval := guardTick
-		if time.Since(in.since) > duplicateGrace {
+		if time.Since(in.since) > duplicateGrace && (!in.dup.lost || in.dup.sent > 2*tieClaims) {
 			interval = claimRetryInterval
 		}
 		if in.id != t.id || in.boot == t.boot || time.Since(in.dup.lastClaim) < interval {
@@ -111,7 +121,9 @@ func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 			}
 			t.log.Log(ctx, level, "another process with this node ID appears to be running", "member", t.id, "gossip", in.gossip.String())
 		}
-		in.dup.lastClaim = time.Now()
+		if in.dup.lastClaim = time.Now(); in.dup.lost {
+			in.dup.sent++
+		}
 		due[bootNumber(in.boot)] = memberlist.Node{Name: name, Addr: net.IP(in.gossip.Addr().AsSlice()), Port: in.gossip.Port()}
 	}
 	return due
@@ -158,7 +170,7 @@ func (m *Membership) maintainLocalEntry(ctx context.Context, list *memberlist.Me
 		case <-tick.C:
 		}
 		for boot, to := range m.dueDuplicates(ctx) {
-			msg := claim{m.id, bootNumber(m.boot), boot, time.Since(m.started)}.encode()
+			msg := claim{m.id, bootNumber(m.boot), boot, m.tenure()}.encode()
 			claims.Go(func() { // use both UDP and TCP, as one may be blocked; ignore errors, as claims are repeated
 				_ = list.SendBestEffort(&to, msg)
 				_ = list.SendReliable(&to, msg)

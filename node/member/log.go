@@ -62,6 +62,8 @@ func joinFailure(err error, addr string) (outcome, string) {
 		return rejected, explained
 	case strings.Contains(text, "refused"): // on Windows, the text is "actively refused it"
 		return absent, text + ": check that the member is running and that this is its --gossip-addr"
+	case strings.HasPrefix(text, "read tcp"):
+		return unreachable, text + ": the port is open, so check that the member responds and that the path passes large packets (MTU)"
 	default:
 		return unreachable, text + ": check that the machine is up and that firewalls allow this port for TCP and UDP"
 	}

@@ -9,16 +9,16 @@
 // The local entry travels in memberlist's metadata, and the whole table (a ringmodv1.View) in each
 // push/pull. The table holds up to 4096 entries, and rejects those that fail [ring.Member.Check] or
 // have implausibly high epochs. Left and Forgotten entries are kept for 24 h, and the entries that
-// they replaced are rejected for another 24 h.
+// they replaced are rejected afterwards.
 //
 // The gossip name is "<node id>~<boot id>", with 16 random hex digits per start, because memberlist
 // rejects a known name at a new address for a minute. Two processes with the same node ID exchange
-// their ages, and one, normally the younger, stops with ErrDuplicate. No other remote input stops
+// how long they have used it, and the newer one stops with ErrDuplicate. No other remote input stops
 // the process. Without a key file, peers are not authenticated.
 //
 // memberlist does not heal network partitions, so about every 15 s each process tries to rejoin its
-// seeds (whose names it resolves again) and any members that are down but have not left. The last
-// known members are saved and serve as seeds after a restart.
+// seeds (whose names it resolves again) and any members that are down but have not left. A node saves
+// the other nodes' entries. After a restart, they count as down until it finds them.
 //
 // [Register] serves the table over gRPC. A [Follower] reads it from there, for gateways that must
 // not have the gossip key. Only members that gossip are probed by the others.
@@ -212,9 +212,9 @@ func New(cfg Config) (*Membership, error) {
 func (m *Membership) Joined() <-chan struct{} { return m.joined.Opened() }
 
 // Seeks reports whether this process is still discovering its cluster: it started less than 5 s
-// ago, its view has at most one node, and it has seeds or may have saved member addresses.
+// ago, has not met another node, and it has seeds or may have saved member addresses.
 func (m *Membership) Seeks() bool {
-	if len(m.View().Members()) > 1 || time.Since(m.started) >= discoveryWindow {
+	if time.Since(m.started) >= discoveryWindow || len(m.View().Members()) > 1 && m.hasMerged() {
 		return false
 	}
 	saved := m.persister.saved.Load()
@@ -227,6 +227,10 @@ func (m *Membership) GossipAddr() netip.AddrPort { return m.advertise }
 // SetState changes the local entry's state and announces it, without waiting for other members.
 func (m *Membership) SetState(ctx context.Context, state ring.State) error {
 	m.disableInherit()
+	if state == ring.Active && m.Entry().State == ring.Joining && !m.knowsActiveNode() {
+		m.setFounder(true)
+		m.saveHistory(ctx)
+	}
 	return m.write(ctx, func(e *ring.Member) { e.State = state })
 }
 

@@ -123,12 +123,10 @@ func (r *rejoiner) fail(ctx context.Context, addr netip.AddrPort, a *attempt, er
 }
 
 // removedAt returns the ID of the drained or forgotten member that gossiped at addr, or "" if there
-// is none or a current member may have that address. A member whose gossip address is unknown is
-// recognized by the IP of its gRPC address.
+// is none or a current member may have that address.
 func removedAt(members []Status, addr netip.AddrPort) (id string) {
 	for _, s := range members {
-		grpcAddr, _ := netip.ParseAddrPort(s.Entry.Addr)
-		if s.Gossip != addr && (s.Gossip.IsValid() || s.Up || grpcAddr.Addr() != addr.Addr()) {
+		if !s.mayGossipAt(addr) {
 			continue
 		}
 		if !s.Entry.State.IsTombstone() {

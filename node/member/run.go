@@ -29,6 +29,7 @@ func (m *Membership) Run(ctx context.Context) error {
 	m.rejoin.addSaved(saved.Seeds)
 	m.observe(saved.Epoch)
 	m.restoreReplicas(saved.Replicas)
+	m.restore(saved.history, m.advertise)
 	err := m.write(ctx, func(e *ring.Member) { e.State = m.initialState(saved) })
 	if err == nil {
 		err = m.build(ctx)
@@ -51,6 +52,7 @@ func (m *Membership) Run(ctx context.Context) error {
 	loops.Go(func() { m.publish(running) })
 	loops.Go(func() { m.maintainLocalEntry(running, list) })
 	loops.Go(func() { m.housekeep(running) })
+	loops.Go(func() { m.keepHistory(running) })
 	loops.Go(func() { m.probePorts(running, list) })
 	loops.Go(func() {
 		m.rejoin.run(running, func(addr string) error {
@@ -66,6 +68,7 @@ func (m *Membership) Run(ctx context.Context) error {
 	m.stopped.Open()
 	m.shutdown(list)
 	loops.Wait()
+	m.saveHistory(ctx)
 	return err
 }
 
@@ -124,7 +127,7 @@ func (m *Membership) announceLeave(ctx context.Context, list *memberlist.Memberl
 }
 
 func (m *Membership) housekeep(ctx context.Context) {
-	last, saved := time.Now(), time.Now()
+	last := time.Now()
 	for work.Sleep(ctx, sweepInterval) == nil {
 		// Time during which this process was suspended must not count as others' downtime.
 		dt := min(time.Since(last), 2*sweepInterval)
@@ -132,10 +135,6 @@ func (m *Membership) housekeep(ctx context.Context) {
 		m.sweep(ctx, dt, m.cfg.OutAfter)
 		if m.keys != nil {
 			m.keys.refresh(ctx)
-		}
-		if time.Since(saved) >= saveInterval {
-			saved = time.Now()
-			m.persister.saveSeeds(ctx, m.liveAddrs())
 		}
 	}
 }

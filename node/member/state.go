@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -33,6 +34,15 @@ type Saved struct {
 	// ReplicasFlag is the value of --replicas when the node adopted Replicas, or when the two last
 	// matched. It is used to detect later edits of the flag, which have no effect.
 	ReplicasFlag int `json:"replicas_flag,omitzero"`
+
+	history history
+}
+
+// savedFile is the content of a FileState. Older releases drop the history when they write it.
+type savedFile struct {
+	Saved
+
+	History history `json:"history,omitzero"`
 }
 
 // State is the storage for a Saved value. Its methods are never called concurrently.
@@ -52,23 +62,28 @@ func (f FileState) Load() (Saved, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return Saved{}, nil
 	}
-	var s Saved
+	var s savedFile
 	if err == nil {
 		err = json.Unmarshal(b, &s)
 	}
 	if err != nil {
 		return Saved{}, fmt.Errorf("reading %s: %w", string(f), err)
 	}
-	return s, nil
+	s.history = s.History
+	return s.Saved, nil
 }
 
 // Save atomically replaces the file.
 func (f FileState) Save(s Saved) error {
-	b, err := json.Marshal(s)
+	b, err := json.Marshal(savedFile{s, s.history})
 	if err != nil {
 		return err
 	}
-	return sysfile.WriteAtomic(string(f), append(b, '\n'), 0o600)
+	if err := sysfile.WriteAtomic(string(f), append(b, '\n'), 0o600); err != nil {
+		return err
+	}
+	_ = sysfile.SyncDir(filepath.Dir(string(f))) // not every file system supports it
+	return nil
 }
 
 // persister saves the membership state. It reserves epochs in advance and caches the saved value,

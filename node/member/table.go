@@ -38,6 +38,8 @@ type table struct {
 
 	own         ring.Member // the local entry as last written; a merge may have replaced the copy in t.members
 	provisional bool        // the local entry still has the initial epoch set by New
+	founder     bool        // see history.Founder
+	since       time.Time   // see tenure
 	mayInherit  bool        // the local entry may still take the state that other members report for a previous run
 	// previous is the newest entry received for an earlier run of this member, even if outdated.
 	previous ring.Member
@@ -58,11 +60,12 @@ type instance struct {
 type droppedTombstone struct {
 	epoch uint64
 	at    time.Time
+	node  bool // kept indefinitely, because a stopped node remembers the entry that it replaced
 }
 
 func newTable(log *slog.Logger, own ring.Member, spec ring.Spec, version string) *table {
 	t := &table{
-		roster: newRoster(log), id: own.ID, boot: own.Boot, spec: spec, started: time.Now(), guard: work.NewSignal(),
+		roster: newRoster(log), id: own.ID, boot: own.Boot, spec: spec, started: time.Now(), since: time.Now(), guard: work.NewSignal(),
 		own: own, provisional: true, mayInherit: own.State == ring.Joining, alive: make(map[string]*instance), dropped: make(map[string]droppedTombstone),
 	}
 	t.mu.Lock()
@@ -80,8 +83,11 @@ func (t *table) put(m ring.Member) error {
 		return errFull
 	case !t.plausible(m.Epoch):
 		return fmt.Errorf("member %q: epoch %d is implausibly high", m.ID, m.Epoch)
-	case m.Epoch <= t.dropped[m.ID].epoch:
+	case m.Epoch > t.dropped[m.ID].epoch:
+	case m.State.IsTombstone() || m.Role != ring.Node:
 		return nil
+	default: // the sender has missed the removal, and needs a tombstone to learn of it
+		m.Epoch, m.State = t.dropped[m.ID].epoch, ring.Left
 	}
 	if m.ID == t.id && m.Boot != t.own.Boot && (m.Epoch > t.previous.Epoch || m.Epoch == t.previous.Epoch && m.State > t.previous.State) {
 		t.previous = m
@@ -331,7 +337,9 @@ func (t *table) sweep(ctx context.Context, dt, outAfter time.Duration) {
 			}
 		}
 	}
-	maps.DeleteFunc(t.dropped, func(_ string, d droppedTombstone) bool { return time.Since(d.at) >= tombstoneTTL })
+	maps.DeleteFunc(t.dropped, func(_ string, d droppedTombstone) bool {
+		return time.Since(d.at) >= tombstoneTTL && (!d.node || len(t.dropped) > maxEntries)
+	})
 }
 
 // forget marks a member as Forgotten and logs msg. The caller must hold mu.
@@ -361,13 +369,13 @@ func (t *table) forgetByOperator(ctx context.Context, id string, force bool) err
 	return t.forget(ctx, e, "member forgotten by operator")
 }
 
-// drop removes a Left or Forgotten entry after tombstoneTTL. Its epoch is kept for another
-// tombstoneTTL, so that other members cannot bring the entry back. The caller must hold mu.
+// drop removes a Left or Forgotten entry after tombstoneTTL. Its epoch is kept,
+// so that other members cannot bring the entry back. The caller must hold mu.
 func (t *table) drop(e ring.Member, r *record) {
 	if e.ID == t.id || time.Since(r.tombstonedAt) < tombstoneTTL || !t.members.Drop(e.ID, e.Epoch) {
 		return
 	}
-	t.dropped[e.ID] = droppedTombstone{e.Epoch, time.Now()}
+	t.dropped[e.ID] = droppedTombstone{e.Epoch, time.Now(), e.Role == ring.Node}
 	delete(t.records, e.ID)
 	t.entriesChanged.Notify()
 }

@@ -62,7 +62,7 @@ func TestPurgeAndLiftReachAllNodes(t *testing.T) {
 				t.Errorf("%s: Check returned %v, want a Purged error", k.id, err)
 			}
 		}
-		if x := all[0].Explain(bad); x.GetText() != "because" || x.GetEpoch() != 1 {
+		if x := all[0].Explain(bad); x.GetText() != "because" || x.GetEpoch() != uint64(time.Now().Add(-x.GetAge().AsDuration()).UnixMilli())+1 {
 			t.Errorf("Explain returned %v", x)
 		}
 		if confirmed, _ := purgeVersion(t, all[2], true); confirmed != "a b c" {

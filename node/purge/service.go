@@ -148,6 +148,7 @@ func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string
 	}
 	var all []Tombstone
 	var outcomes map[string]outcome
+	k.cfg.Set.advanceEpoch(time.Now())
 	for range maxWrites {
 		var err error
 		if all, err = k.cfg.Set.WriteFor(identity.OperatorOf(ctx), names, lift, text); err != nil {

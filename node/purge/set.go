@@ -140,6 +140,14 @@ func (s *Set) WriteFor(operator string, names []Name, lifted bool, text string) 
 	return all, err
 }
 
+// advanceEpoch raises the epoch to the time in milliseconds, so that the next tombstone also supersedes
+// those that only a backup, a gateway or a stopped node has.
+func (s *Set) advanceEpoch(now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.epoch = max(s.epoch, uint64(max(0, now.UnixMilli())))
+}
+
 // expire stops enforcing the purges that have expired.
 func (s *Set) expire() {
 	s.mu.Lock()

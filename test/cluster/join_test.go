@@ -13,7 +13,7 @@ func TestNewServerThatCannotJoinItsClusterServesModulesButIsNotReady(t *testing.
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	other := harness.Serve(t, "--upstream", fake.URL, "--sumdb", "off", "--data-dir", t.TempDir(), "--cluster", "other")
-	office := harness.Serve(t, "--upstream", fake.URL, "--sumdb", "off", "--data-dir", t.TempDir(), "--join", other.Gossip)
+	office := harness.Serve(t, "--upstream", fake.URL, "--sumdb", "off", "--data-dir", t.TempDir(), "--join", other.Gossip, "--private", "none")
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 3, 10<<10))
 	systest.ReadAll(t, office, objects)
 	if got, err := systest.Fetch(t, "http://"+office.Admin+"/readyz"); err != nil || got.Status != http.StatusServiceUnavailable {

@@ -74,9 +74,8 @@ func TestNodeWithAWrongOrMissingGossipKeyCannotJoin(t *testing.T) {
 func TestSecondProcessWithTheSameNodeIDExits(t *testing.T) {
 	t.Parallel()
 	c, wantWorking := startSmallCluster(t)
-	time.Sleep(6 * time.Second) // the newer process exits only if it started over 5 s after the older one; otherwise their random boot IDs decide which exits
 	twin := c.StartNode(harness.Spec{Name: "twin", Flags: []string{"--node-id", "n1"}})
-	if err := twin.Wait(); err == nil || !strings.Contains(twin.Log(), "node id is in use by another process: n1 at ") || !strings.Contains(twin.Log(), "use a different --node-id") {
+	if err := twin.Wait(); err == nil || !strings.Contains(twin.Log(), "node id is in use by another process: n1 at ") || !strings.Contains(twin.Log(), "--node-id and an empty --data-dir") {
 		t.Errorf("the second process with the ID exited with %v, want an error that the ID is in use, with a fix", err)
 	}
 	if !c.Member("n1").Running() {

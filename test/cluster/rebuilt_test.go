@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"net/http"
-	"os"
 	"strings"
 	"testing"
 
@@ -11,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-func TestPurgeOutlivesAClusterRebuildUntilGatewayStateIsDeleted(t *testing.T) {
+func TestPurgeThatOutlivesAClusterRebuildOnAGatewayCanBeListedAndLifted(t *testing.T) {
 	t.Parallel()
 	const zip = "example.com/leaked0/@v/v1.0.0.zip"
 	fake := upstreamtest.New(t)
@@ -35,17 +34,14 @@ func TestPurgeOutlivesAClusterRebuildUntilGatewayStateIsDeleted(t *testing.T) {
 	if err := checkPurged(g, "leaked", zip); err != nil {
 		t.Error(err)
 	}
-	if status, text := rebuilt.Command(t.Context(), "purge", "--list"); status != 0 || strings.Contains(text, "leaked0") {
-		t.Errorf("the node's purges: status %d, %s", status, text)
+	systest.Eventually(t, "the node to list the gateway's purge", func() bool {
+		status, text := rebuilt.Command(t.Context(), "purge", "--list", "--json")
+		return status == 0 && strings.Contains(text, "leaked0") && strings.Contains(text, `"only_gateways": true`)
+	})
+	if status, text := rebuilt.Command(t.Context(), "purge", "example.com/leaked0@v1.0.0", "--lift"); status != 0 {
+		t.Fatal(text)
 	}
-
-	g.Stop()
-	if err := os.RemoveAll(dir); err != nil {
-		t.Fatal(err)
-	}
-	g = start("--join", rebuilt.Gossip)
-	g.WaitReady(systest.Timeout)
 	if got := statusOf(t, g.URL()+"/"+zip); got != http.StatusOK {
-		t.Errorf("without the file: %d", got)
+		t.Errorf("after the lift: %d", got)
 	}
 }

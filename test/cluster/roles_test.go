@@ -43,13 +43,16 @@ var permissionMethods = map[string][]string{ //nolint:gochecknoglobals // never 
 		"AdminService/Status", "AdminService/Explain", "Health/Check", "Health/List", "Health/Watch", "ServerReflection/ServerReflectionInfo",
 	},
 	"Refresh":  {"AdminService/Refresh", "AdminService/Publish"},
-	"Announce": {"PeerService/Announce", "ClusterService/ReportGateway", "UsageService/RecordUsage"},
+	"Announce": {"PeerService/Announce", "ClusterService/ReportGateway", "GatewayService/CheckIn", "UsageService/RecordUsage"},
 	"Anti-entropy": {
 		"PeerService/Digests", "PeerService/Keys", "PeerService/Tombstones", "PeerService/Outdate", "PeerService/Hosts",
 		"PeerService/FollowModuleIndex", "PeerService/Place", "EgressService/ExchangeEgress", "InventoryService/ScanInventory",
 		"ImpactService/ScanRequirements", "ImpactService/SyncFindings", "AgeService/SyncAges",
 	},
-	"Drain": {"AdminService/Drain", "AdminService/Scrub", "AdminService/Audit", "AdminService/Held", "AgeService/ExportAges", "AgeService/ImportAges"},
+	"Drain": {
+		"BackupService/Backup", "BackupService/Restore",
+		"AdminService/Drain", "AdminService/Scrub", "AdminService/Audit", "AdminService/Held", "AgeService/ExportAges", "AgeService/ImportAges",
+	},
 	"Purge": {
 		"AdminService/Purge", "AdminService/Purges", "AdminService/Import", "VulnDBService/PutVulnDB", "AdminService/SetState",
 		"AdminService/Replicas", "AdminService/SetSpec", "UsageService/AcceptLostDownloads",

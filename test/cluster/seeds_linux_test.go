@@ -15,7 +15,7 @@ import (
 func TestNodeServesRequestsWhenItsJoinAddressDoesNotResolve(t *testing.T) {
 	t.Parallel()
 	site, fake := wan.New(t, 1, wan.Path{}, 1).Sites[0], upstreamtest.NewUnstarted(t)
-	c := harness.NewCluster(t, "--upstream", systest.ServeAt(t, site, fake), "--join", "seed.invalid:8083")
+	c := harness.NewCluster(t, "--upstream", systest.ServeAt(t, site, fake), "--join", "seed.invalid:8083", "--private", "none")
 	node := c.StartNode(harness.Spec{Name: "n1", Host: site})
 	gateway := c.StartGateway(harness.Spec{Name: "g1", Host: site})
 	c.WaitConverged()

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -32,6 +33,36 @@ func TestGatewayHidesAdvisoriesForModulesThatNodesDeclarePrivate(t *testing.T) {
 		})
 		if !strings.Contains(index, "public.test") || strings.Contains(index, "corp.test") {
 			t.Errorf("%s: got %s, want only the public module", name, index)
+		}
+	}
+}
+
+func TestZipsAreRefusedOnlyUntilTheInitialVulnerabilitySourcesAreRead(t *testing.T) {
+	t.Parallel()
+	fake, dir := upstreamtest.New(t), t.TempDir()
+	systest.AddModules(t, fake, "m", 1, 1<<10)
+	rules := filepath.Join(dir, "rules")
+	if err := os.WriteFile(rules, []byte("rules:\n- modules: \"*\"\n  vulnerable: deny\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	// Each start lists one source more, which does not exist yet.
+	var sources []string
+	for i, want := range []int{http.StatusServiceUnavailable, http.StatusServiceUnavailable, http.StatusOK} {
+		source := filepath.Join(dir, fmt.Sprint(i))
+		sources = append(sources, vulndbtest.FileURL(source))
+		p := systest.ServeUnverified(t, fake, "--data-dir", filepath.Join(dir, "data"), "--rules", rules, "--vulndb", strings.Join(sources, ","))
+		if got, text, err := systest.Get(p, "example.com/m0/@v/v1.0.0.zip"); got != want {
+			t.Fatalf("without source %d: got %d %s (%v), want %d", i, got, text, err, want)
+		}
+		if i == 0 {
+			p.Stop() // before there is a snapshot
+		}
+		if err := os.Rename(vulndbtest.Dir(t, vulndbtest.Record{ID: fmt.Sprint("GO-", i), Module: "public.test/m"}), source); err != nil {
+			t.Fatal(err)
+		}
+		if i > 0 {
+			systest.Eventually(t, "the zip", func() bool { return statusOf(t, p.URL()+"/example.com/m0/@v/v1.0.0.zip") == http.StatusOK })
+			p.Stop()
 		}
 	}
 }

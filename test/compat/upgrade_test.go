@@ -11,7 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
@@ -138,4 +140,12 @@ func TestRollingUpgradeUnderLoadFailsNoRequests(t *testing.T) {
 	if got := fake.Requests(); len(got) > 0 {
 		t.Errorf("upstream requests %q, want none", got)
 	}
+	systest.Within(t, 30*time.Second, "the status lists exactly the running members", func() error {
+		r, err := ringmodv1.NewAdminServiceClient(c.Member("n1").Conn()).Status(t.Context(), &ringmodv1.StatusRequest{})
+		if err == nil && (len(r.GetHealth().GetReasons()) > 0 || len(r.GetMembers()) != len(c.Running()) ||
+			len(health.Gateways(r)) != len(gateways) || len(health.ExpectedGateways(r)) != len(gateways)) {
+			err = fmt.Errorf("%v", r)
+		}
+		return err
+	})
 }

@@ -49,7 +49,7 @@ var privacyCommands = map[string][]string{
 	"warm":     {"--platform none {DIR}", "{M}@latest {M}/cmd/tool@v1.1.0"},
 
 	"auth": nil, "certs": nil, "dev": nil, "drain": nil, "forget": nil, "gateway": nil, "help": nil, "init": nil,
-	"node": nil, "replicas": nil, "rotate": nil, "scrub": nil, "serve": nil, "status": nil, "version": nil,
+	"backup": nil, "restore": nil, "node": nil, "replicas": nil, "rotate": nil, "scrub": nil, "serve": nil, "status": nil, "version": nil,
 }
 
 // privacyRoutes lists the requests for every route, by its first name in the HTTP API reference. A

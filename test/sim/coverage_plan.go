@@ -198,6 +198,9 @@ func (g *coverageGenerator) failFromTheStart() {
 			g.restoreFeed(g.randomTime(), feed)
 		}
 	}
+	if len(g.p.failing) > 0 { // zips get 503 meanwhile, so the answers need other entries
+		g.at(time.Second, fmt.Sprint("import ", appFamily.version(0, 0)), func(w *coverageWorld) { w.importApp(w.nodes("")[0], 0, 0) })
+	}
 }
 
 // traffic schedules a download every second, a query every other second, and regular surveys.

@@ -253,6 +253,18 @@
 //     before the first request for an age.
 //   - G6: A version that a list hides comes of age without a download.
 //
+// # Plans with restarts and keys
+//
+// TestSeedsSatisfyTheStatusInvariants runs clusters with rotated keys through power failures after which
+// only some members return, emptied nodes, lost and replaced gateways, retired key files and clones:
+//
+//   - S1: A node reports ok only if every member that was not removed is up and has the current key.
+//     The failure of a running member may take detectionTime to show.
+//   - S2: A node reports ok only if each module file that is older than that is on all its replicas.
+//   - S3: The status returns to ok after a repair, and stays ok if a gateway stops or is replaced.
+//   - S4: The original of a cloned node keeps running, and the clone exits.
+//   - S5: A purge names exactly the member that is frozen, and no other gateway serves the file.
+//
 // # Large clusters
 //
 // TestSeedsConvergeCheaplyAfterAMassJoin grows a cluster with every feature in use from 5 to 25

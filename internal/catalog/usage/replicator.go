@@ -238,11 +238,7 @@ func (r *Replicator) replicate(ctx context.Context, view *ring.View, all bool) b
 // deliveriesOf returns one delivery per region. A lower-ranked node substitutes for a replica that
 // is down or lacks the service.
 func (r *Replicator) deliveriesOf(view *ring.View, each row) []*delivery {
-	downloads := make([]*ringmodv1.Download, len(each.readers))
-	for i, reader := range each.readers {
-		downloads[i] = &ringmodv1.Download{Module: each.version.Path, Version: each.version.Version, Reader: reader.proto()}
-	}
-	table := view.Next()
+	downloads, table := each.downloads(), view.Next()
 	var deliveries []*delivery
 	for _, region := range table.Regions() {
 		d := &delivery{downloads: downloads, candidates: appendRanks(nil, table, region, each.partition), want: table.ReplicaCount(region)}

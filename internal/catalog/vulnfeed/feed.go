@@ -150,7 +150,7 @@ func (r *refresh) read(ctx context.Context, s slot, i int) (*vulndb.Database, er
 	}
 	current := func(d *vulndb.Database, key string) *vulndb.Database {
 		src := d.Source()
-		src.Key, src.Due, src.Unread = key, time.Time{}, false
+		src.Key, src.Due, src.Unread, src.Initial = key, time.Time{}, false, false
 		return d.WithSource(src)
 	}
 	var errs []error
@@ -191,6 +191,7 @@ func (r *refresh) readSource(ctx context.Context, src source) (*vulndb.Database,
 func (r *refresh) failed(s slot, i int) *vulndb.Database {
 	d := r.databases[i]
 	src := d.Source()
+	src.Initial = src.Initial || r.previous == nil
 	switch {
 	case !s.isRemote():
 		src.Unread = true

@@ -109,7 +109,7 @@ func (f *Feed) Import(s, previous *vulndb.Snapshot) (*vulndb.Snapshot, error) {
 	m, databases := s.Meta(), s.Databases()
 	for i, d := range databases {
 		src := d.Source()
-		src.Key, src.Due = "", time.Time{}
+		src.Key, src.Due, src.Initial = "", time.Time{}, false
 		databases[i] = d.WithSource(src)
 	}
 	for _, d := range previous.Databases() {

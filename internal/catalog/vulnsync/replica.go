@@ -30,11 +30,11 @@ const (
 )
 
 var (
-	errLoading  = fmt.Errorf("%w: it is still loading; try again in a minute", vulndb.ErrUnavailable)
+	errLoading  = fmt.Errorf("%w: it is still loading (%w); try again in a minute", vulndb.ErrUnavailable, vulndb.ErrNeverRead)
 	errNoNode   = fmt.Errorf("%w: no node that supports it is reachable; check 'ringmod status'", vulndb.ErrUnavailable)
 	errUnknown  = fmt.Errorf("%w: the nodes that respond have none, and other nodes are down or have not been found; check 'ringmod status'", vulndb.ErrUnavailable)
-	errSources  = fmt.Errorf("%w: no node could read the --vulndb sources; see the node logs", vulndb.ErrUnavailable)
-	errNoSource = fmt.Errorf("%w: the cluster is offline; import a bundle from 'ringmod export --with-vulndb'", vulndb.ErrUnavailable)
+	errSources  = fmt.Errorf("%w: %w; see the node logs", vulndb.ErrUnavailable, vulndb.ErrNeverRead)
+	errNoSource = fmt.Errorf("%w: %w; import a bundle from 'ringmod export --with-vulndb'", vulndb.ErrUnavailable, vulndb.ErrNoSource)
 
 	errFuture = errors.New("the vulnerability database is dated in the future; check the clocks of this node and of its source")
 )

@@ -25,6 +25,9 @@ var problems = []struct { //nolint:gochecknoglobals // constant
 		m.Member.State, m.Report.JoinError = ringmodv1.MemberState_MEMBER_STATE_JOINING, "192.0.2.1:8083: the peer has a different gossip key"
 		r.MemberId, r.Members, r.Regions = "eu-3", []*ringmodv1.MemberStatus{m}, []*ringmodv1.RegionStatus{{Region: "eu"}}
 	}},
+	{"member-locked-out", func(r *ringmodv1.StatusResponse) {
+		reports(r)[0].Rejections = []*ringmodv1.Rejection{{Peer: "gw-3", Role: ringmodv1.Role_ROLE_GATEWAY, Error: "its certificate does not match this machine's key"}}
+	}},
 	{"copies-unreachable", func(r *ringmodv1.StatusResponse) {
 		join(r)
 		r.Members, r.Regions = r.GetMembers()[:3], r.GetRegions()[:1]
@@ -159,8 +162,19 @@ var problems = []struct { //nolint:gochecknoglobals // constant
 	{"grpc-port-closed", func(r *ringmodv1.StatusResponse) { closePort(r, "grpc", ":8082", "connection refused") }},
 	{"gossip-tcp-closed", func(r *ringmodv1.StatusResponse) { closePort(r, "gossip-tcp", ":8083", "connection timed out") }},
 	{"gossip-udp-closed", func(r *ringmodv1.StatusResponse) { closePort(r, "gossip-udp", ":8083", "") }},
+	{"large-packets-dropped", func(r *ringmodv1.StatusResponse) {
+		reports(r)[0].ClosedPorts = []*ringmodv1.ClosedPort{{Member: "us-1", Port: "large-packets", Address: "192.0.2.3:8083"}}
+	}},
 	{"member-silent", func(r *ringmodv1.StatusResponse) { find(r, "us-2").Report = nil }},
 	{"view-differs", func(r *ringmodv1.StatusResponse) { reports(r)[3].ViewDigest = 1 }},
+	{"purges-differ", func(r *ringmodv1.StatusResponse) {
+		for i, m := range reports(r) {
+			m.PurgeDigest = new(uint64(min(i, 1)))
+		}
+	}},
+	{"purges-lost", func(r *ringmodv1.StatusResponse) {
+		reports(r)[0].GatewayRuns = []*ringmodv1.GatewayRun{{BootId: 1, Id: "gw-eu", Region: "eu", Uptime: durationpb.New(time.Hour), ExtraPurges: 3}}
+	}},
 	{"clock-differs", func(r *ringmodv1.StatusResponse) { reports(r)[1].Clock = timestamppb.New(Now.Add(5 * time.Minute)) }},
 	{"region-of-one", func(r *ringmodv1.StatusResponse) {
 		r.Members = append(r.Members, node("us-3", "uss"))
@@ -182,6 +196,9 @@ var problems = []struct { //nolint:gochecknoglobals // constant
 	}},
 	{"copies-missing", func(r *ringmodv1.StatusResponse) {
 		reports(r)[1].PartitionsLacking, reports(r)[1].BytesLacking = 412, 5*gib/4
+	}},
+	{"copies-unchecked", func(r *ringmodv1.StatusResponse) {
+		reports(r)[1].Comparing = true
 	}},
 	{"index-rebuilding", func(r *ringmodv1.StatusResponse) { reports(r)[0].RebuildingIndex = true }},
 	{"copies-late", func(r *ringmodv1.StatusResponse) { reports(r)[0].ReplicationLag = durationpb.New(12 * time.Minute) }},

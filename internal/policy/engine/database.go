@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -90,11 +91,25 @@ func (e *Engine) loadDatabase(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return err
 	}
+	if err != nil {
+		e.hasSources.Store(!errors.Is(err, vulndb.ErrDisabled) && !errors.Is(err, vulndb.ErrNoSource) && (e.hasSources.Load() || errors.Is(err, vulndb.ErrNeverRead)))
+	}
 	e.loadFailed.Store(err != nil)
-	if err != nil && e.withoutDatabase() {
+	if err != nil && e.withoutDatabase() && !e.hasSources.Load() {
 		e.warnMissing.Do(func() {
 			e.cfg.Logger.WarnContext(ctx, "vulnerability rules are not enforced until the cluster has a vulnerability database", "err", err)
 		})
 	}
 	return err
+}
+
+// lacksInitialSource reports whether the rules in s need a source that the cluster was started with and
+// has never read. It may list any version as malware.
+func (e *Engine) lacksInitialSource(s *state) bool {
+	return s.database.LacksInitialSource() || s.lacksDatabase() && e.hasSources.Load()
+}
+
+var errNeverRead = &cache.Error{
+	Reason: cache.Busy, RetryAfter: 5 * time.Second, Err: vulndb.ErrNeverRead,
+	Text: "cannot apply the rules: the cluster has never read one of its vulnerability sources (--vulndb); the proxy operator can find it with 'ringmod status'",
 }

@@ -71,6 +71,7 @@ type Engine struct {
 	state   atomic.Pointer[state]
 
 	loadFailed  atomic.Bool // the last attempt to load the vulnerability database failed
+	hasSources  atomic.Bool // the nodes have sources for the missing database
 	awaited     atomic.Bool // awaitFirstLoad has finished
 	warnMissing rate.Sometimes
 }
@@ -220,6 +221,6 @@ func (e *Engine) Status() *ringmodv1.RulesStatus {
 	return &ringmodv1.RulesStatus{
 		Digest: s.rules.Digest(), Count: uint32(s.rules.Len()), //nolint:gosec // limited by policy.MaxFile
 		Error: e.file.Failure(), DatabaseMissing: s.lacksDatabase() && (e.cfg.VulnDB == nil || e.loadFailed.Load()),
-		DatabaseGaps: gaps,
+		DatabaseGaps: gaps, RefusesZips: (e.lacksInitialSource(s) || s.lacksDatabase() && e.loadFailed.Load() && !e.withoutDatabase()) && s.rules.EnforcesVulns(),
 	}
 }

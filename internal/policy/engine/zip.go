@@ -61,6 +61,9 @@ func (e *Engine) CheckZip(ctx context.Context, object string, cachedOnly bool, m
 	if err != nil {
 		return nil, err
 	}
+	if !ev.decisions[0].Denied && e.lacksInitialSource(ev.state) && ev.rules.NeedsVulns(m.Version) {
+		return nil, errNeverRead
+	}
 	young := tooYoung(&ev.decisions[0])
 	licenses, err := e.checkZipLicenses(ctx, ev, held)
 	if err != nil {

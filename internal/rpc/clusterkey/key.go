@@ -110,9 +110,18 @@ func Scope(issuer *x509.Certificate) (cluster string, role Role) {
 	return issuer.URIs[0].Host, Role(strings.TrimPrefix(issuer.URIs[0].Path, "/"))
 }
 
+// generationName starts the common names of a generation's root and issuers.
+const generationName = "ringmod generation %d"
+
+// GenerationOf returns the generation that a certificate claims as its issuer, or 0.
+func GenerationOf(leaf *x509.Certificate) (number int) {
+	_, _ = fmt.Sscanf(leaf.Issuer.CommonName, generationName, &number)
+	return number
+}
+
 // newGeneration creates a root, and returns each role's part of the generation.
 func newGeneration(cluster string, number int) (map[Role]*Generation, error) {
-	name := fmt.Sprintf("ringmod generation %d", number)
+	name := fmt.Sprintf(generationName, number)
 	rootTemplate := caTemplate(name, &url.URL{Scheme: "spiffe", Host: cluster})
 	rootTemplate.MaxPathLen = 1
 	root, rootKey, err := createCA(rootTemplate, nil, nil)

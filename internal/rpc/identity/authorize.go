@@ -75,6 +75,11 @@ var callers = map[string][]Role{
 	ringmodv1.VulnDBService_GetVulnDB_FullMethodName: all,
 	ringmodv1.VulnDBService_PutVulnDB_FullMethodName: operators,
 
+	ringmodv1.GatewayService_CheckIn_FullMethodName: members,
+
+	ringmodv1.BackupService_Backup_FullMethodName:  relays,
+	ringmodv1.BackupService_Restore_FullMethodName: relays,
+
 	ringmodv1.LicenseService_GetLicenses_FullMethodName: all,
 
 	ringmodv1.AgeService_Ages_FullMethodName:       all,

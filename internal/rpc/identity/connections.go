@@ -23,9 +23,19 @@ type connection struct {
 	peer  []*x509.Certificate // the chain that the peer presented
 	usage x509.ExtKeyUsage    // what that chain must permit
 
+	firstRead   sync.Once
+	onFirstRead func(error)
+
 	// The result of the last verification; used only by connections.check.
 	trustedBy *trust
 	expires   time.Time
+}
+
+// Read implements net.Conn.
+func (c *connection) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.firstRead.Do(func() { c.onFirstRead(err) })
+	return n, err
 }
 
 // Close implements net.Conn.

@@ -25,6 +25,8 @@ type Config struct {
 
 	// KeyFile is a cluster key. The files above are used only while it has an external generation.
 	KeyFile string
+	// RetiredFile, if set, records across restarts which generations of the key have been retired.
+	RetiredFile string
 	// DefaultID supplies the ID for self-issued certificates if Self has none. It is not called if
 	// the process starts with Cert, whose ID it then keeps.
 	DefaultID func() (string, error)
@@ -47,9 +49,10 @@ type Credentials struct {
 	mu      sync.Mutex // serializes writes to current
 	current atomic.Pointer[material]
 
-	conns     connections
-	rejectLog limiter // limits log lines about failed handshakes
-	warned    string  // last expiry warning logged, to avoid repeating it; used only by Run
+	conns      connections
+	rejections rejections
+	rejectLog  limiter // limits log lines about failed handshakes
+	warned     string  // last expiry warning logged, to avoid repeating it; used only by Run
 }
 
 // Open loads and validates the files. Its errors name the file at fault.
@@ -143,6 +146,7 @@ func (c *Credentials) use(contents [][]byte) (err error) {
 	}
 	if err == nil {
 		c.current.Store(m)
+		c.cfg.recordRetired(m.key)
 	}
 	return err
 }

@@ -175,6 +175,8 @@ func serve(t testing.TB, c *Credentials) (*grpc.Server, *memconn.Listener) {
 	ringmodv1.RegisterEgressServiceServer(server, ringmodv1.UnimplementedEgressServiceServer{})
 	ringmodv1.RegisterUsageServiceServer(server, ringmodv1.UnimplementedUsageServiceServer{})
 	ringmodv1.RegisterVulnDBServiceServer(server, ringmodv1.UnimplementedVulnDBServiceServer{})
+	ringmodv1.RegisterBackupServiceServer(server, ringmodv1.UnimplementedBackupServiceServer{})
+	ringmodv1.RegisterGatewayServiceServer(server, ringmodv1.UnimplementedGatewayServiceServer{})
 	ringmodv1.RegisterLicenseServiceServer(server, ringmodv1.UnimplementedLicenseServiceServer{})
 	ringmodv1.RegisterAgeServiceServer(server, ringmodv1.UnimplementedAgeServiceServer{})
 	done := make(chan error, 1)

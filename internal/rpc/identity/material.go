@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -95,7 +96,7 @@ func (cfg *Config) loadCertificate(files [][]byte, t *trust) (*material, error) 
 func (cfg *Config) loadKey(text []byte, certFiles [][]byte, previous *material) (*material, error) {
 	key, err := clusterkey.Parse(cfg.KeyFile, text)
 	if err == nil {
-		err = cfg.checkKey(key, previous)
+		err = cmp.Or(cfg.checkKey(key, previous), cfg.checkRetired(key, previous))
 	}
 	if err != nil {
 		return nil, err

@@ -50,7 +50,19 @@ func (c *Credentials) transport(usage x509.ExtKeyUsage, want Identity) credentia
 	if c == nil {
 		return insecure.NewCredentials()
 	}
-	return &transport{c: c, usage: usage, TransportCredentials: credentials.NewTLS(&tls.Config{
+	verify := func(s tls.ConnectionState) error { return c.verify(s, usage, want) }
+	during, after := verify, func(tls.ConnectionState) error { return nil }
+	if usage == x509.ExtKeyUsageServerAuth && c.ClusterKey() != nil && c.Self().Role != Operator {
+		// A member whose key or clock looks wrong completes the handshake before ClientHandshake refuses
+		// the server, so that the server can name it. No data is sent in between.
+		during, after = func(s tls.ConnectionState) error {
+			if len(s.PeerCertificates) > 0 && c.looksOutdatedBy(s.PeerCertificates[0]) {
+				return nil
+			}
+			return verify(s)
+		}, verify
+	}
+	return &transport{c: c, usage: usage, verifyAfter: after, TransportCredentials: credentials.NewTLS(&tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		ClientAuth:             tls.RequireAnyClientCert, // VerifyConnection checks the certificate against the current CAs
 		InsecureSkipVerify:     true,                     // VerifyConnection checks the identity instead of a host name
@@ -59,7 +71,7 @@ func (c *Credentials) transport(usage x509.ExtKeyUsage, want Identity) credentia
 		DynamicRecordSizingDisabled: true,
 		GetCertificate:              func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &c.current.Load().cert, nil },
 		GetClientCertificate:        func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.current.Load().cert, nil },
-		VerifyConnection:            func(s tls.ConnectionState) error { return c.verify(s, usage, want) },
+		VerifyConnection:            during,
 	})}
 }
 
@@ -72,6 +84,8 @@ func (c *Credentials) verify(s tls.ConnectionState, usage x509.ExtKeyUsage, want
 	if err == nil {
 		want.Cluster = m.self.Cluster
 		err = id.matches(want)
+	} else {
+		err = &untrustedError{err, s.PeerCertificates[0]}
 	}
 	if err == nil && usage == x509.ExtKeyUsageServerAuth && id.Role == Operator {
 		err = fmt.Errorf("%s cannot be a member", id)
@@ -86,8 +100,9 @@ func (c *Credentials) verify(s tls.ConnectionState, usage x509.ExtKeyUsage, want
 type transport struct {
 	credentials.TransportCredentials
 
-	c     *Credentials
-	usage x509.ExtKeyUsage // what the peer's certificate must permit
+	c           *Credentials
+	verifyAfter func(tls.ConnectionState) error // must pass before an outgoing connection is used
+	usage       x509.ExtKeyUsage                // what the peer's certificate must permit
 }
 
 // authInfo makes the peer's identity available through a call's context.
@@ -115,6 +130,7 @@ func (t *transport) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInf
 	conn, info, err := t.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
 		t.c.logRejected(raw, err)
+		t.c.noteFailure(raw.RemoteAddr(), nil, false, err)
 		return nil, nil, err
 	}
 	return t.accept(&connection{Conn: goaway.Server(conn), raw: raw, own: own.cert.Leaf}, info)
@@ -123,14 +139,21 @@ func (t *transport) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInf
 func (t *transport) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	own := t.c.fresh()
 	conn, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, raw)
+	if err == nil {
+		tlsInfo, _ := info.(credentials.TLSInfo)
+		if err = t.verifyAfter(tlsInfo.State); err != nil {
+			raw.Close()
+		}
+	}
 	if err != nil {
+		t.c.noteFailure(raw.RemoteAddr(), nil, true, err)
 		return nil, nil, err
 	}
 	return t.accept(&connection{Conn: goaway.Client(conn), raw: raw, own: own.cert.Leaf}, info)
 }
 
 func (t *transport) Clone() credentials.TransportCredentials {
-	return &transport{TransportCredentials: t.TransportCredentials.Clone(), c: t.c, usage: t.usage}
+	return &transport{TransportCredentials: t.TransportCredentials.Clone(), c: t.c, usage: t.usage, verifyAfter: t.verifyAfter}
 }
 
 // accept starts to track conn, and adds the peer's identity, which the handshake has verified, to info.
@@ -146,6 +169,13 @@ func (t *transport) accept(conn *connection, info credentials.AuthInfo) (net.Con
 		return nil, nil, err
 	}
 	conn.peer, conn.usage = tlsInfo.State.PeerCertificates, t.usage
+	conn.onFirstRead = func(err error) { // with TLS 1.3, a client learns only then whether it was accepted
+		if err == nil {
+			t.c.rejections.remove(id)
+		} else {
+			t.c.noteFailure(conn.raw.RemoteAddr(), conn.peer[0], t.usage == x509.ExtKeyUsageServerAuth, err)
+		}
+	}
 	t.c.conns.add(conn)
 	return conn, authInfo{tlsInfo, id}, nil
 }
@@ -171,7 +201,7 @@ func explainHandshake(err error) error {
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 		return fmt.Errorf("the peer does not use mTLS: %w", err)
 	}
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // TLS alert
+	if isAlert(err) {
 		return fmt.Errorf("the peer rejected our certificate; see its log for the reason: %w", err)
 	}
 	return err

@@ -16,22 +16,28 @@ import (
 
 type handler func(ctx context.Context, decode func(any) error) (any, error)
 
-// Conn is a connection to the unary methods of the services that were registered with it. Calls
+// Conn is a connection to the unary and server-streaming methods of the services that were registered with it. Calls
 // bypass the server's interceptors, and so its authorization.
 type Conn struct {
 	server  grpc.ServiceRegistrar
 	log     *slog.Logger
 	methods map[string]handler
+	streams map[string]func(grpc.ServerStream) error
 }
 
 // New returns a Conn that also registers its services with server.
 func New(server grpc.ServiceRegistrar, log *slog.Logger) *Conn {
-	return &Conn{server: server, log: log, methods: map[string]handler{}}
+	return &Conn{server: server, log: log, methods: map[string]handler{}, streams: map[string]func(grpc.ServerStream) error{}}
 }
 
 // RegisterService implements grpc.ServiceRegistrar. It must not be called after the first Invoke.
 func (c *Conn) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	c.server.RegisterService(desc, impl)
+	for _, s := range desc.Streams {
+		if !s.ClientStreams {
+			c.streams["/"+desc.ServiceName+"/"+s.StreamName] = func(stream grpc.ServerStream) error { return s.Handler(impl, stream) }
+		}
+	}
 	for _, m := range desc.Methods {
 		c.methods["/"+desc.ServiceName+"/"+m.MethodName] = func(ctx context.Context, decode func(any) error) (any, error) {
 			return m.Handler(impl, ctx, decode, nil)
@@ -70,9 +76,4 @@ func (c *Conn) Invoke(ctx context.Context, method string, req, reply any, _ ...g
 func merge(dst, src any) error {
 	proto.Merge(dst.(proto.Message), src.(proto.Message)) //nolint:errcheck // generated code passes messages
 	return nil
-}
-
-// NewStream implements grpc.ClientConnInterface. It always fails.
-func (*Conn) NewStream(_ context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
-	return nil, status.Error(codes.Unimplemented, "cannot stream "+method+" within a process")
 }

@@ -206,7 +206,10 @@ func gateways(r *ringmodv1.StatusResponse, self string) []gateway {
 			ID: g.GetId(), Region: g.GetRegion(), Version: g.GetVersion(), Rules: health.RulesLabel(g), State: stateActive(), Report: g,
 		}
 	}
-	for _, m := range r.GetMembers() {
+	for _, g := range health.DownGateways(r) {
+		byID[g.GetId()] = gateway{ID: g.GetId(), Region: g.GetRegion(), State: stateDown()}
+	}
+	for _, m := range health.Members(r) {
 		e := m.GetMember()
 		g, reported := byID[e.GetId()]
 		if !reported && isNode(m) {

@@ -609,7 +609,9 @@ type HealthReason struct {
 	// One sentence that describes the impact on clients.
 	Effect string `protobuf:"bytes,5,opt,name=effect,proto3" json:"effect,omitempty"`
 	// One sentence that gives the fix, or says when the problem resolves automatically.
-	Cure          string `protobuf:"bytes,6,opt,name=cure,proto3" json:"cure,omitempty"`
+	Cure string `protobuf:"bytes,6,opt,name=cure,proto3" json:"cure,omitempty"`
+	// The URL of the code's section in the manual. Empty from older members.
+	Manual        string `protobuf:"bytes,7,opt,name=manual,proto3" json:"manual,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -682,6 +684,13 @@ func (x *HealthReason) GetEffect() string {
 func (x *HealthReason) GetCure() string {
 	if x != nil {
 		return x.Cure
+	}
+	return ""
+}
+
+func (x *HealthReason) GetManual() string {
+	if x != nil {
+		return x.Manual
 	}
 	return ""
 }
@@ -865,7 +874,19 @@ type MemberReport struct {
 	// The node's routes to upstream. Older nodes leave it empty.
 	Routes []*UpstreamRoute `protobuf:"bytes,31,rep,name=routes,proto3" json:"routes,omitempty"`
 	// The state of the member's key files. Unset by older releases.
-	Keys          *KeyStatus `protobuf:"bytes,43,opt,name=keys,proto3" json:"keys,omitempty"`
+	Keys *KeyStatus `protobuf:"bytes,43,opt,name=keys,proto3" json:"keys,omitempty"`
+	// The gateway processes that the node knows, including those that are down.
+	GatewayRuns []*GatewayRun `protobuf:"bytes,46,rep,name=gateway_runs,json=gatewayRuns,proto3" json:"gateway_runs,omitempty"`
+	// For how long at least one node has been running, as far as this node knows.
+	ClusterUptime *durationpb.Duration `protobuf:"bytes,47,opt,name=cluster_uptime,json=clusterUptime,proto3" json:"cluster_uptime,omitempty"`
+	// The peers with which TLS handshakes keep failing.
+	Rejections []*Rejection `protobuf:"bytes,48,rep,name=rejections,proto3" json:"rejections,omitempty"`
+	// Whether the node has yet to compare its objects with a replica that is up.
+	Comparing bool `protobuf:"varint,49,opt,name=comparing,proto3" json:"comparing,omitempty"`
+	// The digest of the node's tombstones. Unset by older releases.
+	PurgeDigest *uint64 `protobuf:"fixed64,50,opt,name=purge_digest,json=purgeDigest,proto3,oneof" json:"purge_digest,omitempty"`
+	// The IDs of the callers of ClusterService.WatchView. Set along with cluster_uptime.
+	Watchers      []string `protobuf:"bytes,51,rep,name=watchers,proto3" json:"watchers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1159,6 +1180,121 @@ func (x *MemberReport) GetKeys() *KeyStatus {
 	return nil
 }
 
+func (x *MemberReport) GetGatewayRuns() []*GatewayRun {
+	if x != nil {
+		return x.GatewayRuns
+	}
+	return nil
+}
+
+func (x *MemberReport) GetClusterUptime() *durationpb.Duration {
+	if x != nil {
+		return x.ClusterUptime
+	}
+	return nil
+}
+
+func (x *MemberReport) GetRejections() []*Rejection {
+	if x != nil {
+		return x.Rejections
+	}
+	return nil
+}
+
+func (x *MemberReport) GetComparing() bool {
+	if x != nil {
+		return x.Comparing
+	}
+	return false
+}
+
+func (x *MemberReport) GetPurgeDigest() uint64 {
+	if x != nil && x.PurgeDigest != nil {
+		return *x.PurgeDigest
+	}
+	return 0
+}
+
+func (x *MemberReport) GetWatchers() []string {
+	if x != nil {
+		return x.Watchers
+	}
+	return nil
+}
+
+// Rejection describes a peer whose certificate is refused, or that refuses a member's.
+type Rejection struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID that the peer claims, or else its IP address. It is not authenticated.
+	Peer string `protobuf:"bytes,1,opt,name=peer,proto3" json:"peer,omitempty"`
+	// The role that the peer claims, if any.
+	Role Role `protobuf:"varint,2,opt,name=role,proto3,enum=ringmod.v1.Role" json:"role,omitempty"`
+	// The one-line error.
+	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	// How far the peer's clock is ahead, to within half a day. Set only if that is the cause.
+	ClockOffset   *durationpb.Duration `protobuf:"bytes,4,opt,name=clock_offset,json=clockOffset,proto3" json:"clock_offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Rejection) Reset() {
+	*x = Rejection{}
+	mi := &file_ringmod_v1_admin_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Rejection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Rejection) ProtoMessage() {}
+
+func (x *Rejection) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_admin_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Rejection.ProtoReflect.Descriptor instead.
+func (*Rejection) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Rejection) GetPeer() string {
+	if x != nil {
+		return x.Peer
+	}
+	return ""
+}
+
+func (x *Rejection) GetRole() Role {
+	if x != nil {
+		return x.Role
+	}
+	return Role_ROLE_UNSPECIFIED
+}
+
+func (x *Rejection) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *Rejection) GetClockOffset() *durationpb.Duration {
+	if x != nil {
+		return x.ClockOffset
+	}
+	return nil
+}
+
 // ArchiveReport is the status of a node's archive.
 type ArchiveReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1195,7 +1331,7 @@ type ArchiveReport struct {
 
 func (x *ArchiveReport) Reset() {
 	*x = ArchiveReport{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[10]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1207,7 +1343,7 @@ func (x *ArchiveReport) String() string {
 func (*ArchiveReport) ProtoMessage() {}
 
 func (x *ArchiveReport) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[10]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1220,7 +1356,7 @@ func (x *ArchiveReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveReport.ProtoReflect.Descriptor instead.
 func (*ArchiveReport) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ArchiveReport) GetUrl() string {
@@ -1319,7 +1455,8 @@ type ClosedPort struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The other member's ID.
 	Member string `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
-	// The port's purpose: "grpc" (TCP), "gossip-tcp" or "gossip-udp".
+	// The port's purpose: "grpc" (TCP), "gossip-tcp" or "gossip-udp". "large-packets"
+	// means that the gossip port receives small TCP segments, but not full ones.
 	Port string `protobuf:"bytes,2,opt,name=port,proto3" json:"port,omitempty"`
 	// The host:port that was tried.
 	Address string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
@@ -1334,7 +1471,7 @@ type ClosedPort struct {
 
 func (x *ClosedPort) Reset() {
 	*x = ClosedPort{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[11]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1346,7 +1483,7 @@ func (x *ClosedPort) String() string {
 func (*ClosedPort) ProtoMessage() {}
 
 func (x *ClosedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[11]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1359,7 +1496,7 @@ func (x *ClosedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClosedPort.ProtoReflect.Descriptor instead.
 func (*ClosedPort) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ClosedPort) GetMember() string {
@@ -1423,7 +1560,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[12]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1435,7 +1572,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[12]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1448,7 +1585,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *HostReport) GetHost() string {
@@ -1535,7 +1672,7 @@ type ChecksumDatabase struct {
 
 func (x *ChecksumDatabase) Reset() {
 	*x = ChecksumDatabase{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[13]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1547,7 +1684,7 @@ func (x *ChecksumDatabase) String() string {
 func (*ChecksumDatabase) ProtoMessage() {}
 
 func (x *ChecksumDatabase) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[13]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1560,7 +1697,7 @@ func (x *ChecksumDatabase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumDatabase.ProtoReflect.Descriptor instead.
 func (*ChecksumDatabase) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ChecksumDatabase) GetName() string {
@@ -1638,7 +1775,7 @@ type RegionStatus struct {
 
 func (x *RegionStatus) Reset() {
 	*x = RegionStatus{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[14]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1650,7 +1787,7 @@ func (x *RegionStatus) String() string {
 func (*RegionStatus) ProtoMessage() {}
 
 func (x *RegionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[14]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1663,7 +1800,7 @@ func (x *RegionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegionStatus.ProtoReflect.Descriptor instead.
 func (*RegionStatus) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RegionStatus) GetRegion() string {
@@ -1717,7 +1854,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[15]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1729,7 +1866,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[15]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1742,7 +1879,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExplainRequest) GetSubject() isExplainRequest_Subject {
@@ -1819,7 +1956,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[16]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1831,7 +1968,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[16]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1844,7 +1981,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExplainResponse) GetObjects() []*Explanation {
@@ -1926,7 +2063,7 @@ type HeldModule struct {
 
 func (x *HeldModule) Reset() {
 	*x = HeldModule{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[17]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1938,7 +2075,7 @@ func (x *HeldModule) String() string {
 func (*HeldModule) ProtoMessage() {}
 
 func (x *HeldModule) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[17]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1951,7 +2088,7 @@ func (x *HeldModule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldModule.ProtoReflect.Descriptor instead.
 func (*HeldModule) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *HeldModule) GetVersions() []*HeldVersion {
@@ -2001,7 +2138,7 @@ type HeldVersion struct {
 
 func (x *HeldVersion) Reset() {
 	*x = HeldVersion{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[18]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2013,7 +2150,7 @@ func (x *HeldVersion) String() string {
 func (*HeldVersion) ProtoMessage() {}
 
 func (x *HeldVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[18]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2026,7 +2163,7 @@ func (x *HeldVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldVersion.ProtoReflect.Descriptor instead.
 func (*HeldVersion) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *HeldVersion) GetVersion() string {
@@ -2097,7 +2234,7 @@ type Advice struct {
 
 func (x *Advice) Reset() {
 	*x = Advice{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[19]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2109,7 +2246,7 @@ func (x *Advice) String() string {
 func (*Advice) ProtoMessage() {}
 
 func (x *Advice) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[19]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2122,7 +2259,7 @@ func (x *Advice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Advice.ProtoReflect.Descriptor instead.
 func (*Advice) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Advice) GetLatest() string {
@@ -2168,7 +2305,7 @@ type Retraction struct {
 
 func (x *Retraction) Reset() {
 	*x = Retraction{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[20]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2180,7 +2317,7 @@ func (x *Retraction) String() string {
 func (*Retraction) ProtoMessage() {}
 
 func (x *Retraction) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[20]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2193,7 +2330,7 @@ func (x *Retraction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retraction.ProtoReflect.Descriptor instead.
 func (*Retraction) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Retraction) GetLow() string {
@@ -2238,7 +2375,7 @@ type Explanation struct {
 
 func (x *Explanation) Reset() {
 	*x = Explanation{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[21]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2250,7 +2387,7 @@ func (x *Explanation) String() string {
 func (*Explanation) ProtoMessage() {}
 
 func (x *Explanation) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[21]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2263,7 +2400,7 @@ func (x *Explanation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Explanation.ProtoReflect.Descriptor instead.
 func (*Explanation) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Explanation) GetTarget() string {
@@ -2330,7 +2467,7 @@ type Rank struct {
 
 func (x *Rank) Reset() {
 	*x = Rank{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[22]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2342,7 +2479,7 @@ func (x *Rank) String() string {
 func (*Rank) ProtoMessage() {}
 
 func (x *Rank) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[22]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2355,7 +2492,7 @@ func (x *Rank) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rank.ProtoReflect.Descriptor instead.
 func (*Rank) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Rank) GetRegion() string {
@@ -2435,7 +2572,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[23]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2447,7 +2584,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[23]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2460,7 +2597,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DrainRequest) GetNodeId() string {
@@ -2508,7 +2645,7 @@ type DrainResponse struct {
 
 func (x *DrainResponse) Reset() {
 	*x = DrainResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2520,7 +2657,7 @@ func (x *DrainResponse) String() string {
 func (*DrainResponse) ProtoMessage() {}
 
 func (x *DrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2533,7 +2670,7 @@ func (x *DrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResponse.ProtoReflect.Descriptor instead.
 func (*DrainResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DrainResponse) GetState() MemberState {
@@ -2621,7 +2758,7 @@ type SetStateRequest struct {
 
 func (x *SetStateRequest) Reset() {
 	*x = SetStateRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2633,7 +2770,7 @@ func (x *SetStateRequest) String() string {
 func (*SetStateRequest) ProtoMessage() {}
 
 func (x *SetStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2646,7 +2783,7 @@ func (x *SetStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetStateRequest.ProtoReflect.Descriptor instead.
 func (*SetStateRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SetStateRequest) GetMemberId() string {
@@ -2681,7 +2818,7 @@ type SetStateResponse struct {
 
 func (x *SetStateResponse) Reset() {
 	*x = SetStateResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2693,7 +2830,7 @@ func (x *SetStateResponse) String() string {
 func (*SetStateResponse) ProtoMessage() {}
 
 func (x *SetStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2706,7 +2843,7 @@ func (x *SetStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetStateResponse.ProtoReflect.Descriptor instead.
 func (*SetStateResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SetStateResponse) GetMember() *Member {
@@ -2727,7 +2864,7 @@ type ReplicasRequest struct {
 
 func (x *ReplicasRequest) Reset() {
 	*x = ReplicasRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2739,7 +2876,7 @@ func (x *ReplicasRequest) String() string {
 func (*ReplicasRequest) ProtoMessage() {}
 
 func (x *ReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2752,7 +2889,7 @@ func (x *ReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReplicasRequest) GetReplicas() uint32 {
@@ -2777,7 +2914,7 @@ type ReplicasResponse struct {
 
 func (x *ReplicasResponse) Reset() {
 	*x = ReplicasResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2789,7 +2926,7 @@ func (x *ReplicasResponse) String() string {
 func (*ReplicasResponse) ProtoMessage() {}
 
 func (x *ReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2802,7 +2939,7 @@ func (x *ReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReplicasResponse) GetReplicas() uint32 {
@@ -2845,7 +2982,7 @@ type NodeReplicas struct {
 
 func (x *NodeReplicas) Reset() {
 	*x = NodeReplicas{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2857,7 +2994,7 @@ func (x *NodeReplicas) String() string {
 func (*NodeReplicas) ProtoMessage() {}
 
 func (x *NodeReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2870,7 +3007,7 @@ func (x *NodeReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReplicas.ProtoReflect.Descriptor instead.
 func (*NodeReplicas) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *NodeReplicas) GetId() string {
@@ -2933,7 +3070,7 @@ type PurgeRequest struct {
 
 func (x *PurgeRequest) Reset() {
 	*x = PurgeRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2945,7 +3082,7 @@ func (x *PurgeRequest) String() string {
 func (*PurgeRequest) ProtoMessage() {}
 
 func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2958,7 +3095,7 @@ func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PurgeRequest) GetSubject() isPurgeRequest_Subject {
@@ -3055,14 +3192,19 @@ type PurgeResponse struct {
 	Held *HeldResponse `protobuf:"bytes,4,opt,name=held,proto3" json:"held,omitempty"`
 	// Why the files could not be deleted from the archive. If it is not empty, the last
 	// element of unconfirmed is "the archive".
-	ArchiveError  string `protobuf:"bytes,5,opt,name=archive_error,json=archiveError,proto3" json:"archive_error,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ArchiveError string `protobuf:"bytes,5,opt,name=archive_error,json=archiveError,proto3" json:"archive_error,omitempty"`
+	// The sorted IDs of the gateways that confirmed the purge.
+	ConfirmedGateways []string `protobuf:"bytes,6,rep,name=confirmed_gateways,json=confirmedGateways,proto3" json:"confirmed_gateways,omitempty"`
+	// The sorted IDs of the gateways that are down, unresponsive or locked out, or that run
+	// a release that cannot confirm purges.
+	UnconfirmedGateways []string `protobuf:"bytes,7,rep,name=unconfirmed_gateways,json=unconfirmedGateways,proto3" json:"unconfirmed_gateways,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *PurgeResponse) Reset() {
 	*x = PurgeResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3074,7 +3216,7 @@ func (x *PurgeResponse) String() string {
 func (*PurgeResponse) ProtoMessage() {}
 
 func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3087,7 +3229,7 @@ func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeResponse.ProtoReflect.Descriptor instead.
 func (*PurgeResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PurgeResponse) GetTombstones() []*Tombstone {
@@ -3125,6 +3267,20 @@ func (x *PurgeResponse) GetArchiveError() string {
 	return ""
 }
 
+func (x *PurgeResponse) GetConfirmedGateways() []string {
+	if x != nil {
+		return x.ConfirmedGateways
+	}
+	return nil
+}
+
+func (x *PurgeResponse) GetUnconfirmedGateways() []string {
+	if x != nil {
+		return x.UnconfirmedGateways
+	}
+	return nil
+}
+
 // PurgesRequest is the request of AdminService.Purges.
 type PurgesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3134,7 +3290,7 @@ type PurgesRequest struct {
 
 func (x *PurgesRequest) Reset() {
 	*x = PurgesRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3146,7 +3302,7 @@ func (x *PurgesRequest) String() string {
 func (*PurgesRequest) ProtoMessage() {}
 
 func (x *PurgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3159,7 +3315,7 @@ func (x *PurgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgesRequest.ProtoReflect.Descriptor instead.
 func (*PurgesRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 // PurgesResponse is one page in the response stream of AdminService.Purges. At least
@@ -3176,7 +3332,7 @@ type PurgesResponse struct {
 
 func (x *PurgesResponse) Reset() {
 	*x = PurgesResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3188,7 +3344,7 @@ func (x *PurgesResponse) String() string {
 func (*PurgesResponse) ProtoMessage() {}
 
 func (x *PurgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3201,7 +3357,7 @@ func (x *PurgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgesResponse.ProtoReflect.Descriptor instead.
 func (*PurgesResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PurgesResponse) GetPurges() []*PurgeRecord {
@@ -3235,14 +3391,16 @@ type PurgeRecord struct {
 	// be empty.
 	Text string `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
 	// The name in the operator's certificate. Empty if unknown.
-	Operator      string `protobuf:"bytes,6,opt,name=operator,proto3" json:"operator,omitempty"`
+	Operator string `protobuf:"bytes,6,opt,name=operator,proto3" json:"operator,omitempty"`
+	// Whether only gateways remember the purge, because the nodes have lost it.
+	OnlyGateways  bool `protobuf:"varint,7,opt,name=only_gateways,json=onlyGateways,proto3" json:"only_gateways,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PurgeRecord) Reset() {
 	*x = PurgeRecord{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3254,7 +3412,7 @@ func (x *PurgeRecord) String() string {
 func (*PurgeRecord) ProtoMessage() {}
 
 func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3267,7 +3425,7 @@ func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRecord.ProtoReflect.Descriptor instead.
 func (*PurgeRecord) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PurgeRecord) GetName() string {
@@ -3312,6 +3470,13 @@ func (x *PurgeRecord) GetOperator() string {
 	return ""
 }
 
+func (x *PurgeRecord) GetOnlyGateways() bool {
+	if x != nil {
+		return x.OnlyGateways
+	}
+	return false
+}
+
 // ScrubRequest is the request of AdminService.Scrub.
 type ScrubRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3330,7 +3495,7 @@ type ScrubRequest struct {
 
 func (x *ScrubRequest) Reset() {
 	*x = ScrubRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3342,7 +3507,7 @@ func (x *ScrubRequest) String() string {
 func (*ScrubRequest) ProtoMessage() {}
 
 func (x *ScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3355,7 +3520,7 @@ func (x *ScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubRequest.ProtoReflect.Descriptor instead.
 func (*ScrubRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ScrubRequest) GetNodeIds() []string {
@@ -3412,7 +3577,7 @@ type ScrubResponse struct {
 
 func (x *ScrubResponse) Reset() {
 	*x = ScrubResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3424,7 +3589,7 @@ func (x *ScrubResponse) String() string {
 func (*ScrubResponse) ProtoMessage() {}
 
 func (x *ScrubResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3437,7 +3602,7 @@ func (x *ScrubResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubResponse.ProtoReflect.Descriptor instead.
 func (*ScrubResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ScrubResponse) GetNodeId() string {
@@ -3512,7 +3677,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3524,7 +3689,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3537,7 +3702,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ScrubFinding) GetTarget() string {
@@ -3578,7 +3743,7 @@ type AuditRequest struct {
 
 func (x *AuditRequest) Reset() {
 	*x = AuditRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3590,7 +3755,7 @@ func (x *AuditRequest) String() string {
 func (*AuditRequest) ProtoMessage() {}
 
 func (x *AuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3603,7 +3768,7 @@ func (x *AuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRequest.ProtoReflect.Descriptor instead.
 func (*AuditRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AuditRequest) GetModules() []string {
@@ -3655,7 +3820,7 @@ type AuditResponse struct {
 
 func (x *AuditResponse) Reset() {
 	*x = AuditResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3667,7 +3832,7 @@ func (x *AuditResponse) String() string {
 func (*AuditResponse) ProtoMessage() {}
 
 func (x *AuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3680,7 +3845,7 @@ func (x *AuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditResponse.ProtoReflect.Descriptor instead.
 func (*AuditResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *AuditResponse) GetNodeId() string {
@@ -3776,7 +3941,7 @@ type AuditFinding struct {
 
 func (x *AuditFinding) Reset() {
 	*x = AuditFinding{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3788,7 +3953,7 @@ func (x *AuditFinding) String() string {
 func (*AuditFinding) ProtoMessage() {}
 
 func (x *AuditFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3801,7 +3966,7 @@ func (x *AuditFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFinding.ProtoReflect.Descriptor instead.
 func (*AuditFinding) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *AuditFinding) GetTarget() string {
@@ -3917,7 +4082,7 @@ type HeldRequest struct {
 
 func (x *HeldRequest) Reset() {
 	*x = HeldRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3929,7 +4094,7 @@ func (x *HeldRequest) String() string {
 func (*HeldRequest) ProtoMessage() {}
 
 func (x *HeldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3942,7 +4107,7 @@ func (x *HeldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldRequest.ProtoReflect.Descriptor instead.
 func (*HeldRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *HeldRequest) GetName() string {
@@ -4009,7 +4174,7 @@ type HeldResponse struct {
 
 func (x *HeldResponse) Reset() {
 	*x = HeldResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4021,7 +4186,7 @@ func (x *HeldResponse) String() string {
 func (*HeldResponse) ProtoMessage() {}
 
 func (x *HeldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4034,7 +4199,7 @@ func (x *HeldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldResponse.ProtoReflect.Descriptor instead.
 func (*HeldResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{42}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *HeldResponse) GetVersions() []string {
@@ -4097,7 +4262,7 @@ type SetSpecRequest struct {
 
 func (x *SetSpecRequest) Reset() {
 	*x = SetSpecRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4109,7 +4274,7 @@ func (x *SetSpecRequest) String() string {
 func (*SetSpecRequest) ProtoMessage() {}
 
 func (x *SetSpecRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4122,7 +4287,7 @@ func (x *SetSpecRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSpecRequest.ProtoReflect.Descriptor instead.
 func (*SetSpecRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetSpecRequest) GetSpec() *RingSpec {
@@ -4146,7 +4311,7 @@ type SetSpecResponse struct {
 
 func (x *SetSpecResponse) Reset() {
 	*x = SetSpecResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4158,7 +4323,7 @@ func (x *SetSpecResponse) String() string {
 func (*SetSpecResponse) ProtoMessage() {}
 
 func (x *SetSpecResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4171,7 +4336,7 @@ func (x *SetSpecResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSpecResponse.ProtoReflect.Descriptor instead.
 func (*SetSpecResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetSpecResponse) GetView() *View {
@@ -4219,7 +4384,7 @@ type ImportRequest struct {
 
 func (x *ImportRequest) Reset() {
 	*x = ImportRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4231,7 +4396,7 @@ func (x *ImportRequest) String() string {
 func (*ImportRequest) ProtoMessage() {}
 
 func (x *ImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4244,7 +4409,7 @@ func (x *ImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRequest.ProtoReflect.Descriptor instead.
 func (*ImportRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{45}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ImportRequest) GetTarget() string {
@@ -4316,7 +4481,7 @@ type ImportResponse struct {
 
 func (x *ImportResponse) Reset() {
 	*x = ImportResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4328,7 +4493,7 @@ func (x *ImportResponse) String() string {
 func (*ImportResponse) ProtoMessage() {}
 
 func (x *ImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4341,7 +4506,7 @@ func (x *ImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportResponse.ProtoReflect.Descriptor instead.
 func (*ImportResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{46}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ImportResponse) GetTarget() string {
@@ -4389,7 +4554,7 @@ type PublishRequest struct {
 
 func (x *PublishRequest) Reset() {
 	*x = PublishRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4401,7 +4566,7 @@ func (x *PublishRequest) String() string {
 func (*PublishRequest) ProtoMessage() {}
 
 func (x *PublishRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4414,7 +4579,7 @@ func (x *PublishRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest.ProtoReflect.Descriptor instead.
 func (*PublishRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{47}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PublishRequest) GetModule() *ModuleVersion {
@@ -4460,7 +4625,7 @@ type PublishResponse struct {
 
 func (x *PublishResponse) Reset() {
 	*x = PublishResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4472,7 +4637,7 @@ func (x *PublishResponse) String() string {
 func (*PublishResponse) ProtoMessage() {}
 
 func (x *PublishResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4485,7 +4650,7 @@ func (x *PublishResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResponse.ProtoReflect.Descriptor instead.
 func (*PublishResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{48}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PublishResponse) GetOutcome() PublishOutcome {
@@ -4544,7 +4709,7 @@ type PublishedFile struct {
 
 func (x *PublishedFile) Reset() {
 	*x = PublishedFile{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4556,7 +4721,7 @@ func (x *PublishedFile) String() string {
 func (*PublishedFile) ProtoMessage() {}
 
 func (x *PublishedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4569,7 +4734,7 @@ func (x *PublishedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedFile.ProtoReflect.Descriptor instead.
 func (*PublishedFile) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{49}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PublishedFile) GetPath() string {
@@ -4603,7 +4768,7 @@ type RefreshRequest struct {
 
 func (x *RefreshRequest) Reset() {
 	*x = RefreshRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4615,7 +4780,7 @@ func (x *RefreshRequest) String() string {
 func (*RefreshRequest) ProtoMessage() {}
 
 func (x *RefreshRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4628,7 +4793,7 @@ func (x *RefreshRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshRequest.ProtoReflect.Descriptor instead.
 func (*RefreshRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{50}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RefreshRequest) GetSubject() isRefreshRequest_Subject {
@@ -4710,7 +4875,7 @@ type RefreshResponse struct {
 
 func (x *RefreshResponse) Reset() {
 	*x = RefreshResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4722,7 +4887,7 @@ func (x *RefreshResponse) String() string {
 func (*RefreshResponse) ProtoMessage() {}
 
 func (x *RefreshResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4735,7 +4900,7 @@ func (x *RefreshResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshResponse.ProtoReflect.Descriptor instead.
 func (*RefreshResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{51}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RefreshResponse) GetObjects() []*Refreshed {
@@ -4779,7 +4944,7 @@ type Refreshed struct {
 
 func (x *Refreshed) Reset() {
 	*x = Refreshed{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4791,7 +4956,7 @@ func (x *Refreshed) String() string {
 func (*Refreshed) ProtoMessage() {}
 
 func (x *Refreshed) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4804,7 +4969,7 @@ func (x *Refreshed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refreshed.ProtoReflect.Descriptor instead.
 func (*Refreshed) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{52}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Refreshed) GetTarget() string {
@@ -4877,21 +5042,22 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"generation\"q\n" +
 	"\x06Health\x123\n" +
 	"\averdict\x18\x01 \x01(\x0e2\x19.ringmod.v1.HealthVerdictR\averdict\x122\n" +
-	"\areasons\x18\x02 \x03(\v2\x18.ringmod.v1.HealthReasonR\areasons\"\xb1\x01\n" +
+	"\areasons\x18\x02 \x03(\v2\x18.ringmod.v1.HealthReasonR\areasons\"\xc9\x01\n" +
 	"\fHealthReason\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x123\n" +
 	"\averdict\x18\x02 \x01(\x0e2\x19.ringmod.v1.HealthVerdictR\averdict\x12\x18\n" +
 	"\asubject\x18\x03 \x01(\tR\asubject\x12\x12\n" +
 	"\x04text\x18\x04 \x01(\tR\x04text\x12\x16\n" +
 	"\x06effect\x18\x05 \x01(\tR\x06effect\x12\x12\n" +
-	"\x04cure\x18\x06 \x01(\tR\x04cure\"\xf4\x01\n" +
+	"\x04cure\x18\x06 \x01(\tR\x04cure\x12\x16\n" +
+	"\x06manual\x18\a \x01(\tR\x06manual\"\xf4\x01\n" +
 	"\fMemberStatus\x12*\n" +
 	"\x06member\x18\x01 \x01(\v2\x12.ringmod.v1.MemberR\x06member\x12\x0e\n" +
 	"\x02up\x18\x02 \x01(\bR\x02up\x12+\n" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xa0\f\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xc7\x0e\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -4933,8 +5099,22 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x10ignored_replicas\x18) \x01(\rR\x0fignoredReplicas\x12#\n" +
 	"\rdrain_waiting\x18* \x01(\tR\fdrainWaiting\x121\n" +
 	"\x06routes\x18\x1f \x03(\v2\x19.ringmod.v1.UpstreamRouteR\x06routes\x12)\n" +
-	"\x04keys\x18+ \x01(\v2\x15.ringmod.v1.KeyStatusR\x04keysB\x12\n" +
-	"\x10_moved_per_mille\"\xc1\x03\n" +
+	"\x04keys\x18+ \x01(\v2\x15.ringmod.v1.KeyStatusR\x04keys\x129\n" +
+	"\fgateway_runs\x18. \x03(\v2\x16.ringmod.v1.GatewayRunR\vgatewayRuns\x12@\n" +
+	"\x0ecluster_uptime\x18/ \x01(\v2\x19.google.protobuf.DurationR\rclusterUptime\x125\n" +
+	"\n" +
+	"rejections\x180 \x03(\v2\x15.ringmod.v1.RejectionR\n" +
+	"rejections\x12\x1c\n" +
+	"\tcomparing\x181 \x01(\bR\tcomparing\x12&\n" +
+	"\fpurge_digest\x182 \x01(\x06H\x01R\vpurgeDigest\x88\x01\x01\x12\x1a\n" +
+	"\bwatchers\x183 \x03(\tR\bwatchersB\x12\n" +
+	"\x10_moved_per_milleB\x0f\n" +
+	"\r_purge_digest\"\x99\x01\n" +
+	"\tRejection\x12\x12\n" +
+	"\x04peer\x18\x01 \x01(\tR\x04peer\x12$\n" +
+	"\x04role\x18\x02 \x01(\x0e2\x10.ringmod.v1.RoleR\x04role\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\x12<\n" +
+	"\fclock_offset\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\vclockOffset\"\xc1\x03\n" +
 	"\rArchiveReport\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x18\n" +
 	"\aobjects\x18\x02 \x01(\x04R\aobjects\x12\x14\n" +
@@ -5091,7 +5271,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x04text\x18\x04 \x01(\tR\x04text\x12\x12\n" +
 	"\x04lift\x18\x05 \x01(\bR\x04lift\x12\x14\n" +
 	"\x05force\x18\x06 \x01(\bR\x05forceB\t\n" +
-	"\asubject\"\xd9\x01\n" +
+	"\asubject\"\xbb\x02\n" +
 	"\rPurgeResponse\x125\n" +
 	"\n" +
 	"tombstones\x18\x01 \x03(\v2\x15.ringmod.v1.TombstoneR\n" +
@@ -5099,18 +5279,21 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\tconfirmed\x18\x02 \x03(\tR\tconfirmed\x12 \n" +
 	"\vunconfirmed\x18\x03 \x03(\tR\vunconfirmed\x12,\n" +
 	"\x04held\x18\x04 \x01(\v2\x18.ringmod.v1.HeldResponseR\x04held\x12#\n" +
-	"\rarchive_error\x18\x05 \x01(\tR\farchiveError\"\x0f\n" +
+	"\rarchive_error\x18\x05 \x01(\tR\farchiveError\x12-\n" +
+	"\x12confirmed_gateways\x18\x06 \x03(\tR\x11confirmedGateways\x121\n" +
+	"\x14unconfirmed_gateways\x18\a \x03(\tR\x13unconfirmedGateways\"\x0f\n" +
 	"\rPurgesRequest\"s\n" +
 	"\x0ePurgesResponse\x12/\n" +
 	"\x06purges\x18\x01 \x03(\v2\x17.ringmod.v1.PurgeRecordR\x06purges\x120\n" +
-	"\bcoverage\x18\x02 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"\xc5\x01\n" +
+	"\bcoverage\x18\x02 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"\xea\x01\n" +
 	"\vPurgeRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06lifted\x18\x02 \x01(\bR\x06lifted\x12+\n" +
 	"\x03age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12-\n" +
 	"\x04left\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04left\x12\x12\n" +
 	"\x04text\x18\x05 \x01(\tR\x04text\x12\x1a\n" +
-	"\boperator\x18\x06 \x01(\tR\boperator\"{\n" +
+	"\boperator\x18\x06 \x01(\tR\boperator\x12#\n" +
+	"\ronly_gateways\x18\a \x01(\bR\fonlyGateways\"{\n" +
 	"\fScrubRequest\x12\x19\n" +
 	"\bnode_ids\x18\x01 \x03(\tR\anodeIds\x12(\n" +
 	"\x10bytes_per_second\x18\x02 \x01(\x04R\x0ebytesPerSecond\x12\x10\n" +
@@ -5267,7 +5450,7 @@ func file_ringmod_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
+var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
 var file_ringmod_v1_admin_proto_goTypes = []any{
 	(HealthVerdict)(0),            // 0: ringmod.v1.HealthVerdict
 	(PublishOutcome)(0),           // 1: ringmod.v1.PublishOutcome
@@ -5281,70 +5464,73 @@ var file_ringmod_v1_admin_proto_goTypes = []any{
 	(*HealthReason)(nil),          // 9: ringmod.v1.HealthReason
 	(*MemberStatus)(nil),          // 10: ringmod.v1.MemberStatus
 	(*MemberReport)(nil),          // 11: ringmod.v1.MemberReport
-	(*ArchiveReport)(nil),         // 12: ringmod.v1.ArchiveReport
-	(*ClosedPort)(nil),            // 13: ringmod.v1.ClosedPort
-	(*HostReport)(nil),            // 14: ringmod.v1.HostReport
-	(*ChecksumDatabase)(nil),      // 15: ringmod.v1.ChecksumDatabase
-	(*RegionStatus)(nil),          // 16: ringmod.v1.RegionStatus
-	(*ExplainRequest)(nil),        // 17: ringmod.v1.ExplainRequest
-	(*ExplainResponse)(nil),       // 18: ringmod.v1.ExplainResponse
-	(*HeldModule)(nil),            // 19: ringmod.v1.HeldModule
-	(*HeldVersion)(nil),           // 20: ringmod.v1.HeldVersion
-	(*Advice)(nil),                // 21: ringmod.v1.Advice
-	(*Retraction)(nil),            // 22: ringmod.v1.Retraction
-	(*Explanation)(nil),           // 23: ringmod.v1.Explanation
-	(*Rank)(nil),                  // 24: ringmod.v1.Rank
-	(*DrainRequest)(nil),          // 25: ringmod.v1.DrainRequest
-	(*DrainResponse)(nil),         // 26: ringmod.v1.DrainResponse
-	(*SetStateRequest)(nil),       // 27: ringmod.v1.SetStateRequest
-	(*SetStateResponse)(nil),      // 28: ringmod.v1.SetStateResponse
-	(*ReplicasRequest)(nil),       // 29: ringmod.v1.ReplicasRequest
-	(*ReplicasResponse)(nil),      // 30: ringmod.v1.ReplicasResponse
-	(*NodeReplicas)(nil),          // 31: ringmod.v1.NodeReplicas
-	(*PurgeRequest)(nil),          // 32: ringmod.v1.PurgeRequest
-	(*PurgeResponse)(nil),         // 33: ringmod.v1.PurgeResponse
-	(*PurgesRequest)(nil),         // 34: ringmod.v1.PurgesRequest
-	(*PurgesResponse)(nil),        // 35: ringmod.v1.PurgesResponse
-	(*PurgeRecord)(nil),           // 36: ringmod.v1.PurgeRecord
-	(*ScrubRequest)(nil),          // 37: ringmod.v1.ScrubRequest
-	(*ScrubResponse)(nil),         // 38: ringmod.v1.ScrubResponse
-	(*ScrubFinding)(nil),          // 39: ringmod.v1.ScrubFinding
-	(*AuditRequest)(nil),          // 40: ringmod.v1.AuditRequest
-	(*AuditResponse)(nil),         // 41: ringmod.v1.AuditResponse
-	(*AuditFinding)(nil),          // 42: ringmod.v1.AuditFinding
-	(*HeldRequest)(nil),           // 43: ringmod.v1.HeldRequest
-	(*HeldResponse)(nil),          // 44: ringmod.v1.HeldResponse
-	(*SetSpecRequest)(nil),        // 45: ringmod.v1.SetSpecRequest
-	(*SetSpecResponse)(nil),       // 46: ringmod.v1.SetSpecResponse
-	(*ImportRequest)(nil),         // 47: ringmod.v1.ImportRequest
-	(*ImportResponse)(nil),        // 48: ringmod.v1.ImportResponse
-	(*PublishRequest)(nil),        // 49: ringmod.v1.PublishRequest
-	(*PublishResponse)(nil),       // 50: ringmod.v1.PublishResponse
-	(*PublishedFile)(nil),         // 51: ringmod.v1.PublishedFile
-	(*RefreshRequest)(nil),        // 52: ringmod.v1.RefreshRequest
-	(*RefreshResponse)(nil),       // 53: ringmod.v1.RefreshResponse
-	(*Refreshed)(nil),             // 54: ringmod.v1.Refreshed
-	(*View)(nil),                  // 55: ringmod.v1.View
-	(*Member)(nil),                // 56: ringmod.v1.Member
-	(*durationpb.Duration)(nil),   // 57: google.protobuf.Duration
-	(*CertificateStatus)(nil),     // 58: ringmod.v1.CertificateStatus
-	(*timestamppb.Timestamp)(nil), // 59: google.protobuf.Timestamp
-	(*GatewayReport)(nil),         // 60: ringmod.v1.GatewayReport
-	(*UpstreamRoute)(nil),         // 61: ringmod.v1.UpstreamRoute
-	(*KeyStatus)(nil),             // 62: ringmod.v1.KeyStatus
-	(HostState)(0),                // 63: ringmod.v1.HostState
-	(*Coverage)(nil),              // 64: ringmod.v1.Coverage
-	(*Tombstone)(nil),             // 65: ringmod.v1.Tombstone
-	(MemberState)(0),              // 66: ringmod.v1.MemberState
-	(*Holding)(nil),               // 67: ringmod.v1.Holding
-	(*ErrorDetail)(nil),           // 68: ringmod.v1.ErrorDetail
-	(*ReplicaSetting)(nil),        // 69: ringmod.v1.ReplicaSetting
-	(*RingSpec)(nil),              // 70: ringmod.v1.RingSpec
+	(*Rejection)(nil),             // 12: ringmod.v1.Rejection
+	(*ArchiveReport)(nil),         // 13: ringmod.v1.ArchiveReport
+	(*ClosedPort)(nil),            // 14: ringmod.v1.ClosedPort
+	(*HostReport)(nil),            // 15: ringmod.v1.HostReport
+	(*ChecksumDatabase)(nil),      // 16: ringmod.v1.ChecksumDatabase
+	(*RegionStatus)(nil),          // 17: ringmod.v1.RegionStatus
+	(*ExplainRequest)(nil),        // 18: ringmod.v1.ExplainRequest
+	(*ExplainResponse)(nil),       // 19: ringmod.v1.ExplainResponse
+	(*HeldModule)(nil),            // 20: ringmod.v1.HeldModule
+	(*HeldVersion)(nil),           // 21: ringmod.v1.HeldVersion
+	(*Advice)(nil),                // 22: ringmod.v1.Advice
+	(*Retraction)(nil),            // 23: ringmod.v1.Retraction
+	(*Explanation)(nil),           // 24: ringmod.v1.Explanation
+	(*Rank)(nil),                  // 25: ringmod.v1.Rank
+	(*DrainRequest)(nil),          // 26: ringmod.v1.DrainRequest
+	(*DrainResponse)(nil),         // 27: ringmod.v1.DrainResponse
+	(*SetStateRequest)(nil),       // 28: ringmod.v1.SetStateRequest
+	(*SetStateResponse)(nil),      // 29: ringmod.v1.SetStateResponse
+	(*ReplicasRequest)(nil),       // 30: ringmod.v1.ReplicasRequest
+	(*ReplicasResponse)(nil),      // 31: ringmod.v1.ReplicasResponse
+	(*NodeReplicas)(nil),          // 32: ringmod.v1.NodeReplicas
+	(*PurgeRequest)(nil),          // 33: ringmod.v1.PurgeRequest
+	(*PurgeResponse)(nil),         // 34: ringmod.v1.PurgeResponse
+	(*PurgesRequest)(nil),         // 35: ringmod.v1.PurgesRequest
+	(*PurgesResponse)(nil),        // 36: ringmod.v1.PurgesResponse
+	(*PurgeRecord)(nil),           // 37: ringmod.v1.PurgeRecord
+	(*ScrubRequest)(nil),          // 38: ringmod.v1.ScrubRequest
+	(*ScrubResponse)(nil),         // 39: ringmod.v1.ScrubResponse
+	(*ScrubFinding)(nil),          // 40: ringmod.v1.ScrubFinding
+	(*AuditRequest)(nil),          // 41: ringmod.v1.AuditRequest
+	(*AuditResponse)(nil),         // 42: ringmod.v1.AuditResponse
+	(*AuditFinding)(nil),          // 43: ringmod.v1.AuditFinding
+	(*HeldRequest)(nil),           // 44: ringmod.v1.HeldRequest
+	(*HeldResponse)(nil),          // 45: ringmod.v1.HeldResponse
+	(*SetSpecRequest)(nil),        // 46: ringmod.v1.SetSpecRequest
+	(*SetSpecResponse)(nil),       // 47: ringmod.v1.SetSpecResponse
+	(*ImportRequest)(nil),         // 48: ringmod.v1.ImportRequest
+	(*ImportResponse)(nil),        // 49: ringmod.v1.ImportResponse
+	(*PublishRequest)(nil),        // 50: ringmod.v1.PublishRequest
+	(*PublishResponse)(nil),       // 51: ringmod.v1.PublishResponse
+	(*PublishedFile)(nil),         // 52: ringmod.v1.PublishedFile
+	(*RefreshRequest)(nil),        // 53: ringmod.v1.RefreshRequest
+	(*RefreshResponse)(nil),       // 54: ringmod.v1.RefreshResponse
+	(*Refreshed)(nil),             // 55: ringmod.v1.Refreshed
+	(*View)(nil),                  // 56: ringmod.v1.View
+	(*Member)(nil),                // 57: ringmod.v1.Member
+	(*durationpb.Duration)(nil),   // 58: google.protobuf.Duration
+	(*CertificateStatus)(nil),     // 59: ringmod.v1.CertificateStatus
+	(*timestamppb.Timestamp)(nil), // 60: google.protobuf.Timestamp
+	(*GatewayReport)(nil),         // 61: ringmod.v1.GatewayReport
+	(*UpstreamRoute)(nil),         // 62: ringmod.v1.UpstreamRoute
+	(*KeyStatus)(nil),             // 63: ringmod.v1.KeyStatus
+	(*GatewayRun)(nil),            // 64: ringmod.v1.GatewayRun
+	(Role)(0),                     // 65: ringmod.v1.Role
+	(HostState)(0),                // 66: ringmod.v1.HostState
+	(*Coverage)(nil),              // 67: ringmod.v1.Coverage
+	(*Tombstone)(nil),             // 68: ringmod.v1.Tombstone
+	(MemberState)(0),              // 69: ringmod.v1.MemberState
+	(*Holding)(nil),               // 70: ringmod.v1.Holding
+	(*ErrorDetail)(nil),           // 71: ringmod.v1.ErrorDetail
+	(*ReplicaSetting)(nil),        // 72: ringmod.v1.ReplicaSetting
+	(*RingSpec)(nil),              // 73: ringmod.v1.RingSpec
 }
 var file_ringmod_v1_admin_proto_depIdxs = []int32{
-	55,  // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
+	56,  // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
 	10,  // 1: ringmod.v1.StatusResponse.members:type_name -> ringmod.v1.MemberStatus
-	16,  // 2: ringmod.v1.StatusResponse.regions:type_name -> ringmod.v1.RegionStatus
+	17,  // 2: ringmod.v1.StatusResponse.regions:type_name -> ringmod.v1.RegionStatus
 	8,   // 3: ringmod.v1.StatusResponse.health:type_name -> ringmod.v1.Health
 	5,   // 4: ringmod.v1.StatusResponse.rotations:type_name -> ringmod.v1.Rotation
 	6,   // 5: ringmod.v1.Rotation.groups:type_name -> ringmod.v1.RotationGroup
@@ -5353,115 +5539,120 @@ var file_ringmod_v1_admin_proto_depIdxs = []int32{
 	0,   // 8: ringmod.v1.Health.verdict:type_name -> ringmod.v1.HealthVerdict
 	9,   // 9: ringmod.v1.Health.reasons:type_name -> ringmod.v1.HealthReason
 	0,   // 10: ringmod.v1.HealthReason.verdict:type_name -> ringmod.v1.HealthVerdict
-	56,  // 11: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
-	57,  // 12: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
-	57,  // 13: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
+	57,  // 11: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
+	58,  // 12: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
+	58,  // 13: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
 	11,  // 14: ringmod.v1.MemberStatus.report:type_name -> ringmod.v1.MemberReport
-	57,  // 15: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
-	57,  // 16: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
-	57,  // 17: ringmod.v1.MemberReport.time_left:type_name -> google.protobuf.Duration
-	14,  // 18: ringmod.v1.MemberReport.hosts:type_name -> ringmod.v1.HostReport
-	15,  // 19: ringmod.v1.MemberReport.checksum_databases:type_name -> ringmod.v1.ChecksumDatabase
-	57,  // 20: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
-	58,  // 21: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	59,  // 22: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
-	13,  // 23: ringmod.v1.MemberReport.closed_ports:type_name -> ringmod.v1.ClosedPort
-	60,  // 24: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
-	12,  // 25: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
-	61,  // 26: ringmod.v1.MemberReport.routes:type_name -> ringmod.v1.UpstreamRoute
-	62,  // 27: ringmod.v1.MemberReport.keys:type_name -> ringmod.v1.KeyStatus
-	57,  // 28: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
-	57,  // 29: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
-	57,  // 30: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
-	57,  // 31: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
-	63,  // 32: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
-	57,  // 33: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
-	57,  // 34: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
-	57,  // 35: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
-	57,  // 36: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
-	2,   // 37: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
-	23,  // 38: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
-	42,  // 39: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
-	21,  // 40: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
-	19,  // 41: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
-	64,  // 42: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
-	20,  // 43: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
-	57,  // 44: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
-	22,  // 45: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
-	24,  // 46: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
-	65,  // 47: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
-	66,  // 48: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
-	67,  // 49: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
-	68,  // 50: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
-	57,  // 51: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
-	57,  // 52: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
-	66,  // 53: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
-	57,  // 54: ringmod.v1.DrainResponse.time_left:type_name -> google.protobuf.Duration
-	66,  // 55: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
-	56,  // 56: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
-	69,  // 57: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
-	31,  // 58: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
-	2,   // 59: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
-	65,  // 60: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	44,  // 61: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
-	36,  // 62: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
-	64,  // 63: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
-	57,  // 64: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
-	57,  // 65: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
-	39,  // 66: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
-	68,  // 67: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
-	42,  // 68: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
-	68,  // 69: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,   // 70: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
-	57,  // 71: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
-	57,  // 72: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
-	57,  // 73: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
-	57,  // 74: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
-	20,  // 75: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
-	64,  // 76: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
-	70,  // 77: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
-	55,  // 78: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
-	68,  // 79: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,   // 80: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
-	1,   // 81: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
-	51,  // 82: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
-	51,  // 83: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
-	2,   // 84: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
-	54,  // 85: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
-	68,  // 86: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
-	3,   // 87: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
-	17,  // 88: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
-	25,  // 89: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
-	27,  // 90: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
-	29,  // 91: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
-	32,  // 92: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
-	34,  // 93: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
-	37,  // 94: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
-	40,  // 95: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
-	43,  // 96: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
-	45,  // 97: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
-	47,  // 98: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
-	52,  // 99: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
-	49,  // 100: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
-	4,   // 101: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
-	18,  // 102: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
-	26,  // 103: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
-	28,  // 104: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
-	30,  // 105: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
-	33,  // 106: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
-	35,  // 107: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
-	38,  // 108: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
-	41,  // 109: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
-	44,  // 110: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
-	46,  // 111: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
-	48,  // 112: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
-	53,  // 113: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
-	50,  // 114: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
-	101, // [101:115] is the sub-list for method output_type
-	87,  // [87:101] is the sub-list for method input_type
-	87,  // [87:87] is the sub-list for extension type_name
-	87,  // [87:87] is the sub-list for extension extendee
-	0,   // [0:87] is the sub-list for field type_name
+	58,  // 15: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
+	58,  // 16: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
+	58,  // 17: ringmod.v1.MemberReport.time_left:type_name -> google.protobuf.Duration
+	15,  // 18: ringmod.v1.MemberReport.hosts:type_name -> ringmod.v1.HostReport
+	16,  // 19: ringmod.v1.MemberReport.checksum_databases:type_name -> ringmod.v1.ChecksumDatabase
+	58,  // 20: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
+	59,  // 21: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
+	60,  // 22: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
+	14,  // 23: ringmod.v1.MemberReport.closed_ports:type_name -> ringmod.v1.ClosedPort
+	61,  // 24: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
+	13,  // 25: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
+	62,  // 26: ringmod.v1.MemberReport.routes:type_name -> ringmod.v1.UpstreamRoute
+	63,  // 27: ringmod.v1.MemberReport.keys:type_name -> ringmod.v1.KeyStatus
+	64,  // 28: ringmod.v1.MemberReport.gateway_runs:type_name -> ringmod.v1.GatewayRun
+	58,  // 29: ringmod.v1.MemberReport.cluster_uptime:type_name -> google.protobuf.Duration
+	12,  // 30: ringmod.v1.MemberReport.rejections:type_name -> ringmod.v1.Rejection
+	65,  // 31: ringmod.v1.Rejection.role:type_name -> ringmod.v1.Role
+	58,  // 32: ringmod.v1.Rejection.clock_offset:type_name -> google.protobuf.Duration
+	58,  // 33: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
+	58,  // 34: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
+	58,  // 35: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
+	58,  // 36: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
+	66,  // 37: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
+	58,  // 38: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
+	58,  // 39: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
+	58,  // 40: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
+	58,  // 41: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
+	2,   // 42: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
+	24,  // 43: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
+	43,  // 44: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
+	22,  // 45: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
+	20,  // 46: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
+	67,  // 47: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
+	21,  // 48: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
+	58,  // 49: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
+	23,  // 50: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
+	25,  // 51: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
+	68,  // 52: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
+	69,  // 53: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
+	70,  // 54: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
+	71,  // 55: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
+	58,  // 56: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
+	58,  // 57: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
+	69,  // 58: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
+	58,  // 59: ringmod.v1.DrainResponse.time_left:type_name -> google.protobuf.Duration
+	69,  // 60: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
+	57,  // 61: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
+	72,  // 62: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
+	32,  // 63: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
+	2,   // 64: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
+	68,  // 65: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	45,  // 66: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
+	37,  // 67: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
+	67,  // 68: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
+	58,  // 69: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
+	58,  // 70: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
+	40,  // 71: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
+	71,  // 72: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
+	43,  // 73: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
+	71,  // 74: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,   // 75: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
+	58,  // 76: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
+	58,  // 77: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
+	58,  // 78: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
+	58,  // 79: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
+	21,  // 80: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
+	67,  // 81: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
+	73,  // 82: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
+	56,  // 83: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
+	71,  // 84: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,   // 85: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
+	1,   // 86: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
+	52,  // 87: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
+	52,  // 88: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
+	2,   // 89: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
+	55,  // 90: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
+	71,  // 91: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
+	3,   // 92: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
+	18,  // 93: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
+	26,  // 94: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
+	28,  // 95: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
+	30,  // 96: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
+	33,  // 97: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
+	35,  // 98: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
+	38,  // 99: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
+	41,  // 100: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
+	44,  // 101: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
+	46,  // 102: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
+	48,  // 103: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
+	53,  // 104: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
+	50,  // 105: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
+	4,   // 106: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
+	19,  // 107: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
+	27,  // 108: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
+	29,  // 109: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
+	31,  // 110: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
+	34,  // 111: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
+	36,  // 112: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
+	39,  // 113: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
+	42,  // 114: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
+	45,  // 115: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
+	47,  // 116: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
+	49,  // 117: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
+	54,  // 118: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
+	51,  // 119: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
+	106, // [106:120] is the sub-list for method output_type
+	92,  // [92:106] is the sub-list for method input_type
+	92,  // [92:92] is the sub-list for extension type_name
+	92,  // [92:92] is the sub-list for extension extendee
+	0,   // [0:92] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_admin_proto_init() }
@@ -5476,31 +5667,31 @@ func file_ringmod_v1_admin_proto_init() {
 	file_ringmod_v1_inventory_proto_init()
 	file_ringmod_v1_peer_proto_init()
 	file_ringmod_v1_admin_proto_msgTypes[9].OneofWrappers = []any{}
-	file_ringmod_v1_admin_proto_msgTypes[15].OneofWrappers = []any{
+	file_ringmod_v1_admin_proto_msgTypes[16].OneofWrappers = []any{
 		(*ExplainRequest_Module)(nil),
 		(*ExplainRequest_Target)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[18].OneofWrappers = []any{}
-	file_ringmod_v1_admin_proto_msgTypes[22].OneofWrappers = []any{}
-	file_ringmod_v1_admin_proto_msgTypes[27].OneofWrappers = []any{}
-	file_ringmod_v1_admin_proto_msgTypes[30].OneofWrappers = []any{
+	file_ringmod_v1_admin_proto_msgTypes[19].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[23].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[28].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[31].OneofWrappers = []any{
 		(*PurgeRequest_Module)(nil),
 		(*PurgeRequest_Target)(nil),
 		(*PurgeRequest_Prefix)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[50].OneofWrappers = []any{
+	file_ringmod_v1_admin_proto_msgTypes[51].OneofWrappers = []any{
 		(*RefreshRequest_Module)(nil),
 		(*RefreshRequest_Target)(nil),
 		(*RefreshRequest_Prefix)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[52].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[53].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_admin_proto_rawDesc), len(file_ringmod_v1_admin_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   53,
+			NumMessages:   54,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

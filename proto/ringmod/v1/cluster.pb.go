@@ -1082,7 +1082,16 @@ type WatchViewResponse struct {
 	Private string `protobuf:"bytes,5,opt,name=private,proto3" json:"private,omitempty"`
 	// Whether the sender has an archive. If so, an upstream alone cannot confirm that a
 	// module does not exist.
-	Archive       bool `protobuf:"varint,6,opt,name=archive,proto3" json:"archive,omitempty"`
+	Archive bool `protobuf:"varint,6,opt,name=archive,proto3" json:"archive,omitempty"`
+	// The patterns of all nodes that the sender knows of, including nodes that are down.
+	LearnedPrivate string `protobuf:"bytes,7,opt,name=learned_private,json=learnedPrivate,proto3" json:"learned_private,omitempty"`
+	// Whether the sender has no stored state and has not heard from its cluster, so that
+	// it cannot tell which modules are private or purged.
+	Uninformed bool `protobuf:"varint,8,opt,name=uninformed,proto3" json:"uninformed,omitempty"`
+	// The patterns from a backup that no node has in its settings.
+	RestoredPrivate string `protobuf:"bytes,9,opt,name=restored_private,json=restoredPrivate,proto3" json:"restored_private,omitempty"`
+	// Whether there may be nodes that the sender does not know, so that no pattern may be dropped.
+	Incomplete    bool `protobuf:"varint,10,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1155,6 +1164,34 @@ func (x *WatchViewResponse) GetPrivate() string {
 func (x *WatchViewResponse) GetArchive() bool {
 	if x != nil {
 		return x.Archive
+	}
+	return false
+}
+
+func (x *WatchViewResponse) GetLearnedPrivate() string {
+	if x != nil {
+		return x.LearnedPrivate
+	}
+	return ""
+}
+
+func (x *WatchViewResponse) GetUninformed() bool {
+	if x != nil {
+		return x.Uninformed
+	}
+	return false
+}
+
+func (x *WatchViewResponse) GetRestoredPrivate() string {
+	if x != nil {
+		return x.RestoredPrivate
+	}
+	return ""
+}
+
+func (x *WatchViewResponse) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
 	}
 	return false
 }
@@ -1280,7 +1317,9 @@ type GatewayReport struct {
 	// The gateway's rules. Absent if it runs a release without rules.
 	Rules *RulesStatus `protobuf:"bytes,16,opt,name=rules,proto3" json:"rules,omitempty"`
 	// The state of the gateway's key files. Unset by older releases.
-	Keys          *KeyStatus `protobuf:"bytes,17,opt,name=keys,proto3" json:"keys,omitempty"`
+	Keys *KeyStatus `protobuf:"bytes,17,opt,name=keys,proto3" json:"keys,omitempty"`
+	// GatewayRun.boot_id. 0 for older releases, and for the gateway of a node.
+	BootId        uint64 `protobuf:"fixed64,18,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1434,6 +1473,159 @@ func (x *GatewayReport) GetKeys() *KeyStatus {
 	return nil
 }
 
+func (x *GatewayReport) GetBootId() uint64 {
+	if x != nil {
+		return x.BootId
+	}
+	return 0
+}
+
+// GatewayRun is a node's record of one gateway process. Of two records, the one with the
+// greater uptime is newer.
+type GatewayRun struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required. A random number chosen at process start.
+	BootId uint64 `protobuf:"fixed64,1,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	// Required. The gateway's ID.
+	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	// The gateway's region.
+	Region string `protobuf:"bytes,3,opt,name=region,proto3" json:"region,omitempty"`
+	// The machine's host name.
+	Host string `protobuf:"bytes,4,opt,name=host,proto3" json:"host,omitempty"`
+	// The host:port on which the gateway listens for clients.
+	Address string `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
+	// The time from the start of the process to the last contact.
+	Uptime *durationpb.Duration `protobuf:"bytes,6,opt,name=uptime,proto3" json:"uptime,omitempty"`
+	// The time since the last contact.
+	Age *durationpb.Duration `protobuf:"bytes,7,opt,name=age,proto3" json:"age,omitempty"`
+	// Whether the gateway has announced that it stops.
+	Stopped bool `protobuf:"varint,8,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	// Whether an operator has removed the gateway since the last contact.
+	Forgotten bool `protobuf:"varint,9,opt,name=forgotten,proto3" json:"forgotten,omitempty"`
+	// Whether the last contact was before the node restarted.
+	Restored bool `protobuf:"varint,10,opt,name=restored,proto3" json:"restored,omitempty"`
+	// Whether the gateway has confirmed all purges of the reporting node.
+	HasPurges bool `protobuf:"varint,11,opt,name=has_purges,json=hasPurges,proto3" json:"has_purges,omitempty"`
+	// The number of tombstones that the gateway enforces and the reporting node lacks.
+	ExtraPurges   uint32 `protobuf:"varint,12,opt,name=extra_purges,json=extraPurges,proto3" json:"extra_purges,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GatewayRun) Reset() {
+	*x = GatewayRun{}
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GatewayRun) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GatewayRun) ProtoMessage() {}
+
+func (x *GatewayRun) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GatewayRun.ProtoReflect.Descriptor instead.
+func (*GatewayRun) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *GatewayRun) GetBootId() uint64 {
+	if x != nil {
+		return x.BootId
+	}
+	return 0
+}
+
+func (x *GatewayRun) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *GatewayRun) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *GatewayRun) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *GatewayRun) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *GatewayRun) GetUptime() *durationpb.Duration {
+	if x != nil {
+		return x.Uptime
+	}
+	return nil
+}
+
+func (x *GatewayRun) GetAge() *durationpb.Duration {
+	if x != nil {
+		return x.Age
+	}
+	return nil
+}
+
+func (x *GatewayRun) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
+func (x *GatewayRun) GetForgotten() bool {
+	if x != nil {
+		return x.Forgotten
+	}
+	return false
+}
+
+func (x *GatewayRun) GetRestored() bool {
+	if x != nil {
+		return x.Restored
+	}
+	return false
+}
+
+func (x *GatewayRun) GetHasPurges() bool {
+	if x != nil {
+		return x.HasPurges
+	}
+	return false
+}
+
+func (x *GatewayRun) GetExtraPurges() uint32 {
+	if x != nil {
+		return x.ExtraPurges
+	}
+	return 0
+}
+
 // RulesStatus describes the rules that a gateway enforces.
 type RulesStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1448,14 +1640,16 @@ type RulesStatus struct {
 	// In a gateway's report: the time since the gateway started or its digest changed.
 	UnchangedFor *durationpb.Duration `protobuf:"bytes,5,opt,name=unchanged_for,json=unchangedFor,proto3" json:"unchanged_for,omitempty"`
 	// Why the vulnerability database that the rules use may lack records. Empty if it is complete.
-	DatabaseGaps  string `protobuf:"bytes,6,opt,name=database_gaps,json=databaseGaps,proto3" json:"database_gaps,omitempty"`
+	DatabaseGaps string `protobuf:"bytes,6,opt,name=database_gaps,json=databaseGaps,proto3" json:"database_gaps,omitempty"`
+	// Whether zips get 503, because the cluster has never read a source that it was started with.
+	RefusesZips   bool `protobuf:"varint,7,opt,name=refuses_zips,json=refusesZips,proto3" json:"refuses_zips,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RulesStatus) Reset() {
 	*x = RulesStatus{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[15]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1467,7 +1661,7 @@ func (x *RulesStatus) String() string {
 func (*RulesStatus) ProtoMessage() {}
 
 func (x *RulesStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[15]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1480,7 +1674,7 @@ func (x *RulesStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RulesStatus.ProtoReflect.Descriptor instead.
 func (*RulesStatus) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RulesStatus) GetDigest() string {
@@ -1525,6 +1719,13 @@ func (x *RulesStatus) GetDatabaseGaps() string {
 	return ""
 }
 
+func (x *RulesStatus) GetRefusesZips() bool {
+	if x != nil {
+		return x.RefusesZips
+	}
+	return false
+}
+
 // CertificateStatus describes a certificate that a process presents or trusts.
 type CertificateStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1552,7 +1753,7 @@ type CertificateStatus struct {
 
 func (x *CertificateStatus) Reset() {
 	*x = CertificateStatus{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[16]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1564,7 +1765,7 @@ func (x *CertificateStatus) String() string {
 func (*CertificateStatus) ProtoMessage() {}
 
 func (x *CertificateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[16]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1577,7 +1778,7 @@ func (x *CertificateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateStatus.ProtoReflect.Descriptor instead.
 func (*CertificateStatus) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CertificateStatus) GetUse() string {
@@ -1644,7 +1845,7 @@ type KeyStatus struct {
 
 func (x *KeyStatus) Reset() {
 	*x = KeyStatus{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[17]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1656,7 +1857,7 @@ func (x *KeyStatus) String() string {
 func (*KeyStatus) ProtoMessage() {}
 
 func (x *KeyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[17]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1669,7 +1870,7 @@ func (x *KeyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyStatus.ProtoReflect.Descriptor instead.
 func (*KeyStatus) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *KeyStatus) GetGossipKeys() []string {
@@ -1766,7 +1967,7 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\x04view\x18\x01 \x01(\v2\x10.ringmod.v1.ViewR\x04view\"S\n" +
 	"\x10WatchViewRequest\x12'\n" +
 	"\x0ftombstone_epoch\x18\x01 \x01(\x04R\x0etombstoneEpoch\x12\x16\n" +
-	"\x06caller\x18\x02 \x01(\tR\x06caller\"\xf0\x01\n" +
+	"\x06caller\x18\x02 \x01(\tR\x06caller\"\x84\x03\n" +
 	"\x11WatchViewResponse\x12$\n" +
 	"\x04view\x18\x01 \x01(\v2\x10.ringmod.v1.ViewR\x04view\x12\x12\n" +
 	"\x04down\x18\x02 \x03(\tR\x04down\x125\n" +
@@ -1775,10 +1976,19 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"tombstones\x126\n" +
 	"\trefreshes\x18\x04 \x03(\v2\x18.ringmod.v1.RefreshOrderR\trefreshes\x12\x18\n" +
 	"\aprivate\x18\x05 \x01(\tR\aprivate\x12\x18\n" +
-	"\aarchive\x18\x06 \x01(\bR\aarchive\"I\n" +
+	"\aarchive\x18\x06 \x01(\bR\aarchive\x12'\n" +
+	"\x0flearned_private\x18\a \x01(\tR\x0elearnedPrivate\x12\x1e\n" +
+	"\n" +
+	"uninformed\x18\b \x01(\bR\n" +
+	"uninformed\x12)\n" +
+	"\x10restored_private\x18\t \x01(\tR\x0frestoredPrivate\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\n" +
+	" \x01(\bR\n" +
+	"incomplete\"I\n" +
 	"\x14ReportGatewayRequest\x121\n" +
 	"\x06report\x18\x01 \x01(\v2\x19.ringmod.v1.GatewayReportR\x06report\"\x17\n" +
-	"\x15ReportGatewayResponse\"\xe8\x04\n" +
+	"\x15ReportGatewayResponse\"\x81\x05\n" +
 	"\rGatewayReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x18\n" +
@@ -1798,14 +2008,32 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\x0elast_error_age\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\flastErrorAge\x12#\n" +
 	"\rrecords_usage\x18\x0f \x01(\bR\frecordsUsage\x12-\n" +
 	"\x05rules\x18\x10 \x01(\v2\x17.ringmod.v1.RulesStatusR\x05rules\x12)\n" +
-	"\x04keys\x18\x11 \x01(\v2\x15.ringmod.v1.KeyStatusR\x04keys\"\xe1\x01\n" +
+	"\x04keys\x18\x11 \x01(\v2\x15.ringmod.v1.KeyStatusR\x04keys\x12\x17\n" +
+	"\aboot_id\x18\x12 \x01(\x06R\x06bootId\"\xf1\x02\n" +
+	"\n" +
+	"GatewayRun\x12\x17\n" +
+	"\aboot_id\x18\x01 \x01(\x06R\x06bootId\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x16\n" +
+	"\x06region\x18\x03 \x01(\tR\x06region\x12\x12\n" +
+	"\x04host\x18\x04 \x01(\tR\x04host\x12\x18\n" +
+	"\aaddress\x18\x05 \x01(\tR\aaddress\x121\n" +
+	"\x06uptime\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12+\n" +
+	"\x03age\x18\a \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x18\n" +
+	"\astopped\x18\b \x01(\bR\astopped\x12\x1c\n" +
+	"\tforgotten\x18\t \x01(\bR\tforgotten\x12\x1a\n" +
+	"\brestored\x18\n" +
+	" \x01(\bR\brestored\x12\x1d\n" +
+	"\n" +
+	"has_purges\x18\v \x01(\bR\thasPurges\x12!\n" +
+	"\fextra_purges\x18\f \x01(\rR\vextraPurges\"\x84\x02\n" +
 	"\vRulesStatus\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12)\n" +
 	"\x10database_missing\x18\x04 \x01(\bR\x0fdatabaseMissing\x12>\n" +
 	"\runchanged_for\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\funchangedFor\x12#\n" +
-	"\rdatabase_gaps\x18\x06 \x01(\tR\fdatabaseGaps\"\xf4\x01\n" +
+	"\rdatabase_gaps\x18\x06 \x01(\tR\fdatabaseGaps\x12!\n" +
+	"\frefuses_zips\x18\a \x01(\bR\vrefusesZips\"\xf4\x01\n" +
 	"\x11CertificateStatus\x12\x10\n" +
 	"\x03use\x18\x01 \x01(\tR\x03use\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x127\n" +
@@ -1850,7 +2078,7 @@ func file_ringmod_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_ringmod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_ringmod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_ringmod_v1_cluster_proto_goTypes = []any{
 	(MemberState)(0),              // 0: ringmod.v1.MemberState
 	(Role)(0),                     // 1: ringmod.v1.Role
@@ -1869,11 +2097,12 @@ var file_ringmod_v1_cluster_proto_goTypes = []any{
 	(*ReportGatewayRequest)(nil),  // 14: ringmod.v1.ReportGatewayRequest
 	(*ReportGatewayResponse)(nil), // 15: ringmod.v1.ReportGatewayResponse
 	(*GatewayReport)(nil),         // 16: ringmod.v1.GatewayReport
-	(*RulesStatus)(nil),           // 17: ringmod.v1.RulesStatus
-	(*CertificateStatus)(nil),     // 18: ringmod.v1.CertificateStatus
-	(*KeyStatus)(nil),             // 19: ringmod.v1.KeyStatus
-	(*durationpb.Duration)(nil),   // 20: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
+	(*GatewayRun)(nil),            // 17: ringmod.v1.GatewayRun
+	(*RulesStatus)(nil),           // 18: ringmod.v1.RulesStatus
+	(*CertificateStatus)(nil),     // 19: ringmod.v1.CertificateStatus
+	(*KeyStatus)(nil),             // 20: ringmod.v1.KeyStatus
+	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 22: google.protobuf.Timestamp
 }
 var file_ringmod_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: ringmod.v1.RingSpec.home_weights:type_name -> ringmod.v1.HomeWeight
@@ -1884,33 +2113,35 @@ var file_ringmod_v1_cluster_proto_depIdxs = []int32{
 	2,  // 5: ringmod.v1.View.spec:type_name -> ringmod.v1.RingSpec
 	2,  // 6: ringmod.v1.View.next_spec:type_name -> ringmod.v1.RingSpec
 	4,  // 7: ringmod.v1.View.members:type_name -> ringmod.v1.Member
-	20, // 8: ringmod.v1.Tombstone.age:type_name -> google.protobuf.Duration
-	20, // 9: ringmod.v1.RefreshOrder.age:type_name -> google.protobuf.Duration
+	21, // 8: ringmod.v1.Tombstone.age:type_name -> google.protobuf.Duration
+	21, // 9: ringmod.v1.RefreshOrder.age:type_name -> google.protobuf.Duration
 	7,  // 10: ringmod.v1.GetViewResponse.view:type_name -> ringmod.v1.View
 	7,  // 11: ringmod.v1.WatchViewResponse.view:type_name -> ringmod.v1.View
 	8,  // 12: ringmod.v1.WatchViewResponse.tombstones:type_name -> ringmod.v1.Tombstone
 	9,  // 13: ringmod.v1.WatchViewResponse.refreshes:type_name -> ringmod.v1.RefreshOrder
 	16, // 14: ringmod.v1.ReportGatewayRequest.report:type_name -> ringmod.v1.GatewayReport
-	18, // 15: ringmod.v1.GatewayReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	21, // 16: ringmod.v1.GatewayReport.clock:type_name -> google.protobuf.Timestamp
-	20, // 17: ringmod.v1.GatewayReport.age:type_name -> google.protobuf.Duration
-	20, // 18: ringmod.v1.GatewayReport.last_error_age:type_name -> google.protobuf.Duration
-	17, // 19: ringmod.v1.GatewayReport.rules:type_name -> ringmod.v1.RulesStatus
-	19, // 20: ringmod.v1.GatewayReport.keys:type_name -> ringmod.v1.KeyStatus
-	20, // 21: ringmod.v1.RulesStatus.unchanged_for:type_name -> google.protobuf.Duration
-	21, // 22: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
-	21, // 23: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
-	10, // 24: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
-	12, // 25: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
-	14, // 26: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
-	11, // 27: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
-	13, // 28: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
-	15, // 29: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
-	27, // [27:30] is the sub-list for method output_type
-	24, // [24:27] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	19, // 15: ringmod.v1.GatewayReport.certificates:type_name -> ringmod.v1.CertificateStatus
+	22, // 16: ringmod.v1.GatewayReport.clock:type_name -> google.protobuf.Timestamp
+	21, // 17: ringmod.v1.GatewayReport.age:type_name -> google.protobuf.Duration
+	21, // 18: ringmod.v1.GatewayReport.last_error_age:type_name -> google.protobuf.Duration
+	18, // 19: ringmod.v1.GatewayReport.rules:type_name -> ringmod.v1.RulesStatus
+	20, // 20: ringmod.v1.GatewayReport.keys:type_name -> ringmod.v1.KeyStatus
+	21, // 21: ringmod.v1.GatewayRun.uptime:type_name -> google.protobuf.Duration
+	21, // 22: ringmod.v1.GatewayRun.age:type_name -> google.protobuf.Duration
+	21, // 23: ringmod.v1.RulesStatus.unchanged_for:type_name -> google.protobuf.Duration
+	22, // 24: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
+	22, // 25: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
+	10, // 26: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
+	12, // 27: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
+	14, // 28: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
+	11, // 29: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
+	13, // 30: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
+	15, // 31: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
+	29, // [29:32] is the sub-list for method output_type
+	26, // [26:29] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_cluster_proto_init() }
@@ -1924,7 +2155,7 @@ func file_ringmod_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_cluster_proto_rawDesc), len(file_ringmod_v1_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

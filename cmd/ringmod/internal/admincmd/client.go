@@ -216,6 +216,13 @@ var (
 
 // watch passes each streamed message to the show function. It fails if none arrives for c.Timeout.
 func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.ServerStreamingClient[R]], req Req, show func(*R) error) error {
+	return watchStream(ctx, c, func(ctx context.Context, conn *Conn) (grpc.ServerStreamingClient[R], error) {
+		return call(ringmodv1.NewAdminServiceClient(conn), ctx, req)
+	}, show)
+}
+
+// watchStream is like watch for a stream of any service.
+func watchStream[R any](ctx context.Context, c *Client, open func(context.Context, *Conn) (grpc.ServerStreamingClient[R], error), show func(*R) error) error {
 	conn, err := c.Dial()
 	if err != nil {
 		return err
@@ -225,7 +232,7 @@ func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.Ser
 	defer cancel(nil)
 	idle := time.AfterFunc(c.Timeout, func() { cancel(errIdleTimeout) })
 	defer idle.Stop()
-	stream, err := call(ringmodv1.NewAdminServiceClient(conn), ctx, req)
+	stream, err := open(ctx, conn)
 	for err == nil {
 		var r *R
 		if r, err = stream.Recv(); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -80,7 +81,8 @@ func (c *Client) checkMembers(ctx context.Context, ids []string) error {
 		return err
 	}
 	for _, id := range ids {
-		if !slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == id }) {
+		if !slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == id }) &&
+			!slices.ContainsFunc(health.ExpectedGateways(r), func(g *ringmodv1.GatewayRun) bool { return g.GetId() == id }) {
 			return fmt.Errorf("unknown member %q: no node was removed; see 'ringmod status' for the IDs", id)
 		}
 	}

@@ -27,7 +27,7 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 		}
 		return []string{health.RulesLabel(g)}
 	}
-	for _, m := range listedMembers(r) {
+	for _, m := range health.Members(r) {
 		e, state := m.GetMember(), stateName(m.GetMember().GetState())+rebalanceProgress(m)
 		if e.GetReadOnly() || m.GetReport().GetDiskReadOnly() {
 			state += ", read-only"
@@ -48,13 +48,13 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 		row := []string{id, "gateway", g.GetRegion(), "", "following", "up " + emptyCell, "", shortVersion(g.GetVersion())}
 		t.Row(slices.Concat(row, storageCells(nil), trafficCells(g), rules(g))...)
 	}
+	for _, g := range health.DownGateways(r) {
+		if !slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == g.GetId() }) {
+			row := []string{g.GetId(), "gateway", g.GetRegion(), "", "following", "DOWN " + Age(g.GetAge()), "", ""}
+			t.Row(slices.Concat(row, storageCells(nil), trafficCells(nil), rules(nil))...)
+		}
+	}
 	return t.Compact()
-}
-
-// listedMembers omits the old entries of gateways that are now listed as following.
-func listedMembers(r *ringmodv1.StatusResponse) []*ringmodv1.MemberStatus {
-	reports := health.Gateways(r)
-	return slices.DeleteFunc(slices.Clone(r.GetMembers()), func(m *ringmodv1.MemberStatus) bool { return health.NowFollows(m, reports) })
 }
 
 // backlogTable lists members with a differing view, quarantined files, or data to copy or archive.

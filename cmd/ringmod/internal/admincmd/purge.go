@@ -32,7 +32,7 @@ type PurgeOptions struct {
 }
 
 // Purge removes n from all nodes and the archive and blocks it, or lifts such a purge. It returns an
-// error unless the nodes and the archive all confirm or, in a dry run, respond.
+// error unless the members and the archive all confirm or, in a dry run, respond.
 func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) error {
 	req, err := purgeRequest(n, o.Reason, o.Lift)
 	if err != nil {
@@ -48,10 +48,11 @@ func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) erro
 	if err != nil {
 		return err
 	}
-	if err := c.Print(r, func() { printPurge(c.Out, n, o.Lift, r) }); err != nil || len(r.GetUnconfirmed()) == 0 {
+	unconfirmed := slices.Concat(r.GetUnconfirmed(), r.GetUnconfirmedGateways())
+	if err := c.Print(r, func() { printPurge(c.Out, n, o.Lift, r) }); err != nil || len(unconfirmed) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w %s", errUnconfirmed, textfmt.List(sanitizeAll(r.GetUnconfirmed())))
+	return fmt.Errorf("%w %s", errUnconfirmed, textfmt.List(sanitizeAll(unconfirmed)))
 }
 
 // preview prints the result of a dry run. Outside a dry run, it prompts for confirmation if
@@ -157,6 +158,13 @@ func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResp
 		confirmed = textfmt.List(ids)
 	}
 	fmt.Fprintf(out, "Confirmed by %s.\n", confirmed)
+	if ids := sanitizeAll(r.GetConfirmedGateways()); len(ids) > 0 {
+		fmt.Fprintf(out, "Confirmed by %s: %s.\n", textfmt.Number(len(ids), "gateway", "gateways"), textfmt.List(ids))
+	}
+	if ids := sanitizeAll(r.GetUnconfirmedGateways()); len(ids) > 0 {
+		fmt.Fprintf(out, "NOT CONFIRMED by %s: %s. Gateways apply the change when they reach a node.\n", textfmt.Number(len(ids), "gateway", "gateways"), textfmt.List(ids))
+		fmt.Fprintln(out, "Run 'ringmod status' to see which are down or locked out. Older releases apply it without confirming.")
+	}
 	unconfirmed := r.GetUnconfirmed()
 	if r.GetArchiveError() != "" && len(unconfirmed) > 0 {
 		unconfirmed = unconfirmed[:len(unconfirmed)-1]

@@ -66,6 +66,9 @@ func printPurges(out io.Writer, filter modname.Name, all []*ringmodv1.PurgeRecor
 		default:
 			active++
 		}
+		if p.GetOnlyGateways() {
+			state += ", ONLY ON GATEWAYS"
+		}
 		t.Row(p.GetName(), state, Age(p.GetAge())+" ago", p.GetOperator(), p.GetText())
 	}
 	if len(*t) > 1 {

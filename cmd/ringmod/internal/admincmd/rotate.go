@@ -39,7 +39,7 @@ func checkRotation(rotations []*ringmodv1.Rotation, key *clusterkey.Key) error {
 	}
 	var problems []string
 	if len(behind) > 0 {
-		problems = append(problems, "the current key file is not loaded on "+Sanitize(textfmt.List(behind))+": copy it there and allow 20 seconds, or a minute for a gateway that has stopped")
+		problems = append(problems, "the current key file is not loaded on "+Sanitize(textfmt.List(behind))+": copy it there and allow 20 seconds")
 	}
 	if len(unknown) > 0 {
 		problems = append(problems, "no keys are reported by "+Sanitize(textfmt.List(unknown))+": start or upgrade those members, or remove them with 'ringmod forget'")

@@ -96,33 +96,43 @@ func printHealth(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	}
 	for _, reason := range r.GetHealth().GetReasons() {
 		printVerdict(out, reason.GetVerdict(), width, reason.GetText()+" ("+reason.GetCode()+")", reason.GetEffect(), reason.GetCure())
+		if url := reason.GetManual(); url != "" {
+			fmt.Fprintf(out, "%*s%s\n", verdictColumn, "", Sanitize(url))
+		}
 	}
 }
 
+const verdictColumn = 10
+
 func printVerdict(out io.Writer, v ringmodv1.HealthVerdict, width int, sentences ...string) {
-	const column = 10
 	word := enumName(v.String(), "HEALTH_VERDICT_")
-	prefix := word + strings.Repeat(" ", max(1, column-len(word)))
+	prefix := word + strings.Repeat(" ", max(1, verdictColumn-len(word)))
 	if width > 0 {
 		prefix = verdictColors[v] + prefix + "\x1b[0m"
 	}
 	fmt.Fprintln(out)
 	for _, sentence := range sentences {
-		for _, line := range textfmt.Wrap(Sanitize(sentence), width-column) {
+		for _, line := range textfmt.Wrap(Sanitize(sentence), width-verdictColumn) {
 			fmt.Fprintf(out, "%s%s\n", prefix, line)
-			prefix = strings.Repeat(" ", column)
+			prefix = strings.Repeat(" ", verdictColumn)
 		}
 	}
 }
 
 func healthySummary(r *ringmodv1.StatusResponse) []string {
 	up := len(*membersTable(r)) - 1
-	for _, m := range listedMembers(r) {
+	for _, m := range health.Members(r) {
 		if !m.GetUp() || ring.State(m.GetMember().GetState()).IsTombstone() { // down, or has left the cluster
 			up--
 		}
 	}
-	sentences := []string{fmt.Sprintf("%s up, and all modules are fully replicated.", textfmt.Number(up, "member is", "members are"))}
+	copies := "all modules used in the last week are fully replicated"
+	if slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool {
+		return m.GetReport().GetHints() > 0 || m.GetReport().GetReplicationLag() != nil
+	}) {
+		copies = "the newest modules are being replicated"
+	}
+	sentences := []string{fmt.Sprintf("%s up, and %s.", textfmt.Number(up, "member is", "members are"), copies)}
 	want := r.GetView().GetSpec().GetReplicas()
 	for _, g := range r.GetRegions() {
 		if n := g.GetNodes(); n < want && !fetchesRemotely(r, g.GetRegion()) {

@@ -58,9 +58,10 @@ type Config struct {
 
 	// Self, Tables and Joined are set for a node, which only calls Survey and Save. Joined is closed
 	// once the node knows the members of its cluster.
-	Self   string
-	Tables table.DB
-	Joined <-chan struct{}
+	Self       string
+	Tables     table.DB
+	Joined     <-chan struct{}
+	Membership *member.Membership // if nil, the node counts as having found its cluster
 
 	Private *privacy.Modules // if set, learns the nodes' patterns
 	Purges  *purge.Set       // Open adds the saved purges; the caller adds those from nodes
@@ -69,20 +70,22 @@ type Config struct {
 
 // State is safe for concurrent use.
 type State struct {
-	cfg    Config
-	file   *file    // nil if there is no Config.Dir
-	rows   nodeRows // what a node's table is known to contain
-	dirty  work.Signal
-	opened time.Time
+	cfg      Config
+	file     *file    // nil if there is no Config.Dir
+	rows     nodeRows // what a node's table is known to contain
+	dirty    work.Signal
+	opened   time.Time
+	informed *work.Latch // a node knows the patterns of its cluster
 
 	restored snapshot                 // the state after Open
 	settings atomic.Pointer[settings] // of all nodes; written with mu held
 
-	mu       sync.Mutex
-	followed settings  // in the latest message
-	contact  time.Time // of the latest message, possibly before a restart
-	live     time.Time // when a node first sent all of its purges; zero until then
-	missing  []string  // see missingNodes
+	mu         sync.Mutex
+	followed   settings  // in the latest message
+	contact    time.Time // of the latest message, possibly before a restart
+	live       time.Time // when a node first sent all of its purges; zero until then
+	fromBackup string    // see Restore
+	missing    []string  // see missingNodes
 }
 
 // settings are the settings of one or more nodes.
@@ -115,7 +118,7 @@ func (s settings) union(other settings) settings {
 // Open returns the state of a starting member. It logs any problem with the saved state and continues without it.
 func Open(ctx context.Context, cfg Config) *State {
 	cfg.Private = cmp.Or(cfg.Private, privacy.New(""))
-	s := &State{cfg: cfg, dirty: work.NewSignal(), opened: time.Now()}
+	s := &State{cfg: cfg, dirty: work.NewSignal(), opened: time.Now(), informed: work.NewLatch()}
 	s.setSettings(settings{})
 	if cfg.Tables != nil {
 		s.restoreTable(ctx)
@@ -139,9 +142,9 @@ func (s *State) Receive(msg *ringmodv1.WatchViewResponse, members []member.Statu
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.followed = settingsOf(msg)
+	s.followed = settingsOf(msg).union(settings{private: msg.GetLearnedPrivate()})
 	s.setSettings(s.settings.Load().union(s.followed))
-	if joined && len(msg.GetTombstones()) < fullBatch {
+	if joined && (!msg.GetUninformed() || msg.GetPrivate() != "") && len(msg.GetTombstones()) < fullBatch {
 		if s.contact = time.Now(); s.live.IsZero() {
 			s.live = s.contact
 		}
@@ -153,7 +156,7 @@ func (s *State) setSettings(to settings) {
 	s.settings.Store(&to)
 	all := to
 	if s.cfg.Self != "" {
-		all = all.union(settings{private: s.cfg.Private.Own()})
+		all = all.union(settings{private: s.cfg.Private.Own() + "," + s.fromBackup})
 	}
 	s.cfg.Private.Learn(all.private)
 	s.dirty.Notify()
@@ -179,6 +182,16 @@ func (s *State) Known() error {
 		return fmt.Errorf("%w, and its saved copy is more than %.0f hours old", ErrUnknown, MaxAge.Hours())
 	}
 	return nil
+}
+
+// Contact returns when the gateway last heard from a node since it started, or the zero time.
+func (s *State) Contact() time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.live.IsZero() {
+		return time.Time{}
+	}
+	return s.contact
 }
 
 // Archive reports whether any node has an archive.

@@ -2,6 +2,7 @@ package clusterstate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -34,15 +35,21 @@ type process struct{ id, boot string }
 // The followed node alone is not enough, because nodes can have different settings.
 func (s *State) Survey(ctx context.Context, members Members, nodes purge.Nodes) error {
 	defer time.AfterFunc(startupWait, s.cfg.Private.SetReady).Stop()
-	if s.cfg.Joined != nil {
+	for waiting := s.cfg.Joined != nil; waiting && ctx.Err() == nil; {
+		changed := members.Changed()
+		s.informIfAlone()
 		select {
 		case <-ctx.Done():
+		case <-changed:
+		case <-time.After(surveyEvery):
 		case <-s.cfg.Joined:
+			waiting = false
 		}
 	}
 	var responses map[process]*settings
 	for ctx.Err() == nil {
 		changed := members.Changed()
+		s.informIfAlone()
 		all := members.Members()
 		responses = s.survey(ctx, all, nodes, responses)
 		if slices.ContainsFunc(all, isNode) && !slices.ContainsFunc(all, func(m member.Status) bool {
@@ -79,7 +86,6 @@ func (s *State) survey(ctx context.Context, members []member.Status, nodes purge
 					return nil
 				}
 				found[i] = &got
-				s.addSettings(got)
 				return nil
 			})
 		}
@@ -95,7 +101,11 @@ func (s *State) survey(ctx context.Context, members []member.Status, nodes purge
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if len(current) > 0 && len(responses) == len(current) && !s.informed.IsOpen() { // the cluster is new
+		s.inform()
+	}
 	if slices.ContainsFunc(members, hasJoined) && len(responses) == len(current) && s.hasDiscovered(members) {
+		s.fromBackup = without(s.fromBackup, all.private+","+s.cfg.Private.Own())
 		s.setSettings(all.union(s.followed))
 	}
 	return responses
@@ -106,7 +116,7 @@ func (s *State) isOtherNode(m member.Status) bool { return isNode(m) && m.Entry.
 // hasDiscovered reports whether members can be taken as the whole cluster. It requires s.mu.
 func (s *State) hasDiscovered(members []member.Status) bool {
 	if s.cfg.Self != "" {
-		return len(s.missingNodes(members)) == 0
+		return len(s.missingNodes(members)) == 0 && !s.lacksSeeds()
 	}
 	isMissing := func(addr string) bool {
 		return !slices.ContainsFunc(members, func(m member.Status) bool { return s.address(m) == addr })
@@ -114,7 +124,7 @@ func (s *State) hasDiscovered(members []member.Status) bool {
 	return !s.live.IsZero() && (time.Since(s.live) >= discoveryTime || !slices.ContainsFunc(s.SavedNodes(), isMissing))
 }
 
-// request returns the settings in the first message of a watch.
+// request applies the first message of a watch, and returns the node's own settings.
 func (s *State) request(ctx context.Context, nodes purge.Nodes, id string) (settings, error) {
 	conn, err := nodes.Conn(id)
 	if err != nil {
@@ -132,6 +142,18 @@ func (s *State) request(ctx context.Context, nodes purge.Nodes, id string) (sett
 	}
 	if name := msg.GetView().GetCluster(); name != s.cfg.Cluster {
 		return settings{}, fmt.Errorf("the node belongs to cluster %q", name)
+	}
+	if s.cfg.Self == "" && msg.GetUninformed() {
+		s.addSettings(settingsOf(msg))
+		return settings{}, errors.New("the node has not heard from its cluster")
+	}
+	s.addSettings(settingsOf(msg).union(settings{private: msg.GetLearnedPrivate()}))         // until the nodes that are down have responded
+	if s.cfg.Self != "" && (!msg.GetUninformed() || msg.GetIncomplete() && s.lacksSeeds()) { // or both have started a new cluster
+		_ = s.Restore(msg.GetRestoredPrivate()) // saveTable retries
+		s.inform()
+	}
+	if msg.GetIncomplete() {
+		return settings{}, errors.New("the node has not heard from all of its seeds")
 	}
 	return settingsOf(msg), nil
 }

@@ -3,6 +3,7 @@ package clusterstate
 import (
 	"context"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -15,22 +16,29 @@ const (
 	// one per line, in the row nodesKey.
 	privateTable, patternsKey, nodesKey = "private", "patterns", "nodes"
 
+	// The row informedKey is "true" or "false", and backupKey has the patterns from backups.
+	informedKey, backupKey = "informed", "restored"
 	// minorityWait is how long a majority waits for missing nodes. It is the time after which it
 	// would have removed them, had it not restarted.
 	minorityWait = 10 * time.Minute
 )
 
 // nodeRows is the content of privateTable.
-type nodeRows struct{ patterns, nodes string }
+type nodeRows struct{ patterns, nodes, informed, fromBackup string }
 
 // restoreTable applies the patterns that the node had learned before it started.
 func (s *State) restoreTable(ctx context.Context) {
-	values, err := s.cfg.Tables.Get(privateTable, patternsKey, nodesKey)
+	values, err := s.cfg.Tables.Get(privateTable, patternsKey, nodesKey, informedKey, backupKey)
 	if err != nil {
 		s.cfg.Logger.WarnContext(ctx, "cannot read the saved private patterns of the other nodes", "err", err)
 		return
 	}
-	s.rows = nodeRows{string(values[0]), string(values[1])}
+	s.rows = nodeRows{string(values[0]), string(values[1]), string(values[2]), string(values[3])}
+	s.fromBackup = s.rows.fromBackup
+	upgraded := values[2] == nil && s.cfg.Tables.Stats().Objects > 0 && s.cfg.Tables.Damage(privateTable) == 0
+	if upgraded || s.rows.informed == "true" && values[0] != nil {
+		s.inform()
+	}
 	s.missing = strings.Fields(s.rows.nodes)
 	s.addSettings(settings{private: s.rows.patterns})
 }
@@ -55,9 +63,9 @@ func (s *State) missingNodes(members []member.Status) []string {
 func (s *State) currentRows(members []member.Status) nodeRows {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	patterns := s.settings.Load().private
-	if patterns == "" {
-		return nodeRows{}
+	rows := nodeRows{patterns: s.settings.Load().private, informed: strconv.FormatBool(s.informed.IsOpen()), fromBackup: s.fromBackup}
+	if rows.patterns == "" {
+		return rows
 	}
 	ids := slices.Clone(s.missingNodes(members))
 	for _, m := range members {
@@ -66,7 +74,8 @@ func (s *State) currentRows(members []member.Status) nodeRows {
 		}
 	}
 	slices.Sort(ids)
-	return nodeRows{patterns, strings.Join(ids, "\n")}
+	rows.nodes = strings.Join(ids, "\n")
+	return rows
 }
 
 // saveTable keeps privateTable current until ctx is done.
@@ -74,7 +83,8 @@ func (s *State) saveTable(ctx context.Context, members Members) {
 	for failing := false; ; {
 		changed, stopping := members.Changed(), ctx.Err() != nil
 		if rows := s.currentRows(members.Members()); rows != s.rows {
-			err := s.cfg.Tables.Apply(table.Put(privateTable, patternsKey, []byte(rows.patterns)), table.Put(privateTable, nodesKey, []byte(rows.nodes)))
+			err := s.cfg.Tables.Apply(table.Put(privateTable, patternsKey, []byte(rows.patterns)), table.Put(privateTable, nodesKey, []byte(rows.nodes)),
+				table.Put(privateTable, informedKey, []byte(rows.informed)), table.Put(privateTable, backupKey, []byte(rows.fromBackup)))
 			if err == nil {
 				s.rows = rows
 			} else if !failing {

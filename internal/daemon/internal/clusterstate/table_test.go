@@ -68,3 +68,5 @@ func TestRestartedNodeKeepsLearnedPatternsWhileASavedNodeIsMissing(t *testing.T)
 		})
 	}
 }
+
+func (memTable) Stats() table.Stats { return table.Stats{} }

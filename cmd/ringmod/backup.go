@@ -1,0 +1,55 @@
+package main
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
+	"github.com/ringmod/ringmod/internal/config/settings"
+)
+
+func backupCommand() *cobra.Command {
+	c, partial := &admincmd.Client{}, false
+	cmd := bindClient(&cobra.Command{
+		Use:   "backup FILE",
+		Short: "Save the cluster's purges, ages and records to a file",
+		Long: `Save the state of a running cluster that cannot be fetched again: purges, version ages,
+download records, private patterns, audit findings and the replication factor. The file
+contains no modules or keys, but it names private modules and their users.
+
+Exit status: 1 if a node did not contribute or FILE could not be written, 0 otherwise.
+After a failure, an existing FILE is unchanged.`,
+		Example: "  ringmod backup state.backup",
+		Args:    requireOneFile,
+		RunE:    func(cmd *cobra.Command, args []string) error { return c.Backup(cmd.Context(), args[0], partial) },
+	}, c)
+	cmd.Flags().BoolVar(&partial, "partial", false, "succeed even if some nodes are down or run an older release")
+	cmd.Flags().Lookup("timeout").Usage = "maximum time to wait for each part of the backup"
+	return cmd
+}
+
+func restoreCommand() *cobra.Command {
+	c, force := &admincmd.Client{}, false
+	cmd := bindClient(&cobra.Command{
+		Use:   "restore FILE",
+		Short: "Merge a backup into the cluster",
+		Long: `Verify a file from 'ringmod backup' and merge it into a running cluster. Newer state in
+the cluster is kept, so the command can be repeated. Restored purges delete the versions
+that they cover.
+
+Exit status: 1 if the file is damaged or of another cluster, or if a node did not store
+its share, 0 otherwise.`,
+		Example: "  ringmod restore state.backup",
+		Args:    requireOneFile,
+		RunE:    func(cmd *cobra.Command, args []string) error { return c.Restore(cmd.Context(), args[0], force) },
+	}, c)
+	cmd.Flags().BoolVar(&force, "force", false, "accept the backup of another cluster, or of one with other keys")
+	cmd.Flags().Lookup("timeout").Usage = "maximum time to wait for each part of the backup"
+	return cmd
+}
+
+func requireOneFile(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 || args[0] == "" {
+		return settings.Usagef("specify one file; see '%s --help'", cmd.CommandPath())
+	}
+	return nil
+}

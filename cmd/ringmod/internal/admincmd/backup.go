@@ -1,0 +1,177 @@
+package admincmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/backupfile"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/node/purge"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Backup writes the cluster's state to a file. Unless partial is set, every node must contribute.
+func (c *Client) Backup(ctx context.Context, name string, partial bool) error {
+	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() || name == "-" {
+		return settings.Usagef("%s is not a regular file; name the file to write", name)
+	}
+	if linked, err := filepath.EvalSymlinks(name); err == nil {
+		name = linked
+	}
+	previous, err := readPrevious(name)
+	if err != nil {
+		return fmt.Errorf("%s was not replaced: %w; use another name", name, err)
+	}
+	summary := &ringmodv1.BackupResponse{}
+	open := func(ctx context.Context, conn *Conn) (grpc.ServerStreamingClient[ringmodv1.BackupResponse], error) {
+		return ringmodv1.NewBackupServiceClient(conn).Backup(ctx, &ringmodv1.BackupRequest{})
+	}
+	err = sysfile.FillAtomic(name, 0o600, func(file io.Writer) error {
+		return backupfile.Write(file, func(write backupfile.Visitor) error {
+			return watchStream(ctx, c, open, func(part *ringmodv1.BackupResponse) error {
+				summary.Header, summary.Coverage = cmp.Or(summary.GetHeader(), part.GetHeader()), part.GetCoverage()
+				if part.GetCoverage().GetPartial() && !partial {
+					return fmt.Errorf("%s; use --partial to back up the other nodes", coverage.Describe(part.GetCoverage()))
+				}
+				return cmp.Or(previous.compare(part), write(part))
+			})
+		})
+	})
+	if errors.Is(err, errUnsupported) {
+		return fmt.Errorf("%s runs a release without backups: upgrade it, or copy a stopped node's data directory instead", c.Addr)
+	}
+	if err != nil {
+		return fmt.Errorf("%s was not written: %w", name, err)
+	}
+	_ = sysfile.SyncDir(filepath.Dir(name)) // not every file system supports it
+	return c.Print(summary, func() {
+		fmt.Fprintf(c.Out, "Saved the state of cluster %s in %s. It contains no modules or keys.\n", Sanitize(summary.GetHeader().GetCluster()), name)
+		c.warnPartialBackup(summary)
+	})
+}
+
+// previousBackup keeps a scheduled backup of a rebuilt cluster from replacing the file that it has yet to restore.
+type previousBackup struct {
+	header *ringmodv1.BackupHeader // nil if there is no usable file
+	purges map[string]bool         // in force, and not in the new backup so far
+}
+
+func readPrevious(name string) (previousBackup, error) {
+	p := previousBackup{purges: make(map[string]bool)}
+	file, err := os.Open(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return p, nil
+	}
+	if err != nil {
+		return p, err
+	}
+	defer func() { _ = file.Close() }()
+	info, err := file.Stat()
+	if err != nil || info.Size() == 0 {
+		return p, err
+	}
+	var state purge.State
+	err = backupfile.Read(file, info.Size(), func(part *ringmodv1.BackupResponse) error {
+		p.header = cmp.Or(p.header, part.GetHeader())
+		for _, encoded := range part.GetTombstones() {
+			if t, err := purge.Decode(encoded); err == nil {
+				t.Made = t.Made.Add(time.Until(part.GetTime().AsTime()))
+				state.Tombstones = append(state.Tombstones, t)
+			}
+		}
+		return nil
+	})
+	set := purge.Restore(state)
+	for _, t := range state.Tombstones {
+		if found, ok := set.Find(t.Name.Name); ok {
+			p.purges[found.Name.Name] = true
+		}
+	}
+	if errors.Is(err, backupfile.ErrDamaged) {
+		return p, nil
+	}
+	return p, err
+}
+
+// compare returns an error if a part of the new backup shows that the cluster lacks the previous one's state.
+func (p previousBackup) compare(part *ringmodv1.BackupResponse) error {
+	for _, t := range part.GetTombstones() {
+		delete(p.purges, t.GetName())
+	}
+	if p.header != nil && part.GetHeader().GetOrigin() > p.header.GetTime().AsTime().UnixMilli() || part.GetCoverage() != nil && len(p.purges) > 0 {
+		return errors.New("it has state that this cluster lacks; restore it first, or use another name")
+	}
+	return nil
+}
+
+func (c *Client) warnPartialBackup(last *ringmodv1.BackupResponse) {
+	if last.GetCoverage().GetPartial() {
+		fmt.Fprintf(c.ErrOut, "Warning: the backup is partial: %s.\n", coverage.Describe(last.GetCoverage()))
+	}
+}
+
+// Restore merges a backup into the cluster. Unless force is set, it must be of the same cluster.
+func (c *Client) Restore(ctx context.Context, name string, force bool) error {
+	info, err := os.Stat(name)
+	if err != nil || !info.Mode().IsRegular() {
+		return cmp.Or(err, settings.Usagef("%s is not a regular file; name a file from 'ringmod backup'", name))
+	}
+	file, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = file.Close() }()
+	conn, err := c.Dial()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	var (
+		header *ringmodv1.BackupHeader
+		node   string
+	)
+	total := &ringmodv1.RestoreResponse{Coverage: coverage.New()}
+	err = backupfile.Read(file, info.Size(), func(part *ringmodv1.BackupResponse) error {
+		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+		defer cancel()
+		var at peer.Peer
+		r, err := ringmodv1.NewBackupServiceClient(conn).Restore(ctx, &ringmodv1.RestoreRequest{Part: part, Force: force}, grpc.Peer(&at))
+		switch {
+		case err != nil && header == nil:
+			return conn.Explain(err)
+		case err != nil:
+			return fmt.Errorf("the restore is incomplete, so repeat it: %w", conn.Explain(err))
+		case node != "" && node != at.Addr.String(): // the earlier parts may not have been replicated
+			return fmt.Errorf("the restore is incomplete, so repeat it: the connection to %s was lost", node)
+		}
+		header, node, total.AddedPrivate = cmp.Or(header, part.GetHeader()), at.Addr.String(), cmp.Or(total.GetAddedPrivate(), r.GetAddedPrivate())
+		coverage.Merge(total.GetCoverage(), r.GetCoverage())
+		c.warnPartialBackup(part)
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	if total.GetCoverage().GetPartial() {
+		err = fmt.Errorf("repeat the restore when all nodes are up and upgraded: %s", coverage.Describe(total.GetCoverage()))
+	}
+	return cmp.Or(c.Print(total, func() {
+		fmt.Fprintf(c.Out, "Restored the state of cluster %s as of %s.\n", Sanitize(header.GetCluster()), header.GetTime().AsTime().Format(time.RFC3339))
+		fmt.Fprintln(c.Out, "If the cluster was rebuilt, later downloads may be missing from 'ringmod uses', and later purges must be repeated.")
+		if added := total.GetAddedPrivate(); added != "" {
+			fmt.Fprintf(c.Out, "Add %s to --private on the nodes. Until then, they do not fetch those modules.\n", Sanitize(added))
+		}
+	}), err)
+}

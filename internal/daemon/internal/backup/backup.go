@@ -1,0 +1,169 @@
+// Package backup collects and restores the state of a cluster that cannot be fetched again.
+//
+// Each kind of state merges in any order and any number of times, so a backup is the concatenation of what
+// the nodes have, in the messages that they exchange. See docs/operate/backup.md.
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/catalog/age"
+	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
+	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/audit"
+	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/node/purge"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	nodeTimeout = 6 * time.Second // without progress; less than the command's default timeout
+	batchSize   = 256             // tombstones per part
+)
+
+// Service implements BackupService on a node.
+type Service struct {
+	ringmodv1.UnimplementedBackupServiceServer
+
+	Cluster, KeySeries string // see BackupHeader
+	Peers              peersync.Cluster
+	Conns              fanout.Conns // also reaches this node
+	Membership         *member.Membership
+	Roster             *catalog.Roster
+	Purges             *purge.Set
+	Ages               *age.Keeper
+	Usage              *usage.Replicator
+	Patterns           *clusterstate.State
+	Findings           audit.Findings
+	Audits             func(target.Target) bool // see audit.Config.Mine
+	Logger             *slog.Logger
+}
+
+// Backup implements ringmodv1.BackupServiceServer.
+func (s *Service) Backup(req *ringmodv1.BackupRequest, stream grpc.ServerStreamingServer[ringmodv1.BackupResponse]) (err error) {
+	ctx := stream.Context()
+	defer work.Recover(ctx, s.Logger, "making a backup", &err)
+	var pacer work.Pacer
+	send := func(part *ringmodv1.BackupResponse) error {
+		part.Time = timestamppb.Now()
+		return cmp.Or(stream.Send(part), pacer.Pause(ctx))
+	}
+	if req.GetLocal() {
+		_, err := s.sendLocal(ctx, req.GetAgeDigests(), send)
+		return cmp.Or(wire.Status(err), send(&ringmodv1.BackupResponse{Coverage: coverage.New(s.Roster.Gaps()...)}))
+	}
+	identity.LogOf(s.Logger, identity.OperatorOf(ctx)).InfoContext(ctx, "backup requested")
+	header := &ringmodv1.BackupHeader{Cluster: s.Cluster, KeySeries: s.KeySeries, Origin: s.Usage.Ledger().GetOrigin(), Time: timestamppb.Now()}
+	if err := send(&ringmodv1.BackupResponse{Header: header}); err != nil {
+		return err
+	}
+	gaps, others := s.Roster.Gaps(), s.Peers.Others()
+	ages, err := s.sendLocal(ctx, nil, send)
+	if err != nil {
+		return wire.Status(err)
+	}
+	forward := func(part *ringmodv1.BackupResponse) error {
+		gaps, part.Coverage = append(gaps, part.GetCoverage().GetGaps()...), nil
+		return send(part)
+	}
+	for _, m := range others {
+		if err := s.relay(ctx, m.ID, ages, forward); err != nil {
+			gaps = append(gaps, gapOf(m.ID, err))
+			_ = send(&ringmodv1.BackupResponse{}) // shows progress; the last call reports a failure
+		}
+	}
+	return send(&ringmodv1.BackupResponse{Coverage: coverage.New(gaps...)})
+}
+
+// relay passes on the state of another node.
+func (s *Service) relay(ctx context.Context, id string, ages []uint64, send func(*ringmodv1.BackupResponse) error) error {
+	conn, err := s.Conns.Conn(id)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	idle := time.AfterFunc(nodeTimeout, cancel)
+	defer idle.Stop()
+	stream, err := ringmodv1.NewBackupServiceClient(conn).Backup(ctx, &ringmodv1.BackupRequest{Local: true, AgeDigests: ages})
+	if err != nil {
+		return err
+	}
+	return each(stream, func(part *ringmodv1.BackupResponse) error {
+		idle.Stop()
+		defer idle.Reset(nodeTimeout)
+		return send(part)
+	})
+}
+
+// sendLocal sends this node's state, restrictions first. See age.Keeper.Backup for the digests.
+func (s *Service) sendLocal(ctx context.Context, have []uint64, send func(*ringmodv1.BackupResponse) error) (ages []uint64, err error) {
+	err = send(&ringmodv1.BackupResponse{Private: s.Patterns.All(), Replicas: uint32(s.Membership.Entry().Replicas.Count)}) //nolint:gosec // at most 5
+	tombstones, _ := s.Purges.News(0)
+	for batch := range slices.Chunk(tombstones, batchSize) {
+		err = cmp.Or(err, send(&ringmodv1.BackupResponse{Tombstones: batch}))
+	}
+	if err := cmp.Or(err, s.sendFindings(ctx, send)); err != nil {
+		return nil, err
+	}
+	if ages, err = s.Ages.Backup(ctx, have, func(e *ringmodv1.AgeEvidence) error { return send(&ringmodv1.BackupResponse{Ages: e}) }); err != nil {
+		return nil, err
+	}
+	return ages, s.Usage.Backup(func(r *ringmodv1.RecordUsageRequest) error { return send(&ringmodv1.BackupResponse{Usage: r}) })
+}
+
+func (s *Service) sendFindings(ctx context.Context, send func(*ringmodv1.BackupResponse) error) error {
+	conn, err := s.Conns.Conn(s.Peers.Self)
+	if err != nil {
+		return err
+	}
+	stream, err := ringmodv1.NewAdminServiceClient(conn).Audit(ctx, &ringmodv1.AuditRequest{Local: true})
+	if err != nil {
+		return err
+	}
+	return each(stream, func(r *ringmodv1.AuditResponse) error {
+		return send(&ringmodv1.BackupResponse{Findings: r.GetFindings()})
+	})
+}
+
+// each visits the messages of a stream.
+func each[R any](stream grpc.ServerStreamingClient[R], visit func(*R) error) error {
+	for {
+		r, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err == nil {
+			err = visit(r)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func gapOf(id string, err error) *ringmodv1.Gap {
+	if status.Code(err) == codes.Unimplemented {
+		return &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, Member: id}
+	}
+	return &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id}
+}

@@ -1,0 +1,196 @@
+package checkin
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/daemon/internal/backup"
+	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/purge"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	confirmTimeout = 3 * time.Second // together with the wait for a frozen node, within the command's default timeout
+	confirmPoll    = 50 * time.Millisecond
+)
+
+// Admin extends a node's admin commands to gateways.
+type Admin struct {
+	ringmodv1.AdminServiceServer
+
+	Registry *Registry
+}
+
+// Purge waits for the gateways after the nodes. It also handles purges that only gateways remember.
+func (a Admin) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (resp *ringmodv1.PurgeResponse, err error) {
+	if resp = a.liftExtra(ctx, req); resp == nil {
+		if resp, err = a.AdminServiceServer.Purge(ctx, req); err != nil {
+			return nil, err
+		}
+	}
+	a.Registry.confirm(ctx, resp)
+	return resp, nil
+}
+
+// liftExtra lifts the purges of req's subject that only gateways have, or returns nil if there are none.
+// The lifts keep the dates of the purges, so that nodes do not delete what has been restored since.
+func (a Admin) liftExtra(ctx context.Context, req *ringmodv1.PurgeRequest) *ringmodv1.PurgeResponse {
+	names := []purge.Name{{Name: req.GetTarget() + req.GetPrefix(), Prefix: req.GetPrefix() != ""}}
+	if m := req.GetModule(); m != nil {
+		names, _ = purge.Names(module.Version{Path: m.GetPath(), Version: m.GetVersion()}) // the node reports an invalid subject
+	}
+	resp, extra, cfg := &ringmodv1.PurgeResponse{}, a.Registry.extra(), a.Registry.cfg
+	for _, n := range names {
+		if t, ok := extra.Get(n); ok {
+			t.Lifted, t.Epoch, t.Operator = true, t.Epoch+1, identity.OperatorOf(ctx)
+			resp.Tombstones = append(resp.Tombstones, purge.Encode(t))
+		}
+	}
+	if len(resp.GetTombstones()) == 0 || !req.GetLift() {
+		return nil
+	}
+	for _, r := range backup.SendTombstones(ctx, cfg.Conns, append(peersync.IDs(cfg.Peers.Others()), cfg.Peers.Self), resp.GetTombstones()) {
+		if r.Err == nil {
+			resp.Confirmed = append(resp.Confirmed, r.ID)
+		} else {
+			resp.Unconfirmed = append(resp.Unconfirmed, r.ID)
+		}
+	}
+	slices.Sort(resp.GetConfirmed())
+	slices.Sort(resp.GetUnconfirmed())
+	return resp
+}
+
+// extra returns the purges that only running gateways have.
+func (r *Registry) extra() *purge.Set {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	set := purge.NewSet()
+	for _, known := range r.runs {
+		if known.extra = slices.DeleteFunc(known.extra, r.isSettled); !known.record.GetStopped() {
+			_, _ = set.Merge(known.extra...) // any excess appears once the others are settled
+		}
+	}
+	return set
+}
+
+// confirm adds the gateways to resp. One has confirmed if it has all purges of a node that has confirmed.
+func (r *Registry) confirm(ctx context.Context, resp *ringmodv1.PurgeResponse) {
+	limit := confirmTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)*3/4)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	confirmed := make(map[uint64]bool)
+	known := r.pull(context.WithoutCancel(ctx), []string{r.cfg.Peers.Self})
+	for more := true; more; more = len(resp.GetUnconfirmedGateways()) > 0 && work.Sleep(ctx, confirmPoll) == nil {
+		latest := r.pull(ctx, resp.GetConfirmed())
+		for _, m := range latest.GetMembers() {
+			for _, g := range m.GetReport().GetGatewayRuns() {
+				confirmed[g.GetBootId()] = confirmed[g.GetBootId()] || g.GetHasPurges()
+			}
+		}
+		if len(latest.GetMembers()) >= len(known.GetMembers()) {
+			known = latest
+		}
+		resp.ConfirmedGateways, resp.UnconfirmedGateways = nil, nil
+		for _, g := range health.ExpectedGateways(known) {
+			if confirmed[g.GetBootId()] {
+				resp.ConfirmedGateways = append(resp.ConfirmedGateways, g.GetId())
+			} else {
+				resp.UnconfirmedGateways = append(resp.UnconfirmedGateways, g.GetId())
+			}
+		}
+	}
+	addSilent(resp, known, confirmed)
+}
+
+// addSilent adds the members that cannot confirm a purge, because they are unknown, too old or locked out.
+func addSilent(resp *ringmodv1.PurgeResponse, known *ringmodv1.StatusResponse, confirmed map[uint64]bool) {
+	if len(resp.GetUnconfirmed()) == 0 && len(known.GetMembers()) == len(resp.GetConfirmed()) {
+		known.View = &ringmodv1.View{} // marks the reports as those of all nodes
+	}
+	resp.Unconfirmed = append(health.UnmetSeeds(known), resp.GetUnconfirmed()...)
+	for _, g := range health.Gateways(known) {
+		isNode := slices.Contains(resp.GetConfirmed(), g.GetId()) || slices.Contains(resp.GetUnconfirmed(), g.GetId())
+		if _, checksIn := confirmed[g.GetBootId()]; !checksIn && !isNode && g.GetAge().AsDuration() < health.GatewayDownAfter {
+			resp.UnconfirmedGateways = append(resp.UnconfirmedGateways, g.GetId())
+		}
+	}
+	for _, peer := range health.Rejections(known) {
+		if peer.GetRole() != ringmodv1.Role_ROLE_NODE && !slices.Contains(resp.GetConfirmedGateways(), peer.GetPeer()) {
+			resp.UnconfirmedGateways = append(resp.UnconfirmedGateways, peer.GetPeer())
+		}
+	}
+	resp.UnconfirmedGateways = slices.Compact(slices.Sorted(slices.Values(resp.GetUnconfirmedGateways())))
+}
+
+// Purges lists the purges that only gateways have before those of the nodes.
+func (a Admin) Purges(req *ringmodv1.PurgesRequest, stream grpc.ServerStreamingServer[ringmodv1.PurgesResponse]) error {
+	for records := range slices.Chunk(purge.New(purge.Config{Set: a.Registry.extra()}).List(), batchSize) {
+		for _, record := range records {
+			record.OnlyGateways = true
+		}
+		if err := stream.Send(&ringmodv1.PurgesResponse{Purges: records}); err != nil {
+			return err
+		}
+	}
+	var gaps []*ringmodv1.Gap
+	for _, name := range health.UnmetSeeds(a.Registry.pullAll(stream.Context())) {
+		gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: name})
+	}
+	return a.AdminServiceServer.Purges(req, withGaps{stream, coverage.New(gaps...)})
+}
+
+// withGaps adds to the coverage of a list of purges.
+type withGaps struct {
+	grpc.ServerStreamingServer[ringmodv1.PurgesResponse]
+
+	gaps *ringmodv1.Coverage
+}
+
+func (w withGaps) Send(r *ringmodv1.PurgesResponse) error {
+	coverage.Merge(r.GetCoverage(), w.gaps)
+	return w.ServerStreamingServer.Send(r)
+}
+
+func (r *Registry) pullAll(ctx context.Context) *ringmodv1.StatusResponse {
+	return r.pull(ctx, append(r.cfg.Peers.UsableIDs(), r.cfg.Peers.Self))
+}
+
+// SetState also forgets gateways that are not in the member table.
+func (a Admin) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (*ringmodv1.SetStateResponse, error) {
+	resp, err := a.AdminServiceServer.SetState(ctx, req)
+	if status.Code(err) != codes.NotFound && resp.GetMember().GetRole() != ringmodv1.Role_ROLE_GATEWAY {
+		return resp, err
+	}
+	id, force := req.GetMemberId(), req.GetForce() || err == nil
+	for _, g := range health.ExpectedGateways(a.Registry.pullAll(ctx)) {
+		switch {
+		case g.GetId() != id:
+		case force || g.GetRestored() || g.GetAge().AsDuration() > heartbeat+callTimeout:
+			g.Forgotten, err = true, nil
+			a.Registry.merge(g)
+			identity.LogOf(a.Registry.cfg.Logger, identity.OperatorOf(ctx)).WarnContext(ctx, "gateway forgotten by operator", "member", id)
+			resp = cmp.Or(resp, &ringmodv1.SetStateResponse{Member: &ringmodv1.Member{
+				Id: id, Region: g.GetRegion(), Role: ringmodv1.Role_ROLE_GATEWAY, State: req.GetState(),
+			}})
+		case err != nil:
+			err = status.Errorf(codes.FailedPrecondition, "gateway %s was up a moment ago: stop it to remove it, or use --force if it has just failed", id)
+		}
+	}
+	return resp, err
+}

@@ -1,0 +1,96 @@
+package checkin
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/purge"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// Client checks a gateway in with every node.
+type Client struct {
+	About   *ringmodv1.GatewayReport // identifies the process
+	Started time.Time
+	Peers   peersync.Cluster
+	Purges  *purge.Follower
+	// Private returns the nodes' private patterns, or nil if the gateway does not know them.
+	Private func() *string
+}
+
+// Run keeps a stream to each usable node until ctx ends.
+func (c *Client) Run(ctx context.Context) error {
+	c.Peers.Run(ctx, peersync.Loop{Retry: time.Second, Exchange: func(ctx context.Context, peer ring.Member) error {
+		conn, err := c.Peers.Nodes.Conn(peer.ID)
+		if err != nil {
+			return err
+		}
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		isFrequent := func() bool { return slices.Index(c.Peers.UsableIDs(), peer.ID) < frequentNodes }
+		frequent := isFrequent()
+		go func() { // a change takes a new stream
+			for work.Sleep(ctx, heartbeat) == nil {
+				if isFrequent() != frequent {
+					cancel()
+				}
+			}
+		}()
+		return c.checkIn(ctx, conn, frequent, false)
+	}})
+	return nil
+}
+
+// Stop tells the nodes that the gateway stops on purpose.
+func (c *Client) Stop(ctx context.Context) {
+	fanout.All(ctx, c.Peers.UsableIDs(), fanout.Call[struct{}]{
+		Conns: c.Peers.Nodes, Timeout: time.Second,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (struct{}, error) {
+			return struct{}{}, c.checkIn(ctx, conn, true, true)
+		},
+	})
+}
+
+// checkIn runs one stream until it ends or the node misses a heartbeat.
+func (c *Client) checkIn(ctx context.Context, conn grpc.ClientConnInterface, frequent, stopped bool) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watchdog := time.AfterFunc(heartbeatOf(frequent)+heartbeat, cancel)
+	defer watchdog.Stop()
+	stream, err := ringmodv1.NewGatewayServiceClient(conn).CheckIn(ctx)
+	if err != nil {
+		return err
+	}
+	var batch, rest []*ringmodv1.Tombstone
+	for {
+		_ = stream.Send(&ringmodv1.CheckInRequest{ // Recv returns the cause of a failure
+			Run: &ringmodv1.GatewayRun{
+				BootId: c.About.GetBootId(), Id: c.About.GetId(), Region: c.About.GetRegion(), Host: c.About.GetHost(), Address: c.About.GetAddress(),
+				Uptime: durationpb.New(time.Since(c.Started)), Stopped: stopped,
+			},
+			PurgeDigest: c.Purges.Set.Digest(), Tombstones: batch, Private: c.Private(), Frequent: frequent,
+		})
+		resp, err := stream.Recv()
+		if err != nil {
+			return err
+		}
+		watchdog.Reset(heartbeatOf(frequent) + heartbeat)
+		if len(resp.GetTombstones()) > 0 {
+			c.Purges.Take(ctx, resp.GetTombstones())
+		}
+		if resp.GetSendTombstones() && len(batch) < batchSize {
+			rest, _ = c.Purges.Set.News(0)
+			rest = slices.DeleteFunc(rest, func(t *ringmodv1.Tombstone) bool { return t.GetLifted() || !c.Purges.Set.Purged(t.GetName()) })
+		}
+		n := min(batchSize, len(rest))
+		batch, rest = rest[:n], rest[n:]
+	}
+}

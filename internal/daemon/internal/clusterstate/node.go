@@ -1,0 +1,110 @@
+package clusterstate
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/ringmod/ringmod/internal/table"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// informedWait is how long upstream requests wait for a node without stored state to find its cluster.
+const informedWait = 8 * time.Second
+
+// inform records that the node knows the cluster's private patterns.
+func (s *State) inform() {
+	s.informed.Open()
+	s.dirty.Notify()
+}
+
+// AwaitInformed reports whether a node knows the cluster's private patterns. It waits for a node that has just started.
+func (s *State) AwaitInformed(ctx context.Context) bool {
+	if !s.informed.IsOpen() {
+		select {
+		case <-s.informed.Opened():
+		case <-ctx.Done():
+		case <-time.After(informedWait - time.Since(s.opened)):
+		}
+	}
+	return s.informed.IsOpen()
+}
+
+// LearnFromGateway takes the patterns that a gateway remembers, if the node has no better source.
+func (s *State) LearnFromGateway(list string) {
+	if !s.informed.IsOpen() || s.lacksSeeds() {
+		s.addSettings(settingsOf(&ringmodv1.WatchViewResponse{Private: list}))
+		s.inform()
+	}
+}
+
+// All returns the patterns of all nodes.
+func (s *State) All() string { return s.cfg.Private.Learned() }
+
+// Unconfigured returns the patterns in list that no node is known to have in --private.
+func (s *State) Unconfigured(list string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return without(list, without(s.All(), s.fromBackup)+",none")
+}
+
+// Restore adds patterns from a backup. Each applies until the node has seen it in --private.
+func (s *State) Restore(list string) error {
+	if list == "" {
+		return nil
+	}
+	s.mu.Lock()
+	s.fromBackup = settings{private: s.fromBackup}.union(settings{private: list}).private
+	s.setSettings(*s.settings.Load())
+	list = s.fromBackup
+	s.mu.Unlock()
+	return s.cfg.Tables.Apply(table.Put(privateTable, backupKey, []byte(list)))
+}
+
+// without returns the patterns of list that other lacks.
+func without(list, other string) string {
+	others := strings.Split(other, ",")
+	return strings.Join(slices.DeleteFunc(strings.Split(list, ","), func(pattern string) bool { return slices.Contains(others, pattern) }), ",")
+}
+
+// Intercept is a grpc.StreamServerInterceptor that adds what the node has learned to its WatchView messages.
+func (s *State) Intercept(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	if info.FullMethod == ringmodv1.ClusterService_WatchView_FullMethodName {
+		stream = watchStream{stream, s}
+	}
+	return next(srv, stream)
+}
+
+type watchStream struct {
+	grpc.ServerStream
+
+	state *State
+}
+
+func (w watchStream) SendMsg(m any) error {
+	if msg, ok := m.(*ringmodv1.WatchViewResponse); ok {
+		s := w.state
+		s.informIfAlone()
+		msg.Uninformed, msg.Incomplete = !s.informed.IsOpen(), s.lacksSeeds()
+		s.mu.Lock()
+		msg.LearnedPrivate, msg.RestoredPrivate = s.All(), s.fromBackup
+		s.mu.Unlock()
+	}
+	return w.ServerStream.SendMsg(m)
+}
+
+// informIfAlone notes if the node is the whole cluster, so that there is nothing to learn.
+func (s *State) informIfAlone() {
+	m := s.cfg.Membership
+	if m != nil && !s.informed.IsOpen() && m.Entry().State == ring.Active && m.JoinError() == nil && !slices.ContainsFunc(m.Members(), s.isOtherNode) {
+		s.inform()
+	}
+}
+
+func (s *State) lacksSeeds() bool {
+	return s.cfg.Membership != nil && s.cfg.Membership.JoinError() != nil
+}

@@ -1,0 +1,175 @@
+package health
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/textfmt"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	// GatewayDownAfter is how long no node must have heard from a gateway for it to count as down.
+	GatewayDownAfter = 20 * time.Second
+	// GatewayForgetAfter is how long a running cluster reports such a gateway.
+	GatewayForgetAfter = forgetAfter
+	// startSlack allows for network delay when a start is compared with a last contact.
+	startSlack = 500 * time.Millisecond
+)
+
+// NewerRun reports whether a replaces b, which is nil or a record of the same gateway process.
+func NewerRun(a, b *ringmodv1.GatewayRun) bool {
+	switch order := cmp.Compare(a.GetUptime().AsDuration(), b.GetUptime().AsDuration()); {
+	case b == nil:
+		return true
+	case a.GetStopped() != b.GetStopped():
+		return a.GetStopped()
+	case order != 0:
+		return order > 0
+	}
+	return a.GetForgotten() && !b.GetForgotten()
+}
+
+func newestRuns(members []*ringmodv1.MemberStatus) map[uint64]*ringmodv1.GatewayRun {
+	newest := make(map[uint64]*ringmodv1.GatewayRun)
+	for _, m := range members {
+		for _, g := range m.GetReport().GetGatewayRuns() {
+			if NewerRun(g, newest[g.GetBootId()]) {
+				newest[g.GetBootId()] = g
+			}
+		}
+	}
+	return newest
+}
+
+// DedupeRuns keeps only the newest record of each gateway process in the members' reports.
+func DedupeRuns(members []*ringmodv1.MemberStatus) {
+	newest := newestRuns(members)
+	for _, m := range members {
+		if r := m.GetReport(); r != nil {
+			r.GatewayRuns = slices.DeleteFunc(r.GetGatewayRuns(), func(g *ringmodv1.GatewayRun) bool { return newest[g.GetBootId()] != g })
+		}
+	}
+}
+
+func sinceStart(g *ringmodv1.GatewayRun) time.Duration {
+	return g.GetAge().AsDuration() + g.GetUptime().AsDuration()
+}
+
+func isSilent(g *ringmodv1.GatewayRun) bool {
+	return g.GetRestored() || g.GetAge().AsDuration() >= GatewayDownAfter
+}
+
+// ExpectedGateways returns the gateway processes that should be running, sorted by ID: those that have
+// not stopped, been forgotten or been replaced. A new process replaces at most one: its own previous run
+// or else, as under an autoscaler, the last in its region to stop or go down before it started.
+func ExpectedGateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
+	all := slices.SortedFunc(maps.Values(newestRuns(r.GetMembers())), func(a, b *ringmodv1.GatewayRun) int {
+		return cmp.Or(cmp.Compare(a.GetAge().AsDuration(), b.GetAge().AsDuration()), cmp.Compare(a.GetBootId(), b.GetBootId()))
+	})
+	unmatched := slices.SortedStableFunc(slices.Values(all), func(a, b *ringmodv1.GatewayRun) int { return cmp.Compare(sinceStart(b), sinceStart(a)) })
+	for _, replaces := range []func(old, next *ringmodv1.GatewayRun) bool{
+		func(old, next *ringmodv1.GatewayRun) bool {
+			return old.GetHost() == next.GetHost() && (old.GetId() == next.GetId() || old.GetAddress() == next.GetAddress())
+		},
+		func(old, next *ringmodv1.GatewayRun) bool {
+			ended := old.GetStopped() || isSilent(old) && sinceStart(next) < old.GetAge().AsDuration()
+			return ended && (old.GetRegion() == next.GetRegion() || old.GetId() == next.GetId())
+		},
+	} {
+		unmatched = slices.DeleteFunc(unmatched, func(next *ringmodv1.GatewayRun) bool {
+			i := slices.IndexFunc(all, func(old *ringmodv1.GatewayRun) bool {
+				return sinceStart(next) < min(old.GetAge().AsDuration()+startSlack, sinceStart(old)) && replaces(old, next)
+			})
+			if i >= 0 {
+				all = slices.Delete(all, i, i+1)
+			}
+			return i >= 0
+		})
+	}
+	all = slices.DeleteFunc(all, func(g *ringmodv1.GatewayRun) bool { return g.GetStopped() || g.GetForgotten() })
+	slices.SortStableFunc(all, func(a, b *ringmodv1.GatewayRun) int { return cmp.Compare(a.GetId(), b.GetId()) })
+	return all
+}
+
+// DownGateways returns the expected gateways from which no node hears.
+func DownGateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
+	reports := Gateways(r)
+	return slices.DeleteFunc(ExpectedGateways(r), func(run *ringmodv1.GatewayRun) bool {
+		return !isSilent(run) || slices.ContainsFunc(reports, func(g *ringmodv1.GatewayReport) bool { return g.GetBootId() == run.GetBootId() })
+	})
+}
+
+// obsoleteReports returns a predicate for the reports of gateway processes that have ended.
+func obsoleteReports(r *ringmodv1.StatusResponse) func(*ringmodv1.GatewayReport) bool {
+	runs, expected := newestRuns(r.GetMembers()), ExpectedGateways(r)
+	return func(g *ringmodv1.GatewayReport) bool {
+		age := g.GetAge().AsDuration()
+		if run := runs[g.GetBootId()]; run != nil { // a silent one may still report to a node of an older release
+			return !slices.Contains(expected, run) || isSilent(run) && age >= GatewayDownAfter
+		}
+		// Every running gateway watches a node, which is all that shows the stop of an older release.
+		mayWatch := func(m *ringmodv1.MemberStatus) bool {
+			current := isNode(m) && !inState(left)(m) && !inState(forgotten)(m)
+			return current && (m.GetReport().GetClusterUptime() == nil || m.GetMember().GetId() == g.GetId() || slices.Contains(m.GetReport().GetWatchers(), g.GetId()))
+		}
+		if age > 0 && g.GetBootId() == 0 && r.GetView() != nil && !slices.ContainsFunc(r.GetMembers(), mayWatch) {
+			return true
+		}
+		return age > 0 && slices.ContainsFunc(slices.Collect(maps.Values(runs)), func(next *ringmodv1.GatewayRun) bool {
+			return sinceStart(next) < age+startSlack && next.GetHost() == g.GetHost() && (next.GetId() == g.GetId() || next.GetAddress() == g.GetAddress())
+		})
+	}
+}
+
+// Members returns the member table without the entries of gateways that have stopped cleanly, have been
+// replaced, or now follow a node, as every gateway does when it gets a cluster key.
+func Members(r *ringmodv1.StatusResponse) []*ringmodv1.MemberStatus {
+	reports, runs, expected := Gateways(r), slices.Collect(maps.Values(newestRuns(r.GetMembers()))), ExpectedGateways(r)
+	return slices.DeleteFunc(slices.Clone(r.GetMembers()), func(m *ringmodv1.MemberStatus) bool {
+		id := m.GetMember().GetId()
+		same := func(g *ringmodv1.GatewayRun) bool { return g.GetId() == id }
+		switch {
+		case isNode(m) || isUp(m):
+			return false
+		case slices.ContainsFunc(reports, func(g *ringmodv1.GatewayReport) bool { return g.GetFollows() && g.GetId() == id }):
+			return true
+		case slices.ContainsFunc(runs, same):
+			return !slices.ContainsFunc(expected, same)
+		}
+		// An older release does not announce its stop, so a gateway that started since then counts as its upgrade.
+		return slices.ContainsFunc(runs, func(g *ringmodv1.GatewayRun) bool {
+			return g.GetRegion() == m.GetMember().GetRegion() && sinceStart(g) < m.GetSince().AsDuration()+GatewayDownAfter
+		})
+	})
+}
+
+func gatewayDown(c *cluster) []finding {
+	down := c.members(not(isNode), isDown)
+	names, longest := ids(down), longestSince(down)
+	for _, g := range DownGateways(c.StatusResponse) {
+		names, longest = append(names, g.GetId()), max(longest, g.GetAge().AsDuration())
+	}
+	if names = slices.DeleteFunc(unique(names), c.isRejected); len(names) == 0 {
+		return nil
+	}
+	uptime := maxDuration(c.current, func(m *ringmodv1.MemberStatus) time.Duration { return m.GetReport().GetClusterUptime().AsDuration() })
+	return []finding{{who: group{kind: "gateway", names: names}, values: placeholders{
+		"age": textfmt.Duration(longest), "when": formatETA(forgetAfter - min(longest, cmp.Or(uptime, longest))),
+	}}}
+}
+
+func purgesLost(c *cluster) []finding {
+	var names []string
+	for _, g := range ExpectedGateways(c.StatusResponse) {
+		if g.GetExtraPurges() > 0 {
+			names = append(names, g.GetId())
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return []finding{{who: group{kind: "gateway", names: unique(names)}}}
+}

@@ -1,0 +1,50 @@
+package health
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/textfmt"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Rejections returns each peer that a node rejects, once and sorted by name.
+func Rejections(r *ringmodv1.StatusResponse) (all []*ringmodv1.Rejection) {
+	for _, m := range r.GetMembers() {
+		all = append(all, m.GetReport().GetRejections()...)
+	}
+	slices.SortStableFunc(all, func(a, b *ringmodv1.Rejection) int { return cmp.Compare(a.GetPeer(), b.GetPeer()) })
+	return slices.CompactFunc(all, func(a, b *ringmodv1.Rejection) bool { return a.GetPeer() == b.GetPeer() })
+}
+
+func (c *cluster) isRejected(id string) bool {
+	return slices.ContainsFunc(c.rejections, func(r *ringmodv1.Rejection) bool { return r.GetPeer() == id })
+}
+
+// lockedOut finds the peers that are rejected because of their clock, or else those that are for other causes.
+func lockedOut(c *cluster, byClock bool) (found []finding) {
+	for _, r := range c.rejections {
+		kind := map[ringmodv1.Role]string{ringmodv1.Role_ROLE_NODE: "node", ringmodv1.Role_ROLE_GATEWAY: "gateway"}[r.GetRole()]
+		f := finding{who: group{kind: cmp.Or(kind, "client"), names: []string{r.GetPeer()}}, values: placeholders{"error": r.GetError()}}
+		if byClock {
+			f.values = placeholders{"difference": "about " + formatSkew(r.GetClockOffset().AsDuration()), "others": "the others"}
+			f.effect = "The nodes reject its certificate, so it is locked out of the cluster."
+		}
+		if byClock == (r.GetClockOffset() != nil) {
+			found = append(found, f)
+		}
+	}
+	return found
+}
+
+func formatSkew(skew time.Duration) string {
+	if skew < 0 {
+		return textfmt.Duration(-skew) + " behind"
+	}
+	return textfmt.Duration(skew) + " ahead of"
+}
+
+func (c *cluster) isAccepted(m *ringmodv1.MemberStatus) bool {
+	return !c.isRejected(m.GetMember().GetId())
+}

@@ -1,0 +1,111 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"golang.org/x/mod/sumdb/dirhash"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// The steps are those of docs/operate/backup.md.
+func TestBackupRestoresAClusterThatLostEveryDataDirectory(t *testing.T) {
+	t.Parallel()
+	const lib, leaked = "corp.example/lib@v1.0.0", "example.com/leaked0/@v/v1.0.0.zip"
+	fake, dir := upstreamtest.New(t), t.TempDir()
+	systest.AddModules(t, fake, "leaked", 1, 1<<10)
+	in := func(name string) string { return filepath.Join(dir, name) }
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	check(errors.Join(os.Mkdir(in("archive"), 0o700), os.Mkdir(in("lib"), 0o700),
+		os.WriteFile(in("lib/go.mod"), []byte("module corp.example/lib\n"), 0o600),
+		os.WriteFile(in("rules"), []byte("rules:\n- modules: corp.example\n  min-age: 7d\n"), 0o600)))
+	var node, gateway *harness.Process
+	start := func(archive string) *harness.Cluster {
+		c := harness.NewCluster(t, "--upstream", fake.URL, "--cluster", "backup", "--private", "corp.example", "--rules", in("rules"))
+		for _, name := range []string{"n1", "n2", "n3"} {
+			node = c.StartNode(harness.Spec{Name: name, Flags: []string{"--archive", "file://" + in(archive), "--private-upstream", "off"}})
+		}
+		gateway = c.StartGateway(harness.Spec{Name: "g1"})
+		c.WaitConverged()
+		return c
+	}
+	admin := func(want int, args ...string) {
+		t.Helper()
+		if status, text := node.Command(t.Context(), args...); status != want {
+			t.Fatalf("%q: exit status %d, want %d: %s", args, status, want, text)
+		}
+	}
+	download := func() {
+		harness.NewGo(t, "GOPROXY="+gateway.URL(), "GONOSUMDB=corp.example").Must("mod", "download", lib)
+	}
+	users := func() (users string) {
+		systest.Within(t, systest.Timeout, "a complete answer", func() error {
+			status, out, text := harness.Run(t, []string{"GOPROXY=" + gateway.URL()}, "uses", "corp.example/lib")
+			if users = regexp.MustCompile(`.*anonymous.*v1.0.0.*`).FindString(out); status != 0 || users == "" {
+				return fmt.Errorf("exit status %d: %s%s", status, out, text)
+			}
+			return nil
+		})
+		return users
+	}
+
+	c := start("archive")
+	admin(0, "publish", in("lib"), lib)
+	h1, err := dirhash.HashDir(in("lib"), lib, dirhash.Hash1)
+	check(err)
+	_, err = ringmodv1.NewAgeServiceClient(node.Conn()).ImportAges(t.Context(), &ringmodv1.ImportAgesRequest{Evidence: &ringmodv1.AgeEvidence{
+		Sightings: []*ringmodv1.Sighting{{Module: "corp.example/lib", Version: "v1.0.0", H1: h1, Time: timestamppb.New(time.Now().AddDate(0, -1, 0))}},
+	}})
+	check(err)
+	download()
+	before := users()
+	admin(0, "purge", "example.com/leaked0@v1.0.0", "--reason", "leaked")
+	admin(0, "purge", "corp.example/lib@v1.1.0")
+	admin(0, "backup", in("state"))
+	admin(0, "purge", "corp.example/lib@v1.1.0", "--lift")
+	admin(0, "publish", in("lib"), "corp.example/lib@v1.1.0")
+	check(os.CopyFS(in("restored"), os.DirFS(in("archive"))))
+	c.Member("n1").Kill()
+	admin(1, "backup", in("state")) // keeps the file
+	admin(0, "backup", in("partial"), "--partial")
+	for _, p := range c.Running() {
+		p.Kill()
+	}
+	check(errors.Join(os.RemoveAll(c.DataDir("")), os.RemoveAll(in("archive")), os.Truncate(in("partial"), 100)))
+
+	start("restored")
+	admin(1, "backup", in("state")) // as a scheduled job would
+	admin(1, "backup", in("rules"))
+	admin(1, "restore", in("partial"))
+	admin(0, "restore", in("state"))
+	admin(0, "restore", in("state"))
+	if after := users(); after != before {
+		t.Errorf("the users are %q, want %q", after, before)
+	}
+	download()
+	check(checkPurged(gateway, "leaked", leaked))
+	admin(0, "purge", "corp.example/lib@v1.1.0", "--lift")
+	_, err = os.Stat(in("restored/corp.example/lib/@v/v1.1.0.zip"))
+	check(err)
+	admin(0, "backup", in("state"))
+
+	node = harness.NewCluster(t, "--upstream", fake.URL).StartNode(harness.Spec{Name: "other"})
+	node.WaitReady(systest.Timeout)
+	admin(1, "restore", in("state"))
+	admin(0, "restore", in("state"), "--force")
+}
