@@ -157,6 +157,11 @@ func (b *body) resume(src reply, cause error) error {
 	switch {
 	case canResume(cause, at.Resume != nil):
 		to, err = b.retryTakeover(at, src.node.id, cause)
+		if err != nil && at.Resume != nil && at.Offset == 0 && (cache.ReasonOf(err) == cache.Busy || canResume(err, true)) {
+			if r, fetchErr := b.c.fetchExact(b.ctx, b.q, at.Resume.SHA256); fetchErr == nil {
+				to, err = "upstream", b.swap(r)
+			}
+		}
 	case at.Resume == nil && isFillFailure(cause):
 		to, err = b.takeover(at, query{req: b.q.req, avoid: src.node.id, copiesOnly: true})
 	default:

@@ -88,6 +88,7 @@ type fakeNode struct {
 	// breakAt is the offset in the object at which this node's bodies fail with breakErr. Zero
 	// means never.
 	breakAt    int64
+	onlyHeader bool  // bodies fail before their first byte
 	breakAfter int64 // like breakAt, but relative to the start of each body
 	breakErr   error
 	readDelay  time.Duration // delay before each Read of a body

@@ -52,7 +52,7 @@ func (b *fakeBody) Read(p []byte) (int, error) {
 		return 0, fs.ErrClosed
 	case b.err() != nil:
 		return 0, b.err()
-	case b.node.breakAt > 0 && b.offset >= b.node.breakAt:
+	case b.node.onlyHeader, b.node.breakAt > 0 && b.offset >= b.node.breakAt:
 		if b.node.breakErr != nil {
 			return 0, b.node.breakErr
 		}

@@ -1,13 +1,17 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"fmt"
+	"io"
 	"sync"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -72,6 +76,27 @@ func (c *Cluster) lastResort(ctx context.Context, q query, cause error) (reply, 
 		obj.Body = c.outageCache.record(name, obj)
 	}
 	return reply{Object: obj, release: sync.OnceFunc(func() { <-c.permits })}, nil
+}
+
+// fetchExact fetches an object whose header has arrived from a node but whose content does not, as on a path
+// that drops large packets. It returns nothing before it has checked the content against the header.
+func (c *Cluster) fetchExact(ctx context.Context, q query, digest [sha256.Size]byte) (reply, error) {
+	r, err := c.lastResort(ctx, q, nil)
+	if err != nil {
+		return reply{}, err
+	}
+	defer r.close()
+	file, err := sysfile.NewTemp()
+	if err != nil {
+		return reply{}, err
+	}
+	sum := sha256.New()
+	size, err := io.Copy(io.MultiWriter(file, sum), r.Body)
+	if err != nil || [sha256.Size]byte(sum.Sum(nil)) != digest {
+		_ = file.Close()
+		return reply{}, cmp.Or(err, errPrefix)
+	}
+	return reply{Object: &cache.Object{Size: size, Body: io.NopCloser(io.NewSectionReader(file, 0, size))}, release: func() { _ = file.Close() }}, nil
 }
 
 // acquirePermit waits for a slot, so that gateways do not flood upstream during an outage.

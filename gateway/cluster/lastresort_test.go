@@ -133,3 +133,24 @@ func TestNodeWronglyMarkedAsDownIsTriedBeforeUpstream(t *testing.T) {
 		}
 	}
 }
+
+func TestZipOfWhichOnlyTheHeaderArrivesComesFromUpstreamIfItMatches(t *testing.T) {
+	t.Parallel()
+	data := pattern(300 << 10)
+	withAndWithoutSpool(t, func(t spoolTest) {
+		for _, theirs := range [][]byte{data, make([]byte, len(data))} {
+			f := newNodes(t, "eu/a/n1", "eu/b/n2")
+			for _, n := range f.nodes {
+				n.objects[zipName], n.onlyHeader = data, true
+			}
+			got, _, err := get(t, newCluster(t, f, func(cfg *cluster.Config) {
+				if cfg.Upstream = (&fakeUpstream{objects: map[string][]byte{zipName: theirs}}); t.change != nil {
+					t.change(cfg)
+				}
+			}), request(t, zipName))
+			if same := bytes.Equal(theirs, data); same && (err != nil || !bytes.Equal(got, data)) || !same && (err == nil || len(got) > 0) {
+				t.Errorf("upstream has the same content: %t; got %d bytes, %v", same, len(got), err)
+			}
+		}
+	})
+}
