@@ -83,7 +83,7 @@ func (u guardedUpstream) check(ctx context.Context, path string) error {
 		return &cache.Error{
 			Reason: cache.Busy, RetryAfter: noNodeRetryAfter, Err: privacy.ErrOtherNode,
 			Text: "the node has not heard from its cluster, so it cannot tell which modules are private: " +
-				"ask the proxy operator to start another node, or to set --private (or --private none)",
+				"ask the proxy operator to start the nodes in --join, or to set --private (or --private none)",
 		}
 	}
 	if err := u.private.Wait(ctx); err != nil || !u.private.OnlyElsewhere(path) {

@@ -140,6 +140,10 @@ func TestEmptiedNodeFetchesOnlyOnceItKnowsThePrivatePatterns(t *testing.T) {
 			}
 			w.wipe(w.machines["n1"])
 			w.restart(w.machines["n1"])
+			if informant != "n2" { // a second node without data knows no more
+				w.wipe(w.machines["n2"])
+				w.restart(w.machines["n2"])
+			}
 			g := w.addMember("r1", ring.Gateway)
 			w.run(g)
 			time.Sleep(detectionTime)

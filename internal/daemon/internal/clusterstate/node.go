@@ -13,8 +13,12 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// informedWait is how long upstream requests wait for a node without stored state to find its cluster.
-const informedWait = 8 * time.Second
+const (
+	// informedWait is how long upstream requests wait for a node without stored state to find its cluster.
+	// Later ones wait only for its next attempt, which comes after informedRetry.
+	informedWait  = 8 * time.Second
+	informedRetry = 500 * time.Millisecond
+)
 
 // inform records that the node knows the cluster's private patterns.
 func (s *State) inform() {
@@ -28,7 +32,7 @@ func (s *State) AwaitInformed(ctx context.Context) bool {
 		select {
 		case <-s.informed.Opened():
 		case <-ctx.Done():
-		case <-time.After(informedWait - time.Since(s.opened)):
+		case <-time.After(max(informedWait-time.Since(s.opened), 2*informedRetry)):
 		}
 	}
 	return s.informed.IsOpen()
@@ -99,10 +103,14 @@ func (w watchStream) SendMsg(m any) error {
 
 // informIfAlone notes if the node is the whole cluster, so that there is nothing to learn.
 func (s *State) informIfAlone() {
-	m := s.cfg.Membership
-	if m != nil && !s.informed.IsOpen() && m.Entry().State == ring.Active && m.JoinError() == nil && !slices.ContainsFunc(m.Members(), s.isOtherNode) {
+	if !s.informed.IsOpen() && s.isSettled() && !slices.ContainsFunc(s.cfg.Membership.Members(), s.isOtherNode) {
 		s.inform()
 	}
+}
+
+// isSettled reports whether the member is a node that has joined, and misses none of its seeds.
+func (s *State) isSettled() bool {
+	return s.cfg.Membership != nil && s.cfg.Membership.Entry().State != ring.Joining && !s.lacksSeeds()
 }
 
 func (s *State) lacksSeeds() bool {

@@ -61,7 +61,7 @@ type Config struct {
 	Self       string
 	Tables     table.DB
 	Joined     <-chan struct{}
-	Membership *member.Membership // if nil, the node counts as having found its cluster
+	Membership *member.Membership // of a node
 
 	Private *privacy.Modules // if set, learns the nodes' patterns
 	Purges  *purge.Set       // Open adds the saved purges; the caller adds those from nodes

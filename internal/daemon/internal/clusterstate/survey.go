@@ -57,10 +57,14 @@ func (s *State) Survey(ctx context.Context, members Members, nodes purge.Nodes) 
 		}) {
 			s.cfg.Private.SetReady()
 		}
+		delay := surveyEvery
+		if s.cfg.Membership != nil && !s.informed.IsOpen() {
+			delay = informedRetry
+		}
 		select {
 		case <-ctx.Done():
 		case <-changed:
-		case <-time.After(surveyEvery):
+		case <-time.After(delay):
 		}
 	}
 	return nil
@@ -126,6 +130,7 @@ func (s *State) hasDiscovered(members []member.Status) bool {
 
 // request applies the first message of a watch, and returns the node's own settings.
 func (s *State) request(ctx context.Context, nodes purge.Nodes, id string) (settings, error) {
+	settled := s.isSettled()
 	conn, err := nodes.Conn(id)
 	if err != nil {
 		return settings{}, err
@@ -143,17 +148,13 @@ func (s *State) request(ctx context.Context, nodes purge.Nodes, id string) (sett
 	if name := msg.GetView().GetCluster(); name != s.cfg.Cluster {
 		return settings{}, fmt.Errorf("the node belongs to cluster %q", name)
 	}
-	if s.cfg.Self == "" && msg.GetUninformed() {
-		s.addSettings(settingsOf(msg))
-		return settings{}, errors.New("the node has not heard from its cluster")
-	}
-	s.addSettings(settingsOf(msg).union(settings{private: msg.GetLearnedPrivate()}))         // until the nodes that are down have responded
-	if s.cfg.Self != "" && (!msg.GetUninformed() || msg.GetIncomplete() && s.lacksSeeds()) { // or both have started a new cluster
+	s.addSettings(settingsOf(msg).union(settings{private: msg.GetLearnedPrivate()})) // until the nodes that are down have responded
+	if s.cfg.Self != "" && !msg.GetUninformed() {
 		_ = s.Restore(msg.GetRestoredPrivate()) // saveTable retries
 		s.inform()
 	}
-	if msg.GetIncomplete() {
-		return settings{}, errors.New("the node has not heard from all of its seeds")
+	if msg.GetIncomplete() || msg.GetUninformed() && !settled {
+		return settings{}, errors.New("the node may not know its whole cluster")
 	}
 	return settingsOf(msg), nil
 }
