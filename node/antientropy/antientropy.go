@@ -183,6 +183,9 @@ func (c *Comparer) Run(ctx context.Context) error {
 		view := c.cfg.View()
 		pause := work.Jitter(c.cfg.Period, 0.2)
 		if view != nil {
+			if c.partnerReturned() {
+				failures = 0
+			}
 			start := time.Now()
 			switch complete, leaving := c.round(ctx, view); {
 			case leaving:

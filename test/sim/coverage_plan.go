@@ -200,6 +200,9 @@ func (g *coverageGenerator) failFromTheStart() {
 	}
 	if len(g.p.failing) > 0 { // zips get 503 meanwhile, so the answers need other entries
 		g.at(time.Second, fmt.Sprint("import ", appFamily.version(0, 0)), func(w *coverageWorld) { w.importApp(w.nodes("")[0], 0, 0) })
+		for at := quietStart / 5; at < quietStart; at += quietStart / 5 {
+			g.at(at, "", func(w *coverageWorld) { w.ask(w.nodes("")[0], libraryFamily.version(0, 0).Path, usesQuery) })
+		}
 	}
 }
 

@@ -95,8 +95,10 @@ func (s *session) wait(changed <-chan struct{}) (idle bool, err error) {
 	case <-time.After(heartbeatOf(s.last.GetFrequent())):
 		return true, s.exchange(&ringmodv1.CheckInResponse{})
 	case <-s.stream.Context().Done(): // the exact end tells a replacement from a gateway that ran alongside
-		s.record.Uptime = durationpb.New(s.record.GetUptime().AsDuration() + min(time.Since(start), heartbeat))
-		s.merge(s.record)
+		if s.last.GetFrequent() { // after a longer wait, the cause may be a keepalive timeout
+			s.record.Uptime = durationpb.New(s.record.GetUptime().AsDuration() + time.Since(start))
+			s.merge(s.record)
+		}
 		return false, s.stream.Context().Err()
 	}
 }
