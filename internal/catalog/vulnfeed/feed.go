@@ -113,6 +113,7 @@ func (f *Feed) Fetch(ctx context.Context, previous *vulndb.Snapshot, plan Plan) 
 		return nil, err
 	}
 	if all {
+		r.expectOthers()
 		r.arrange()
 	}
 	checked := r.now

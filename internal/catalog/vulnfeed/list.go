@@ -164,6 +164,17 @@ func (f *Feed) unlisted(d *vulndb.Database, plan Plan) bool {
 	return plan.Complete && !slices.Contains(keys, d.Source().Key) && !slices.Contains(keys, d.Source().Name)
 }
 
+// expectOthers adds the file sources that only other nodes list to a cluster's first snapshot, so that they
+// count as initial sources too. Remote sources are alternatives for the same database.
+func (r *refresh) expectOthers() {
+	for _, key := range slices.Concat(r.plan.Others...) {
+		d := new(vulndb.Database).WithSource(vulndb.Source{Name: key, Key: key, Unread: true, Initial: true})
+		if r.previous == nil && isFile(d) && !slices.ContainsFunc(r.databases, func(d *vulndb.Database) bool { return d.Source().Key == key }) {
+			r.databases = append(r.databases, d)
+		}
+	}
+}
+
 // arrange removes the databases that no node lists, asks other nodes to read theirs, and orders the rest.
 func (r *refresh) arrange() {
 	main, own := r.databases[0], r.own(r.databases)
