@@ -229,7 +229,7 @@ func (c *chaos) sendPurge(path, node string, lift bool) {
 // allConfirmed reports whether the output of 'ringmod purge' shows that all running nodes confirmed
 // it.
 func (c *chaos) allConfirmed(text string) bool {
-	_, missing, _ := strings.Cut(text, "NOT CONFIRMED by ")
+	_, missing, _ := strings.Cut(text[max(0, strings.LastIndex(text, "NOT CONFIRMED by ")):], "NOT CONFIRMED by ") // nodes follow gateways
 	missing, _, _ = strings.Cut(missing, ". ")
 	absent := strings.FieldsFunc(missing, func(r rune) bool { return r == ' ' || r == ',' })
 	return !slices.ContainsFunc(absent, func(name string) bool { return slices.Contains(c.nodes, name) && c.cluster.Member(name).Running() })

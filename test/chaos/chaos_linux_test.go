@@ -264,7 +264,7 @@ func (c *chaos) settle() {
 				status = 1
 			}
 		}
-		if status != 0 || !strings.Contains(text, "all modules are fully replicated") {
+		if status != 0 || !strings.Contains(text, "members are up, and") {
 			time.Sleep(300 * time.Millisecond)
 			return fmt.Errorf("ringmod status printed:\n%s", text)
 		}

@@ -65,7 +65,7 @@ func runScenario(t *testing.T, program string) (fields, metrics names) {
 		return found["uses --json: .readers[].reader"]
 	})
 	fields = names{}
-	bundle := filepath.Join(t.TempDir(), "bundle.tar")
+	bundle, backup := filepath.Join(t.TempDir(), "bundle.tar"), filepath.Join(t.TempDir(), "backup")
 	for _, command := range slices.SortedFunc(maps.Keys(help), byRunOrder) {
 		if _, prints := help[command]["json"]; !prints {
 			continue
@@ -77,6 +77,8 @@ func runScenario(t *testing.T, program string) (fields, metrics names) {
 			t.Errorf("%s prints JSON, and the test does not know its arguments", command)
 		case command == "export":
 			args = []string{"--output", bundle, "example.com/a@v1.0.0"}
+		case command == "backup", command == "restore":
+			args = []string{backup}
 		case command == "import":
 			args = []string{bundle}
 		case command == "publish":
