@@ -258,16 +258,17 @@ func (s *stream) inline(obj *cache.Object, data []byte, from Resume) (io.ReadClo
 	if h == nil && from.Offset == 0 { // inline data has no CRC, but is cheap to hash
 		h = newHash()
 	}
-	if h == nil {
+	if h != nil {
+		h.Write(data)
+	} else if len(data) > 0 { // a transfer that resumes at its end has nothing to verify
 		return nil, s.protocolError("unexpected inline data in the header")
 	}
-	h.Write(data)
 	switch size := from.Offset + int64(len(data)); {
 	case len(data) > MaxInline:
 		return nil, s.protocolError("inline data is too large (%d bytes)", len(data))
 	case obj.Size != size:
 		return nil, s.protocolError("received %d of %d bytes", size, obj.Size)
-	case obj.SHA256 != [32]byte(h.Sum(nil)):
+	case h != nil && obj.SHA256 != [32]byte(h.Sum(nil)):
 		return nil, s.protocolError("SHA-256 mismatch")
 	}
 	switch _, err := s.next(); {
