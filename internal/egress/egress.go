@@ -85,6 +85,7 @@ type Config struct {
 	// repository host, module is one that could not be fetched.
 	Probe func(ctx context.Context, source Source, module string) error
 
+	CopiesAll  bool        // the node has --copy all
 	HasObjects func() bool // reports whether the node's disk has any object
 	Tables     table.DB
 	Logger     *slog.Logger

@@ -32,6 +32,9 @@ type formerHomes struct {
 	unsaved   []table.Change
 }
 
+// SearchesAllRegions reports whether a miss must look in every region before it goes upstream.
+func (m *Monitor) SearchesAllRegions() bool { return m != nil && m.cfg.CopiesAll }
+
 // IsFormerHome reports whether region may have fetched objects before this node's region existed.
 func (m *Monitor) IsFormerHome(region string) bool {
 	if m == nil {

@@ -44,8 +44,8 @@ func (p *Peers) formerHomes(t target.Target, searched string) []string {
 		}
 		for _, node := range p.regionCoordinators(view, region, partition) {
 			state, shares := p.cfg.Egress.State(node, t), node.Fetch() == ring.FetchShared
-			replaced := precedes && state == egress.Failing
-			if state != egress.Slow && (p.cfg.Egress.IsFormerHome(region) || shares && (replaced || bypassed)) {
+			replaced := precedes && (state == egress.Failing || state == egress.Slow)
+			if p.cfg.Egress.IsFormerHome(region) || shares && (replaced || bypassed) {
 				ids = append(ids, node.ID)
 			}
 		}
@@ -174,16 +174,17 @@ func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 }
 
 // remoteHolders returns t's coordinators in the other regions that were recently unreachable, or in
-// all other regions if this node is read-only. They may have objects that this region lacks.
+// all other regions if this node is read-only or copies them. They may have objects that this region lacks.
 func (p *Peers) remoteHolders(t target.Target) []string {
 	view := p.cfg.View()
 	if view == nil {
 		return nil
 	}
 	self, _ := p.self(view)
+	everywhere := self.ReadOnly || t.Kind.Immutable() && p.cfg.Egress.SearchesAllRegions()
 	var ids []string
 	for _, region := range view.Next().Regions() {
-		if region == p.cfg.Region || !self.ReadOnly && !p.wasUnreachable(region) {
+		if region == p.cfg.Region || !everywhere && !p.wasUnreachable(region) {
 			continue
 		}
 		for _, c := range p.regionCoordinators(view, region, ring.OfTarget(t)) {
