@@ -141,6 +141,7 @@ func (o origin) fetched() bool { return o.outcome == miss || o.outcome == coales
 var origins = [...]origin{
 	cache.Memory:   {status: []string{"ringmod; hit; detail=memory"}, outcome: hit},
 	cache.Disk:     {status: []string{"ringmod; hit; detail=disk"}, outcome: hit},
+	cache.Edge:     {status: []string{"ringmod; hit; detail=edge"}, outcome: hit},
 	cache.Inflight: {status: []string{"ringmod; fwd=miss; collapsed; detail=inflight"}, outcome: coalesced},
 	cache.Peer:     {status: []string{"ringmod; hit; detail=peer"}, outcome: hit},
 	cache.Region:   {status: []string{"ringmod; hit; detail=region"}, outcome: hit},

@@ -36,7 +36,8 @@ A list is a go.sum, a vendor/modules.txt, the output of 'go list -m all' or 'go 
 graph', or a file with one 'module version' per line. The format is detected from the
 content. Use '-' for standard input.
 
-Requests are routed as by a gateway in the region of the member at --addr. To resume
+Requests are routed as by a gateway in the region of the member at --addr. With
+--gateway, they go through that gateway and its rules, and need no cluster key. To resume
 after an interruption, run the command again.
 
 Exit status: 1 if a required file could not be fetched, 0 otherwise.`,
@@ -47,6 +48,13 @@ Exit status: 1 if a required file could not be fetched, 0 otherwise.`,
 		RunE: interruptible(w.Client, w.Warm),
 	}
 	bindWarm(cmd, w)
+	bindGateway(cmd, &w.Through, "`URL` of a gateway to download through, which also fills its --disk-cache; only the flag selects this, not its variable")
+	complete := cmd.PreRunE
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
+		typed := w.Through.Gateway // RINGMOD_GATEWAY may be set for other commands
+		defer func() { w.Through.Gateway = typed }()
+		return complete(cmd, args)
+	}
 	return cmd
 }
 

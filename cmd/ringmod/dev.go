@@ -25,12 +25,13 @@ const (
 
 // dev implements the dev command, which runs a whole cluster in one process.
 type dev struct {
-	options  options // settings shared by all members
-	nodes    int
-	regions  int
-	gateways int
-	fetch    fetchListFlag // one mode per region, or one for all regions
-	dir      string        // temporary parent of the nodes' data directories
+	copyModes []string
+	options   options // settings shared by all members
+	nodes     int
+	regions   int
+	gateways  int
+	fetch     fetchListFlag // one mode per region, or one for all regions
+	dir       string        // temporary parent of the nodes' data directories
 }
 
 func devCommand() *cobra.Command {
@@ -79,6 +80,7 @@ While the cluster runs, you can enter these commands on standard input:
 	flags.IntVar(&d.regions, "regions", 1, "number of regions to spread the members across")
 	flags.IntVar(&d.gateways, "gateways", 1, "number of gateways")
 	flags.Var(&d.fetch, "fetch", "comma-separated fetch `modes` of the regions, such as shared,remote; see 'ringmod node --help' (default: shared)")
+	flags.Var(settings.Words(&d.copyModes), "copy", "comma-separated `versions` that the regions store, such as used,all (default: used)")
 	d.bind(flags)
 	return cmd
 }
@@ -91,6 +93,7 @@ func (d *dev) bind(flags *pflag.FlagSet) {
 	o.bindDurability(flags)
 	o.bindArchive(flags)
 	o.bindSources(flags)
+	o.bindDiskCache(flags)
 	o.bindRules(flags)
 	o.bindHooks(flags)
 	o.bindWebUI(flags)
@@ -125,7 +128,14 @@ func (d *dev) resolve() error {
 		return settings.Usagef("--fetch has %d modes, but --regions is %d: give one mode for all regions, or one for each", n, d.regions)
 	}
 	d.options.GossipAddr, d.options.Region, d.options.Weight, d.options.Bootstrap = "127.0.0.1:0", "default", 1, true
-	return d.options.Resolve()
+	if n := len(d.copyModes); n > 1 && n != d.regions {
+		return settings.Usagef("--copy has %d values, but --regions is %d: give one for all regions, or one for each", n, d.regions)
+	}
+	err := d.options.Resolve()
+	for i := 0; i < d.regions && err == nil; i++ {
+		err = d.gateway(i).Check()
+	}
+	return err
 }
 
 // run starts the cluster and executes commands from stdin until a signal arrives or a member fails.
@@ -196,6 +206,9 @@ func (d *dev) node(i int) *devMember {
 func (d *dev) gateway(i int) *devMember {
 	m := d.member(i, fmt.Sprintf("g%d", i+1))
 	m.Roles = daemon.Roles{Gateway: true}
+	if m.DiskCache != "off" {
+		m.CacheDir = filepath.Join(d.dir, m.NodeID)
+	}
 	if i > 0 {
 		m.HTTPAddr = "127.0.0.1:0"
 	}
@@ -207,6 +220,9 @@ func (d *dev) member(i int, id string) *devMember {
 	m.NodeID, m.AdminAddr = id, "127.0.0.1:0"
 	if d.regions > 1 {
 		m.Region = fmt.Sprintf("r%d", i%d.regions+1)
+	}
+	if len(d.copyModes) > 0 {
+		m.Copy = d.copyModes[i%len(d.copyModes)]
 	}
 	if len(d.fetch) > 0 {
 		m.Fetch = d.fetch[i%len(d.fetch)]

@@ -32,7 +32,8 @@ func (o *options) bind(flags *pflag.FlagSet) {
 	if o.Node {
 		o.bindNode(flags)
 	} else {
-		flags.Var(settings.Path(&o.CacheDir), "cache-dir", "`directory` for a disposable copy of the known nodes, purges, private patterns and vulnerability database, or 'off' (default: $CACHE_DIRECTORY, or else ringmod-gateway in the user's cache directory)")
+		flags.Var(settings.Path(&o.CacheDir), "cache-dir", "`directory` for a disposable copy of the known nodes, purges, private patterns, vulnerability database and --disk-cache, or 'off' (default: $CACHE_DIRECTORY, or else ringmod-gateway in the user's cache directory)")
+		o.bindDiskCache(flags)
 	}
 	o.bindSources(flags)
 	if o.Gateway {
@@ -47,6 +48,10 @@ func (o *options) bind(flags *pflag.FlagSet) {
 		o.bindWebUI(flags)
 	}
 	o.bindCommon(flags)
+}
+
+func (o *options) bindDiskCache(flags *pflag.FlagSet) {
+	flags.StringVar(&o.DiskCache, "disk-cache", "off", "`size` of a gateway's disk cache for the files that it serves, such as 50GiB or 80% of the free space")
 }
 
 func (o *options) bindRules(flags *pflag.FlagSet) {
@@ -98,6 +103,8 @@ func (o *options) bindRing(flags *pflag.FlagSet) {
 func (o *options) bindNode(flags *pflag.FlagSet) {
 	flags.IntVar(&o.Weight, "weight", 1, "this node's share of the region's data relative to other nodes, 1 to 16")
 	flags.Var(fetchFlag{&o.Fetch}, "fetch", "this region's fetch `mode`: shared (regions divide the upstream requests), local (it fetches its own misses only) or remote (other regions fetch for it)")
+	flags.StringVar(&o.Copy, "copy", "used", "which `versions` this region stores: used (those that its clients download) or all (those of every region)")
+	flags.StringVar(&o.CopyRate, "copy-rate", daemon.DefaultCopyRate, "maximum `size` per second that this node pulls from other regions for --copy all")
 	o.bindDurability(flags)
 	flags.Var(settings.Path(&o.DataDir), "data-dir", "`directory` for cached files and the index (default: ringmod in the user's cache directory)")
 	o.bindArchive(flags)

@@ -18,7 +18,7 @@ regions:
 
 node:
   replicas: 3 # pods per region; the replication factor is node.settings.replicas
-  settings: {} # flags of 'ringmod node', such as disk-limit, archive and fetch
+  settings: {} # flags of 'ringmod node', such as disk-limit, archive, fetch and copy
   env: {} # environment variables: NAME: value, or NAME: {valueFrom: ...}
   # With annotations, the nodes get their own ServiceAccount, named like their StatefulSet. This is how an
   # azblob://, gs:// or s3:// archive uses workload identity; see docs/deploy/kubernetes.md.
@@ -38,7 +38,7 @@ node:
 
 gateway:
   replicas: 2 # set to null if a HorizontalPodAutoscaler manages the count
-  settings: {} # flags of 'ringmod gateway', such as public-url and web-ui
+  settings: {} # flags of 'ringmod gateway', such as public-url, web-ui and disk-cache
   env: {}
   resources:
     requests: {cpu: 500m, memory: 256Mi}

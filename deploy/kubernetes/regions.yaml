@@ -969,6 +969,18 @@ spec:
       for: 15m
       labels:
         severity: ticket
+    - alert: RingmodRegionCopyBehind
+      annotations:
+        cause: A region with `--copy all` is too small, cannot reach another region,
+          or copies too slowly.
+        cure: Run `ringmod status`. Add disk space, restore the link or raise `--copy-rate`.
+        runbook: docs/deploy/multi-region.md#a-region-that-has-everything
+        summary: '{{ $labels.instance }} is {{ $value | humanizeDuration }} behind the
+          other regions'
+      expr: ringmod_copy_lag_seconds > 900
+      for: 5m
+      labels:
+        severity: ticket
     - alert: RingmodDegraded
       annotations:
         cause: A problem has not cleared automatically, such as a mismatched setting,
@@ -977,7 +989,7 @@ spec:
         runbook: docs/reference/health-codes.md#codes
         summary: The cluster has been degraded for an hour ({{ $labels.reason }})
       expr: |
-        max by (reason) (ringmod_health{reason!~"no-nodes|copies-unreachable|region-down|disk-read-only|certificate-.*|sumdb-(down|refused)"}) == 1
+        max by (reason) (ringmod_health{reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|disk-read-only|certificate-.*|sumdb-(down|refused)"}) == 1
       for: 1h
       labels:
         severity: ticket

@@ -136,6 +136,9 @@ func (c *Cluster) Drop(purged func(name string) bool) {
 
 // Get returns an object, a *cache.Error or ctx's error. Canceling ctx aborts a streamed body.
 func (c *Cluster) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	if req.Confirm != nil {
+		return c.confirm(ctx, req)
+	}
 	var obj *cache.Object
 	var err error
 	if req.Target.Kind == target.Zip {
@@ -145,6 +148,18 @@ func (c *Cluster) Get(ctx context.Context, req cache.Request) (*cache.Object, er
 	}
 	c.metrics.request(obj, err)
 	return obj, err
+}
+
+// confirm resumes a transfer at its end, which succeeds only on a node with the same content.
+func (c *Cluster) confirm(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	r, err := c.find(ctx, query{req: req, resume: &wire.Resume{Offset: req.Confirm.Size, SHA256: req.Confirm.SHA256}})
+	if err != nil {
+		return nil, err
+	}
+	defer r.close()
+	obj := *r.Object
+	obj.Body = &spool.MemoryBody{ReadSeeker: bytes.NewReader(nil)}
+	return &obj, nil
 }
 
 // getSmall serves any object other than a zip, within smallTimeout.

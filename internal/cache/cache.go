@@ -57,6 +57,17 @@ type Request struct {
 	// Ahead marks a prefetch. The node fetches the object at low priority and only from module
 	// proxies, or rejects the request. The Body of a prefetched zip is empty.
 	Ahead bool
+
+	// Spool makes a gateway read a zip through a spool even for one client, because another will follow.
+	Spool bool
+	// Confirm makes a gateway only confirm that a node has this content. The Body is then empty.
+	Confirm *Content
+}
+
+// Content identifies the bytes of an object.
+type Content struct {
+	Size   int64
+	SHA256 [32]byte
 }
 
 // Source identifies where a response came from.
@@ -71,9 +82,13 @@ const (
 	Region                     // another region
 	Upstream                   // fetched for this request
 	Archive                    // read from the archive for this request
+	Edge                       // the gateway's own disk; never sent between members
 )
 
-var sourceNames = [...]string{Memory: "memory", Disk: "disk", Inflight: "inflight", Peer: "peer", Region: "region", Upstream: "upstream", Archive: "archive"}
+var sourceNames = [...]string{
+	Memory: "memory", Disk: "disk", Inflight: "inflight", Peer: "peer", Region: "region", Upstream: "upstream", Archive: "archive",
+	Edge: "edge",
+}
 
 // String returns the name of s in headers, logs and metrics.
 func (s Source) String() string {

@@ -25,6 +25,9 @@ func (g *gatewayRole) available() error {
 	if nodeErr == nil || errors.Is(nodeErr, errStopping) || errors.Is(nodeErr, errLockedOut) {
 		return nodeErr
 	}
+	if err := g.lockout.refusal(); err != nil || g.nodes.edge != nil && g.nodes.edge.Available() {
+		return err
+	}
 	if g.nodes.fallback == nil {
 		return fmt.Errorf("%w; there is no upstream to fall back to", nodeErr)
 	}

@@ -29,7 +29,11 @@ func (o *Options) Check() error {
 			return err
 		}
 	}
-	var err error
+	_, cacheErr := o.diskCacheLimit()
+	_, err := o.copyRate()
+	if err := cmp.Or(cacheErr, err); err != nil {
+		return err
+	}
 	if o.limit, err = store.ParseLimit(cmp.Or(o.DiskLimit, DefaultDiskLimit)); err != nil {
 		return settings.Usagef("--disk-limit %q: %w", o.DiskLimit, err)
 	}

@@ -33,6 +33,7 @@ func (b *base) newRoutes(services grpc.ServiceRegistrar, disk Disk) routes {
 		SourceOf:   b.sourceOf,
 		Probe:      b.probe,
 		HasObjects: func() bool { return disk.Usage().Objects > 0 },
+		CopiesAll:  b.copiesAll(),
 		Tables:     disk.Tables(),
 		Logger:     b.log,
 	})

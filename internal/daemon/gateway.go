@@ -8,6 +8,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/access"
@@ -47,6 +50,10 @@ func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.Statu
 		return nil, err
 	}
 	g := &gatewayRole{base: b, nodes: nodes, usage: b.newUsageRecorder(nodes), ages: b.newAgeClient(nodes)}
+	var front *gateway.Gateway
+	if err := b.openEdge(nodes, g.usage, func(match func(string) bool) { front.Drop(match) }); err != nil {
+		return nil, err
+	}
 	inventory := &api.Client{
 		Nodes: nodes.preferred, Conns: nodes.conns, Get: nodes.cluster.Get, VulnDB: nodes.vulnDB.Snapshot, Private: b.private, Logger: b.log,
 	}
@@ -68,11 +75,12 @@ func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.Statu
 	if b.WebUI {
 		maps.Copy(handlers, b.webUI(nodes, inventory, detected, status))
 	}
-	front, err := g.newFrontend(tokens, inventory, status, handlers)
+	front, err = g.newFrontend(tokens, inventory, status, handlers)
 	if err != nil {
 		return nil, err
 	}
 	about := b.aboutGateway()
+	about.DiskCache = nodes.edge.Report()
 	if !b.Node {
 		g.checkIn = b.newCheckIn(about)
 	}
@@ -101,36 +109,38 @@ func (g *gatewayRole) newFrontend(
 		sumdbs = append(sumdbs, spec.Name)
 	}
 	front, err := gateway.New(gateway.Config{
-		Index:         g.nodes.index,
-		VanityHosts:   g.VanityHosts,
-		Ours:          g.isNodePseudonym,
-		Cache:         g.nodes.cache,
-		Access:        tokens,
-		Purges:        guardedPurges{g.Purges, &g.lockout},
-		Refreshes:     g.refreshes,
-		PublicURL:     g.public,
-		Sumdbs:        sumdbs,
-		Via:           g.via,
-		Handlers:      handlers,
-		Downloaded:    g.usage.Record,
-		Policy:        inventory.Policy,
-		KnownVersions: func(ctx context.Context, path string) ([]string, error) { return g.knownVersions(ctx, inventory, path) },
-		Region:        g.Region,
-		Node:          g.ID,
-		Private:       g.private.Own(),
-		NodesPrivate:  g.private.Learned,
-		Readahead:     g.Readahead && !g.Offline,
-		Ready:         g.ready,
-		Available:     g.available,
-		Version:       Version(),
-		Regions:       g.regions,
-		Health:        status.Health,
-		Upstreams:     g.upstream.Entries(),
-		Memory:        g.machine.Memory,
-		ZipMemory:     cmp.Or(g.machine.ZipMemory, g.zipMemory),
-		ZipFiles:      g.zipFiles,
-		Logger:        g.accessLog,
-		Metrics:       g.Metrics,
+		Index:       g.nodes.index,
+		VanityHosts: g.VanityHosts,
+		Ours:        g.isNodePseudonym,
+		Cache:       g.nodes.cache,
+		Access:      tokens,
+		Purges:      guardedPurges{g.Purges, &g.lockout},
+		Refreshes:   g.refreshes,
+		PublicURL:   g.public,
+		Sumdbs:      sumdbs,
+		Via:         g.via,
+		Handlers:    handlers,
+		Downloaded:  g.recordDownload,
+		Policy:      inventory.Policy,
+		KnownVersions: func(ctx context.Context, path string) ([]string, error) {
+			return g.knownVersions(ctx, g.nodes, inventory, path)
+		},
+		Region:       g.Region,
+		Node:         g.ID,
+		Private:      g.private.Own(),
+		NodesPrivate: g.private.Learned,
+		Readahead:    g.Readahead && !g.Offline,
+		Ready:        g.ready,
+		Available:    g.available,
+		Version:      Version(),
+		Regions:      g.regions,
+		Health:       status.Health,
+		Upstreams:    g.upstream.Entries(),
+		Memory:       g.machine.Memory,
+		ZipMemory:    cmp.Or(g.machine.ZipMemory, g.zipMemory),
+		ZipFiles:     g.zipFiles,
+		Logger:       g.accessLog,
+		Metrics:      g.Metrics,
 	})
 	if err != nil {
 		return nil, err
@@ -140,6 +150,12 @@ func (g *gatewayRole) newFrontend(
 	g.run(func(ctx context.Context) error { return dropReclassified(ctx, g.private, patterns, front.Drop) })
 	g.drops = append(g.drops, g.nodes.cluster.Drop, front.Drop)
 	return front, nil
+}
+
+func (g *gatewayRole) recordDownload(m module.Version, reader string, at time.Time) {
+	if g.usage.Record(m, reader, at); g.nodes.edge != nil {
+		g.nodes.edge.CountDownload()
+	}
 }
 
 func (b *base) newHTTPServer(front http.Handler) *http.Server {
@@ -177,6 +193,9 @@ func (g *gatewayRole) drain(ctx context.Context) {
 		_ = g.server.Close()
 	}
 	g.usage.Flush(ctx) // flush after the last request, while the connections to nodes are still open
+	if g.nodes.edge != nil {
+		g.nodes.edge.Flush(ctx)
+	}
 }
 
 // ready returns the reason why clients should use another gateway, or nil.

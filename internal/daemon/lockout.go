@@ -37,7 +37,11 @@ const (
 var errLockedOut = fmt.Errorf("%w: check its key or certificate and its clock; its log has the cause", identity.ErrLockedOut)
 
 // lockout tracks whether the cluster rejects this member. The zero value means that it does not.
-type lockout struct{ state atomic.Pointer[lockedOut] }
+type lockout struct {
+	state atomic.Pointer[lockedOut]
+	// expired is set on an edge. It reports whether the last contact is too old, whatever the cause.
+	expired func() bool
+}
 
 type lockedOut struct {
 	cause   error
@@ -54,6 +58,12 @@ func (l *lockout) err() error {
 
 // refusal returns the error for module requests once the member has been locked out for too long.
 func (l *lockout) refusal() error {
+	if l.expired != nil && l.expired() {
+		return &cache.Error{
+			Reason: cache.Busy, RetryAfter: noNodeRetryAfter,
+			Text: "this gateway has reached no node for 72 hours, so it cannot tell which modules are purged: ask the proxy operator to restore its link",
+		}
+	}
 	if s := l.state.Load(); s == nil || time.Since(s.contact) < lockoutGrace {
 		return nil
 	}

@@ -51,6 +51,8 @@ type Machine struct {
 	Memory    int64 // size of the gateway's memory cache in bytes; 0 means 64 MiB
 	ZipMemory int64 // in bytes; if not 0, it replaces Options.ZipMemory
 
+	DiskCacheFault func(step string) error // see store.DiskConfig.Fault
+
 	CertificateLifetime time.Duration // of self-issued certificates; 0 means identity.DefaultLifetime
 
 	ScanLicense license.ScanFunc // used in place of the worker process

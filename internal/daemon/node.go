@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
 	"github.com/ringmod/ringmod/internal/daemon/internal/checkin"
+	"github.com/ringmod/ringmod/internal/peersync/regioncopy"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/archiver"
@@ -49,6 +50,7 @@ type NodeRole struct {
 	admin    ringmodv1.AdminServiceServer
 	reporter admin.Reporter
 	registry *checkin.Registry
+	regions  *regioncopy.Copier // nil without --copy all
 }
 
 // lateComponents holds components that are built after the components that call them. Its fields
@@ -130,7 +132,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		server:   server,
 	}
 	refreshes := n.servePeers(replicas, vcs)
-	n.registry = n.serveGateways()
+	n.registry, n.regions = n.serveGateways(), n.copyRegions(replicas)
 	n.serveBackups(roster, later.ages.Load(), downloads, routes.peers)
 	n.reporter = n.newReporter(replicas, routes, archived, cached.dbs)
 	n.admin = n.serveAdmin(stored, archived, later.auditor, refreshes)

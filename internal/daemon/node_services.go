@@ -186,7 +186,7 @@ func (n *NodeRole) withStoredState(report func() *ringmodv1.MemberReport) func()
 			return placed != view.Spec().Places(s.Entry)
 		})
 		r.Comparing = outdated || r.GetComparing() && view.Next().Size(n.Region) > 1
-		r.Watchers = n.Membership.Watchers()
+		r.Watchers, r.CopyAll = n.Membership.Watchers(), n.regions.Report()
 		n.registry.AddTo(r)
 		return r
 	}

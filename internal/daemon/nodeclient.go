@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/report"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
+	"github.com/ringmod/ringmod/internal/daemon/internal/edge"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/refresh"
@@ -30,6 +31,7 @@ type nodeClient struct {
 	cluster  *cluster.Cluster // routes module requests
 	cache    gateway.Cache
 	fallback *lastResort // nil if the gateway does not use upstream itself
+	edge     *edge.Cache // nil without --disk-cache
 	vulnDB   vulnDBSource
 	reportTo report.Nodes // nil if the local node collects the gateway's report
 

@@ -52,6 +52,7 @@ type Options struct {
 	NodeID, Region, Zone string
 	Weight, Replicas     int
 	Durability           int
+	Copy, CopyRate       string // "" selects the default
 	DataDir, DiskLimit   string
 	Archive              string // URL of the archive, or "" for none
 	ArchiveEncryption    string
@@ -80,6 +81,7 @@ type Options struct {
 	HookSecretFile  string
 	CacheDir        string // where a gateway without a node saves the cluster state; "" saves nothing
 	ZipMemory       string // a size, a percentage or "off"; "" selects the default
+	DiskCache       string // likewise; "" is off
 	WebUI           bool
 }
 

@@ -13,7 +13,7 @@ import (
 )
 
 func (b *base) openPolicy(ages *age.Client, detected *licenses.Client, nodes *nodeClient, inventory *api.Client) (*engine.Engine, error) {
-	rules, err := engine.New(engine.Config{
+	cfg := engine.Config{
 		File:       b.RulesFile,
 		Ages:       ages,
 		Licenses:   detected.Get,
@@ -21,13 +21,17 @@ func (b *base) openPolicy(ages *age.Client, detected *licenses.Client, nodes *no
 		StartAging: ages.StartAging,
 		Get:        nodes.cache.Get,
 		Stored: func(ctx context.Context, paths []string) ([]module.Version, error) {
-			return b.storedVersions(ctx, inventory, paths)
+			return b.storedVersions(ctx, nodes, inventory, paths)
 		},
 		Private:        b.private.Contains,
 		PrivateOnNodes: b.private.OnNodes,
 		Metrics:        b.Metrics,
 		Logger:         b.log,
-	})
+	}
+	if nodes.edge != nil {
+		cfg.Ages, cfg.Licenses = nodes.edge.Ages(ages), nodes.edge.Licenses(detected.Get)
+	}
+	rules, err := engine.New(cfg)
 	if err != nil {
 		return nil, settings.Usagef("--rules: %w", err)
 	}

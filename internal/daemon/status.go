@@ -62,11 +62,12 @@ func (p *Process) report() *ringmodv1.MemberReport {
 	if p.NodeRole != nil {
 		return p.NodeRole.reporter.Report()
 	}
-	view := p.members.View()
+	view, own := p.members.View(), p.gatewayReporter.Now()
+	own.DiskCache = p.gateway.nodes.edge.Report()
 	return &ringmodv1.MemberReport{
 		ViewDigest: view.Digest(),
 		ViewSeq:    view.Seq(),
-		Gateways:   []*ringmodv1.GatewayReport{p.gatewayReporter.Now()},
+		Gateways:   []*ringmodv1.GatewayReport{own},
 	}
 }
 
@@ -128,7 +129,7 @@ func (b *base) reportGateway(about *ringmodv1.GatewayReport, front *gateway.Gate
 		Keys:         b.keyStatus,
 		View:         b.members.View,
 		Rules:        rules.Status,
-		Nodes:        nodes.reportTo,
+		Nodes:        withDiskCache(nodes),
 	})
 	b.Metrics.MustRegister(promutil.Live(func(emit promutil.Emit) {
 		digest := health.RulesLabel(&ringmodv1.GatewayReport{Rules: rules.Status()})

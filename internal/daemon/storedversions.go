@@ -17,7 +17,10 @@ import (
 
 // storedVersions lists the versions of modules in the cluster's inventory. If a version may be
 // missing, it returns the others together with an error.
-func (b *base) storedVersions(ctx context.Context, client *api.Client, paths []string) (versions []module.Version, _ error) {
+func (b *base) storedVersions(ctx context.Context, nodes *nodeClient, client *api.Client, paths []string) (versions []module.Version, _ error) {
+	if nodes.edge != nil && nodes.edge.Available() && nodes.cluster.Reachable() == 0 { // it can serve no others
+		return nodes.edge.Versions(ctx, paths...), nil
+	}
 	ctx = viewer.NewContext(ctx, viewer.Unrestricted()) // no client sees the result
 	req, covered := &ringmodv1.ListVersionsRequest{Modules: paths, PageSize: 1000}, coverage.New()
 	for {
@@ -63,8 +66,8 @@ func mayHideVersions(view *ring.View, gaps []*ringmodv1.Gap) bool {
 }
 
 // knownVersions implements gateway.Config.KnownVersions.
-func (b *base) knownVersions(ctx context.Context, client *api.Client, path string) (versions []string, _ error) {
-	stored, err := b.storedVersions(ctx, client, []string{path})
+func (b *base) knownVersions(ctx context.Context, nodes *nodeClient, client *api.Client, path string) (versions []string, _ error) {
+	stored, err := b.storedVersions(ctx, nodes, client, []string{path})
 	if err != nil {
 		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: "cannot list the cached versions", Err: err}
 	}

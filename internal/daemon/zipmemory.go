@@ -25,7 +25,7 @@ func zipBudget(setting string, total int64) (bytes int64, capped bool, err error
 	switch {
 	case setting == "":
 		return min(total/8, maxDefaultZipMemory), false, nil
-	case setting == "0" || strings.EqualFold(setting, "off") || strings.EqualFold(setting, "false"):
+	case isOff(setting):
 		return 0, false, nil
 	}
 	limit, err := store.ParseLimit(setting)
@@ -34,4 +34,8 @@ func zipBudget(setting string, total int64) (bytes int64, capped bool, err error
 	}
 	bytes = limit.Bytes + int64(float64(total)*limit.Percent/100) // one of the two is zero
 	return min(bytes, total/2), bytes > total/2, nil
+}
+
+func isOff(size string) bool {
+	return size == "0" || strings.EqualFold(size, "off") || strings.EqualFold(size, "false")
 }

@@ -15,9 +15,19 @@ const (
 	GatewayDownAfter = 20 * time.Second
 	// GatewayForgetAfter is how long a running cluster reports such a gateway.
 	GatewayForgetAfter = forgetAfter
+	// EdgeForgetAfter replaces it for a gateway with a disk cache, which keeps serving for that long.
+	EdgeForgetAfter = 72 * time.Hour
 	// startSlack allows for network delay when a start is compared with a last contact.
 	startSlack = 500 * time.Millisecond
 )
+
+// ForgetAfter returns how long a running cluster reports g after its last contact.
+func ForgetAfter(g *ringmodv1.GatewayRun) time.Duration {
+	if g.GetDiskCache() {
+		return EdgeForgetAfter
+	}
+	return GatewayForgetAfter
+}
 
 // NewerRun reports whether a replaces b, which is nil or a record of the same gateway process.
 func NewerRun(a, b *ringmodv1.GatewayRun) bool {
@@ -76,7 +86,8 @@ func ExpectedGateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
 		},
 		func(old, next *ringmodv1.GatewayRun) bool {
 			ended := old.GetStopped() || isSilent(old) && sinceStart(next) < old.GetAge().AsDuration()
-			return ended && (old.GetRegion() == next.GetRegion() || old.GetId() == next.GetId())
+			// An edge that is only cut off still serves, and regions can have several sites.
+			return ended && (old.GetRegion() == next.GetRegion() && !old.GetDiskCache() || old.GetId() == next.GetId())
 		},
 	} {
 		unmatched = slices.DeleteFunc(unmatched, func(next *ringmodv1.GatewayRun) bool {
@@ -148,16 +159,20 @@ func Members(r *ringmodv1.StatusResponse) []*ringmodv1.MemberStatus {
 
 func gatewayDown(c *cluster) []finding {
 	down := c.members(not(isNode), isDown)
-	names, longest := ids(down), longestSince(down)
+	names, longest, limit := ids(down), longestSince(down), forgetAfter
 	for _, g := range DownGateways(c.StatusResponse) {
-		names, longest = append(names, g.GetId()), max(longest, g.GetAge().AsDuration())
+		names, longest, limit = append(names, g.GetId()), max(longest, g.GetAge().AsDuration()), max(limit, ForgetAfter(g))
 	}
 	if names = slices.DeleteFunc(unique(names), c.isRejected); len(names) == 0 {
 		return nil
 	}
 	uptime := maxDuration(c.current, func(m *ringmodv1.MemberStatus) time.Duration { return m.GetReport().GetClusterUptime().AsDuration() })
-	return []finding{{who: group{kind: "gateway", names: names}, values: placeholders{
-		"age": textfmt.Duration(longest), "when": formatETA(forgetAfter - min(longest, cmp.Or(uptime, longest))),
+	effect := ""
+	if limit == EdgeForgetAfter {
+		effect = "An edge that is only cut off keeps serving from its disk for 72 hours, without new purges. Other requests to {them} fail."
+	}
+	return []finding{{who: group{kind: "gateway", names: names}, effect: effect, values: placeholders{
+		"age": textfmt.Duration(longest), "when": formatETA(limit - min(longest, cmp.Or(uptime, longest))),
 	}}}
 }
 

@@ -61,6 +61,9 @@ func judge(r *ringmodv1.StatusResponse, now time.Time, aud audience) *ringmodv1.
 			h.Verdict = max(h.Verdict, r.GetVerdict())
 		}
 	}
+	if !public && h.GetVerdict() == ok {
+		h.Advice = regionLossAdvice(c)
+	}
 	slices.SortStableFunc(h.Reasons, func(a, b *ringmodv1.HealthReason) int { return cmp.Compare(b.GetVerdict(), a.GetVerdict()) })
 	return h
 }

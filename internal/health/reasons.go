@@ -221,6 +221,27 @@ func reasons() []reason {
 			effect: "A purged version may still be served.",
 			cure:   "Nodes exchange purges every minute. If this persists, check {its} log for connection errors.",
 		}, {
+			code: "disk-cache-failing", verdict: degraded, find: diskCacheFailing,
+			text:   "{Who} cannot use its disk cache[: {error}].",
+			effect: "Downloads work, but cross the link each time, and fail if the link does.",
+			cure:   "Free space in its --cache-dir or repair that disk, and give each gateway its own directory. No restart is needed.",
+		}, {
+			code: "copy-differs", verdict: degraded, find: copyDiffers,
+			text:   "{Who} {is} running without --copy all, unlike the rest of region {region}.",
+			effect: "The region stores only a part of the other regions' versions.",
+			cure:   "Set the same --copy on all nodes of the region, and upgrade those that lack the flag.",
+		}, {
+			code: "copy-full", verdict: degraded, find: copyFull,
+			text:   "Region {region} is too small for --copy all: {who} {has} no room[ for {missing}].",
+			effect: "Downloads continue, but versions that are not copied would be lost with their region.",
+			cure:   "Raise --disk-limit, or add a node to the region.",
+		}, {
+			code: "copy-behind", verdict: degraded, find: copyBehind,
+			text:   "Region {region} has been catching up with the other regions for {age}[, with {missing} left].",
+			effect: "Versions that are not copied yet would be lost with their region.",
+			cure:   "Check the link between the regions, or raise --copy-rate.",
+			causes: []string{"region-down", "copies-unreachable"},
+		}, {
 			code: "purges-lost", verdict: degraded, find: purgesLost, causes: []string{"purges-differ"},
 			text:   "{Who} {has} purges that the nodes have lost, as happens when a cluster is rebuilt.",
 			effect: "Other gateways serve those versions, and the nodes and the archive keep them.",

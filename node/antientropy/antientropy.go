@@ -30,6 +30,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/peersync/regioncopy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -124,6 +125,7 @@ type Comparer struct {
 	log     *slog.Logger
 	metrics *metrics
 	wake    work.Signal
+	regions *regioncopy.Copier // Config.Pulls, if this Comparer copies all regions; otherwise nil
 
 	mem memory // used only by Run and its rounds
 
@@ -149,6 +151,7 @@ func New(cfg Config) *Comparer {
 	}
 	cfg.Orphans = cmp.Or(cfg.Orphans, new(Orphans))
 	c := &Comparer{cfg: cfg, log: cfg.Logger, wake: work.NewSignal(), mem: newMemory()}
+	c.regions, _ = cfg.Pulls.(*regioncopy.Copier)
 	c.metrics = newMetrics(cfg.Metrics, c)
 	return c
 }
@@ -191,6 +194,8 @@ func (c *Comparer) Run(ctx context.Context) error {
 			case leaving:
 				c.restAfter(ctx, time.Since(start))
 				pause = drainInterval
+			case c.regions.Report().GetFull():
+				pause = regioncopy.FullPeriod
 			case complete:
 				failures = 0
 			default:

@@ -20,7 +20,7 @@ func (r *round) compare(ctx context.Context, ch check) error {
 		switch {
 		case ours != nil && unusedDays(ours.Used, r.now) >= recentDays:
 			cold += ours.Size
-		case ours == nil && theirs.GetUnusedDays() < recentDays && theirs.GetSize() <= uint64(upstream.Limit(target.Zip)):
+		case ours == nil && (theirs.GetUnusedDays() < recentDays || r.regions != nil) && theirs.GetSize() <= uint64(upstream.Limit(target.Zip)):
 			missing += int64(theirs.GetSize())
 			r.addWant(&want{wantKey{ch.key.partition, theirs.GetHash()}, theirs.GetDigest(), int64(theirs.GetSize()), theirs.GetUnusedDays(), ch.key.peer})
 		}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 
+	"github.com/ringmod/ringmod/internal/peersync/regioncopy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -21,7 +22,7 @@ import (
 func (r *round) pullAll(ctx context.Context) {
 	wants := r.sorted()
 	var group errgroup.Group
-	group.SetLimit(pullConcurrency)
+	group.SetLimit(r.inFlight(pullConcurrency))
 	for len(wants) > 0 && r.canContinue(ctx) {
 		n := 1
 		for n < min(len(wants), maxPage) && wants[n].partition == wants[0].partition && wants[n].holder == wants[0].holder {
@@ -102,7 +103,11 @@ func (r *round) pullOne(ctx context.Context, w *want, theirs *ringmodv1.Copy) {
 		r.openWants[w.partition]--
 		return
 	}
-	pulled, err := r.cfg.Pulls.Pull(ctx, t, sum, w.holder)
+	pulled, err := r.pull(ctx, t, sum, w)
+	if errors.Is(err, regioncopy.ErrFull) {
+		r.skippedForRoom.Store(true)
+		return
+	}
 	if err == nil && pulled && w.unusedDays > 0 {
 		err = r.cfg.Store.Backdate(t.String(), r.now.Add(-time.Duration(w.unusedDays)*day))
 	}

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/table"
@@ -29,8 +30,10 @@ type round struct {
 	plan    *plan
 	sums    []store.Sum
 	now     time.Time
-	hasRoom bool
+	hasRoom bool        // always set when copying all regions, to find out what is missing
 	isWhole func() bool // the index has had all objects since the start of the round
+
+	imported, skippedForRoom atomic.Bool // an object came from another region; one did not fit
 
 	unusable  []string // the partners that were skipped
 	verifying bool     // if set, handOver makes the heirs verify their files
@@ -72,12 +75,16 @@ type check struct {
 // round compares, pulls and hands over partitions once. It reports whether nothing is left to
 // retry, and whether this node is leaving.
 func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leaving bool) {
-	if c.mem.plan == nil || c.mem.plan.view != view {
+	covered := false
+	if c.regions != nil {
+		c.mem.plan, covered = c.regionsPlan(view)
+		c.mem.prune()
+	} else if c.mem.plan == nil || c.mem.plan.view != view {
 		c.mem.plan = newPlan(view, c.cfg.Self, c.cfg.Region)
 		c.mem.prune()
 	}
 	r := &round{
-		Comparer: c, plan: c.mem.plan, now: time.Now(), hasRoom: c.cfg.Store.HasRoom(),
+		Comparer: c, plan: c.mem.plan, now: time.Now(), hasRoom: c.regions != nil || c.cfg.Store.HasRoom(),
 		wants: map[wantKey]*want{}, openWants: map[ring.Partition]int{}, coldBytes: map[ring.Partition]int64{}, excluded: map[string]bool{},
 		obstacles: map[string]string{}, mostMissing: map[ring.Partition]int64{}, isWhole: table.WatchObjects(table.Of(c.cfg.Store)),
 	}
@@ -104,6 +111,10 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leavin
 	r.publish(ctx.Err() == nil && !r.partnerSkipped)
 	r.pullAll(ctx)
 	r.recordSettled()
+	if c.regions != nil {
+		r.finishRegionsRound(ctx, covered)
+		return covered && !r.incomplete && !r.skippedForRoom.Load(), false
+	}
 	left := r.handOver(ctx)
 	if r.plan.leaving {
 		r.finishDrainRound(ctx, left)
@@ -124,7 +135,7 @@ func (r *round) compareWith(ctx context.Context, id string) {
 	r.metrics.compared.Add(float64(len(parts)))
 	r.metrics.differing.Add(float64(len(differing)))
 	// Hide the timeout from work.Each, so that remaining partitions fail instead of being skipped.
-	work.Each(context.WithoutCancel(ctx), concurrency, slices.Collect(maps.Keys(differing)), func(p ring.Partition) {
+	work.Each(context.WithoutCancel(ctx), r.inFlight(concurrency), slices.Collect(maps.Keys(differing)), func(p ring.Partition) {
 		ch := check{pairKey{id, p, false}, r.sums[p], differing[p]}
 		if !r.hasRoom || r.isSettled(ch) {
 			return
@@ -152,7 +163,8 @@ func (r *round) addWant(w *want) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if other := r.wants[w.wantKey]; other != nil {
-		if rand.IntN(2) == 0 { // choose at random, to spread the load and avoid always using a faulty holder
+		// Prefer this region. Otherwise choose at random, to spread the load and avoid always using a faulty holder.
+		if remote, was := r.plan.isRemote(w.holder), r.plan.isRemote(other.holder); was && !remote || was == remote && rand.IntN(2) == 0 {
 			other.holder, other.digest = w.holder, w.digest
 		}
 		return
@@ -212,6 +224,9 @@ func (r *round) publish(compared bool) {
 	digest := r.plan.view.Digest()
 	c.drainKnown, c.skipped = c.drainKnown && c.digest == digest, r.unusable
 	c.digest, c.leaving, c.progress, c.compared = digest, r.plan.leaving, p, compared
+	if c.regions != nil && (compared || p.Missing > 0) {
+		c.regions.SetMissing(p.Missing)
+	}
 }
 
 // reduceMissing records that n bytes were pulled or are no longer wanted.
@@ -219,6 +234,9 @@ func (c *Comparer) reduceMissing(n int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.progress.Missing = max(0, c.progress.Missing-n)
+	if c.regions != nil {
+		c.regions.SetMissing(c.progress.Missing)
+	}
 	if c.progress.Missing == 0 {
 		c.progress.Partitions = 0
 	}

@@ -190,6 +190,12 @@ func (k *Keeper) runUrgentPulls(ctx context.Context) {
 // no error if the object is already stored or is arriving through a fill or another pull.
 func (k *Keeper) Pull(ctx context.Context, t target.Target, sha256 [32]byte, holder string) (pulled bool, err error) {
 	p := &pull{target: t, digest: sha256, holder: holder, done: make(chan pullResult, 1)}
+	view := k.cfg.View()
+	if i, in := view.Find(holder); in && view.Member(i).Region != k.cfg.Region { // a slow link must not occupy the workers
+		k.pullOne(store.Unused(ctx), p)
+		o := <-p.done
+		return o.result == pulledOK, o.err
+	}
 	select {
 	case k.pulls.lowPriority <- p:
 	case <-ctx.Done():

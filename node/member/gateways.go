@@ -62,6 +62,9 @@ func (g *gatewayReports) add(r *ringmodv1.GatewayReport) bool {
 	if rules := r.GetRules(); rules != nil {
 		rules.Digest, rules.Error = wire.Line(rules.GetDigest()), wire.Line(rules.GetError())
 	}
+	if disk := r.GetDiskCache(); disk != nil {
+		disk.Error = wire.Line(disk.GetError())
+	}
 	if r.GetKeys() != nil {
 		r.Keys = &ringmodv1.KeyStatus{
 			GossipKeys:  r.GetKeys().GetGossipKeys()[:min(len(r.GetKeys().GetGossipKeys()), maxCertificates)],

@@ -21,6 +21,52 @@ import (
 
 // fleetRow measures clients that all read the zips of restic from a warm server, without and with TLS.
 func fleetRow(ctx context.Context, b *bench) ([]comparison, error) {
+	return b.withFleet(ctx, func(ctx context.Context, pb *projectBench, l zipLoad) ([]comparison, error) {
+		plain, err := pb.compareFleet(ctx, l, false)
+		if err != nil {
+			return plain, err
+		}
+		secure, err := pb.compareFleet(ctx, l, true)
+		return append(plain, secure...), err
+	})
+}
+
+// edgeRow applies the load of fleetRow to a gateway with --disk-cache and to 'ringmod serve'.
+func edgeRow(ctx context.Context, b *bench) ([]comparison, error) {
+	return b.withFleet(ctx, func(ctx context.Context, pb *projectBench, l zipLoad) (done []comparison, _ error) {
+		for _, memory := range []string{"off", "1GiB"} {
+			c, err := pb.compareEdge(ctx, l, memory)
+			if done = append(done, c); err != nil {
+				return done, err
+			}
+		}
+		return done, nil
+	})
+}
+
+func (pb *projectBench) compareEdge(ctx context.Context, l zipLoad, memory string) (c comparison, err error) {
+	serve := side{name: ringmodSide.name, flags: []string{"--zip-memory", memory}}
+	edge := side{name: clusterSide.name, mTLS: true, flags: append([]string{"--disk-cache", "2GiB", "--cache-dir", filepath.Join(pb.dir, "edge-"+memory)}, serve.flags...)}
+	servers := map[string]serverSet{}
+	for _, s := range []side{serve, edge} {
+		if servers[s.name], err = pb.launch(ctx, s, defaultSumDB); err != nil {
+			return c, err
+		}
+		defer servers[s.name].stop()
+		if err := l.warmUp(ctx, servers[s.name][0]); err != nil {
+			return c, err
+		}
+	}
+	name := "edge, --zip-memory " + memory
+	c.metrics = []metric{{name: name, unit: "GB/s", atLeast: 0.9}, {name: name + ", server CPU", unit: "s/GB"}}
+	err = c.run(pb.policy(pb.runs), serve, edge, func(s side, _ int) ([]float64, error) {
+		values, err := pb.runFleet(ctx, l, servers[s.name])
+		return values[:len(c.metrics)], err
+	})
+	return c, err
+}
+
+func (b *bench) withFleet(ctx context.Context, compare func(context.Context, *projectBench, zipLoad) ([]comparison, error)) ([]comparison, error) {
 	return b.withProject(ctx, restic, 0, func(ctx context.Context, pb *projectBench) ([]comparison, error) {
 		zips := slices.DeleteFunc(slices.Clone(pb.files), func(path string) bool { return !strings.HasSuffix(path, ".zip") })
 		l, err := newZipLoad(pb.upstream.mirror.file("/", http.StatusOK), zips)
@@ -32,12 +78,7 @@ func fleetRow(ctx context.Context, b *bench) ([]comparison, error) {
 			"The cluster is a gateway with mTLS to three nodes, and its figures include all four processes.\n"+
 			"Servers have default settings, and are under load until %s stops growing before they are measured.\n",
 			fleetClients, len(zips), float64(l.bytes)/1e6, restic.title(), restic.version, zipMemoryMetric)
-		plain, err := pb.compareFleet(ctx, l, false)
-		if err != nil {
-			return plain, err
-		}
-		secure, err := pb.compareFleet(ctx, l, true)
-		return append(plain, secure...), err
+		return compare(ctx, pb, l)
 	})
 }
 

@@ -299,6 +299,7 @@ func rows() []row {
 		{name: "herd", run: herdRow},
 		{name: "projects", run: projectsRow, extra: true},
 		{name: "fleet", run: fleetRow, extra: true},
+		{name: "edge", run: edgeRow, extra: true},
 		{name: "overflow", run: overflowRow, extra: true},
 		{name: "goproxy", run: goproxyRow, extra: true},
 		{name: "neighbour", run: neighbourRow, extra: true},

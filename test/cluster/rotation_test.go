@@ -42,6 +42,8 @@ type rotationTest struct {
 	keys     keyDir            // the operator's directory
 	copies   map[string]keyDir // by member
 	operator []string          // flags that admin commands need besides the key
+	// run, if set, runs admin commands on another machine.
+	run func(args ...string) (status int, stdout, stderr string)
 }
 
 func newRotationTest(t *testing.T, initFlags ...string) *rotationTest {
@@ -72,7 +74,11 @@ func (r *rotationTest) deliver(names ...string) {
 // admin runs an admin command against the running nodes.
 func (r *rotationTest) admin(args ...string) (status int, stdout, stderr string) {
 	r.t.Helper()
-	return harness.Run(r.t, nil, slices.Concat(args, r.operator, []string{"--addr", strings.Join(nodeAddrs(r.Cluster), ",")})...)
+	args = slices.Concat(args, r.operator, []string{"--addr", strings.Join(nodeAddrs(r.Cluster), ",")})
+	if r.run != nil {
+		return r.run(args...)
+	}
+	return harness.Run(r.t, nil, args...)
 }
 
 func (r *rotationTest) rotate() {

@@ -165,3 +165,15 @@ func TestRegionDownAlertFiresUntilANetworkPartitionHeals(t *testing.T) {
 	world.SetBoth(world.Sites[:1], world.Sites[1:], wan.Path{})
 	w.awaitNoAlerts("after the link was restored")
 }
+
+func TestAlertFiresWhenACopyingRegionFallsBehind(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	fake := upstreamtest.New(t)
+	c, _ := systest.StartCluster(t, fake, 1, 0)
+	c.StartNode(harness.Spec{Name: "standby", Region: "r2", Flags: []string{"--copy", "all"}})
+	c.WaitConverged()
+	c.Member("n1").Kill()
+	w := watch(t, c, nil, fake)
+	w.fires("RingmodRegionCopyBehind", "instance", "standby")
+}

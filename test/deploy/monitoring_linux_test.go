@@ -39,6 +39,7 @@ type monitoredCluster struct {
 func watch(t *testing.T, c *harness.Cluster, host harness.Host, fake *upstreamtest.Server, gateways ...*harness.Process) *monitoredCluster {
 	t.Helper()
 	rules := regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAllString(readText(t, rulesFile), "")
+	rules = strings.Replace(rules, "ringmod_copy_lag_seconds > 900", "ringmod_copy_lag_seconds > 5", 1)
 	return &monitoredCluster{Prometheus: c.StartPrometheus(host, rules), t: t, fake: fake, gateways: gateways}
 }
 

@@ -265,6 +265,16 @@
 //   - S4: The original of a cloned node keeps running, and the clone exits.
 //   - S5: A purge names exactly the member that is frozen, and no other gateway serves the file.
 //
+// # Edges and copying regions
+//
+// TestSeedsSatisfyTheSiteInvariants adds an edge and a region with --copy all to that cluster:
+//   - E1: An edge that is cut off serves what it has served before, also after a restart and under rules.
+//   - E2: A purge names an edge that is cut off. After its return, the edge neither serves nor stores the files.
+//   - E3: A damaged, failing or hung disk cache fails no request.
+//   - E4: After 72 hours without a node, an edge serves nothing.
+//   - E5: A region that reports to have caught up has each module file on all its replicas, and no purged one.
+//   - E6: Copying makes no upstream request.
+//
 // # Large clusters
 //
 // TestSeedsConvergeCheaplyAfterAMassJoin grows a cluster with every feature in use from 5 to 25

@@ -144,9 +144,19 @@ groups:
           cure: Compare the RULES column of `ringmod status`, and give all gateways the same `--rules` file.
           runbook: docs/guides/rules.md#operate-the-rules
 
+      - alert: RingmodRegionCopyBehind
+        expr: ringmod_copy_lag_seconds > 900
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $labels.instance }} is {{ $value | humanizeDuration }} behind the other regions'
+          cause: A region with `--copy all` is too small, cannot reach another region, or copies too slowly.
+          cure: Run `ringmod status`. Add disk space, restore the link or raise `--copy-rate`.
+          runbook: docs/deploy/multi-region.md#a-region-that-has-everything
+
       - alert: RingmodDegraded
         expr: |
-          max by (reason) (ringmod_health{reason!~"no-nodes|copies-unreachable|region-down|disk-read-only|certificate-.*|sumdb-(down|refused)"}) == 1
+          max by (reason) (ringmod_health{reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|disk-read-only|certificate-.*|sumdb-(down|refused)"}) == 1
         for: 1h
         labels: {severity: ticket}
         annotations:

@@ -178,7 +178,7 @@ func (ss *Spools) join(ctx context.Context, req cache.Request, src *Source) (s *
 		return nil, false
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	s = &spool{key: key{name, req.Mode}, cancel: cancel, clients: 1, shared: !ss.mayPass(name), changed: make(chan struct{})}
+	s = &spool{key: key{name, req.Mode}, cancel: cancel, clients: 1, shared: req.Spool || !ss.mayPass(name), changed: make(chan struct{})}
 	ss.all[s.key] = s
 	slow := !s.shared
 	ss.running.Go(func() { ss.run(ctx, s, *src, slow) })

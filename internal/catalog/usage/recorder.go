@@ -156,7 +156,7 @@ func (r *Recorder) Flush(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	if !r.flush(ctx) && r.backlog() > 0 {
-		r.cfg.Logger.WarnContext(ctx, "discarding download records that no node accepted", "records", r.backlog())
+		r.cfg.Logger.WarnContext(ctx, "discarding download records that no node accepted, unless --disk-cache is set", "records", r.backlog())
 	}
 }
 

@@ -172,6 +172,16 @@ var problems = []struct { //nolint:gochecknoglobals // constant
 			m.PurgeDigest = new(uint64(min(i, 1)))
 		}
 	}},
+	{"disk-cache-failing", func(r *ringmodv1.StatusResponse) {
+		reports(r)[0].Gateways[0].DiskCache = &ringmodv1.DiskCacheReport{Used: 12 << 30, Limit: 50 << 30, Downloads: 800, Misses: 40, Error: "the disk is too slow"}
+	}},
+	{"copy-differs", func(r *ringmodv1.StatusResponse) { reports(r)[2].CopyAll = copying(0, time.Minute, false) }},
+	{"copy-full", func(r *ringmodv1.StatusResponse) {
+		reports(r)[2].CopyAll, reports(r)[3].CopyAll = copying(3<<30, time.Hour, true), copying(0, time.Minute, false)
+	}},
+	{"copy-behind", func(r *ringmodv1.StatusResponse) {
+		reports(r)[2].CopyAll, reports(r)[3].CopyAll = copying(3<<30, time.Hour, false), copying(2<<30, time.Hour, false)
+	}},
 	{"purges-lost", func(r *ringmodv1.StatusResponse) {
 		reports(r)[0].GatewayRuns = []*ringmodv1.GatewayRun{{BootId: 1, Id: "gw-eu", Region: "eu", Uptime: durationpb.New(time.Hour), ExtraPurges: 3}}
 	}},
@@ -254,4 +264,8 @@ func closePort(r *ringmodv1.StatusResponse, port, addrSuffix, errText string) {
 
 func routes(state ringmodv1.RouteState, cause string) []*ringmodv1.UpstreamRoute {
 	return []*ringmodv1.UpstreamRoute{{Source: "public", State: state, Cause: cause, StateAge: durationpb.New(time.Hour)}}
+}
+
+func copying(missing uint64, lag time.Duration, full bool) *ringmodv1.CopyReport {
+	return &ringmodv1.CopyReport{MissingBytes: missing, Lag: durationpb.New(lag), CaughtUp: true, Full: full}
 }

@@ -6,8 +6,11 @@ import (
 	"embed"
 	"html/template"
 	"net/http"
+	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/webui/history"
 	"github.com/ringmod/ringmod/internal/webui/page"
@@ -57,9 +60,14 @@ type details struct {
 	Traffic  traffic
 }
 
+// HasEdges reports whether a gateway has a disk cache.
+func (d *details) HasEdges() bool {
+	return slices.ContainsFunc(d.Gateways, func(g gateway) bool { return g.Edge })
+}
+
 // New returns the handler of /-/cluster.
 func New(cfg Config) http.Handler {
-	t := cfg.Site.Template(files, "cluster", template.FuncMap{"percent": percent, "spans": spans})
+	t := cfg.Site.Template(files, "cluster", template.FuncMap{"percent": percent, "spans": spans, "hitRatio": health.HitRatio, "duration": textfmt.Duration})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		v := viewer.FromContext(r.Context())
 		selected, ok := findRange(r.URL.Query().Get("range"))

@@ -31,6 +31,7 @@ func verdictState(v ringmodv1.HealthVerdict) state {
 type assessment struct {
 	State    state
 	Problems []problem
+	Advice   []string
 	// Redacted is set if an admin's problems omit details that can reveal modules.
 	Redacted bool
 }
@@ -52,7 +53,7 @@ func assess(status Status, v viewer.Viewer) assessment {
 		judge, a.Redacted = health.JudgeRestricted, true
 	}
 	h := judge(status.Response, status.Time)
-	a.State = verdictState(h.GetVerdict())
+	a.State, a.Advice = verdictState(h.GetVerdict()), h.GetAdvice()
 	if status.Local && h.GetVerdict() != ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING {
 		a.State = stateUnknown()
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/webui/chart"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -194,6 +196,8 @@ type gateway struct {
 	ID, Region, Version, Rules string
 
 	Self   bool
+	Edge   bool
+	Age    *durationpb.Duration // of the last contact with a node; nil if unknown
 	State  state
 	Report *ringmodv1.GatewayReport // nil if there is none
 }
@@ -204,10 +208,11 @@ func gateways(r *ringmodv1.StatusResponse, self string) []gateway {
 	for _, g := range health.Gateways(r) {
 		byID[g.GetId()] = gateway{
 			ID: g.GetId(), Region: g.GetRegion(), Version: g.GetVersion(), Rules: health.RulesLabel(g), State: stateActive(), Report: g,
+			Edge: g.GetDiskCache() != nil, Age: g.GetAge(),
 		}
 	}
 	for _, g := range health.DownGateways(r) {
-		byID[g.GetId()] = gateway{ID: g.GetId(), Region: g.GetRegion(), State: stateDown()}
+		byID[g.GetId()] = gateway{ID: g.GetId(), Region: g.GetRegion(), State: stateDown(), Edge: g.GetDiskCache(), Age: g.GetAge()}
 	}
 	for _, m := range health.Members(r) {
 		e := m.GetMember()

@@ -545,7 +545,9 @@ type Health struct {
 	// The most severe verdict among the reasons, or OK if none needs attention.
 	Verdict HealthVerdict `protobuf:"varint,1,opt,name=verdict,proto3,enum=ringmod.v1.HealthVerdict" json:"verdict,omitempty"`
 	// The problems found, most severe first.
-	Reasons       []*HealthReason `protobuf:"bytes,2,rep,name=reasons,proto3" json:"reasons,omitempty"`
+	Reasons []*HealthReason `protobuf:"bytes,2,rep,name=reasons,proto3" json:"reasons,omitempty"`
+	// Risks of the configuration, as sentences. They do not affect the verdict, and are omitted unless it is OK.
+	Advice        []string `protobuf:"bytes,3,rep,name=advice,proto3" json:"advice,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -590,6 +592,13 @@ func (x *Health) GetVerdict() HealthVerdict {
 func (x *Health) GetReasons() []*HealthReason {
 	if x != nil {
 		return x.Reasons
+	}
+	return nil
+}
+
+func (x *Health) GetAdvice() []string {
+	if x != nil {
+		return x.Advice
 	}
 	return nil
 }
@@ -886,7 +895,9 @@ type MemberReport struct {
 	// The digest of the node's tombstones. Unset by older releases.
 	PurgeDigest *uint64 `protobuf:"fixed64,50,opt,name=purge_digest,json=purgeDigest,proto3,oneof" json:"purge_digest,omitempty"`
 	// The IDs of the callers of ClusterService.WatchView. Set along with cluster_uptime.
-	Watchers      []string `protobuf:"bytes,51,rep,name=watchers,proto3" json:"watchers,omitempty"`
+	Watchers []string `protobuf:"bytes,51,rep,name=watchers,proto3" json:"watchers,omitempty"`
+	// Set if the node has --copy all.
+	CopyAll       *CopyReport `protobuf:"bytes,52,opt,name=copy_all,json=copyAll,proto3" json:"copy_all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1218,6 +1229,13 @@ func (x *MemberReport) GetPurgeDigest() uint64 {
 func (x *MemberReport) GetWatchers() []string {
 	if x != nil {
 		return x.Watchers
+	}
+	return nil
+}
+
+func (x *MemberReport) GetCopyAll() *CopyReport {
+	if x != nil {
+		return x.CopyAll
 	}
 	return nil
 }
@@ -5007,6 +5025,79 @@ func (x *Refreshed) GetVersion() string {
 	return ""
 }
 
+// The progress of a node that copies the objects of all regions.
+type CopyReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The bytes that the node is known to lack.
+	MissingBytes uint64 `protobuf:"varint,1,opt,name=missing_bytes,json=missingBytes,proto3" json:"missing_bytes,omitempty"`
+	// The node has its share of everything that was stored this long ago. If caught_up is false, this is its uptime instead.
+	Lag *durationpb.Duration `protobuf:"bytes,2,opt,name=lag,proto3" json:"lag,omitempty"`
+	// Whether the node has had everything at some time since it started.
+	CaughtUp bool `protobuf:"varint,3,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
+	// Whether the node skips objects for lack of space.
+	Full          bool `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyReport) Reset() {
+	*x = CopyReport{}
+	mi := &file_ringmod_v1_admin_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyReport) ProtoMessage() {}
+
+func (x *CopyReport) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_admin_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyReport.ProtoReflect.Descriptor instead.
+func (*CopyReport) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *CopyReport) GetMissingBytes() uint64 {
+	if x != nil {
+		return x.MissingBytes
+	}
+	return 0
+}
+
+func (x *CopyReport) GetLag() *durationpb.Duration {
+	if x != nil {
+		return x.Lag
+	}
+	return nil
+}
+
+func (x *CopyReport) GetCaughtUp() bool {
+	if x != nil {
+		return x.CaughtUp
+	}
+	return false
+}
+
+func (x *CopyReport) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
 var File_ringmod_v1_admin_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_admin_proto_rawDesc = "" +
@@ -5039,10 +5130,11 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\rR\n" +
-	"generation\"q\n" +
+	"generation\"\x89\x01\n" +
 	"\x06Health\x123\n" +
 	"\averdict\x18\x01 \x01(\x0e2\x19.ringmod.v1.HealthVerdictR\averdict\x122\n" +
-	"\areasons\x18\x02 \x03(\v2\x18.ringmod.v1.HealthReasonR\areasons\"\xc9\x01\n" +
+	"\areasons\x18\x02 \x03(\v2\x18.ringmod.v1.HealthReasonR\areasons\x12\x16\n" +
+	"\x06advice\x18\x03 \x03(\tR\x06advice\"\xc9\x01\n" +
 	"\fHealthReason\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x123\n" +
 	"\averdict\x18\x02 \x01(\x0e2\x19.ringmod.v1.HealthVerdictR\averdict\x12\x18\n" +
@@ -5057,7 +5149,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xc7\x0e\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xfa\x0e\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -5107,7 +5199,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"rejections\x12\x1c\n" +
 	"\tcomparing\x181 \x01(\bR\tcomparing\x12&\n" +
 	"\fpurge_digest\x182 \x01(\x06H\x01R\vpurgeDigest\x88\x01\x01\x12\x1a\n" +
-	"\bwatchers\x183 \x03(\tR\bwatchersB\x12\n" +
+	"\bwatchers\x183 \x03(\tR\bwatchers\x121\n" +
+	"\bcopy_all\x184 \x01(\v2\x16.ringmod.v1.CopyReportR\acopyAllB\x12\n" +
 	"\x10_moved_per_milleB\x0f\n" +
 	"\r_purge_digest\"\x99\x01\n" +
 	"\tRejection\x12\x12\n" +
@@ -5409,7 +5502,13 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x05error\x18\x03 \x01(\v2\x17.ringmod.v1.ErrorDetailR\x05error\x12\x1f\n" +
 	"\bversions\x18\x04 \x01(\rH\x00R\bversions\x88\x01\x01\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\tR\aversionB\v\n" +
-	"\t_versions*\x7f\n" +
+	"\t_versions\"\x8f\x01\n" +
+	"\n" +
+	"CopyReport\x12#\n" +
+	"\rmissing_bytes\x18\x01 \x01(\x04R\fmissingBytes\x12+\n" +
+	"\x03lag\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03lag\x12\x1b\n" +
+	"\tcaught_up\x18\x03 \x01(\bR\bcaughtUp\x12\x12\n" +
+	"\x04full\x18\x04 \x01(\bR\x04full*\x7f\n" +
 	"\rHealthVerdict\x12\x1e\n" +
 	"\x1aHEALTH_VERDICT_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11HEALTH_VERDICT_OK\x10\x01\x12\x1b\n" +
@@ -5450,7 +5549,7 @@ func file_ringmod_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_ringmod_v1_admin_proto_goTypes = []any{
 	(HealthVerdict)(0),            // 0: ringmod.v1.HealthVerdict
 	(PublishOutcome)(0),           // 1: ringmod.v1.PublishOutcome
@@ -5508,27 +5607,28 @@ var file_ringmod_v1_admin_proto_goTypes = []any{
 	(*RefreshRequest)(nil),        // 53: ringmod.v1.RefreshRequest
 	(*RefreshResponse)(nil),       // 54: ringmod.v1.RefreshResponse
 	(*Refreshed)(nil),             // 55: ringmod.v1.Refreshed
-	(*View)(nil),                  // 56: ringmod.v1.View
-	(*Member)(nil),                // 57: ringmod.v1.Member
-	(*durationpb.Duration)(nil),   // 58: google.protobuf.Duration
-	(*CertificateStatus)(nil),     // 59: ringmod.v1.CertificateStatus
-	(*timestamppb.Timestamp)(nil), // 60: google.protobuf.Timestamp
-	(*GatewayReport)(nil),         // 61: ringmod.v1.GatewayReport
-	(*UpstreamRoute)(nil),         // 62: ringmod.v1.UpstreamRoute
-	(*KeyStatus)(nil),             // 63: ringmod.v1.KeyStatus
-	(*GatewayRun)(nil),            // 64: ringmod.v1.GatewayRun
-	(Role)(0),                     // 65: ringmod.v1.Role
-	(HostState)(0),                // 66: ringmod.v1.HostState
-	(*Coverage)(nil),              // 67: ringmod.v1.Coverage
-	(*Tombstone)(nil),             // 68: ringmod.v1.Tombstone
-	(MemberState)(0),              // 69: ringmod.v1.MemberState
-	(*Holding)(nil),               // 70: ringmod.v1.Holding
-	(*ErrorDetail)(nil),           // 71: ringmod.v1.ErrorDetail
-	(*ReplicaSetting)(nil),        // 72: ringmod.v1.ReplicaSetting
-	(*RingSpec)(nil),              // 73: ringmod.v1.RingSpec
+	(*CopyReport)(nil),            // 56: ringmod.v1.CopyReport
+	(*View)(nil),                  // 57: ringmod.v1.View
+	(*Member)(nil),                // 58: ringmod.v1.Member
+	(*durationpb.Duration)(nil),   // 59: google.protobuf.Duration
+	(*CertificateStatus)(nil),     // 60: ringmod.v1.CertificateStatus
+	(*timestamppb.Timestamp)(nil), // 61: google.protobuf.Timestamp
+	(*GatewayReport)(nil),         // 62: ringmod.v1.GatewayReport
+	(*UpstreamRoute)(nil),         // 63: ringmod.v1.UpstreamRoute
+	(*KeyStatus)(nil),             // 64: ringmod.v1.KeyStatus
+	(*GatewayRun)(nil),            // 65: ringmod.v1.GatewayRun
+	(Role)(0),                     // 66: ringmod.v1.Role
+	(HostState)(0),                // 67: ringmod.v1.HostState
+	(*Coverage)(nil),              // 68: ringmod.v1.Coverage
+	(*Tombstone)(nil),             // 69: ringmod.v1.Tombstone
+	(MemberState)(0),              // 70: ringmod.v1.MemberState
+	(*Holding)(nil),               // 71: ringmod.v1.Holding
+	(*ErrorDetail)(nil),           // 72: ringmod.v1.ErrorDetail
+	(*ReplicaSetting)(nil),        // 73: ringmod.v1.ReplicaSetting
+	(*RingSpec)(nil),              // 74: ringmod.v1.RingSpec
 }
 var file_ringmod_v1_admin_proto_depIdxs = []int32{
-	56,  // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
+	57,  // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
 	10,  // 1: ringmod.v1.StatusResponse.members:type_name -> ringmod.v1.MemberStatus
 	17,  // 2: ringmod.v1.StatusResponse.regions:type_name -> ringmod.v1.RegionStatus
 	8,   // 3: ringmod.v1.StatusResponse.health:type_name -> ringmod.v1.Health
@@ -5539,120 +5639,122 @@ var file_ringmod_v1_admin_proto_depIdxs = []int32{
 	0,   // 8: ringmod.v1.Health.verdict:type_name -> ringmod.v1.HealthVerdict
 	9,   // 9: ringmod.v1.Health.reasons:type_name -> ringmod.v1.HealthReason
 	0,   // 10: ringmod.v1.HealthReason.verdict:type_name -> ringmod.v1.HealthVerdict
-	57,  // 11: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
-	58,  // 12: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
-	58,  // 13: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
+	58,  // 11: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
+	59,  // 12: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
+	59,  // 13: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
 	11,  // 14: ringmod.v1.MemberStatus.report:type_name -> ringmod.v1.MemberReport
-	58,  // 15: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
-	58,  // 16: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
-	58,  // 17: ringmod.v1.MemberReport.time_left:type_name -> google.protobuf.Duration
+	59,  // 15: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
+	59,  // 16: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
+	59,  // 17: ringmod.v1.MemberReport.time_left:type_name -> google.protobuf.Duration
 	15,  // 18: ringmod.v1.MemberReport.hosts:type_name -> ringmod.v1.HostReport
 	16,  // 19: ringmod.v1.MemberReport.checksum_databases:type_name -> ringmod.v1.ChecksumDatabase
-	58,  // 20: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
-	59,  // 21: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	60,  // 22: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
+	59,  // 20: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
+	60,  // 21: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
+	61,  // 22: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
 	14,  // 23: ringmod.v1.MemberReport.closed_ports:type_name -> ringmod.v1.ClosedPort
-	61,  // 24: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
+	62,  // 24: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
 	13,  // 25: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
-	62,  // 26: ringmod.v1.MemberReport.routes:type_name -> ringmod.v1.UpstreamRoute
-	63,  // 27: ringmod.v1.MemberReport.keys:type_name -> ringmod.v1.KeyStatus
-	64,  // 28: ringmod.v1.MemberReport.gateway_runs:type_name -> ringmod.v1.GatewayRun
-	58,  // 29: ringmod.v1.MemberReport.cluster_uptime:type_name -> google.protobuf.Duration
+	63,  // 26: ringmod.v1.MemberReport.routes:type_name -> ringmod.v1.UpstreamRoute
+	64,  // 27: ringmod.v1.MemberReport.keys:type_name -> ringmod.v1.KeyStatus
+	65,  // 28: ringmod.v1.MemberReport.gateway_runs:type_name -> ringmod.v1.GatewayRun
+	59,  // 29: ringmod.v1.MemberReport.cluster_uptime:type_name -> google.protobuf.Duration
 	12,  // 30: ringmod.v1.MemberReport.rejections:type_name -> ringmod.v1.Rejection
-	65,  // 31: ringmod.v1.Rejection.role:type_name -> ringmod.v1.Role
-	58,  // 32: ringmod.v1.Rejection.clock_offset:type_name -> google.protobuf.Duration
-	58,  // 33: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
-	58,  // 34: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
-	58,  // 35: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
-	58,  // 36: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
-	66,  // 37: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
-	58,  // 38: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
-	58,  // 39: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
-	58,  // 40: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
-	58,  // 41: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
-	2,   // 42: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
-	24,  // 43: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
-	43,  // 44: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
-	22,  // 45: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
-	20,  // 46: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
-	67,  // 47: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
-	21,  // 48: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
-	58,  // 49: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
-	23,  // 50: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
-	25,  // 51: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
-	68,  // 52: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
-	69,  // 53: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
-	70,  // 54: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
-	71,  // 55: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
-	58,  // 56: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
-	58,  // 57: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
-	69,  // 58: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
-	58,  // 59: ringmod.v1.DrainResponse.time_left:type_name -> google.protobuf.Duration
-	69,  // 60: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
-	57,  // 61: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
-	72,  // 62: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
-	32,  // 63: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
-	2,   // 64: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
-	68,  // 65: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	45,  // 66: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
-	37,  // 67: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
-	67,  // 68: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
-	58,  // 69: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
-	58,  // 70: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
-	40,  // 71: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
-	71,  // 72: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
-	43,  // 73: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
-	71,  // 74: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,   // 75: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
-	58,  // 76: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
-	58,  // 77: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
-	58,  // 78: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
-	58,  // 79: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
-	21,  // 80: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
-	67,  // 81: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
-	73,  // 82: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
-	56,  // 83: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
-	71,  // 84: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,   // 85: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
-	1,   // 86: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
-	52,  // 87: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
-	52,  // 88: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
-	2,   // 89: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
-	55,  // 90: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
-	71,  // 91: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
-	3,   // 92: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
-	18,  // 93: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
-	26,  // 94: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
-	28,  // 95: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
-	30,  // 96: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
-	33,  // 97: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
-	35,  // 98: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
-	38,  // 99: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
-	41,  // 100: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
-	44,  // 101: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
-	46,  // 102: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
-	48,  // 103: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
-	53,  // 104: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
-	50,  // 105: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
-	4,   // 106: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
-	19,  // 107: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
-	27,  // 108: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
-	29,  // 109: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
-	31,  // 110: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
-	34,  // 111: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
-	36,  // 112: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
-	39,  // 113: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
-	42,  // 114: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
-	45,  // 115: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
-	47,  // 116: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
-	49,  // 117: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
-	54,  // 118: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
-	51,  // 119: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
-	106, // [106:120] is the sub-list for method output_type
-	92,  // [92:106] is the sub-list for method input_type
-	92,  // [92:92] is the sub-list for extension type_name
-	92,  // [92:92] is the sub-list for extension extendee
-	0,   // [0:92] is the sub-list for field type_name
+	56,  // 31: ringmod.v1.MemberReport.copy_all:type_name -> ringmod.v1.CopyReport
+	66,  // 32: ringmod.v1.Rejection.role:type_name -> ringmod.v1.Role
+	59,  // 33: ringmod.v1.Rejection.clock_offset:type_name -> google.protobuf.Duration
+	59,  // 34: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
+	59,  // 35: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
+	59,  // 36: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
+	59,  // 37: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
+	67,  // 38: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
+	59,  // 39: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
+	59,  // 40: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
+	59,  // 41: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
+	59,  // 42: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
+	2,   // 43: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
+	24,  // 44: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
+	43,  // 45: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
+	22,  // 46: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
+	20,  // 47: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
+	68,  // 48: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
+	21,  // 49: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
+	59,  // 50: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
+	23,  // 51: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
+	25,  // 52: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
+	69,  // 53: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
+	70,  // 54: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
+	71,  // 55: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
+	72,  // 56: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
+	59,  // 57: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
+	59,  // 58: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
+	70,  // 59: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
+	59,  // 60: ringmod.v1.DrainResponse.time_left:type_name -> google.protobuf.Duration
+	70,  // 61: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
+	58,  // 62: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
+	73,  // 63: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
+	32,  // 64: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
+	2,   // 65: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
+	69,  // 66: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	45,  // 67: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
+	37,  // 68: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
+	68,  // 69: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
+	59,  // 70: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
+	59,  // 71: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
+	40,  // 72: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
+	72,  // 73: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
+	43,  // 74: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
+	72,  // 75: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,   // 76: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
+	59,  // 77: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
+	59,  // 78: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
+	59,  // 79: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
+	59,  // 80: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
+	21,  // 81: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
+	68,  // 82: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
+	74,  // 83: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
+	57,  // 84: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
+	72,  // 85: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,   // 86: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
+	1,   // 87: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
+	52,  // 88: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
+	52,  // 89: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
+	2,   // 90: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
+	55,  // 91: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
+	72,  // 92: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
+	59,  // 93: ringmod.v1.CopyReport.lag:type_name -> google.protobuf.Duration
+	3,   // 94: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
+	18,  // 95: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
+	26,  // 96: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
+	28,  // 97: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
+	30,  // 98: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
+	33,  // 99: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
+	35,  // 100: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
+	38,  // 101: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
+	41,  // 102: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
+	44,  // 103: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
+	46,  // 104: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
+	48,  // 105: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
+	53,  // 106: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
+	50,  // 107: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
+	4,   // 108: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
+	19,  // 109: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
+	27,  // 110: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
+	29,  // 111: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
+	31,  // 112: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
+	34,  // 113: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
+	36,  // 114: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
+	39,  // 115: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
+	42,  // 116: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
+	45,  // 117: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
+	47,  // 118: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
+	49,  // 119: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
+	54,  // 120: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
+	51,  // 121: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
+	108, // [108:122] is the sub-list for method output_type
+	94,  // [94:108] is the sub-list for method input_type
+	94,  // [94:94] is the sub-list for extension type_name
+	94,  // [94:94] is the sub-list for extension extendee
+	0,   // [0:94] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_admin_proto_init() }
@@ -5691,7 +5793,7 @@ func file_ringmod_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_admin_proto_rawDesc), len(file_ringmod_v1_admin_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   54,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

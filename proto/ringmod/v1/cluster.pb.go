@@ -1319,7 +1319,9 @@ type GatewayReport struct {
 	// The state of the gateway's key files. Unset by older releases.
 	Keys *KeyStatus `protobuf:"bytes,17,opt,name=keys,proto3" json:"keys,omitempty"`
 	// GatewayRun.boot_id. 0 for older releases, and for the gateway of a node.
-	BootId        uint64 `protobuf:"fixed64,18,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	BootId uint64 `protobuf:"fixed64,18,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	// Set if the gateway has --disk-cache.
+	DiskCache     *DiskCacheReport `protobuf:"bytes,19,opt,name=disk_cache,json=diskCache,proto3" json:"disk_cache,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1480,6 +1482,13 @@ func (x *GatewayReport) GetBootId() uint64 {
 	return 0
 }
 
+func (x *GatewayReport) GetDiskCache() *DiskCacheReport {
+	if x != nil {
+		return x.DiskCache
+	}
+	return nil
+}
+
 // GatewayRun is a node's record of one gateway process. Of two records, the one with the
 // greater uptime is newer.
 type GatewayRun struct {
@@ -1507,7 +1516,9 @@ type GatewayRun struct {
 	// Whether the gateway has confirmed all purges of the reporting node.
 	HasPurges bool `protobuf:"varint,11,opt,name=has_purges,json=hasPurges,proto3" json:"has_purges,omitempty"`
 	// The number of tombstones that the gateway enforces and the reporting node lacks.
-	ExtraPurges   uint32 `protobuf:"varint,12,opt,name=extra_purges,json=extraPurges,proto3" json:"extra_purges,omitempty"`
+	ExtraPurges uint32 `protobuf:"varint,12,opt,name=extra_purges,json=extraPurges,proto3" json:"extra_purges,omitempty"`
+	// Whether the gateway has --disk-cache, and so keeps serving for days without a node.
+	DiskCache     bool `protobuf:"varint,13,opt,name=disk_cache,json=diskCache,proto3" json:"disk_cache,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1624,6 +1635,13 @@ func (x *GatewayRun) GetExtraPurges() uint32 {
 		return x.ExtraPurges
 	}
 	return 0
+}
+
+func (x *GatewayRun) GetDiskCache() bool {
+	if x != nil {
+		return x.DiskCache
+	}
+	return false
 }
 
 // RulesStatus describes the rules that a gateway enforces.
@@ -1887,6 +1905,88 @@ func (x *KeyStatus) GetReloadError() string {
 	return ""
 }
 
+// The state of a gateway's disk cache.
+type DiskCacheReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The bytes that count against the limit.
+	Used uint64 `protobuf:"varint,1,opt,name=used,proto3" json:"used,omitempty"`
+	// The limit in bytes.
+	Limit uint64 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	// The zips that the gateway has served since it started.
+	Downloads uint64 `protobuf:"varint,3,opt,name=downloads,proto3" json:"downloads,omitempty"`
+	// The number of those that it did not have.
+	Misses uint64 `protobuf:"varint,4,opt,name=misses,proto3" json:"misses,omitempty"`
+	// Why the cache is bypassed or stores nothing; empty if it works.
+	Error         string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiskCacheReport) Reset() {
+	*x = DiskCacheReport{}
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskCacheReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskCacheReport) ProtoMessage() {}
+
+func (x *DiskCacheReport) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskCacheReport.ProtoReflect.Descriptor instead.
+func (*DiskCacheReport) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *DiskCacheReport) GetUsed() uint64 {
+	if x != nil {
+		return x.Used
+	}
+	return 0
+}
+
+func (x *DiskCacheReport) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *DiskCacheReport) GetDownloads() uint64 {
+	if x != nil {
+		return x.Downloads
+	}
+	return 0
+}
+
+func (x *DiskCacheReport) GetMisses() uint64 {
+	if x != nil {
+		return x.Misses
+	}
+	return 0
+}
+
+func (x *DiskCacheReport) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 var File_ringmod_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_cluster_proto_rawDesc = "" +
@@ -1988,7 +2088,7 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"incomplete\"I\n" +
 	"\x14ReportGatewayRequest\x121\n" +
 	"\x06report\x18\x01 \x01(\v2\x19.ringmod.v1.GatewayReportR\x06report\"\x17\n" +
-	"\x15ReportGatewayResponse\"\x81\x05\n" +
+	"\x15ReportGatewayResponse\"\xbd\x05\n" +
 	"\rGatewayReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x18\n" +
@@ -2009,7 +2109,9 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\rrecords_usage\x18\x0f \x01(\bR\frecordsUsage\x12-\n" +
 	"\x05rules\x18\x10 \x01(\v2\x17.ringmod.v1.RulesStatusR\x05rules\x12)\n" +
 	"\x04keys\x18\x11 \x01(\v2\x15.ringmod.v1.KeyStatusR\x04keys\x12\x17\n" +
-	"\aboot_id\x18\x12 \x01(\x06R\x06bootId\"\xf1\x02\n" +
+	"\aboot_id\x18\x12 \x01(\x06R\x06bootId\x12:\n" +
+	"\n" +
+	"disk_cache\x18\x13 \x01(\v2\x1b.ringmod.v1.DiskCacheReportR\tdiskCache\"\x90\x03\n" +
 	"\n" +
 	"GatewayRun\x12\x17\n" +
 	"\aboot_id\x18\x01 \x01(\x06R\x06bootId\x12\x0e\n" +
@@ -2025,7 +2127,9 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	" \x01(\bR\brestored\x12\x1d\n" +
 	"\n" +
 	"has_purges\x18\v \x01(\bR\thasPurges\x12!\n" +
-	"\fextra_purges\x18\f \x01(\rR\vextraPurges\"\x84\x02\n" +
+	"\fextra_purges\x18\f \x01(\rR\vextraPurges\x12\x1d\n" +
+	"\n" +
+	"disk_cache\x18\r \x01(\bR\tdiskCache\"\x84\x02\n" +
 	"\vRulesStatus\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x14\n" +
@@ -2048,7 +2152,13 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\tKeyStatus\x12\x1f\n" +
 	"\vgossip_keys\x18\x01 \x03(\tR\n" +
 	"gossipKeys\x12!\n" +
-	"\freload_error\x18\x02 \x01(\tR\vreloadError*\xab\x01\n" +
+	"\freload_error\x18\x02 \x01(\tR\vreloadError\"\x87\x01\n" +
+	"\x0fDiskCacheReport\x12\x12\n" +
+	"\x04used\x18\x01 \x01(\x04R\x04used\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x1c\n" +
+	"\tdownloads\x18\x03 \x01(\x04R\tdownloads\x12\x16\n" +
+	"\x06misses\x18\x04 \x01(\x04R\x06misses\x12\x14\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error*\xab\x01\n" +
 	"\vMemberState\x12\x1c\n" +
 	"\x18MEMBER_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14MEMBER_STATE_JOINING\x10\x01\x12\x17\n" +
@@ -2078,7 +2188,7 @@ func file_ringmod_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_ringmod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_ringmod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_ringmod_v1_cluster_proto_goTypes = []any{
 	(MemberState)(0),              // 0: ringmod.v1.MemberState
 	(Role)(0),                     // 1: ringmod.v1.Role
@@ -2101,8 +2211,9 @@ var file_ringmod_v1_cluster_proto_goTypes = []any{
 	(*RulesStatus)(nil),           // 18: ringmod.v1.RulesStatus
 	(*CertificateStatus)(nil),     // 19: ringmod.v1.CertificateStatus
 	(*KeyStatus)(nil),             // 20: ringmod.v1.KeyStatus
-	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 22: google.protobuf.Timestamp
+	(*DiskCacheReport)(nil),       // 21: ringmod.v1.DiskCacheReport
+	(*durationpb.Duration)(nil),   // 22: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
 }
 var file_ringmod_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: ringmod.v1.RingSpec.home_weights:type_name -> ringmod.v1.HomeWeight
@@ -2113,35 +2224,36 @@ var file_ringmod_v1_cluster_proto_depIdxs = []int32{
 	2,  // 5: ringmod.v1.View.spec:type_name -> ringmod.v1.RingSpec
 	2,  // 6: ringmod.v1.View.next_spec:type_name -> ringmod.v1.RingSpec
 	4,  // 7: ringmod.v1.View.members:type_name -> ringmod.v1.Member
-	21, // 8: ringmod.v1.Tombstone.age:type_name -> google.protobuf.Duration
-	21, // 9: ringmod.v1.RefreshOrder.age:type_name -> google.protobuf.Duration
+	22, // 8: ringmod.v1.Tombstone.age:type_name -> google.protobuf.Duration
+	22, // 9: ringmod.v1.RefreshOrder.age:type_name -> google.protobuf.Duration
 	7,  // 10: ringmod.v1.GetViewResponse.view:type_name -> ringmod.v1.View
 	7,  // 11: ringmod.v1.WatchViewResponse.view:type_name -> ringmod.v1.View
 	8,  // 12: ringmod.v1.WatchViewResponse.tombstones:type_name -> ringmod.v1.Tombstone
 	9,  // 13: ringmod.v1.WatchViewResponse.refreshes:type_name -> ringmod.v1.RefreshOrder
 	16, // 14: ringmod.v1.ReportGatewayRequest.report:type_name -> ringmod.v1.GatewayReport
 	19, // 15: ringmod.v1.GatewayReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	22, // 16: ringmod.v1.GatewayReport.clock:type_name -> google.protobuf.Timestamp
-	21, // 17: ringmod.v1.GatewayReport.age:type_name -> google.protobuf.Duration
-	21, // 18: ringmod.v1.GatewayReport.last_error_age:type_name -> google.protobuf.Duration
+	23, // 16: ringmod.v1.GatewayReport.clock:type_name -> google.protobuf.Timestamp
+	22, // 17: ringmod.v1.GatewayReport.age:type_name -> google.protobuf.Duration
+	22, // 18: ringmod.v1.GatewayReport.last_error_age:type_name -> google.protobuf.Duration
 	18, // 19: ringmod.v1.GatewayReport.rules:type_name -> ringmod.v1.RulesStatus
 	20, // 20: ringmod.v1.GatewayReport.keys:type_name -> ringmod.v1.KeyStatus
-	21, // 21: ringmod.v1.GatewayRun.uptime:type_name -> google.protobuf.Duration
-	21, // 22: ringmod.v1.GatewayRun.age:type_name -> google.protobuf.Duration
-	21, // 23: ringmod.v1.RulesStatus.unchanged_for:type_name -> google.protobuf.Duration
-	22, // 24: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
-	22, // 25: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
-	10, // 26: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
-	12, // 27: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
-	14, // 28: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
-	11, // 29: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
-	13, // 30: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
-	15, // 31: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
-	29, // [29:32] is the sub-list for method output_type
-	26, // [26:29] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	21, // 21: ringmod.v1.GatewayReport.disk_cache:type_name -> ringmod.v1.DiskCacheReport
+	22, // 22: ringmod.v1.GatewayRun.uptime:type_name -> google.protobuf.Duration
+	22, // 23: ringmod.v1.GatewayRun.age:type_name -> google.protobuf.Duration
+	22, // 24: ringmod.v1.RulesStatus.unchanged_for:type_name -> google.protobuf.Duration
+	23, // 25: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
+	23, // 26: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
+	10, // 27: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
+	12, // 28: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
+	14, // 29: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
+	11, // 30: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
+	13, // 31: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
+	15, // 32: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
+	30, // [30:33] is the sub-list for method output_type
+	27, // [27:30] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_cluster_proto_init() }
@@ -2155,7 +2267,7 @@ func file_ringmod_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_cluster_proto_rawDesc), len(file_ringmod_v1_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

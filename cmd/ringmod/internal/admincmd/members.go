@@ -35,6 +35,9 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 		if mode := health.FetchMode(m); mode != ring.FetchShared {
 			state += ", fetch " + mode.String()
 		}
+		if m.GetReport().GetCopyAll() != nil {
+			state += ", copy all"
+		}
 		up := "up "
 		if !m.GetUp() {
 			up = "DOWN "
@@ -59,19 +62,48 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 
 // backlogTable lists members with a differing view, quarantined files, or data to copy or archive.
 func backlogTable(r *ringmodv1.StatusResponse) *Table {
-	t := newTable("MEMBER", "VIEW", "QUARANTINED", "HINTS", "REPLICATION LAG", "MISSING", "PARTITIONS", "UNARCHIVED", "ARCHIVE LAG")
+	t := newTable("MEMBER", "VIEW", "QUARANTINED", "HINTS", "REPLICATION LAG", "MISSING", "PARTITIONS", "UNARCHIVED", "ARCHIVE LAG", "UNCOPIED", "COPY LAG")
 	for _, m := range r.GetMembers() {
 		report, missing := m.GetReport(), ""
 		if report.GetPartitionsLacking() > 0 {
 			missing = textfmt.Size(report.GetBytesLacking())
 		}
 		row := []string{viewCell(r, m), formatNonZero(report.GetQuarantined()), formatNonZero(report.GetHints()), Age(report.GetReplicationLag()), missing, formatNonZero(uint64(report.GetPartitionsLacking()))}
-		row = append(row, archiveCells(report.GetArchive())...)
+		row = slices.Concat(row, archiveCells(report.GetArchive()), copyCells(report.GetCopyAll()))
 		if slices.ContainsFunc(row, func(cell string) bool { return cell != "" && cell != emptyCell }) {
 			t.Row(slices.Concat([]string{m.GetMember().GetId()}, row)...)
 		}
 	}
 	return t.Compact()
+}
+
+func copyCells(r *ringmodv1.CopyReport) []string {
+	switch {
+	case r == nil:
+		return make([]string, 2)
+	case r.GetCaughtUp():
+		return []string{textfmt.Size(r.GetMissingBytes()), Age(r.GetLag())}
+	case r.GetMissingBytes() == 0:
+		return []string{"unknown", "unknown"}
+	}
+	return []string{textfmt.Size(r.GetMissingBytes()), "unknown"}
+}
+
+// edgesTable lists the gateways with a disk cache.
+func edgesTable(r *ringmodv1.StatusResponse) *Table {
+	t := newTable("EDGE", "DISK CACHE", "ZIPS SERVED", "HIT RATIO", "LAST CONTACT")
+	for _, g := range health.Gateways(r) {
+		if d := g.GetDiskCache(); d != nil {
+			t.Row(g.GetId(), textfmt.Size(d.GetUsed())+" of "+textfmt.Size(d.GetLimit()), strconv.FormatUint(d.GetDownloads(), 10),
+				fmt.Sprintf("%.0f%%", 100*health.HitRatio(d)), Age(g.GetAge())+" ago")
+		}
+	}
+	for _, g := range health.DownGateways(r) {
+		if g.GetDiskCache() {
+			t.Row(g.GetId(), "", "", "", Age(g.GetAge())+" ago")
+		}
+	}
+	return t
 }
 
 func archiveCells(a *ringmodv1.ArchiveReport) []string {

@@ -80,7 +80,7 @@ func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) 
 func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	v := r.GetView()
 	fmt.Fprintf(out, "cluster %s, reported by %s, view %s\n", Sanitize(v.GetCluster()), Sanitize(r.GetMemberId()), formatView(v.GetViewDigest(), v.GetViewSeq()))
-	for _, t := range []*Table{membersTable(r), backlogTable(r), hostsTable(r)} {
+	for _, t := range []*Table{membersTable(r), edgesTable(r), backlogTable(r), hostsTable(r)} {
 		if len(*t) > 1 {
 			fmt.Fprintln(out)
 			t.Print(out, "")
@@ -100,6 +100,9 @@ func printHealth(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 			fmt.Fprintf(out, "%*s%s\n", verdictColumn, "", Sanitize(url))
 		}
 	}
+	for _, advice := range r.GetHealth().GetAdvice() {
+		printLabeled(out, fmt.Sprintf("%-*s", verdictColumn, "advice"), width, advice)
+	}
 }
 
 const verdictColumn = 10
@@ -110,6 +113,10 @@ func printVerdict(out io.Writer, v ringmodv1.HealthVerdict, width int, sentences
 	if width > 0 {
 		prefix = verdictColors[v] + prefix + "\x1b[0m"
 	}
+	printLabeled(out, prefix, width, sentences...)
+}
+
+func printLabeled(out io.Writer, prefix string, width int, sentences ...string) {
 	fmt.Fprintln(out)
 	for _, sentence := range sentences {
 		for _, line := range textfmt.Wrap(Sanitize(sentence), width-verdictColumn) {
@@ -126,7 +133,7 @@ func healthySummary(r *ringmodv1.StatusResponse) []string {
 			up--
 		}
 	}
-	copies := "all modules used in the last week are fully replicated"
+	copies := "all modules used in the last week are replicated within their regions"
 	if slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool {
 		return m.GetReport().GetHints() > 0 || m.GetReport().GetReplicationLag() != nil
 	}) {

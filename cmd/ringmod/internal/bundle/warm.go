@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
 	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/internal/cache"
@@ -45,6 +46,8 @@ type Warmer struct {
 	// Platforms lists the GOOS/GOARCH pairs to fetch toolchains for, or "none". If it is empty,
 	// this machine's platform is used.
 	Platforms []string
+	// Through names a gateway to download through, instead of contacting the nodes.
+	Through gatewayclient.Flags
 
 	spec    sumdb.Spec       // parsed Database, or the cluster's database
 	members *member.Follower // set by w.join
@@ -58,7 +61,11 @@ func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error
 	if err != nil {
 		return err
 	}
-	nodes, stop, err := w.join(ctx)
+	connect := w.join
+	if w.Through.Gateway != "" {
+		connect = w.connectGateway
+	}
+	nodes, stop, err := connect(ctx)
 	if err != nil {
 		return err
 	}
@@ -212,7 +219,7 @@ func warm(ctx context.Context, nodes objectGetter, t target.Target) (cached bool
 		return true, max(0, obj.Size), nil
 	}
 	size, err = io.Copy(io.Discard, obj.Body)
-	return false, size, err
+	return obj.Source == cache.Edge, size, err
 }
 
 // join returns a client that routes requests like a gateway in the region of the member at --addr.

@@ -22,6 +22,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
 	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/goenv"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -45,6 +46,7 @@ type Client struct {
 
 	login    *url.Userinfo // from the netrc file, unless GOAUTH is off
 	loginErr error
+	private  privacy.Patterns // of the go command
 }
 
 // Open returns a client for --gateway, without contacting the server.
@@ -93,7 +95,7 @@ func Connect(ctx context.Context, o Flags, warn func(format string, args ...any)
 func newClient(ctx context.Context, u *url.URL, env goenv.Settings) *Client {
 	bare := *u
 	bare.User = nil
-	c := &Client{url: &bare}
+	c := &Client{url: &bare, private: env.Private()}
 	if _, ok := u.User.Password(); ok && u.Scheme == "https" {
 		c.user = u.User
 	}

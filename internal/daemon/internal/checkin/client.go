@@ -74,7 +74,7 @@ func (c *Client) checkIn(ctx context.Context, conn grpc.ClientConnInterface, fre
 		_ = stream.Send(&ringmodv1.CheckInRequest{ // Recv returns the cause of a failure
 			Run: &ringmodv1.GatewayRun{
 				BootId: c.About.GetBootId(), Id: c.About.GetId(), Region: c.About.GetRegion(), Host: c.About.GetHost(), Address: c.About.GetAddress(),
-				Uptime: durationpb.New(time.Since(c.Started)), Stopped: stopped,
+				Uptime: durationpb.New(time.Since(c.Started)), Stopped: stopped, DiskCache: c.About.GetDiskCache() != nil,
 			},
 			PurgeDigest: c.Purges.Set.Digest(), Tombstones: batch, Private: c.Private(), Frequent: frequent,
 		})

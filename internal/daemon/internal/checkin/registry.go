@@ -33,8 +33,8 @@ const (
 	syncInterval       = 30 * time.Second
 	callTimeout        = 2 * time.Second
 	maxRuns            = 1024
-	// retention is how long a run is kept after its last contact. It outlasts the gateway's entry in the member table.
-	retention = 2 * health.GatewayForgetAfter
+	// retention is how long a run is kept after it is forgotten. It outlasts the gateway's entry in the member table.
+	retention = health.GatewayForgetAfter
 )
 
 // Config configures a Registry.
@@ -124,14 +124,14 @@ func (r *Registry) AddTo(report *ringmodv1.MemberReport) {
 	for _, boot := range slices.Sorted(maps.Keys(r.runs)) {
 		known := r.runs[boot]
 		missed := min(time.Since(known.seen), time.Since(r.since))
-		if missed >= retention {
+		if missed >= health.ForgetAfter(known.record)+retention {
 			delete(r.runs, boot)
 			r.dirty.Notify()
 			continue
 		}
 		known.extra = slices.DeleteFunc(known.extra, r.isSettled)
 		g := proto.CloneOf(known.record)
-		g.Age, g.Forgotten = durationpb.New(time.Since(known.seen)), g.GetForgotten() || missed >= health.GatewayForgetAfter
+		g.Age, g.Forgotten = durationpb.New(time.Since(known.seen)), g.GetForgotten() || missed >= health.ForgetAfter(g)
 		g.ExtraPurges, g.HasPurges = uint32(len(known.extra)), known.behind != nil //nolint:gosec // at most purge.MaxTombstones
 		select {
 		case <-known.behind:

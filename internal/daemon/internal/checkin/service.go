@@ -140,7 +140,8 @@ func (s *session) receive() (err error) {
 		return status.Errorf(codes.PermissionDenied, "%s may not check in for gateway %s", caller, g.GetId())
 	}
 	s.record = &ringmodv1.GatewayRun{
-		BootId: g.GetBootId(), Id: g.GetId(), Region: wire.Line(g.GetRegion()), Host: wire.Line(g.GetHost()), Address: wire.Line(g.GetAddress()),
+		DiskCache: g.GetDiskCache(),
+		BootId:    g.GetBootId(), Id: g.GetId(), Region: wire.Line(g.GetRegion()), Host: wire.Line(g.GetHost()), Address: wire.Line(g.GetAddress()),
 		Uptime: durationpb.New(g.GetUptime().AsDuration()), Stopped: g.GetStopped(),
 	}
 	if !s.merge(s.record) {

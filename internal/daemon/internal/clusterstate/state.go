@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/work"
@@ -31,7 +32,7 @@ import (
 
 const (
 	// MaxAge is how long after the last contact with a node saved state allows upstream requests.
-	MaxAge = 72 * time.Hour
+	MaxAge = health.EdgeForgetAfter
 
 	// fullBatch is the most tombstones that a node sends in one message. A shorter batch is the last.
 	fullBatch = 256
@@ -182,6 +183,13 @@ func (s *State) Known() error {
 		return fmt.Errorf("%w, and its saved copy is more than %.0f hours old", ErrUnknown, MaxAge.Hours())
 	}
 	return nil
+}
+
+// Expired reports whether the last contact with a node was more than MaxAge ago, including time that the machine was suspended.
+func (s *State) Expired() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.contact.IsZero() && time.Since(s.contact.Round(0)) > MaxAge
 }
 
 // Contact returns when the gateway last heard from a node since it started, or the zero time.

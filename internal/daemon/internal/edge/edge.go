@@ -1,0 +1,184 @@
+// Package edge keeps what a gateway has served on its disk, and serves it while no node is reachable.
+// See docs/design/edge.md.
+package edge
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/purge"
+	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/sumdb"
+)
+
+const (
+	// startupWait is how long after its start an edge waits for the purges that it has missed.
+	startupWait  = 5 * time.Second
+	pollInterval = 50 * time.Millisecond
+	retryDelay   = 5 * time.Second
+	// memoryLifetime limits how long copies in memory hide the use of a file from eviction.
+	memoryLifetime = time.Hour
+	maxRemembered  = 1 << 15 // entries in each LRU cache
+)
+
+// Config configures a Cache. All fields are required.
+type Config struct {
+	// Disk needs only Dir and Limit.
+	Disk store.DiskConfig
+	// Owner identifies the gateway's cluster.
+	Owner string
+	// Get requests an object from the nodes.
+	Get       func(context.Context, cache.Request) (*cache.Object, error)
+	Databases []sumdb.Spec
+	Purges    *purge.Set
+	Downloads Downloads
+	// Trusted reports whether Purges is recent enough to serve from the disk.
+	Trusted func() bool
+	// Connected reports whether a node has sent its purges, and one is reachable now.
+	Connected func() bool
+	// Drop evicts objects from the gateway's memory.
+	Drop    func(match func(name string) bool)
+	Metrics prometheus.Registerer
+	Logger  *slog.Logger
+}
+
+// Cache is a gateway.Cache. It is safe for concurrent use.
+type Cache struct {
+	cfg     Config
+	started time.Time
+	opened  *work.Latch // the first attempt to open the disk has ended
+
+	state     atomic.Pointer[diskState] // nil until the disk is open
+	failure   atomic.Pointer[error]     // of the last attempt to open the disk or to apply purges
+	overdue   atomic.Int64              // disk reads that have timed out and not returned
+	usage     work.Memo[store.Usage]
+	databases atomic.Pointer[[]*sumdb.DB]
+
+	writes    writes
+	rechecks  chan store.Entry
+	rechecked *lru.Cache[string, time.Time]
+	facts     *lru.Cache[string, *moduleFacts] // by module path
+
+	downloads, misses atomic.Uint64 // of zips
+}
+
+// New returns a Cache, which passes all requests to the nodes until Run has opened the disk.
+func New(cfg Config) *Cache {
+	c := &Cache{cfg: cfg, started: time.Now(), opened: work.NewLatch(), rechecks: make(chan store.Entry, maxWrites)}
+	c.cfg.Disk.Logger, c.cfg.Disk.Purged = cfg.Logger, cfg.Purges.Purged
+	c.cfg.Disk.Class = func(string) store.Class { return store.Lasting } // the class of all other objects, so only use matters
+	c.rechecked, _ = lru.New[string, time.Time](maxRemembered)
+	c.facts, _ = lru.New[string, *moduleFacts](maxRemembered / 8)
+	c.writes.byName, c.writes.small, c.writes.zips = map[string]*write{}, make(chan string, maxWrites), make(chan string, maxWrites)
+	c.openDatabases()
+
+	to := promutil.To(cfg.Metrics)
+	to.Gauge("ringmod_disk_cache_bytes", "Bytes counted against --disk-cache.", func() float64 { return float64(c.Report().GetUsed()) })
+	to.Gauge("ringmod_disk_cache_hit_ratio", "Share of the zips served since the start that an edge had in memory or on its disk.",
+		func() float64 { return health.HitRatio(c.Report()) })
+	return c
+}
+
+// Run maintains the disk until ctx ends. It does not wait long for a disk that hangs.
+func (c *Cache) Run(ctx context.Context) error {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		c.maintain(ctx)
+	}()
+	for work.Sleep(ctx, memoryLifetime) == nil {
+		if c.cfg.Connected() && c.Report().GetError() == "" {
+			c.cfg.Drop(func(name string) bool {
+				t, err := target.Parse(name)
+				return err == nil && t.Kind.Immutable()
+			})
+			c.facts.Purge()
+			c.openDatabases()
+		}
+	}
+	select {
+	case <-done:
+	case <-time.After(retryDelay):
+	}
+	return nil
+}
+
+// maintain opens the disk, and runs the work on it.
+func (c *Cache) maintain(ctx context.Context) {
+	disk, err := c.openDisk(ctx)
+	for ; err != nil; disk, err = c.openDisk(ctx) {
+		if c.setFailure(ctx, err); work.Sleep(ctx, retryDelay) != nil {
+			return
+		}
+	}
+	defer disk.Close() //nolint:errcheck // the cache is disposable
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	for range concurrency {
+		workers.Go(func() { c.runWrites(ctx, c.writes.small) })
+		workers.Go(func() { c.runWrites(ctx, c.writes.zips) })
+	}
+	workers.Go(func() { c.runRechecks(ctx) })
+	workers.Go(func() { c.keepDownloads(ctx, disk.Tables()) })
+	c.followPurges(ctx, disk)
+}
+
+func (c *Cache) setFailure(ctx context.Context, err error) {
+	if old := c.failure.Swap(&err); err != nil && ctx.Err() == nil && (old == nil || *old == nil) {
+		c.cfg.Logger.WarnContext(ctx, "cannot use the disk cache, retrying: check --cache-dir", "err", err)
+	}
+	c.opened.Open()
+}
+
+// Available reports whether the cache can serve without a node.
+func (c *Cache) Available() bool {
+	return c.state.Load() != nil && c.overdue.Load() == 0 && c.cfg.Trusted()
+}
+
+// awaitStartup waits until the disk is open and the missed purges have arrived, or startupWait has passed.
+func (c *Cache) awaitStartup(ctx context.Context) {
+	for time.Since(c.started) < startupWait && !(c.opened.IsOpen() && c.cfg.Connected()) {
+		if work.Sleep(ctx, pollInterval) != nil {
+			return
+		}
+	}
+}
+
+var errDisconnected = errors.New("no node is reachable")
+
+// whileConnected calls ask, but gives up as soon as no node is reachable. It is for callers that have a saved response.
+func whileConnected[T any](ctx context.Context, c *Cache, ask func(context.Context) (T, error)) (result T, err error) {
+	if !c.cfg.Connected() {
+		return result, errDisconnected
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer time.AfterFunc(pollInterval, func() {
+		defer cancel()
+		for ctx.Err() == nil && c.cfg.Connected() {
+			_ = work.Sleep(ctx, pollInterval)
+		}
+	}).Stop()
+	if result, err = ask(ctx); ctx.Err() != nil || !c.cfg.Connected() { // the response may be upstream's
+		err = errDisconnected
+	}
+	return result, err
+}
+
+// isOutage reports whether err says nothing about the requested object.
+func isOutage(err error) bool {
+	return err != nil && slices.Contains([]cache.Reason{cache.Internal, cache.Busy, cache.Broken, cache.Slow}, cache.ReasonOf(err))
+}

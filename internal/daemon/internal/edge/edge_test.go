@@ -1,0 +1,230 @@
+package edge
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/purge"
+	"github.com/ringmod/ringmod/node/store"
+)
+
+const zipName, modName = "a.b/c/@v/v1.0.0.zip", "a.b/c/@v/v1.0.0.mod"
+
+// site is an edge and the nodes behind it.
+type site struct {
+	*Cache
+
+	t          *testing.T
+	dir, owner string
+	purges     *purge.Set
+	stop       func()
+	files      sync.Map // name to content
+	cut        atomic.Bool
+	unverified atomic.Bool
+	unsent     atomic.Value
+}
+
+func withSite(t *testing.T, test func(*site)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{t: t, dir: t.TempDir(), owner: "one", purges: purge.NewSet(), stop: func() {}}
+		s.files.Store(zipName, "old")
+		s.files.Store(modName, "old")
+		s.restart()
+		defer func() { s.stop() }()
+		test(s)
+	})
+}
+
+func (s *site) Unsent() []byte     { return s.unsent.Load().([]byte) }
+func (s *site) Resend(data []byte) { s.unsent.Store(data) }
+
+func (s *site) restart() {
+	s.stop()
+	s.Resend(nil)
+	s.Cache = New(Config{
+		Disk: store.DiskConfig{Dir: s.dir, Limit: store.Limit{Bytes: 4 << 20}}, Owner: s.owner, Get: s.fromNodes, Purges: s.purges, Downloads: s,
+		Trusted: func() bool { return true }, Connected: func() bool { return !s.cut.Load() },
+		Drop: func(func(string) bool) {}, Logger: slog.New(slog.DiscardHandler),
+	})
+	ctx, cancel := context.WithCancel(s.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { _ = s.Run(ctx) })
+	s.stop = func() { synctest.Wait(); cancel(); running.Wait() }
+	synctest.Wait()
+}
+
+func (s *site) fromNodes(_ context.Context, req cache.Request) (*cache.Object, error) {
+	content, ok := s.files.Load(req.Target.String())
+	switch {
+	case s.cut.Load():
+		return nil, &cache.Error{Reason: cache.Busy}
+	case !ok:
+		return nil, &cache.Error{Reason: cache.NotFound}
+	}
+	obj := inMemory([]byte(content.(string)))
+	if req.Confirm != nil && req.Confirm.SHA256 != obj.SHA256 {
+		return nil, &cache.Error{Reason: cache.NotCached}
+	}
+	obj.Source, obj.H1, obj.Unverified = cache.Disk, fmt.Sprintf("h1:%.3s", content), s.unverified.Load()
+	return obj, nil
+}
+
+// want checks the start of an object, or the reason of the error.
+func (s *site) want(name, want string) {
+	s.t.Helper()
+	obj, err := s.Get(s.t.Context(), cache.Request{Target: target.MustParse(name)})
+	got := []byte(cache.ReasonOf(err).String())
+	if err == nil {
+		got, _ = buffer(obj)
+	}
+	if synctest.Wait(); !bytes.HasPrefix(got, []byte(want)) {
+		s.t.Errorf("%s is %.20q, want %q", name, got, want)
+	}
+}
+
+func TestVersionThatWasRepublishedWhileTheEdgeWasOffIsReplacedOnce(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.want(zipName, "old")
+		s.stop()
+		s.purges.Merge(purge.Tombstone{Name: purge.Name{Name: "a.b/c/", Prefix: true}, Epoch: 2, Lifted: true, Made: time.Now()})
+		s.files.Store(zipName, "new")
+		s.restart()
+		s.want(zipName, "new")
+		s.cut.Store(true)
+		s.restart()
+		s.want(zipName, "new")
+	})
+}
+
+func TestVersionIsDroppedOnlyIfTheNodesHaveOtherContent(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.want(zipName, "old")
+		s.want(modName, "old")
+		s.files.Clear()
+		time.Sleep(recheckInterval)
+		s.want(zipName, "old")
+		s.files.Store(zipName, "new")
+		s.files.Store(modName, "new")
+		time.Sleep(recheckInterval)
+		s.want(zipName, "old")
+		s.want(modName, "new")
+		s.want(zipName, "new")
+	})
+}
+
+func TestFilesFromUpstreamOrAnotherClusterAreNotServedFromTheDisk(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.want(modName, "old")
+		s.owner = "another"
+		s.restart()
+		s.unverified.Store(true)
+		s.want(zipName, "old")
+		s.cut.Store(true)
+		s.want(zipName, "busy")
+		s.want(modName, "busy")
+	})
+}
+
+func TestNotFoundIsReplayedOnlyForPathsThatAreNotModules(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.want(modName, "old")
+		s.want("a.b/c/@v/v1.1.0.info", "not_found")
+		s.want("a.b/c/pkg/@v/list", "not_found")
+		s.cut.Store(true)
+		s.want("a.b/c/@v/v1.1.0.info", "busy")
+		s.want("a.b/c/pkg/@v/list", "not_cached")
+		s.want("a.b/other/@v/list", "busy")
+	})
+}
+
+func TestCacheStaysWithinItsLimitAndKeepsWhatIsUsed(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		for i := range 30 {
+			name := fmt.Sprintf("a.b/d/@v/v1.0.%d.zip", i)
+			s.files.Store(name, strings.Repeat("x", 300<<10))
+			s.want(name, "x")
+			s.want(zipName, "old")
+			time.Sleep(time.Minute)
+		}
+		s.cut.Store(true)
+		s.want(zipName, "old")
+		s.want("a.b/d/@v/v1.0.29.zip", "x")
+		s.want("a.b/d/@v/v1.0.0.zip", "busy")
+		if r := s.Report(); r.GetUsed() > r.GetLimit() || r.GetUsed() < r.GetLimit()/2 {
+			s.t.Errorf("report: %v", r)
+		}
+	})
+}
+
+func TestUnsentDownloadsSurviveARestart(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.Resend([]byte("records"))
+		if s.restart(); string(s.Unsent()) != "records" {
+			s.t.Errorf("got %q", s.Unsent())
+		}
+	})
+}
+
+type agesFunc func() ([]policy.Age, error)
+
+func (f agesFunc) Ages(context.Context, policy.AgeQuery) ([]policy.Age, error) { return f() }
+
+func TestSavedAgeOfAPrivateZipAppliesOnlyToItsContent(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		q, age := policy.AgeQuery{Path: "a.b/c", Versions: []string{"v1.0.0"}, Download: true}, policy.Age{Since: time.Now(), Basis: policy.AgeFirstSeen, H1: "h1:old"}
+		s.Ages(agesFunc(func() ([]policy.Age, error) { return []policy.Age{age}, nil })).Ages(s.t.Context(), q)
+		s.want(zipName, "old")
+		s.cut.Store(true)
+		s.restart()
+		ages := s.Ages(agesFunc(func() ([]policy.Age, error) { return nil, errDisconnected }))
+		if got, err := ages.Ages(s.t.Context(), q); err != nil || !got[0].Since.Equal(age.Since) {
+			s.t.Errorf("the stored zip: %v, %v", got, err)
+		}
+		q.H1 = "h1:new"
+		if got, err := ages.Ages(s.t.Context(), q); err == nil {
+			s.t.Errorf("other content: %v", got)
+		}
+	})
+}
+
+type hungFile struct {
+	store.File
+	release chan struct{}
+}
+
+func (f hungFile) ReadAt([]byte, int64) (int, error) { <-f.release; return 0, io.EOF }
+
+func TestHungReadIsAbandonedAndTheDiskBypassedUntilItReturns(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		f := hungFile{release: make(chan struct{})}
+		if _, err := (&timedFile{s.Cache, f}).ReadAt(make([]byte, 1), 0); !errors.Is(err, cache.ErrCorrupt) || s.Available() || s.Report().GetError() == "" {
+			s.t.Errorf("err %v, report %v", err, s.Report())
+		}
+		close(f.release)
+		if synctest.Wait(); !s.Available() {
+			s.t.Error("the disk is still bypassed")
+		}
+	})
+}

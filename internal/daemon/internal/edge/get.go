@@ -1,0 +1,141 @@
+package edge
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
+)
+
+// Responses that can change are stored under their target's name and a suffix. No target contains a semicolon.
+const (
+	suffixSeparator = ";"
+	savedSuffix     = ";saved" // the body, or absentMark
+	factsSuffix     = ";facts"
+	headSuffix      = ";head"
+	absentMark      = "\x00"
+	// redateAfter is the age at which an unchanged response is saved again.
+	redateAfter = time.Hour
+	maxBuffered = 16 << 20 // the size limit of a go.mod file, and of a list that rules can filter
+)
+
+// Get implements gateway.Cache.
+func (c *Cache) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	c.awaitStartup(ctx)
+	t := req.Target
+	if req.Scope != cache.AllVersions {
+		return c.cfg.Get(ctx, req)
+	}
+	if db := c.database(t); db != nil && req.Mode == cache.AllowFill {
+		return c.getProven(ctx, db, req)
+	}
+	if t.Kind.Immutable() {
+		if obj := c.open(ctx, t.String()); obj != nil {
+			c.queueRecheck(t, obj)
+			return obj, nil
+		}
+	}
+	if t.Kind == target.Zip {
+		return c.fetchZip(ctx, req)
+	}
+	return c.fetchSmall(ctx, req)
+}
+
+// fetchZip requests a zip, and has it copied from the spool to the disk.
+func (c *Cache) fetchZip(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	s := c.stateFor(req.Target.String())
+	req.Spool = s != nil
+	obj, err := c.cfg.Get(ctx, req)
+	if err != nil || req.Ahead {
+		return obj, err
+	}
+	if !req.Whole && obj.Source != cache.Memory {
+		c.misses.Add(1)
+	}
+	w := &write{state: s, name: req.Target.String(), zip: req.Target, meta: *obj}
+	if obj.Size > 0 && obj.Size <= cache.MaxSmallZip { // the spool does not keep these
+		if w.data, err = buffer(obj); err != nil {
+			return nil, err
+		}
+	}
+	c.queue(w)
+	return obj, nil
+}
+
+// buffered is an object in memory.
+type buffered struct {
+	*cache.Object
+	data []byte
+}
+
+// buffer reads and closes obj.Body, and replaces it with the bytes that it returns.
+func buffer(obj *cache.Object) ([]byte, error) {
+	defer obj.Body.Close()
+	data, err := obj.ReadAll(maxBuffered)
+	obj.Size, obj.Body = int64(len(data)), memoryBody{bytes.NewReader(data)}
+	return data, err
+}
+
+func (c *Cache) getBuffered(ctx context.Context, req cache.Request) (b buffered, err error) {
+	if b.Object, err = c.cfg.Get(ctx, req); err == nil {
+		b.data, err = buffer(b.Object)
+	}
+	if err != nil {
+		return buffered{}, err
+	}
+	return b, nil
+}
+
+// fetchSmall requests and stores any other object. It falls back to a saved response.
+func (c *Cache) fetchSmall(ctx context.Context, req cache.Request) (_ *cache.Object, err error) {
+	t, name := req.Target, req.Target.String()+savedSuffix
+	s, saved := c.stateFor(name), buffered{}
+	canChange := !t.Kind.Immutable() || t.Kind == target.Info
+	if canChange {
+		saved = c.read(ctx, name)
+	}
+	var got buffered
+	ask := func(ctx context.Context) (buffered, error) { return c.getBuffered(ctx, req) }
+	wasAbsent := string(saved.data) == absentMark
+	if saved.Object == nil || wasAbsent && len(c.Versions(ctx, t.Path)) > 0 { // that module may have a new version or branch
+		got, err = ask(ctx)
+	} else if got, err = whileConnected(ctx, c, ask); isOutage(err) || err == nil && !got.isFromNode() {
+		return replay(saved, err)
+	}
+
+	switch {
+	case err == nil && t.Kind.Immutable():
+		c.queue(&write{state: s, name: t.String(), data: got.data, meta: *got.Object})
+	case err == nil && got.isFromNode():
+		c.save(s, name, saved, got.data)
+	case canChange && cache.ReasonOf(err).Absent() && req.Mode == cache.AllowFill && !req.Ahead && c.cfg.Connected():
+		c.save(s, name, saved, []byte(absentMark))
+	}
+	return got.Object, err
+}
+
+// isFromNode is false if the gateway has fetched b from upstream itself.
+func (b buffered) isFromNode() bool { return b.SHA256 != [sha256.Size]byte{} }
+
+// replay returns a saved response in place of one that failed with cause.
+func replay(saved buffered, cause error) (*cache.Object, error) {
+	saved.Age, saved.Stale = max(time.Second, time.Since(saved.ModTime)), true
+	if string(saved.data) != absentMark {
+		return saved.Object, nil
+	}
+	if e, ok := errors.AsType[*cache.Error](cause); ok && e.Source != "" { // a node has reported an upstream failure
+		return nil, cause
+	}
+	return nil, &cache.Error{Reason: cache.NotCached, Text: "no node is reachable, and this path was not a module " + textfmt.Duration(saved.Age) + " ago"}
+}
+
+func (c *Cache) save(s *diskState, name string, old buffered, data []byte) {
+	if old.Object == nil || !bytes.Equal(old.data, data) || time.Since(old.ModTime) > redateAfter {
+		c.queue(&write{state: s, name: name, data: data})
+	}
+}

@@ -1,0 +1,135 @@
+package edge
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/store"
+)
+
+const (
+	readTimeout         = 2 * time.Second
+	isolatedReadTimeout = 30 * time.Second // while there is no other source
+	readSize            = 256 << 10
+)
+
+var errSlow = errors.New("the disk is too slow")
+
+// within limits the wait for a disk operation, and has the disk bypassed until a late one returns. discard gets its result.
+func within[T any](c *Cache, do func() (T, error), discard func(T)) (T, error) {
+	limit := readTimeout
+	if !c.cfg.Connected() {
+		limit = isolatedReadTimeout
+	}
+	result, err := work.Within(limit, do, func(late T, err error) {
+		if c.overdue.Add(-1); err == nil && discard != nil {
+			discard(late)
+		}
+	})
+	if errors.Is(err, work.ErrTimeout) {
+		c.overdue.Add(1)
+		err = errSlow
+	}
+	return result, err
+}
+
+// open returns a stored object, or nil.
+func (c *Cache) open(ctx context.Context, name string) *cache.Object {
+	s := c.stateFor(name)
+	if s == nil {
+		return nil
+	}
+	if w := c.writes.get(name); w != nil && w.data != nil && !w.needsProof() && !w.state.missesPurge(name) {
+		obj := inMemory(w.data)
+		obj.H1, obj.Verified = w.meta.H1, w.meta.Verified
+		return obj
+	}
+	o, err := within(c, func() (*store.Object, error) { return s.disk.Open(context.WithoutCancel(ctx), name) }, func(o *store.Object) { _ = o.File.Close() })
+	if err != nil {
+		return nil
+	}
+	f := &timedFile{cache: c, file: o.File}
+	return &cache.Object{
+		Size: o.Size, SHA256: o.SHA256, ModTime: o.Stored, H1: o.H1, Verified: o.Verified, Source: cache.Edge,
+		Body: fileBody{io.NewSectionReader(f, 0, o.Size), f},
+	}
+}
+
+// read is like open, but returns the content too. The result is zero for a missing object.
+func (c *Cache) read(ctx context.Context, name string) buffered {
+	if obj := c.open(ctx, name); obj != nil {
+		if data, err := buffer(obj); err == nil {
+			return buffered{obj, data}
+		}
+	}
+	return buffered{}
+}
+
+// Versions returns the versions of the given modules whose go.mod is on the disk.
+func (c *Cache) Versions(ctx context.Context, paths ...string) []module.Version {
+	if !c.Available() {
+		return nil
+	}
+	all, _ := within(c, func() (all []module.Version, _ error) {
+		for _, path := range paths {
+			escaped, _ := module.EscapePath(path)
+			_ = c.state.Load().disk.Walk(ctx, escaped+"/@v/", func(e store.Entry) bool {
+				if t, err := target.Parse(e.Name); err == nil && t.Kind == target.Mod {
+					all = append(all, t.Module())
+				}
+				return true
+			})
+		}
+		return all, nil
+	}, nil)
+	return all
+}
+
+func inMemory(data []byte) *cache.Object {
+	return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), ModTime: time.Now(), Source: cache.Edge, Body: memoryBody{bytes.NewReader(data)}}
+}
+
+type memoryBody struct{ *bytes.Reader }
+
+func (memoryBody) Close() error { return nil }
+
+type fileBody struct {
+	io.ReadSeeker
+	io.Closer
+}
+
+// timedFile reports slow and failed reads as cache.ErrCorrupt, which makes the gateway continue from a node.
+type timedFile struct {
+	cache *Cache
+	file  store.File
+}
+
+var readBuffers = sync.Pool{New: func() any { return new([readSize]byte) }} //nolint:gochecknoglobals // a pool
+
+// ReadAt reads through its own buffer, because an abandoned read may still write to it.
+func (f *timedFile) ReadAt(p []byte, offset int64) (int, error) {
+	buf, _ := readBuffers.Get().(*[readSize]byte)
+	n, err := within(f.cache, func() (int, error) { return f.file.ReadAt(buf[:min(len(p), readSize)], offset) }, nil)
+	if copy(p, buf[:n]); err != nil && !errors.Is(err, io.EOF) {
+		return n, fmt.Errorf("%w: %w", cache.ErrCorrupt, err)
+	}
+	readBuffers.Put(buf)
+	return n, err
+}
+
+// Close does not wait for the disk.
+func (f *timedFile) Close() error {
+	go f.file.Close() //nolint:errcheck // a read-only file
+	return nil
+}

@@ -1,0 +1,84 @@
+package edge
+
+import (
+	"context"
+	"path"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/store"
+)
+
+const (
+	recheckInterval         = time.Minute
+	verifiedRecheckInterval = 24 * time.Hour // the content cannot change, but the nodes must see that it is in use
+)
+
+// confirm returns a node's description of t, without the content. It fails with cache.NotCached if the nodes have other content.
+func (c *Cache) confirm(ctx context.Context, t target.Target, content *cache.Content) (*cache.Object, error) {
+	obj, err := c.cfg.Get(ctx, cache.Request{Target: t, Whole: true, Confirm: content})
+	if err != nil {
+		return nil, err
+	}
+	return obj, obj.Body.Close()
+}
+
+// queueRecheck schedules the comparison of a hit with the nodes' copy, if one is due.
+func (c *Cache) queueRecheck(t target.Target, obj *cache.Object) {
+	interval := recheckInterval
+	if obj.Verified {
+		interval = verifiedRecheckInterval
+	}
+	last, _ := c.rechecked.Get(t.String())
+	if t.Kind != target.Zip && t.Kind != target.Mod || min(time.Since(last), time.Since(obj.ModTime).Abs()) < interval || !c.cfg.Connected() {
+		return
+	}
+	select {
+	case c.rechecks <- store.Entry{Name: t.String(), Size: obj.Size, SHA256: obj.SHA256}:
+		c.rechecked.Add(t.String(), time.Now())
+	default:
+	}
+}
+
+func (c *Cache) runRechecks(ctx context.Context) {
+	var group errgroup.Group
+	group.SetLimit(concurrency / 8)
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case e := <-c.rechecks:
+			group.Go(func() error { return c.recheck(ctx, e) })
+		}
+	}
+	_ = group.Wait() // a file stays in use if its check fails
+}
+
+// recheck deletes a version if the nodes have other content for one of its files.
+func (c *Cache) recheck(ctx context.Context, e store.Entry) error {
+	t, err := target.Parse(e.Name)
+	if err == nil {
+		_, err = c.confirm(ctx, t, &cache.Content{Size: e.Size, SHA256: e.SHA256})
+	}
+	if cache.ReasonOf(err) != cache.NotCached {
+		return err
+	}
+	obj, err := c.cfg.Get(ctx, cache.Request{Target: t, Mode: cache.OnlyIfCached, Whole: true})
+	if err != nil {
+		return err
+	}
+	if _ = obj.Body.Close(); obj.SHA256 == e.SHA256 {
+		return nil
+	}
+	c.cfg.Logger.WarnContext(ctx, "deleting a version from the disk cache, because the nodes have other content", "key", e.Name)
+	inVersion := func(name string) bool {
+		other, err := target.Parse(name)
+		return err == nil && other.Module() == t.Module()
+	}
+	defer c.cfg.Drop(inVersion)
+	_, err = c.state.Load().disk.Purge(ctx, strings.TrimSuffix(e.Name, path.Ext(e.Name)), inVersion)
+	return err
+}
