@@ -45,6 +45,9 @@ func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 }
 
 func (g *Gateway) serveProxy(x *exchange, res resource) {
+	if x.r.Method == http.MethodHead && g.rejectUnstored(x, res.object) {
+		return
+	}
 	// A hit needs no validation, because only names that target.Parse accepted are in memory.
 	if e := g.freshEntry(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cache.AllVersions && !g.filters(e.target, res) {
 		x.setTarget(e.target)

@@ -47,6 +47,19 @@ func (g *Gateway) serveMiss(x *exchange, mode cache.Mode) {
 	g.serveDirect(x, req, q)
 }
 
+// rejectUnstored responds with 504 if x has the directive only-if-cached and an edge's disk lacks the file.
+func (g *Gateway) rejectUnstored(x *exchange, name string) bool {
+	disk, isEdge := g.cfg.Cache.(cache.DiskBacked)
+	if !isEdge || x.r.Header.Get("Cache-Control") != "only-if-cached" {
+		return false
+	}
+	if t, err := target.Parse(name); err != nil || !t.Kind.Immutable() || disk.Stores(x.r.Context(), t) {
+		return false
+	}
+	x.reject(http.StatusGatewayTimeout, "not in the disk cache")
+	return true
+}
+
 func (g *Gateway) serveSumdbSupported(x *exchange) {
 	x.setOrigin(origins[cache.Memory])
 	x.writeText(http.StatusOK, "", "public, max-age=60")

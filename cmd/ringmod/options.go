@@ -104,7 +104,7 @@ func (o *options) bindNode(flags *pflag.FlagSet) {
 	flags.IntVar(&o.Weight, "weight", 1, "this node's share of the region's data relative to other nodes, 1 to 16")
 	flags.Var(fetchFlag{&o.Fetch}, "fetch", "this region's fetch `mode`: shared (regions divide the upstream requests), local (it fetches its own misses only) or remote (other regions fetch for it)")
 	flags.StringVar(&o.Copy, "copy", "used", "which `versions` this region stores: used (those that its clients download) or all (those of every region)")
-	flags.StringVar(&o.CopyRate, "copy-rate", daemon.DefaultCopyRate, "maximum `size` per second that this node pulls from other regions for --copy all")
+	flags.StringVar(&o.CopyRate, "copy-rate", daemon.DefaultCopyRate, "maximum `size` per second that this node pulls from other regions for --copy all; at least 1MiB")
 	o.bindDurability(flags)
 	flags.Var(settings.Path(&o.DataDir), "data-dir", "`directory` for cached files and the index (default: ringmod in the user's cache directory)")
 	o.bindArchive(flags)

@@ -232,7 +232,7 @@ func gatewayCommand() *cobra.Command {
 		Use:   "gateway",
 		Short: "Run an HTTP gateway",
 		Long: `Run a gateway, which serves the GOPROXY protocol from the cluster's nodes and prefers
-those in its own --region. Gateways store no modules, so you can run any number of them.
+those in its own --region. Gateways own no modules, so you can run any number of them.
 Each saves what it needs to restart without a node in --cache-dir.
 
 With the gateway.key from 'ringmod init', a gateway gets the membership from the nodes in

@@ -2,6 +2,7 @@
 package cache
 
 import (
+	"context"
 	"errors"
 	"io"
 	"time"
@@ -173,4 +174,10 @@ func (o *Object) ReadAll(limit int64) ([]byte, error) {
 		}
 	}
 	return nil, ErrLength
+}
+
+// DiskBacked is implemented by the cache of a gateway that has its own disk.
+type DiskBacked interface {
+	// Stores reports whether t is on that disk, after waiting for a write of it.
+	Stores(ctx context.Context, t target.Target) bool
 }

@@ -76,6 +76,11 @@ func isSilent(g *ringmodv1.GatewayRun) bool {
 // not stopped, been forgotten or been replaced. A new process replaces at most one: its own previous run
 // or else, as under an autoscaler, the last in its region to stop or go down before it started.
 func ExpectedGateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
+	return slices.DeleteFunc(GatewaysWithCopies(r), (*ringmodv1.GatewayRun).GetStopped)
+}
+
+// GatewaysWithCopies is like ExpectedGateways, but includes stopped edges, which may start without their link and serve from their disks.
+func GatewaysWithCopies(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
 	all := slices.SortedFunc(maps.Values(newestRuns(r.GetMembers())), func(a, b *ringmodv1.GatewayRun) int {
 		return cmp.Or(cmp.Compare(a.GetAge().AsDuration(), b.GetAge().AsDuration()), cmp.Compare(a.GetBootId(), b.GetBootId()))
 	})
@@ -100,7 +105,7 @@ func ExpectedGateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
 			return i >= 0
 		})
 	}
-	all = slices.DeleteFunc(all, func(g *ringmodv1.GatewayRun) bool { return g.GetStopped() || g.GetForgotten() })
+	all = slices.DeleteFunc(all, func(g *ringmodv1.GatewayRun) bool { return g.GetStopped() && !g.GetDiskCache() || g.GetForgotten() })
 	slices.SortStableFunc(all, func(a, b *ringmodv1.GatewayRun) int { return cmp.Compare(a.GetId(), b.GetId()) })
 	return all
 }

@@ -19,6 +19,9 @@ func noNodes(c *cluster) []finding {
 	if len(c.current) == 0 || len(c.members(isNode, isUp)) > 0 {
 		return nil
 	}
+	if slices.ContainsFunc(c.reports, func(g *ringmodv1.GatewayReport) bool { return g.GetDiskCache() != nil }) {
+		return []finding{{effect: "An edge serves from its disk and fetches other public modules from upstream, for up to 72 hours; all other requests fail."}}
+	}
 	return []finding{{}}
 }
 

@@ -214,7 +214,7 @@ func (c *Comparer) waitForNextRound(ctx context.Context, view *ring.View, pause 
 	timeout := time.After(pause)
 	for woken := false; !woken; {
 		changed := c.cfg.Changed()
-		if c.cfg.View().Digest() != view.Digest() || c.partnerReturned() {
+		if c.cfg.View().Digest() != view.Digest() || c.partnerReturned() || c.regions.HasNewRoom() {
 			break
 		}
 		select {

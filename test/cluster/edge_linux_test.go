@@ -131,7 +131,7 @@ func TestEdgeBehindNATBuildsWithoutItsLinkAndFollowsPurgesAndRotations(t *testin
 		}
 	}
 	o := startOffice(t, fake, fake.SumdbKey())
-	if status, _, stderr := o.runAt(o.lan, "warm", "--gateway", o.Member("edge").URL(), "--sumdb", fake.SumdbKey(), "example.com/warmed@v1.0.0"); status != 0 {
+	if status, _, stderr := o.runAt(o.lan, "warm", "--gateway", o.Member("edge").URL(), "--sumdb", fake.SumdbKey(), "example.com/warmed/pkg@v1.0.0"); status != 0 {
 		t.Fatalf("warm: %s", stderr)
 	}
 	builds := 0
@@ -139,7 +139,7 @@ func TestEdgeBehindNATBuildsWithoutItsLinkAndFollowsPurgesAndRotations(t *testin
 		g := systest.NewGo(t, fake, proxy, "GONOSUMDB=corp.example.com")
 		g.Must(packages...)
 		if builds++; builds == 3 {
-			g.Must("mod", "download", "example.com/warmed@v1.0.0")
+			g.Must("get", "example.com/warmed/pkg@v1.0.0")
 		}
 	})
 
@@ -195,4 +195,22 @@ func TestRealProjectDownloadsThroughAnEdgeBehindNAT(t *testing.T) { //nolint:par
 		o.at(o.lan, func() { ratios = append(ratios, download(o.Member("edge").URL()).Seconds()/local.Seconds()) })
 	}
 	t.Logf("time through the edge, divided by that through serve: %.2f", slices.Sorted(slices.Values(ratios)))
+}
+
+func TestWarmFailsIfTheEdgeDoesNotKeepAFile(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t)
+	c := harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", fake.SumdbKey())
+	c.StartNode(harness.Spec{Name: "n1"})
+	edge := c.StartGateway(harness.Spec{Name: "edge", Flags: []string{"--disk-cache", "20MiB"}})
+	c.WaitConverged()
+	for want, size := range []int64{1 << 20, 11 << 20} {
+		version := fmt.Sprintf("v1.%d.0", want)
+		fake.Add(upstreamtest.Module{Path: "example.com/m", Version: version, Pad: size})
+		cmd := exec.Command(harness.Binary(t), "warm", "--gateway", edge.URL(), "--sumdb", fake.SumdbKey(), "example.com/m@"+version)
+		cmd.Env = []string{"HOME=" + t.TempDir()}
+		if out, _ := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != want {
+			t.Errorf("a zip of %d bytes: exit status %d: %s", size, cmd.ProcessState.ExitCode(), out)
+		}
+	}
 }

@@ -175,7 +175,9 @@ func (w *siteWorld) cutEdge() {
 func (w *siteWorld) stopEdge() {
 	w.logEvent("the edge is off")
 	w.endEdge()
-	w.purge()
+	if unconfirmed := w.purge(); !slices.Contains(unconfirmed, w.edge.id) { // it might start without its link
+		w.t.Fatalf("E2: the purge names %q as unconfirmed", unconfirmed)
+	}
 	w.restart(w.edge)
 	w.want(w.edge, w.purged[len(w.purged)-1], http.StatusGone)
 }
@@ -197,7 +199,7 @@ func (w *siteWorld) breakDiskCache() {
 	case 2:
 		w.diskFault.Store(new(func() error { return syscall.EIO }))
 	default:
-		w.diskFault.Store(new(func() error { <-repaired; return nil }))
+		w.diskFault.Store(new(func() error { <-repaired; return nil })) //nolint:unparam // a disk that only hangs
 	}
 	w.restart(w.edge)
 	defer w.restartEdge() // so that the files in its memory are stored again
@@ -323,6 +325,12 @@ func TestCopyingRegionThatIsTooSmallStopsWithoutEvicting(t *testing.T) {
 		isFull := func(r *ringmodv1.HealthReason) bool { return r.GetCode() == "copy-full" }
 		if u := small.running.handle.Usage(); !slices.ContainsFunc(r.GetHealth().GetReasons(), isFull) || u.Objects == 0 || !u.LastEvicted.IsZero() {
 			w.t.Errorf("health %v, usage %+v", r.GetHealth(), u)
+		}
+		for slices.ContainsFunc(w.served, func(t target.Target) bool { return t.Kind == target.Zip }) {
+			w.purge()
+		}
+		if time.Sleep(time.Minute); w.copyReport(small).GetFull() {
+			w.t.Error("the node still reports no room after all zips were purged")
 		}
 	})
 }

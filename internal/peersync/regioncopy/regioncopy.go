@@ -20,8 +20,10 @@ import (
 )
 
 const (
-	// Period is the interval between rounds, and FullPeriod replaces it while the node has no room.
-	Period, FullPeriod = time.Minute, 15 * time.Minute
+	// Period is the interval between rounds.
+	Period = time.Minute
+	// FullPeriod replaces it while the node has no room.
+	FullPeriod = 15 * time.Minute
 	// Concurrency is the number of calls in flight, which hides the round trips between regions.
 	Concurrency = 32
 
@@ -58,6 +60,7 @@ type Copier struct {
 	caughtUp bool
 	full     bool
 	missing  int64
+	room     int64 // unused part of the disk limit after the last round
 }
 
 // New returns a Copier.
@@ -117,11 +120,25 @@ func (c *Copier) SetMissing(bytes int64) {
 
 // EndRound records the result of a round. compared is set if it has covered all regions.
 func (c *Copier) EndRound(start time.Time, compared, full bool) {
+	taken, limit := c.cfg.Space()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.room = limit - taken
 	if c.full = full && c.missing > 0; compared && c.missing == 0 {
 		c.complete, c.caughtUp = start, true
 	}
+}
+
+// HasNewRoom reports whether the last round lacked room, and 1% of the limit has been freed since. c may be nil.
+func (c *Copier) HasNewRoom() bool {
+	if !c.Report().GetFull() {
+		return false
+	}
+	taken, limit := c.cfg.Space()
+	fits := c.fits(0)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return fits && limit-taken > c.room+limit/100
 }
 
 // Report describes the progress. A nil Copier has no report.

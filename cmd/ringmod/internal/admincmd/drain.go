@@ -82,7 +82,7 @@ func (c *Client) checkMembers(ctx context.Context, ids []string) error {
 	}
 	for _, id := range ids {
 		if !slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == id }) &&
-			!slices.ContainsFunc(health.ExpectedGateways(r), func(g *ringmodv1.GatewayRun) bool { return g.GetId() == id }) {
+			!slices.ContainsFunc(health.GatewaysWithCopies(r), func(g *ringmodv1.GatewayRun) bool { return g.GetId() == id }) {
 			return fmt.Errorf("unknown member %q: no node was removed; see 'ringmod status' for the IDs", id)
 		}
 	}

@@ -75,11 +75,21 @@ func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error
 	if err != nil {
 		return err
 	}
+	var mu sync.Mutex // guards fetched
+	var fetched []target.Target
 	work.Each(ctx, w.Parallel, interleave(targets), func(t target.Target) {
 		cached, size, err := warm(ctx, nodes, t)
-		report.done(t, cached, size, err)
+		if report.done(t, cached, size, err); err == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			fetched = append(fetched, t)
+		}
 	})
 	err = w.fetchProofs(ctx, &sumdbReader{nodes: nodes, spec: w.spec}, todo.Modules(), report)
+	if gateway, ok := nodes.(*gatewayclient.Client); ok {
+		repeatQueries(ctx, gateway, names, todo.Modules())
+		err = errors.Join(err, w.checkStored(ctx, gateway, fetched))
+	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}

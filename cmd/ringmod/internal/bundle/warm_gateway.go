@@ -4,11 +4,18 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"path"
+	"slices"
+	"sync/atomic"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/goenv"
+	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/sumdb"
 )
@@ -31,4 +38,43 @@ func (w *Warmer) connectGateway(ctx context.Context) (_ objectGetter, stop func(
 		}
 	}
 	return gateway, gateway.Close, nil
+}
+
+// repeatQueries makes the requests with which the go command finds the module of each PATH@VERSION, so that an edge saves the responses.
+func repeatQueries(ctx context.Context, gateway objectGetter, names []modname.Name, modules []module.Version) {
+	for _, n := range names {
+		for prefix := n.Path; prefix != path.Dir(prefix); prefix = path.Dir(prefix) {
+			if list, err := target.ForModule(prefix, target.List); err == nil {
+				_, _ = readSmall(ctx, gateway, list) // most prefixes are not modules
+				_, _ = query(ctx, gateway, modname.Name{Path: prefix, Version: n.Version})
+			}
+			if slices.ContainsFunc(modules, func(m module.Version) bool { return m.Path == prefix }) {
+				break // the go command ignores errors for shorter paths
+			}
+		}
+	}
+}
+
+// checkStored returns an error if an edge has not kept all files that it served.
+func (w *Warmer) checkStored(ctx context.Context, gateway *gatewayclient.Client, files []target.Target) error {
+	var missing atomic.Int32
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(w.Parallel)
+	for _, t := range files {
+		group.Go(func() error {
+			stored, err := gateway.IsStored(ctx, t)
+			if !stored {
+				missing.Add(1)
+			}
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return fmt.Errorf("checking the gateway's disk cache: %w", err)
+	}
+	if n := missing.Load(); n > 0 {
+		return fmt.Errorf("the gateway's disk cache lacks %d of the %d files: check its size, its disk and its contact with the nodes "+
+			"in 'ringmod status', and run this command again", n, len(files))
+	}
+	return nil
 }

@@ -8,23 +8,50 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
-// Get downloads an object as the go command does. Its errors are of type *cache.Error.
-func (c *Client) Get(ctx context.Context, r cache.Request) (*cache.Object, error) {
+func (c *Client) objectRequest(ctx context.Context, method string, t target.Target) (*http.Request, error) {
 	u := *c.url
-	u.Path = strings.TrimSuffix(u.Path, "/") + "/" + r.Target.String()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), http.NoBody)
+	u.Path = strings.TrimSuffix(u.Path, "/") + "/" + t.String()
+	req, err := http.NewRequestWithContext(ctx, method, u.String(), http.NoBody)
 	if err != nil {
 		return nil, &cache.Error{Reason: cache.Malformed, Err: err}
 	}
-	if c.private.Match(r.Target.Path) {
-		if r.Target.Kind.Sumdb() {
+	if c.private.Match(t.Path) {
+		if t.Kind.Sumdb() {
 			return nil, &cache.Error{Reason: cache.Denied, Text: "the module is private"}
 		}
 		req.Header.Set("Disable-Module-Fetch", "true")
 		req.Header.Set(privacy.Header, "true")
+	}
+	return req, nil
+}
+
+// IsStored reports whether an edge has t on its disk. Other gateways answer for the cluster.
+func (c *Client) IsStored(ctx context.Context, t target.Target) (bool, error) {
+	req, err := c.objectRequest(ctx, http.MethodHead, t)
+	if err != nil {
+		return false, err
+	}
+	req.Header.Set("Cache-Control", "only-if-cached")
+	resp, err := c.Do(req)
+	if err != nil {
+		return false, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusGatewayTimeout {
+		return false, c.statusError(resp, nil)
+	}
+	return resp.StatusCode == http.StatusOK, nil
+}
+
+// Get downloads an object as the go command does. Its errors are of type *cache.Error.
+func (c *Client) Get(ctx context.Context, r cache.Request) (*cache.Object, error) {
+	req, err := c.objectRequest(ctx, http.MethodGet, r.Target)
+	if err != nil {
+		return nil, err
 	}
 	resp, err := c.Do(req)
 	if err != nil {

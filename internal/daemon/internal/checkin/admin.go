@@ -107,7 +107,7 @@ func (r *Registry) confirm(ctx context.Context, resp *ringmodv1.PurgeResponse) {
 			known = latest
 		}
 		resp.ConfirmedGateways, resp.UnconfirmedGateways = nil, nil
-		for _, g := range health.ExpectedGateways(known) {
+		for _, g := range health.GatewaysWithCopies(known) {
 			if confirmed[g.GetBootId()] {
 				resp.ConfirmedGateways = append(resp.ConfirmedGateways, g.GetId())
 			} else {
@@ -178,10 +178,10 @@ func (a Admin) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (*r
 		return resp, err
 	}
 	id, force := req.GetMemberId(), req.GetForce() || err == nil
-	for _, g := range health.ExpectedGateways(a.Registry.pullAll(ctx)) {
+	for _, g := range health.GatewaysWithCopies(a.Registry.pullAll(ctx)) {
 		switch {
 		case g.GetId() != id:
-		case force || g.GetRestored() || g.GetAge().AsDuration() > heartbeat+callTimeout:
+		case force || g.GetStopped() || g.GetRestored() || g.GetAge().AsDuration() > heartbeat+callTimeout:
 			g.Forgotten, err = true, nil
 			a.Registry.merge(g)
 			identity.LogOf(a.Registry.cfg.Logger, identity.OperatorOf(ctx)).WarnContext(ctx, "gateway forgotten by operator", "member", id)

@@ -5,7 +5,10 @@ package edge
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -97,7 +100,9 @@ func (c *Cache) Run(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		c.maintain(ctx)
+		for ctx.Err() == nil {
+			c.maintain(ctx)
+		}
 	}()
 	for work.Sleep(ctx, memoryLifetime) == nil {
 		if c.cfg.Connected() && c.Report().GetError() == "" {
@@ -116,7 +121,7 @@ func (c *Cache) Run(ctx context.Context) error {
 	return nil
 }
 
-// maintain opens the disk, and runs the work on it.
+// maintain opens the disk, and runs the work on it until ctx ends or the directory is emptied.
 func (c *Cache) maintain(ctx context.Context) {
 	disk, err := c.openDisk(ctx)
 	for ; err != nil; disk, err = c.openDisk(ctx) {
@@ -125,15 +130,31 @@ func (c *Cache) maintain(ctx context.Context) {
 		}
 	}
 	defer disk.Close() //nolint:errcheck // the cache is disposable
+	defer c.state.Store(nil)
+	ctx, cancel := context.WithCancel(ctx)
 	var workers sync.WaitGroup
 	defer workers.Wait()
+	workers.Go(func() {
+		defer cancel()
+		c.awaitDeletion(ctx)
+	})
 	for range concurrency {
 		workers.Go(func() { c.runWrites(ctx, c.writes.small) })
 		workers.Go(func() { c.runWrites(ctx, c.writes.zips) })
 	}
-	workers.Go(func() { c.runRechecks(ctx) })
+	workers.Go(func() { c.runRechecks(ctx, disk) })
 	workers.Go(func() { c.keepDownloads(ctx, disk.Tables()) })
 	c.followPurges(ctx, disk)
+}
+
+// awaitDeletion returns when ctx ends or the store's lock file is gone. The store would keep writing to its deleted index.
+func (c *Cache) awaitDeletion(ctx context.Context) {
+	for work.Sleep(ctx, retryDelay) == nil {
+		if _, err := os.Stat(filepath.Join(c.cfg.Disk.Dir, "lock")); errors.Is(err, fs.ErrNotExist) {
+			c.cfg.Logger.WarnContext(ctx, "the disk cache was deleted, starting a new one", "path", c.cfg.Disk.Dir)
+			return
+		}
+	}
 }
 
 func (c *Cache) setFailure(ctx context.Context, err error) {

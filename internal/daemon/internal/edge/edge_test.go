@@ -7,12 +7,15 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/policy"
@@ -101,7 +104,7 @@ func TestVersionThatWasRepublishedWhileTheEdgeWasOffIsReplacedOnce(t *testing.T)
 	withSite(t, func(s *site) {
 		s.want(zipName, "old")
 		s.stop()
-		s.purges.Merge(purge.Tombstone{Name: purge.Name{Name: "a.b/c/", Prefix: true}, Epoch: 2, Lifted: true, Made: time.Now()})
+		_, _ = s.purges.Merge(purge.Tombstone{Name: purge.Name{Name: "a.b/c/", Prefix: true}, Epoch: 2, Lifted: true, Made: time.Now()})
 		s.files.Store(zipName, "new")
 		s.restart()
 		s.want(zipName, "new")
@@ -142,12 +145,13 @@ func TestFilesFromUpstreamOrAnotherClusterAreNotServedFromTheDisk(t *testing.T) 
 	})
 }
 
-func TestNotFoundIsReplayedOnlyForPathsThatAreNotModules(t *testing.T) {
+func TestNotFoundIsReplayedOnlyForPackagePathsOfStoredModules(t *testing.T) {
 	t.Parallel()
 	withSite(t, func(s *site) {
 		s.want(modName, "old")
 		s.want("a.b/c/@v/v1.1.0.info", "not_found")
 		s.want("a.b/c/pkg/@v/list", "not_found")
+		s.want("a.b/other/@v/list", "not_found")
 		s.cut.Store(true)
 		s.want("a.b/c/@v/v1.1.0.info", "busy")
 		s.want("a.b/c/pkg/@v/list", "not_cached")
@@ -193,7 +197,7 @@ func TestSavedAgeOfAPrivateZipAppliesOnlyToItsContent(t *testing.T) {
 	t.Parallel()
 	withSite(t, func(s *site) {
 		q, age := policy.AgeQuery{Path: "a.b/c", Versions: []string{"v1.0.0"}, Download: true}, policy.Age{Since: time.Now(), Basis: policy.AgeFirstSeen, H1: "h1:old"}
-		s.Ages(agesFunc(func() ([]policy.Age, error) { return []policy.Age{age}, nil })).Ages(s.t.Context(), q)
+		_, _ = s.Ages(agesFunc(func() ([]policy.Age, error) { return []policy.Age{age}, nil })).Ages(s.t.Context(), q)
 		s.want(zipName, "old")
 		s.cut.Store(true)
 		s.restart()
@@ -226,5 +230,47 @@ func TestHungReadIsAbandonedAndTheDiskBypassedUntilItReturns(t *testing.T) {
 		if synctest.Wait(); !s.Available() {
 			s.t.Error("the disk is still bypassed")
 		}
+	})
+}
+
+func TestFilesOfAnotherOwnerAreKeptButNotServedUntilANodeResponds(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.want(zipName, "old")
+		s.cut.Store(true)
+		s.owner = "another"
+		s.restart()
+		s.want(zipName, "busy")
+		s.owner = "one"
+		s.restart()
+		s.want(zipName, "old")
+	})
+}
+
+func TestDeletedDirectoryIsRecreated(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		if err := os.RemoveAll(s.dir); err != nil {
+			s.t.Skip("this system cannot delete open files:", err)
+		}
+		time.Sleep(3 * retryDelay)
+		s.want(zipName, "old")
+		s.cut.Store(true)
+		s.restart()
+		s.want(zipName, "old")
+	})
+}
+
+func TestSavedLatestIsNotReplayedAfterItsVersionIsPurged(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.files.Store("a.b/c/@latest", `{"Version":"v1.1.0"}`)
+		s.want("a.b/c/@latest", "{")
+		names, _ := purge.Names(module.Version{Path: "a.b/c", Version: "v1.1.0"})
+		for _, n := range names {
+			_, _ = s.purges.Merge(purge.Tombstone{Name: n, Epoch: 1, Made: time.Now()})
+		}
+		s.cut.Store(true)
+		s.want("a.b/c/@latest", "busy")
 	})
 }

@@ -5,9 +5,11 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"path"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
@@ -101,8 +103,7 @@ func (c *Cache) fetchSmall(ctx context.Context, req cache.Request) (_ *cache.Obj
 	}
 	var got buffered
 	ask := func(ctx context.Context) (buffered, error) { return c.getBuffered(ctx, req) }
-	wasAbsent := string(saved.data) == absentMark
-	if saved.Object == nil || wasAbsent && len(c.Versions(ctx, t.Path)) > 0 { // that module may have a new version or branch
+	if !c.canReplay(ctx, t, saved) {
 		got, err = ask(ctx)
 	} else if got, err = whileConnected(ctx, c, ask); isOutage(err) || err == nil && !got.isFromNode() {
 		return replay(saved, err)
@@ -121,6 +122,24 @@ func (c *Cache) fetchSmall(ctx context.Context, req cache.Request) (_ *cache.Obj
 
 // isFromNode is false if the gateway has fetched b from upstream itself.
 func (b buffered) isFromNode() bool { return b.SHA256 != [sha256.Size]byte{} }
+
+// canReplay reports whether a saved response may stand in for a node's. "Not found" may do so only for the paths
+// above and below a stored module, which the go command probes for a package. Anything else may have been published since.
+func (c *Cache) canReplay(ctx context.Context, t target.Target, saved buffered) bool {
+	if saved.Object == nil || t.Kind.Sumdb() {
+		return saved.Object != nil
+	}
+	if string(saved.data) != absentMark {
+		_, err := resolve.Filter(c.cfg.Purges, t, saved.data)
+		return err == nil
+	}
+	for dir := t.Path; dir != path.Dir(dir); dir = path.Dir(dir) {
+		if len(c.versionsBelow(ctx, dir, "/@v/", 1)) > 0 {
+			return dir != t.Path
+		}
+	}
+	return len(c.versionsBelow(ctx, t.Path, "/", 1)) > 0
+}
 
 // replay returns a saved response in place of one that failed with cause.
 func replay(saved buffered, cause error) (*cache.Object, error) {

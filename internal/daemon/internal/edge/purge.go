@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/work"
@@ -52,7 +53,6 @@ func covers(t purge.Tombstone, name string) bool {
 	return name == t.Name.Name || t.Prefix && strings.HasPrefix(name, t.Name.Name)
 }
 
-// openDisk opens the store, and deletes the files whose content may differ between clusters if it had another owner.
 func (c *Cache) openDisk(ctx context.Context) (*store.Disk, error) {
 	if err := os.MkdirAll(c.cfg.Disk.Dir, 0o700); err != nil {
 		return nil, err
@@ -63,18 +63,38 @@ func (c *Cache) openDisk(ctx context.Context) (*store.Disk, error) {
 	}
 	owner, err := disk.Tables().Get(stateTable, ownerKey)
 	if err == nil && string(owner[0]) != c.cfg.Owner {
-		_, err = disk.Purge(ctx, "", func(name string) bool {
-			e, _ := disk.Stat(name)
-			return !e.Verified
-		})
-		if err == nil {
-			err = disk.Tables().Apply(table.Put(stateTable, ownerKey, []byte(c.cfg.Owner)))
-		}
+		err = c.takeOver(ctx, disk, len(owner[0]) > 0)
 	}
 	if err != nil {
 		return nil, errors.Join(err, disk.Close())
 	}
 	return disk, nil
+}
+
+var errOtherOwner = errors.New("it was last used with another --cluster, --join or --http-addr, and no node has responded yet")
+
+// takeOver deletes the files whose content may differ between clusters. If they have an owner, it first
+// waits for a node, so that a mistaken setting costs nothing during an outage.
+func (c *Cache) takeOver(ctx context.Context, disk *store.Disk, owned bool) error {
+	for owned && !c.cfg.Connected() {
+		if time.Since(c.started) > startupWait {
+			c.setFailure(ctx, errOtherOwner)
+		}
+		if err := work.Sleep(ctx, pollInterval); err != nil {
+			return err
+		}
+	}
+	if owned {
+		c.cfg.Logger.WarnContext(ctx, "deleting the files without a checksum record from the disk cache, because --cluster, --join or --http-addr has changed")
+	}
+	_, err := disk.Purge(ctx, "", func(name string) bool {
+		e, _ := disk.Stat(name)
+		return !e.Verified
+	})
+	if err != nil {
+		return err
+	}
+	return disk.Tables().Apply(table.Put(stateTable, ownerKey, []byte(c.cfg.Owner)))
 }
 
 // followPurges deletes the files of each tombstone and advances c.state, until ctx ends.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"sync"
 	"time"
 
@@ -77,23 +78,47 @@ func (c *Cache) read(ctx context.Context, name string) buffered {
 }
 
 // Versions returns the versions of the given modules whose go.mod is on the disk.
-func (c *Cache) Versions(ctx context.Context, paths ...string) []module.Version {
-	if !c.Available() {
+func (c *Cache) Versions(ctx context.Context, paths ...string) (all []module.Version) {
+	for _, path := range paths {
+		all = append(all, c.versionsBelow(ctx, path, "/@v/", math.MaxInt)...)
+	}
+	return all
+}
+
+// versionsBelow returns up to limit versions whose go.mod has a name that starts with the escaped path and suffix.
+func (c *Cache) versionsBelow(ctx context.Context, path, suffix string, limit int) []module.Version {
+	s := c.state.Load()
+	escaped, err := module.EscapePath(path)
+	if s == nil || err != nil || !c.Available() {
 		return nil
 	}
-	all, _ := within(c, func() (all []module.Version, _ error) {
-		for _, path := range paths {
-			escaped, _ := module.EscapePath(path)
-			_ = c.state.Load().disk.Walk(ctx, escaped+"/@v/", func(e store.Entry) bool {
-				if t, err := target.Parse(e.Name); err == nil && t.Kind == target.Mod {
-					all = append(all, t.Module())
-				}
-				return true
-			})
-		}
-		return all, nil
+	all, _ := within(c, func() (all []module.Version, err error) {
+		err = s.disk.Walk(ctx, escaped+suffix, func(e store.Entry) bool {
+			if t, err := target.Parse(e.Name); err == nil && t.Kind == target.Mod {
+				all = append(all, t.Module())
+			}
+			return len(all) < limit
+		})
+		return all, err
 	}, nil)
 	return all
+}
+
+// Stores implements cache.DiskBacked.
+func (c *Cache) Stores(ctx context.Context, t target.Target) bool {
+	name := t.String()
+	for c.writes.get(name) != nil && c.Available() {
+		if work.Sleep(ctx, pollInterval) != nil {
+			return false
+		}
+	}
+	if obj := c.open(store.Unused(ctx), name); obj != nil {
+		return obj.Body.Close() == nil
+	}
+	if c.cfg.Connected() && c.Available() { // a copy in memory would keep the next request from storing it
+		c.cfg.Drop(func(other string) bool { return other == name })
+	}
+	return false
 }
 
 func inMemory(data []byte) *cache.Object {
@@ -130,6 +155,6 @@ func (f *timedFile) ReadAt(p []byte, offset int64) (int, error) {
 
 // Close does not wait for the disk.
 func (f *timedFile) Close() error {
-	go f.file.Close() //nolint:errcheck // a read-only file
+	go f.file.Close()
 	return nil
 }

@@ -44,21 +44,21 @@ func (c *Cache) queueRecheck(t target.Target, obj *cache.Object) {
 	}
 }
 
-func (c *Cache) runRechecks(ctx context.Context) {
+func (c *Cache) runRechecks(ctx context.Context, disk *store.Disk) {
 	var group errgroup.Group
 	group.SetLimit(concurrency / 8)
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 		case e := <-c.rechecks:
-			group.Go(func() error { return c.recheck(ctx, e) })
+			group.Go(func() error { return c.recheck(ctx, disk, e) })
 		}
 	}
 	_ = group.Wait() // a file stays in use if its check fails
 }
 
 // recheck deletes a version if the nodes have other content for one of its files.
-func (c *Cache) recheck(ctx context.Context, e store.Entry) error {
+func (c *Cache) recheck(ctx context.Context, disk *store.Disk, e store.Entry) error {
 	t, err := target.Parse(e.Name)
 	if err == nil {
 		_, err = c.confirm(ctx, t, &cache.Content{Size: e.Size, SHA256: e.SHA256})
@@ -79,6 +79,6 @@ func (c *Cache) recheck(ctx context.Context, e store.Entry) error {
 		return err == nil && other.Module() == t.Module()
 	}
 	defer c.cfg.Drop(inVersion)
-	_, err = c.state.Load().disk.Purge(ctx, strings.TrimSuffix(e.Name, path.Ext(e.Name)), inVersion)
+	_, err = disk.Purge(ctx, strings.TrimSuffix(e.Name, path.Ext(e.Name)), inVersion)
 	return err
 }
