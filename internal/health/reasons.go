@@ -78,7 +78,7 @@ func reasons() []reason {
 			code: "sumdb-down", verdict: failing, find: sumdbDown, causes: []string{"upstream-down"},
 			text:   "{Who} cannot be reached[ from {seers}][: {error}].",
 			effect: "Cached modules are still served; others cannot be verified and fail.",
-			cure:   "The next request retries. If the error persists, check the network.",
+			cure:   "The next request retries. If the error persists, check the network, or give --sumdb a URL that serves the database.",
 		}, {
 			code: "no-route", verdict: failing, find: noRoute, causes: []string{"upstream-down", "sumdb-down"},
 			text:   "{Who} cannot reach {sources}, and no other node is known to[: {error}].",

@@ -68,8 +68,13 @@ func copyBehind(c *cluster) []finding {
 		return r != nil && !r.GetFull() && (!r.GetCaughtUp() || r.GetMissingBytes() > 0 || copyLag(m) > maxCopyLag)
 	})
 	for i, f := range all {
-		if f.age <= maxCopyLag {
-			all[i].verdict, all[i].cure = ok, "No action is needed yet."
+		if f.age > maxCopyLag {
+			continue
+		}
+		// A node that has not caught up since its start may have lost its disk, and only this comparison restores unused files.
+		starting := func(m *ringmodv1.MemberStatus) bool { return !m.GetReport().GetCopyAll().GetCaughtUp() }
+		if all[i].cure = "No action is needed yet."; len(c.members(inRegion(f.region), copiesAll, starting)) == 0 {
+			all[i].verdict = ok
 		}
 	}
 	return all

@@ -237,7 +237,7 @@ func (w *statusWorld) checkedStatus(at *machine) (*ringmodv1.StatusResponse, err
 				lacking := w.replicaWithout(at.running.Membership.View(), region, name, stored)
 				since, _, _ := w.machines[id].disk.storedSince(name)
 				if age := time.Since(since); lacking != "" && age > detectionTime && age < 7*24*time.Hour { // the status speaks of the last week
-					w.t.Fatalf("S2: %s reports ok, but %s lacks %s, which %s has", at.id, lacking, name, id)
+					w.t.Fatalf("S2: %s reports ok, but %s lacks %s, which %s has had for %v", at.id, lacking, name, id, age)
 				}
 			}
 		}
