@@ -41,7 +41,7 @@ gateway:
   settings: {} # flags of 'ringmod gateway', such as public-url, web-ui and disk-cache
   env: {}
   resources:
-    requests: {cpu: 500m, memory: 256Mi}
+    requests: {cpu: 500m, memory: 384Mi} # includes zip-memory, which is 128MiB unless you set it or a memory limit
   spread: ScheduleAnyway
   pod: {}
   podLabels: {}

@@ -84,6 +84,7 @@ spec:
             - --admin-addr=:8081
             - --insecure
             - --cluster=ringmod
+            - --zip-memory=128MiB
           env: # CACHE_DIRECTORY is the default of --cache-dir, for the saved state and the keys of OIDC issuers
             - name: CACHE_DIRECTORY
               value: "/var/lib/ringmod"

@@ -187,6 +187,7 @@ spec:
             - --cluster=ringmod
             - --private=git.example.com
             - --upstream=https://mirror.example.com
+            - --zip-memory=128MiB
           env: # CACHE_DIRECTORY is the default of --cache-dir, for the saved state and the keys of OIDC issuers
             - name: CACHE_DIRECTORY
               value: "/var/lib/ringmod"
@@ -200,7 +201,7 @@ spec:
           resources:
             requests:
               cpu: 500m
-              memory: 256Mi
+              memory: 384Mi
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
             timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
@@ -277,6 +278,7 @@ spec:
             - --cluster=ringmod
             - --private=git.example.com
             - --upstream=https://mirror.example.com
+            - --zip-memory=128MiB
           env: # CACHE_DIRECTORY is the default of --cache-dir, for the saved state and the keys of OIDC issuers
             - name: CACHE_DIRECTORY
               value: "/var/lib/ringmod"
@@ -290,7 +292,7 @@ spec:
           resources:
             requests:
               cpu: 500m
-              memory: 256Mi
+              memory: 384Mi
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
             timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
@@ -367,6 +369,7 @@ spec:
             - --cluster=ringmod
             - --private=git.example.com
             - --upstream=https://mirror.example.com
+            - --zip-memory=128MiB
           env: # CACHE_DIRECTORY is the default of --cache-dir, for the saved state and the keys of OIDC issuers
             - name: CACHE_DIRECTORY
               value: "/var/lib/ringmod"
@@ -380,7 +383,7 @@ spec:
           resources:
             requests:
               cpu: 500m
-              memory: 256Mi
+              memory: 384Mi
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
             timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU

@@ -85,6 +85,7 @@ spec:
             - --admin-addr=:8081
             - --cluster=ringmod
             - --upstream=https://mirror.example.com
+            - --zip-memory=128MiB
           env: # CACHE_DIRECTORY is the default of --cache-dir, for the saved state and the keys of OIDC issuers
             - name: RINGMOD_DEFAULT_CLUSTER_KEY_FILE
               value: /etc/ringmod-key/gateway.key
@@ -106,7 +107,7 @@ spec:
           resources:
             requests:
               cpu: 500m
-              memory: 256Mi
+              memory: 384Mi
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
             timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU

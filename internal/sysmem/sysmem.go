@@ -16,7 +16,7 @@ import (
 type memoryFiles struct{ mount, limit, usage, statPrefix string }
 
 // Free returns how many bytes this process's control groups can still allocate before the kernel
-// kills a process, or math.MaxInt64 if they have no limit. root is the root directory.
+// throttles or kills a process, or math.MaxInt64 if they have no limit. root is the root directory.
 func Free(root fs.FS) int64 {
 	free := int64(math.MaxInt64)
 	for g := range limitedGroups(root) {
@@ -69,8 +69,7 @@ func limitedGroups(root fs.FS) iter.Seq[group] {
 			}
 			// The limits of ancestors apply too, and a container may see only its own group, as the root.
 			for g.path = path.Join("/", fields[2]); ; g.path = path.Dir(g.path) {
-				var err error
-				if g.limit, err = strconv.ParseInt(g.read(g.files.limit), 10, 64); err == nil && !yield(g) {
+				if g.limit = g.lowestLimit(); g.limit < math.MaxInt64 && !yield(g) {
 					return
 				}
 				if g.path == "/" {
@@ -79,6 +78,19 @@ func limitedGroups(root fs.FS) iter.Seq[group] {
 			}
 		}
 	}
+}
+
+// lowestLimit includes the limit at which version 2 throttles a group, and that of ancestors which version 1 hides from a container.
+func (g group) lowestLimit() int64 {
+	_, inherited, _ := strings.Cut(g.read("memory.stat"), "hierarchical_memory_limit ")
+	inherited, _, _ = strings.Cut(inherited, "\n")
+	lowest := int64(math.MaxInt64)
+	for _, text := range []string{g.read(g.files.limit), g.read("memory.high"), inherited} {
+		if limit, err := strconv.ParseInt(text, 10, 64); err == nil {
+			lowest = min(lowest, limit)
+		}
+	}
+	return lowest
 }
 
 func (g group) read(name string) string {

@@ -54,6 +54,8 @@ func TestTotalIsTheLowestOfTheMachinesMemoryAndTheLimits(t *testing.T) {
 	const machine = "MemTotal:           8 kB\nMemFree: 1 kB"
 	for want, files := range map[int64]map[string]string{
 		0:    nil,
+		500:  {"proc/self/cgroup": "0::/", "sys/fs/cgroup/memory.max": "1000", "sys/fs/cgroup/memory.high": "500"},
+		600:  {"proc/self/cgroup": "4:memory:/task/a", "sys/fs/cgroup/memory/memory.stat": "cache 1\nhierarchical_memory_limit 600\nrss 1"},
 		8192: {"proc/meminfo": machine, "proc/self/cgroup": "4:memory:/", "sys/fs/cgroup/memory/memory.limit_in_bytes": "9223372036854771712"},
 		1000: {"proc/meminfo": machine, "proc/self/cgroup": "0::/a/b", "sys/fs/cgroup/a/b/memory.max": "max", "sys/fs/cgroup/a/memory.max": "1000"},
 	} {

@@ -12,6 +12,10 @@ data:
 {{- $suffix := include "ringmod.suffix" . }}
 {{- $name := printf "%s-gateway%s" $.Release.Name $suffix }}
 {{- $settings := mergeOverwrite (dict) $v.settings $v.gateway.settings }}
+{{- /* Without a limit, the default would follow the machine's memory and exceed the request. */}}
+{{- if not (or (hasKey $settings "zip-memory") (dig "resources" "limits" "memory" "" $v.gateway)) }}
+{{- $_ := set $settings "zip-memory" "128MiB" }}
+{{- end }}
 {{- $trust := include "ringmod.trust" $v.certificates | fromYaml }}
 {{- $identity := include "ringmod.identity" (dict "trust" $trust "role" "gateway" "id" $.Release.Name) }}
 ---

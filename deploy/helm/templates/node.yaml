@@ -6,6 +6,15 @@
 {{- $identity := include "ringmod.identity" (dict "trust" $trust "role" "node" "id" "$(POD_NAME)") }}
 {{- $upstream := $settings.upstream | default "direct" | toString }}
 {{- $git := or $v.secrets.credentials $settings.private (contains "direct" $upstream) }}
+{{- if $v.node.pod.serviceAccountName }}
+{{- /* The annotations of an existing account are unknown, so the archive decides. */}}
+{{- $archive := $v.node.settings.archive | default $v.settings.archive | default "" }}
+{{- if hasPrefix "azblob:" $archive }}
+{{- $_ := merge $v.node.podLabels (dict "azure.workload.identity/use" "true") }}
+{{- else if hasPrefix "gs:" $archive }}
+{{- $_ := merge $v.node.env (dict "GCE_METADATA_HOST" "metadata.google.internal") }}
+{{- end }}
+{{- end }}
 {{- with ($v.node.serviceAccount).annotations }}
 {{- if $v.node.pod.serviceAccountName }}
 {{- fail "set either node.serviceAccount.annotations or node.pod.serviceAccountName" }}
