@@ -129,6 +129,8 @@ func credentialAdvice(scheme string) string {
 		return "set credentials and endpoint with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL, or in the AWS configuration files"
 	case "azblob":
 		return "set the account and credentials with AZURE_STORAGE_ACCOUNT and AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN"
+	case "https":
+		return "for an Azure SAS URL, put it in AZURE_STORAGE_SAS_TOKEN and use azblob://CONTAINER; otherwise use " + urlForms
 	case "gs":
 		return "set credentials with GOOGLE_APPLICATION_CREDENTIALS"
 	}

@@ -28,6 +28,7 @@ type bucket struct {
 	unconditional atomic.Bool // the server rejects or ignores conditional writes
 	verified      atomic.Bool // TryCreate found that the server enforces If-None-Match
 	unquoted      atomic.Bool // the server accepts If-Match only without quotes
+	immutable     atomic.Bool // the bucket has immutableMark
 	writing       work.KeyLock
 }
 
@@ -62,7 +63,7 @@ func (b *bucket) Open(ctx context.Context, name string) (*Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Object{Info: Info{Name: name, Size: info.Size, Modified: info.Modified}, Body: body}, nil
+	return b.current(ctx, &Object{Info: Info{Name: name, Size: info.Size, Modified: info.Modified}, Body: body})
 }
 
 func (b *bucket) Create(ctx context.Context, name string, content *io.SectionReader) (*Info, error) {

@@ -20,13 +20,13 @@ const maxText = 16 << 20
 // AddVersion adds m to its module's list and @latest by rebuilding both from the archived files.
 // The .info, .mod and .zip of m must already be archived; info is the content of the .info file.
 func AddVersion(ctx context.Context, s Store, m module.Version, info []byte) error {
-	return (&rebuild{store: s, path: m.Path, added: m.Version, info: info}).run(ctx)
+	return markImmutable(ctx, s, (&rebuild{store: s, path: m.Path, added: m.Version, info: info}).run(ctx))
 }
 
 // DropVersions rebuilds a module's list and @latest without the versions for which isGone returns
 // true. isGone may be nil. The versions' own files are not removed.
 func DropVersions(ctx context.Context, s Store, path string, isGone func(version string) bool) error {
-	return (&rebuild{store: s, path: path, isGone: isGone}).run(ctx)
+	return markImmutable(ctx, s, (&rebuild{store: s, path: path, isGone: isGone}).run(ctx))
 }
 
 // rebuild is the state of one update of a module's list and @latest files.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"iter"
 	"net/http"
+	"os"
 	"regexp"
 	"sync/atomic"
 
@@ -21,6 +22,7 @@ type s3Bucket struct {
 	client     atomic.Pointer[minio.Client] // replaced after a redirect to another region
 	name       string
 	encryption encrypt.ServerSide // nil for the bucket's default
+	pays       bool               // reads accept the charges of a Requester Pays bucket
 }
 
 // writerKey is the metadata key of objects.PutOptions.Writer.
@@ -39,7 +41,7 @@ func openS3(name string, cfg Config) (*s3Bucket, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &s3Bucket{settings: settings, name: name, encryption: encryption}
+	b := &s3Bucket{settings: settings, name: name, encryption: encryption, pays: os.Getenv("AWS_REQUEST_PAYER") == "requester"}
 	b.client.Store(client)
 	return b, nil
 }
@@ -66,14 +68,22 @@ func (b *s3Bucket) inRegion(request func(minio.Core) error) error {
 	return request(minio.Core{Client: client})
 }
 
+func (b *s3Bucket) acceptCharges(setHeader func(key, value string)) {
+	if b.pays {
+		setHeader("X-Amz-Request-Payer", "requester")
+	}
+}
+
 func attrsOf(info minio.ObjectInfo) objects.Attrs {
 	return objects.Attrs{Key: info.Key, Size: info.Size, Modified: info.LastModified, Version: info.ETag, Writer: info.UserMetadata[writerKey]}
 }
 
 func (b *s3Bucket) Get(ctx context.Context, key string) (body io.ReadCloser, attrs objects.Attrs, err error) {
 	var info minio.ObjectInfo
+	var opts minio.GetObjectOptions
+	b.acceptCharges(opts.Set)
 	err = b.inRegion(func(c minio.Core) (err error) {
-		body, info, _, err = c.GetObject(ctx, b.name, key, minio.GetObjectOptions{})
+		body, info, _, err = c.GetObject(ctx, b.name, key, opts)
 		if err == nil && info.Size < 0 {
 			return errors.Join(objects.ErrNoLength, body.Close())
 		}
@@ -134,7 +144,9 @@ func (b *s3Bucket) List(ctx context.Context, prefix string) iter.Seq2[objects.At
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		err := b.inRegion(func(c minio.Core) error {
-			for obj := range c.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix, Recursive: true}) {
+			opts := minio.ListObjectsOptions{Prefix: prefix, Recursive: true}
+			b.acceptCharges(opts.Set)
+			for obj := range c.ListObjectsIter(ctx, b.name, opts) {
 				if obj.Err != nil {
 					return obj.Err
 				}

@@ -43,7 +43,7 @@ func env(name string) setting { return setting{strings.TrimSpace(os.Getenv(name)
 var accountName = regexp.MustCompile(`^[a-z0-9]{3,24}$`)
 
 // readAccount reads the same environment variables as the az command.
-func readAccount(transport http.RoundTripper) (*account, error) {
+func readAccount(container string, transport http.RoundTripper) (*account, error) {
 	name, endpoint := env("AZURE_STORAGE_ACCOUNT"), env("AZURE_STORAGE_SERVICE_ENDPOINT")
 	key, sas := env("AZURE_STORAGE_KEY"), env("AZURE_STORAGE_SAS_TOKEN")
 	scheme, suffix := "https", "core.windows.net"
@@ -53,6 +53,13 @@ func readAccount(transport http.RoundTripper) (*account, error) {
 		}
 		name, endpoint, key, sas = field("AccountName"), field("BlobEndpoint"), field("AccountKey"), field("SharedAccessSignature")
 		scheme, suffix = cmp.Or(field("DefaultEndpointsProtocol").value, scheme), cmp.Or(field("EndpointSuffix").value, suffix)
+	}
+	if u, err := url.Parse(sas.value); err == nil && u.Host != "" { // the portal's "Blob SAS URL"
+		base, ok := strings.CutSuffix(strings.TrimSuffix(u.Path, "/"), "/"+container)
+		if !ok {
+			return nil, fmt.Errorf("%s is not a URL of the container %s: use its own SAS URL, or only the token", sas.source, container)
+		}
+		endpoint, sas.value = setting{u.Scheme + "://" + u.Host + base, sas.source}, u.RawQuery
 	}
 	switch {
 	case name.value == "" && (endpoint.value == "" || key.value != ""):
@@ -74,7 +81,7 @@ func readAccount(transport http.RoundTripper) (*account, error) {
 	case sas.value != "":
 		query, err := url.ParseQuery(strings.TrimPrefix(sas.value, "?"))
 		if err != nil || !query.Has("sig") || !query.Has("sv") {
-			return nil, fmt.Errorf("%s must be a SAS token such as sv=…&sig=…, without the URL", sas.source)
+			return nil, fmt.Errorf("%s must be a SAS token such as sv=…&sig=…, or a container's SAS URL", sas.source)
 		}
 		a.source, a.sas = sas.source, query.Encode()
 	default:

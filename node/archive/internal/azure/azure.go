@@ -38,7 +38,7 @@ func Open(name string, transport http.RoundTripper) (*Container, error) {
 	if !containerName.MatchString(name) {
 		return nil, fmt.Errorf("%q is not a container name: use azblob://CONTAINER/PREFIX, and set AZURE_STORAGE_ACCOUNT to the account", name)
 	}
-	account, err := readAccount(transport)
+	account, err := readAccount(name, transport)
 	if err != nil {
 		return nil, err
 	}
@@ -87,6 +87,8 @@ func (c *Container) refusal(resp *http.Response) objects.Refusal {
 		r.Kind = objects.Absent
 	case "BlobAlreadyExists", "ConditionNotMet":
 		r.Kind = objects.Mismatch
+	case "BlobImmutableDueToPolicy", "BlobImmutableDueToLegalHold":
+		r.Kind = objects.Immutable
 	case "ServerBusy":
 		r.Kind = objects.Throttled
 	case "ContainerNotFound", "ContainerBeingDeleted":

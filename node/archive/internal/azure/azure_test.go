@@ -62,7 +62,7 @@ func TestAccountComesFromTheEnvironment(t *testing.T) { //nolint:paralleltest //
 		{[]string{"STORAGE_CONNECTION_STRING=" + secret}, "", "AZURE_STORAGE_CONNECTION_STRING"},
 	} {
 		setEnv(t, row.env...)
-		a, err := readAccount(nil)
+		a, err := readAccount("modules", nil)
 		switch {
 		case row.endpoint == "" && (err == nil || !strings.Contains(err.Error(), row.source) || strings.Contains(err.Error(), secret)):
 			t.Errorf("%q: got %v, want an error about %s without the secret", row.env, err, row.source)
@@ -102,7 +102,7 @@ func TestErrorsAreClassifiedByTheirCode(t *testing.T) { //nolint:paralleltest //
 		{404, "ResourceNotFound", objects.Other},
 		{404, "", objects.Other},
 		{409, "BlobAlreadyExists", objects.Mismatch},
-		{409, "BlobImmutableDueToPolicy", objects.Other},
+		{409, "BlobImmutableDueToPolicy", objects.Immutable},
 		{412, "ConditionNotMet", objects.Mismatch},
 		{412, "LeaseIdMissing", objects.Other},
 		{503, "ServerBusy", objects.Throttled},
@@ -162,5 +162,17 @@ func TestWorkloadIdentityIsExchangedForAnAccessToken(t *testing.T) { //nolint:pa
 	})
 	if err := c.Delete(t.Context(), "a"); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestSASURLNamesTheEndpointOfItsOwnContainer(t *testing.T) {
+	t.Setenv("AZURE_STORAGE_CONNECTION_STRING", "")
+	t.Setenv("AZURE_STORAGE_KEY", "")
+	t.Setenv("AZURE_STORAGE_SAS_TOKEN", "https://acme.blob.test/modules?sig=secret&sv=1")
+	if c, err := Open("modules", nil); err != nil || c.url != "https://acme.blob.test/modules" || c.account.sas != "sig=secret&sv=1" {
+		t.Errorf("got %+v, %v", c, err)
+	}
+	if _, err := Open("other", nil); err == nil || strings.Contains(err.Error(), "secret") {
+		t.Errorf("another container: %v", err)
 	}
 }

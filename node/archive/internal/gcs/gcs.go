@@ -18,6 +18,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/oauth2"
@@ -27,9 +28,10 @@ import (
 )
 
 const (
-	maxPath   = 1024
-	writerKey = "ringmod-writer"
-	scope     = "https://www.googleapis.com/auth/devstorage.read_write"
+	maxPath       = 1024
+	projectHeader = "X-Goog-User-Project"
+	writerKey     = "ringmod-writer"
+	scope         = "https://www.googleapis.com/auth/devstorage.read_write"
 )
 
 // Bucket implements [objects.Service].
@@ -37,7 +39,9 @@ type Bucket struct {
 	client   objects.Client
 	bearer   *objects.Bearer // nil for an emulator
 	endpoint string
-	path     string // of the bucket's objects, below the endpoint
+	path     string       // of the bucket's objects, below the endpoint
+	project  atomic.Value // string: the quota project of the credentials
+	pays     atomic.Bool  // the bucket has Requester Pays
 }
 
 var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]+[a-z0-9]$`)
@@ -54,7 +58,7 @@ func Open(name string, transport http.RoundTripper) (*Bucket, error) {
 	source := "STORAGE_EMULATOR_HOST"
 	text := os.Getenv(source)
 	if text == "" {
-		source, b.bearer = "CLOUDSDK_API_ENDPOINT_OVERRIDES_STORAGE", defaultBearer(transport)
+		source, b.bearer = "CLOUDSDK_API_ENDPOINT_OVERRIDES_STORAGE", b.defaultBearer(transport)
 		text = cmp.Or(os.Getenv(source), "https://storage.googleapis.com")
 	} else if !strings.Contains(text, "://") {
 		text = "http://" + text
@@ -73,7 +77,7 @@ func Open(name string, transport http.RoundTripper) (*Bucket, error) {
 
 // defaultBearer obtains tokens from Application Default Credentials. It looks them up each time, so
 // that a rotated file takes effect.
-func defaultBearer(transport http.RoundTripper) *objects.Bearer {
+func (b *Bucket) defaultBearer(transport http.RoundTripper) *objects.Bearer {
 	return &objects.Bearer{Fetch: func(ctx context.Context) (string, time.Time, error) {
 		ctx = context.WithValue(ctx, oauth2.HTTPClient, &http.Client{Transport: transport, Timeout: objects.TokenTimeout})
 		var token *oauth2.Token
@@ -85,6 +89,11 @@ func defaultBearer(transport http.RoundTripper) *objects.Bearer {
 			return "", time.Time{}, fmt.Errorf("%s: set GOOGLE_APPLICATION_CREDENTIALS to a valid file, or give this machine a service account",
 				strings.Join(strings.Fields(err.Error()), " "))
 		}
+		var file struct {
+			Project string `json:"quota_project_id"`
+		}
+		_ = json.Unmarshal(credentials.JSON, &file) // a VM has no file
+		b.project.Store(cmp.Or(os.Getenv("GOOGLE_CLOUD_QUOTA_PROJECT"), file.Project))
 		return token.AccessToken, cmp.Or(token.Expiry, time.Now().Add(time.Hour)), nil
 	}}
 }
@@ -106,6 +115,9 @@ func (b *Bucket) do(ctx context.Context, method, path string, prepare func(*http
 			return nil, b.client.Wrap(err)
 		}
 	}
+	if project, _ := b.project.Load().(string); b.pays.Load() {
+		req.Header.Set(projectHeader, project)
+	}
 	resp, err := b.client.Send(req)
 	if err != nil || resp.StatusCode/100 == 2 {
 		return resp, err
@@ -119,6 +131,15 @@ func (b *Bucket) do(ctx context.Context, method, path string, prepare func(*http
 		r.Fix = "create the bucket, or correct the URL"
 	case r.Status == http.StatusPreconditionFailed && strings.Contains(r.Code, "condition"): // a violated organization policy is also a 412
 		r.Kind = objects.Mismatch
+	case r.Code == "retentionPolicyNotMet" || r.Code == "objectUnderActiveHold":
+		r.Kind = objects.Immutable
+	case r.Status == http.StatusBadRequest && (r.Code == "required" || strings.Contains(r.Message, "requester pays")):
+		// Naming a project takes a permission that other buckets do not need.
+		if project, _ := b.project.Load().(string); project != "" && req.Header.Get(projectHeader) == "" {
+			b.pays.Store(true)
+			return b.do(ctx, method, path, prepare)
+		}
+		r.Fix = "for a Requester Pays bucket, set GOOGLE_CLOUD_QUOTA_PROJECT to the project to bill"
 	case r.Status == http.StatusConflict:
 		r.Kind = objects.Transient
 	case r.Status == http.StatusUnauthorized && b.bearer != nil:

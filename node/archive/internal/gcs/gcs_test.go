@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -71,7 +72,7 @@ func TestWriteErrorsAreClassifiedByStatusAndReason(t *testing.T) {
 		{412, "orgPolicyConstraintFailed", objects.Other},
 		{429, "rateLimitExceeded", objects.Throttled},
 		{403, "userRateLimitExceeded", objects.Throttled},
-		{403, "retentionPolicyNotMet", objects.Other},
+		{403, "retentionPolicyNotMet", objects.Immutable},
 		{404, "notFound", objects.Other},
 		{408, "", objects.Transient},
 		{503, "backendError", objects.Transient},
@@ -136,5 +137,21 @@ func TestKeyInPlaceOfItsFileNameIsRejectedWithoutBeingShown(t *testing.T) {
 		if _, err := Open("modules", nil); err == nil || strings.Contains(err.Error(), "secret") {
 			t.Errorf("got %v", err)
 		}
+	}
+}
+
+func TestProjectIsNamedOnlyAfterTheBucketRequiresIt(t *testing.T) {
+	t.Setenv("STORAGE_EMULATOR_HOST", "localhost:1")
+	var named []string
+	b := open(t, func(w http.ResponseWriter, r *http.Request) {
+		if named = append(named, r.Header.Get(projectHeader)); len(named) == 1 {
+			http.Error(w, `{"error":{"errors":[{"reason":"required"}]}}`, http.StatusBadRequest)
+			return
+		}
+		w.WriteHeader(http.StatusNoContent)
+	})
+	b.project.Store("billed")
+	if err := errors.Join(b.Delete(t.Context(), "a"), b.Delete(t.Context(), "b")); err != nil || !slices.Equal(named, []string{"", "billed", "billed"}) {
+		t.Errorf("got %q, %v", named, err)
 	}
 }

@@ -55,6 +55,7 @@ const (
 	Throttled               // the service is limiting the request rate
 	Transient               // a server error
 	Unsupported             // the service does not implement a header of the request
+	Immutable               // a retention policy or hold forbids replacing or deleting the object
 )
 
 // Error is a failed request. Its text names the bucket, the endpoint and any known fix.
