@@ -207,3 +207,12 @@ func TestArgumentsAreClassified(t *testing.T) { //nolint:paralleltest // it chan
 		}
 	}
 }
+
+func TestPackageIsLookedUpInItsEnclosingModules(t *testing.T) {
+	t.Parallel()
+	for pkg, want := range map[string]string{"a.test/m/p": "a.test/m a.test", "a.test/m/v2/p": "a.test/m/v2", "a.test/m/v2": ""} {
+		if got := strings.Join(enclosingModules(modname.Name{Path: pkg}), " "); got != want {
+			t.Errorf("%s: got %q, want %q", pkg, got, want)
+		}
+	}
+}

@@ -2,7 +2,11 @@ package inventory
 
 import (
 	"context"
+	"path"
 	"strconv"
+	"strings"
+
+	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
@@ -26,17 +30,30 @@ func (c *Client) Uses(ctx context.Context, n modname.Name, allVersions bool) err
 		return err
 	}
 	defer s.close()
-	result := &ringmodv1.UsesResponse{}
-	if err := allPages(result, func(token string) (*ringmodv1.UsesResponse, error) {
-		return s.uses(ctx, &ringmodv1.UsesRequest{Module: n.Path, Version: n.Version, AllVersions: allVersions, PageSize: pageSize, PageToken: token})
-	}); err != nil {
+	usesOf := func(path string) (*ringmodv1.UsesResponse, error) {
+		result := &ringmodv1.UsesResponse{}
+		return result, allPages(result, func(token string) (*ringmodv1.UsesResponse, error) {
+			return s.uses(ctx, &ringmodv1.UsesRequest{Module: path, Version: n.Version, AllVersions: allVersions, PageSize: pageSize, PageToken: token})
+		})
+	}
+	result, err := usesOf(n.Path)
+	for _, parent := range enclosingModules(n) {
+		if err != nil || hasUses(result) || result.GetCoverage().GetPartial() {
+			break
+		}
+		if result, err = usesOf(parent); hasUses(result) {
+			c.notef("Found no use of a module %s. If it is a package, these are the uses of its module, %s.", n.Path, parent)
+			n.Path = parent
+		}
+	}
+	if err != nil {
 		return err
 	}
 	result.NextPageToken = ""
 	if err := c.output(result, func() [][]string { return useRows(n.Path, result) }, func() { c.showUses(result) }); err != nil {
 		return err
 	}
-	if len(result.GetRequirements())+len(result.GetReaders()) == 0 && !result.GetCoverage().GetPartial() {
+	if !hasUses(result) && !result.GetCoverage().GetPartial() {
 		c.notef("Found no use of %s within the limits below. To check the module path, use 'ringmod list --search'.", modname.Name{Path: n.Path, Version: n.Version})
 	}
 	c.notef("Not included:")
@@ -51,6 +68,21 @@ func (c *Client) Uses(ctx context.Context, n modname.Name, allVersions bool) err
 		c.notef("- Downloads more than %d days ago.", result.GetRetentionDays())
 	}
 	return coverage.Check(result.GetCoverage())
+}
+
+func hasUses(r *ringmodv1.UsesResponse) bool { return len(r.GetRequirements())+len(r.GetReaders()) > 0 }
+
+// enclosingModules returns the modules that could contain the package n, the longest path first. It stops at a major version.
+func enclosingModules(n modname.Name) (paths []string) {
+	for dir := n.Path; strings.Contains(dir, "/"); {
+		if _, major, _ := module.SplitPathVersion(dir); major != "" {
+			break
+		}
+		if dir = path.Dir(dir); n.Version == "" && module.CheckPath(dir) == nil || module.Check(dir, n.Version) == nil {
+			paths = append(paths, dir)
+		}
+	}
+	return paths
 }
 
 func useRows(path string, r *ringmodv1.UsesResponse) [][]string {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"go/version"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -81,19 +80,6 @@ func (l *List) addGoMod(name string, data []byte) error {
 func isStandalone(dir, path string) bool {
 	p, err := LoadModule(dir, filepath.Join(dir, "go.mod"))
 	return err == nil && p.build.mains[path] && len(p.build.roots) == 0
-}
-
-// findWork returns the first go.work in dir or its ancestors, or "" if there is none.
-func findWork(dir string) string {
-	for dir, _ = filepath.Abs(dir); ; dir = filepath.Dir(dir) {
-		name := filepath.Join(dir, "go.work")
-		if _, err := os.Stat(name); err == nil {
-			return name
-		}
-		if dir == filepath.Dir(dir) {
-			return ""
-		}
-	}
 }
 
 // addGoSum adds the versions in the go.sum beside a go.mod. They include modules imported by the

@@ -10,9 +10,9 @@ import (
 
 // addNested adds a gap for each module below the project file name that the file does not include.
 // It skips the directories that the go command omits from "./...".
-func (s *Sources) addNested(name string) {
-	root, included := filepath.Dir(name), []string{filepath.Dir(name)}
-	if filepath.Base(name) == "go.work" {
+func (s *Sources) addNested(root, name string) {
+	included := []string{filepath.Dir(name)}
+	if filepath.Base(name) != "go.mod" {
 		included = s.memberDirs
 	}
 	_ = fs.WalkDir(os.DirFS(root), ".", func(path string, d fs.DirEntry, err error) error {

@@ -76,14 +76,14 @@ var ErrNoProject = errors.New("the directory has no go.mod or go.work")
 // It uses no network, and omits versions for which only the go.mod is needed. For "DIR/...", it
 // reads DIR and adds a gap for each nested module that it omits.
 func ReadSources(name string, stdin io.Reader) (*Sources, error) {
-	name, recursive := strings.CutSuffix(name, "/...")
-	name, data, err := ReadInput(name, stdin)
+	dir, recursive := strings.CutSuffix(name, "/...")
+	name, data, err := ReadInput(dir, stdin)
 	if err != nil {
 		return nil, err
 	}
 	s, err := parseSources(name, data)
 	if err == nil && recursive {
-		s.addNested(name)
+		s.addNested(filepath.Clean(dir), name)
 	}
 	return s, err
 }
@@ -149,26 +149,34 @@ func (l *List) addOwnerOfSums(name string) error {
 }
 
 // compareWorkspace adds a gap if b is a member of the workspace in the file work, and the workspace
-// replaces one of its requirements with another version.
+// replaces or raises one of its requirements.
 func (s *Sources) compareWorkspace(b *build, work string) {
-	if s == nil || os.Getenv("GOWORK") == "off" {
+	if s == nil {
 		return
 	}
 	p, err := LoadWorkspace(work)
 	if err != nil { // the go command cannot use the workspace either
 		return
 	}
+	highest := map[string]string{}
+	for _, root := range p.build.roots {
+		if m := root.module; !p.build.mains[m.Path] && semver.Compare(m.Version, highest[m.Path]) > 0 {
+			highest[m.Path] = m.Version
+		}
+	}
 	for main := range b.mains {
 		for _, root := range b.roots {
 			if m := p.build.actual(root.module); p.build.mains[main] && m.Version != "" && m != b.actual(root.module) {
 				s.addGap("the workspace replaces %s: specify %s, or set GOWORK=off", root.module.Path, work)
+			} else if p.build.mains[main] && semver.Compare(highest[root.module.Path], root.module.Version) > 0 {
+				s.addGap("the workspace selects a higher version of %s: specify %s, or set GOWORK=off", root.module.Path, work)
 			}
 		}
 	}
 }
 
 // ReadInput returns the display name and content of a file, or of stdin if name is "-". For a
-// directory, it reads go.work or else go.mod.
+// directory, it reads the go.work or go.mod that the go command would use there.
 func ReadInput(name string, stdin io.Reader) (string, []byte, error) {
 	if name == "-" {
 		data, err := textfile.List.ReadAll("standard input", stdin)
@@ -178,13 +186,15 @@ func ReadInput(name string, stdin io.Reader) (string, []byte, error) {
 		data, err := textfile.List.ReadFile(name)
 		return name, data, err
 	}
-	for _, base := range []string{"go.work", "go.mod"} {
-		file := filepath.Join(name, base)
-		if data, err := textfile.List.ReadFile(file); !errors.Is(err, os.ErrNotExist) {
-			return file, data, err
-		}
+	file := findProject(name)
+	if file == "" {
+		return "", nil, fmt.Errorf("%s: %w", name, ErrNoProject)
 	}
-	return "", nil, fmt.Errorf("%s: %w", name, ErrNoProject)
+	data, err := textfile.List.ReadFile(file)
+	if errors.Is(err, os.ErrNotExist) { // callers would take the directory for a module path
+		err = fmt.Errorf("%s does not exist: check GOWORK", file)
+	}
+	return file, data, err
 }
 
 func withZip(files map[module.Version]resolve.Files) []module.Version {

@@ -1,6 +1,7 @@
 package modlist
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -47,7 +48,7 @@ func TestReadSourcesReturnsOnlyVersionsWhoseSourceCodeIsNeeded(t *testing.T) {
 		"nosum":          "[a.test/a@v1.0.0] true",
 		"replace/go.mod": "[a.test/b@v1.0.0 fork.test/a@v0.1.0 m.test/new@v1.0.0] false",
 		"alone/go.sum":   "[a.test/a@v1.0.0 a.test/a@v1.5.0 a.test/b@v1.1.0 a.test/b@v1.2.0] true",
-		".":              "[a.test/a@v1.7.0 a.test/b@v1.0.0 a.test/b@v1.3.0] false",
+		"go.work":        "[a.test/a@v1.7.0 a.test/b@v1.0.0 a.test/b@v1.3.0] false",
 	} {
 		s, err := ReadSources(filepath.Join(dir, name), nil)
 		if err != nil {
@@ -57,14 +58,23 @@ func TestReadSourcesReturnsOnlyVersionsWhoseSourceCodeIsNeeded(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", name, got, want)
 		}
 	}
+	for _, tc := range []struct{ setting, dir, want string }{
+		{"off", ".", ""}, {"off", "new", "new/go.mod"}, {"", ".", "go.work"}, {"auto", "new", "go.work"}, {"", "alone", "go.work"},
+		{"", "outside", "outside/go.mod"}, {filepath.Join(dir, "ci.work"), "new", "ci.work"},
+	} {
+		t.Setenv("GOWORK", tc.setting)
+		if got := findProject(filepath.Join(dir, tc.dir)); cmp.Or(got, dir) != filepath.Join(dir, tc.want) {
+			t.Errorf("%+v: got %s", tc, got)
+		}
+	}
+	t.Setenv("GOWORK", "")
 	// The workspace includes two of the six modules.
 	for name, gaps := range map[string]int{"": 4, "new": 0} {
 		if s, err := ReadSources(filepath.Join(dir, name)+"/...", nil); err != nil || len(s.Gaps) != gaps {
 			t.Errorf("%s/...: got %+v, %v, want %d gaps", name, s, err, gaps)
 		}
 	}
-	t.Setenv("GOWORK", "")
-	for name, gaps := range map[string]int{"new": 1, "replace": 1, "outside": 0} { // the workspace replaces a.test/a
+	for name, gaps := range map[string]int{"new/go.mod": 1, "replace/go.mod": 1, "outside": 0, "new": 0} { // the workspace replaces a.test/a
 		if s, err := ReadSources(filepath.Join(dir, name), nil); err != nil || len(s.Gaps) != gaps {
 			t.Errorf("%s: got %+v, %v, want %d gaps", name, s, err, gaps)
 		}
