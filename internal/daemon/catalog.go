@@ -13,9 +13,11 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/listing"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/life"
 	"github.com/ringmod/ringmod/node/peer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // agesFile is the file in the data directory that stores age evidence.
@@ -54,14 +56,15 @@ func (b *base) serveQueries(services grpc.ServiceRegistrar, roster *catalog.Rost
 	downloads *usage.Replicator, vulns impact.Database, detected *licenses.Keeper,
 ) {
 	cfg := listing.Config{
-		Cluster:   &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log, Roster: roster},
-		Disk:      disk,
-		Pending:   pending,
-		Private:   b.private,
-		Purged:    b.Purges.CheckVersion,
-		LastPurge: b.Purges.Ordered,
-		Downloads: downloads,
-		Licenses:  detected.Summary,
+		Cluster:          &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log, Roster: roster},
+		Disk:             disk,
+		Pending:          pending,
+		Private:          b.private,
+		Purged:           b.Purges.CheckVersion,
+		LastPurge:        b.Purges.Ordered,
+		Downloads:        downloads,
+		Licenses:         detected.Summary,
+		ArchivedLicenses: detected.ArchivedSummary,
 		OldGateways: func() (ids []string) {
 			for _, g := range b.gateways() {
 				if !g.GetRecordsUsage() {
@@ -124,11 +127,21 @@ func (b *base) newAgeClient(nodes *nodeClient) *age.Client {
 	return client
 }
 
-func (b *base) serveLicenses(services grpc.ServiceRegistrar, disk Disk, c nodeCache) *licenses.Keeper {
+func (b *base) serveLicenses(services grpc.ServiceRegistrar, disk Disk, c nodeCache, a nodeArchive) *licenses.Keeper {
 	cfg := licenses.Config{Disk: disk, Get: c.node.Get, Scan: b.machine.ScanLicense, Logger: b.log}
 	if cfg.Scan == nil {
 		worker := license.NewWorker()
 		cfg.Scan, b.closers = worker.Call, append(b.closers, worker.Close)
+	}
+	if a.keeper != nil {
+		cfg.Archive = &licenses.Archive{Open: a.keeper.Open, Owns: func(t target.Target) bool {
+			view := b.members.View()
+			if view == nil {
+				return false
+			}
+			replicas := view.Current().Replicas(b.Region, ring.OfTarget(t))
+			return len(replicas) > 0 && view.Member(replicas[0]).ID == b.ID
+		}}
 	}
 	keeper := licenses.NewKeeper(cfg)
 	ringmodv1.RegisterLicenseServiceServer(services, keeper)

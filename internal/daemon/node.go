@@ -110,7 +110,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		return nil, err
 	}
 	downloads := b.serveUsage(server.services, stored.disk)
-	later.licenses.Store(b.serveLicenses(server.services, stored.disk, cached))
+	later.licenses.Store(b.serveLicenses(server.services, stored.disk, cached, archived))
 	roster := catalog.OpenRoster(b.ID, b.Membership, stored.disk.Tables())
 	b.run(roster.Run, b.watchAddress)
 	if b.creds != nil {

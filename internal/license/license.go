@@ -3,11 +3,11 @@ package license
 
 import (
 	"archive/zip"
-	"cmp"
+	"bytes"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"io"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,8 +18,8 @@ import (
 )
 
 // Revision identifies the behavior of Detect. Increase it when results change, so that nodes
-// discard the stored ones.
-const Revision = 1
+// replace the stored ones.
+const Revision = 2
 
 const (
 	maxFiles = 1000
@@ -77,13 +77,15 @@ func Detect(ctx context.Context, r io.ReaderAt, size int64, m module.Version, sc
 	}
 	result := &ringmodv1.Licenses{Status: Recognized}
 	for _, f := range files {
-		match, err := scanFile(ctx, f.File, scan)
+		found, err := scanFile(ctx, f, scan)
 		if err != nil {
 			return nil, err
 		}
-		result.Files = append(result.Files, &ringmodv1.LicenseFile{Name: f.name, Ids: match.IDs, Recognized: match.Recognized})
-		if match.Recognized {
-			result.Ids = append(result.Ids, match.IDs...)
+		if found == nil {
+			continue
+		}
+		if result.Files = append(result.Files, found); found.GetRecognized() {
+			result.Ids = append(result.Ids, found.GetIds()...)
 		} else {
 			result.Status = Unrecognized
 		}
@@ -99,76 +101,69 @@ func sortedSet(ids []string) []string {
 	return slices.Compact(ids)
 }
 
-func scanFile(ctx context.Context, f *zip.File, scan ScanFunc) (Match, error) {
+// scanFile returns nil for a file that only refers to LICENSES.
+func scanFile(ctx context.Context, f licenseFile, scan ScanFunc) (*ringmodv1.LicenseFile, error) {
+	found := &ringmodv1.LicenseFile{Name: f.name}
 	if f.UncompressedSize64 > maxText {
-		return Match{}, nil
+		return found, nil
 	}
+	text, err := readFile(f.File, maxText+1)
+	if err != nil {
+		return nil, err
+	}
+	match, err := scan(ctx, text)
+	found.Ids, found.Recognized = match.IDs, match.Recognized
+	switch choice := choiceIn(text); {
+	case err != nil:
+		return nil, err
+	case !match.Recognized && f.besideReuse && onlyRefersToReuse(text):
+		found = nil
+	case !match.Recognized:
+		found.Ref = fmt.Sprintf("%s%.10x", refPrefix, sha256.Sum256(text))
+	case choice != nil && !slices.ContainsFunc(match.IDs, func(id string) bool { return !slices.Contains(choice, Family(id)) }):
+		found.Ids, found.Choice = choice, true
+	default:
+		for _, word := range firstTag(text) { // the tag may add a license whose text is elsewhere
+			if id := Canonical(word); id != "" && !slices.ContainsFunc(match.IDs, func(known string) bool { return Family(known) == id }) {
+				found.Ids = sortedSet(append(found.GetIds(), id))
+			}
+		}
+	}
+	return found, nil
+}
+
+// ownTerms matches the words of a file that does more than refer to LICENSES.
+var ownTerms = regexp.MustCompile(`\b(proprietary|confidential|reserved|third|3rd|dependencies|permission|agreement|no|not|only)\b`)
+
+func onlyRefersToReuse(text []byte) bool {
+	return len(text) <= 1<<10 && bytes.Contains(text, []byte("LICENSES")) && !ownTerms.MatchString(normalize(text)) && !addsRestriction(text, nil, nil)
+}
+
+// firstTag returns the words of an SPDX tag in the first line of text.
+func firstTag(text []byte) []string {
+	line, _, _ := bytes.Cut(bytes.TrimSpace(text), []byte("\n"))
+	if tag := spdxTag.FindSubmatch(line); tag != nil {
+		return Words(string(tag[1]))
+	}
+	return nil
+}
+
+// choiceIn returns the alternatives of a text whose first line is an SPDX tag of the form "A OR B", or nil.
+func choiceIn(text []byte) (ids []string) {
+	for id := range strings.SplitSeq(strings.Join(firstTag(text), " "), " OR ") {
+		ids = append(ids, Canonical(id))
+	}
+	if len(ids) < 2 || slices.Contains(ids, "") {
+		return nil
+	}
+	return sortedSet(ids)
+}
+
+func readFile(f *zip.File, limit int64) ([]byte, error) {
 	body, err := f.Open()
 	if err != nil {
-		return Match{}, err
+		return nil, err
 	}
 	defer body.Close()
-	text, err := io.ReadAll(body) // package zip enforces the declared size
-	if err != nil {
-		return Match{}, err
-	}
-	return scan(ctx, text)
-}
-
-var (
-	// licenseName matches LICENSE, LICENCE.md, COPYING.LESSER, LICENSE-APACHE, MIT-LICENSE and the like.
-	licenseName = regexp.MustCompile(`^([a-z0-9._-]+[-_.]|_)?((un)?licen[cs]e|copying3?)([-_.].*)?$`)
-	// otherName matches the names that look like licenses but denote code, data, reports on
-	// dependencies, templates of file headers, or the terms of documentation.
-	otherName = regexp.MustCompile(`\.(go|c|h|cc|cpp|s|rs|py|rb|js|ts|java|sh|bash|ps1|bat|mk|bzl|bazel|proto|json|ya?ml|toml|xml|csv|cfg|conf|ini|tmpl|tpl|template|golden|png|svg|css|pem|key)$` +
-		`|(^|[-_.])(docs?|documentation|header|boilerplate|third[-_]?party|3rd[-_]?party|dependencies|check|checker|report|policy)([-_.]|$)`)
-)
-
-type licenseFile struct {
-	*zip.File
-
-	name string // relative to the module root
-}
-
-// selectFiles returns the license files that cover code, those of the root first. It also reports
-// whether there is one for the root.
-func selectFiles(all []*zip.File, prefix string) (files []licenseFile, licensed bool) {
-	// By directory: its own license files, and those in its LICENSES directory, as in the REUSE specification.
-	own, reuse := map[string][]licenseFile{}, map[string][]licenseFile{}
-	hasCode := map[string]bool{".": true}
-	for _, f := range all {
-		name, ok := strings.CutPrefix(f.Name, prefix)
-		if !ok || name == "" || strings.HasSuffix(name, "/") {
-			continue
-		}
-		dir, base := path.Dir(name), strings.ToLower(path.Base(name))
-		switch {
-		case isCode(name):
-			for ; !hasCode[dir]; dir = path.Dir(dir) {
-				hasCode[dir] = true
-			}
-		case path.Base(dir) == "LICENSES":
-			reuse[path.Dir(dir)] = append(reuse[path.Dir(dir)], licenseFile{f, name})
-		case (strings.Contains(base, "licen") || strings.Contains(base, "copying")) && licenseName.MatchString(base) && !otherName.MatchString(base):
-			own[dir] = append(own[dir], licenseFile{f, name})
-		}
-	}
-	for dir := range hasCode {
-		if files = append(files, own[dir]...); own[dir] == nil {
-			files = append(files, reuse[dir]...)
-		}
-	}
-	slices.SortFunc(files, func(a, b licenseFile) int {
-		return cmp.Or(cmp.Compare(strings.Count(a.name, "/"), strings.Count(b.name, "/")), strings.Compare(a.name, b.name))
-	})
-	return files, own["."] != nil || reuse["."] != nil
-}
-
-// isCode reports whether a file can become part of a program that depends on the module.
-func isCode(name string) bool {
-	switch path.Ext(name) {
-	case ".go", ".c", ".cc", ".cpp", ".cxx", ".h", ".hpp", ".m", ".s", ".S", ".syso", ".a":
-		return !strings.HasSuffix(name, "_test.go") && !strings.Contains("/"+name, "/testdata/")
-	}
-	return false
+	return io.ReadAll(io.LimitReader(body, limit))
 }

@@ -74,6 +74,17 @@ func TestLicenseFilesCountIfTheyCoverCode(t *testing.T) {
 		"LICENSES/MIT.txt=MIT":            "MIT",
 		"LICENSE=MIT LICENSES/CC.txt=CC":  "MIT",
 
+		"LICENSE=MIT go.sum.license=? run run.license=? LICENSE-LOGO=?":                       "MIT",
+		"LICENSE=MIT GPL-3.0.license=G":                                                       "G MIT",
+		"LICENSE=MIT LICENSES/GPL-3.0-only.txt=G LICENSES/CC-BY-4.0.txt=C":                    "G MIT",
+		"LICENSE=MIT LICENSES/CC-BY-4.0.txt=C p.go=//SPDX-License-Identifier:CC-BY-4.0":       "C MIT",
+		"COPYING=LICENSES? LICENSES/MIT.txt=MIT":                                              "MIT",
+		"COPYING=Proprietary,LICENSES? LICENSES/MIT.txt=MIT":                                  "MIT unrecognized",
+		"LICENSE=MIT LICENSES/CC-BY-NC-4.0.txt=C":                                             "C MIT",
+		"LICENSE=MIT LICENSES/CC-BY-4.0.txt=C REUSE.toml='*.go','CC-BY-4.0'":                  "C MIT",
+		"LICENSE=MIT LICENSES/CC-BY-4.0.txt=C p.go.license=SPDX-License-Identifier:CC-BY-4.0": "C MIT",
+		"COPYING=other? LICENSES/MIT.txt=MIT":                                                 "MIT unrecognized",
+
 		"LICENSE=MIT a/LICENSE=G a/b/p.go":                 "G MIT",
 		"LICENSE=MIT a/COPYING=G a/cgo.c":                  "G MIT",
 		"a/LICENSE=G a/p.go":                               "G none",
@@ -181,6 +192,19 @@ func TestWorkerRecognizesLicenseTexts(t *testing.T) {
 		got, err := w.Call(t.Context(), []byte(row.text))
 		if err != nil || !slices.Equal(got.IDs, strings.Fields(row.ids)) || got.Recognized != row.recognized {
 			t.Errorf("%.60q: got %+v, %v, want %q, %v", row.text, got, err, row.ids, row.recognized)
+		}
+	}
+}
+
+func TestChoiceCountsOnlyIfItCoversTheLicensesOfItsFile(t *testing.T) {
+	t.Parallel()
+	scan := func(context.Context, []byte) (license.Match, error) {
+		return license.Match{IDs: []string{"GPL-2.0"}, Recognized: true}, nil
+	}
+	for tag, want := range map[string]bool{"(MIT OR GPL-2.0-only)": true, "MIT OR ISC": false, "(MIT OR ISC) AND GPL-2.0": false, "GPL-2.0": false} {
+		data := zipOf(t, "LICENSE=/* SPDX-License-Identifier: "+tag+" */")
+		if got, err := license.Detect(t.Context(), bytes.NewReader(data), int64(len(data)), lib, scan); err != nil || got.GetFiles()[0].GetChoice() != want {
+			t.Errorf("%s: got %v, %v", tag, got, err)
 		}
 	}
 }

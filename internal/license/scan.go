@@ -2,6 +2,7 @@ package license
 
 import (
 	"context"
+	"regexp"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -35,10 +36,19 @@ var sourceAvailable = map[string][]string{ //nolint:gochecknoglobals // constant
 	"FSL-1.1-MIT":  {"functional source license version 1 1 mit", "competing use"},
 }
 
+// Scan rewrites these to URLs that licensecheck knows.
+var (
+	osiURL = regexp.MustCompile(`://(www\.)?opensource\.org/licenses?/`)
+	// dedication matches the notice that applies CC0 to software.
+	dedication = regexp.MustCompile(strings.ReplaceAll(`(?i)to the extent possible under law the author(s|\(s)? ha(s|ve) dedicated all copyright and related `+
+		`and neighboring rights to this software to the public domain worldwide this software is distributed without any warranty\.?`, " ", `\W+`))
+)
+
 // Scan scans a text in this process. The first call takes seconds and about 100 MB, so a server
 // uses [NewWorker] instead.
 func Scan(text []byte) Match {
-	text = textfile.Decode(text)
+	text = osiURL.ReplaceAll(textfile.Decode(text), []byte("://www.opensource.org/licenses/"))
+	text = dedication.ReplaceAll(text, []byte("https://creativecommons.org/publicdomain/zero/1.0/"))
 	coverage := licensecheck.Scan(text)
 	m := Match{Recognized: coverage.Percent >= minCoverage}
 	for _, each := range coverage.Match {
@@ -58,6 +68,9 @@ func Scan(text []byte) Match {
 	// The text of the GPL ends with a sample notice, which says nothing about the project's choice.
 	all := sortedSet(m.IDs)
 	m.IDs = slices.DeleteFunc(slices.Clone(all), func(id string) bool { return id != Family(id) && slices.Contains(all, Family(id)) })
+	if code := slices.DeleteFunc(slices.Clone(m.IDs), func(id string) bool { return strings.HasPrefix(id, "OFL-") }); len(code) > 0 { // it covers only fonts
+		m.IDs = code
+	}
 	return m
 }
 

@@ -3,6 +3,7 @@ package policy
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -76,11 +77,17 @@ func (e *evaluation) licensed(found *ringmodv1.Licenses, dryRun bool) Decision {
 
 // objection returns why the rule refuses a version with these licenses, or "".
 func (r *rule) objection(found *ringmodv1.Licenses) string {
-	var unlisted, unrecognized []string
+	var unlisted, unrecognized, refs []string
 	for _, f := range found.GetFiles() {
 		name := textfmt.Line(f.GetName(), 100)
-		ids := slices.DeleteFunc(slices.Clone(f.GetIds()), func(id string) bool { return slices.Contains(r.licenses, license.Family(id)) })
+		ids := slices.DeleteFunc(slices.Clone(f.GetIds()), func(id string) bool { return license.Allows(r.licenses, id) })
+		if f.GetRef() != "" && !license.Allows(r.licenses, f.GetRef()) {
+			refs = append(refs, textfmt.Line(f.GetRef(), 100))
+		}
 		switch {
+		case f.GetChoice() && len(ids) < len(f.GetIds()), license.Allows(r.licenses, f.GetRef()):
+		case f.GetChoice():
+			unlisted = append(unlisted, strings.Join(ids, " or ")+" in "+name)
 		case f.GetRecognized() && len(ids) > 0:
 			unlisted = append(unlisted, strings.Join(ids, " and ")+" in "+name)
 		case !f.GetRecognized() && len(f.GetIds()) > 0:
@@ -104,6 +111,9 @@ func (r *rule) objection(found *ringmodv1.Licenses) string {
 	if len(unrecognized) > 0 {
 		reasons = append(reasons, "License not recognized: "+firstFew(unrecognized)+".")
 	}
+	if len(refs) > 0 {
+		reasons = append(reasons, "To accept that exact text, add "+firstFew(refs)+" to the rule.")
+	}
 	return strings.Join(reasons, " ")
 }
 
@@ -124,16 +134,14 @@ func AreLicensesUnknown(d *ringmodv1.PolicyDecision) bool {
 	return d.GetKind() == License.String() && !license.IsFinal(d.GetLicenseStatus())
 }
 
-// addLicenses parses a value of the key licenses: identifiers separated by commas, or "any".
+// addLicenses parses a value of the key licenses: identifiers or expressions, separated by commas, or "any".
 func (r *rule) addLicenses(list string) error {
 	for text := range strings.SplitSeq(list, ",") {
 		text, want := strings.TrimSpace(text), restrict
 		if strings.EqualFold(text, "any") {
 			want = permit
-		} else if id, err := parseLicense(text); err != nil {
+		} else if err := r.addExpression(text); err != nil {
 			return err
-		} else if i, found := slices.BinarySearch(r.licenses, id); !found {
-			r.licenses = slices.Insert(r.licenses, i, id)
 		}
 		if r.effects[licenses] != unset && r.effects[licenses] != want {
 			return errors.New("any allows every license: remove it or the identifiers")
@@ -143,20 +151,45 @@ func (r *rule) addLicenses(list string) error {
 	return nil
 }
 
+var spdxOperator = regexp.MustCompile(`(?i) (and|or) `)
+
+// addExpression allows each license that an SPDX expression names. It refuses expressions for which that would
+// allow a copyleft license that their author may not have meant to allow alone.
+func (r *rule) addExpression(text string) error {
+	terms := spdxOperator.Split(strings.Join(license.Words(text), " "), -1)
+	for _, term := range terms {
+		words := strings.Fields(term)
+		excepted := len(words) == 3 && strings.EqualFold(words[1], "with") && license.IsException(words[2])
+		if excepted {
+			term = words[0]
+		}
+		id, err := parseLicense(term)
+		if err != nil {
+			return err
+		}
+		if strings.Contains(id, "GPL") && (excepted || len(terms) > 1) {
+			return fmt.Errorf("%s would also allow %s alone: list only the licenses that you accept without a condition", quote(text), id)
+		}
+		if i, found := slices.BinarySearch(r.licenses, id); !found {
+			r.licenses = slices.Insert(r.licenses, i, id)
+		}
+	}
+	return nil
+}
+
 // parseLicense returns the family of an identifier in any letter case.
 func parseLicense(text string) (string, error) {
-	ids, family := license.IDs(), license.Family(strings.TrimSuffix(strings.ToLower(text), "+"))
-	if i := slices.IndexFunc(ids, func(id string) bool { return strings.EqualFold(license.Family(id), family) }); i >= 0 {
-		return license.Family(ids[i]), nil
+	if id := license.Canonical(text); id != "" {
+		return id, nil
 	}
 	if strings.HasPrefix(text, "!") {
 		return "", fmt.Errorf("%s: exclusions are not supported: list the licenses that are allowed", quote(text))
 	}
-	if slices.ContainsFunc(strings.Fields(strings.ToUpper(text)), func(word string) bool { return word == "OR" || word == "AND" || word == "WITH" }) {
-		return "", fmt.Errorf("%s is an expression: list each license separately", quote(text))
+	if license.IsException(text) {
+		return "", fmt.Errorf("%s is an exception: list only the license that it modifies", quote(text))
 	}
-	const unknown = "%s is not the SPDX identifier of a license that ringmod detects%s"
-	if near := nearLicense(text, ids); near != "" {
+	const unknown = "%s is not the SPDX identifier of a license%s"
+	if near := nearLicense(text, license.IDs()); near != "" {
 		return "", fmt.Errorf(unknown, quote(text), settings.DidYouMean(near))
 	}
 	return "", fmt.Errorf(unknown, quote(text), ": write one such as MIT or Apache-2.0, or any")

@@ -89,7 +89,7 @@ func TestUnknownLicenseIsAnErrorWithASuggestion(t *testing.T) {
 		"Apache2": "Apache-2.0?", "Apache License 2.0": "Apache-2.0?", "Apahce-2.0": "Apache-2.0?", "apache": "Apache-2.0?", "BSD3": "BSD-3-Clause?",
 		"BSD": "BSD-3-Clause?", "GPLv3": "GPL-3.0?", "MTI": "MIT?", "MIT License": "MIT?", "Unlicence": "Unlicense?", "BUSL1.1": "BUSL-1.1?",
 		`"!GPL-3.0"`: "allowed", "BSL-1.1": "BUSL-1.1?", "FSL-1.1-Apache-2.0": "FSL-1.1-ALv2?",
-		"MIT OR ISC": "separately", "Proprietary": "such as", "[MIT, any]": "any", "[]": "empty", `"MIT,"`: "such as",
+		"MIT OR GPL-2.0": "alone", "LLVM-exception": "modifies", "Proprietary": "such as", "[MIT, any]": "any", "[]": "empty", `"MIT,"`: "such as",
 	} {
 		_, err := Parse([]byte("rules:\n- modules: a.com\n  licenses: " + value))
 		if e, ok := errors.AsType[*Error](err); !ok || e.Line != 3 || !strings.Contains(err.Error(), want) {
@@ -106,5 +106,22 @@ func TestDigestCoversLicensesAndIsOtherwiseThatOfOlderReleases(t *testing.T) {
 	}
 	if digest("licenses: [MIT, ISC]") != digest("licenses: [isc, MIT]") || digest("licenses: MIT") == digest("licenses: ISC") || digest("deny: X, licenses: any") == digest("deny: X") {
 		t.Error("the digest does not follow the set of licenses")
+	}
+}
+
+func TestChoicesReviewedTextsAndExpressionsAreAllowed(t *testing.T) {
+	t.Parallel()
+	rules := mustParse(t, `rules: [{modules: "*", licenses: ["(MIT OR BSD-2-Clause)", Apache-2.0 WITH LLVM-exception, Python-2.0.1, LicenseRef-01]}]`)
+	for file, denied := range map[*ringmodv1.LicenseFile]bool{
+		{Ids: []string{"GPL-2.0", "MIT"}, Recognized: true, Choice: true}:     false,
+		{Ids: []string{"GPL-2.0", "ISC"}, Recognized: true, Choice: true}:     true,
+		{Ids: []string{"Apache-2.0", "BSD-2-Clause-Views"}, Recognized: true}: false,
+		{Ref: "LicenseRef-01"}: false,
+		{Ref: "LicenseRef-02"}: true,
+	} {
+		found := &ringmodv1.Licenses{Status: license.Recognized, Files: []*ringmodv1.LicenseFile{file}}
+		if d := rules.For("a.com/m").DecideLicenses("v1.0.0", Facts{}, Decision{}, found); d.Denied != denied {
+			t.Errorf("%v: got %+v", file, d)
+		}
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/gomod"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -41,9 +43,9 @@ func (c *ruleCheck) advise(ctx context.Context, paths []string, resp *ringmodv1.
 	})
 }
 
-// blockedRequirements returns the denied versions that an upgrade to fix would add to the build.
+// blockedRequirements returns the denied versions that an upgrade to fix would add to the build. fix itself can be denied for its licenses.
 func (c *ruleCheck) blockedRequirements(ctx context.Context, fix module.Version) (blocked []*ringmodv1.BlockedFix) {
-	var required []module.Version
+	required := []module.Version{fix}
 	_ = gomod.Scan(c.goMod(ctx, fix), func(f *modfile.File) {
 		for _, r := range f.Require[:min(len(f.Require), maxRequirements-len(required))] {
 			required = append(required, r.Mod)
@@ -54,12 +56,17 @@ func (c *ruleCheck) blockedRequirements(ctx context.Context, fix module.Version)
 	if c.Private.Contains(fix.Path) || c.private.Match(fix.Path) {
 		upgraded.private = "*" // any requirement of a private module may be private too
 	}
+	deadline, _ := ctx.Deadline()
+	licenses := &engine.LicenseCheck{Deadline: deadline.Add(-time.Second)}
 	for _, m := range required {
 		have := c.versions[m.Path]
 		if len(have) > 0 && semver.Compare(have[len(have)-1], m.Version) >= 0 || !c.viewer.CanRead(m.Path) || module.Check(m.Path, m.Version) != nil {
 			continue
 		}
-		if d, err := upgraded.decide(ctx, m.Path, m.Version); err == nil && d[0].Denied && (!d[0].Undated() || !upgraded.withholds(m.Path)) {
+		q := upgraded.query(m.Path, []string{m.Version})
+		q.Licenses = licenses
+		d, err := c.Policy.Decide(ctx, q)
+		if err == nil && d[0].Denied && (m != fix || d[0].Kind == policy.License) && (!d[0].Undated() || !upgraded.withholds(m.Path)) {
 			blocked = append(blocked, &ringmodv1.BlockedFix{Fix: &ringmodv1.ModuleVersion{Path: fix.Path, Version: fix.Version}, Requirement: d[0].Proto(m)})
 		}
 	}

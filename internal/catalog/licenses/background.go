@@ -79,6 +79,7 @@ func (k *Keeper) Stored(e store.Entry) {
 func (k *Keeper) Run(ctx context.Context) error {
 	var passes sync.WaitGroup
 	defer passes.Wait()
+	passes.Go(func() { k.detectArchived(ctx) })
 	passes.Go(func() {
 		for delay := firstPass; work.Sleep(ctx, delay) == nil; delay = passInterval {
 			if err := k.pass(ctx); err != nil && ctx.Err() == nil {
@@ -150,7 +151,8 @@ func (k *Keeper) pass(ctx context.Context) error {
 				stored = e.Name == name && string(e.SHA256[:]) == sum
 				return false
 			})
-			return stored || err != nil
+			key := archivedKey(name)
+			return stored || err != nil || sum == string(key[:])
 		})
 		return batchSize, next, cmp.Or(err, pacer.Pause(ctx))
 	})

@@ -34,6 +34,8 @@ const (
 	detectTimeout = 2 * time.Minute
 	// diskTimeout is how long a request waits for the index and the table before it does without them.
 	diskTimeout = time.Second
+	// replaceTimeout is how long it waits for a detection if there is an outdated result.
+	replaceTimeout = 5 * time.Second
 )
 
 // Disk is a node's storage. *store.Disk implements it.
@@ -48,9 +50,10 @@ type Disk interface {
 type Config struct {
 	Disk Disk
 	// Get is the node's cache.
-	Get    func(context.Context, cache.Request) (*cache.Object, error)
-	Scan   license.ScanFunc
-	Logger *slog.Logger // may be nil
+	Get     func(context.Context, cache.Request) (*cache.Object, error)
+	Scan    license.ScanFunc
+	Archive *Archive     // may be nil
+	Logger  *slog.Logger // may be nil
 }
 
 // Keeper implements ringmodv1.LicenseServiceServer on a node.
@@ -60,6 +63,7 @@ type Keeper struct {
 	cfg       Config
 	results   *results
 	queue     *queue
+	archived  *queue
 	slots     *semaphore.Weighted
 	detecting work.KeyLock
 }
@@ -67,7 +71,7 @@ type Keeper struct {
 // NewKeeper returns a Keeper. The caller must call Run.
 func NewKeeper(cfg Config) *Keeper {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	return &Keeper{cfg: cfg, results: newResults(cfg.Disk.Tables()), queue: newQueue(), slots: semaphore.NewWeighted(maxDetections)}
+	return &Keeper{cfg: cfg, results: newResults(cfg.Disk.Tables()), queue: newQueue(), archived: newQueue(), slots: semaphore.NewWeighted(maxDetections)}
 }
 
 // GetLicenses implements ringmodv1.LicenseServiceServer.
@@ -76,8 +80,7 @@ func (k *Keeper) GetLicenses(ctx context.Context, req *ringmodv1.GetLicensesRequ
 	if err != nil {
 		return nil, wire.Status(&cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err})
 	}
-	known, _ := work.Within(diskTimeout, func() (*ringmodv1.GetLicensesResponse, error) { return k.known(t), nil }, func(*ringmodv1.GetLicensesResponse, error) {})
-	if known != nil {
+	if known := k.stored(ctx, t); known != nil {
 		return known, nil
 	}
 	mode := cache.AllowFill
@@ -92,6 +95,31 @@ func (k *Keeper) GetLicenses(ctx context.Context, req *ringmodv1.GetLicensesRequ
 	}
 	defer obj.Body.Close()
 	return &ringmodv1.GetLicensesResponse{Licenses: k.detect(ctx, t, obj.SHA256, obj.Body, obj.Size), H1: obj.H1, Verified: obj.Verified}, nil
+}
+
+// stored is like known, but does without a slow disk. It returns the result of an earlier revision unless that is replaced in time.
+func (k *Keeper) stored(ctx context.Context, t target.Target) *ringmodv1.GetLicensesResponse {
+	type result struct {
+		current, old *ringmodv1.GetLicensesResponse
+	}
+	for start := time.Now(); ; {
+		r, _ := work.Within(diskTimeout, func() (r result, _ error) {
+			if r.current = k.known(t); r.current == nil {
+				entry, _ := k.cfg.Disk.Stat(t.String())
+				if found := k.results.outdated(entry.SHA256); found != nil {
+					r.old = &ringmodv1.GetLicensesResponse{Licenses: found, H1: entry.H1} // without Verified, gateways ask again
+				}
+			}
+			return r, nil
+		}, func(result, error) {})
+		if r.old == nil {
+			return r.current
+		}
+		k.queue.add(t.String())
+		if k.queue.hurry(); time.Since(start) > replaceTimeout || work.Sleep(ctx, replaceTimeout/50) != nil {
+			return r.old
+		}
+	}
 }
 
 // known returns the response for a stored zip that has a final result, or nil.
@@ -111,10 +139,14 @@ func (k *Keeper) Summary(m module.Version) *ringmodv1.Licenses {
 		return nil
 	}
 	entry, _ := k.cfg.Disk.Stat(t.String()) // a zip that is not on disk yet has no result
-	found := k.results.get(entry.SHA256)
+	return k.summary(k.queue, t, entry.SHA256)
+}
+
+func (k *Keeper) summary(q *queue, t target.Target, sum [32]byte) *ringmodv1.Licenses {
+	found := k.results.get(sum)
 	if !license.IsFinal(found.GetStatus()) {
-		k.queue.add(t.String())
-		k.queue.hurry()
+		q.add(t.String())
+		q.hurry()
 	}
 	return &ringmodv1.Licenses{Status: cmp.Or(found.GetStatus(), license.Pending), Ids: found.GetIds(), Failure: found.GetFailure()}
 }
@@ -154,6 +186,9 @@ func (k *Keeper) detect(ctx context.Context, t target.Target, sum [32]byte, body
 	}
 	if err == nil || !errors.Is(ctx.Err(), context.Canceled) {
 		k.results.put(sum, t.String(), found)
+	}
+	if key := archivedKey(t.String()); err == nil && k.cfg.Archive != nil && k.results.get(key) != nil { // the version may have been republished
+		k.results.put(key, t.String(), found)
 	}
 	return found
 }

@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"io"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -17,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -25,18 +28,18 @@ import (
 
 func TestRowFormatIsStable(t *testing.T) {
 	t.Parallel()
-	const row = "\x01a.com/m/@v/v1.0.0.zip\n\x08\x01\x12\x03MIT"
+	const row = "\x02a.com/m/@v/v1.0.0.zip\n\x08\x01\x12\x03MIT"
 	want := &ringmodv1.Licenses{Status: license.Recognized, Ids: []string{"MIT"}}
 	if name, got := decodeRow([]byte(row)); name != "a.com/m/@v/v1.0.0.zip" || !proto.Equal(got, want) {
 		t.Errorf("got %q, %v", name, got)
 	}
-	if _, got := decodeRow([]byte("\x02" + row[1:])); got != nil {
+	if _, got := decodeRow([]byte("\x01" + row[1:])); got != nil {
 		t.Errorf("the row of another revision yields %v", got)
 	}
 }
 
 func FuzzDecodeRow(f *testing.F) {
-	f.Add([]byte("\x01name\n\x08\x02"))
+	f.Add([]byte("\x02name\n\x08\x02"))
 	f.Fuzz(func(t *testing.T, row []byte) {
 		name, found := decodeRow(row)
 		if found == nil {
@@ -176,4 +179,47 @@ func TestClientTriesOtherNodesAndNeverMistakesAnOutageForAbsence(t *testing.T) {
 			t.Errorf("%q: got %v, %v", c.nodes, resp, err)
 		}
 	}
+}
+
+func TestOutdatedAndArchivedResultsAreDetectedInTheBackground(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const name = "a.com/m/@v/v1.0.0.zip"
+		must := func(err error) {
+			if t.Helper(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		disk, err := store.OpenDisk(store.DiskConfig{Dir: t.TempDir()})
+		must(err)
+		defer disk.Close()
+		m := upstreamtest.Module{Path: "a.com/m", Version: "v1.0.0", Files: map[string]string{"LICENSE": "text"}}
+		data, err := m.File(".zip")
+		must(err)
+		file, err := disk.Create(name)
+		must(err)
+		_, _ = file.Write(data)
+		entry, err := file.Commit(store.Proof{})
+		must(errors.Join(err, disk.Tables().Apply(table.Put(resultsTable, string(entry.SHA256[:]), []byte("\x01"+name+"\n\x08\x01\x12\x03Old")))))
+		k := NewKeeper(Config{
+			Disk: disk,
+			Scan: func(context.Context, []byte) (license.Match, error) {
+				return license.Match{IDs: []string{"New"}, Recognized: true}, nil
+			},
+			Archive: &Archive{Owns: func(target.Target) bool { return true }, Open: func(context.Context, target.Target, bool) (*cache.Object, error) {
+				return &cache.Object{Size: int64(len(data)), Body: io.NopCloser(bytes.NewReader(data))}, nil
+			}},
+		})
+		want := func(stored, archived string) {
+			resp, err := k.GetLicenses(t.Context(), &ringmodv1.GetLicensesRequest{Module: m.Path, Version: m.Version})
+			synctest.Wait()
+			got := slices.Concat(license.Summary(resp.GetLicenses()), license.Summary(k.ArchivedSummary(target.MustParse(name).Module())))
+			if err != nil || !slices.Equal(got, []string{stored, archived}) {
+				t.Errorf("got %q, %v, want %s and %s", got, err, stored, archived)
+			}
+		}
+		want("Old", "pending")
+		go func() { _ = k.Run(t.Context()) }()
+		want("New", "New")
+	})
 }

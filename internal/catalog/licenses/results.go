@@ -67,6 +67,16 @@ func (r *results) get(sum [32]byte) *ringmodv1.Licenses {
 	return found
 }
 
+// outdated returns the result of an earlier revision, or nil.
+func (r *results) outdated(sum [32]byte) *ringmodv1.Licenses {
+	values, err := r.db.Get(resultsTable, string(sum[:]))
+	if err != nil || len(values[0]) == 0 || values[0][0] >= license.Revision {
+		return nil
+	}
+	_, found := decodeRow(append([]byte{license.Revision}, values[0][1:]...))
+	return found
+}
+
 func (r *results) failedRecently(sum [32]byte) bool {
 	recent, _ := r.recent.Peek(sum)
 	return recent.licenses.GetStatus() == license.Failed && time.Since(recent.time) < retryAfter

@@ -62,6 +62,8 @@ type Config struct {
 	Downloads *usage.Replicator // may be nil
 	// Licenses returns the licenses of a zip that this node stores. It may be nil.
 	Licenses func(module.Version) *ringmodv1.Licenses
+	// ArchivedLicenses is like Licenses for a zip that it knows only from the archive.
+	ArchivedLicenses func(module.Version) *ringmodv1.Licenses
 }
 
 // Service implements ringmodv1.InventoryServiceServer.

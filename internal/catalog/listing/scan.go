@@ -115,6 +115,8 @@ func (s *Service) addDetails(resp *ringmodv1.ScanInventoryResponse, licenses boo
 		for _, v := range batch {
 			if licenses && v.GetReplicas() > 0 {
 				v.Licenses = s.cfg.Licenses(moduleVersion(v))
+			} else if licenses && v.GetArchived() && s.cfg.ArchivedLicenses != nil {
+				v.Licenses = s.cfg.ArchivedLicenses(moduleVersion(v))
 			}
 		}
 		if err := s.setFirstSeen(batch); err != nil {

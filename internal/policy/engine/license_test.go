@@ -92,3 +92,13 @@ func TestLicensesAreNotLookedUpForListsOrOtherwiseDeniedZips(t *testing.T) {
 		t.Errorf("got %d lookups", d.lookups)
 	}
 }
+
+func TestDenialDoesNotRecommendAFixWhoseLicenseIsDenied(t *testing.T) {
+	t.Parallel()
+	for id, line := range map[string]int{"MIT": 0, "GPL-3.0": 2} {
+		e, _ := open(t, onlyMIT+"  - {modules: "+path+", versions: <v1.1.0, deny: Leaks.}\n", engine.Config{Licenses: (&detector{id: id}).get})
+		if v, err := e.CheckZip(t.Context(), zip, false, nil); err != nil || v.Fixed != "v1.1.0" || v.FixDeniedBy != line {
+			t.Errorf("%s: got %+v, %v", id, v, err)
+		}
+	}
+}

@@ -106,6 +106,8 @@ const (
 	Source_SOURCE_UPSTREAM Source = 6
 	// The archive, read for this request. Older members treat it as UPSTREAM.
 	Source_SOURCE_ARCHIVE Source = 7
+	// An edge's disk cache. Nodes do not send it.
+	Source_SOURCE_EDGE Source = 8
 )
 
 // Enum value maps for Source.
@@ -119,6 +121,7 @@ var (
 		5: "SOURCE_REGION",
 		6: "SOURCE_UPSTREAM",
 		7: "SOURCE_ARCHIVE",
+		8: "SOURCE_EDGE",
 	}
 	Source_value = map[string]int32{
 		"SOURCE_UNSPECIFIED": 0,
@@ -129,6 +132,7 @@ var (
 		"SOURCE_REGION":      5,
 		"SOURCE_UPSTREAM":    6,
 		"SOURCE_ARCHIVE":     7,
+		"SOURCE_EDGE":        8,
 	}
 )
 
@@ -1973,7 +1977,7 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\x13MODE_ONLY_IF_CACHED\x10\x01\x12\x13\n" +
 	"\x0fMODE_ALLOW_FILL\x10\x02\x12\x13\n" +
 	"\x0fMODE_COORDINATE\x10\x03\x12\r\n" +
-	"\tMODE_PEEK\x10\x04*\xa6\x01\n" +
+	"\tMODE_PEEK\x10\x04*\xb7\x01\n" +
 	"\x06Source\x12\x16\n" +
 	"\x12SOURCE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSOURCE_MEMORY\x10\x01\x12\x0f\n" +
@@ -1982,7 +1986,8 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\vSOURCE_PEER\x10\x04\x12\x11\n" +
 	"\rSOURCE_REGION\x10\x05\x12\x13\n" +
 	"\x0fSOURCE_UPSTREAM\x10\x06\x12\x12\n" +
-	"\x0eSOURCE_ARCHIVE\x10\a*\x8a\x01\n" +
+	"\x0eSOURCE_ARCHIVE\x10\a\x12\x0f\n" +
+	"\vSOURCE_EDGE\x10\b*\x8a\x01\n" +
 	"\tFillPhase\x12\x1a\n" +
 	"\x16FILL_PHASE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11FILL_PHASE_QUEUED\x10\x01\x12\x16\n" +

@@ -304,7 +304,11 @@ type LicenseFile struct {
 	// The SPDX identifiers of the licenses in the file, sorted.
 	Ids []string `protobuf:"bytes,2,rep,name=ids,proto3" json:"ids,omitempty"`
 	// Whether these licenses account for the text of the file.
-	Recognized    bool `protobuf:"varint,3,opt,name=recognized,proto3" json:"recognized,omitempty"`
+	Recognized bool `protobuf:"varint,3,opt,name=recognized,proto3" json:"recognized,omitempty"`
+	// Whether the file offers a choice, so that one of ids is enough.
+	Choice bool `protobuf:"varint,4,opt,name=choice,proto3" json:"choice,omitempty"`
+	// For an unrecognized file, an identifier of its exact text that a rule can list.
+	Ref           string `protobuf:"bytes,5,opt,name=ref,proto3" json:"ref,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -360,6 +364,20 @@ func (x *LicenseFile) GetRecognized() bool {
 	return false
 }
 
+func (x *LicenseFile) GetChoice() bool {
+	if x != nil {
+		return x.Choice
+	}
+	return false
+}
+
+func (x *LicenseFile) GetRef() string {
+	if x != nil {
+		return x.Ref
+	}
+	return ""
+}
+
 var File_ringmod_v1_license_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_license_proto_rawDesc = "" +
@@ -380,13 +398,15 @@ const file_ringmod_v1_license_proto_rawDesc = "" +
 	"\x06status\x18\x01 \x01(\x0e2\x19.ringmod.v1.LicenseStatusR\x06status\x12\x10\n" +
 	"\x03ids\x18\x02 \x03(\tR\x03ids\x12-\n" +
 	"\x05files\x18\x03 \x03(\v2\x17.ringmod.v1.LicenseFileR\x05files\x12\x18\n" +
-	"\afailure\x18\x04 \x01(\tR\afailure\"S\n" +
+	"\afailure\x18\x04 \x01(\tR\afailure\"}\n" +
 	"\vLicenseFile\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03ids\x18\x02 \x03(\tR\x03ids\x12\x1e\n" +
 	"\n" +
 	"recognized\x18\x03 \x01(\bR\n" +
-	"recognized*\xbf\x01\n" +
+	"recognized\x12\x16\n" +
+	"\x06choice\x18\x04 \x01(\bR\x06choice\x12\x10\n" +
+	"\x03ref\x18\x05 \x01(\tR\x03ref*\xbf\x01\n" +
 	"\rLicenseStatus\x12\x1e\n" +
 	"\x1aLICENSE_STATUS_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19LICENSE_STATUS_RECOGNIZED\x10\x01\x12\x17\n" +

@@ -250,3 +250,12 @@ func TestMissingProjectIsAUsageError(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestAdviceCoversTheLicensesOfAFixAndItsRequirements(t *testing.T) {
+	t.Parallel()
+	out, _, _ := check(t, gateway(t, strings.Replace(denyOld, "]", `, {modules: "*", licenses: MIT}]`, 1)), "", oldLib, true)
+	result := &ringmodv1.CheckRulesResponse{}
+	if err := protojson.Unmarshal([]byte(out), result); err != nil || len(result.GetBlockedFixes()) != 3 {
+		t.Errorf("got %s, %v, want the fix and its two readable requirements", out, err)
+	}
+}

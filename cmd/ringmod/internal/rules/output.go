@@ -62,8 +62,14 @@ func (c *Checker) show(r *ringmodv1.CheckRulesResponse, versions int) {
 		if d.GetUntil() != nil {
 			end = " until " + until(d)
 		}
-		c.printf("The fix %s@%s requires %s@%s, which the %s rule on line %d denies%s.",
-			b.GetFix().GetPath(), b.GetFix().GetVersion(), d.GetModule(), d.GetVersion(), d.GetKind(), d.GetLine(), end)
+		switch fix := b.GetFix().GetPath() + "@" + b.GetFix().GetVersion(); {
+		case policy.AreLicensesUnknown(d):
+			c.printf("The fix %s may be denied: the licenses of %s@%s are not known yet.", fix, d.GetModule(), d.GetVersion())
+		case d.GetModule() == b.GetFix().GetPath():
+			c.printf("The fix %s is denied by the %s rule on line %d.", fix, d.GetKind(), d.GetLine())
+		default:
+			c.printf("The fix %s requires %s@%s, which the %s rule on line %d denies%s.", fix, d.GetModule(), d.GetVersion(), d.GetKind(), d.GetLine(), end)
+		}
 	}
 	for _, h := range r.GetRetractions() {
 		c.printf("%s@%s is retracted by %s. The rules hide that version, so the go command may not warn about it.", h.GetModule(), h.GetVersion(), h.GetDeclaredBy())

@@ -1,0 +1,57 @@
+package licenses
+
+import (
+	"context"
+	"crypto/sha256"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/target"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Archive gives access to the zips that no node may have.
+type Archive struct {
+	// Owns reports whether this node is the one in its region that examines t.
+	Owns func(t target.Target) bool
+	Open func(ctx context.Context, t target.Target, patient bool) (*cache.Object, error)
+}
+
+// archivedKey replaces the hash of an archived zip, which a node does not know.
+func archivedKey(name string) [32]byte { return sha256.Sum256([]byte("archived " + name)) }
+
+// ArchivedSummary is like Summary for a version that this node knows only from the archive. It
+// returns nil if another node is responsible. Rules never use these results.
+func (k *Keeper) ArchivedSummary(m module.Version) *ringmodv1.Licenses {
+	t, err := target.ForVersion(m, target.Zip)
+	if err != nil || k.cfg.Archive == nil || !k.cfg.Archive.Owns(t) {
+		return nil
+	}
+	return k.summary(k.archived, t, archivedKey(t.String()))
+}
+
+// detectArchived reads the queued zips from the archive, without caching them, until ctx ends.
+func (k *Keeper) detectArchived(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-k.archived.urgent:
+		}
+		for _, name := range k.archived.take() {
+			t, key := target.MustParse(name), archivedKey(name)
+			if ctx.Err() != nil || license.IsFinal(k.results.get(key).GetStatus()) {
+				continue
+			}
+			obj, err := k.cfg.Archive.Open(ctx, t, false)
+			if err != nil {
+				k.results.put(key, name, k.failure(ctx, t, err))
+				continue
+			}
+			k.detect(ctx, t, key, obj.Body, obj.Size)
+			_ = obj.Body.Close()
+		}
+	}
+}
