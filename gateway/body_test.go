@@ -88,8 +88,9 @@ func TestZipsSupportHeadRangeAndConditionalRequests(t *testing.T) {
 		{"first bytes", "GET", []string{"Range", "bytes=0-3"}, 206, 0, 4, "bytes 0-3/%d"},
 		{"middle", "GET", []string{"Range", "bytes=2-5"}, 206, 2, 6, "bytes 2-5/%d"},
 		{"past the end", "GET", []string{"Range", "bytes=99999999-"}, 416, 0, 0, "bytes */%d"},
-		{"other unit", "GET", []string{"Range", "lines=1-2"}, 416, 0, 0, ""},
-		{"HEAD of a range", "HEAD", []string{"Range", "bytes=0-3"}, 206, 0, 0, "bytes 0-3/%d"},
+		{"other unit", "GET", []string{"Range", "lines=1-2"}, 200, 0, -1, ""},
+		{"HEAD of a range", "HEAD", []string{"Range", "bytes=0-3"}, 200, 0, 0, ""},
+		{"empty suffix", "GET", []string{"Range", "bytes=-0"}, 416, 0, 0, "bytes */%d"},
 		{"If-Range matches", "GET", []string{"Range", "bytes=0-3", "If-Range", "ETAG"}, 206, 0, 4, "bytes 0-3/%d"},
 		{"If-Range differs", "GET", []string{"Range", "bytes=0-3", "If-Range", `"other"`}, 200, 0, -1, ""},
 		{"If-Range by date", "GET", []string{"Range", "bytes=0-3", "If-Range", lastModified}, 206, 0, 4, "bytes 0-3/%d"},
@@ -130,9 +131,7 @@ func TestZipsSupportHeadRangeAndConditionalRequests(t *testing.T) {
 					if strings.Contains(contentRange, "%d") {
 						contentRange = fmt.Sprintf(contentRange, len(content))
 					}
-					if test.name != "other unit" {
-						checkHeaders(t, r, "Content-Range", contentRange)
-					}
+					checkHeaders(t, r, "Content-Range", contentRange)
 					if test.status < 300 {
 						checkHeaders(t, r, "ETag", etag, "Last-Modified", lastModified, "Accept-Ranges", "bytes", "Content-Type", "application/zip",
 							"Cache-Control", "public, max-age=604800, immutable")

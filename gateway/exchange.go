@@ -52,6 +52,7 @@ type exchange struct {
 	status   int
 	bytes    int64
 	deadline time.Time // the write deadline; zero before the first byte
+	watched  bool      // watchProgress was called
 	aborted  bool      // the response is incomplete and must not end normally
 }
 
@@ -200,6 +201,10 @@ func (x *exchange) writeFirst(src io.Reader) (int64, error) {
 
 // extendDeadline renews the write deadline, at most once per second to keep writes cheap.
 func (x *exchange) extendDeadline(now time.Time) {
+	if x.bytes >= writeChunk && !x.watched {
+		x.watched = true
+		watchProgress(x.r)
+	}
 	if !x.deadline.IsZero() && now.Sub(x.deadline) < time.Second-writeTimeout {
 		return
 	}

@@ -5,8 +5,10 @@ import (
 	"io"
 	"math"
 	"net/http"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/ringmod/ringmod/gateway/internal/hotzip"
 	"github.com/ringmod/ringmod/gateway/readahead"
@@ -135,6 +137,7 @@ func (x *exchange) serveObject(obj *cache.Object) {
 
 // serveContent serves a range or conditional request, and aborts if the body ends early.
 func (x *exchange) serveContent(h *header, content io.ReadSeeker) {
+	normalizeRange(x.r)
 	http.ServeContent(x, x.r, "", h.modTime, content)
 	if x.status != http.StatusOK && x.status != http.StatusPartialContent || x.r.Method == http.MethodHead {
 		return
@@ -142,6 +145,22 @@ func (x *exchange) serveContent(h *header, content io.ReadSeeker) {
 	if want := x.Header().Get("Content-Length"); want != strconv.FormatInt(x.bytes, 10) {
 		x.abort(cache.ErrLength)
 	}
+}
+
+var emptySuffix = regexp.MustCompile(`^\s*-0+\s*$`)
+
+// normalizeRange rewrites the Range headers for which http.ServeContent departs from RFC 9110, section 14.
+func normalizeRange(r *http.Request) {
+	unit, list, _ := strings.Cut(r.Header.Get("Range"), "=")
+	if r.Method != http.MethodGet || !strings.EqualFold(unit, "bytes") {
+		r.Header.Del("Range")
+		return
+	}
+	ranges := strings.Split(list, ",")
+	for i := range ranges {
+		ranges[i] = emptySuffix.ReplaceAllString(ranges[i], strconv.FormatInt(math.MaxInt64, 10)+"-") // both are unsatisfiable
+	}
+	r.Header.Set("Range", "bytes="+strings.Join(ranges, ","))
 }
 
 // copyBody sends all of obj.Body. The header is not sent until the first byte is available, so an

@@ -30,6 +30,7 @@ import (
 func main() {
 	render.Main()
 	license.Main()
+	escapeProxyVariables()
 	os.Exit(winsvc.Run("ringmod", func(ctx context.Context, stdout, stderr io.Writer) int {
 		return run(ctx, os.Args[1:], stdout, stderr)
 	}))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -17,10 +18,13 @@ const (
 
 	probeTimeout  = 3 * time.Second
 	probeInterval = 10 * time.Second
+	// noticeTime lets a load balancer see three failed checks, 2 s apart.
+	noticeTime = 7 * time.Second
 )
 
 // available returns an error unless the gateway can serve from a node or from upstream.
 func (g *gatewayRole) available() error {
+	g.checks.record()
 	nodeErr := g.ready()
 	if nodeErr == nil || errors.Is(nodeErr, errStopping) || errors.Is(nodeErr, errLockedOut) {
 		return nodeErr
@@ -42,6 +46,27 @@ func (g *gatewayRole) available() error {
 		return fmt.Errorf("%w; cannot fall back to upstream: %w", nodeErr, err)
 	}
 	return nil
+}
+
+// healthChecks tells whether a load balancer polls availablePath. The zero value is ready for use.
+type healthChecks struct {
+	mu          sync.Mutex
+	first, last time.Time // of the current series
+}
+
+func (h *healthChecks) record() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if time.Since(h.last) > noticeTime {
+		h.first = time.Now()
+	}
+	h.last = time.Now()
+}
+
+func (h *healthChecks) areRegular() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return time.Since(h.last) < noticeTime && h.last.Sub(h.first) > time.Second
 }
 
 // upstreamProbe tracks whether upstream responds. The zero value is ready for use.

@@ -23,6 +23,7 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon/internal/checkin"
 	"github.com/ringmod/ringmod/internal/daemon/internal/pagestatus"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -36,6 +37,7 @@ type gatewayRole struct {
 	ages    *age.Client
 	usage   *usage.Recorder
 	server  *http.Server
+	checks  healthChecks
 	checkIn *checkin.Client // nil in a process with a node
 }
 
@@ -180,12 +182,16 @@ func (g *gatewayRole) serve() error {
 
 // drain stops the HTTP server and waits until active requests finish or ctx ends.
 func (g *gatewayRole) drain(ctx context.Context) {
+	listener, handsOver := g.Listeners.HTTP.(interface{ Leave(ctx context.Context) })
+	if !handsOver && g.checks.areRegular() {
+		_ = work.Sleep(ctx, noticeTime)
+	}
 	var notice sync.WaitGroup
 	defer notice.Wait()
 	if g.checkIn != nil {
 		notice.Go(func() { g.checkIn.Stop(ctx) })
 	}
-	if listener, ok := g.Listeners.HTTP.(interface{ Leave(ctx context.Context) }); ok {
+	if handsOver {
 		listener.Leave(ctx)
 	}
 	if err := g.server.Shutdown(ctx); err != nil {

@@ -1,10 +1,12 @@
 package upstream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
 	"net/url"
+	"sync/atomic"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -15,10 +17,14 @@ import (
 // decisionTTL is how long FetchSumdb caches its choice of source for a checksum database.
 const decisionTTL = 10 * time.Minute
 
+// failedDecisionTTL replaces it once a request to that source has failed.
+const failedDecisionTTL = 10 * time.Second
+
 type sumdbRoute struct {
 	lock    chan struct{} // guards the other fields: one caller finds the route while the others wait
 	via     entry         // the GOPROXY entry that serves the database's files, or the database itself
 	expires time.Time
+	failed  atomic.Bool // a request through via has failed; needs no lock
 }
 
 func (c *Client) databaseEntry(base *url.URL) entry {
@@ -29,7 +35,8 @@ func (c *Client) databaseEntry(base *url.URL) entry {
 // FetchSumdb fetches the checksum database file t. As in the go command (go/modfetch/sumdb.go,
 // initBase), it uses the first GOPROXY entry that returns 200 for "supported". If all return 404 or
 // 410, it contacts the database at the URL in the direct parameter (default https://<t.DB>). This
-// choice is cached for 10 minutes. If an entry fails in another way, FetchSumdb returns the error,
+// choice is cached for 10 minutes, unless it fails. An entry that refuses the request is skipped
+// only in favor of a later one. If an entry fails in another way, FetchSumdb returns the error,
 // or tries the next entry if the separator is "|". In both cases the choice is not cached.
 //
 // If t.Kind is SumdbSupported, FetchSumdb only chooses the source, and the response is empty.
@@ -37,7 +44,18 @@ func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.UR
 	if direct == nil {
 		direct = &url.URL{Scheme: "https", Host: t.DB}
 	}
-	return c.fetchSumdb(ctx, t, func() (entry, *cache.Error) { return c.routeTo(ctx, t.DB, direct) })
+	routed := false
+	resp, err := c.fetchSumdb(ctx, t, func() (entry, *cache.Error) {
+		route, err := c.routeTo(ctx, t.DB, direct)
+		routed = err == nil
+		return route, err
+	})
+	if routed && err != nil && !cache.ReasonOf(err).Absent() && !errors.Is(ctx.Err(), context.Canceled) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.dbs[t.DB].failed.Store(true)
+	}
+	return resp, err
 }
 
 // FetchSumdbFrom fetches t directly from the checksum database at base, bypassing the upstream
@@ -90,11 +108,15 @@ func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL) (route
 	case <-ctx.Done():
 		return route, contextError(ctx, db)
 	}
+	if d.failed.Load() && time.Until(d.expires) < decisionTTL-failedDecisionTTL {
+		d.expires = time.Time{}
+	}
 	if time.Now().Before(d.expires) {
 		return d.via, nil
 	}
 	route, cacheable, routeErr := c.findRoute(ctx, db, direct)
 	if cacheable {
+		d.failed.Store(false)
 		d.via, d.expires = route, time.Now().Add(decisionTTL)
 	}
 	return route, routeErr
@@ -106,6 +128,7 @@ func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL) (rou
 	if err != nil {
 		return route, false, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
 	}
+	var refusal *cache.Error
 	for _, e := range c.entries {
 		if e.kind == directEntry {
 			return c.databaseEntry(direct), routeErr == nil, nil
@@ -118,14 +141,17 @@ func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL) (rou
 			_ = resp.Body.Close()
 			return e, routeErr == nil, nil
 		}
-		if !err.Reason.Absent() {
+		if err.Reason == cache.Denied { // as from a repository manager that does not proxy the database
+			refusal = new(*err)
+			refusal.Text += "; if this proxy does not serve the database, set --sumdb '" + db + " " + direct.Redacted() + "' to use it directly"
+		} else if !err.Reason.Absent() {
 			routeErr = err
 			if !e.onError && !isNotFoundStatus(err) || ctx.Err() != nil {
 				return route, false, err
 			}
 		}
 	}
-	if routeErr != nil {
+	if routeErr = cmp.Or(routeErr, refusal); routeErr != nil { // without "direct", no name may bypass a proxy that refuses
 		return route, false, routeErr
 	}
 	return c.databaseEntry(direct), true, nil

@@ -35,6 +35,8 @@ func TestSumdbSourceIsChosenAsInTheGoCommand(t *testing.T) {
 		{"A,B", "410 404", "ABdd", 0, ""},
 		{"A,direct", "404", "Add", 0, ""},
 		{"A,off", "404", "Add", 0, ""},
+		{"A,direct", "400", "Add", 0, ""},
+		{"A,B", "403 404", "ABAB", cache.Denied, "--sumdb"},
 		{"direct", "", "dd", 0, ""},
 		{"A,B", "500 200", "AA", cache.Broken, "A says 500"},
 		{"A|B", "500 200", "ABbABb", 0, ""},
@@ -64,7 +66,7 @@ func TestSumdbSourceIsChosenAsInTheGoCommand(t *testing.T) {
 			for i, status := range strings.Fields(test.statuses) {
 				name := "AB"[i : i+1]
 				s := upstreamtest.New(t, mods...)
-				if code := map[string]int{"404": 404, "410": 410, "500": 500}[status]; code != 0 {
+				if code := map[string]int{"400": 400, "403": 403, "404": 404, "410": 410, "500": 500}[status]; code != 0 {
 					s.Fault(supported, upstreamtest.Fault{Status: code, Body: name + " says " + status})
 				}
 				replace = append(replace, name, named(name, s))

@@ -39,7 +39,7 @@ type monitoredCluster struct {
 func watch(t *testing.T, c *harness.Cluster, host harness.Host, fake *upstreamtest.Server, gateways ...*harness.Process) *monitoredCluster {
 	t.Helper()
 	rules := regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAllString(readText(t, rulesFile), "")
-	rules = strings.Replace(rules, "ringmod_copy_lag_seconds > 900", "ringmod_copy_lag_seconds > 5", 1)
+	rules = strings.Replace(rules, "ringmod_copy_lag_seconds > 900", "ringmod_copy_lag_seconds > 5 and ringmod_copy_lag_seconds{instance='standby'}", 1)
 	return &monitoredCluster{Prometheus: c.StartPrometheus(host, rules), t: t, fake: fake, gateways: gateways}
 }
 
@@ -144,6 +144,10 @@ func TestDashboardAndAlertQueriesReturnData(t *testing.T) {
 	c, gateways := systest.StartCluster(t, fake, 3, 2, "--sumdb", fake.SumdbKey(), "--vulndb", db.URL)
 	cert, key := systest.Certificate(t)
 	c.StartGateway(harness.Spec{Name: "https", Flags: []string{"--tls-cert", cert, "--tls-key", key}})
+	for _, name := range []string{"copy1", "copy2"} {
+		c.StartNode(harness.Spec{Name: name, Region: "r2", Flags: []string{"--copy", "all", "--vulndb", db.URL}})
+	}
+	c.WaitConverged()
 	w := watch(t, c, nil, fake, gateways...)
 	w.Eventually("the database", func() error { return getOK(gateways[0], "-/api/v1/vulns") })
 	seriesPattern := regexp.MustCompile(`\b(?:ringmod_[a-z0-9_]+|up\b)(?:\{[^}]*\})?`)

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/harness/reserve"
@@ -58,7 +59,47 @@ func TestDocumentedReverseProxiesKeepOldURLsWorking(t *testing.T) {
 			if out := job.Must("get", "example.com/top"); !strings.Contains(out, "added example.com/old v2.0.0+incompatible") {
 				t.Errorf("got %s", out)
 			}
+			upload := exec.Command("curl", "-s", "--http1.1", "--cacert", cert, "-o", os.DevNull, "-w", "%{http_code}", "-X", "PUT", "--data-binary", "@-", "-m", "20",
+				"https://"+addr+"/api/go/go/-/publish/example.com/m/@v/v1.0.0.zip")
+			upload.Stdin = bytes.NewReader(make([]byte, 2<<20))
+			if status, _ := upload.Output(); string(status) != "401" {
+				t.Errorf("a large upload got %s, want the gateway's 401", status)
+			}
 		})
+	}
+}
+
+func TestStoppingGatewayLosesNoRequestBehindTheDocumentedHAProxy(t *testing.T) {
+	t.Parallel()
+	program, err := lookForServer("haproxy")
+	if err != nil && os.Getenv("CI") != "true" {
+		t.Skipf("%v: install haproxy", err)
+	}
+	page, err := os.ReadFile("../../docs/deploy/migration.md")
+	fake, addr, file := systest.NewSampleUpstream(t), reserve.Address(t), filepath.Join(t.TempDir(), "config")
+	first, second := systest.ServeVerifying(t, fake, t.TempDir()), systest.ServeVerifying(t, fake, t.TempDir())
+	config := strings.NewReplacer(":443 ssl crt /etc/ssl/tools.all alpn h2,http/1.1", addr,
+		"127.0.0.1:8080", first.HTTP+" check\n server g2 "+second.HTTP).Replace(fenced(string(page), "HAProxy"))
+	if err := errors.Join(err, os.WriteFile(file, []byte(config), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	startProxy(t, addr, program, "-db", "-f", file)
+
+	stopped := make(chan struct{})
+	time.AfterFunc(5*time.Second, func() { // after two checks
+		defer close(stopped)
+		first.Stop()
+	})
+	for running := true; running; {
+		select {
+		case <-stopped:
+			running = false
+		case <-time.After(100 * time.Millisecond):
+		}
+		url := "http://" + addr + "/api/go/go/example.com/top/@v/list"
+		if out, err := exec.Command("curl", "-fsS", "--fail-early", url, url).CombinedOutput(); err != nil {
+			t.Errorf("%v: %s", err, out)
+		}
 	}
 }
 

@@ -19,7 +19,6 @@ import (
 // Limits of the negative cache, which holds upstream's 404 and 410 responses.
 const (
 	notFoundTTL = time.Minute
-	goneTTL     = 10 * time.Minute
 	maxAbsent   = 64 << 10 // maximum number of entries; the oldest are evicted first
 )
 
@@ -53,14 +52,6 @@ type failure struct {
 	at     time.Time
 }
 
-// ttlOf returns how long a 404 or 410 is cached, counted from upstream's response.
-func ttlOf(err *cache.Error) time.Duration {
-	if err.Reason == cache.Gone {
-		return goneTTL
-	}
-	return notFoundTTL
-}
-
 // RecordFailure records err as the last failure for t, and adds a 404 or 410 to the negative cache.
 // requested is when the failed request began. It does nothing if err is nil.
 func (j *Jobs) RecordFailure(t target.Target, err error, requested time.Time) {
@@ -77,7 +68,7 @@ func (j *Jobs) RecordFailure(t target.Target, err error, requested time.Time) {
 	}
 	failures.Add(t.String(), failure{wire.Detail(e), now})
 	if e.Reason.Missing() {
-		ttl := ttlOf(e)
+		ttl := notFoundTTL
 		if e.RetryAfter > 0 { // the error came from another node's negative cache; do not extend its lifetime
 			ttl = min(ttl, e.RetryAfter)
 		}
@@ -127,7 +118,7 @@ func (j *Jobs) Annotate(h *ringmodv1.Holding) {
 	last, _ := j.failures.lastErrors.Peek(h.GetTarget())
 	absence, _ := j.failures.lastAbsences.Peek(h.GetTarget())
 	if left := time.Until(entry.expires); left > 0 {
-		h.Negative = &ringmodv1.Negative{Error: wire.Detail(entry.err), Age: durationpb.New(max(0, ttlOf(entry.err)-left)), Ttl: durationpb.New(left)}
+		h.Negative = &ringmodv1.Negative{Error: wire.Detail(entry.err), Age: durationpb.New(max(0, notFoundTTL-left)), Ttl: durationpb.New(left)}
 	}
 	if absence.at.After(last.at) {
 		last = absence

@@ -83,6 +83,7 @@ func (g *publishGateway) result(resp *http.Response, body []byte, h1 string) (*r
 	}
 	// Older gateways respond with plain text. Require the hash, to rule out a login page.
 	confirmed := strings.Contains(string(body), h1)
+	isPage := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html")
 	switch status := resp.StatusCode; {
 	case status == http.StatusCreated && confirmed:
 		return &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED, H1: h1}, nil
@@ -94,6 +95,10 @@ func (g *publishGateway) result(resp *http.Response, body []byte, h1 string) (*r
 		return nil, fmt.Errorf("%s returned %d but did not confirm the hash; check that --gateway is the URL of a ringmod gateway", g.URL(), status)
 	case status < http.StatusBadRequest:
 		return nil, fmt.Errorf("%s redirects to %s; set --gateway to the gateway's own URL", g.URL(), Sanitize(resp.Header.Get("Location")))
+	case isPage && status == http.StatusRequestEntityTooLarge:
+		return nil, fmt.Errorf("a reverse proxy at %s returned 413: raise its limit on request bodies (client_max_body_size in nginx) to 500 MiB", g.URL())
+	case isPage:
+		return nil, fmt.Errorf("a reverse proxy at %s returned %d with a web page: check that it forwards PUT requests to the gateway", g.URL(), status)
 	default:
 		return nil, fmt.Errorf("%s returned %d: %s", g.URL(), status, textfmt.Line(string(body), 600))
 	}
