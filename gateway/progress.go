@@ -16,8 +16,6 @@ type connKey struct{}
 
 // watchProgress extends the write deadline while the client reads. A blocked write does not show
 // that, because the kernel resumes it only after a third of a buffer of megabytes has drained.
-//
-//nolint:contextcheck // the context is the request's
 func watchProgress(r *http.Request) {
 	ctx := r.Context()
 	if conn, ok := ctx.Value(connKey{}).(net.Conn); ok && r.ProtoMajor == 1 {

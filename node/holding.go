@@ -23,6 +23,7 @@ import (
 func (n *Node) Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding, error) {
 	h := &ringmodv1.Holding{Target: t.String()}
 	_, h.Filling = n.fills.Followers(t.String())
+	h.Filling = h.GetFilling() || n.fills.IsPublishing(t)
 	n.jobs.Annotate(h)
 	var err error
 	switch {

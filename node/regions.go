@@ -1,7 +1,14 @@
 package node
 
-import "github.com/ringmod/ringmod/node/internal/document"
+import (
+	"github.com/ringmod/ringmod/node/internal/document"
+	"github.com/ringmod/ringmod/node/internal/fill"
+)
 
-// UseRegions makes lists, @latest and queries include versions that only other regions have.
+// UseRegions makes lists, @latest and queries include versions that only other regions have, and
+// has imports compared with their files.
 // It must be called before the node serves requests.
-func (n *Node) UseRegions(r document.Regions) { n.documents.Regions = r }
+func (n *Node) UseRegions(r document.Regions) {
+	n.documents.Regions = r
+	n.fills.Cluster, _ = r.(fill.Cluster)
+}

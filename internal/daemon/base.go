@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -66,6 +67,8 @@ type base struct {
 	tasks    []func(context.Context) error  // started by Process.Run; they run until the servers have stopped
 	closers  []func()                       // called in reverse order
 	stopping atomic.Bool
+
+	publishing sync.Map // the name of the zip of each running publication
 }
 
 // run adds tasks that Process.Run starts.

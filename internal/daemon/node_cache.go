@@ -58,7 +58,7 @@ func (b *base) openCache(
 	cfg.Databases, cfg.Writes = dbs, later.writes
 
 	n := node.New(cfg)
-	n.UseRegions(regions{b, modules})
+	n.UseRegions(regions{b, modules, cfg.Archive != nil && !b.ArchiveReadOnly})
 	copier.Use(n)
 	later.writes.UseJournal(s.disk)
 	if a.keeper != nil {

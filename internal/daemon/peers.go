@@ -7,12 +7,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
-	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/modindex"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -74,8 +72,9 @@ func (b *base) collectFiles(ctx context.Context, path string, allRegions bool, e
 
 // regions lets a node find a module's versions and files in all regions; see node.Node.UseRegions.
 type regions struct {
-	b       *base
-	modules *modindex.Keeper
+	b        *base
+	modules  *modindex.Keeper
+	archives bool // the node writes to an archive
 }
 
 // Indexed returns the versions of a module in this node's module index.
@@ -99,7 +98,7 @@ func (r regions) Read(ctx context.Context, t target.Target) ([]byte, time.Durati
 		Timeout: clusterInventoryTimeout,
 		Logger:  r.b.log,
 		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (content, error) {
-			obj, err := r.b.conns.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{})
+			obj, err := r.Peek(ctx, id, t)
 			if err != nil {
 				return content{}, err
 			}

@@ -31,6 +31,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/life"
 	"github.com/ringmod/ringmod/node/member"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -120,6 +121,8 @@ type service struct {
 	ringmodv1.UnimplementedAdminServiceServer
 
 	cfg Config
+
+	importing work.KeyLock // by version
 }
 
 // finish is deferred by each handler. It recovers from a panic and converts *err to a gRPC status.

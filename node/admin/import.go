@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"sync"
+	"time"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/sync/errgroup"
@@ -19,6 +20,7 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -32,6 +34,7 @@ const (
 	// demand (see admin.proto). That many files must be processed concurrently: otherwise receiving
 	// would block, and the proofs that follow them on the stream would never be read.
 	maxUnacknowledged = 32
+	maxImportDelay    = 10 * time.Second // between attempts while another node fetches the same version
 )
 
 // Filler returns objects, fetching and storing them on a miss. *node.Node implements it.
@@ -170,6 +173,9 @@ func (b *importedFile) HasProofs() bool { return b.Source != upstream.Source(noP
 func (b *importedFile) Check(t target.Target, h1 string) error {
 	if b.h1 == "" || b.h1 == h1 || t.String() != b.target.String() {
 		return nil
+	}
+	if t.Kind == target.Mod {
+		return &cache.Error{Reason: cache.Mismatch, Source: "import", Text: "it differs from the go.mod in its zip: correct or delete the wrong file"}
 	}
 	return &cache.Error{Reason: cache.Mismatch, Source: "import", Text: "it has hash " + h1 + ", but its hash file says " + b.h1}
 }
@@ -339,7 +345,17 @@ func (i *importer) fetchOriginal(ctx context.Context, b *importedFile) bool {
 
 // storeFile stores b. If the client's proofs may have caused a failure, it retries without them.
 func (i *importer) storeFile(ctx context.Context, b *importedFile) (existed bool, err error) {
+	unlock, err := i.importing.Lock(ctx, b.target.Module().String()) // each file is compared with the earlier ones
+	if err != nil {
+		return false, err
+	}
+	defer unlock()
 	existed, err = i.get(upstream.WithBundle(ctx, b), b.target, b)
+	for delay := 100 * time.Millisecond; errors.Is(err, fault.ErrConcurrent) && delay < maxImportDelay; delay *= 2 {
+		if err = work.Sleep(ctx, work.Jitter(delay, 1)); err == nil { // the other node may be waiting for this one
+			existed, err = i.get(upstream.WithBundle(ctx, b), b.target, b)
+		}
+	}
 	if i.requester.mayHaveCaused(err) {
 		withoutProofs := *b
 		withoutProofs.Source = noProofs{}

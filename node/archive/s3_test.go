@@ -9,6 +9,7 @@ import (
 )
 
 func TestReadsAcceptChargesOnlyIfConfigured(t *testing.T) {
+	t.Setenv("AWS_REGION", "us-east-1")
 	for _, want := range []string{"", "requester"} {
 		var matching atomic.Int32
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -19,7 +20,6 @@ func TestReadsAcceptChargesOnlyIfConfigured(t *testing.T) {
 		}))
 		t.Cleanup(server.Close)
 		t.Setenv("AWS_ENDPOINT_URL_S3", server.URL)
-		t.Setenv("AWS_REGION", "us-east-1")
 		t.Setenv("AWS_REQUEST_PAYER", want)
 		s := open(t, bucketURL())
 		_, _ = s.Open(t.Context(), "a")

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/refresh"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -45,6 +46,12 @@ type Node interface {
 	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
 	// Vet checks h1 against the checksum database that covers t, if there is one.
 	Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error)
+}
+
+// copyChecker is a Node that can compare a hash with the copies in all regions.
+type copyChecker interface {
+	BeginPublishing(zip target.Target) (end func())
+	CheckCopies(ctx context.Context, zip target.Target, h1, modH1 string) error
 }
 
 // Purges reports whether a version is purged. *purge.Set implements it.
@@ -177,6 +184,12 @@ func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.Reader
 		return nil, err
 	}
 	defer v.release()
+	if cluster, ok := p.cfg.Node.(copyChecker); ok {
+		defer cluster.BeginPublishing(v.zip)()
+		if err := cluster.CheckCopies(ctx, v.zip, v.h1, modhash.Mod(v.mod)); err != nil {
+			return nil, err
+		}
+	}
 	resp, err := p.createWithRetries(ctx, v)
 	if err != nil {
 		return nil, err

@@ -152,8 +152,16 @@ func TestImportedVersionsAppearInListsAndLatestInEveryRegion(t *testing.T) {
 				importAll(2)
 				w.heal()
 				w.settle()
+				check("after a partition, during which the import was refused")
+
+				importAll(2)
+				w.isolate("r3")
+				w.sleep(time.Minute)
+				w.sleep(documentExpiry)
+				w.heal()
+				w.settle()
 				listed = append(listed, 2)
-				check("after an import during a partition")
+				check("after an import just before a partition")
 
 				w.addRegions("r4")
 				check("with a new region")

@@ -59,3 +59,6 @@ func Disk(err error) error {
 		Reason: cache.Busy, Text: "the cache cannot write to its disk", RetryAfter: DiskRetry, Err: fmt.Errorf("%w: %w", ErrDisk, err),
 	}
 }
+
+// ErrConcurrent means that an import cannot be compared yet, because another node is fetching the same version.
+var ErrConcurrent = errors.New("another node is fetching this version")

@@ -63,6 +63,8 @@ type Config struct {
 type Fills struct {
 	Config
 
+	Cluster Cluster // optional; set before the first request
+
 	flights          flights
 	memory           *spoolMemory
 	remotePrefetches *semaphore.Weighted
@@ -254,6 +256,9 @@ func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*ro
 		if h1, allowed = archive.AllowsUpstream(ctx, f.Files.IsPrivate(t)); !allowed {
 			return archive.Failure()
 		}
+	}
+	if archive.Err == nil && f.useAnyCopy(ctx, t, use) {
+		return nil
 	}
 	err := fault.Offline(t)
 	if !f.Routes.Upstream.Offline() {

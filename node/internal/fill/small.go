@@ -73,5 +73,8 @@ func (f *Fills) readSmall(ctx context.Context, t target.Target, s *route.Supply)
 	if s.Object == nil || ProofOf(s.Object) != proof {
 		proof, err = f.check(ctx, t, s, h1)
 	}
+	if err == nil {
+		err = f.checkVersion(ctx, t, s, h1, data)
+	}
 	return local.Small{Data: data, Proof: proof}, err
 }

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/fault"
@@ -313,7 +314,15 @@ func (z *zipFill) prove(ctx context.Context, s *route.Supply) (store.Proof, erro
 	if err != nil {
 		return store.Proof{}, err
 	}
-	return z.fills.check(ctx, z.target, s, h1)
+	proof, err := z.fills.check(ctx, z.target, s, h1)
+	if err != nil || proof.Verified {
+		return proof, err
+	}
+	goMod, err := modhash.ModInZip(z.target.Module(), z.file, z.written)
+	if err != nil {
+		return proof, fault.Disk(err) // the zip is valid
+	}
+	return proof, z.fills.checkVersion(ctx, z.target, s, h1, goMod)
 }
 
 // markForRecovery writes a recovery record for the verified zip, so that the next process commits

@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modfolder"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -87,6 +88,7 @@ type dirImporter struct {
 	guard       admincmd.PrivateGuard
 	cacheClient ringmodv1.CacheServiceClient
 	slots       *semaphore.Weighted // limits unacknowledged files to maxInFlight
+	versions    work.KeyLock        // a source can have a version in several places
 
 	fileMu    sync.Mutex // keeps the chunks of different files from interleaving
 	sendMu    sync.Mutex // serializes stream.Send
@@ -143,7 +145,7 @@ func (i *dirImporter) importVersions(ctx context.Context) error {
 	return i.enqueue(ctx, batch, queue)
 }
 
-// enqueue queues the versions in batch for which the node needs at least one file.
+// enqueue queues the versions in batch with the node's copies of their files.
 func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue chan<- *dirVersion) error {
 	var names []string
 	for _, v := range batch {
@@ -158,20 +160,7 @@ func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue ch
 			renamed = append(renamed, v)
 			continue
 		}
-		remaining := v.files[:0]
-		for _, t := range v.files {
-			h := holdings[t.String()]
-			if h.GetCopy() == nil {
-				remaining = append(remaining, t)
-			} else if conflict := v.compare(t.Kind, h.GetCopy()); conflict == nil && h.GetUnarchived() {
-				remaining = append(remaining, t) // sending the file makes the node archive it
-			} else {
-				i.report.done(t, true, 0, v.withPath(t, conflict))
-			}
-		}
-		if v.files = remaining; len(remaining) == 0 {
-			continue
-		}
+		v.holdings = holdings
 		select {
 		case queue <- v:
 		case <-ctx.Done():
@@ -184,41 +173,61 @@ func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue ch
 	return nil
 }
 
-// importVersion uploads the files of v in order, and stops at the first failure.
 func (i *dirImporter) importVersion(ctx context.Context, v *dirVersion) {
-	if err := i.guard(v.files[0].Path); err != nil {
-		i.report.done(v.files[0], false, 0, err)
-		for _, rest := range v.files[1:] {
-			i.report.done(rest, false, 0, &deferredError{err})
-		}
+	unlock, err := i.versions.Lock(ctx, v.Module.String())
+	if err != nil {
 		return
 	}
+	defer unlock()
+	defer v.close()
 	for n, t := range v.files {
-		size, resp, err := i.upload(ctx, t, v.open)
-		damaged := err != nil && !isUnavailable(err) || resp.GetError().GetReason() == ringmodv1.Reason_REASON_UPSTREAM_BROKEN
-		if err == nil && resp.GetError() != nil {
-			err = errors.New(admincmd.FormatError(resp.GetError()))
-		}
-		if i.unverified.add(t, resp.GetError()) {
-			err = &deferredError{err}
-		} else if err != nil {
-			err = v.withPath(t, err)
-			if damaged && i.fetchFromUpstream(ctx, t) {
-				i.report.fetchedInstead(t, err)
-				err = nil
-			}
-		}
+		held, size, err := i.importFile(ctx, v, t)
 		if ctx.Err() != nil {
 			return
 		}
-		i.report.done(t, resp.GetHeld(), size, err)
-		if err != nil {
-			for _, rest := range v.files[n+1:] {
-				i.report.done(rest, false, 0, &deferredError{fmt.Errorf("skipped because the %s was not stored", t.Kind)})
+		if i.report.done(t, held, size, err); err == nil {
+			continue
+		}
+		skipped := fmt.Errorf("skipped because the %s was not stored", t.Kind)
+		if _, deferred := errors.AsType[*deferredError](err); deferred {
+			skipped = &deferredError{skipped}
+		}
+		for _, rest := range v.files[n+1:] {
+			if v.holdings[rest.String()].GetCopy() != nil {
+				i.report.done(rest, true, 0, v.withPath(rest, v.compare(rest.Kind, v.holdings[rest.String()].GetCopy())))
+			} else {
+				i.report.done(rest, false, 0, skipped)
 			}
-			return
+		}
+		return
+	}
+}
+
+// importFile compares a file with the node's copy, or uploads it.
+func (i *dirImporter) importFile(ctx context.Context, v *dirVersion, t target.Target) (held bool, size int64, err error) {
+	if h := v.holdings[t.String()]; h.GetCopy() != nil {
+		conflict := v.compare(t.Kind, h.GetCopy())
+		// Sending the file makes the node compare and archive it.
+		if !errors.Is(conflict, modfolder.ErrNoTemp) && (conflict != nil || !h.GetUnarchived()) {
+			return true, 0, v.withPath(t, conflict)
 		}
 	}
+	if err := i.guard(t.Path); err != nil {
+		return false, 0, err
+	}
+	size, resp, err := i.upload(ctx, t, v.open)
+	damaged := err != nil && !isUnavailable(err) || resp.GetError().GetReason() == ringmodv1.Reason_REASON_UPSTREAM_BROKEN
+	if err == nil && resp.GetError() != nil {
+		err = errors.New(admincmd.FormatError(resp.GetError()))
+	}
+	if i.unverified.add(t, resp.GetError()) {
+		return resp.GetHeld(), size, &deferredError{err}
+	}
+	if err = v.withPath(t, err); damaged && i.fetchFromUpstream(ctx, t) {
+		i.report.fetchedInstead(t, err)
+		err = nil
+	}
+	return resp.GetHeld(), size, err
 }
 
 // fetchFromUpstream makes the node fetch a file that is corrupt in the directory, and reports
@@ -239,25 +248,18 @@ func (i *dirImporter) upload(ctx context.Context, t target.Target, open func(tar
 	if t.Kind == target.Zip {
 		weight = zipWeight
 	}
+	content, err := open(t.Kind) // before taking a slot, because a download may stall
+	if err != nil {
+		return 0, nil, err
+	}
 	if err := i.slots.Acquire(ctx, weight); err != nil {
 		return 0, nil, err
 	}
 	defer i.slots.Release(weight)
-	content, err := open(t.Kind)
-	if err != nil {
-		return 0, nil, err
-	}
-	defer content.Close()
 	result := make(chan *ringmodv1.ImportResponse, 1)
 	i.mu.Lock()
-	_, duplicate := i.waiting[t.String()]
-	if !duplicate {
-		i.waiting[t.String()] = result
-	}
+	i.waiting[t.String()] = result
 	i.mu.Unlock()
-	if duplicate { // the same target is being uploaded from a differently escaped path
-		return 0, &ringmodv1.ImportResponse{Held: true}, nil
-	}
 	if err := i.sendContent(t, content); err != nil {
 		i.mu.Lock()
 		delete(i.waiting, t.String())

@@ -1,8 +1,8 @@
 package bundle
 
 import (
-	"archive/zip"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/sumdb/dirhash"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modfolder"
+	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -26,8 +27,16 @@ const maxKinds = 3
 type dirVersion struct {
 	modfolder.Version
 
-	dir   modfolder.Source
-	files []target.Target // files to upload, in order; each is useless without the earlier ones
+	dir      modfolder.Source
+	files    []target.Target               // files to upload, in order; each is useless without the earlier ones
+	holdings map[string]*ringmodv1.Holding // the node's, by target
+
+	// The results of openZip.
+	zipFile modfolder.File
+	zipSize int64
+	zipErr  error
+
+	zipStream io.Closer // in place of zipFile, if there is no room for temporary files
 }
 
 // kindsOf returns the kinds of file to import for v. The .info is imported only with a zip, so that
@@ -86,30 +95,28 @@ func (v *dirVersion) withPath(t target.Target, err error) error {
 }
 
 type content struct {
-	io.ReadCloser
+	io.Reader
 
 	size      int64
-	h1        string // hash from the zip's .ziphash file, if any
+	h1        string // the hash that the version's other files require, if any
 	generated bool   // derived from other files; the node prefers upstream's copy
 }
 
 func contentOf(data []byte) *content {
-	return &content{ReadCloser: io.NopCloser(bytes.NewReader(data)), size: int64(len(data))}
+	return &content{Reader: bytes.NewReader(data), size: int64(len(data))}
 }
 
 // open returns v's file of the given kind. It generates a missing .mod or .info.
 func (v *dirVersion) open(kind target.Kind) (*content, error) {
 	switch kind {
 	case target.Zip:
-		c, err := v.read(v.Zip, kind)
+		c, err := v.zip()
 		if err == nil {
-			if c.h1, err = v.recordedHash(); err != nil {
-				_ = c.Close()
-			}
+			c.h1, err = v.recordedHash()
 		}
 		return c, err
 	case target.Mod:
-		return v.mod()
+		return v.checkedMod()
 	default:
 		return v.info()
 	}
@@ -131,19 +138,46 @@ func (v *dirVersion) recordedHash() (string, error) {
 // replaced with a generated one or with upstream's, whose content may differ.
 func isUnavailable(err error) bool { return errors.Is(err, modfolder.ErrUnavailable) }
 
-func (v *dirVersion) read(name string, kind target.Kind) (*content, error) {
-	file, size, err := v.dir.Stream(name)
+// openZip opens the zip once. A bucket's is copied to a temporary file.
+func (v *dirVersion) openZip() error {
+	if v.zipFile == nil && v.zipErr == nil {
+		file, size, err := v.dir.Open(v.Zip)
+		if v.zipErr = err; err == nil {
+			v.zipFile, v.zipSize, v.zipErr = file, size, checkSize(size, target.Zip)
+		}
+	}
+	return v.zipErr
+}
+
+func (v *dirVersion) zip() (*content, error) {
+	if err := v.openZip(); !errors.Is(err, modfolder.ErrNoTemp) {
+		return &content{Reader: io.NewSectionReader(v.zipFile, 0, v.zipSize), size: v.zipSize}, err
+	}
+	body, size, err := v.dir.Stream(v.Zip)
 	if err != nil {
 		return nil, err
 	}
-	if size > upstream.Limit(kind) || size == 0 {
-		_ = file.Close()
-		if size == 0 {
-			return nil, errors.New("the file is empty")
-		}
-		return nil, fmt.Errorf("the file is %d bytes, larger than the go command accepts", size)
+	v.zipStream = body
+	return &content{Reader: body, size: size}, checkSize(size, target.Zip)
+}
+
+func (v *dirVersion) close() {
+	if v.zipStream != nil {
+		_ = v.zipStream.Close()
 	}
-	return &content{ReadCloser: file, size: size}, nil
+	if v.zipFile != nil {
+		_ = v.zipFile.Close()
+	}
+}
+
+func checkSize(size int64, kind target.Kind) error {
+	switch {
+	case size == 0:
+		return errors.New("the file is empty")
+	case size > upstream.Limit(kind):
+		return fmt.Errorf("the file is %d bytes, larger than the go command accepts", size)
+	}
+	return nil
 }
 
 // info returns the .info file if it is valid, or else generates one. A generated file has a time
@@ -173,66 +207,76 @@ func (v *dirVersion) info() (*content, error) {
 	return c, err
 }
 
-func (v *dirVersion) mod() (*content, error) {
-	if v.Mod == "" {
-		return v.modInZip()
+// mod returns the .mod file, or else the go.mod in the zip, or else one that is synthesized as the go command does.
+func (v *dirVersion) mod() ([]byte, error) {
+	if v.Mod != "" {
+		data, err := modfolder.ReadFile(v.dir, v.Mod, upstream.Limit(target.Mod))
+		if err = cmp.Or(err, checkSize(int64(len(data)), target.Mod)); err == nil || isUnavailable(err) || v.Zip == "" {
+			return data, err
+		}
 	}
-	c, err := v.read(v.Mod, target.Mod)
-	if err != nil && !isUnavailable(err) && v.Zip != "" {
-		return v.modInZip()
+	data, err := v.modInZip()
+	if err != nil {
+		return nil, fmt.Errorf("the version has no go.mod file, and its zip cannot be read: %w", err)
+	}
+	if data == nil {
+		data = []byte("module " + modfile.AutoQuote(v.Module.Path) + "\n")
+	}
+	return data, nil
+}
+
+func (v *dirVersion) modInZip() ([]byte, error) {
+	if err := v.openZip(); err != nil {
+		return nil, err
+	}
+	return modhash.ModInZip(v.Module, v.zipFile, v.zipSize)
+}
+
+// checkedMod returns the .mod file. If the zip has another go.mod, the node accepts it only with a checksum record.
+func (v *dirVersion) checkedMod() (*content, error) {
+	data, err := v.mod()
+	c := contentOf(data)
+	if err == nil && v.Zip != "" {
+		if inZip, err := v.modInZip(); err == nil && !modhash.ModsAgree(data, inZip) { // the zip's own upload reports an error
+			c.h1 = modhash.Mod(inZip)
+		}
 	}
 	return c, err
 }
 
-// modInZip returns the go.mod in the zip, or synthesizes one as the go command does.
-func (v *dirVersion) modInZip() (*content, error) {
-	file, size, err := v.dir.Open(v.Zip)
-	if err != nil {
-		return nil, err
+// compare returns an error if v's file differs from the node's copy. It ignores broken files, since the cluster has the version.
+func (v *dirVersion) compare(kind target.Kind, cached *ringmodv1.Copy) (err error) {
+	local := cached.GetH1()
+	switch {
+	case local == "":
+	case kind == target.Zip:
+		local, err = v.zipHash(cached)
+	case kind == target.Mod && !cached.GetVerified():
+		var data []byte
+		if data, err = v.mod(); modfile.ModulePath(data) != "" {
+			local = modhash.Mod(data)
+		}
 	}
-	defer func() { _ = file.Close() }()
-	z, err := zip.NewReader(file, size)
-	if err != nil {
-		return nil, fmt.Errorf("the version has no go.mod file, and its zip cannot be read: %w", err)
-	}
-	in, err := z.Open(v.Module.String() + "/go.mod")
-	if err != nil {
-		return contentOf([]byte("module " + modfile.AutoQuote(v.Module.Path) + "\n")), nil
-	}
-	defer func() { _ = in.Close() }()
-	limit := upstream.Limit(target.Mod)
-	data, err := io.ReadAll(io.LimitReader(in, limit+1))
-	if err == nil && int64(len(data)) > limit {
-		err = errors.New("the go.mod in its zip is larger than the go command accepts")
-	}
-	return contentOf(data), err
-}
-
-// compare returns an error if v's zip differs from the node's copy. It ignores broken zips. It
-// skips hashing if the .ziphash matches or, without a .ziphash, if the size matches.
-func (v *dirVersion) compare(kind target.Kind, cached *ringmodv1.Copy) error {
-	if kind != target.Zip || cached.GetH1() == "" {
-		return nil
-	}
-	recorded, _ := v.recordedHash()
-	matches := func(size int64) bool {
-		return recorded == cached.GetH1() || recorded == "" && uint64(size) == cached.GetSize()
-	}
-	if matches(v.ZipSize) {
-		return nil
-	}
-	file, size, err := v.dir.Open(v.Zip)
 	if isUnavailable(err) {
 		return err
-	} else if err != nil {
-		return nil // the cluster has the version, so a broken copy does not matter
 	}
-	defer func() { _ = file.Close() }()
-	if matches(size) {
-		return nil
-	}
-	if local, err := dirhash.HashZip(file.Name(), dirhash.Hash1); err == nil && local != cached.GetH1() {
+	if err == nil && local != cached.GetH1() {
 		return fmt.Errorf("already cached with different content, which is kept: the cluster has %s, the import has %s", cached.GetH1(), local)
 	}
 	return nil
+}
+
+// zipHash returns the hash of v's zip. It does not read one whose .ziphash is that of cached, or which has the size of a verified copy.
+func (v *dirVersion) zipHash(cached *ringmodv1.Copy) (string, error) {
+	recorded, _ := v.recordedHash()
+	matches := func(size int64) bool {
+		return recorded == cached.GetH1() || recorded == "" && cached.GetVerified() && uint64(size) == cached.GetSize()
+	}
+	if matches(v.ZipSize) {
+		return cached.GetH1(), nil
+	}
+	if err := v.openZip(); err != nil || matches(v.zipSize) {
+		return cached.GetH1(), err
+	}
+	return dirhash.HashZip(v.zipFile.Name(), dirhash.Hash1)
 }

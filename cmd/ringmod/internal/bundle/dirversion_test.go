@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/sumdb/dirhash"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modfolder"
+	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -55,6 +56,7 @@ func newTestVersion(t *testing.T, extra map[string]string) *dirVersion {
 	if err != nil || version == nil {
 		t.Fatalf("%v, %v", version, err)
 	}
+	t.Cleanup(version.close)
 	return version
 }
 
@@ -99,6 +101,26 @@ func TestEmptyAndNonTarFilesAreRejectedAsBundles(t *testing.T) {
 	} {
 		if err := walkBundle(strings.NewReader(text), nil, func(file) error { return nil }); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.10q: %v, want %q", text, err, want)
+		}
+	}
+}
+
+func TestUnverifiedCopyOfTheSameSizeIsComparedByContent(t *testing.T) {
+	t.Parallel()
+	v := newTestVersion(t, map[string]string{"v1.0.0.mod": goMod})
+	for _, kind := range []target.Kind{target.Mod, target.Zip} {
+		c, err := v.open(kind)
+		if err != nil || v.compare(kind, &ringmodv1.Copy{H1: "h1:other=", Size: uint64(c.size)}) == nil {
+			t.Errorf("%s: no conflict, %v", kind, err)
+		}
+	}
+}
+
+func TestModThatDiffersFromItsZipIsSentWithTheZipsHash(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{goMod: "", "module example.com/m\r\n": "", goMod + "go 1.21\n": modhash.Mod([]byte(goMod))} {
+		if c, err := newTestVersion(t, map[string]string{"v1.0.0.mod": text}).open(target.Mod); err != nil || c.h1 != want {
+			t.Errorf("%q: %+v, %v", text, c, err)
 		}
 	}
 }

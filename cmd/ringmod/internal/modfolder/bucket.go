@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -89,6 +90,9 @@ func (b *Bucket) Stream(name string) (io.ReadCloser, int64, error) {
 	return d, d.size, nil
 }
 
+// ErrNoTemp means that a file can only be streamed. It matches ErrUnavailable.
+var ErrNoTemp = fmt.Errorf("%w into a temporary file", ErrUnavailable)
+
 // Open implements [Source] by copying the object to a temporary file, which Close removes.
 func (b *Bucket) Open(name string) (File, int64, error) {
 	body, size, err := b.Stream(name)
@@ -101,10 +105,13 @@ func (b *Bucket) Open(name string) (File, int64, error) {
 	}
 	file, err := sysfile.NewTemp()
 	if err != nil {
-		return nil, 0, fmt.Errorf("%w: %w", ErrUnavailable, err)
+		return nil, 0, fmt.Errorf("%w: %w", ErrNoTemp, err)
 	}
 	if _, err := io.Copy(file, body); err != nil {
 		_ = file.Close()
+		if _, isWrite := errors.AsType[*fs.PathError](err); isWrite {
+			err = fmt.Errorf("%w: %w", ErrNoTemp, err)
+		}
 		return nil, 0, err
 	}
 	return file, size, nil

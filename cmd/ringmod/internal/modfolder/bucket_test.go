@@ -130,15 +130,16 @@ func TestBrokenListingContinuesOrFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, broken := manyModules(20), errors.New("connection reset")
-		s.onList = func(string) error { return map[bool]error{true: broken}[s.listed%3 == 2] }
-		if got, err := versionsIn(t, s); err != nil || len(got) != 20 {
-			t.Errorf("intermittent failures: got %d versions, %v", len(got), err)
-		}
-		s.order = slices.Sorted(maps.Keys(s.files))
-		slices.Reverse(s.order)
-		s.listed = 0
-		if _, err := versionsIn(t, s); !errors.Is(err, broken) {
-			t.Errorf("an unsorted listing cannot continue: got %v", err)
+		sorted := slices.Sorted(maps.Keys(s.files))
+		for _, s.order = range [][]string{sorted, slices.Concat(sorted[10:], sorted[:10])} {
+			failed := map[string]bool{}
+			s.onList = func(name string) error { // once for each name
+				defer func() { failed[name] = true }()
+				return map[bool]error{false: broken}[failed[name]]
+			}
+			if got, err := versionsIn(t, s); err != nil || len(got) != 20 {
+				t.Errorf("intermittent failures: got %d versions, %v", len(got), err)
+			}
 		}
 		s.order, s.onList = nil, func(name string) error { return map[bool]error{true: broken}[strings.Contains(name, "m5")] }
 		if _, err := versionsIn(t, s); !errors.Is(err, broken) {
@@ -226,4 +227,15 @@ func FuzzFirstName(f *testing.F) {
 			t.Errorf("got %q", name)
 		}
 	})
+}
+
+func TestDirectoryThatLooksLikeAHostIsNotPartOfTheModulePath(t *testing.T) {
+	t.Parallel()
+	got, err := versionsIn(t, &fakeStore{files: map[string]string{
+		"corp.test/a/@v/v1.0.0.zip":          zipOf(t, "corp.test/a@v1.0.0"),
+		"old.2024/corp.test/b/@v/v1.0.0.zip": "", "old.2024/corp.test/b/@v/v1.0.0.mod": "module corp.test/b",
+	}})
+	if err != nil || !slices.Equal(got, []string{"corp.test/a@v1.0.0", "corp.test/b@v1.0.0"}) {
+		t.Errorf("got %q, %v", got, err)
+	}
 }

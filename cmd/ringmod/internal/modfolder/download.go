@@ -65,28 +65,33 @@ func (w watchdog) close() {
 	w.cancel(nil)
 }
 
-// list is like objects.List, but continues after a failure if the names have been sorted so far.
+// list is like objects.List, but continues after a failure. Stores sort differently, so it skips names until it sees the last one again.
 func list(ctx context.Context, objects ObjectStore, prefix string) iter.Seq2[archive.Info, error] {
 	return func(yield func(archive.Info, error) bool) {
-		last, sorted, failures, start := "", true, 0, time.Now()
+		last, failures, start := "", 0, time.Now()
 		attempt := func() error {
 			ctx, dog := startWatchdog(ctx)
 			defer dog.close()
-			for info, err := range objects.List(ctx, prefix, last) {
+			skipping := last != ""
+			for info, err := range objects.List(ctx, prefix, "") {
 				if err = dog.pause(err); err != nil {
 					return err
 				}
-				last, sorted, failures = info.Name, sorted && last < info.Name, 0
-				if !yield(info, nil) {
+				if skipping {
+					skipping = info.Name != last
+				} else if last, failures = info.Name, 0; !yield(info, nil) {
 					break
 				}
 				dog.resume()
+			}
+			if skipping {
+				return fmt.Errorf("the listing was interrupted at %q, which has been deleted since", last)
 			}
 			return nil
 		}
 		for err := attempt(); err != nil; err = attempt() {
 			hopeless := last == "" && time.Since(start) > firstListTimeout
-			if failures++; !sorted || hopeless || failures > maxRetries || work.Sleep(ctx, retryBackoff.Delay(failures-1)) != nil {
+			if failures++; hopeless || failures > maxRetries || work.Sleep(ctx, retryBackoff.Delay(failures-1)) != nil {
 				yield(archive.Info{}, err)
 				return
 			}
@@ -94,8 +99,7 @@ func list(ctx context.Context, objects ObjectStore, prefix string) iter.Seq2[arc
 	}
 }
 
-// download reads an object, and opens it again if the connection breaks. A store may close a
-// connection while the upload of another file keeps it idle.
+// download reads an object, and opens it again if the connection breaks.
 type download struct {
 	*Bucket
 

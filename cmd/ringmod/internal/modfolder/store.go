@@ -55,7 +55,7 @@ func (d *Dir) findFirstStore(ctx context.Context) error {
 func (d *Dir) locate(ctx context.Context, accept func(Version) bool) error {
 	return d.walk(ctx, visitor{locating: true, onError: func(string, error) {}, do: func(v Version) error {
 		if accept(v) {
-			if added, _ := d.addStore(v); added {
+			if path, _ := d.declaredPath(v); d.addStore(v, path) {
 				return errFound
 			}
 		}
@@ -68,37 +68,67 @@ type layout struct {
 	declaredPath func(Version) (string, error) // the module path in a version's files, or ""
 	sumsOf       func(store) sumFiles
 
-	mu     sync.Mutex
-	stores []store // stores found so far, innermost first; guarded by mu
+	mu        sync.Mutex
+	stores    []store // stores found so far, innermost first; guarded by mu
+	confirmed string  // the last directory whose module path was checked against its files; guarded by mu
 }
 
-// pathOf returns v's module path, or "" if unknown. It adds v's store if no known store fits.
 func (l *layout) pathOf(v Version) (string, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for range 2 {
-		for _, s := range l.stores {
-			if path, ok := s.pathOf(v); ok {
-				return path, nil
-			}
-		}
-		if added, err := l.addStore(v); !added {
-			return "", err
+	path := l.knownPath(v)
+	if path != "" && (v.dir == l.confirmed || !endsInModulePath(path)) {
+		return path, nil
+	}
+	declared, err := l.declared(v)
+	switch {
+	case err != nil:
+		return "", err
+	case declared == "" && (path != "" || module.CheckPath(unescapePath(v.dir)) == nil): // a guess could send part of a private name to the checksum database
+		return "", errUndeclared
+	case declared != path && l.addStore(v, declared):
+		path = l.knownPath(v)
+	}
+	l.confirmed = v.dir
+	return path, nil
+}
+
+var errUndeclared = errors.New("the module path is unknown, because neither the zip nor the go.mod is valid")
+
+func (l *layout) knownPath(v Version) string {
+	for _, s := range l.stores {
+		if path, ok := s.pathOf(v); ok {
+			return path
 		}
 	}
-	return "", nil
+	return ""
+}
+
+// endsInModulePath reports whether the first elements of path may be the directory of another store.
+func endsInModulePath(path string) bool {
+	_, rest, ok := strings.Cut(path, "/")
+	return ok && (module.CheckPath(rest) == nil || endsInModulePath(rest))
+}
+
+// declared returns the module path in v's zip, or else in its go.mod, or "". An error matches ErrUnavailable.
+func (l *layout) declared(v Version) (string, error) {
+	path, err := l.declaredPath(v)
+	if errors.Is(err, ErrUnavailable) {
+		return "", err
+	}
+	if module.CheckPath(path) != nil && v.Zip != "" && v.Mod != "" {
+		v.Zip = ""
+		return l.declared(v)
+	}
+	return path, nil
 }
 
 // addStore infers and records the store that contains v, by matching v's directory against its
-// declared module path. It reports whether they match. An error matches ErrUnavailable.
-func (l *layout) addStore(v Version) (bool, error) {
+// declared module path. It reports whether they match.
+func (l *layout) addStore(v Version, path string) bool {
 	dir := strings.ReplaceAll(v.dir, "%21", "!")
-	path, err := l.declaredPath(v)
-	if errors.Is(err, ErrUnavailable) {
-		return false, err
-	}
 	if module.CheckPath(path) != nil {
-		return false, nil //nolint:nilerr // the node reports the invalid file when it is imported
+		return false
 	}
 	escaped, _ := module.EscapePath(path)
 	for _, modulePath := range []string{escaped, path} {
@@ -113,9 +143,9 @@ func (l *layout) addStore(v Version) (bool, error) {
 		s.sums = l.sumsOf(s)
 		l.stores = append(l.stores, s)
 		slices.SortStableFunc(l.stores, func(a, b store) int { return cmp.Compare(len(b.dir), len(a.dir)) })
-		return true, nil
+		return true
 	}
-	return false, nil
+	return false
 }
 
 // isSumdbDir reports whether a directory holds checksum database files rather than modules.

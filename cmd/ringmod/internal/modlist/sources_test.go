@@ -59,8 +59,13 @@ func TestReadSourcesReturnsOnlyVersionsWhoseSourceCodeIsNeeded(t *testing.T) {
 		}
 	}
 	for _, tc := range []struct{ setting, dir, want string }{
-		{"off", ".", ""}, {"off", "new", "new/go.mod"}, {"", ".", "go.work"}, {"auto", "new", "go.work"}, {"", "alone", "go.work"},
-		{"", "outside", "outside/go.mod"}, {filepath.Join(dir, "ci.work"), "new", "ci.work"},
+		{"off", ".", ""},
+		{"off", "new", "new/go.mod"},
+		{"", ".", "go.work"},
+		{"auto", "new", "go.work"},
+		{"", "alone", "go.work"},
+		{"", "outside", "outside/go.mod"},
+		{filepath.Join(dir, "ci.work"), "new", "ci.work"},
 	} {
 		t.Setenv("GOWORK", tc.setting)
 		if got := findProject(filepath.Join(dir, tc.dir)); cmp.Or(got, dir) != filepath.Join(dir, tc.want) {

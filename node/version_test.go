@@ -1,0 +1,34 @@
+package node_test
+
+import (
+	"testing"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+)
+
+func TestUnverifiedZipIsRefusedOnlyIfUpstreamHasChangedItsMod(t *testing.T) {
+	t.Parallel()
+	m := upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Files: map[string]string{"go.mod": "module example.com/m // new\n"}}
+	data, err := m.File(".zip")
+	if err != nil {
+		t.Fatal(err)
+	}
+	mod, zip := fileOf(t, m.Path, m.Version, target.Mod), fileOf(t, m.Path, m.Version, target.Zip)
+	for _, moved := range []bool{false, true} {
+		bodies := map[string]string{mod.String(): "module example.com/m // old\n", zip.String(): string(data)}
+		up := newScripted(bodies)
+		n, _ := newNode(t, node.Config{Upstream: up})
+		if _, _, err := read(t.Context(), n, cache.Request{Target: mod}); err != nil {
+			t.Fatal(err)
+		}
+		if moved {
+			up.set(func() { up.bodies[mod.String()] = []byte(m.Files["go.mod"]) })
+		}
+		if _, _, err := read(t.Context(), n, cache.Request{Target: zip}); (err != nil) != moved || moved && cache.ReasonOf(err) != cache.Mismatch {
+			t.Errorf("moved %v: got %v", moved, err)
+		}
+	}
+}
