@@ -167,7 +167,7 @@ func TestEdgeBehindNATBuildsWithoutItsLinkAndFollowsPurgesAndRotations(t *testin
 // The test downloads ringmod's own dependencies. With -v, it compares the time with that of 'ringmod serve'.
 func TestRealProjectDownloadsThroughAnEdgeBehindNAT(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
 	if testing.Short() {
-		t.Skip("needs the real upstream")
+		t.Skip("needs the real upstream; run by make e2e")
 	}
 	env, envErr := goenv.Current(t.Context())
 	goMod, readErr := os.ReadFile("../../go.mod")
