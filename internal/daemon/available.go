@@ -48,7 +48,7 @@ func (g *gatewayRole) available() error {
 	return nil
 }
 
-// healthChecks tells whether a load balancer polls availablePath. The zero value is ready for use.
+// healthChecks records the times of requests for availablePath, to detect polling by a load balancer. The zero value is ready for use.
 type healthChecks struct {
 	mu          sync.Mutex
 	first, last time.Time // of the current series

@@ -150,10 +150,14 @@ func firstTag(text []byte) []string {
 
 // choiceIn returns the alternatives of a text whose first line is an SPDX tag of the form "A OR B", or nil.
 func choiceIn(text []byte) (ids []string) {
-	for id := range strings.SplitSeq(strings.Join(firstTag(text), " "), " OR ") {
+	alternatives := strings.Split(strings.Join(firstTag(text), " "), " OR ")
+	if len(alternatives) < 2 { // Canonical would load all license patterns into this process
+		return nil
+	}
+	for _, id := range alternatives {
 		ids = append(ids, Canonical(id))
 	}
-	if len(ids) < 2 || slices.Contains(ids, "") {
+	if slices.Contains(ids, "") {
 		return nil
 	}
 	return sortedSet(ids)

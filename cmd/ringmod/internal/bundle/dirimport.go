@@ -173,6 +173,7 @@ func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue ch
 	return nil
 }
 
+// importVersion imports the files of v in order, and uploads no more after a failure.
 func (i *dirImporter) importVersion(ctx context.Context, v *dirVersion) {
 	unlock, err := i.versions.Lock(ctx, v.Module.String())
 	if err != nil {

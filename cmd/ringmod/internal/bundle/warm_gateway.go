@@ -22,8 +22,7 @@ import (
 
 // connectGateway is like join, but for --gateway. The default checksum database is the go command's, if the gateway serves it.
 func (w *Warmer) connectGateway(ctx context.Context) (_ objectGetter, stop func(), err error) {
-	warn := func(format string, args ...any) { fmt.Fprintf(w.ErrOut, "ringmod: "+format+"\n", args...) }
-	gateway, err := gatewayclient.Connect(ctx, w.Through, warn)
+	gateway, err := gatewayclient.Connect(ctx, w.Through, w.Warn)
 	if err != nil || w.Database != "" {
 		return gateway, func() { gateway.Close() }, err
 	}
@@ -33,7 +32,7 @@ func (w *Warmer) connectGateway(ctx context.Context) (_ objectGetter, stop func(
 	}
 	if t, err := target.ForSumdb(w.spec.Name, "supported"); err == nil {
 		if _, err := readSmall(ctx, gateway, t); cache.ReasonOf(err).Absent() {
-			warn("the gateway does not serve the checksum database %s, so no proofs are included; see --sumdb", w.spec.Name)
+			w.Warn("the gateway does not serve the checksum database %s, so no proofs are included; see --sumdb", w.spec.Name)
 			w.spec = sumdb.Spec{}
 		}
 	}

@@ -73,6 +73,7 @@ type layout struct {
 	confirmed string  // the last directory whose module path was checked against its files; guarded by mu
 }
 
+// pathOf returns v's module path, or "" if unknown. It adds v's store if its files show a new one.
 func (l *layout) pathOf(v Version) (string, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -249,9 +250,12 @@ func TestFilesOfAnotherOwnerAreKeptButNotServedUntilANodeResponds(t *testing.T) 
 
 func TestDeletedDirectoryIsRecreated(t *testing.T) {
 	t.Parallel()
+	if runtime.GOOS == "windows" {
+		t.Skip("Windows cannot delete open files")
+	}
 	withSite(t, func(s *site) {
 		if err := os.RemoveAll(s.dir); err != nil {
-			s.t.Skip("this system cannot delete open files:", err)
+			s.t.Fatal(err)
 		}
 		time.Sleep(3 * retryDelay)
 		s.want(zipName, "old")
