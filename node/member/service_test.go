@@ -19,7 +19,8 @@ import (
 func (p *grpcNetwork) client() ringmodv1.ClusterServiceClient {
 	p.t.Helper()
 	conn, err := grpc.NewClient("passthrough:///"+firstAddr, grpc.WithContextDialer(p.dial),
-		grpc.WithTransportCredentials(insecure.NewCredentials()))
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithStaticStreamWindowSize(64<<10)) // a window that grows would hide a slow client from the server
 	if err != nil {
 		p.t.Fatal(err)
 	}
