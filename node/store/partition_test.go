@@ -16,6 +16,8 @@ import (
 	"time"
 
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/ringmod/ringmod/internal/table/changes"
 )
 
 // placeTest uses a name's last character as its partition if it is a digit from 0 to 7. Other names
@@ -148,6 +150,8 @@ func TestInitialPartitionSumsCountEachConcurrentWriteOnce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openPartitioned(t, dir)
+	d.cancel()
+	d.running.Wait()
 	fillIndex(t, d, 3*scanPage)
 	d.Close()
 	d = openPartitioned(t, dir)
@@ -178,7 +182,7 @@ func TestInitialPartitionSumsCountEachConcurrentWriteOnce(t *testing.T) {
 }
 
 // fillIndex commits one real object and adds n index entries without files. Those are dated an hour
-// earlier, so that the next startup does not delete them: dropOrphans checks only recent entries.
+// earlier and marked as checked, so that dropOrphans does not delete them.
 func fillIndex(t testing.TB, d *Disk, n int) {
 	t.Helper()
 	mustCommit(t, d, fmt.Sprintf("m%06d/0", n), "x")
@@ -189,6 +193,10 @@ func fillIndex(t testing.TB, d *Disk, n int) {
 		writes = append(writes, &indexWrite{bucket: bucketObjects, name: name, value: seal(bucketObjects, name, r.encode())})
 	}
 	if err := d.index.submit(writes...); err != nil {
+		t.Fatal(err)
+	}
+	orphans := changes.Reader{DB: d.Tables(), Name: "orphans"}
+	if err := orphans.CatchUp(t.Context(), func([]string) error { return nil }, func() error { return nil }); err != nil {
 		t.Fatal(err)
 	}
 }
