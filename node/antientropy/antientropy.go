@@ -25,6 +25,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -126,6 +127,9 @@ type Comparer struct {
 	metrics *metrics
 	wake    work.Signal
 	regions *regioncopy.Copier // Config.Pulls, if this Comparer copies all regions; otherwise nil
+
+	restarted atomic.Bool // the node started with objects
+	notified  sync.Map    // IDs of the peers that have been asked for a round since then
 
 	mem memory // used only by Run and its rounds
 

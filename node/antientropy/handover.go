@@ -114,6 +114,9 @@ func (r *round) handOverPartition(ctx context.Context, p ring.Partition, sums he
 			failed = true
 		}
 	}
+	if !r.plan.leaving && !r.reannounce(ctx, p, ids, sums) {
+		r.markIncomplete()
+	}
 	if failed {
 		r.markIncomplete()
 		left := r.estimateRemainder(p, ids, sums)
@@ -121,6 +124,26 @@ func (r *round) handOverPartition(ctx context.Context, p ring.Partition, sums he
 		return left
 	}
 	return outstanding.total()
+}
+
+// reannounce announces p's recently used objects to each heir that lacks them, once after a start, and reports whether that is done.
+// A crash can lose the announcements of an import, which a node stores even if it is not a replica.
+func (r *round) reannounce(ctx context.Context, p ring.Partition, ids []string, sums heirSums) bool {
+	if !r.mem.unannounced[p] {
+		return true
+	}
+	outstanding, done := unconfirmed{}, true
+	for _, id := range ids {
+		if _, differs := sums[id][p]; !differs {
+			done = done && sums[id] != nil
+			continue
+		}
+		lacking, err := r.missingFromAll(ctx, p, []string{id}, sums)
+		lacking = slices.DeleteFunc(lacking, func(k store.Key) bool { return unusedDays(k.Used, r.now) >= recentDays })
+		done = err == nil && r.announce(ctx, lacking, []string{id}, outstanding) == nil && done
+	}
+	r.mem.unannounced[p] = !done || outstanding.total().objects > 0
+	return !r.mem.unannounced[p]
 }
 
 // estimateRemainder derives what remains of a partition from its sums. Most partitions of a large

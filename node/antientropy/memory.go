@@ -2,6 +2,7 @@ package antientropy
 
 import (
 	"math/bits"
+	"slices"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/work"
@@ -26,6 +27,7 @@ type memory struct {
 	verified     map[pairKey]pair             // partitions whose files an heir has verified; pair.theirs is not set
 	failed       map[uint64]failure           // failed pulls, by hash of the target
 	unownedSince map[ring.Partition]time.Time // when each non-empty partition was first seen to be unowned
+	unannounced  []bool                       // by partition: it was unowned and had objects at the start; see reannounce
 	handed       map[documentKey]uint64       // by heir and document: hash of the content that the heir confirmed
 }
 
@@ -93,4 +95,12 @@ func (m *memory) recordFailure(hash uint64) {
 	f.until = time.Now().Add(work.Backoff{Min: minFailureBackoff, Max: maxFailureBackoff}.Delay(f.count))
 	f.count++
 	m.failed[hash] = f
+}
+
+// noteRestart makes up for announcements that a crash may have lost. The other nodes do not notice a quick restart.
+func (c *Comparer) noteRestart(sums []store.Sum) {
+	for p, sum := range sums {
+		c.mem.unannounced = append(c.mem.unannounced, sum.Objects > 0 && c.mem.plan.unowned[p])
+	}
+	c.restarted.Store(c.regions == nil && slices.ContainsFunc(sums, func(s store.Sum) bool { return s.Objects > 0 }))
 }

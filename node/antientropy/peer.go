@@ -48,8 +48,10 @@ func (c *Comparer) digests(ctx context.Context, id string, parts []ring.Partitio
 		return nil, err
 	}
 	view := c.cfg.View()
+	_, notified := c.notified.Load(id)
+	overflowed := c.cfg.Hints != nil && c.cfg.Hints.Unsynced(id)
 	req := &ringmodv1.DigestsRequest{
-		Caller: c.cfg.Self, Unannounced: c.cfg.Hints != nil && c.cfg.Hints.Unsynced(id), ViewDigest: view.Digest(), ViewSeq: view.Seq(),
+		Caller: c.cfg.Self, Unannounced: overflowed || c.restarted.Load() && !notified, ViewDigest: view.Digest(), ViewSeq: view.Seq(),
 	}
 	requested := make(map[ring.Partition]bool, len(parts))
 	for _, p := range parts {
@@ -62,7 +64,8 @@ func (c *Comparer) digests(ctx context.Context, id string, parts []ring.Partitio
 	if err != nil {
 		return nil, err
 	}
-	if req.GetUnannounced() {
+	c.notified.Store(id, true)
+	if overflowed {
 		c.cfg.Hints.Synced(id)
 	}
 	c.compareViews(id, resp.GetViewDigest(), resp.GetViewSeq())

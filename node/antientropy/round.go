@@ -98,6 +98,9 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leavin
 		c.drainKnown = false
 		return false, false
 	}
+	if c.mem.unannounced == nil {
+		c.noteRestart(r.sums)
+	}
 	for _, id := range sortedIDs(r.plan.partners) {
 		switch {
 		case ctx.Err() != nil:
