@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -81,10 +82,13 @@ func Detect(ctx context.Context, r io.ReaderAt, size int64, m module.Version, sc
 		if err != nil {
 			return nil, err
 		}
-		if found == nil {
-			continue
+		if found != nil {
+			result.Files = append(result.Files, found)
 		}
-		if result.Files = append(result.Files, found); found.GetRecognized() {
+	}
+	result.Files = withoutAlternatives(result.GetFiles())
+	for _, found := range result.GetFiles() {
+		if found.GetRecognized() {
 			result.Ids = append(result.Ids, found.GetIds()...)
 		} else {
 			result.Status = Unrecognized
@@ -94,6 +98,15 @@ func Detect(ctx context.Context, r io.ReaderAt, size int64, m module.Version, sc
 		result.Status = None
 	}
 	return result, nil
+}
+
+// withoutAlternatives omits the files that only hold the text of an alternative of a choice in their directory.
+func withoutAlternatives(files []*ringmodv1.LicenseFile) []*ringmodv1.LicenseFile {
+	return slices.DeleteFunc(slices.Clone(files), func(f *ringmodv1.LicenseFile) bool {
+		return f.GetRecognized() && len(f.GetIds()) == 1 && slices.ContainsFunc(files, func(c *ringmodv1.LicenseFile) bool {
+			return c != f && c.GetChoice() && path.Dir(c.GetName()) == path.Dir(f.GetName()) && slices.Contains(c.GetIds(), Family(f.GetIds()[0]))
+		})
+	})
 }
 
 func sortedSet(ids []string) []string {
@@ -118,6 +131,8 @@ func scanFile(ctx context.Context, f licenseFile, scan ScanFunc) (*ringmodv1.Lic
 		return nil, err
 	case !match.Recognized && f.besideReuse && onlyRefersToReuse(text):
 		found = nil
+	case !match.Recognized && onlyChoiceIn(text) != nil:
+		found.Ids, found.Choice, found.Recognized = onlyChoiceIn(text), true, true
 	case !match.Recognized:
 		found.Ref = fmt.Sprintf("%s%.10x", refPrefix, sha256.Sum256(text))
 	case choice != nil && !slices.ContainsFunc(match.IDs, func(id string) bool { return !slices.Contains(choice, Family(id)) }):
@@ -137,6 +152,16 @@ var ownTerms = regexp.MustCompile(`\b(proprietary|confidential|reserved|third|3r
 
 func onlyRefersToReuse(text []byte) bool {
 	return len(text) <= 1<<10 && bytes.Contains(text, []byte("LICENSES")) && !ownTerms.MatchString(normalize(text)) && !addsRestriction(text, nil, nil)
+}
+
+// onlyChoiceIn returns the alternatives of a short notice that has one SPDX tag and no terms of its own, or nil.
+func onlyChoiceIn(text []byte) []string {
+	text = bytes.ReplaceAll(text, []byte("`"), nil)
+	tags, rest := spdxTag.FindAll(text, 2), spdxTag.ReplaceAll(text, nil)
+	if len(text) > 1<<10 || len(tags) != 1 || ownTerms.MatchString(normalize(rest)) || addsRestriction(rest, nil, nil) {
+		return nil
+	}
+	return choiceIn(tags[0])
 }
 
 // firstTag returns the words of an SPDX tag in the first line of text.

@@ -183,6 +183,11 @@ func TestWorkerRecognizesLicenseTexts(t *testing.T) {
 		{apacheNotice, "Apache-2.0", true},
 		{strings.Replace(apacheNotice, "Example", "Example. You may not use this in production.", 1), "Apache-2.0", false},
 		{"", "", false},
+		{"https://opensource.org/licenses/MIT", "MIT", true},
+		{
+			"To the extent possible under law, the author has dedicated all copyright and related and neighboring rights to this software " +
+				"to the public domain worldwide. This software is distributed without any warranty.", "CC0-1.0", true,
+		},
 		{"All rights reserved.", "", false},
 		{"https://www.opensource.org/licenses/gpl-3.0", "GPL-3.0", true},
 		{"Business Source\nLicense 1.1\n\nChange License: see below\n" + terms + isc, "BUSL-1.1", true},
@@ -205,6 +210,16 @@ func TestChoiceCountsOnlyIfItCoversTheLicensesOfItsFile(t *testing.T) {
 		data := zipOf(t, "LICENSE=/* SPDX-License-Identifier: "+tag+" */")
 		if got, err := license.Detect(t.Context(), bytes.NewReader(data), int64(len(data)), lib, scan); err != nil || got.GetFiles()[0].GetChoice() != want {
 			t.Errorf("%s: got %v, %v", tag, got, err)
+		}
+	}
+}
+
+func TestNoticeOfAChoiceReplacesTheTextsOfItsAlternatives(t *testing.T) {
+	t.Parallel()
+	for notice, want := range map[string]int{"Dual-licensed?": 2, "Not for production?": 4} {
+		got, err := detect(t, zipOf(t, "LICENSE="+notice+"\n`SPDX-License-Identifier: MIT OR GPL-2.0`", "LICENSE-A=MIT", "LICENSE-B=GPL-2.0", "LICENSE-C=ISC"))
+		if err != nil || len(got.GetFiles()) != want || (got.GetStatus() == license.Recognized) != (want == 2) {
+			t.Errorf("%s: got %v, %v", notice, got, err)
 		}
 	}
 }

@@ -52,8 +52,9 @@ type Decision struct {
 	Starts time.Time
 	// Fixed is the version to upgrade to, or empty. For the toolchain it is a Go release.
 	Fixed string
-	// FixDeniedBy is the line of a licenses rule that is known to deny Fixed, or 0.
-	FixDeniedBy int
+	// FixDeniedBy is the line of a rule that is known to deny Fixed or, with FixRequiresDenied, one of its requirements.
+	FixDeniedBy       int
+	FixRequiresDenied bool
 	// Exception is the reason of the exception that allows the version, or empty.
 	Exception string
 	// Expires is when that exception ends. In a denial, it is when the last exception ended, or zero.
@@ -127,8 +128,13 @@ func (d Decision) advice(m module.Version) []string {
 		return []string{"If this persists, ask the proxy's operator for help or for an exception."}
 	case d.Kind == License:
 		return []string{"To see what requires it, run: go mod graph", "Replace it, or ask the proxy's operator for an exception."} // go mod why needs the zip
+	case d.FixRequiresDenied:
+		return []string{
+			fmt.Sprintf("The rule in line %d denies a requirement of the fix, %s.", d.FixDeniedBy, textfmt.Line(d.Fixed, 100)),
+			"'ringmod rules check' names it. Upgrade both, or ask the operator for an exception.",
+		}
 	case d.FixDeniedBy > 0:
-		return []string{fmt.Sprintf("The licenses rule in line %d denies the fix, %s. Ask the operator for an exception.", d.FixDeniedBy, textfmt.Line(d.Fixed, 100))}
+		return []string{fmt.Sprintf("The rule in line %d denies the fix, %s. Ask the operator for an exception.", d.FixDeniedBy, textfmt.Line(d.Fixed, 100))}
 	case d.Fixed != "" && d.Kind == Deny && m.Path != toolchainModule: // a rule's bound may not be a release
 		return []string{"To upgrade, run: " + get(">="+d.Fixed)}
 	case d.Fixed != "":

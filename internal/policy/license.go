@@ -156,6 +156,9 @@ var spdxOperator = regexp.MustCompile(`(?i) (and|or) `)
 // addExpression allows each license that an SPDX expression names. It refuses expressions for which that would
 // allow a copyleft license that their author may not have meant to allow alone.
 func (r *rule) addExpression(text string) error {
+	if strings.Count(text, "(") != strings.Count(text, ")") {
+		return fmt.Errorf("%s has unbalanced parentheses", quote(text))
+	}
 	terms := spdxOperator.Split(strings.Join(license.Words(text), " "), -1)
 	for _, term := range terms {
 		words := strings.Fields(term)

@@ -13,7 +13,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/gomod"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
-	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -43,7 +42,7 @@ func (c *ruleCheck) advise(ctx context.Context, paths []string, resp *ringmodv1.
 	})
 }
 
-// blockedRequirements returns the denied versions that an upgrade to fix would add to the build. fix itself can be denied for its licenses.
+// blockedRequirements returns the denied versions that an upgrade to fix would add to the build. They include fix itself.
 func (c *ruleCheck) blockedRequirements(ctx context.Context, fix module.Version) (blocked []*ringmodv1.BlockedFix) {
 	required := []module.Version{fix}
 	_ = gomod.Scan(c.goMod(ctx, fix), func(f *modfile.File) {
@@ -59,18 +58,23 @@ func (c *ruleCheck) blockedRequirements(ctx context.Context, fix module.Version)
 	deadline, _ := ctx.Deadline()
 	licenses := &engine.LicenseCheck{Deadline: deadline.Add(-time.Second)}
 	for _, m := range required {
-		have := c.versions[m.Path]
-		if len(have) > 0 && semver.Compare(have[len(have)-1], m.Version) >= 0 || !c.viewer.CanRead(m.Path) || module.Check(m.Path, m.Version) != nil {
+		if c.ignores(m) || module.Check(m.Path, m.Version) != nil {
 			continue
 		}
 		q := upgraded.query(m.Path, []string{m.Version})
 		q.Licenses = licenses
 		d, err := c.Policy.Decide(ctx, q)
-		if err == nil && d[0].Denied && (m != fix || d[0].Kind == policy.License) && (!d[0].Undated() || !upgraded.withholds(m.Path)) {
+		if err == nil && d[0].Denied && (m != fix || !d[0].Undated()) && (!d[0].Undated() || !upgraded.withholds(m.Path)) {
 			blocked = append(blocked, &ringmodv1.BlockedFix{Fix: &ringmodv1.ModuleVersion{Path: fix.Path, Version: fix.Version}, Requirement: d[0].Proto(m)})
 		}
 	}
 	return blocked
+}
+
+// ignores reports whether the build already satisfies a requirement, or the viewer may not know about it.
+func (c *ruleCheck) ignores(m module.Version) bool {
+	have := c.versions[m.Path]
+	return len(have) > 0 && semver.Compare(have[len(have)-1], m.Version) >= 0 || !c.viewer.CanRead(m.Path)
 }
 
 // hiddenRetractions returns the checked versions that the module's latest version retracts, if the

@@ -187,6 +187,7 @@ func (c *ruleCheck) decideAll(ctx context.Context, paths []string) ([]*ringmodv1
 		decisions, err := c.Policy.Decide(ctx, q)
 		for i, d := range decisions {
 			if d.Kind != 0 {
+				c.Policy.Advise(ctx, q, c.versions[path][i], &d, func(m module.Version) bool { return c.ignores(m) || c.withholds(m.Path) })
 				found = append(found, d.Proto(module.Version{Path: path, Version: c.versions[path][i]}))
 			}
 		}

@@ -74,11 +74,31 @@ func (g *graph) drop(purged func(name string) bool) {
 // Callers must not modify them.
 func (e *Engine) requirements(ctx context.Context, m module.Version, cachedOnly bool) []module.Version {
 	required, ok := e.graph.get(m)
-	if ok || e.cfg.Get == nil {
+	if ok {
 		return required
 	}
 	t, err := target.ForVersion(m, target.Mod)
 	if err != nil {
+		return nil
+	}
+	data := e.read(ctx, t, cachedOnly)
+	if data == nil {
+		return nil
+	}
+	_ = gomod.Scan(data, func(f *modfile.File) { // the go command cannot use an invalid file either
+		for _, r := range f.Require {
+			if len(required) < maxRequirements && module.Check(r.Mod.Path, r.Mod.Version) == nil {
+				required = append(required, r.Mod)
+			}
+		}
+	})
+	e.graph.put(m, required)
+	return required
+}
+
+// read returns a list or go.mod, or nil if it is unavailable.
+func (e *Engine) read(ctx context.Context, t target.Target, cachedOnly bool) []byte {
+	if e.cfg.Get == nil {
 		return nil
 	}
 	req := cache.Request{Target: t}
@@ -94,13 +114,5 @@ func (e *Engine) requirements(ctx context.Context, m module.Version, cachedOnly 
 	if err != nil || obj.Unverified {
 		return nil
 	}
-	_ = gomod.Scan(data, func(f *modfile.File) { // the go command cannot use an invalid file either
-		for _, r := range f.Require {
-			if len(required) < maxRequirements && module.Check(r.Mod.Path, r.Mod.Version) == nil {
-				required = append(required, r.Mod)
-			}
-		}
-	})
-	e.graph.put(m, required)
-	return required
+	return data
 }

@@ -2,6 +2,8 @@ package engine_test
 
 import (
 	"context"
+	"io"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -99,6 +101,24 @@ func TestDenialDoesNotRecommendAFixWhoseLicenseIsDenied(t *testing.T) {
 		e, _ := open(t, onlyMIT+"  - {modules: "+path+", versions: <v1.1.0, deny: Leaks.}\n", engine.Config{Licenses: (&detector{id: id}).get})
 		if v, err := e.CheckZip(t.Context(), zip, false, nil); err != nil || v.Fixed != "v1.1.0" || v.FixDeniedBy != line {
 			t.Errorf("%s: got %+v, %v", id, v, err)
+		}
+	}
+}
+
+func TestAdviceSelectsTheFirstReleaseThatPassesWithItsRequirements(t *testing.T) {
+	t.Parallel()
+	for list, want := range map[string]string{"v1.1.0\nv1.2.0\n": "v1.1.0", "v1.4.0\nv1.3.0\nv1.3.0-rc.1\nv1.2.0\nv1.1.0\n": "v1.3.0"} {
+		files := map[string]string{path + "/@v/list": list, path + "/@v/v1.1.0.mod": "require example.com/copyleft v1.2.0\n"}
+		e, _ := open(t, onlyMIT+"  - {modules: "+path+", versions: <v1.1.0, deny: Leaks.}\n", engine.Config{
+			Licenses: func(ctx context.Context, q policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error) {
+				return (&detector{id: map[bool]string{true: "GPL-3.0", false: "MIT"}[q.Version == "v1.2.0"]}).get(ctx, q)
+			},
+			Get: func(_ context.Context, req cache.Request) (*cache.Object, error) {
+				return &cache.Object{Size: -1, Body: io.NopCloser(strings.NewReader(files[req.Target.String()]))}, nil
+			},
+		})
+		if v, err := e.CheckZip(t.Context(), zip, false, nil); err != nil || v.Fixed != want || v.FixRequiresDenied != (want == "v1.1.0") {
+			t.Errorf("%q: got %+v, %v", list, v, err)
 		}
 	}
 }

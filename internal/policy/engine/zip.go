@@ -70,7 +70,11 @@ func (e *Engine) CheckZip(ctx context.Context, object string, cachedOnly bool, m
 		return nil, err
 	}
 	d := ev.decisions[0]
-	d.FixDeniedBy = e.licenseRuleAgainstFix(ctx, ev, cachedOnly, m.Path)
+	if d.Denied && d.Fixed != "" {
+		_, needsZip := ev.rules.NeedsLicenses(d.Fixed, ev.base) // nothing else justifies upstream requests for a refusal
+		q := Query{Path: m.Path, CachedOnly: cachedOnly || !needsZip, Licenses: &LicenseCheck{Deadline: time.Now().Add(adviceTimeout)}}
+		e.Advise(ctx, q, m.Version, &d, func(module.Version) bool { return false })
+	}
 	z := allowedZip{expires: d.Recheck}
 	if resultOf(&d) != "" {
 		z.verdict = &Verdict{Decision: d, Module: m, Undated: d.Denied && d.Undated()}
@@ -92,23 +96,6 @@ func (e *Engine) CheckZip(ctx context.Context, object string, cachedOnly bool, m
 		ev.state.allowed.put(object, z)
 	}
 	return z.verdict, nil
-}
-
-// licenseRuleAgainstFix returns policy.Decision.FixDeniedBy for the decision on a zip.
-func (e *Engine) licenseRuleAgainstFix(ctx context.Context, ev *evaluation, cachedOnly bool, path string) int {
-	const timeout = 3 * time.Second
-	d := &ev.decisions[0]
-	if !d.Denied || module.Check(path, d.Fixed) != nil {
-		return 0
-	}
-	if _, enforced := ev.rules.NeedsLicenses(d.Fixed, ev.base); !enforced {
-		return 0
-	}
-	fix, err := e.Decide(ctx, Query{Path: path, Versions: []string{d.Fixed}, CachedOnly: cachedOnly, Licenses: &LicenseCheck{Deadline: time.Now().Add(timeout)}})
-	if err != nil || !fix[0].Denied || fix[0].Kind != policy.License || fix[0].LicensesUnknown() {
-		return 0
-	}
-	return fix[0].Line
 }
 
 // MayPrefetch reports whether an object is known to be allowed, apart from its age and licenses. It does
