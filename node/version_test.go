@@ -2,6 +2,8 @@ package node_test
 
 import (
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
@@ -31,4 +33,20 @@ func TestUnverifiedZipIsRefusedOnlyIfUpstreamHasChangedItsMod(t *testing.T) {
 			t.Errorf("moved %v: got %v", moved, err)
 		}
 	}
+}
+
+func TestGoneVersionIsRequestedAgainAfterAMinute(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		mod := fileOf(t, "example.com/m", "v1.0.0", target.Mod)
+		up := newScripted(map[string]string{mod.String(): "module example.com/m\n"})
+		up.fail = &cache.Error{Reason: cache.Gone}
+		n, _ := newNode(t, node.Config{Upstream: up})
+		_, _, early := read(t.Context(), n, cache.Request{Target: mod})
+		up.set(func() { up.fail = nil })
+		time.Sleep(61 * time.Second)
+		if _, _, err := read(t.Context(), n, cache.Request{Target: mod}); cache.ReasonOf(early) != cache.Gone || err != nil {
+			t.Errorf("got %v, and then %v", early, err)
+		}
+	})
 }

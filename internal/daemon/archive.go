@@ -15,6 +15,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/daemon/internal/holdings"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/privacy"
@@ -23,7 +24,6 @@ import (
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/archiver"
-	"github.com/ringmod/ringmod/node/modindex"
 	"github.com/ringmod/ringmod/node/peer"
 	"github.com/ringmod/ringmod/node/publisher"
 	"github.com/ringmod/ringmod/node/purge"
@@ -114,11 +114,11 @@ func (a nodeArchive) addTo(cfg *admin.Config, readOnly bool) {
 	}
 }
 
-func (b *base) newPublisher(a nodeArchive, n *node.Node, verifier *verify.Verifier, modules *modindex.Keeper) *publisher.Publisher {
+func (b *base) newPublisher(a nodeArchive, n *node.Node, verifier *verify.Verifier) *publisher.Publisher {
 	cfg := publisher.Config{Archive: a.store, Node: n, Purges: b.Purges, Verifier: verifier, ReadOnly: b.ArchiveReadOnly, Logger: b.log}
 	if a.keeper != nil {
 		cfg.Guarded, cfg.Secure = a.keeper.Archive(), a.keeper.Secure
-		cfg.Node = publishingNode{n, regions{b, modules, true}, a.keeper}
+		cfg.Node = holdings.PublishingNode{Node: n, Cluster: b.holdings, Archive: a.keeper}
 	}
 	p := publisher.New(cfg)
 	b.run(p.Run)

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/report"
 	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
+	"github.com/ringmod/ringmod/internal/daemon/internal/holdings"
 	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/refresh"
@@ -68,7 +68,7 @@ type base struct {
 	closers  []func()                       // called in reverse order
 	stopping atomic.Bool
 
-	publishing sync.Map // the name of the zip of each running publication
+	holdings *holdings.Cluster // nil in a process without a node
 }
 
 // run adds tasks that Process.Run starts.

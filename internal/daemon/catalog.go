@@ -12,10 +12,12 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/catalog/listing"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/daemon/internal/holdings"
 	"github.com/ringmod/ringmod/internal/license"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/life"
 	"github.com/ringmod/ringmod/node/peer"
+	"github.com/ringmod/ringmod/node/scrub"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -99,8 +101,11 @@ func (b *base) serveQueries(services grpc.ServiceRegistrar, roster *catalog.Rost
 	b.run(service.Run)
 }
 
-func (b *base) serveAges(services grpc.ServiceRegistrar, disk Disk, c nodeCache, others *peer.Peers) *age.Keeper {
+func (b *base) serveAges(services grpc.ServiceRegistrar, disk Disk, c nodeCache, others *peer.Peers, scrubber *scrub.Scrubber) *age.Keeper {
+	conflicts := holdings.Conflicts{Cluster: b.holdings, Own: c.node.Holding, Resolve: scrubber.Conflict, Suspects: holdings.NewSuspects()}
+	b.run(conflicts.Run)
 	cfg := age.Config{
+		Changed: conflicts.Suspects.Add,
 		File:    filepath.Join(b.DataDir, agesFile),
 		Peers:   b.peers,
 		Disk:    disk,

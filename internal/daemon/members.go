@@ -9,6 +9,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -194,4 +195,15 @@ func (b *base) caller(ctx context.Context) string {
 		return id.String()
 	}
 	return id.ID
+}
+
+// usableConns is a connection set whose Conn fails immediately for a node that is not usable.
+type usableConns struct{ *conns.Set }
+
+// Conn implements fanout.Conns.
+func (c usableConns) Conn(id string) (grpc.ClientConnInterface, error) {
+	if !c.Usable(id) {
+		return nil, fanout.ErrNoNode
+	}
+	return c.Set.Conn(id)
 }

@@ -117,7 +117,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		b.run(b.probeDownNodes)
 	}
 	b.serveQueries(server.services, roster, stored.disk, later.writes, archived, downloads, vulnDB, later.licenses.Load())
-	later.ages.Store(b.serveAges(server.services, stored.disk, cached, routes.peers))
+	later.ages.Store(b.serveAges(server.services, stored.disk, cached, routes.peers, later.scrubber))
 
 	n := &NodeRole{
 		base:     b,

@@ -2,7 +2,11 @@ package daemon
 
 import (
 	"context"
+	"time"
 
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/daemon/internal/holdings"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/copies"
@@ -23,6 +27,13 @@ type nodeCache struct {
 func (b *base) openCache(
 	s storage, copier *copies.Keeper, r routes, a nodeArchive, purger *purge.Keeper, modules *modindex.Keeper, later *lateComponents,
 ) (nodeCache, error) {
+	b.holdings = &holdings.Cluster{
+		Peers: b.peers, Conns: usableConns{b.conns}, JoinError: b.Membership.JoinError, Index: modules.Versions,
+		LastPurge: b.Purges.Ordered, Archives: a.keeper != nil && !b.ArchiveReadOnly, Logger: b.log,
+		Sighted: func(ctx context.Context, m module.Version, after time.Time) ([]string, error) {
+			return later.ages.Load().Sighted(ctx, m, after)
+		},
+	}
 	cfg := node.Config{
 		Store:       store.Watch(copier.Store(), later.stored),
 		Documents:   copier.Documents(),
@@ -38,7 +49,7 @@ func (b *base) openCache(
 		Private:     b.private.Own(),
 		Readahead:   b.Readahead,
 		Usage:       s.disk.Usage,
-		Inventories: b.inventories,
+		Inventories: b.holdings.Inventories,
 		Metrics:     b.nodeMetrics,
 		Logger:      b.log,
 	}
@@ -58,7 +69,7 @@ func (b *base) openCache(
 	cfg.Databases, cfg.Writes = dbs, later.writes
 
 	n := node.New(cfg)
-	n.UseRegions(regions{b, modules, cfg.Archive != nil && !b.ArchiveReadOnly})
+	n.UseRegions(b.holdings)
 	copier.Use(n)
 	later.writes.UseJournal(s.disk)
 	if a.keeper != nil {

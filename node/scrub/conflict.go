@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/internal/modbody"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -67,6 +69,9 @@ func (s *Scrubber) resolve(ctx context.Context, c conflict) {
 	defer cancel()
 	end, err := s.decide(limited, c)
 	if end == "" || ctx.Err() != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.lastQueued.Remove(conflict{target: c.target, holder: c.holder, sum: c.sum}) // the local copy may still be waiting for the disk
 		return
 	}
 	s.metrics.conflicts.WithLabelValues(end).Inc()
@@ -95,7 +100,20 @@ func (s *Scrubber) decide(ctx context.Context, c conflict) (end string, err erro
 	if err := s.replaceWithPeerCopy(ctx, t, c); err != nil {
 		return undecided, err
 	}
-	return replaced, nil
+	if t.Kind == target.Zip && !ours.Verified && ours.H1 != c.h1 {
+		err = s.replaceMod(ctx, t, c.holder)
+	}
+	return replaced, err
+}
+
+// replaceMod replaces the .mod of a zip that has just come from holder.
+func (s *Scrubber) replaceMod(ctx context.Context, zip target.Target, holder string) error {
+	mod, _ := zip.Sibling(target.Mod) // zip is valid
+	obj, err := s.cfg.Nodes.Get(ctx, holder, cache.Request{Target: mod, Mode: cache.Peek, Hops: 1}, wire.Options{})
+	if err != nil {
+		return s.cfg.Disk.SetAside(ctx, mod.String(), errors.New("its zip was replaced"))
+	}
+	return s.cfg.Node.Replace(ctx, mod, obj)
 }
 
 // peerWins reports whether the peer's copy should replace the local one. The rule must be
@@ -107,6 +125,10 @@ func (s *Scrubber) peerWins(ctx context.Context, t target.Target, ours store.Ent
 		if confirmed[i], err = s.cfg.Node.Vet(ctx, t, h1); err != nil && cache.ReasonOf(err) != cache.Mismatch {
 			return false, err
 		}
+	}
+	if t.Kind == target.Mod && confirmed == [2]bool{} { // deciding each file on its own could mix two contents
+		h1 := s.modHashInZip(ctx, t)
+		confirmed = [2]bool{h1 != "" && h1 == ours.H1, h1 != "" && h1 == c.h1}
 	}
 	if confirmed[0] != confirmed[1] {
 		return confirmed[1], nil
@@ -128,4 +150,17 @@ func (s *Scrubber) replaceWithPeerCopy(ctx context.Context, t target.Target, c c
 		return errors.New("the other node's copy changed during the repair")
 	}
 	return s.cfg.Node.Replace(ctx, t, obj)
+}
+
+// modHashInZip returns the hash of the go.mod in the local zip of mod's version, or "".
+func (s *Scrubber) modHashInZip(ctx context.Context, mod target.Target) string {
+	zip, _ := mod.Sibling(target.Zip) // mod is valid
+	obj, err := s.cfg.Node.Get(store.Unused(ctx), cache.Request{Target: zip, Mode: cache.Peek, Hops: 1})
+	if err != nil {
+		return ""
+	}
+	if data, _ := modbody.GoMod(zip, obj.Body); data != nil {
+		return modhash.Mod(data)
+	}
+	return ""
 }

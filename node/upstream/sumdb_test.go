@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -144,4 +145,20 @@ func TestConcurrentLookupsCheckForSumdbSupportOnce(t *testing.T) {
 	if got := s.Count("/supported"); got != 1 {
 		t.Errorf("%d requests for /supported, want 1", got)
 	}
+}
+
+func TestFailingRouteToTheSumdbIsChosenAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, dial := inMemory(t)
+		c := client(t, upstream.Config{List: s.URL, Dial: dial})
+		s.Fault(lookup, upstreamtest.Fault{Status: http.StatusForbidden})
+		for range 2 {
+			_, _ = read(t, c, lookup)
+			time.Sleep(11 * time.Second)
+		}
+		if got := s.Count("/supported"); got != 2 {
+			t.Errorf("%d requests for /supported, want 2", got)
+		}
+	})
 }

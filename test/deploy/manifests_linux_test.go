@@ -76,6 +76,20 @@ func TestChartGivesOnlyNodesAWorkloadIdentity(t *testing.T) {
 	}
 }
 
+func TestChartBoundsZipMemoryAndLabelsPodsOfAnExistingAccount(t *testing.T) {
+	t.Parallel()
+	for values, want := range map[string]bool{
+		"node.pod.serviceAccountName=a,node.settings.archive=azblob://c": true, "node.pod.serviceAccountName=a,gateway.resources.limits.memory=1Gi": false,
+	} {
+		manifest := renderChart(t, values)
+		for _, text := range []string{"--zip-memory=", "azure.workload.identity/use"} {
+			if strings.Contains(manifest, text) != want {
+				t.Errorf("%s: want %s: %v", values, text, want)
+			}
+		}
+	}
+}
+
 // renderChart returns the chart's manifest for the given --set argument.
 func renderChart(t *testing.T, values string) string {
 	t.Helper()

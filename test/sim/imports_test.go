@@ -5,13 +5,21 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/member/membertest"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -19,8 +27,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// importVariant imports files of a private version, whose content depends on variant. It returns those that the node acknowledged.
-func (w *statusWorld) importVariant(node ringmodv1.AdminServiceClient, m module.Version, variant int, kinds []target.Kind) (stored int) {
+// privateContent returns one of several contents of m.
+func privateContent(m module.Version, variant int) map[target.Kind][]byte {
 	goMod := fmt.Appendf(nil, "module %s // %d\n", m.Path, variant)
 	var zipped bytes.Buffer
 	z := zip.NewWriter(&zipped)
@@ -28,6 +36,11 @@ func (w *statusWorld) importVariant(node ringmodv1.AdminServiceClient, m module.
 	_, _ = f.Write(goMod)
 	_ = z.Close()
 
+	return map[target.Kind][]byte{target.Mod: goMod, target.Zip: zipped.Bytes()}
+}
+
+// importVariant imports files of a private version, whose content depends on variant. It returns those that the node acknowledged.
+func (w *World) importVariant(node ringmodv1.AdminServiceClient, m module.Version, variant int, kinds []target.Kind) (stored int) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Minute)
 	defer cancel()
 	stream, err := node.Import(ctx)
@@ -36,7 +49,7 @@ func (w *statusWorld) importVariant(node ringmodv1.AdminServiceClient, m module.
 	}
 	for _, kind := range kinds {
 		t, _ := target.ForVersion(m, kind)
-		_ = stream.Send(&ringmodv1.ImportRequest{Target: t.String(), Data: map[target.Kind][]byte{target.Mod: goMod, target.Zip: zipped.Bytes()}[kind], Last: true})
+		_ = stream.Send(&ringmodv1.ImportRequest{Target: t.String(), Data: privateContent(m, variant)[kind], Last: true})
 	}
 	_ = stream.CloseSend()
 	for resp, err := stream.Recv(); err == nil; resp, err = stream.Recv() {
@@ -53,12 +66,7 @@ func TestSeedsSatisfyTheImportInvariant(t *testing.T) {
 	eachSeed(t, 6, func(t *testing.T, seed uint64) {
 		t.Helper()
 		runStatusWorld(t, seed, func(w *statusWorld) {
-			bundles, err := upstream.New(upstream.Config{})
-			w.must(err)
-			w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
-				w.configureMember(p, o, m)
-				o.Private, m.Upstream = "corp.test", importSource{m.Upstream, bundles}
-			}
+			w.allowImports(nil)
 			w.startCluster([][]int{{3}, {4}, {1, 1}, {2, 2}}[w.rand.IntN(4)]...)
 			for i := range 5 {
 				w.importTwice(module.Version{Path: fmt.Sprint("corp.test/m", w.rand.Uint32()), Version: versionOf(i)})
@@ -107,11 +115,123 @@ type importSource struct {
 	daemon.Upstream
 
 	bundles *upstream.Client
+	tagged  *atomic.Int32 // the variant of private versions that upstream has; nil if it has none
 }
 
 func (s importSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
 	if upstream.HasBundle(ctx) {
 		return s.bundles.Fetch(ctx, t, v)
 	}
+	if s.tagged != nil && strings.HasPrefix(t.Path, "corp.test/") {
+		if data := privateContent(t.Module(), int(s.tagged.Load()))[t.Kind]; data != nil {
+			return &upstream.Response{Body: io.NopCloser(bytes.NewReader(data)), Size: int64(len(data)), Source: "origin"}, nil
+		}
+	}
 	return s.Upstream.Fetch(ctx, t, v)
+}
+
+func (w *statusWorld) allowImports(tagged *atomic.Int32) {
+	bundles, err := upstream.New(upstream.Config{})
+	w.must(err)
+	w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+		w.configureMember(p, o, m)
+		o.Private, m.Upstream = "corp.test", importSource{m.Upstream, bundles, tagged}
+	}
+}
+
+// variantsAt returns the variants of the .mod and the zip that a node serves, or -1 for a failure.
+func (w *statusWorld) variantsAt(node *machine, m module.Version) (variants [2]int) {
+	for i, kind := range []target.Kind{target.Mod, target.Zip} {
+		t, _ := target.ForVersion(m, kind)
+		var data []byte
+		obj, err := wire.Get(w.t.Context(), w.conn(node), cache.Request{Target: t}, wire.Options{})
+		if err == nil {
+			data, err = io.ReadAll(obj.Body)
+			_ = obj.Body.Close()
+		}
+		if cache.ReasonOf(err).Absent() {
+			w.t.Errorf("%s: %v", t, err)
+		}
+		variants[i] = slices.IndexFunc([]int{0, 1}, func(v int) bool { return err == nil && bytes.Equal(data, privateContent(m, v)[kind]) })
+	}
+	return variants
+}
+
+// A tag moves while the only region with the original is down. If that region had no time to tell the other, they converge afterwards.
+func TestSeedsKeepOneContentAcrossRegions(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 4, func(t *testing.T, seed uint64) {
+		t.Helper()
+		runStatusWorld(t, seed, func(w *statusWorld) {
+			var tagged atomic.Int32
+			w.allowImports(&tagged)
+			size := 1 + w.rand.IntN(3)
+			w.startCluster(size, size)
+			nodes, told := w.members(ring.Node), seed%2 == 0
+			near, far := nodes[0], nodes[len(nodes)-1]
+			kept := module.Version{Path: fmt.Sprint("corp.test/m", w.rand.Uint32()), Version: "v1.0.0"}
+			moved := module.Version{Path: kept.Path, Version: "v1.1.0"}
+			for _, m := range []module.Version{kept, moved} {
+				w.importVariant(w.admin(far), m, 0, []target.Kind{target.Mod, target.Zip})
+			}
+			if told {
+				time.Sleep(5 * time.Second)
+			}
+			for _, n := range nodes[size:] {
+				[]func(*machine){w.kill, w.freeze}[w.rand.IntN(2)](n)
+			}
+			if w.rand.IntN(2) == 0 {
+				w.kill(near)
+				w.restart(near)
+			}
+			time.Sleep(detectionTime)
+			if got := w.variantsAt(near, kept); got != [2]int{} {
+				w.t.Errorf("the unchanged version has variants %v", got)
+			}
+			tagged.Store(1)
+			if got := w.variantsAt(near, moved); told && got != [2]int{-1, -1} {
+				w.t.Errorf("the changed version has variants %v", got)
+			}
+			w.repair()
+			time.Sleep(3 * time.Minute)
+			want := w.variantsAt(far, moved)[0]
+			for _, n := range nodes {
+				if got := w.variantsAt(n, moved); got != [2]int{want, want} || want < 0 || told && want != 0 {
+					w.t.Errorf("%s has variants %v, and %s has %d", n.id, got, far.id, want)
+				}
+			}
+		})
+	})
+}
+
+func TestSeedsAcknowledgeOnlyOneOfAnImportAndAPublication(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 2, func(t *testing.T, seed uint64) {
+		t.Helper()
+		synctest.Test(t, func(t *testing.T) {
+			w := newArchiveWorld(t, &archivePlan{plan: generateArchivePlan(seed).plan})
+			defer w.shutdown()
+			nodes, gw := []*machine{w.add("n1", "r1", "", ring.Node), w.add("n2", "r2", "", ring.Node)}, w.add("g1", "r1", "", ring.Gateway)
+			for _, m := range append(nodes, gw) {
+				w.run(m)
+			}
+			time.Sleep(time.Minute)
+			for i := range 12 {
+				m := module.Version{Path: privateHost + "/race", Version: versionOf(i)}
+				var importing sync.WaitGroup
+				imported := 0
+				importing.Go(func() {
+					time.Sleep(time.Duration(i*i) * time.Millisecond)
+					_ = w.admin(nodes[i%2], func(_ context.Context, node ringmodv1.AdminServiceClient) error {
+						imported = w.importVariant(node, m, 0, []target.Kind{target.Mod, target.Zip})
+						return nil
+					})
+				})
+				status, _, detail := w.request(gw.host, w.clients.client(gw), "-/publish/"+m.Path+"/@v/"+m.Version+".zip", privateContent(m, 1)[target.Zip])
+				if importing.Wait(); (imported > 0) == (status == http.StatusCreated) {
+					t.Errorf("%s: %d files imported, and the publication got %d %s", m, imported, status, detail)
+				}
+			}
+		})
+	})
 }

@@ -62,11 +62,13 @@ type Config struct {
 	Disk     Disk
 	Tables   table.DB // of Disk
 	// Get returns an object as the node does for a gateway, and Peek another node's copy.
-	Get    func(ctx context.Context, req cache.Request) (*cache.Object, error)
-	Peek   func(ctx context.Context, t target.Target) (*cache.Object, error)
-	Peers  peersync.Cluster
-	Now    func() time.Time // nil means time.Now
-	Logger *slog.Logger     // may be nil
+	Get  func(ctx context.Context, req cache.Request) (*cache.Object, error)
+	Peek func(ctx context.Context, t target.Target) (*cache.Object, error)
+	// Changed, if set, is called when a version is sighted with a further content. It must not block.
+	Changed func(module.Version)
+	Peers   peersync.Cluster
+	Now     func() time.Time // nil means time.Now
+	Logger  *slog.Logger     // may be nil
 }
 
 // Keeper serves AgeService on a node. It requests nothing from upstream until a gateway has asked for ages.
@@ -116,7 +118,7 @@ func NewKeeper(cfg Config) *Keeper {
 		active: work.NewLatch(), greeted: work.NewLatch(), scanned: work.NewLatch(), ready: work.NewLatch(), dirty: work.NewSignal(),
 		arrived: work.NewSignal(), loaded: work.NewLatch(), sightings: sightingSet{db: cfg.Tables},
 	}
-	k.sightings.onDamage = k.dirty.Notify
+	k.sightings.onDamage, k.sightings.onChange = k.dirty.Notify, cfg.Changed
 	if cfg.Database != nil {
 		k.key = cfg.Database.Key()
 		k.set.trees[k.key] = nil // counts against maxDatabases first

@@ -92,8 +92,9 @@ func (t *tally) change() table.Change {
 // commutative and idempotent. Calls of open, replay, take and store must not overlap.
 type sightingSet struct {
 	db       table.DB
-	stored   tally  // of the table
-	onDamage func() // requests that the set be opened again
+	stored   tally                // of the table
+	onDamage func()               // requests that the set be opened again
+	onChange func(module.Version) // see Config.Changed
 
 	mu      sync.Mutex   // held during reads of the table
 	loaded  bool         // the set has all sightings in the file
@@ -231,6 +232,9 @@ func (s *sightingSet) mergeLocked(all []sighting) (added []sighting, err error) 
 			r := append(slices.DeleteFunc(slices.Clone(old), func(known sighting) bool { return known.h1 == each.h1 }), each)
 			s.total.replace(old, r)
 			s.recent[each.Version], added = r, append(added, each)
+			if len(r) > 1 && s.onChange != nil {
+				s.onChange(each.Version)
+			}
 		}
 	}
 	return added, err

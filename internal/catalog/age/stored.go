@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"slices"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -101,4 +102,19 @@ func versionsOf(path string, versions []string) []module.Version {
 		all[i] = module.Version{Path: path, Version: v}
 	}
 	return all
+}
+
+// Sighted returns the hashes of m's unverified zips that any node first stored after a time.
+func (k *Keeper) Sighted(ctx context.Context, m module.Version, after time.Time) (hashes []string, err error) {
+	k.active.Open()
+	ctx, cancel := context.WithTimeout(ctx, flushWait)
+	defer cancel()
+	_ = wait(ctx, k.ready) // an emptied node learns them from the others
+	rows, err := k.sightings.get([]module.Version{m})
+	for _, s := range slices.Concat(rows...) {
+		if after.IsZero() || s.time > instantOf(after.Add(k.clock.offset())) {
+			hashes = append(hashes, s.h1)
+		}
+	}
+	return hashes, err
 }

@@ -154,6 +154,7 @@ func (h *Handler) absent(ctx context.Context, loc location, covered *ringmodv1.C
 		Command: "go get " + loc.path + "@" + cmp.Or(loc.version, "latest"),
 	}
 	if covered.GetPartial() {
+		m.Status, m.Title = http.StatusServiceUnavailable, "Module not found on the reachable nodes"
 		m.Text += " This result may be incomplete: " + coverage.Describe(covered) + "."
 	}
 	return m

@@ -317,7 +317,7 @@ func TestAbsenceFromAPartialInventoryIsQualified(t *testing.T) {
 	w := newWorld(t)
 	w.want(t, lib, 404, "!incomplete")
 	w.partial = true
-	w.want(t, lib, 404, "incomplete")
+	w.want(t, lib, 503, "incomplete")
 }
 
 func TestOnlyAdminsSeeTheDirectoryOfTheVulnerabilityDatabase(t *testing.T) {

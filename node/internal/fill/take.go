@@ -22,6 +22,9 @@ func (f *Fills) Take(ctx context.Context, t target.Target, obj *cache.Object, re
 	if err != nil || !replace && f.isDuplicate(ctx, t) {
 		return err
 	}
+	if replace {
+		f.Files.Writes.Drop(func(name string) bool { return name == t.String() })
+	}
 	return local.Put(f.Files.Store, t.String(), o)
 }
 

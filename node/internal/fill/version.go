@@ -3,17 +3,21 @@ package fill
 import (
 	"archive/zip"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"io/fs"
+	"slices"
+
+	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
-	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/archivefile"
 	"github.com/ringmod/ringmod/node/internal/fault"
+	"github.com/ringmod/ringmod/node/internal/modbody"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -22,58 +26,171 @@ import (
 
 // Cluster finds files on the other nodes of all regions.
 type Cluster interface {
-	// Holdings returns each node's state of the given files of one version, in their order. If complete is set, it waits longer,
-	// and also returns an error if a node that did not respond may have one of them.
+	// Holdings returns each node's state of the given files of one version, in their order. If complete is set, it waits longer.
+	// It also returns an error if a node that did not respond may have one of them.
 	Holdings(ctx context.Context, complete bool, files ...target.Target) (map[string][]*ringmodv1.Holding, error)
+	// ZipHashes returns the hashes that m's unverified zip has had on any node since its last purge. It calls no other node.
+	ZipHashes(ctx context.Context, m module.Version) ([]string, error)
 	// IsPublishing reports whether this node is publishing the zip t.
 	IsPublishing(t target.Target) bool
 	// Peek opens a node's copy.
 	Peek(ctx context.Context, node string, t target.Target) (*cache.Object, error)
 }
 
+// candidate is a .mod or zip that is about to be stored.
+type candidate struct {
+	*route.Supply
+
+	target, sibling target.Target // one is the .mod, and the other the zip
+	hash            string
+	goMod           []byte // what the file is or contains; nil for a zip without one
+}
+
 // checkVersion keeps a version that no checksum database covers to one content. t has the hash h1, and is or contains goMod.
-// An import fails unless it can be compared with the whole cluster. Other fills use the copies that they can reach.
 func (f *Fills) checkVersion(ctx context.Context, t target.Target, s *route.Supply, h1 string, goMod []byte) error {
-	importing := upstream.HasBundle(ctx)
-	if s.Object != nil || s.H1 != "" || f.database(t) != nil { // another node, the archive or the database vouches for it
+	switch {
+	case s.H1 != "" || f.database(t) != nil, s.Object != nil && t.Kind == target.Info: // the archive, the database or another node vouches for it
 		return nil
-	}
-	if t.Kind == target.Info {
+	case t.Kind == target.Info:
 		return f.checkInfo(ctx, t)
 	}
 	sibling, err := t.Sibling(map[target.Kind]target.Kind{target.Mod: target.Zip, target.Zip: target.Mod}[t.Kind])
+	c := candidate{s, t, sibling, h1, goMod}
+	switch {
+	case err != nil:
+		return err
+	case s.Object != nil:
+		return f.checkForwarded(ctx, c)
+	case upstream.HasBundle(ctx):
+		return f.checkImported(ctx, c)
+	}
+	return f.checkFetched(ctx, c)
+}
+
+// checkImported fails unless c can be compared with the whole cluster.
+func (f *Fills) checkImported(ctx context.Context, c candidate) error {
+	holdings, err := f.holdings(ctx, true, c)
+	if f.IsPublishing(c.target) || f.IsPublishing(c.sibling) {
+		return concurrentError()
+	}
+	if known, conflict := compareHoldings(holdings, c.hash); known || conflict != nil {
+		return conflict
+	}
 	if err != nil {
 		return err
 	}
-	var holdings map[string][]*ringmodv1.Holding
-	everywhere := importing || f.Files.IsPrivate(t) // the tags of private modules move; a public proxy's content does not
-	if f.Cluster != nil && everywhere {
-		holdings, err = f.Cluster.Holdings(ctx, importing, t, sibling)
-	}
-	if importing {
-		if f.IsPublishing(t) || f.IsPublishing(sibling) {
-			return concurrentError()
-		}
-		if known, conflict := compareHoldings(holdings, h1); known || conflict != nil {
-			return conflict
-		}
-		if err != nil {
-			return err
-		}
-	}
-	stored, err := f.storedMod(ctx, sibling, holdings, everywhere && s.Source != cache.Archive)
+	stored, err := f.storedMod(ctx, c.sibling, holdings, true)
 	switch {
-	case err != nil && importing:
-		return &cache.Error{Reason: cache.Busy, Text: "cannot compare it with " + sibling.String() + ": " + err.Error(), Err: err}
-	case modhash.ModsAgree(goMod, stored), !importing && f.servesBoth(ctx, s, sibling, stored):
+	case err != nil:
+		return &cache.Error{Reason: cache.Busy, Text: "cannot compare it with " + c.sibling.String() + ": " + err.Error(), Err: err}
+	case modhash.ModsAgree(c.goMod, stored):
 		return nil
 	}
+	return c.changedError()
+}
+
+// checkFetched compares a file from upstream or the archive with the copies that it can reach, and with the recorded hashes of the others.
+func (f *Fills) checkFetched(ctx context.Context, c candidate) error {
+	hashes, everywhere := f.mayBeElsewhere(ctx, c.target)
+	var holdings map[string][]*ringmodv1.Holding
+	var unreachable error
+	if everywhere {
+		holdings, unreachable = f.holdings(ctx, false, c)
+	}
+	stored, err := f.storedMod(ctx, c.sibling, holdings, everywhere && c.Source != cache.Archive)
+	if !modhash.ModsAgree(c.goMod, stored) && !f.servesBoth(ctx, c.Supply, c.sibling, stored) {
+		return c.changedError()
+	}
+	if c.Source == cache.Archive {
+		return nil
+	}
+	if _, conflict := compareHoldings(holdings, c.hash); cache.ReasonOf(conflict) == cache.Mismatch {
+		return &cache.Error{Reason: cache.Busy, Text: "the version has changed upstream, and its cached copy cannot be read: try again", Err: conflict}
+	}
+	if unreachable = cmp.Or(unreachable, err); unreachable == nil || len(hashes) == 0 || c.target.Kind == target.Mod && stored != nil {
+		return nil
+	}
+	if h1, err := f.upstreamZipHash(ctx, c); err != nil {
+		return &cache.Error{Reason: cache.Busy, Text: "cannot compare it with " + c.sibling.String() + ": " + err.Error()}
+	} else if !slices.Contains(hashes, h1) {
+		return &cache.Error{Reason: cache.Busy, Err: unreachable, Text: "the version has changed upstream, and the node with its original content (" + hashes[0] +
+			") is unavailable: run 'ringmod status' and start that node, or purge the version and lift the purge"}
+	}
+	return nil
+}
+
+// checkForwarded compares a file that another region or coordinator has fetched with this node's sibling.
+// That node may have been unable to reach this one, or may run an older release.
+func (f *Fills) checkForwarded(ctx context.Context, c candidate) error {
+	if !c.IsForwarded() {
+		return nil
+	}
+	own, err := f.Files.Open(store.Unused(ctx), c.sibling)
+	if err != nil {
+		return nil //nolint:nilerr // there is nothing to compare
+	}
+	if stored, _ := modbody.GoMod(c.sibling, own.Body); modhash.ModsAgree(c.goMod, stored) {
+		return nil
+	}
+	holdings, _ := f.holdings(ctx, false, c)
+	for _, files := range holdings {
+		if (files[0].GetFilling() || files[0].GetCopy().GetH1() == c.hash) && files[1].GetCopy().GetH1() == own.H1 {
+			return nil // see servesBoth
+		}
+	}
+	return c.changedError()
+}
+
+func (c candidate) changedError() error {
 	reason := cache.Mismatch
-	if s.Source == cache.Archive { // a mismatch would mark the archived file as damaged
+	if c.Source == cache.Archive { // a mismatch would mark the archived file as damaged
 		reason = cache.Broken
 	}
-	return &cache.Error{Reason: reason, Source: s.Name, Text: "its go.mod differs from that of the cached " + sibling.String() +
+	return &cache.Error{Reason: reason, Source: c.Name, Text: "its go.mod differs from that of the cached " + c.sibling.String() +
 		", so the version has changed: use a new version, or purge this one and lift the purge"}
+}
+
+func (f *Fills) holdings(ctx context.Context, complete bool, c candidate) (map[string][]*ringmodv1.Holding, error) {
+	if f.Cluster == nil {
+		return map[string][]*ringmodv1.Holding{}, nil
+	}
+	return f.Cluster.Holdings(ctx, complete, c.target, c.sibling)
+}
+
+// mayBeElsewhere reports whether another region may have other content for t than upstream, and returns the known hashes of its zip.
+// The tags of private modules move. A public proxy's content does not, but an import can differ from it.
+func (f *Fills) mayBeElsewhere(ctx context.Context, t target.Target) (hashes []string, _ bool) {
+	if f.Cluster == nil || f.database(t) != nil {
+		return nil, f.Files.IsPrivate(t)
+	}
+	hashes, err := f.Cluster.ZipHashes(ctx, t.Module())
+	return hashes, f.Files.IsPrivate(t) || len(hashes) > 0 || err != nil
+}
+
+// upstreamZipHash returns the hash of the zip that is or belongs to c.
+func (f *Fills) upstreamZipHash(ctx context.Context, c candidate) (string, error) {
+	if c.target.Kind == target.Zip {
+		return c.hash, nil
+	}
+	body, err := f.fetchSibling(ctx, c.Supply, c.sibling)
+	if err != nil {
+		return "", err
+	}
+	defer body.Close()
+	return modbody.WithZip(body, func(r io.ReaderAt, size int64) (string, error) {
+		return f.Verifier.Zip(ctx, c.target.Module(), r, size)
+	})
+}
+
+func (f *Fills) fetchSibling(ctx context.Context, s *route.Supply, sibling target.Target) (io.ReadCloser, error) {
+	if body, ok := s.Body.(io.Closer); ok { // it holds one of the host's slots
+		_ = body.Close()
+	}
+	resp, err := f.Routes.Upstream.Fetch(ctx, sibling, upstream.Validators{})
+	if err != nil {
+		return nil, err
+	}
+	return resp.Body, nil
 }
 
 // checkInfo refuses an imported .info whose zip would be refused for lack of a node, since lists would name the version.
@@ -100,10 +217,13 @@ func concurrentError() error {
 	return &cache.Error{Reason: cache.Busy, Text: fault.ErrConcurrent.Error() + ": run the import again", Err: fault.ErrConcurrent}
 }
 
-// useAnyCopy passes a private file from a node of any region to use, and reports whether that succeeded.
+// useAnyCopy passes an unverified file from a node of any region to use, and reports whether that succeeded.
 // An imported file is not in its home region, and upstream may have other content.
 func (f *Fills) useAnyCopy(ctx context.Context, t target.Target, use func(*route.Supply) error) bool {
-	if f.Cluster == nil || !f.Files.IsPrivate(t) || t.Kind == target.Info {
+	if f.Cluster == nil || t.Kind == target.Info {
+		return false
+	}
+	if _, may := f.mayBeElsewhere(ctx, t); !may {
 		return false
 	}
 	holdings, _ := f.Cluster.Holdings(ctx, false, t)
@@ -146,7 +266,7 @@ func (f *Fills) storedMod(ctx context.Context, t target.Target, holdings map[str
 		if err != nil {
 			return nil, err
 		}
-		return readMod(t, obj.Body)
+		return modbody.GoMod(t, obj.Body)
 	}
 	if data, err := read(f.Files.Open(ctx, t)); err == nil {
 		return data, nil
@@ -183,36 +303,10 @@ func (f *Fills) servesBoth(ctx context.Context, s *route.Supply, sibling target.
 		obj, err := f.Routes.Archive.Open(ctx, sibling, true)
 		return err == nil && obj.Body.Close() == nil
 	}
-	if body, ok := s.Body.(io.Closer); ok { // it holds one of the host's slots
-		_ = body.Close()
-	}
-	resp, err := f.Routes.Upstream.Fetch(ctx, sibling, upstream.Validators{})
+	body, err := f.fetchSibling(ctx, s, sibling)
 	if err != nil {
 		return false
 	}
-	data, err := readMod(sibling, resp.Body)
+	data, err := modbody.GoMod(sibling, body)
 	return err == nil && bytes.Equal(data, stored)
-}
-
-// readMod returns the go.mod that body, a .mod or a zip, is or contains. It closes body.
-func readMod(t target.Target, body io.ReadCloser) ([]byte, error) {
-	defer body.Close()
-	limited := io.LimitReader(body, upstream.Limit(t.Kind))
-	if t.Kind == target.Mod {
-		data, err := io.ReadAll(limited)
-		if err != nil {
-			return nil, err
-		}
-		return data, nil
-	}
-	file, err := sysfile.NewTemp()
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = file.Close() }()
-	size, err := io.Copy(file, limited)
-	if err != nil {
-		return nil, err
-	}
-	return modhash.ModInZip(t.Module(), file, size)
 }

@@ -304,7 +304,10 @@ func bufferSize(size int64) int64 {
 func (z *zipFill) prove(ctx context.Context, s *route.Supply) (store.Proof, error) {
 	if s.Object != nil {
 		if p := ProofOf(s.Object); p.H1 != "" && (p.Verified || z.fills.database(z.target) == nil) {
-			return p, nil
+			if p.Verified || !s.IsForwarded() {
+				return p, nil
+			}
+			return p, z.checkVersion(ctx, s, p.H1)
 		}
 	}
 	z.startHashing(ctx)
@@ -318,11 +321,15 @@ func (z *zipFill) prove(ctx context.Context, s *route.Supply) (store.Proof, erro
 	if err != nil || proof.Verified {
 		return proof, err
 	}
+	return proof, z.checkVersion(ctx, s, h1)
+}
+
+func (z *zipFill) checkVersion(ctx context.Context, s *route.Supply, h1 string) error {
 	goMod, err := modhash.ModInZip(z.target.Module(), z.file, z.written)
-	if err != nil {
-		return proof, fault.Disk(err) // the zip is valid
+	if err != nil && s.Object == nil {
+		return fault.Disk(err) // this node has found the zip valid
 	}
-	return proof, z.fills.checkVersion(ctx, z.target, s, h1, goMod)
+	return z.fills.checkVersion(ctx, z.target, s, h1, goMod)
 }
 
 // markForRecovery writes a recovery record for the verified zip, so that the next process commits

@@ -42,6 +42,11 @@ func (s *Supply) Check(t target.Target, h1 string) error {
 	return &cache.Error{Reason: cache.Mismatch, Source: s.Name, Text: fmt.Sprintf("%s has hash %s, but it was archived with hash %s", t.Describe(), h1, s.H1)}
 }
 
+// IsForwarded reports whether a node passes on what it fetched, or what is in another region.
+func (s *Supply) IsForwarded() bool {
+	return s.Object != nil && (s.Source == cache.Region || s.Source == cache.Upstream)
+}
+
 // NodeSupply returns a Supply that reads another node's object.
 func NodeSupply(obj *cache.Object) *Supply {
 	return &Supply{Source: obj.Source, Size: obj.Size, Body: obj.Body, Object: obj}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -75,6 +76,7 @@ func TestPublishFailsUnlessTheGatewayConfirmsTheUpload(t *testing.T) {
 		"older gateway": {200, local.GetH1(), true},
 		"conflict":      {409, `{"outcome": "PUBLISH_OUTCOME_CONFLICT", "h1": "h1:x"}`, false},
 		"login page":    {200, "<html>", false},
+		"reverse proxy": {413, "<html>", false},
 		"redirect":      {301, "", false},
 		"forbidden":     {403, "no", false},
 	} {
@@ -90,7 +92,8 @@ func TestPublishFailsUnlessTheGatewayConfirmsTheUpload(t *testing.T) {
 			}))
 			defer gateway.Close()
 			c := &Client{Timeout: time.Minute, Out: io.Discard, ErrOut: io.Discard}
-			if err := c.Publish(t.Context(), dir, version, PublishOptions{Flags: gatewayclient.Flags{Gateway: gateway.URL + "/go/", Token: "secret"}}); (err == nil) != tt.ok {
+			err := c.Publish(t.Context(), dir, version, PublishOptions{Flags: gatewayclient.Flags{Gateway: gateway.URL + "/go/", Token: "secret"}})
+			if (err == nil) != tt.ok || err != nil && strings.Contains(err.Error(), "<html>") {
 				t.Errorf("got %v, want success: %v", err, tt.ok)
 			}
 		})

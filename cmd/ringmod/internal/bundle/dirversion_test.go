@@ -60,6 +60,15 @@ func newTestVersion(t *testing.T, extra map[string]string) *dirVersion {
 	return version
 }
 
+// All files share one stream, so a read from the source during an upload would let a stalled file block the others.
+func TestZipIsLocalBeforeItsUploadStarts(t *testing.T) {
+	t.Parallel()
+	v := newTestVersion(t, nil)
+	if _, err := v.open(target.Zip); err != nil || v.zipFile == nil {
+		t.Errorf("got the file %v, %v", v.zipFile, err)
+	}
+}
+
 func TestMissingOrEmptyModFileIsTakenFromTheZip(t *testing.T) {
 	t.Parallel()
 	for _, extra := range []map[string]string{nil, {"v1.0.0.mod": ""}} {

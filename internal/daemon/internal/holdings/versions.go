@@ -1,4 +1,4 @@
-package daemon
+package holdings
 
 import (
 	"context"
@@ -10,9 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/peersync"
-	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/modindex"
 	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -24,37 +22,26 @@ const (
 	clusterInventoryTimeout = 2 * time.Second
 )
 
-// usableConns is a connection set whose Conn fails immediately for a node that is not usable.
-type usableConns struct{ *conns.Set }
-
-// Conn implements fanout.Conns.
-func (c usableConns) Conn(id string) (grpc.ClientConnInterface, error) {
-	if !c.Usable(id) {
-		return nil, fanout.ErrNoNode
-	}
-	return c.Set.Conn(id)
+// Inventories lists a module's files on other nodes and reports whether all calls succeeded.
+func (c *Cluster) Inventories(ctx context.Context, path string, allRegions bool) (resolve.Inventory, bool) {
+	return c.collectFiles(ctx, path, allRegions, func(resolve.Inventory) bool { return false })
 }
 
-// inventories lists a module's files on other nodes and reports whether all calls succeeded.
-func (b *base) inventories(ctx context.Context, path string, allRegions bool) (resolve.Inventory, bool) {
-	return b.collectFiles(ctx, path, allRegions, func(resolve.Inventory) bool { return false })
-}
-
-// collectFiles is like b.inventories, but it stops early and reports success once enough(files)
+// collectFiles is like Inventories, but it stops early and reports success once enough(files)
 // returns true for the files found so far.
-func (b *base) collectFiles(ctx context.Context, path string, allRegions bool, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
-	if b.members.View() == nil {
+func (c *Cluster) collectFiles(ctx context.Context, path string, allRegions bool, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
+	if c.Peers.View() == nil {
 		return nil, false
 	}
-	nodes, timeout := b.peers.Usable(), clusterInventoryTimeout
+	nodes, timeout := c.Peers.Usable(), clusterInventoryTimeout
 	if !allRegions {
-		nodes, timeout = slices.DeleteFunc(nodes, func(m ring.Member) bool { return m.Region != b.Region }), regionInventoryTimeout
+		nodes, timeout = slices.DeleteFunc(nodes, func(m ring.Member) bool { return m.Region != c.Peers.Region }), regionInventoryTimeout
 	}
 	all, complete := resolve.Inventory{}, true
 	for r := range fanout.Stream(ctx, peersync.IDs(nodes), fanout.Call[*ringmodv1.HeldResponse]{
-		Conns:   b.conns,
+		Conns:   c.Conns,
 		Timeout: timeout,
-		Logger:  b.log,
+		Logger:  c.Logger,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.HeldResponse, error) {
 			return ringmodv1.NewAdminServiceClient(conn).Held(ctx, &ringmodv1.HeldRequest{Name: path, Local: true, Describe: true})
 		},
@@ -70,35 +57,28 @@ func (b *base) collectFiles(ctx context.Context, path string, allRegions bool, e
 	return all, complete
 }
 
-// regions lets a node find a module's versions and files in all regions; see node.Node.UseRegions.
-type regions struct {
-	b        *base
-	modules  *modindex.Keeper
-	archives bool // the node writes to an archive
-}
-
 // Indexed returns the versions of a module in this node's module index.
-func (r regions) Indexed(path string) ([]string, bool) { return r.modules.Versions(path) }
+func (c *Cluster) Indexed(path string) ([]string, bool) { return c.Index(path) }
 
 // Locate lists a module's files on the usable nodes of all regions. It stops early once
 // enough(files) returns true for the files found so far.
-func (r regions) Locate(ctx context.Context, path string, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
-	return r.b.collectFiles(ctx, path, true, enough)
+func (c *Cluster) Locate(ctx context.Context, path string, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
+	return c.collectFiles(ctx, path, true, enough)
 }
 
 // Read returns a small object and its age from the first node that has it. It queries all usable
 // nodes, because an imported file exists only on the importing node until the replicas pull it.
-func (r regions) Read(ctx context.Context, t target.Target) ([]byte, time.Duration, error) {
+func (c *Cluster) Read(ctx context.Context, t target.Target) ([]byte, time.Duration, error) {
 	type content struct {
 		data []byte
 		age  time.Duration
 	}
 	err := fanout.ErrNoNode
-	for result := range fanout.Stream(ctx, r.b.peers.UsableIDs(), fanout.Call[content]{
+	for result := range fanout.Stream(ctx, c.Peers.UsableIDs(), fanout.Call[content]{
 		Timeout: clusterInventoryTimeout,
-		Logger:  r.b.log,
+		Logger:  c.Logger,
 		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (content, error) {
-			obj, err := r.Peek(ctx, id, t)
+			obj, err := c.Peek(ctx, id, t)
 			if err != nil {
 				return content{}, err
 			}

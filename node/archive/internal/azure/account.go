@@ -104,7 +104,7 @@ func connectionField(connection, name string) string {
 // entraBearer obtains tokens from a service principal, workload identity, managed identity or the az command.
 func entraBearer(transport http.RoundTripper) *objects.Bearer {
 	return &objects.Bearer{Fetch: func(ctx context.Context) (string, time.Time, error) {
-		// A new credential each time reads rotated files, and does not return a cached token that was rejected.
+		// A new credential each time reads rotated files and drops cached tokens, except those of a managed identity, which MSAL keeps per process.
 		credential, err := azidentity.NewDefaultAzureCredential(&azidentity.DefaultAzureCredentialOptions{
 			ClientOptions: policy.ClientOptions{Transport: &http.Client{Transport: transport}},
 		})

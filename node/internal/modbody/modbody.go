@@ -1,0 +1,38 @@
+// Package modbody reads module files that arrive as streams.
+package modbody
+
+import (
+	"io"
+
+	"github.com/ringmod/ringmod/internal/modules/modhash"
+	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/upstream"
+)
+
+// GoMod returns the go.mod that body, the .mod or zip t, is or contains. It returns nil for a zip without one, and closes body.
+func GoMod(t target.Target, body io.ReadCloser) ([]byte, error) {
+	defer body.Close()
+	if t.Kind == target.Zip {
+		return WithZip(body, func(r io.ReaderAt, size int64) ([]byte, error) { return modhash.ModInZip(t.Module(), r, size) })
+	}
+	data, err := io.ReadAll(io.LimitReader(body, upstream.Limit(t.Kind)))
+	if err != nil {
+		return nil, err
+	}
+	return data, nil
+}
+
+// WithZip calls read with a temporary copy of a zip.
+func WithZip[T any](body io.Reader, read func(r io.ReaderAt, size int64) (T, error)) (result T, err error) {
+	file, err := sysfile.NewTemp()
+	if err != nil {
+		return result, err
+	}
+	defer func() { _ = file.Close() }()
+	size, err := io.Copy(file, io.LimitReader(body, upstream.Limit(target.Zip)))
+	if err != nil {
+		return result, err
+	}
+	return read(file, size)
+}
