@@ -94,7 +94,7 @@ linters:
             - pkg: github.com/ringmod/ringmod/gateway
               desc: nodes do not depend on gateways
         cluster:
-          files: ["${config-path}/internal/{rpc,fanout,refresh,telemetry,health,testing,policy,oidc,egress,peersync}/**.go"]
+          files: ["${config-path}/internal/{cluster,rpc,telemetry,testing,policy,oidc}/**.go"]
           deny:
             - pkg: github.com/ringmod/ringmod/cmd
               desc: the command is the top layer
@@ -131,22 +131,17 @@ linters:
               desc: placement must be the same on every member
         foundation:
           list-mode: lax
-          files: ["${config-path}/internal/{cache,coverage,target,modules,config,goenv,privacy,sysfile,sysmem,verified,textfmt,setup,table,viewer,vulndb,work,worker,license}/**.go"]
+          files: ["${config-path}/internal/{cache,config,modules,query,sys,table,target,textfmt,version,vulndb,work}/**.go"]
           allow:
             - github.com/ringmod/ringmod/internal/cache
             - github.com/ringmod/ringmod/internal/config
-            - github.com/ringmod/ringmod/internal/coverage
-            - github.com/ringmod/ringmod/internal/goenv
-            - github.com/ringmod/ringmod/internal/license
             - github.com/ringmod/ringmod/internal/modules
-            - github.com/ringmod/ringmod/internal/sysmem
-            - github.com/ringmod/ringmod/internal/textfmt
-            - github.com/ringmod/ringmod/internal/setup
-            - github.com/ringmod/ringmod/internal/sysfile
+            - github.com/ringmod/ringmod/internal/query
+            - github.com/ringmod/ringmod/internal/sys
             - github.com/ringmod/ringmod/internal/table
             - github.com/ringmod/ringmod/internal/target
-            - github.com/ringmod/ringmod/internal/privacy
-            - github.com/ringmod/ringmod/internal/viewer
+            - github.com/ringmod/ringmod/internal/textfmt
+            - github.com/ringmod/ringmod/internal/version
             - github.com/ringmod/ringmod/internal/vulndb
             - github.com/ringmod/ringmod/internal/work
             - github.com/ringmod/ringmod/proto

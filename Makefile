@@ -14,10 +14,13 @@ FUZZTIME ?= 30s
 # Duration and seed of `make chaos`. The default seed is random.
 CHAOSTIME ?= 2m
 CHAOSSEED ?=
+# VERSION:COMMIT of each release, oldest first, from the table in CONTRIBUTING.md.
+RELEASES := $(shell sed -nE 's/^\| ([0-9.]+) \| ([0-9a-f]{40}) \|$$/\1:\2/p' CONTRIBUTING.md)
+RELEASE_COMMITS := $(foreach r,$(RELEASES),$(lastword $(subst :, ,$(r))))
 # The latest release. `make compat` checks backward compatibility with it.
-RELEASED ?= 3cae100bc3d49c45924348d6ed8c96432e79a5c9
-# Earlier releases, oldest first. Their stored data and configuration files must remain readable.
-EARLIER_RELEASES := 8423adcbbad967ea331b69e637af7fc892de2bb0 52e65920971c4c18add674e3e8621fdefc176d45 550fe045fdddb6654ad256389350f67a81bb4112
+RELEASED ?= $(lastword $(RELEASE_COMMITS))
+# Their stored data and configuration files must remain readable.
+EARLIER_RELEASES := $(filter-out $(RELEASED),$(RELEASE_COMMITS))
 
 # The packages that test ringmod in separate processes.
 SYSTEM := $(addprefix test/,chaos cli cluster deploy proxy smoke storage)
@@ -121,7 +124,7 @@ race: ## run the short tests with the race detector, except the system tests
 	$(call race,$(OTHERS))
 
 # The packages in which goroutines share the bytes of a download, so that a data race could corrupt them.
-DATA_PATH := ./gateway/cluster ./gateway/internal/... ./internal/rpc/wire ./internal/verified ./node ./node/internal/... ./node/verify
+DATA_PATH := ./gateway/cluster ./gateway/internal/... ./internal/rpc/wire ./internal/cache/verified ./node ./node/internal/... ./node/verify
 .PHONY: race-short
 race-short: ## like race, but only for whole simulated clusters and the packages that carry downloads
 	$(call race,$(DATA_PATH))
@@ -178,7 +181,7 @@ screenshot: ## regenerate docs/images/cluster.png, the screenshot in the README
 	$(BROWSER_TEST) -tags screenshot -run '^TestScreenshot$$' .
 
 # Packages whose behavior differs on Windows, mainly in file and directory handling.
-WINDOWS ?= ./ring ./internal/sysfile ./cmd/ringmod/internal/bundle ./internal/config/reload ./cmd/ringmod/internal/winsvc \
+WINDOWS ?= ./ring ./internal/sys/sysfile ./cmd/ringmod/internal/bundle ./internal/config/reload ./cmd/ringmod/internal/winsvc \
 	./node/store ./node/upstream ./gateway ./gateway/publish ./cmd/ringmod/internal/download ./cmd/ringmod/internal/modcache ./cmd/ringmod/internal/proxyclient
 # These tests are platform-independent, and their I/O takes minutes under Wine.
 WINE_SLOW = ^(TestUsageReportsIdleTimeOfTheLastEvictedVersion|TestStoreSurvivesBitFlipsInTheIndex)$$
@@ -285,7 +288,7 @@ build-release = mkdir -p $(BIN) && go -C tools/release build -o '$(CURDIR)/$(BIN
 .PHONY: release
 release: ## build archives, packages, images, SBOM, notes and checksums into dist/
 	@.ci/need mmdebstrap mmdebstrap
-	export GOTOOLCHAIN=$(RELEASE_GO); $(build-release) && $(BIN)/release -since $(RELEASED) $(RELEASE_FLAGS)
+	export GOTOOLCHAIN=$(RELEASE_GO); $(build-release) && $(BIN)/release -since $(firstword $(subst :, ,$(lastword $(RELEASES)))) $(RELEASE_FLAGS)
 
 .PHONY: release-test
 release-test: ## install, upgrade, run and remove the release artifacts for this architecture; needs root

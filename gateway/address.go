@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/setup"
+	"github.com/ringmod/ringmod/internal/config/setup"
 	"github.com/ringmod/ringmod/internal/target"
 )
 

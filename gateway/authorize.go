@@ -6,7 +6,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/internal/authz"
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 )
 
 // authorize reports whether the request passes a route's check. If not, it writes the response.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/internal/hotzip"
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/verified"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/verified"
 )
 
 const defaultZipFiles = 2048

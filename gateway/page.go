@@ -10,8 +10,8 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/setup"
-	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/config/setup"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 )
 
 //go:embed page.html

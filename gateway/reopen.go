@@ -6,7 +6,7 @@ import (
 	"io"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/verified"
+	"github.com/ringmod/ringmod/internal/cache/verified"
 )
 
 // get calls Cache.Get. It wraps a body from the store so that reads can recover from corruption.

@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/internal/reply"
 	"github.com/ringmod/ringmod/gateway/publish"
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -121,7 +121,7 @@ func TestSendfileContinuesPastTheDeadlineForASlowClient(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	_ = client.(*net.TCPConn).SetReadBuffer(64 << 10) //nolint:forcetypeassert // the connection was dialed with TCP
+	_ = client.(*net.TCPConn).SetReadBuffer(64 << 10)
 	_, _ = io.WriteString(client, "GET /"+zipName+" HTTP/1.1\r\nHost: x\r\n\r\n")
 	r, err := http.ReadResponse(bufio.NewReaderSize(client, 16), nil)
 	if err != nil {

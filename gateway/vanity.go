@@ -39,7 +39,7 @@ const (
 //go:embed vanity.html
 var vanityHTML string
 
-var vanityPage = template.Must(template.New("vanity").Parse(vanityHTML)) //nolint:gochecknoglobals // never written
+var vanityPage = template.Must(template.New("vanity").Parse(vanityHTML))
 
 type vanityData struct {
 	Style        template.CSS

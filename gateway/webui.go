@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/setup"
+	"github.com/ringmod/ringmod/internal/config/setup"
 )
 
 const (

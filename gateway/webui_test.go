@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/setup"
+	"github.com/ringmod/ringmod/internal/config/setup"
 )
 
 func withUI(h http.HandlerFunc) map[string]http.Handler {

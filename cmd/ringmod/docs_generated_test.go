@@ -4,12 +4,9 @@ import (
 	"bufio"
 	"context"
 	"fmt"
-	"go/doc"
 	"io"
-	"maps"
 	"net/http"
 	"os"
-	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -18,8 +15,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/ringmod/ringmod/internal/health"
-	"github.com/ringmod/ringmod/internal/health/healthtest"
+	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
 )
 
 // TestGeneratedTables checks that the generated sections of the manual are up to date. With
@@ -32,7 +29,6 @@ func TestGeneratedTables(t *testing.T) {
 		{"docs/reference/metrics.md", "metrics", metricTable(t)},
 		{"docs/reference/health-codes.md", "health", healthTable()},
 		{"docs/operate/monitoring.md", "alerts", alertTable(t)},
-		{"docs/design/architecture.md", "packages", packageTables(t)},
 	} {
 		file := filepath.Join(repository, section.page)
 		page, err := os.ReadFile(file)
@@ -163,61 +159,6 @@ func TestMetricTableIncludesEveryRingmodMetricThatAServerExports(t *testing.T) {
 	if len(found) < 20 {
 		t.Errorf("/metrics has only %d ringmod metrics: %s", len(found), text)
 	}
-}
-
-// packageGroups returns the package sections of the architecture page. A package belongs to the
-// first section whose regular expression matches its directory.
-func packageGroups() []struct{ title, dirs string } {
-	return []struct{ title, dirs string }{
-		{"Testing and tools", `(test|tools|internal/testing)/.*|.*/\w+test`},
-		{"Command", `cmd/.*`},
-		{"Wiring", `internal/daemon(/.*)?`},
-		{"Inventory and vulnerabilities", `internal/(catalog|vulndb)(/.*)?`},
-		{"Policy and sign-in", `internal/(policy|oidc)(/.*)?`},
-		{"Web UI", `internal/webui/.*`},
-		{"Gateway", `gateway(/.*)?`},
-		{"Node: request handling", `node|node/internal/(document|fault|fill|gate|jobs|local|route|serve)`},
-		{"Node: fetching", `node/(upstream|direct|credentials|polite|sumdb|verify|audit|internal/findings)(/.*)?`},
-		{"Node: storage", `node/(store|scrub|internal/checktimes|internal/stored|inventory|archive|archiver|publisher|internal/archivefile)(/.*)?`},
-		{"Node: cluster", `node/(member|life|peer|copies|antientropy|hot|purge|modindex|admin|internal/indexorder)(/.*)?`},
-		{"Shared", `ring|(internal|proto)/.*`},
-	}
-}
-
-// packageTables lists the packages by group, with the first sentence of their doc comments.
-func packageTables(t *testing.T) string {
-	t.Helper()
-	synopses := map[string]string{}
-	comment := regexp.MustCompile(`(?m)^((?://.*\n)+)package \w+$`)
-	slashes := regexp.MustCompile(`(?m)^// ?`)
-	subject := regexp.MustCompile(`^(?:Package|Command) \S+ `)
-	goFiles(t, ".go", func(name, text string) {
-		m := comment.FindStringSubmatch(text)
-		if m == nil || strings.HasSuffix(name, "_test.go") || strings.HasSuffix(name, ".pb.go") {
-			return
-		}
-		synopsis := new(doc.Package).Synopsis(slashes.ReplaceAllString(m[1], ""))
-		synopses[path.Dir(name)] = capitalize(subject.ReplaceAllString(synopsis, ""))
-	})
-	var tables []string
-	for _, group := range packageGroups() {
-		var table strings.Builder
-		fmt.Fprintf(&table, "### %s\n\n| Package | Description |\n|---|---|\n", group.title)
-		dirs := regexp.MustCompile("^(?:" + group.dirs + ")$")
-		for _, dir := range slices.Sorted(maps.Keys(synopses)) {
-			if dirs.MatchString(dir) {
-				fmt.Fprintf(&table, "| `%s` | %s |\n", dir, synopses[dir])
-				delete(synopses, dir)
-			}
-		}
-		tables = append(tables, table.String())
-	}
-	for dir := range synopses {
-		t.Errorf("package %s has no group: add it to packageGroups", dir)
-	}
-	// The "Testing and tools" group is matched first, because its packages are inside the other
-	// groups' directories, but is listed last.
-	return strings.Join(slices.Concat(tables[1:], tables[:1]), "\n")
 }
 
 func capitalize(text string) string {

@@ -147,8 +147,8 @@ type block struct {
 }
 
 var (
-	fence     = regexp.MustCompile("(?m)^ *```(.*)$")                                                                                                   //nolint:gochecknoglobals // constant
-	shellText = regexp.MustCompile("(?ms)(?:^<!-- (?:not run: |run by )([^\n]+) -->\n)?^```sh\n(.*?)^```\n(?:(?:\n[^\n]*:\n)?\n```text\n(.*?)^```\n)?") //nolint:gochecknoglobals // constant
+	fence     = regexp.MustCompile("(?m)^ *```(.*)$")
+	shellText = regexp.MustCompile("(?ms)(?:^<!-- (?:not run: |run by )([^\n]+) -->\n)?^```sh\n(.*?)^```\n(?:(?:\n[^\n]*:\n)?\n```text\n(.*?)^```\n)?")
 )
 
 // blocks returns the shell blocks of a page. A block's expected output is the text block that

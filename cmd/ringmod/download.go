@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/version"
+
 	"github.com/spf13/cobra"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
@@ -17,7 +19,6 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modcache"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
@@ -32,7 +33,7 @@ type downloadRun struct {
 
 func downloadCommand() *cobra.Command {
 	r := &downloadRun{}
-	r.UserAgent = "ringmod-download/" + daemon.Version()
+	r.UserAgent = "ringmod-download/" + version.String()
 	cmd := &cobra.Command{
 		Use:   "download [DIR]",
 		Short: "Download a project's dependencies faster than 'go mod download'",

@@ -10,11 +10,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/version"
+
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
@@ -88,7 +89,7 @@ func manPage(cmd *cobra.Command) string {
 	name := strings.ReplaceAll(cmd.CommandPath(), " ", "-")
 	var b strings.Builder
 	fmt.Fprintf(&b, ".TH %s 1 \"\" \"ringmod %s\"\n.SH NAME\n%s \\- %s\n.SH SYNOPSIS\n.B %s\n",
-		strings.ToUpper(name), daemon.Version(), escapeRoff(name), escapeRoff(cmd.Short), escapeRoff(cmd.UseLine()))
+		strings.ToUpper(name), version.String(), escapeRoff(name), escapeRoff(cmd.Short), escapeRoff(cmd.UseLine()))
 	if cmd.Long != "" {
 		fmt.Fprintf(&b, ".SH DESCRIPTION\n%s\n", strings.ReplaceAll(escapeRoff(cmd.Long), "\n\n", "\n.PP\n"))
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/keydir"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
@@ -78,7 +77,7 @@ func (c *keyGenerator) run(out io.Writer) error {
 	report := keyTable(c.dir, keys, verb)
 	hasProfile := false
 	if len(c.addrs) > 0 {
-		if hasProfile, err = saveProfile(&report, c.addrs, keydir.Path(c.dir, clusterkey.Operator)); err != nil {
+		if hasProfile, err = saveProfile(&report, c.addrs, keyPath(c.dir, clusterkey.Operator)); err != nil {
 			return fmt.Errorf("the keys are in %s, but the profile was not saved: %w", c.dir, err)
 		}
 	}
@@ -93,9 +92,9 @@ func (c *keyGenerator) run(out io.Writer) error {
 
 // ensureKeys returns the keys in c.dir, and creates them if there are none.
 func (c *keyGenerator) ensureKeys() (keys clusterkey.Set, verb string, err error) {
-	keys, err = keydir.Read(c.dir)
+	keys, err = readKeyDir(c.dir)
 	switch node := keys[clusterkey.Node]; {
-	case errors.Is(err, keydir.ErrEmpty):
+	case errors.Is(err, errNoKeys):
 	case err != nil:
 		return nil, "", err
 	case c.clusterSet && node.Cluster != c.cluster:
@@ -112,7 +111,7 @@ func (c *keyGenerator) ensureKeys() (keys clusterkey.Set, verb string, err error
 	if keys, err = create(c.cluster); err != nil {
 		return nil, "", err
 	}
-	return keys, "created", keydir.Write(c.dir, keys)
+	return keys, "created", writeKeyDir(c.dir, keys)
 }
 
 func (c *keyGenerator) printStart(out io.Writer, hasProfile bool) {
@@ -126,7 +125,7 @@ func (c *keyGenerator) printStart(out io.Writer, hasProfile bool) {
 		addrs, join = quote(strings.Join(c.addrs, ",")), quote(strings.Join(hosts, ","))
 	}
 	if !hasProfile {
-		status += " --cluster-key-file " + quote(keydir.Path(c.dir, clusterkey.Operator)) + " --addr " + addrs
+		status += " --cluster-key-file " + quote(keyPath(c.dir, clusterkey.Operator)) + " --addr " + addrs
 	}
 	fmt.Fprintf(out, `
 Copy node.key to each node and gateway.key to each gateway, and start them:
@@ -141,7 +140,7 @@ func quote(arg string) string { return shell.Default().Quote(arg) }
 
 func keyTable(dir string, keys clusterkey.Set, verb string) (t admincmd.Table) {
 	for _, role := range clusterkey.Roles() {
-		t.Row(verb, keydir.Path(dir, role), keys[role].String()+"; expires "+formatDate(keys[role].Newest().Root.NotAfter))
+		t.Row(verb, keyPath(dir, role), keys[role].String()+"; expires "+formatDate(keys[role].Newest().Root.NotAfter))
 	}
 	return t
 }
@@ -168,7 +167,7 @@ the files that are in DIR now.`,
 		Args:    requireDirectory,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			dir := args[0]
-			keys, err := keydir.Read(dir)
+			keys, err := readKeyDir(dir)
 			if err != nil {
 				return settings.Usagef("%w", err)
 			}
@@ -180,7 +179,7 @@ the files that are in DIR now.`,
 			if keys, err = keys.Rotate(); err != nil {
 				return err
 			}
-			if err := keydir.Write(dir, keys); err != nil {
+			if err := writeKeyDir(dir, keys); err != nil {
 				return err
 			}
 			report := keyTable(dir, keys, "updated")
@@ -191,7 +190,7 @@ the files that are in DIR now.`,
 	}
 	read := bindConnection(cmd, c)
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
-		return read(func() { c.ClusterKeyFile = keydir.Path(args[0], clusterkey.Operator) })
+		return read(func() { c.ClusterKeyFile = keyPath(args[0], clusterkey.Operator) })
 	}
 	cmd.Flags().Lookup("cluster-key-file").Hidden = true
 	cmd.Flags().BoolVar(&force, "force", false, "do not ask the cluster; a member that is two steps behind is cut off until it gets the current file")

@@ -19,7 +19,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon"
-	"github.com/ringmod/ringmod/internal/sysmem"
+	"github.com/ringmod/ringmod/internal/sys/sysmem"
 )
 
 const serverHelp = `

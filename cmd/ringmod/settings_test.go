@@ -96,7 +96,7 @@ func randomHostList(r *rand.Rand, hosts []string) string {
 func TestPrivateModulesStayPrivateHoweverThePatternsAreFormatted(t *testing.T) { //nolint:paralleltest // sets environment variables
 	public := newRecordingUpstream(t)
 	all := []string{"git.example.com", "corp.example.org", "go.example.net", "src.team.example"}
-	r := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // seeded for reproducibility
+	r := rand.New(rand.NewPCG(1, 2))
 	rejected := 0
 	for range 300 {
 		r.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })

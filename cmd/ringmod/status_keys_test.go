@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/ringmod/ringmod/internal/health/healthtest"
+	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

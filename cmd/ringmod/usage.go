@@ -66,7 +66,7 @@ func allFlags(cmd *cobra.Command) (names []string) {
 }
 
 // synonyms maps the command names of other tools to their ringmod equivalents.
-var synonyms = map[string]string{ //nolint:gochecknoglobals // read-only table
+var synonyms = map[string]string{
 	"start": "serve", "run": "serve", "proxy": "serve", "ls": "status", "ps": "status", "nodes": "status", "members": "status",
 	"rm": "purge", "remove": "purge", "delete": "purge", "fetch": "warm", "why": "explain", "demo": "dev", "check": "doctor", "diagnose": "doctor", "test": "doctor",
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/oidc"
-	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/work"
 )
 

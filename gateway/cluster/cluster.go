@@ -95,7 +95,7 @@ type Cluster struct {
 	noNodeSince atomic.Pointer[time.Time] // when requests began waiting for the first node; nil once one is known
 	outages     outages
 	waiting     chan struct{} // semaphore for requests that wait for nodes
-	fanouts     fanouts
+	hotVersions hotVersions
 	spools      *spool.Spools
 	repairs     *repairs
 	permits     chan struct{} // semaphore for direct upstream fetches
@@ -106,14 +106,14 @@ type Cluster struct {
 func New(cfg Config) *Cluster {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.Pool = cmp.Or(cfg.Pool, new(wire.Pool))
-	hot, _ := lru.New[module.Version, hotVersion](maxFanouts)
+	hot, _ := lru.New[module.Version, hotVersion](maxHotVersions)
 	c := &Cluster{
 		cfg: cfg, started: time.Now(), log: cfg.Logger, budget: newBudget(),
-		selector: selector{region: cfg.Region, zone: cfg.Zone, peers: cfg.Peers},
-		fanouts:  fanouts{hot},
-		spools:   spool.New(cfg.SpoolDir, cfg.SpoolLimit, cfg.Logger),
-		waiting:  make(chan struct{}, maxWaiting),
-		permits:  make(chan struct{}, maxLastResorts),
+		selector:    selector{region: cfg.Region, zone: cfg.Zone, peers: cfg.Peers},
+		hotVersions: hotVersions{hot},
+		spools:      spool.New(cfg.SpoolDir, cfg.SpoolLimit, cfg.Logger),
+		waiting:     make(chan struct{}, maxWaiting),
+		permits:     make(chan struct{}, maxLastResorts),
 	}
 	c.repairs = newRepairs(c)
 	c.metrics = newMetrics(cfg.Metrics, c.spools)

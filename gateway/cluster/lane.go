@@ -24,7 +24,7 @@ var _ lanePeers = (*conns.Set)(nil)
 func (c *Cluster) tryLane(ctx context.Context, req cache.Request) (*cache.Object, firstCall) {
 	peers, ok := c.cfg.Peers.(lanePeers)
 	view := c.cfg.View.View()
-	if !ok || view == nil || ctx.Err() != nil || !wire.CanUseLane(req, wire.Options{}) || c.fanouts.get(req.Target) > 0 {
+	if !ok || view == nil || ctx.Err() != nil || !wire.CanUseLane(req, wire.Options{}) || c.hotVersions.get(req.Target) > 0 {
 		return nil, firstCall{}
 	}
 	own, _ := c.selector.group(view, c.cfg.Region, ring.OfTarget(req.Target))
@@ -35,7 +35,7 @@ func (c *Cluster) tryLane(ctx context.Context, req cache.Request) (*cache.Object
 	r := peers.TryLane(ctx, n.id, req, hedgeDelay(n))
 	if r.Object != nil {
 		c.budget.earn()
-		c.fanouts.record(req.Target, r.Fanout)
+		c.hotVersions.record(req.Target, r.Fanout)
 		c.outages.end(n.id)
 		c.endOutage()
 	}

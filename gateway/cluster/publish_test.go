@@ -58,7 +58,7 @@ type publishStream struct {
 }
 
 func (s *publishStream) SendMsg(m any) error {
-	s.data = append(s.data, m.(*ringmodv1.PublishRequest).GetData()...) //nolint:forcetypeassert // only PublishRequests are sent
+	s.data = append(s.data, m.(*ringmodv1.PublishRequest).GetData()...)
 	return nil
 }
 
@@ -74,7 +74,7 @@ func (s *publishStream) RecvMsg(m any) error {
 		s.results[s.id] = results[1:]
 	}
 	if results[0] == nil {
-		m.(*ringmodv1.PublishResponse).H1 = string(s.data) //nolint:forcetypeassert // the response is always a PublishResponse
+		m.(*ringmodv1.PublishResponse).H1 = string(s.data)
 	}
 	return wire.Status(results[0])
 }

@@ -82,7 +82,7 @@ func (c *Cluster) call(ctx context.Context, cancel context.CancelFunc, q query, 
 		CRCOnly:  q.req.Target.Kind == target.Zip,
 		Narrow:   q.slow,
 		Started:  q.first.sentTo(n.id),
-		OnHeader: func(h *ringmodv1.Header) { c.fanouts.record(req.Target, h.GetFanout()) },
+		OnHeader: func(h *ringmodv1.Header) { c.hotVersions.record(req.Target, h.GetFanout()) },
 	}
 	if !n.replica && n.rank < q.spread {
 		o.Fanout = q.spread

@@ -95,7 +95,7 @@ func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	if since := c.lastOutage.Load(); q.avoid == "" && since != nil && w.start.Sub(*since) < outageTTL {
 		retryFor = 0 // an outage is in progress, so try each node only once before Config.Upstream
 	}
-	q.spread = c.fanouts.get(q.req.Target)
+	q.spread = c.hotVersions.get(q.req.Target)
 	s := c.newSearch(q)
 	var lastResortErr error // error from c.lastResort; nil until it is called
 	for {

@@ -31,7 +31,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ringmod/ringmod/gateway/internal/reply"
-	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/cluster/refresh"
 )
 
 const (

@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway/hook"
-	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/cluster/refresh"
 )
 
 const (

@@ -78,8 +78,6 @@ func candidateSecrets(line []byte, log *slog.Logger) [][]byte {
 }
 
 // signatures lists the headers that carry a hex HMAC-SHA256 of the body, and their value prefix.
-//
-//nolint:gochecknoglobals // a table that never changes
 var signatures = [...]struct{ header, prefix string }{
 	{"X-Hub-Signature-256", "sha256="},
 	{"X-Hub-Signature", "sha256="}, // Bitbucket; GitHub sends sha1= in this header

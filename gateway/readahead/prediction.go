@@ -30,7 +30,7 @@ type prediction struct {
 // started. Correct predictions raise it, up to the limit field.
 type window struct{ size, limit int }
 
-var initialWindows = [numClasses]window{likelyFile: {256, 1024}, tentativeMod: {256, 1024}, likelyZip: {48, 512}, deferredInfo: {512, 1024}, speculativeZip: {64, 256}} //nolint:gochecknoglobals // constant
+var initialWindows = [numClasses]window{likelyFile: {256, 1024}, tentativeMod: {256, 1024}, likelyZip: {48, 512}, deferredInfo: {512, 1024}, speculativeZip: {64, 256}}
 
 // grow widens the window after a correct prediction.
 func (w *window) grow() { w.size = min(w.size+4, w.limit) }

@@ -14,7 +14,7 @@ import (
 // of the file's OIDC issuers current.
 func (b *base) openAccess() (*access.List, error) {
 	if b.AuthFile == "" {
-		return nil, nil //nolint:nilnil // no authentication
+		return nil, nil // no authentication
 	}
 	tokens, err := access.OpenWith(b.AuthFile, oidc.Config{Dir: b.issuerKeysDir(), Transport: b.occasionalTransport(), Logger: b.log})
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/listing"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/daemon/internal/holdings"
-	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/life"
 	"github.com/ringmod/ringmod/node/peer"
@@ -55,7 +55,7 @@ func (h usageHandover) Left() (objects, bytes int64, known bool) {
 
 // serveQueries serves the queries about the whole cluster's versions, findings and users.
 func (b *base) serveQueries(services grpc.ServiceRegistrar, roster *catalog.Roster, disk Disk, pending listing.Pending, a nodeArchive,
-	downloads *usage.Replicator, vulns impact.Database, detected *licenses.Keeper,
+	downloads *usage.Replicator, vulns impact.Database, detected *licenses.Detector,
 ) {
 	cfg := listing.Config{
 		Cluster:          &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log, Roster: roster},
@@ -101,7 +101,7 @@ func (b *base) serveQueries(services grpc.ServiceRegistrar, roster *catalog.Rost
 	b.run(service.Run)
 }
 
-func (b *base) serveAges(services grpc.ServiceRegistrar, disk Disk, c nodeCache, others *peer.Peers, scrubber *scrub.Scrubber) *age.Keeper {
+func (b *base) serveAges(services grpc.ServiceRegistrar, disk Disk, c nodeCache, others *peer.Peers, scrubber *scrub.Scrubber) *age.Service {
 	conflicts := holdings.Conflicts{Cluster: b.holdings, Own: c.node.Holding, Resolve: scrubber.Conflict, Suspects: holdings.NewSuspects()}
 	b.run(conflicts.Run)
 	cfg := age.Config{
@@ -119,7 +119,7 @@ func (b *base) serveAges(services grpc.ServiceRegistrar, disk Disk, c nodeCache,
 	if len(c.dbs) > 0 {
 		cfg.Database, cfg.Shipped = c.dbs[0], observed.Pairs(c.dbs[0].Key())
 	}
-	keeper := age.NewKeeper(cfg)
+	keeper := age.NewService(cfg)
 	ringmodv1.RegisterAgeServiceServer(services, keeper)
 	b.run(keeper.Run)
 	return keeper
@@ -132,7 +132,7 @@ func (b *base) newAgeClient(nodes *nodeClient) *age.Client {
 	return client
 }
 
-func (b *base) serveLicenses(services grpc.ServiceRegistrar, disk Disk, c nodeCache, a nodeArchive) *licenses.Keeper {
+func (b *base) serveLicenses(services grpc.ServiceRegistrar, disk Disk, c nodeCache, a nodeArchive) *licenses.Detector {
 	cfg := licenses.Config{Disk: disk, Get: c.node.Get, Scan: b.machine.ScanLicense, Logger: b.log}
 	if cfg.Scan == nil {
 		worker := license.NewWorker()
@@ -148,7 +148,7 @@ func (b *base) serveLicenses(services grpc.ServiceRegistrar, disk Disk, c nodeCa
 			return len(replicas) > 0 && view.Member(replicas[0]).ID == b.ID
 		}}
 	}
-	keeper := licenses.NewKeeper(cfg)
+	keeper := licenses.NewDetector(cfg)
 	ringmodv1.RegisterLicenseServiceServer(services, keeper)
 	b.run(keeper.Run)
 	return keeper

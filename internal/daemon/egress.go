@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/egress"
+	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/peer"
 	"github.com/ringmod/ringmod/node/sumdb"
@@ -18,14 +18,14 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// routes holds the sources from which a node gets missing objects: upstream and other nodes.
-type routes struct {
+// sources holds those from which a node gets missing objects: upstream and other nodes.
+type sources struct {
 	monitor  *egress.Monitor
 	upstream Upstream // its requests are observed by monitor
 	peers    *peer.Peers
 }
 
-func (b *base) newRoutes(services grpc.ServiceRegistrar, disk Disk) routes {
+func (b *base) newSources(services grpc.ServiceRegistrar, disk Disk) sources {
 	monitor := egress.New(egress.Config{
 		Self:       b.Membership.Entry(),
 		Peers:      b.peers,
@@ -48,7 +48,7 @@ func (b *base) newRoutes(services grpc.ServiceRegistrar, disk Disk) routes {
 		Logger:    b.log,
 	})
 	b.run(monitor.Run, others.Run)
-	return routes{monitor, monitoredUpstream{b.upstream, monitor}, others}
+	return sources{monitor, monitoredUpstream{b.upstream, monitor}, others}
 }
 
 // coordinates returns a function that reports whether this node is the first of a target's

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/version"
+
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway"
@@ -134,7 +136,7 @@ func (g *gatewayRole) newFrontend(
 		Readahead:    g.Readahead && !g.Offline,
 		Ready:        g.ready,
 		Available:    g.available,
-		Version:      Version(),
+		Version:      version.String(),
 		Regions:      g.regions,
 		Health:       status.Health,
 		Upstreams:    g.upstream.Entries(),
@@ -226,7 +228,7 @@ func (g *gatewayRole) withAvailable(admin http.Handler) http.Handler {
 // openHooks returns the webhook handler, or nil without --hook-secret-file.
 func (b *base) openHooks(nodes *nodeClient) (http.Handler, error) {
 	if b.HookSecretFile == "" {
-		return nil, nil //nolint:nilnil // no hooks
+		return nil, nil // no hooks
 	}
 	secrets, err := hook.OpenSecrets(b.HookSecretFile, b.log)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/catalog/listing"
-	"github.com/ringmod/ringmod/internal/egress"
-	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"

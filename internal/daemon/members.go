@@ -5,12 +5,14 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/version"
+
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
-	"github.com/ringmod/ringmod/internal/fanout"
-	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/watch"
@@ -137,7 +139,7 @@ func (b *base) newMembership() (*member.Membership, error) {
 		Refreshes:  b.refreshes,
 		Private:    b.private.Own(),
 		Archive:    b.Archive != "" && b.Node,
-		Version:    Version(),
+		Version:    version.String(),
 		NewView:    b.machine.NewView,
 		Logger:     b.log,
 	}

@@ -3,7 +3,9 @@ package daemon
 import (
 	"runtime"
 
-	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/version"
+
+	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/ring"
@@ -11,7 +13,7 @@ import (
 
 func (b *base) collectMetrics(emit promutil.Emit) {
 	emit("ringmod_build_info", "Always 1. Labels give the ringmod version and the Go version that built it.",
-		1, "version", "goversion", Version(), runtime.Version())
+		1, "version", "goversion", version.String(), runtime.Version())
 	emit("ringmod_process_info", "Always 1. Labels give the member ID and its region.", 1, "node", "region", b.ID, b.Region)
 	for _, c := range health.MonitoredCertificates(b.certificates()) {
 		emit("ringmod_certificate_expiry_timestamp_seconds",

@@ -12,8 +12,8 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/age"
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
+	"github.com/ringmod/ringmod/internal/cluster/peersync/regioncopy"
 	"github.com/ringmod/ringmod/internal/daemon/internal/checkin"
-	"github.com/ringmod/ringmod/internal/peersync/regioncopy"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/archiver"
@@ -45,7 +45,7 @@ type NodeRole struct {
 	disk     Disk
 	hot      *hot.Keys
 	modules  *modindex.Keeper
-	vulnDB   *vulnsync.Keeper
+	vulnDB   *vulnsync.Updater
 	server   *rpcServer
 	admin    ringmodv1.AdminServiceServer
 	reporter admin.Reporter
@@ -60,8 +60,8 @@ type lateComponents struct {
 	writes   *node.WriteBehind
 	scrubber *scrub.Scrubber
 	auditor  *audit.Auditor
-	ages     atomic.Pointer[age.Keeper] // atomic, because the recovery of files starts earlier
-	licenses atomic.Pointer[licenses.Keeper]
+	ages     atomic.Pointer[age.Service] // atomic, because the recovery of files starts earlier
+	licenses atomic.Pointer[licenses.Detector]
 }
 
 // stored tells the components that examine new objects about one.
@@ -91,19 +91,19 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	server := b.newRPCServer()
 	purger := b.newPurger(stored, later)
 	replicas := b.newReplication(stored, later)
-	routes := b.newRoutes(server.services, stored.disk)
-	archived, err := b.openArchive(stored, routes.peers, purger)
+	sources := b.newSources(server.services, stored.disk)
+	archived, err := b.openArchive(stored, sources.peers, purger)
 	if err != nil {
 		return nil, err
 	}
 	later.archiver.Store(archived.keeper)
 	modules := b.newModuleIndex(stored.disk, server.ending)
-	cached, err := b.openCache(stored, replicas.copies, routes, archived, purger, modules, later)
+	cached, err := b.openCache(stored, replicas.copies, sources, archived, purger, modules, later)
 	if err != nil {
 		return nil, err
 	}
-	later.scrubber = b.newScrubber(stored.disk, cached.node, routes.peers, replicas.copies)
-	later.auditor = b.newAuditor(stored.disk, routes.peers)
+	later.scrubber = b.newScrubber(stored.disk, cached.node, sources.peers, replicas.copies)
+	later.auditor = b.newAuditor(stored.disk, sources.peers)
 
 	vulnDB, err := b.openVulnDB(server.services, cached.dbs) //nolint:contextcheck // it reads only a local file
 	if err != nil {
@@ -117,7 +117,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		b.run(b.probeDownNodes)
 	}
 	b.serveQueries(server.services, roster, stored.disk, later.writes, archived, downloads, vulnDB, later.licenses.Load())
-	later.ages.Store(b.serveAges(server.services, stored.disk, cached, routes.peers, later.scrubber))
+	later.ages.Store(b.serveAges(server.services, stored.disk, cached, sources.peers, later.scrubber))
 
 	n := &NodeRole{
 		base:     b,
@@ -133,8 +133,8 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	}
 	refreshes := n.servePeers(replicas, vcs)
 	n.registry, n.regions = n.serveGateways(), n.copyRegions(replicas)
-	n.serveBackups(roster, later.ages.Load(), downloads, routes.peers)
-	n.reporter = n.newReporter(replicas, routes, archived, cached.dbs)
+	n.serveBackups(roster, later.ages.Load(), downloads, sources.peers)
+	n.reporter = n.newReporter(replicas, sources, archived, cached.dbs)
 	n.admin = n.serveAdmin(stored, archived, later.auditor, refreshes)
 	b.run(func(ctx context.Context) error { return n.watchDisk(ctx, replicas.comparer.Wake) })
 	return n, nil

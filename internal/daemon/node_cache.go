@@ -25,7 +25,7 @@ type nodeCache struct {
 
 // openCache builds the components that serve a node's requests. It also sets later.writes.
 func (b *base) openCache(
-	s storage, copier *copies.Keeper, r routes, a nodeArchive, purger *purge.Keeper, modules *modindex.Keeper, later *lateComponents,
+	s storage, copier *copies.Keeper, r sources, a nodeArchive, purger *purge.Keeper, modules *modindex.Keeper, later *lateComponents,
 ) (nodeCache, error) {
 	b.holdings = &holdings.Cluster{
 		Peers: b.peers, Conns: usableConns{b.conns}, JoinError: b.Membership.JoinError, Index: modules.Versions,

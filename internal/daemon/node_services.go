@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/version"
+
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 	grpchealth "google.golang.org/grpc/health"
@@ -144,9 +146,9 @@ func (n *NodeRole) servePeers(r replication, vcs *direct.Direct) *admin.Refreshe
 }
 
 // newReporter returns the component that describes this node in 'ringmod status'.
-func (n *NodeRole) newReporter(replicas replication, r routes, a nodeArchive, dbs []*sumdb.DB) admin.Reporter {
+func (n *NodeRole) newReporter(replicas replication, r sources, a nodeArchive, dbs []*sumdb.DB) admin.Reporter {
 	local := &admin.Local{
-		Version:      Version(),
+		Version:      version.String(),
 		Started:      time.Now(),
 		View:         n.members.View,
 		Usage:        n.disk.Usage,
@@ -207,7 +209,7 @@ func (n *NodeRole) serveGateways() *checkin.Registry {
 	return registry
 }
 
-func (n *NodeRole) serveBackups(roster *catalog.Roster, ages *age.Keeper, downloads *usage.Replicator, others *peer.Peers) {
+func (n *NodeRole) serveBackups(roster *catalog.Roster, ages *age.Service, downloads *usage.Replicator, others *peer.Peers) {
 	service := &backup.Service{
 		Cluster: n.Cluster, Peers: n.peers, Conns: n.allConns(), Membership: n.Membership, Roster: roster, Purges: n.Purges, Ages: ages, Usage: downloads,
 		Patterns: n.patterns, Findings: n.disk, Audits: coordinates(others), Logger: n.log,

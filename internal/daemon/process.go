@@ -10,7 +10,6 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
-	"runtime/debug"
 	"slices"
 	"time"
 
@@ -20,10 +19,10 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/refresh"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
-	"github.com/ringmod/ringmod/internal/privacy"
-	"github.com/ringmod/ringmod/internal/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/node"
@@ -39,7 +38,7 @@ const (
 )
 
 // FillGrace is how long a stopping node lets running fills continue before it cancels them.
-var FillGrace = fillGrace //nolint:gochecknoglobals // a test overrides it
+var FillGrace = fillGrace
 
 // Process is a ringmod process with its roles.
 type Process struct {
@@ -216,21 +215,4 @@ func (p *Process) ready() error {
 		return p.NodeRole.ready()
 	}
 	return nil
-}
-
-// Version returns the module version of the binary, or else its commit.
-func Version() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return "unknown"
-	}
-	if v := info.Main.Version; v != "" && v != "(devel)" {
-		return v
-	}
-	for _, setting := range info.Settings {
-		if setting.Key == "vcs.revision" && len(setting.Value) >= 12 {
-			return "devel-" + setting.Value[:12]
-		}
-	}
-	return "devel"
 }

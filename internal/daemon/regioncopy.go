@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/cluster/peersync/regioncopy"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/peersync/regioncopy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/store"

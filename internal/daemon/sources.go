@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/version"
+
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/config/netrc"
@@ -44,7 +46,7 @@ func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 		PrivateList: b.PrivateUpstream,
 		Netrc:       netrcFile(),
 		Contact:     b.Contact,
-		Version:     Version(),
+		Version:     version.String(),
 		Via:         b.via,
 		Hosts:       b.hosts,
 		PerHost:     b.HostRequests,
@@ -103,7 +105,7 @@ func (b *base) gatewayAddrs() (self []netip.AddrPort) {
 
 func (b *base) openDirect(later *lateComponents) (*direct.Direct, error) {
 	if b.machine.Upstream != nil {
-		return nil, nil //nolint:nilnil // a simulation has no version control
+		return nil, nil // a simulation has no version control
 	}
 	dir, err := filepath.Abs(filepath.Join(b.DataDir, "direct"))
 	if err != nil {
@@ -120,7 +122,7 @@ func (b *base) openDirect(later *lateComponents) (*direct.Direct, error) {
 		Netrc:       netrcFile(),
 		Credentials: creds,
 		Hosts:       b.hosts,
-		Agent:       upstream.UserAgent(Version(), b.Contact),
+		Agent:       upstream.UserAgent(version.String(), b.Contact),
 		CAFile:      cmp.Or(os.Getenv("GIT_SSL_CAINFO"), os.Getenv("SSL_CERT_FILE")),
 		Via:         b.via,
 		Logger:      b.log,
@@ -148,7 +150,7 @@ func (o *Options) openCredentials(log *slog.Logger) (*credentials.Credentials, e
 }
 
 // openDatabases opens the databases of --sumdb, which also consult other nodes and the archive.
-func (b *base) openDatabases(r routes, a nodeArchive, files *node.ChecksumFiles, later *lateComponents) ([]*sumdb.DB, error) {
+func (b *base) openDatabases(r sources, a nodeArchive, files *node.ChecksumFiles, later *lateComponents) ([]*sumdb.DB, error) {
 	var dbs []*sumdb.DB
 	for _, spec := range b.specs() {
 		db, err := sumdb.New(sumdb.Config{

@@ -10,11 +10,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/version"
+
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
 func (p *Process) logStartup(ctx context.Context) {
-	p.log.InfoContext(ctx, "serving", "addresses", strings.TrimPrefix(p.Listeners.String(), "ready "), "version", Version())
+	p.log.InfoContext(ctx, "serving", "addresses", strings.TrimPrefix(p.Listeners.String(), "ready "), "version", version.String())
 	if p.Gateway && p.WebUI {
 		p.log.InfoContext(ctx, "serving the web UI", "url", p.URL()+"/")
 	}

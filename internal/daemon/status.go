@@ -7,13 +7,15 @@ import (
 	"os"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/version"
+
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/report"
+	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/daemon/internal/checkin"
-	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
@@ -144,7 +146,7 @@ func (b *base) aboutGateway() *ringmodv1.GatewayReport {
 	return &ringmodv1.GatewayReport{
 		Id:           b.ID,
 		Region:       b.Region,
-		Version:      Version(),
+		Version:      version.String(),
 		Follows:      !b.Gossips(),
 		Host:         host,
 		Address:      b.Listeners.HTTP.Addr().String(),

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/version"
+
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracegrpc"
@@ -32,7 +34,7 @@ func (b *base) setUpTracing(ctx context.Context) {
 		return
 	}
 	res, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithAttributes(
-		semconv.ServiceName("ringmod"), semconv.ServiceVersion(Version()), semconv.ServiceInstanceID(b.ID), attribute.String("ringmod.region", b.Region),
+		semconv.ServiceName("ringmod"), semconv.ServiceVersion(version.String()), semconv.ServiceInstanceID(b.ID), attribute.String("ringmod.region", b.Region),
 	), resource.WithFromEnv()) // last, so that the environment overrides the attributes above
 	if err != nil {
 		b.log.WarnContext(ctx, "invalid OTEL_RESOURCE_ATTRIBUTES", "err", err)

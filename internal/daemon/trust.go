@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/version"
+
 	"github.com/ringmod/ringmod/internal/config/pemfile"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/config/textfile"
@@ -66,7 +68,7 @@ func (b *base) occasionalTransport() http.RoundTripper {
 			return nil, err
 		}
 		req = req.Clone(req.Context())
-		req.Header.Set("User-Agent", upstream.UserAgent(Version(), b.Contact))
+		req.Header.Set("User-Agent", upstream.UserAgent(version.String(), b.Contact))
 		return transport.RoundTrip(req)
 	})
 }

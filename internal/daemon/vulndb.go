@@ -16,10 +16,10 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
 	"github.com/ringmod/ringmod/internal/catalog/vulnhttp"
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
-	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
-	"github.com/ringmod/ringmod/internal/privacy"
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/node/sumdb"
@@ -37,7 +37,7 @@ type vulnDBSource interface {
 	Disabled() bool
 }
 
-func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vulnsync.Keeper, error) {
+func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vulnsync.Updater, error) {
 	if err := b.checkVulnDB(); err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vul
 		Module:   vulnfeed.ModuleSource{Latest: modules.latest, Zip: modules.zip},
 		Logger:   b.log,
 	})
-	keeper := vulnsync.NewKeeper(vulnsync.Config{
+	keeper := vulnsync.NewUpdater(vulnsync.Config{
 		Cluster:   b.vulnDBCluster(),
 		Self:      b.ID,
 		File:      filepath.Join(b.DataDir, vulnDBFile),

@@ -3,10 +3,12 @@ package daemon
 import (
 	"net/http"
 
+	"github.com/ringmod/ringmod/internal/version"
+
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
+	"github.com/ringmod/ringmod/internal/config/setup"
 	"github.com/ringmod/ringmod/internal/daemon/internal/pagestatus"
-	"github.com/ringmod/ringmod/internal/setup"
 	"github.com/ringmod/ringmod/internal/webui/cluster"
 	"github.com/ringmod/ringmod/internal/webui/history"
 	"github.com/ringmod/ringmod/internal/webui/home"
@@ -18,7 +20,7 @@ import (
 
 // webUI returns the handlers of the web UI by URL path.
 func (b *base) webUI(nodes *nodeClient, inventory *api.Client, detected *licenses.Client, status *pagestatus.Source) map[string]http.Handler {
-	site := page.NewSite(page.Config{Version: Version(), Tokens: b.AuthFile != "", Logger: b.log, Base: func(r *http.Request) string {
+	site := page.NewSite(page.Config{Version: version.String(), Tokens: b.AuthFile != "", Logger: b.log, Base: func(r *http.Request) string {
 		return setup.FromContext(r.Context()).Address.Path
 	}})
 	front := home.Config{Site: site, Inventory: inventory, VulnDB: func() bool { return !nodes.vulnDB.Disabled() }}

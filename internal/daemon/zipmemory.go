@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/sysmem"
+	"github.com/ringmod/ringmod/internal/sys/sysmem"
 	"github.com/ringmod/ringmod/node/store"
 )
 

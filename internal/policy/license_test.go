@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/modules/license"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -9,7 +9,7 @@
 // Drain is forwarded to the node, which keeps draining even if the client disconnects. Scrub and
 // Audit run on each node while the client stays connected, and the failure of one node does not
 // stop the others. Import verifies and stores the files that the client sends. Refresh broadcasts a
-// refresh order (see internal/refresh) and fetches the named objects again. Purge and Publish
+// refresh order (see internal/cluster/refresh) and fetches the named objects again. Purge and Publish
 // delegate to Config.Purger and Config.Publisher.
 //
 // An invalid request fails only that call, and a member's invalid response is discarded. The

@@ -11,10 +11,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
-	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -114,7 +114,7 @@ func (s *service) publisherLog(ctx context.Context) *slog.Logger {
 
 // PublishHere publishes m in-process, without gRPC. server must be a value returned by Register.
 func PublishHere(ctx context.Context, server ringmodv1.AdminServiceServer, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
-	s := server.(*service) //nolint:errcheck,forcetypeassert // Register always returns a *service
+	s := server.(*service) //nolint:errcheck // Register always returns a *service
 	ctx, cancel := s.withShutdown(ctx)
 	defer cancel()
 	return s.publish(ctx, m, zip, size)

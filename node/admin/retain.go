@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
-	"github.com/ringmod/ringmod/internal/table/codec"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
@@ -228,11 +228,11 @@ func (l *nameList) add(name string) {
 	for shared < min(len(name), len(l.last)) && name[shared] == l.last[shared] {
 		shared++
 	}
-	l.data, l.last = codec.AppendText(binary.AppendUvarint(l.data, uint64(shared)), name[shared:]), name
+	l.data, l.last = table.AppendText(binary.AppendUvarint(l.data, uint64(shared)), name[shared:]), name
 }
 
 func (l *nameList) all(yield func(string) bool) {
-	for d, name := (codec.Decoder{Rest: l.data}), ""; len(d.Rest) > 0; {
+	for d, name := (table.Decoder{Rest: l.data}), ""; len(d.Rest) > 0; {
 		if name = name[:d.Uvarint()] + d.Text(); !yield(name) {
 			return
 		}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/peersync/regioncopy"
+	"github.com/ringmod/ringmod/internal/cluster/peersync/regioncopy"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"

@@ -32,7 +32,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/node/archive/internal/azure"
 	"github.com/ringmod/ringmod/node/archive/internal/gcs"
 	"github.com/ringmod/ringmod/node/archive/internal/objects"

@@ -19,7 +19,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 )
 
 // dirStore is a Store in a directory, which several machines may share. It writes each file to a

@@ -14,7 +14,7 @@ import (
 )
 
 // fixes maps the codes of permanent S3 errors to advice for the operator.
-var fixes = map[string]string{ //nolint:gochecknoglobals // constant
+var fixes = map[string]string{
 	minio.AccessDenied:             checkCredentials + ", and allow s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket on the bucket (an import needs only the first and the last)",
 	"InvalidAccessKeyId":           checkCredentials,
 	"SignatureDoesNotMatch":        checkCredentials,

@@ -19,9 +19,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/table"
-	"github.com/ringmod/ringmod/internal/table/codec"
 	"github.com/ringmod/ringmod/internal/table/paths"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -129,7 +128,7 @@ func (c *Contents) startListing() {
 }
 
 func (c *Contents) decode(m module.Version, value []byte) contentsRow {
-	d := codec.Decoder{Rest: value}
+	d := table.Decoder{Rest: value}
 	d.Version(rowFormat)
 	id, r := d.Varint(), contentsRow{d.Varint(), d.Varint(), d.Varint(), provenance(d.Varint())}
 	if d.Bad || id != c.id || r.recorded < c.cfg.Purges.Ordered(m).UnixMicro() {

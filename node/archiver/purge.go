@@ -107,7 +107,7 @@ func (k *Keeper) deleteNow(ctx context.Context, tombstones []purge.Tombstone, lo
 				return nil, err
 			}
 		}
-		return nil, nil //nolint:nilnil // no value is needed
+		return nil, nil // no value is needed
 	}, nil)
 	return err
 }

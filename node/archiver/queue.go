@@ -102,7 +102,7 @@ func (q *queue) take() (next *job, pause time.Duration) {
 	if pause = time.Until(q.waiting[0].due); pause > 0 {
 		return nil, pause
 	}
-	next = heap.Pop(&q.waiting).(*job) //nolint:errcheck,forcetypeassert // the heap contains only *job
+	next = heap.Pop(&q.waiting).(*job) //nolint:errcheck // the heap contains only *job
 	delete(q.byKey, next.key)
 	q.running[next] = true
 	return next, 0
@@ -156,7 +156,7 @@ func (h *jobHeap) Len() int           { return len(*h) }
 func (h *jobHeap) Less(a, b int) bool { return (*h)[a].due.Before((*h)[b].due) }
 func (h *jobHeap) Swap(a, b int)      { (*h)[a], (*h)[b] = (*h)[b], (*h)[a] }
 
-func (h *jobHeap) Push(x any) { *h = append(*h, x.(*job)) } //nolint:errcheck,forcetypeassert // only *job is pushed
+func (h *jobHeap) Push(x any) { *h = append(*h, x.(*job)) } //nolint:errcheck // only *job is pushed
 
 func (h *jobHeap) Pop() any {
 	last := len(*h) - 1

@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/config/yamlfile"
-	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 )
 
 const (

@@ -32,7 +32,7 @@ const (
 	killWaitDelay = 2 * time.Second
 )
 
-var inheritedEnv = []string{ //nolint:gochecknoglobals // never written
+var inheritedEnv = []string{
 	"PATH", "TMPDIR", "TMP", "TEMP", "LANG", "SSL_CERT_FILE", "SSL_CERT_DIR",
 	"HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy",
 	"GOVCS", "GOINSECURE", "SSH_AUTH_SOCK", "GIT_SSH", "GIT_SSH_COMMAND",

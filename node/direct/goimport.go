@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 )
 
 // maxImports limits the stored go-import records. Beyond it, records are added only for paths that

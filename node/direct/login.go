@@ -13,7 +13,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/config/textfile"
-	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 )
 

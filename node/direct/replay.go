@@ -154,7 +154,7 @@ func (w *replayProxy) resolve(ctx context.Context, host string) (string, error) 
 }
 
 // sharedRange is the carrier-grade NAT range (RFC 6598), which some companies use internally.
-var sharedRange = netip.MustParsePrefix("100.64.0.0/10") //nolint:gochecknoglobals // never written
+var sharedRange = netip.MustParsePrefix("100.64.0.0/10")
 
 func isPublic(ip netip.Addr) bool {
 	return ip.IsGlobalUnicast() && !ip.IsPrivate() && !sharedRange.Contains(ip)

@@ -32,7 +32,7 @@ func openKeyring(cfg Config) (*keyring, error) {
 	k := &keyring{load: cfg.Keys, log: cfg.Logger}
 	if k.load == nil {
 		if cfg.KeyFile == "" {
-			return nil, nil //nolint:nilnil // gossip is not encrypted
+			return nil, nil // gossip is not encrypted
 		}
 		k.load = func() ([][]byte, error) { return gossipkey.Read(cfg.KeyFile) }
 	}

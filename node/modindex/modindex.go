@@ -16,7 +16,7 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/ring"

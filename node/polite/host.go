@@ -26,7 +26,7 @@ const (
 	Down              // unreachable
 )
 
-var stateNames = [...]string{OK: "ok", Held: "held", Down: "down"} //nolint:gochecknoglobals // never written
+var stateNames = [...]string{OK: "ok", Held: "held", Down: "down"}
 
 func (s State) String() string {
 	if int(s) < len(stateNames) {

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -152,7 +152,7 @@ func (k *Keeper) Exchange(_ context.Context, req *ringmodv1.HostsRequest) (*ring
 	return resp, nil
 }
 
-var wireStates = map[State]ringmodv1.HostState{ //nolint:gochecknoglobals // never written
+var wireStates = map[State]ringmodv1.HostState{
 	OK: ringmodv1.HostState_HOST_STATE_OK, Held: ringmodv1.HostState_HOST_STATE_HELD, Down: ringmodv1.HostState_HOST_STATE_DOWN,
 }
 

@@ -8,7 +8,7 @@ import (
 	"io/fs"
 
 	"github.com/ringmod/ringmod/internal/modules/modpack"
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/node/verify"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/verified"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/verified"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 )

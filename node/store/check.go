@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 )
 
 // Stale is an object that is due for a scrub (Check) or an audit (comparison with upstream).

@@ -6,8 +6,8 @@ import (
 	"hash/crc32"
 	"sync"
 
-	"github.com/ringmod/ringmod/internal/table/codec"
-	"github.com/ringmod/ringmod/internal/verified"
+	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/table"
 )
 
 // Index values are sealed: the payload is followed by the CRC-32C (4 bytes, little endian) of
@@ -42,10 +42,10 @@ type record struct {
 func chunks(size int64) int64 { return (size + chunkSize - 1) / chunkSize }
 
 // sealHeads pools the buffers of sealSum, which would otherwise allocate for every row of a scan.
-var sealHeads = sync.Pool{New: func() any { return new([]byte) }} //nolint:gochecknoglobals // a pool
+var sealHeads = sync.Pool{New: func() any { return new([]byte) }}
 
 func sealSum(bucket, name string, payload []byte) uint32 {
-	head := sealHeads.Get().(*[]byte) //nolint:errcheck,forcetypeassert // the pool has one type
+	head := sealHeads.Get().(*[]byte) //nolint:errcheck // the pool has one type
 	defer sealHeads.Put(head)
 	*head = append(append(append(append((*head)[:0], bucket...), 0), name...), 0)
 	return crc32.Update(crc32.Checksum(*head, castagnoli()), castagnoli(), payload)
@@ -67,8 +67,8 @@ func (r *record) encode() []byte {
 	b := make([]byte, 0, 128+4*len(r.sums))
 	b = append(b, objectVersion)
 	b = binary.AppendUvarint(b, uint64(r.Size))
-	b = codec.AppendTime(b, r.Stored)
-	b = codec.AppendBool(codec.AppendText(b, r.H1), r.Verified)
+	b = table.AppendTime(b, r.Stored)
+	b = table.AppendBool(table.AppendText(b, r.H1), r.Verified)
 	b = append(b, r.SHA256[:]...)
 	for _, sum := range r.sums {
 		b = binary.LittleEndian.AppendUint32(b, sum)
@@ -82,7 +82,7 @@ func (r *record) write() *indexWrite {
 
 // decodeRecord decodes an object payload. The result does not alias b.
 func decodeRecord(name string, b []byte) (*record, error) {
-	d := codec.Decoder{Rest: b}
+	d := table.Decoder{Rest: b}
 	r := &record{Entry: readEntry(&d, name, d.Version(objectVersion) > 1)}
 	if d.Bad || len(d.Rest)%4 != 0 || chunks(r.Size) != int64(len(d.Rest)/4) {
 		return nil, errCodec
@@ -96,7 +96,7 @@ func decodeRecord(name string, b []byte) (*record, error) {
 
 // decodeEntry is like decodeRecord but skips the chunk checksums.
 func decodeEntry(name string, b []byte) (Entry, error) {
-	d := codec.Decoder{Rest: b}
+	d := table.Decoder{Rest: b}
 	e := readEntry(&d, name, d.Version(objectVersion) > 1)
 	if d.Bad {
 		return Entry{}, errCodec
@@ -106,16 +106,16 @@ func decodeEntry(name string, b []byte) (Entry, error) {
 
 func encodeDocument(doc Document) []byte {
 	b := make([]byte, 0, 128+len(doc.Body))
-	b = codec.AppendTime(append(b, documentVersion), doc.Fetched)
+	b = table.AppendTime(append(b, documentVersion), doc.Fetched)
 	for _, s := range []string{doc.ETag, doc.LastModified, doc.Source} {
-		b = codec.AppendText(b, s)
+		b = table.AppendText(b, s)
 	}
 	return append(b, doc.Body...)
 }
 
 // decodeDocument decodes a document payload. The result does not alias b.
 func decodeDocument(b []byte) (Document, error) {
-	d := codec.Decoder{Rest: b}
+	d := table.Decoder{Rest: b}
 	d.Version(documentVersion)
 	doc := Document{Fetched: d.Time(), ETag: d.Text(), LastModified: d.Text(), Source: d.Text()}
 	if d.Bad {
@@ -125,7 +125,7 @@ func decodeDocument(b []byte) (Document, error) {
 	return doc, nil
 }
 
-func readEntry(d *codec.Decoder, name string, hasVerified bool) Entry {
+func readEntry(d *table.Decoder, name string, hasVerified bool) Entry {
 	e := Entry{Name: name, Size: int64(d.Uvarint()), Stored: d.Time(), Proof: Proof{H1: d.Text()}}
 	if hasVerified {
 		e.Verified = d.Bool()

@@ -8,8 +8,8 @@ import (
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
-	"github.com/ringmod/ringmod/internal/verified"
+	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 )
 
 // The hot area is limited to 1/hotShare of the disk limit and to maxHot objects.

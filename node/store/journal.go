@@ -5,8 +5,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
-	"github.com/ringmod/ringmod/internal/table/codec"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
+	"github.com/ringmod/ringmod/internal/table"
 )
 
 // Draft is a small object that is waiting to be committed.
@@ -120,7 +120,7 @@ func (j *Journal) End() {
 
 func (o Draft) encode() []byte {
 	b := make([]byte, 0, len(o.Data)+len(o.Name)+128)
-	b = codec.AppendBool(codec.AppendText(codec.AppendText(append(b, journalVersion), o.Name), o.H1), o.Verified)
+	b = table.AppendBool(table.AppendText(table.AppendText(append(b, journalVersion), o.Name), o.H1), o.Verified)
 	b = seal(journalDir, "", append(b, o.Data...))
 	return append(binary.AppendUvarint(nil, uint64(len(b))), b...)
 }
@@ -130,7 +130,7 @@ func decodeDraft(b []byte) (Draft, error) {
 	if err != nil {
 		return Draft{}, err
 	}
-	d := codec.Decoder{Rest: payload}
+	d := table.Decoder{Rest: payload}
 	d.Version(journalVersion)
 	o := Draft{Name: d.Text(), Proof: Proof{H1: d.Text(), Verified: d.Bool()}}
 	if d.Bad {
@@ -142,7 +142,7 @@ func decodeDraft(b []byte) (Draft, error) {
 
 // decodeDrafts returns the drafts before the first truncated or corrupt one. Their Data aliases b.
 func decodeDrafts(b []byte) (drafts []Draft) {
-	for d := (codec.Decoder{Rest: b}); len(d.Rest) > 0; {
+	for d := (table.Decoder{Rest: b}); len(d.Rest) > 0; {
 		o, err := decodeDraft(d.Bytes(int(d.Uvarint())))
 		if err != nil {
 			break

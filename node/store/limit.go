@@ -21,7 +21,7 @@ const minLimit = 1 << 20
 
 // units maps size suffixes, including those of Kubernetes, to bytes. K, M, G and T are omitted
 // because they are ambiguous: G could mean GB or GiB.
-var units = map[string]float64{ //nolint:gochecknoglobals // constant
+var units = map[string]float64{
 	"": 1, "b": 1,
 	"kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12,
 	"kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,

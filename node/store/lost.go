@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/table/codec"
+	"github.com/ringmod/ringmod/internal/table"
 )
 
 // ErrDiffers means that a commit was refused because it would replace a quarantined object (a Loss)
@@ -28,11 +28,11 @@ func (l *Loss) encode() []byte {
 	r := record{Entry: l.Entry}
 	b := r.encode()
 	b[0] = lossVersion
-	return codec.AppendTime(b, l.Found)
+	return table.AppendTime(b, l.Found)
 }
 
 func decodeLoss(name string, b []byte) (Loss, error) {
-	d := codec.Decoder{Rest: b}
+	d := table.Decoder{Rest: b}
 	d.Version(lossVersion)
 	l := Loss{Entry: readEntry(&d, name, true), Found: d.Time()}
 	if d.Bad {

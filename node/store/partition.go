@@ -14,7 +14,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/ringmod/ringmod/internal/table/codec"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -160,7 +160,7 @@ const keyPrefixSize = 2 + 8 // partition and hash, which precede the name
 
 func (k Key) encode() []byte {
 	b := binary.LittleEndian.AppendUint64([]byte{keyVersion}, k.Digest)
-	return codec.AppendTime(binary.AppendUvarint(b, uint64(k.Size)), k.Used)
+	return table.AppendTime(binary.AppendUvarint(b, uint64(k.Size)), k.Used)
 }
 
 func decodeKey(at, value []byte) (Key, error) {
@@ -168,7 +168,7 @@ func decodeKey(at, value []byte) (Key, error) {
 	if err != nil || len(at) < keyPrefixSize {
 		return Key{}, errCodec
 	}
-	d := codec.Decoder{Rest: payload}
+	d := table.Decoder{Rest: payload}
 	d.Version(keyVersion)
 	k := Key{Hash: binary.BigEndian.Uint64(at[2:]), Name: string(at[keyPrefixSize:])}
 	if digest := d.Bytes(8); !d.Bad {

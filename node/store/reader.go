@@ -5,7 +5,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/ringmod/ringmod/internal/verified"
+	"github.com/ringmod/ringmod/internal/cache/verified"
 )
 
 // At implements verified.Checksums.

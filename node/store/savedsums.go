@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/ringmod/ringmod/internal/table"
-	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
 // A transaction saves the sums that it changes, so that no start has to count them, even after a
@@ -78,7 +77,7 @@ func (s *partitionSums) unsaved(deltas []sumDelta) (changed map[int]Sum, partiti
 // loadSums completes the initial count if the last transaction saved the sums.
 func (f *indexFile) loadSums(view *snapshot) {
 	s := &f.partitions
-	d := codec.Decoder{Rest: view.get(bucketState, keySummed)}
+	d := table.Decoder{Rest: view.get(bucketState, keySummed)}
 	transaction, partitions := d.Uvarint(), d.Uvarint()
 	if s.partition == nil || d.Bad || transaction != uint64(view.tx.ID()) || !view.has(sumsTable) {
 		return

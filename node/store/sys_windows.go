@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/windows"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 )
 
 // full returns the errors that indicate a full disk. This package itself can return ENOSPC.

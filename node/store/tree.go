@@ -33,7 +33,7 @@ type tree struct {
 type pageBuffer [4 << 10]byte
 
 // pageBuffers keeps a lookup from allocating a page for each level of the tree.
-var pageBuffers = sync.Pool{New: func() any { return new(pageBuffer) }} //nolint:gochecknoglobals // a pool
+var pageBuffers = sync.Pool{New: func() any { return new(pageBuffer) }}
 
 // release ends the use of t and its pages.
 func (t *tree) release() {
@@ -142,7 +142,7 @@ func (t *tree) read(buf treePage, id, pages uint64) treePage {
 	}
 	size := t.pageSize * int(pages)
 	if buf == nil {
-		b := pageBuffers.Get().(*pageBuffer) //nolint:errcheck,forcetypeassert // the pool has one type
+		b := pageBuffers.Get().(*pageBuffer) //nolint:errcheck // the pool has one type
 		buf, t.buffers = b[:], append(t.buffers, b)
 	}
 	buf = slices.Grow(buf[:0], size)[:size]

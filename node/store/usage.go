@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/table/codec"
+	"github.com/ringmod/ringmod/internal/table"
 )
 
 // Usage describes a store's size and health.
@@ -115,7 +115,7 @@ const keyTotal = "tally" // key of the usage totals in bucketState
 
 // loadTotal sets f.total. If no valid total is saved, it counts the entries and returns false.
 func (f *indexFile) loadTotal(s *snapshot) (found bool) {
-	d := codec.Decoder{Rest: s.get(bucketState, keyTotal)}
+	d := table.Decoder{Rest: s.get(bucketState, keyTotal)}
 	t := total{int64(d.Uvarint()), int64(d.Uvarint())}
 	if d.Bad {
 		t = total{}
@@ -147,7 +147,7 @@ func (t total) replace(old, value []byte) total {
 // sizeIn returns the object size recorded in an index value. It ignores the checksum, because an
 // entry that was counted must be subtracted even if it has since been corrupted.
 func sizeIn(value []byte) int64 {
-	d := codec.Decoder{Rest: value}
+	d := table.Decoder{Rest: value}
 	d.Version(objectVersion)
 	return max(0, int64(d.Uvarint()))
 }

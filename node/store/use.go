@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/table/codec"
+	"github.com/ringmod/ringmod/internal/table"
 )
 
 // useStats summarizes the uses of a version, to rank it for eviction.
@@ -54,7 +54,7 @@ func (u useStats) encode() []byte {
 }
 
 func decodeUse(b []byte) (useStats, error) {
-	d := codec.Decoder{Rest: b}
+	d := table.Decoder{Rest: b}
 	d.Version(useVersion)
 	seconds, score := d.Varint(), d.Bytes(8)
 	if d.Bad {

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/verified"
+	"github.com/ringmod/ringmod/internal/cache/verified"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/hashicorp/golang-lru/v2/simplelru"

@@ -264,7 +264,7 @@ var errFalseNotFound = errors.New("not-found response that reports an upstream f
 
 // failurePhrases appear in the 404 responses of module proxies that could not determine whether a
 // file exists. Each contains a space or colon, so that no module path can match one.
-var failurePhrases = []string{ //nolint:gochecknoglobals // never written
+var failurePhrases = []string{
 	"timed out", "i/o timeout", "handshake timeout", "gateway timeout", "timeout was reached", "timeout exceeded", "deadline exceeded",
 	"bad upstream", "bad gateway", "service unavailable", "temporarily unavailable", "internal server error", "returned error: 5",
 	"too many requests", "rate limit exceeded",

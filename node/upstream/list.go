@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/goenv"
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/config/goenv"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 )
 
 type entryKind uint8

@@ -3,7 +3,7 @@ package upstream_test
 import (
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/egress"
+	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/node/upstream"
 )
 

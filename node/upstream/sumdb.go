@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -20,7 +20,7 @@ const decisionTTL = 10 * time.Minute
 // failedDecisionTTL replaces it once a request to that source has failed.
 const failedDecisionTTL = 10 * time.Second
 
-type sumdbRoute struct {
+type sumdbSource struct {
 	lock    chan struct{} // guards the other fields: one caller finds the route while the others wait
 	via     entry         // the GOPROXY entry that serves the database's files, or the database itself
 	expires time.Time
@@ -98,7 +98,7 @@ func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL) (route
 	c.mu.Lock()
 	d := c.dbs[db]
 	if d == nil {
-		d = &sumdbRoute{lock: make(chan struct{}, 1)}
+		d = &sumdbSource{lock: make(chan struct{}, 1)}
 		c.dbs[db] = d
 	}
 	c.mu.Unlock()

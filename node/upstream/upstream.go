@@ -130,7 +130,7 @@ type Client struct {
 	transport *hopTransport
 
 	mu  sync.Mutex
-	dbs map[string]*sumdbRoute
+	dbs map[string]*sumdbSource
 }
 
 // New validates cfg, reads the netrc file and returns a Client. It sends no requests. The error for
@@ -144,7 +144,7 @@ func New(cfg Config) (*Client, error) {
 	if cfg.Observer == nil {
 		cfg.Observer = func(string, int, time.Duration) {}
 	}
-	c := &Client{cfg: cfg, dbs: make(map[string]*sumdbRoute)}
+	c := &Client{cfg: cfg, dbs: make(map[string]*sumdbSource)}
 	var err error
 	if c.netrc, err = netrc.Open(cfg.Netrc, cfg.Logger); err != nil {
 		return nil, err

@@ -155,7 +155,7 @@ func (s *scratch) content(it *item) (io.Reader, error) {
 		s.cached.Reset(data)
 		compressed = s.cached
 	} else {
-		s.raw.Reset(io.NewSectionReader(s.window.src, it.offset, int64(it.CompressedSize64))) //nolint:gosec // archive/zip makes the same conversion
+		s.raw.Reset(io.NewSectionReader(s.window.src, it.offset, int64(it.CompressedSize64)))
 	}
 	switch it.Method {
 	case zip.Store:
@@ -176,7 +176,7 @@ func (it *item) checkDescriptor(src io.ReaderAt) error {
 		return nil
 	}
 	var b [descriptorSize]byte
-	if _, err := src.ReadAt(b[:], it.offset+int64(it.CompressedSize64)); err != nil { //nolint:gosec // archive/zip makes the same conversion
+	if _, err := src.ReadAt(b[:], it.offset+int64(it.CompressedSize64)); err != nil {
 		return zip.ErrFormat
 	}
 	if crc, _ := descriptorCRC(b[:]); crc != it.CRC32 {

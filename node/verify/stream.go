@@ -137,7 +137,7 @@ func (s *streamReader) content(e *streamedEntry) error {
 	var r io.Reader
 	switch {
 	case e.method == zip.Store && e.compressedSize <= s.remaining:
-		r = io.LimitReader(sc.raw, int64(e.compressedSize)) //nolint:gosec // at most 500 MiB
+		r = io.LimitReader(sc.raw, int64(e.compressedSize))
 	case e.method == zip.Deflate:
 		if err := sc.inflate.(flate.Resetter).Reset(sc.raw, nil); err != nil { //nolint:errcheck // flate.NewReader documents that its result is a Resetter
 			return err
@@ -149,7 +149,7 @@ func (s *streamReader) content(e *streamedEntry) error {
 	if err := s.sum(r, e); err != nil {
 		return err
 	}
-	e.compressedSize = uint64(s.offset() - e.offset) //nolint:gosec // the offset only increases
+	e.compressedSize = uint64(s.offset() - e.offset)
 	if e.hasDescriptor {
 		return e.skipDescriptor(sc.raw)
 	}

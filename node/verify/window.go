@@ -60,10 +60,10 @@ func (w *window) ReadAt(p []byte, off int64) (int, error) {
 // end returns the offset after the item's data and descriptor, or math.MaxInt64 on overflow.
 func (it *item) end() int64 {
 	const maxEnd = math.MaxInt64 - descriptorSize
-	if it.CompressedSize64 > uint64(maxEnd-max(0, it.offset)) { //nolint:gosec // offset is below maxEnd
+	if it.CompressedSize64 > uint64(maxEnd-max(0, it.offset)) {
 		return math.MaxInt64
 	}
-	return it.offset + int64(it.CompressedSize64) + descriptorSize //nolint:gosec // overflow is checked above
+	return it.offset + int64(it.CompressedSize64) + descriptorSize
 }
 
 // fits reports whether the item ends within windowSize bytes after the given offset.

@@ -94,7 +94,7 @@ func (p *reply) u64(values ...uint64) {
 // attr appends the attributes of a file. Callers send a validity period of zero, so that the kernel
 // does not cache them.
 func (p *reply) attr(info os.FileInfo) {
-	st := info.Sys().(*syscall.Stat_t) //nolint:forcetypeassert // always a *syscall.Stat_t on Linux
+	st := info.Sys().(*syscall.Stat_t)
 	p.u64(st.Ino, uint64(st.Size), uint64(st.Blocks), uint64(st.Atim.Sec), uint64(st.Mtim.Sec), uint64(st.Ctim.Sec))
 	p.u32(uint32(st.Atim.Nsec), uint32(st.Mtim.Nsec), uint32(st.Ctim.Nsec), st.Mode, uint32(st.Nlink), st.Uid, st.Gid, 0, 4096, 0)
 }

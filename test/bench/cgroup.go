@@ -26,7 +26,7 @@ func confine(parent, dir, program string, limit int64) (group, script string, er
 			os.WriteFile(limitFile, []byte(strconv.FormatInt(limit, 10)), 0o600),
 			os.Symlink(group, script+".cgroup"),
 			os.Symlink(program, script+".program"),
-			os.WriteFile(script, []byte("#!/bin/sh\n"+`echo $$ >"$0.cgroup/cgroup.procs" && exec "$0.program" "$@"`+"\n"), 0o700)) //nolint:gosec // it must be executable
+			os.WriteFile(script, []byte("#!/bin/sh\n"+`echo $$ >"$0.cgroup/cgroup.procs" && exec "$0.program" "$@"`+"\n"), 0o700))
 	}
 	if err != nil {
 		return "", "", errors.Join(fmt.Errorf("-cgroup: %w", err), os.Remove(group))

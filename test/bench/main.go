@@ -198,7 +198,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	if err := fs.Parse(args); err != nil {
 		return o, err
 	}
-	o.container = container(*mebibytes) << 20 //nolint:gosec // far below the limit
+	o.container = container(*mebibytes) << 20
 	o.rows = strings.Split(*rows, ",")
 	var known bool
 	o.workload, known = findWorkload(*load)

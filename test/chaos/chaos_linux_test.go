@@ -50,7 +50,7 @@ type chaos struct {
 }
 
 // healthyPath describes the network link between two sites when there is no fault.
-var healthyPath = wan.Path{Delay: time.Millisecond} //nolint:gochecknoglobals // read-only
+var healthyPath = wan.Path{Delay: time.Millisecond}
 
 const (
 	maxNodes   = 8

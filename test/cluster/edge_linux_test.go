@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/goenv"
+	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"

@@ -35,7 +35,7 @@ import (
 
 // permissionMethods lists the methods in each row of the table of roles in the security page, by the
 // first word of the row.
-var permissionMethods = map[string][]string{ //nolint:gochecknoglobals // never modified
+var permissionMethods = map[string][]string{
 	"Read": {
 		"CacheService/Get", "CacheService/GetSmall", "CacheService/Stat", "CacheService/ModuleIndex",
 		"InventoryService/ListVersions", "InventoryService/ListModules", "ImpactService/Vulns", "ImpactService/Uses",

@@ -15,7 +15,7 @@ import (
 )
 
 // arguments holds the arguments that these tests pass to each admin command.
-var arguments = map[string][]string{ //nolint:gochecknoglobals // never modified
+var arguments = map[string][]string{
 	"backup":  nil,
 	"restore": nil,
 	"audit":   {}, "drain": {"n2"}, "explain": {"example.com/a@v1.0.0"}, "export": {"--output", os.DevNull, "example.com/a@v1.0.0"},

@@ -16,7 +16,7 @@ import (
 
 var (
 	releasedProgram = flag.String("released", "", "the released ringmod; without it what needs it is skipped")
-	earlier         []release //nolint:gochecknoglobals // set by a flag
+	earlier         []release
 )
 
 type release struct{ name, program string }

@@ -99,7 +99,7 @@ func bundleIsImportedOffline(t *testing.T, program string) {
 
 // operatorFiles holds configuration files as written for the released versions, by file name. $DIR
 // stands for their directory.
-var operatorFiles = map[string]string{ //nolint:gochecknoglobals // never modified
+var operatorFiles = map[string]string{
 	"tokens":      "# who may read what\nteam secret-of-the-team example.com/a\nci secret-of-ci-builds *\n",
 	"hooks":       "secret-of-the-hooks\n",
 	"credentials": "git.example.com/team/*:\n  login: bot\n  password: secret-of-the-bot\ngit.example.com/ops:\n  token: secret-of-ops\n  host: [git.example.com]\n",

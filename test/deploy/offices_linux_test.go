@@ -141,10 +141,10 @@ func (g *guide) partitionOffices(fetches int) {
 
 // office returns the WAN sites of an office's machines.
 func (g *guide) office(name string) []*wan.Site {
-	sites := []*wan.Site{g.machines[name+" developer"].Host.(*wan.Site)} //nolint:forcetypeassert // newGuide uses only sites as hosts
+	sites := []*wan.Site{g.machines[name+" developer"].Host.(*wan.Site)}
 	for _, m := range g.members {
 		if m.region == name {
-			sites = append(sites, g.machines[m.name+" "+m.role].Host.(*wan.Site)) //nolint:forcetypeassert // newGuide uses only sites as hosts
+			sites = append(sites, g.machines[m.name+" "+m.role].Host.(*wan.Site))
 		}
 	}
 	return sites

@@ -35,7 +35,7 @@ func TestDocumentedCISnippetsBuildThroughAGateway(t *testing.T) {
 		"echo 'ci "+ciToken+" *' >/etc/tokens; chown 65534 /etc/tokens; chmod 600 /etc/tokens")
 	gateway.StartContainer(nil, "serve", "--http-addr=192.0.2.1:8080", "--data-dir=/var/lib/ringmod", "--upstream=https://mirror.example.com",
 		"--auth-file=/etc/tokens", "--public-url=https://go.example.com")
-	terminateTLS(t, gateway.Host.(*wan.Site)) //nolint:forcetypeassert // newGuide uses only sites as hosts
+	terminateTLS(t, gateway.Host.(*wan.Site))
 	g.runOn("berlin developer", "echo 192.0.2.1 go.example.com >>/etc/hosts")
 
 	page := strings.NewReplacer("${{ secrets.RINGMOD_TOKEN }}", ciToken).Replace(g.page)

@@ -15,9 +15,9 @@ import (
 const mainPackage = "github.com/ringmod/ringmod/cmd/ringmod"
 
 var (
-	buildOnce sync.Once //nolint:gochecknoglobals // all tests in a package share one build
-	binary    string    //nolint:gochecknoglobals // set by buildOnce
-	errBuild  error     //nolint:gochecknoglobals // set by buildOnce
+	buildOnce sync.Once
+	binary    string
+	errBuild  error
 )
 
 // Binary returns the path of a ringmod binary built from the current source. Test packages share

@@ -116,7 +116,7 @@ func environ() []string {
 }
 
 // machineBundles holds the variables as they were before any test set its own.
-var machineBundles = []string{ //nolint:gochecknoglobals // never modified
+var machineBundles = []string{
 	"SSL_CERT_FILE=" + os.Getenv("SSL_CERT_FILE"), "AWS_CA_BUNDLE=" + os.Getenv("AWS_CA_BUNDLE"),
 }
 

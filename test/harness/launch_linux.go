@@ -11,7 +11,7 @@ import (
 // kernel sends a child its Pdeathsig when the thread that started it exits. This thread lives
 // exactly as long as the test binary, so children are killed when the binary exits, even after a
 // panic.
-var launchQueue = sync.OnceValue(func() chan<- launchRequest { //nolint:gochecknoglobals // all tests in a package share the thread
+var launchQueue = sync.OnceValue(func() chan<- launchRequest {
 	queue := make(chan launchRequest)
 	go func() {
 		runtime.LockOSThread() // never unlocked

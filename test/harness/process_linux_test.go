@@ -33,7 +33,7 @@ func TestPanicLeavesNoProcess(t *testing.T) {
 		select {}
 	}
 	file := t.TempDir() + "/pid"
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestPanicLeavesNoProcess$") //nolint:gosec // runs this test binary
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestPanicLeavesNoProcess$")
 	cmd.Env = append(os.Environ(), pidFileEnv+"="+file, "TMPDIR="+t.TempDir())
 	if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "as ordered") {
 		t.Fatalf("the test binary ended with %v, want its panic:\n%s", err, out)

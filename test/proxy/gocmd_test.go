@@ -13,7 +13,7 @@ import (
 )
 
 // goCommands lists typical go commands and text that their output must contain.
-var goCommands = []struct { //nolint:gochecknoglobals // a table
+var goCommands = []struct {
 	name string
 	args []string
 	want string

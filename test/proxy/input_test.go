@@ -25,7 +25,7 @@ import (
 const secret = "not for any reader"
 
 // malformed lists raw request targets that name no module, version or checksum database file.
-var malformed = []string{ //nolint:gochecknoglobals // a table
+var malformed = []string{
 	// Path traversal, in various encodings.
 	"/../secret.zip", "/../../../../../../etc/passwd", "/example.com/m/@v/../../../../secret.zip", "/example.com/../../secret/@v/list",
 	"/%2e%2e/%2e%2e/secret.zip", "/%2E%2E/secret/@v/list", "/.%2e/secret/@v/list", "/example.com/%2e%2e/%2e%2e/secret/@v/list",

@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/catalog/api"
-	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"

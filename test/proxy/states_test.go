@@ -31,7 +31,7 @@ type upstreamState struct {
 	absent bool // upstream reports "not found", so the next GOPROXY entry may be tried
 }
 
-var states = []upstreamState{ //nolint:gochecknoglobals // a table
+var states = []upstreamState{
 	{name: "up", works: true},
 	{name: "slow", fault: upstreamtest.Fault{DelayHeader: 300 * time.Millisecond}, works: true},
 	{name: "404", fault: upstreamtest.Fault{Status: 404, Body: "not found: no such module"}, absent: true},
@@ -50,7 +50,7 @@ var states = []upstreamState{ //nolint:gochecknoglobals // a table
 
 // requestKinds lists one go command for each kind of first request that a command can send. Package
 // lookups are omitted, because they always request some module paths that do not exist.
-var requestKinds = []struct { //nolint:gochecknoglobals // a table
+var requestKinds = []struct {
 	name string
 	args []string
 }{

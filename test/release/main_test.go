@@ -23,7 +23,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-var tool = flag.String("tool", "", "program that makes releases, built from tools/release") //nolint:gochecknoglobals // a flag
+var tool = flag.String("tool", "", "program that makes releases, built from tools/release")
 
 // The versions that the tests release, in order.
 const (
@@ -50,11 +50,11 @@ func TestMain(m *testing.M) {
 }
 
 // sharedDir contains the releases that all tests share.
-var sharedDir string //nolint:gochecknoglobals // set once by firstRelease
+var sharedDir string
 
 // firstRelease builds all artifacts of firstVersion once, and returns the parent of their dist
 // directory.
-var firstRelease = sync.OnceValues(func() (string, error) { //nolint:gochecknoglobals // one build for all tests
+var firstRelease = sync.OnceValues(func() (string, error) {
 	var err error
 	if sharedDir, err = os.MkdirTemp("", "ringmod-release-"); err != nil {
 		return "", err
@@ -64,7 +64,7 @@ var firstRelease = sync.OnceValues(func() (string, error) { //nolint:gochecknogl
 
 // secondRelease builds the packages of secondVersion once, and returns the directory that contains
 // them.
-var secondRelease = sync.OnceValues(func() (string, error) { //nolint:gochecknoglobals // one build for all tests
+var secondRelease = sync.OnceValues(func() (string, error) {
 	dir, err := firstRelease()
 	if err == nil {
 		dir = filepath.Join(dir, "next")

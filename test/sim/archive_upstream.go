@@ -33,7 +33,6 @@ type family struct {
 	zipSize           int64
 }
 
-//nolint:gochecknoglobals // read-only
 var (
 	upstreamFamily  = family{publicHost + "/dep", 4, 3, 2 << 10}   // each module requires the next, to trigger readahead
 	retiredFamily   = family{publicHost + "/old", 5, 3, 100 << 10} // only archived or imported, not upstream; larger than smallDisk in total

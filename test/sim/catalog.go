@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
@@ -18,13 +18,13 @@ import (
 // zipSizes are the zip sizes of the modules in bytes, most popular module first. They lie on both
 // sides of each size threshold in ringmod: for inlining in a gRPC header, caching in gateway
 // memory, withholding the end of a zip until it is verified, and splitting into chunks.
-var zipSizes = [...]int64{3 << 10, 180 << 10, 700 << 10, 20 << 10, 90 << 10, 300 << 10} //nolint:gochecknoglobals // read-only
+var zipSizes = [...]int64{3 << 10, 180 << 10, 700 << 10, 20 << 10, 90 << 10, 300 << 10}
 
 // infoTime is the timestamp in all .info files.
-var infoTime = time.Date(2024, 1, 2, 3, 4, 5, 0, time.UTC) //nolint:gochecknoglobals // read-only
+var infoTime = time.Date(2024, 1, 2, 3, 4, 5, 0, time.UTC)
 
 // contentCache memoizes generated files, which are identical for all seeds.
-var contentCache sync.Map //nolint:gochecknoglobals // memoizes a pure function
+var contentCache sync.Map
 
 func modulePath(i int) string { return fmt.Sprintf("example.com/m%d", i) }
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	downloads "github.com/ringmod/ringmod/internal/catalog/usage"
-	"github.com/ringmod/ringmod/internal/coverage"
-	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/table/paths"
 	"github.com/ringmod/ringmod/node/scrub"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"

@@ -26,9 +26,9 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	downloads "github.com/ringmod/ringmod/internal/catalog/usage"
-	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/daemon"
-	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/node/antientropy"

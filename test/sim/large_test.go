@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/daemon"
-	"github.com/ringmod/ringmod/internal/sysmem"
+	"github.com/ringmod/ringmod/internal/sys/sysmem"
 	"github.com/ringmod/ringmod/ring"
 )
 

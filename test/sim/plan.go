@@ -61,7 +61,7 @@ func (p *plan) String() string {
 }
 
 // shapes are the possible cluster layouts, as the numbers of nodes and gateways in each region.
-var shapes = [][][2]int{ //nolint:gochecknoglobals // read-only
+var shapes = [][][2]int{
 	{{3, 1}},
 	{{3, 2}},
 	{{4, 2}},

@@ -18,8 +18,6 @@ import (
 
 // These versions are imported or deleted, so that the cluster's lists differ from upstream's. Each
 // is the newest version of its module.
-//
-//nolint:gochecknoglobals // never written
 var (
 	unknownImport  = retiredFamily.version(0, 0)  // upstream lacks the module
 	unlistedImport = upstreamFamily.version(0, 1) // upstream has only the previous version

@@ -23,7 +23,7 @@ type regionPlan struct {
 func (p *regionPlan) String() string { return fmt.Sprintf("%s  fetch modes %v", p.plan, p.modes) }
 
 // regionShapes are the numbers of nodes in the initial regions. Each region also has a gateway.
-var regionShapes = [][]int{{1, 1}, {2, 1}, {3, 1}, {3, 2}, {1, 1, 1}, {2, 1, 1}, {3, 2, 1}, {2, 1, 1, 1}} //nolint:gochecknoglobals // read-only
+var regionShapes = [][]int{{1, 1}, {2, 1}, {3, 1}, {3, 2}, {1, 1, 1}, {2, 1, 1}, {3, 2, 1}, {2, 1, 1, 1}}
 
 type regionGenerator struct {
 	*generator

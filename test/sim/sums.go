@@ -59,7 +59,7 @@ func gosum(path, version string) ([]byte, error) {
 }
 
 // hashes memoizes hashOf.
-var hashes sync.Map //nolint:gochecknoglobals // memoizes a pure function
+var hashes sync.Map
 
 // hashOf returns the h1 hash of a .zip or .mod file, or "" for an .info file.
 func hashOf(m module.Version, mod int, ext string) (string, error) {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/egress"
+	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/member/membertest"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -31,7 +31,7 @@ const (
 	upstreamNotFound                // responds with 404 to every request
 )
 
-var upstreamStateNames = [...]string{"ok", "slow", "hang", "stall", "500", "cut", "wrong", "404"} //nolint:gochecknoglobals // read-only
+var upstreamStateNames = [...]string{"ok", "slow", "hang", "stall", "500", "cut", "wrong", "404"}
 
 func (state upstreamState) String() string { return upstreamStateNames[state] }
 

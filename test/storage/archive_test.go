@@ -29,7 +29,7 @@ type testArchive struct {
 }
 
 // archiveKinds are the kinds of archive to test.
-var archiveKinds = map[string]func(t *testing.T) testArchive{ //nolint:gochecknoglobals // a table
+var archiveKinds = map[string]func(t *testing.T) testArchive{
 	"directory": func(t *testing.T) testArchive {
 		t.Helper()
 		dir := t.TempDir()

@@ -98,7 +98,7 @@ type powerSite struct {
 	replicas []int           // the acknowledged replication factor, then those of interrupted commands
 }
 
-var powerMembers = []string{"n1", "n2", "n3", "g1"} //nolint:gochecknoglobals // never modified
+var powerMembers = []string{"n1", "n2", "n3", "g1"}
 
 func newPowerSite(t *testing.T, fileSystem string) *powerSite {
 	t.Helper()

@@ -20,9 +20,6 @@ func (r *release) build() error {
 			return err
 		}
 	}
-	if err := r.identify(r.binary(r.platforms[0])); err != nil {
-		return err
-	}
 	return r.generateFiles()
 }
 
@@ -51,13 +48,17 @@ func (r *release) compile(p platform, dir, to, pkg string) error {
 	return nil
 }
 
-// identify sets r.version and r.time from the binary's build information.
+// identify sets r.version and r.time from a binary for this machine.
 func (r *release) identify(binary string) error {
 	info, err := buildinfo.ReadFile(binary)
 	if err != nil {
 		return err
 	}
-	r.version = info.Main.Version
+	out, err := exec.Command(binary, "version").Output()
+	if err != nil {
+		return err
+	}
+	_, _ = fmt.Sscanf(string(out), "ringmod %s", &r.version) // checked below
 	for _, setting := range info.Settings {
 		if setting.Key == "vcs.time" {
 			r.time, err = time.Parse(time.RFC3339, setting.Value)
@@ -77,6 +78,9 @@ func (r *release) generateFiles() error {
 		if err := r.compile(here, ".", r.binary(here), "./cmd/ringmod"); err != nil {
 			return err
 		}
+	}
+	if err := r.identify(r.binary(here)); err != nil {
+		return err
 	}
 	if out, err := exec.Command(r.binary(here), "files", r.files()).CombinedOutput(); err != nil {
 		return fmt.Errorf("ringmod files: %w\n%s", err, out)

@@ -16,7 +16,7 @@ func main() {
 	r := &release{debs: map[string]string{}}
 	var platforms, parts string
 	flag.StringVar(&r.out, "out", "dist", "output directory; its contents are deleted first")
-	flag.StringVar(&r.since, "since", "", "commit of the previous release, which the release notes mention even if it needs no upgrade step")
+	flag.StringVar(&r.since, "since", "", "number of the previous release, which the release notes mention even if it needs no upgrade step")
 	flag.StringVar(&r.buildFlags, "buildflags", "", "additional go build flags, separated by spaces")
 	flag.StringVar(&platforms, "platforms",
 		"linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64", "target platforms, separated by spaces")

@@ -34,7 +34,7 @@ func (r *release) notes() error {
 
 // formatNotes returns release notes that list the upgrade steps from the given page, grouped by the
 // release being upgraded from. It includes the steps of all releases, because operators may skip
-// releases. The parameter previous is the last release's commit, or "".
+// releases. The parameter previous is the last release's number, or "".
 func formatNotes(page, version, previous string) (string, error) {
 	_, table, ok := strings.Cut(page, stepsHeader)
 	if !ok {
@@ -54,8 +54,8 @@ func formatNotes(page, version, previous string) (string, error) {
 			return "", fmt.Errorf("invalid upgrade step %q: want |From|Change|Action|", row)
 		}
 		from, change, action := cells[1], cells[2], cells[3]
-		if section == "" && previous != "" && !strings.HasPrefix(previous, from) {
-			fmt.Fprintf(&text, "\n## Upgrading from %.7s\n\nNo action is required.\n", previous)
+		if section == "" && previous != "" && previous != from {
+			fmt.Fprintf(&text, "\n## Upgrading from %s\n\nNo action is required.\n", previous)
 		}
 		if from != section {
 			section = from

@@ -8,15 +8,15 @@ import (
 )
 
 const examplePage = "# Upgrades\n\n" + stepsHeader +
-	"|bbbbbbb|A [change](../a.md#b).|Act.|\n|bbbbbbb|Another.|Wait.|\n|aaaaaaa|Old.|Restart.|\n\nMore text.\n"
+	"|0.2.0|A [change](../a.md#b).|Act.|\n|0.2.0|Another.|Wait.|\n|0.1.0|Old.|Restart.|\n\nMore text.\n"
 
 func TestUpgradeStepsInTheNotesAreGroupedByRelease(t *testing.T) {
-	const steps = "\n## Upgrading from bbbbbbb or earlier\n\n- A change. Act.\n- Another. Wait.\n" +
-		"\n## Upgrading from aaaaaaa or earlier\n\n- Old. Restart.\n"
+	const steps = "\n## Upgrading from 0.2.0 or earlier\n\n- A change. Act.\n- Another. Wait.\n" +
+		"\n## Upgrading from 0.1.0 or earlier\n\n- Old. Restart.\n"
 	for previous, want := range map[string]string{
-		"":           steps,
-		"bbbbbbb123": steps,
-		"ccccccc123": "\n## Upgrading from ccccccc\n\nNo action is required.\n" + steps,
+		"":      steps,
+		"0.2.0": steps,
+		"0.3.0": "\n## Upgrading from 0.3.0\n\nNo action is required.\n" + steps,
 	} {
 		notes, err := formatNotes(examplePage, "v1.2.3", previous)
 		if _, got, _ := strings.Cut(notes, upgradesPage+"`.\n"); err != nil || got != want {
@@ -57,7 +57,7 @@ func TestNotesIncludeEveryUpgradeStepInTheManual(t *testing.T) {
 func FuzzFormatNotes(f *testing.F) {
 	f.Add(examplePage)
 	f.Fuzz(func(t *testing.T, page string) {
-		if notes, err := formatNotes(page, "v1.2.3", "ccccccc"); err == nil && !strings.HasPrefix(notes, "# ringmod v1.2.3\n") {
+		if notes, err := formatNotes(page, "v1.2.3", "0.3.0"); err == nil && !strings.HasPrefix(notes, "# ringmod v1.2.3\n") {
 			t.Errorf("got %q, want a title first", notes)
 		}
 	})

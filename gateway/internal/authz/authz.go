@@ -11,7 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/internal/policy/engine"
-	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 )
 
 // ErrDeniedByRule means that a rule refuses a zip.

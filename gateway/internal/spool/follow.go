@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/verified"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
-	"github.com/ringmod/ringmod/internal/verified"
 )
 
 // spool is one download of a zip and its clients. Its fields are guarded by Spools.mu.

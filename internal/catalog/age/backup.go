@@ -10,7 +10,7 @@ import (
 
 // Backup passes the node's evidence to send in batches, some of which may be empty. If have is the result of
 // another node's Backup, it omits most of what that node has sent.
-func (k *Keeper) Backup(ctx context.Context, have []uint64, send func(*ringmodv1.AgeEvidence) error) (sent []uint64, err error) {
+func (k *Service) Backup(ctx context.Context, have []uint64, send func(*ringmodv1.AgeEvidence) error) (sent []uint64, err error) {
 	k.active.Open()
 	if err := wait(ctx, k.scanned); err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func (k *Keeper) Backup(ctx context.Context, have []uint64, send func(*ringmodv1
 }
 
 // Restore is like ImportAges, but fails unless the evidence is on the node's disk.
-func (k *Keeper) Restore(ctx context.Context, p *ringmodv1.AgeEvidence) error {
+func (k *Service) Restore(ctx context.Context, p *ringmodv1.AgeEvidence) error {
 	if _, err := k.ImportAges(ctx, &ringmodv1.ImportAgesRequest{Evidence: p}); err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ const (
 )
 
 // ExportAges implements ringmodv1.AgeServiceServer. It sends no upstream requests.
-func (k *Keeper) ExportAges(ctx context.Context, req *ringmodv1.ExportAgesRequest) (*ringmodv1.ExportAgesResponse, error) {
+func (k *Service) ExportAges(ctx context.Context, req *ringmodv1.ExportAgesRequest) (*ringmodv1.ExportAgesResponse, error) {
 	if len(req.GetVersions()) > maxVersions {
 		return nil, status.Errorf(codes.InvalidArgument, "at most %d versions are allowed per request", maxVersions)
 	}
@@ -67,7 +67,7 @@ func (k *Keeper) ExportAges(ctx context.Context, req *ringmodv1.ExportAgesReques
 
 // ImportAges implements ringmodv1.AgeServiceServer. It merges the valid statements, and then reports
 // the first invalid one.
-func (k *Keeper) ImportAges(ctx context.Context, req *ringmodv1.ImportAgesRequest) (*ringmodv1.ImportAgesResponse, error) {
+func (k *Service) ImportAges(ctx context.Context, req *ringmodv1.ImportAgesRequest) (*ringmodv1.ImportAgesResponse, error) {
 	k.active.Open()
 	if err := wait(ctx, k.ready); err != nil {
 		return nil, wire.Status(err)

@@ -7,8 +7,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
-	"github.com/ringmod/ringmod/internal/table/codec"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
+	"github.com/ringmod/ringmod/internal/table"
 )
 
 // A checkpoint lets a start skip a prefix of the file, whose sightings are in sightingsTable. The
@@ -31,9 +31,9 @@ type checkpoint struct {
 
 func (c *checkpoint) encode() []byte {
 	b := binary.AppendUvarint(binary.AppendVarint([]byte{checkpointFormat}, c.offset), c.fingerprint)
-	b = codec.AppendBool(binary.AppendVarint(b, int64(c.lines)), c.used)
+	b = table.AppendBool(binary.AppendVarint(b, int64(c.lines)), c.used)
 	for _, key := range slices.Sorted(maps.Keys(c.trees.trees)) {
-		b = binary.AppendUvarint(codec.AppendText(b, key), uint64(len(c.trees.trees[key])))
+		b = binary.AppendUvarint(table.AppendText(b, key), uint64(len(c.trees.trees[key])))
 		var last point
 		for _, p := range c.trees.trees[key] {
 			b, last = binary.AppendVarint(binary.AppendVarint(b, p.size-last.size), int64(p.time-last.time)), p
@@ -44,7 +44,7 @@ func (c *checkpoint) encode() []byte {
 
 // decodeCheckpoint returns the checkpoint at the start of the file if value is invalid.
 func decodeCheckpoint(value []byte) checkpoint {
-	d := codec.Decoder{Rest: value}
+	d := table.Decoder{Rest: value}
 	d.Version(checkpointFormat)
 	c := checkpoint{d.Varint(), d.Uvarint(), int(d.Varint()), d.Bool(), newSet()}
 	for !d.Bad && len(d.Rest) > 0 {

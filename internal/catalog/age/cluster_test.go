@@ -23,9 +23,9 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/catalog/age/observed"
-	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
-	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/table/tabletest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -67,7 +67,7 @@ type cluster struct {
 }
 
 type testNode struct {
-	*Keeper
+	*Service
 
 	disk     *datedDisk
 	down     bool
@@ -130,7 +130,7 @@ func (c *cluster) currentView() (view *ring.View) {
 func (c *cluster) start(id string, skew time.Duration) *testNode {
 	n := &testNode{disk: &datedDisk{store.NewMem(), skew}}
 	c.tables[id] = cmp.Or(c.tables[id], &tabletest.DB{})
-	n.Keeper = NewKeeper(Config{
+	n.Service = NewService(Config{
 		Tables: c.tables[id],
 		File:   filepath.Join(c.dir, id), Database: c, Shipped: c.shipped, Private: privacy.New("private.example.com"), Disk: n.disk, Get: c.get,
 		Peek: func(context.Context, target.Target) (*cache.Object, error) {

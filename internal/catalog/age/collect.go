@@ -44,8 +44,8 @@ func needsSighting(e *store.Entry) bool {
 	return !e.Verified && e.H1 != "" && strings.HasSuffix(e.Name, ".zip")
 }
 
-// Stored notes that the node has committed an object. It does not wait for I/O, and a nil Keeper ignores it.
-func (k *Keeper) Stored(e store.Entry) {
+// Stored notes that the node has committed an object. It does not wait for I/O, and a nil Service ignores it.
+func (k *Service) Stored(e store.Entry) {
 	if k == nil || !needsSighting(&e) {
 		return
 	}
@@ -58,7 +58,7 @@ func (k *Keeper) Stored(e store.Entry) {
 	})
 }
 
-func (k *Keeper) arrive(change func(*arrivals)) {
+func (k *Service) arrive(change func(*arrivals)) {
 	k.arrivalsMu.Lock()
 	change(&k.arrivals)
 	k.arrivalsMu.Unlock()
@@ -67,7 +67,7 @@ func (k *Keeper) arrive(change func(*arrivals)) {
 }
 
 // collect adds the evidence of the stored zips, and then that of arrivals, until ctx ends.
-func (k *Keeper) collect(ctx context.Context) {
+func (k *Service) collect(ctx context.Context) {
 	if wait(ctx, k.ready) != nil {
 		return
 	}
@@ -111,7 +111,7 @@ func (k *Keeper) collect(ctx context.Context) {
 }
 
 // scanZips adds the sightings that are missing after an upgrade, a crash or the adoption of files.
-func (k *Keeper) scanZips(ctx context.Context, log changes.Reader) {
+func (k *Service) scanZips(ctx context.Context, log changes.Reader) {
 	err := log.CatchUp(ctx, func(names []string) error {
 		return k.addStored(ctx, slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".zip") }))
 	}, func() error { return k.addStored(ctx, []string{""}) })
@@ -121,7 +121,7 @@ func (k *Keeper) scanZips(ctx context.Context, log changes.Reader) {
 }
 
 // addStored durably adds the sightings of the zips whose names have one of the prefixes.
-func (k *Keeper) addStored(ctx context.Context, prefixes []string) error {
+func (k *Service) addStored(ctx context.Context, prefixes []string) error {
 	var (
 		zips    []store.Entry
 		pacer   work.Pacer
@@ -151,7 +151,7 @@ func (k *Keeper) addStored(ctx context.Context, prefixes []string) error {
 }
 
 // sightingsOf returns the hashes and storage times of zips.
-func (k *Keeper) sightingsOf(zips []store.Entry) (e evidence) {
+func (k *Service) sightingsOf(zips []store.Entry) (e evidence) {
 	offset, now := max(0, k.clock.offset()), instantOf(k.clock.now())
 	for _, zip := range zips {
 		if t, err := target.Parse(zip.Name); err == nil && zip.H1 != "" && zip.Stored.After(earliestTime) {

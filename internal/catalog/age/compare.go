@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -27,14 +27,14 @@ const (
 )
 
 // trees returns a snapshot of the observations.
-func (k *Keeper) trees() *set {
+func (k *Service) trees() *set {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.set.clone()
 }
 
 // digest returns the digest of all evidence, and whether some is only on disk.
-func (k *Keeper) digest() (d digest, onDisk bool, err error) {
+func (k *Service) digest() (d digest, onDisk bool, err error) {
 	total, onDisk, err := k.sightings.state()
 	for i, sum := range k.trees().digest {
 		d[i] = total.digest[i] + sum
@@ -43,7 +43,7 @@ func (k *Keeper) digest() (d digest, onDisk bool, err error) {
 }
 
 // pull copies the evidence that a node has and this one lacks. It reports whether it reached lastPage.
-func (k *Keeper) pull(ctx context.Context, id string, thorough bool) (exhausted bool) {
+func (k *Service) pull(ctx context.Context, id string, thorough bool) (exhausted bool) {
 	var (
 		pacer    work.Pacer
 		previous digest
@@ -67,7 +67,7 @@ func (k *Keeper) pull(ctx context.Context, id string, thorough bool) (exhausted 
 }
 
 // differing returns a page of a pull and the number of the next one, or 0.
-func (k *Keeper) differing(theirs digest, page uint32) (e evidence, next uint32, err error) {
+func (k *Service) differing(theirs digest, page uint32) (e evidence, next uint32, err error) {
 	ours, onDisk, err := k.digest()
 	if err != nil || ours == theirs {
 		return e, 0, err
@@ -105,7 +105,7 @@ func (k *Keeper) differing(theirs digest, page uint32) (e evidence, next uint32,
 	return e, lastPage - uint32(info.Size()/chunkSize), nil
 }
 
-func (k *Keeper) sightingsInChunk(chunk int64) ([]sighting, error) {
+func (k *Service) sightingsInChunk(chunk int64) ([]sighting, error) {
 	file, err := sysfile.Open(k.file.name)
 	if err != nil {
 		return nil, err

@@ -39,7 +39,7 @@ type record struct {
 func (r record) exists() bool { return r.size > 0 }
 
 // Ages implements ringmodv1.AgeServiceServer.
-func (k *Keeper) Ages(ctx context.Context, req *ringmodv1.AgesRequest) (*ringmodv1.AgesResponse, error) {
+func (k *Service) Ages(ctx context.Context, req *ringmodv1.AgesRequest) (*ringmodv1.AgesResponse, error) {
 	if len(req.GetVersions()) > maxVersions {
 		return nil, status.Errorf(codes.InvalidArgument, "at most %d versions are allowed per request", maxVersions)
 	}
@@ -62,7 +62,7 @@ func (k *Keeper) Ages(ctx context.Context, req *ringmodv1.AgesRequest) (*ringmod
 }
 
 // date collects the evidence for req and returns the ages.
-func (k *Keeper) date(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringmodv1.VersionAge, error) {
+func (k *Service) date(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringmodv1.VersionAge, error) {
 	if err := wait(ctx, k.ready); err != nil {
 		return nil, err
 	}
@@ -98,7 +98,7 @@ func (k *Keeper) date(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringm
 
 // each calls do for 0 to n-1 with bounded concurrency, and returns the first error. The calls have
 // normal priority, because a client waits for them. A single call never queues behind lists.
-func (k *Keeper) each(ctx context.Context, n int, do func(i int) error) error {
+func (k *Service) each(ctx context.Context, n int, do func(i int) error) error {
 	if n == 1 {
 		return do(0)
 	}
@@ -136,7 +136,7 @@ func (k *Keeper) each(ctx context.Context, n int, do func(i int) error) error {
 }
 
 // lookup returns the record of m, and makes sure that an observation covers it.
-func (k *Keeper) lookup(ctx context.Context, m module.Version, cachedOnly bool) (record, error) {
+func (k *Service) lookup(ctx context.Context, m module.Version, cachedOnly bool) (record, error) {
 	r, ok := k.records.Get(m)
 	if !ok {
 		var err error
@@ -154,7 +154,7 @@ func (k *Keeper) lookup(ctx context.Context, m module.Version, cachedOnly bool) 
 	return r, nil
 }
 
-func (k *Keeper) fetchRecord(ctx context.Context, m module.Version, cachedOnly bool) (r record, err error) {
+func (k *Service) fetchRecord(ctx context.Context, m module.Version, cachedOnly bool) (r record, err error) {
 	t, err := target.ForLookup(k.cfg.Database.Name(), m)
 	if err != nil {
 		return r, nil // an invalid version has no record
@@ -176,7 +176,7 @@ func (k *Keeper) fetchRecord(ctx context.Context, m module.Version, cachedOnly b
 
 // zipHash returns the hash of the zip that a client would receive, or "" if it is not cached and
 // must not be fetched.
-func (k *Keeper) zipHash(ctx context.Context, m module.Version, cachedOnly bool) (string, error) {
+func (k *Service) zipHash(ctx context.Context, m module.Version, cachedOnly bool) (string, error) {
 	t, err := target.ForVersion(m, target.Zip)
 	if err != nil {
 		return "", nil // an invalid version has no zip
@@ -195,7 +195,7 @@ func (k *Keeper) zipHash(ctx context.Context, m module.Version, cachedOnly bool)
 	return obj.H1, nil
 }
 
-func (k *Keeper) get(ctx context.Context, t target.Target, cachedOnly bool) (*cache.Object, error) {
+func (k *Service) get(ctx context.Context, t target.Target, cachedOnly bool) (*cache.Object, error) {
 	if !cachedOnly {
 		return k.cfg.Get(ctx, cache.Request{Target: t, Whole: true})
 	}
@@ -210,7 +210,7 @@ func (k *Keeper) get(ctx context.Context, t target.Target, cachedOnly bool) (*ca
 
 // sight adds sightings for the versions that no tree dates exactly, from the zips that nodes store
 // and from those that were just fetched.
-func (k *Keeper) sight(ctx context.Context, path string, versions []module.Version, records []record) error {
+func (k *Service) sight(ctx context.Context, path string, versions []module.Version, records []record) error {
 	rows, err := k.sightings.get(versions)
 	if err != nil {
 		return err
@@ -250,7 +250,7 @@ func (k *Keeper) sight(ctx context.Context, path string, versions []module.Versi
 	return k.add(e)
 }
 
-func (k *Keeper) agesOf(versions []module.Version, records []record) ([]*ringmodv1.VersionAge, error) {
+func (k *Service) agesOf(versions []module.Version, records []record) ([]*ringmodv1.VersionAge, error) {
 	rows, err := k.sightings.get(versions)
 	if err != nil {
 		return nil, err

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/ringmod/ringmod/internal/fanout"
-	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -37,7 +37,7 @@ var errPostponed = errors.New("the first pulls have not finished")
 type syncResult = fanout.Result[*ringmodv1.SyncAgesResponse]
 
 // SyncAges implements ringmodv1.AgeServiceServer.
-func (k *Keeper) SyncAges(ctx context.Context, req *ringmodv1.SyncAgesRequest) (*ringmodv1.SyncAgesResponse, error) {
+func (k *Service) SyncAges(ctx context.Context, req *ringmodv1.SyncAgesRequest) (*ringmodv1.SyncAgesResponse, error) {
 	pull := len(req.GetDigests()) > 0
 	if pull && len(req.GetDigests()) != buckets || len(req.GetVersions()) > maxVersions {
 		return nil, status.Error(codes.InvalidArgument, "invalid digests, or too many versions")
@@ -85,7 +85,7 @@ func (k *Keeper) SyncAges(ctx context.Context, req *ringmodv1.SyncAgesRequest) (
 }
 
 // exchange sends req to nodes and merges their responses. It returns the successful results.
-func (k *Keeper) exchange(ctx context.Context, ids []string, timeout time.Duration, req *ringmodv1.SyncAgesRequest) []syncResult {
+func (k *Service) exchange(ctx context.Context, ids []string, timeout time.Duration, req *ringmodv1.SyncAgesRequest) []syncResult {
 	req.Used = k.inUse()
 	results := fanout.All(ctx, ids, fanout.Call[*ringmodv1.SyncAgesResponse]{
 		Conns: k.cfg.Peers.Nodes, Timeout: timeout, Logger: k.cfg.Logger,
@@ -113,7 +113,7 @@ func idsOf(results []syncResult) []string {
 }
 
 // push sends e to all nodes. A node that misses it finds it in a later comparison.
-func (k *Keeper) push(ctx context.Context, e evidence) {
+func (k *Service) push(ctx context.Context, e evidence) {
 	ids := k.cfg.Peers.UsableIDs()
 	send := func(part evidence) {
 		ids = idsOf(k.exchange(ctx, ids, callTimeout, &ringmodv1.SyncAgesRequest{Evidence: part.proto()}))
@@ -127,7 +127,7 @@ func (k *Keeper) push(ctx context.Context, e evidence) {
 }
 
 // replicate pulls from each node that has come up, and regularly from a random one.
-func (k *Keeper) replicate(ctx context.Context) {
+func (k *Service) replicate(ctx context.Context) {
 	// An empty request starts the collection of evidence on the nodes and reads their clocks.
 	sources := idsOf(k.exchange(ctx, k.cfg.Peers.UsableIDs(), callTimeout, &ringmodv1.SyncAgesRequest{}))
 	k.greeted.Open()

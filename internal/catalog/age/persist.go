@@ -13,7 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -44,7 +44,7 @@ type logFile struct {
 
 // save writes the unsaved statements. After an error they are only in memory until the next call.
 // If the table has lost rows, save first reads the file again.
-func (k *Keeper) save(ctx context.Context) (err error) {
+func (k *Service) save(ctx context.Context) (err error) {
 	f := &k.file
 	release, _ := f.lock.Lock(context.WithoutCancel(ctx), "")
 	defer release()
@@ -61,7 +61,7 @@ func (k *Keeper) save(ctx context.Context) (err error) {
 	return err
 }
 
-func (k *Keeper) write(ctx context.Context) (err error) {
+func (k *Service) write(ctx context.Context) (err error) {
 	f := &k.file
 	// The rows are read first, so that the table gains nothing that the file lacks.
 	rows := k.sightings.inMemory()
@@ -91,7 +91,7 @@ func (k *Keeper) write(ctx context.Context) (err error) {
 }
 
 // saveCheckpoint stores c. The rows and the table together must have all sightings before its offset.
-func (k *Keeper) saveCheckpoint(c checkpoint, rows map[module.Version]row) (err error) {
+func (k *Service) saveCheckpoint(c checkpoint, rows map[module.Version]row) (err error) {
 	if err := k.sightings.store(rows); err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (k *Keeper) saveCheckpoint(c checkpoint, rows map[module.Version]row) (err 
 }
 
 // rewrite replaces the file with the observations, the table and the rows in memory.
-func (k *Keeper) rewrite(ctx context.Context, used bool, trees *set, rows map[module.Version]row) error {
+func (k *Service) rewrite(ctx context.Context, used bool, trees *set, rows map[module.Version]row) error {
 	f := &k.file
 	return sysfile.FillAtomic(f.name, 0o600, func(to io.Writer) error {
 		w := bufio.NewWriter(to)
@@ -134,7 +134,7 @@ func (k *Keeper) rewrite(ctx context.Context, used bool, trees *set, rows map[mo
 }
 
 // load reads the checkpoint and the rest of the file.
-func (k *Keeper) load(ctx context.Context) error {
+func (k *Service) load(ctx context.Context) error {
 	f := &k.file
 	indexed, err := k.sightings.open()
 	if err != nil {
@@ -165,7 +165,7 @@ func (k *Keeper) load(ctx context.Context) error {
 }
 
 // readFile merges the lines that follow k.file.size.
-func (k *Keeper) readFile(ctx context.Context) (corrupt int, err error) {
+func (k *Service) readFile(ctx context.Context) (corrupt int, err error) {
 	f := &k.file
 	file, err := sysfile.Open(f.name)
 	if err != nil {
@@ -189,7 +189,7 @@ func (k *Keeper) readFile(ctx context.Context) (corrupt int, err error) {
 	return corrupt, nil
 }
 
-func (k *Keeper) restore(trees []observation, used bool) {
+func (k *Service) restore(trees []observation, used bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.set.merge(trees)

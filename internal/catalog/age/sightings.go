@@ -12,7 +12,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/table"
-	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
 // sightingsTable indexes the sightings in the file, so that they need no memory. It has these rows:
@@ -50,13 +49,13 @@ func (r row) firstSeen(h1 string) (at instant) {
 
 func (r row) encode() (b []byte) {
 	for _, each := range r {
-		b = binary.AppendVarint(codec.AppendText(b, each.h1), int64(each.time))
+		b = binary.AppendVarint(table.AppendText(b, each.h1), int64(each.time))
 	}
 	return b
 }
 
 func decodeRow(m module.Version, value []byte) (r row) {
-	for d := (codec.Decoder{Rest: value}); len(d.Rest) > 0; {
+	for d := (table.Decoder{Rest: value}); len(d.Rest) > 0; {
 		if r = append(r, sighting{content{m, d.Text()}, instant(d.Varint())}); d.Bad {
 			return nil
 		}
@@ -113,7 +112,7 @@ func (s *sightingSet) open() (indexed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	d, damage := codec.Decoder{Rest: values[0]}, s.db.Damage(sightingsTable)
+	d, damage := table.Decoder{Rest: values[0]}, s.db.Damage(sightingsTable)
 	s.stored.count = int(d.Uvarint())
 	for i := range s.stored.digest {
 		s.stored.digest[i] = d.Uvarint()

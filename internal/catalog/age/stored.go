@@ -22,7 +22,7 @@ import (
 const scanSample = 2048
 
 // scanLookups adds the tree heads of stored lookups, each dated by its storage time.
-func (k *Keeper) scanLookups(ctx context.Context) {
+func (k *Service) scanLookups(ctx context.Context) {
 	if k.cfg.Database == nil {
 		return
 	}
@@ -53,7 +53,7 @@ func (k *Keeper) scanLookups(ctx context.Context) {
 }
 
 // storedTreeSize returns the size of the signed tree in a stored lookup, or 0 if it is unusable.
-func (k *Keeper) storedTreeSize(ctx context.Context, name string) int64 {
+func (k *Service) storedTreeSize(ctx context.Context, name string) int64 {
 	t, err := target.Parse(name)
 	if err != nil {
 		return 0
@@ -72,7 +72,7 @@ func (k *Keeper) storedTreeSize(ctx context.Context, name string) int64 {
 }
 
 // storedZips returns the hashes and storage times of this node's zips of versions.
-func (k *Keeper) storedZips(versions []module.Version) evidence {
+func (k *Service) storedZips(versions []module.Version) evidence {
 	var zips []store.Entry
 	for _, m := range versions {
 		t, err := target.ForVersion(m, target.Zip)
@@ -87,7 +87,7 @@ func (k *Keeper) storedZips(versions []module.Version) evidence {
 }
 
 // clusterZips is storedZips for all reachable nodes. It also merges their sightings of the versions.
-func (k *Keeper) clusterZips(ctx context.Context, path string, versions []string) []sighting {
+func (k *Service) clusterZips(ctx context.Context, path string, versions []string) []sighting {
 	e := k.storedZips(versionsOf(path, versions))
 	for _, r := range k.exchange(ctx, k.cfg.Peers.UsableIDs(), callTimeout, &ringmodv1.SyncAgesRequest{Module: path, Versions: versions}) {
 		theirs, _ := evidenceOf(&ringmodv1.AgeEvidence{Sightings: r.Value.GetStored()}, k.clock.now())
@@ -105,7 +105,7 @@ func versionsOf(path string, versions []string) []module.Version {
 }
 
 // Sighted returns the hashes of m's unverified zips that any node first stored after a time.
-func (k *Keeper) Sighted(ctx context.Context, m module.Version, after time.Time) (hashes []string, err error) {
+func (k *Service) Sighted(ctx context.Context, m module.Version, after time.Time) (hashes []string, err error) {
 	k.active.Open()
 	ctx, cancel := context.WithTimeout(ctx, flushWait)
 	defer cancel()

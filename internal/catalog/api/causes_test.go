@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/policy/engine"
-	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 )
 
 func TestOnlyAnAdminWhoReadsEverythingSeesTheErrorOfARulesFile(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
-	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/query/coverage"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/changes"
-	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/work"
 )
 

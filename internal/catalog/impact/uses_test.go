@@ -11,9 +11,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
-	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/store"

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -24,7 +24,7 @@ func archivedKey(name string) [32]byte { return sha256.Sum256([]byte("archived "
 
 // ArchivedSummary is like Summary for a version that this node knows only from the archive. It
 // returns nil if another node is responsible. Rules never use these results.
-func (k *Keeper) ArchivedSummary(m module.Version) *ringmodv1.Licenses {
+func (k *Detector) ArchivedSummary(m module.Version) *ringmodv1.Licenses {
 	t, err := target.ForVersion(m, target.Zip)
 	if err != nil || k.cfg.Archive == nil || !k.cfg.Archive.Owns(t) {
 		return nil
@@ -33,7 +33,7 @@ func (k *Keeper) ArchivedSummary(m module.Version) *ringmodv1.Licenses {
 }
 
 // detectArchived reads the queued zips from the archive, without caching them, until ctx ends.
-func (k *Keeper) detectArchived(ctx context.Context) {
+func (k *Detector) detectArchived(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/work"
@@ -68,15 +68,15 @@ func (q *queue) take() []string {
 	return slices.Sorted(maps.Keys(q.names))
 }
 
-// Stored queues a new object for detection if it is a zip. A nil Keeper ignores it.
-func (k *Keeper) Stored(e store.Entry) {
+// Stored queues a new object for detection if it is a zip. A nil Detector ignores it.
+func (k *Detector) Stored(e store.Entry) {
 	if k != nil && strings.HasSuffix(e.Name, ".zip") {
 		k.queue.add(e.Name)
 	}
 }
 
 // Run detects licenses in the background and maintains the table until ctx ends.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Detector) Run(ctx context.Context) error {
 	var passes sync.WaitGroup
 	defer passes.Wait()
 	passes.Go(func() { k.detectArchived(ctx) })
@@ -109,7 +109,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 
 // pass examines the zips that have changed since the last pass or, if those are unknown, all zips.
 // It then deletes results of zips that are gone, in proportion to their number.
-func (k *Keeper) pass(ctx context.Context) error {
+func (k *Detector) pass(ctx context.Context) error {
 	pacer := work.Pacer{Ratio: pauseFactor}
 	var sweep int64 // rows
 	examine := func(name string) bool {

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/table"
@@ -62,7 +62,7 @@ func TestResultsFollowTheContentOfAStreamedZip(t *testing.T) {
 	defer disk.Close()
 	var data []byte
 	scans := 0
-	k := NewKeeper(Config{
+	k := NewDetector(Config{
 		Disk: disk,
 		Get: func(context.Context, cache.Request) (*cache.Object, error) {
 			return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), Body: io.NopCloser(bytes.NewBuffer(data))}, nil
@@ -111,7 +111,7 @@ func TestLaterPassesFollowChangesWithoutAWalk(t *testing.T) {
 	counted := &walkCounter{Disk: disk}
 	wantResults := func(want int) {
 		t.Helper()
-		err := NewKeeper(Config{Disk: counted}).pass(t.Context()) // as after a restart
+		err := NewDetector(Config{Disk: counted}).pass(t.Context()) // as after a restart
 		if rows, _, _ := disk.Tables().Scan(resultsTable, "", 10); err != nil || len(rows) != want || counted.walks != 1 {
 			t.Fatalf("%d results after %d walks, %v, want %d after one", len(rows), counted.walks, err, want)
 		}
@@ -201,7 +201,7 @@ func TestOutdatedAndArchivedResultsAreDetectedInTheBackground(t *testing.T) {
 		_, _ = file.Write(data)
 		entry, err := file.Commit(store.Proof{})
 		must(errors.Join(err, disk.Tables().Apply(table.Put(resultsTable, string(entry.SHA256[:]), []byte("\x01"+name+"\n\x08\x01\x12\x03Old")))))
-		k := NewKeeper(Config{
+		k := NewDetector(Config{
 			Disk: disk,
 			Scan: func(context.Context, []byte) (license.Match, error) {
 				return license.Match{IDs: []string{"New"}, Recognized: true}, nil

@@ -20,7 +20,7 @@ import (
 const maxClaimsSize = binary.MaxVarintLen64 * (ring.Partitions + 1)
 
 // compressors holds *flate.Writer values, which take a megabyte each.
-var compressors sync.Pool //nolint:gochecknoglobals // a cache
+var compressors sync.Pool
 
 // packClaims returns the value of RecordUsageRequest.claims. Claims have few distinct values, so
 // they compress well.

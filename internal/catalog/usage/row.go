@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/table/codec"
+	"github.com/ringmod/ringmod/internal/table"
 )
 
 const (
@@ -49,14 +49,14 @@ func normalize(readers []reader, today day) []reader {
 func encodeRow(readers []reader) []byte {
 	b := []byte{rowFormat}
 	for _, r := range readers {
-		b = codec.AppendText(binary.AppendVarint(b, int64(r.last)), r.name)
+		b = table.AppendText(binary.AppendVarint(b, int64(r.last)), r.name)
 	}
 	return b
 }
 
 // decodeRow returns the unexpired readers of a row, or nil if the row is invalid.
 func decodeRow(value []byte, today day) []reader {
-	d := codec.Decoder{Rest: value}
+	d := table.Decoder{Rest: value}
 	d.Version(rowFormat)
 	var readers []reader
 	for len(d.Rest) > 0 {

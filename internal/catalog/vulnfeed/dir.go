@@ -15,7 +15,7 @@ import (
 
 	gomodule "golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/catalog/vulnhttp"
-	"github.com/ringmod/ringmod/internal/privacy"
-	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 )

@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"log/slog"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
@@ -72,14 +72,14 @@ func (f *snapshotFile) save(ctx context.Context, s *vulndb.Snapshot) {
 
 // load reads the node's file. Its existence records that the database has been used, so it is empty
 // until the first snapshot arrives.
-func (k *Keeper) load() {
+func (k *Updater) load() {
 	if s := k.file.load(); s != nil {
 		k.current.Store(k.adopt(context.Background(), s, nil))
 	}
 	k.used.Store(k.file.exists)
 }
 
-func (k *Keeper) save(ctx context.Context) {
+func (k *Updater) save(ctx context.Context) {
 	k.fileMu.Lock()
 	defer k.fileMu.Unlock()
 	k.file.save(ctx, k.Current())

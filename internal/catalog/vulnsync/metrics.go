@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-func (k *Keeper) registerMetrics() {
+func (k *Updater) registerMetrics() {
 	k.failures = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "ringmod_vulndb_refresh_failures_total", Help: "Failed attempts of this node to refresh the vulnerability database.",
 	})

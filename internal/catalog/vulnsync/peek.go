@@ -28,7 +28,7 @@ func (f *Follower) Peek(ctx context.Context) (*vulndb.Snapshot, error) {
 }
 
 // Peek is like [Follower.Peek].
-func (k *Keeper) Peek(ctx context.Context) (*vulndb.Snapshot, error) {
+func (k *Updater) Peek(ctx context.Context) (*vulndb.Snapshot, error) {
 	if k.cfg.Disabled || k.Current() != nil {
 		return k.Snapshot(ctx)
 	}

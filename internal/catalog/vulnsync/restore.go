@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
 )

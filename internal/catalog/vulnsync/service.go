@@ -15,14 +15,14 @@ import (
 )
 
 // Register adds VulnDBService to a node's server.
-func (k *Keeper) Register(server grpc.ServiceRegistrar) {
+func (k *Updater) Register(server grpc.ServiceRegistrar) {
 	ringmodv1.RegisterVulnDBServiceServer(server, service{k: k})
 }
 
 type service struct {
 	ringmodv1.UnimplementedVulnDBServiceServer
 
-	k *Keeper
+	k *Updater
 }
 
 // GetVulnDB implements ringmodv1.VulnDBServiceServer.

@@ -37,7 +37,7 @@ func (c *cluster) write(id string, days int) {
 }
 
 // restart runs an offline node with a list of directories and "default", and notifies the others.
-func (c *cluster) restart(nodes map[string]*vulnsync.Keeper, id string, list ...string) {
+func (c *cluster) restart(nodes map[string]*vulnsync.Updater, id string, list ...string) {
 	for i, name := range list {
 		if name != "default" {
 			list[i] = vulndbtest.FileURL(filepath.Join(c.dir, "osv", name))
@@ -66,7 +66,7 @@ func idsOf(s *vulndb.Snapshot) (ids []string) {
 }
 
 // converge checks that all nodes have the same records and number of gaps after a few seconds.
-func converge(t *testing.T, nodes map[string]*vulnsync.Keeper, gaps int, ids ...string) {
+func converge(t *testing.T, nodes map[string]*vulnsync.Updater, gaps int, ids ...string) {
 	t.Helper()
 	time.Sleep(10 * time.Second)
 	for id, k := range nodes {
@@ -82,7 +82,7 @@ func TestRollingRestartsAddReorderAndRemoveSources(t *testing.T) {
 		t.Helper()
 		c.write("X-1", 1)
 		c.write("Y-1", 9)
-		nodes := map[string]*vulnsync.Keeper{}
+		nodes := map[string]*vulnsync.Updater{}
 		roll := func(during []string, list ...string) {
 			t.Helper()
 			for _, id := range []string{"b", "a"} {
@@ -111,7 +111,7 @@ func TestUnreadableSourceIsAGapUntilItCanBeRead(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		t.Helper()
 		c.write("X-1", 1)
-		nodes := map[string]*vulnsync.Keeper{}
+		nodes := map[string]*vulnsync.Updater{}
 		c.restart(nodes, "a", "X")
 		c.restart(nodes, "b", "X")
 		converge(t, nodes, 0, "X-1")
@@ -138,7 +138,7 @@ func TestIncompleteFirstSnapshotWaitsForANodeThatMayHaveABetterOne(t *testing.T)
 			t.Helper()
 			c.write("X-1", 1)
 			c.write("Y-1", 1)
-			nodes := map[string]*vulnsync.Keeper{}
+			nodes := map[string]*vulnsync.Updater{}
 			c.restart(nodes, "a", "X", "Y")
 			converge(t, nodes, 0, "X-1", "Y-1")
 			c.stops["a"]()
@@ -174,7 +174,7 @@ func TestGatewayReportsANewSourceOfNodesThatHaveLostTheirSnapshot(t *testing.T) 
 	inCluster(t, func(t *testing.T, c *cluster) {
 		t.Helper()
 		c.write("X-1", 1)
-		nodes, g := map[string]*vulnsync.Keeper{}, c.gateway()
+		nodes, g := map[string]*vulnsync.Updater{}, c.gateway()
 		c.restart(nodes, "a", "X")
 		use(t, g)
 		c.stops["a"]()
@@ -202,7 +202,7 @@ func TestNodesWithDifferentListsKeepAllSourcesCurrent(t *testing.T) {
 		c.write("X-1", 5)
 		c.write("Y-1", 5)
 		c.write("Z-1", 5)
-		nodes := map[string]*vulnsync.Keeper{}
+		nodes := map[string]*vulnsync.Updater{}
 		c.restart(nodes, "a", "X", "Y")
 		c.restart(nodes, "b", "Y", "X")
 		c.restart(nodes, "c", "Z")
@@ -234,7 +234,7 @@ func TestImportKeepsLocalDirectoriesUntilTheyAreRemoved(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		t.Helper()
 		c.write("X-1", 1)
-		nodes := map[string]*vulnsync.Keeper{}
+		nodes := map[string]*vulnsync.Updater{}
 		c.restart(nodes, "a", "default")
 		c.restart(nodes, "b", "default", "X")
 		upload := func(days int, stored bool) {
@@ -261,7 +261,7 @@ func TestFilesAreReadAgainAfterARestartAndWhileARecordIsMalformed(t *testing.T) 
 	inCluster(t, func(t *testing.T, c *cluster) {
 		t.Helper()
 		c.write("X-1", 1)
-		nodes := map[string]*vulnsync.Keeper{}
+		nodes := map[string]*vulnsync.Updater{}
 		c.restart(nodes, "a", "X")
 		c.restart(nodes, "b", "X")
 		converge(t, nodes, 0, "X-1")
@@ -289,7 +289,7 @@ func TestMembersKeepTheRecordsOfASourceThatANewerSnapshotLacks(t *testing.T) {
 		t.Helper()
 		c.write("X-1", 1)
 		c.write("Y-1", 1)
-		nodes, g := map[string]*vulnsync.Keeper{}, c.gateway()
+		nodes, g := map[string]*vulnsync.Updater{}, c.gateway()
 		c.restart(nodes, "a", "X", "Y")
 		use(t, g)
 		check := func(m interface{ Current() *vulndb.Snapshot }, gaps int, ids ...string) {

@@ -94,7 +94,7 @@ func (s countingStream) SendMsg(m any) error {
 }
 
 // serve runs a node. Without a keeper it behaves like a release that lacks the service.
-func (c *cluster) serve(id string, k *vulnsync.Keeper) {
+func (c *cluster) serve(id string, k *vulnsync.Updater) {
 	listener := bufconn.Listen(1 << 16)
 	server := grpc.NewServer(grpc.StreamInterceptor(func(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 		if _, frozen := c.frozen.Load(id); frozen {
@@ -144,7 +144,7 @@ func (f fetcher) Fetch(context.Context, *vulndb.Snapshot, vulnfeed.Plan) (*vulnd
 	return f()
 }
 
-func (c *cluster) node(id string, changes ...func(*vulnsync.Config)) *vulnsync.Keeper {
+func (c *cluster) node(id string, changes ...func(*vulnsync.Config)) *vulnsync.Updater {
 	cfg := vulnsync.Config{Cluster: c.seenFrom(id), Self: id, File: filepath.Join(c.dir, id)}
 	cfg.Feed = fetcher(func() (*vulndb.Snapshot, error) {
 		c.fetches.Add(1)
@@ -155,7 +155,7 @@ func (c *cluster) node(id string, changes ...func(*vulnsync.Config)) *vulnsync.K
 	for _, change := range changes {
 		change(&cfg)
 	}
-	k := vulnsync.NewKeeper(cfg)
+	k := vulnsync.NewUpdater(cfg)
 	c.serve(id, k)
 	return k
 }
@@ -199,7 +199,7 @@ func TestOneNodeFetchesHourlyAfterFirstUse(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
 		t.Helper()
-		var nodes []*vulnsync.Keeper
+		var nodes []*vulnsync.Updater
 		for _, id := range []string{"a", "b", "c", "d", "e", "f"} {
 			nodes = append(nodes, c.node(id))
 		}
@@ -251,7 +251,7 @@ func TestFailuresBackOffAndUseSurvivesARestart(t *testing.T) {
 			t.Errorf("%d attempts in two hours", n)
 		}
 		c.stops["a"]()
-		k := vulnsync.NewKeeper(vulnsync.Config{
+		k := vulnsync.NewUpdater(vulnsync.Config{
 			Cluster: c.seenFrom("a"), Self: "a", File: filepath.Join(c.dir, "a"),
 			Feed: fetcher(func() (*vulndb.Snapshot, error) { return c.snapshot(time.Now()), nil }),
 		})
@@ -328,7 +328,7 @@ func TestStoredSnapshotFromTheFutureBlocksNothing(t *testing.T) {
 		}
 		a, b := c.node("a", offline), c.node("b")
 		time.Sleep(time.Minute)
-		for _, k := range []*vulnsync.Keeper{a, b} {
+		for _, k := range []*vulnsync.Updater{a, b} {
 			if got := k.Current().Meta().Modified; !got.Equal(c.modified) {
 				t.Errorf("got the database of %v", got)
 			}

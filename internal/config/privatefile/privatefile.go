@@ -8,7 +8,7 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 )
 
 // Write replaces a file atomically, and creates its directory if necessary. Except on Windows, it

@@ -55,7 +55,7 @@ func writeConfig(t *testing.T, text string) string {
 }
 
 // sources maps each source of settings to a function that sets a flag through it.
-var sources = map[string]func(t *testing.T, f *testFlags, flag, text string) error{ //nolint:gochecknoglobals // a read-only lookup table
+var sources = map[string]func(t *testing.T, f *testFlags, flag, text string) error{
 	"flag": func(_ *testing.T, f *testFlags, flag, text string) error {
 		return f.Parse([]string{"--" + flag + "=" + text})
 	},

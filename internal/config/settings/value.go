@@ -45,7 +45,7 @@ func (v *lenientValue) Set(raw string) error {
 }
 
 // normalizers convert a cleaned value to pflag's syntax. The key is the flag type.
-var normalizers = map[string]func(string) (string, error){ //nolint:gochecknoglobals // a table that never changes
+var normalizers = map[string]func(string) (string, error){
 	"string":   normalizeString,
 	"bool":     normalizeBool,
 	"int":      normalizeInt,

@@ -13,8 +13,6 @@ type Limit struct {
 }
 
 // The limits of files that more than one package reads.
-//
-//nolint:gochecknoglobals // constants
 var (
 	Config = Limit{1 << 20, "a configuration file"}
 	Netrc  = Limit{1 << 20, "a netrc file"}

@@ -16,8 +16,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/reload"
-	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -219,7 +219,7 @@ func (e *Engine) Status() *ringmodv1.RulesStatus {
 		gaps = coverage.Describe(c)
 	}
 	return &ringmodv1.RulesStatus{
-		Digest: s.rules.Digest(), Count: uint32(s.rules.Len()), //nolint:gosec // limited by policy.MaxFile
+		Digest: s.rules.Digest(), Count: uint32(s.rules.Len()),
 		Error: e.file.Failure(), DatabaseMissing: s.lacksDatabase() && (e.cfg.VulnDB == nil || e.loadFailed.Load()),
 		DatabaseGaps: gaps, RefusesZips: (e.lacksInitialSource(s) || s.lacksDatabase() && e.loadFailed.Load() && !e.withoutDatabase()) && s.rules.EnforcesVulns(),
 	}

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/fanout"
-	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -51,7 +51,7 @@ func (e *Engine) checkZipLicenses(ctx context.Context, ev *evaluation, held stri
 	d, version := &ev.decisions[0], ev.Versions[0]
 	needed, enforced := ev.rules.NeedsLicenses(version, ev.base)
 	if !needed || d.Denied {
-		return nil, nil //nolint:nilnil // no lookup
+		return nil, nil // no lookup
 	}
 	resp, err := e.cfg.Licenses(ctx, policy.LicenseQuery{Path: ev.Path, Version: version, CachedOnly: ev.CachedOnly, H1: held, NoWait: held != "" && !enforced})
 	if err != nil && enforced {
@@ -63,7 +63,7 @@ func (e *Engine) checkZipLicenses(ctx context.Context, ev *evaluation, held stri
 	}
 	if !license.IsFinal(found.GetStatus()) {
 		d.Recheck = earliest(d.Recheck, time.Now().Add(provisionalFor))
-		return nil, nil //nolint:nilnil // nothing is known about the content
+		return nil, nil // nothing is known about the content
 	}
 	return resp, nil
 }

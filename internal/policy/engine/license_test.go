@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"

@@ -47,7 +47,7 @@ func (v *Verdict) Result() string { return resultOf(&v.Decision) }
 // memory may be nil.
 func (e *Engine) CheckZip(ctx context.Context, object string, cachedOnly bool, memory Memory) (*Verdict, error) {
 	if !e.covers(object) {
-		return nil, nil //nolint:nilnil // no verdict
+		return nil, nil // no verdict
 	}
 	if z, ok := e.current(ctx).allowed.get(object); ok && (z.h1 == "" || z.h1 == memory.hash(object)) {
 		return z.verdict, nil

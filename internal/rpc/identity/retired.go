@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 )
 
 // ErrRetiredKey means that a key file is from before a rotation that this member has taken part in.

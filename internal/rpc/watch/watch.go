@@ -8,7 +8,7 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

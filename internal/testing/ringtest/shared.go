@@ -11,8 +11,8 @@ import (
 const maxViews = 512
 
 var (
-	viewsMu sync.Mutex                                //nolint:gochecknoglobals // guards views
-	views   = map[string]func() (*ring.View, error){} //nolint:gochecknoglobals // a memo of a pure function
+	viewsMu sync.Mutex
+	views   = map[string]func() (*ring.View, error){}
 )
 
 // SharedView is ring.NewView with a cache for the whole test binary. The members of a simulated cluster

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/textfmt"
-	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/webui/history"
 	"github.com/ringmod/ringmod/internal/webui/page"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"

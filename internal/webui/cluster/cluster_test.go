@@ -10,10 +10,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
 	"github.com/ringmod/ringmod/internal/config/patterns"
-	"github.com/ringmod/ringmod/internal/health/healthtest"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
-	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/webui/history"
 	"github.com/ringmod/ringmod/internal/webui/page"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"

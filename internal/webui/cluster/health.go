@@ -3,8 +3,8 @@ package cluster
 import (
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/health"
-	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

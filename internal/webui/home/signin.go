@@ -6,8 +6,8 @@ import (
 	"path"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/setup"
-	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/config/setup"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/webui/page"
 )
 

@@ -164,7 +164,7 @@ func (h *Handler) render(ctx context.Context, v *view, zipPath string) (*fragmen
 func (h *Handler) execute(name string, data any) (template.HTML, error) {
 	var b strings.Builder
 	err := h.fragments.ExecuteTemplate(&b, name, data)
-	return template.HTML(b.String()), err //nolint:gosec // the output of html/template
+	return template.HTML(b.String()), err
 }
 
 func fragmentFuncs() template.FuncMap {
@@ -184,7 +184,7 @@ func numberLines(lines []template.HTML) template.HTML {
 		n := strconv.Itoa(i + 1)
 		b.WriteString(`<span class="line" id="L` + n + `"><a href="#L` + n + `" tabindex="-1" aria-hidden="true"></a>` + string(line) + "\n</span>")
 	}
-	return template.HTML(b.String()) //nolint:gosec // numbers and sanitized HTML
+	return template.HTML(b.String())
 }
 
 func formatSize(n int64) string { return page.Size(uint64(max(n, 0))) }

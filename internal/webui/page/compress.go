@@ -9,7 +9,7 @@ import (
 	"sync"
 )
 
-var compressors = sync.Pool{New: func() any { //nolint:gochecknoglobals // a writer takes 1 MB
+var compressors = sync.Pool{New: func() any {
 	w, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed)
 	return w
 }}

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
@@ -103,7 +103,7 @@ func Ago(t, now time.Time) template.HTML {
 	case d < 30*day:
 		text = textfmt.Number(int(d/day), "day", "days") + " ago"
 	}
-	return template.HTML(`<time datetime="` + t.Format(time.RFC3339) + `" title="` + t.Format("2006-01-02 15:04 UTC") + `">` + text + `</time>`) //nolint:gosec // formatted times only
+	return template.HTML(`<time datetime="` + t.Format(time.RFC3339) + `" title="` + t.Format("2006-01-02 15:04 UTC") + `">` + text + `</time>`)
 }
 
 // Day is like Ago for a time that is only known to the UTC day, such as the inventory's last use.
@@ -122,7 +122,7 @@ func Day(t, now time.Time) template.HTML {
 	case days > 1 && days < 30:
 		text = strconv.Itoa(days) + " days ago"
 	}
-	return template.HTML(`<time datetime="` + t.Format(time.DateOnly) + `" title="` + t.Format(time.DateOnly) + ` UTC">` + text + `</time>`) //nolint:gosec // formatted times only
+	return template.HTML(`<time datetime="` + t.Format(time.DateOnly) + `" title="` + t.Format(time.DateOnly) + ` UTC">` + text + `</time>`)
 }
 
 // Sentence turns an error message into a sentence.

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 )
 
 //go:embed *.html *.css *.js *.svg

@@ -16,9 +16,9 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/sys/worker"
 	"github.com/ringmod/ringmod/internal/webui/render/content"
 	"github.com/ringmod/ringmod/internal/webui/render/source"
-	"github.com/ringmod/ringmod/internal/worker"
 )
 
 // The arguments and results of a Renderer; see package content.

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/worker"
+	"github.com/ringmod/ringmod/internal/sys/worker"
 )
 
 func TestMain(m *testing.M) {

@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/catalog"
-	"github.com/ringmod/ringmod/internal/coverage"
-	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/query/coverage"
+	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/webui/page"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -69,7 +69,7 @@ func New(cfg Config) http.Handler {
 	return &handler{cfg: cfg, reports: newReports(cfg.Catalog, log), template: cfg.Site.Template(files, "security", template.FuncMap{
 		"advisoryURL": func(f *ringmodv1.VulnFinding) string { return AdvisoryURL(f.GetId(), f.GetModule(), cfg.Private) },
 		"outcome":     outcomeOf,
-		"int":         func(n int) string { return page.Number(uint64(n)) }, //nolint:gosec // a count
+		"int":         func(n int) string { return page.Number(uint64(n)) },
 	})}
 }
 

@@ -5,7 +5,7 @@ package archivetest
 import (
 	"bufio"
 	"bytes"
-	"crypto/md5" //nolint:gosec // S3 ETags are MD5 sums
+	"crypto/md5"
 	"encoding/base64"
 	"encoding/xml"
 	"fmt"
@@ -144,7 +144,7 @@ func refuse(w http.ResponseWriter, status int, code string) {
 	fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%[1]s</Message></Error>", strings.ReplaceAll(code, " ", ""))
 }
 
-func (f object) etag() string { return fmt.Sprintf("%q", fmt.Sprintf("%x", md5.Sum(f.data))) } //nolint:gosec // S3 ETags are MD5 sums
+func (f object) etag() string { return fmt.Sprintf("%q", fmt.Sprintf("%x", md5.Sum(f.data))) }
 
 func (s *Server) get(w http.ResponseWriter, r *http.Request, name string) {
 	s.mu.Lock()

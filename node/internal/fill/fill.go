@@ -66,14 +66,14 @@ type Fills struct {
 	Cluster Cluster // optional; set before the first request
 
 	flights          flights
-	memory           *spoolMemory
+	memory           *memoryBudget
 	remotePrefetches *semaphore.Weighted
 }
 
 // New returns a Fills for cfg.
 func New(cfg Config) *Fills {
 	return &Fills{
-		Config: cfg, flights: flights{running: map[flightKey]*flight{}, queuedGauge: cfg.Jobs.Metrics.Queued}, memory: newSpoolMemory(cfg.Spool),
+		Config: cfg, flights: flights{running: map[flightKey]*flight{}, queuedGauge: cfg.Jobs.Metrics.Queued}, memory: newMemoryBudget(cfg.Spool),
 		remotePrefetches: semaphore.NewWeighted(maxRemotePrefetches),
 	}
 }
@@ -377,18 +377,18 @@ func (f *Fills) replicate(ctx context.Context, t target.Target, fl *flight) {
 // object before it is replicated. It returns nil, nil if the caller should read the disk instead.
 func (f *Fills) JoinUnreplicated(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	if f.Copier == nil || req.Mode == cache.Peek && req.Hops > 0 { // a replica's pull must read from the disk, because the fill is waiting for that pull
-		return nil, nil //nolint:nilnil // documented result
+		return nil, nil
 	}
 	running := f.findRunning(req)
 	switch {
 	case running == nil:
-		return nil, nil //nolint:nilnil // documented result
+		return nil, nil
 	case req.Mode == cache.Peek:
 		return nil, fault.NotCached(req.Target)
 	}
 	obj, err := f.follow(ctx, running, req, false)
 	if errors.Is(err, errUnstored) || running.needsRetry(req, err) || err != nil && upstream.HasBundle(ctx) {
-		return nil, nil //nolint:nilnil // the caller checks the disk again
+		return nil, nil // the caller checks the disk again
 	}
 	if err == nil && !req.Ahead {
 		f.Jobs.Metrics.Answered(req.Target.Kind, obj.Source)

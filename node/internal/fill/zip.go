@@ -137,7 +137,7 @@ func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr err
 			return fault.NoPrefetchSpace(err)
 		}
 	}
-	_, inMemory := z.pending.(*spool)
+	_, inMemory := z.pending.(*memoryZip)
 	sameContent, hashing := writeErr != nil, z.download != nil
 	var next store.Pending
 	var file store.File
@@ -149,18 +149,18 @@ func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr err
 	if writeErr != nil && gate.IsPrefetch(ctx) { // the memory buffer is reserved for zips that a client is waiting for
 		return fault.NoPrefetchSpace(writeErr)
 	}
-	if writeErr != nil && (inMemory || !z.maySpool(ctx, writeErr)) {
-		return spoolError(z.target, writeErr)
+	if writeErr != nil && (inMemory || !z.mayBuffer(ctx, writeErr)) {
+		return memoryError(z.target, writeErr)
 	}
 	if inMemory || writeErr != nil {
-		spooled, err := newSpool(ctx, z.fills.memory, max(keep, size))
+		buffered, err := newMemoryZip(ctx, z.fills.memory, max(keep, size))
 		if err == nil {
-			file, err = z.prepare(spooled, keep, size)
+			file, err = z.prepare(buffered, keep, size)
 		}
 		if err != nil {
-			return spoolError(z.target, err)
+			return memoryError(z.target, err)
 		}
-		next = spooled
+		next = buffered
 	}
 	z.cleanup()
 	z.pending, z.file, z.written, z.size = next, file, keep, size
@@ -205,8 +205,8 @@ func (z *zipFill) prepare(p store.Pending, keep, size int64) (file store.File, e
 	return file, err
 }
 
-// maySpool logs the store error err and reports whether the zip may be served from memory instead.
-func (z *zipFill) maySpool(ctx context.Context, err error) bool {
+// mayBuffer logs the store error err and reports whether the zip may be served from memory instead.
+func (z *zipFill) mayBuffer(ctx context.Context, err error) bool {
 	local.LogStoreError(ctx, z.fills.Log, z.target.String(), err)
 	return !z.replica && !errors.Is(err, fs.ErrClosed) && !errors.Is(err, store.ErrPurged)
 }
@@ -270,7 +270,7 @@ func (z *zipFill) writeAt(ctx context.Context, s *route.Supply, offset int64, b 
 			return err
 		}
 		if _, err := z.pending.Write(b); err != nil {
-			return spoolError(z.target, err)
+			return memoryError(z.target, err)
 		}
 	}
 	z.written += int64(len(b))
@@ -336,7 +336,7 @@ func (z *zipFill) checkVersion(ctx context.Context, s *route.Supply, h1 string) 
 // it if this process is killed. The write has a timeout, so a slow disk cannot block clients.
 func (z *zipFill) markForRecovery(ctx context.Context, p store.Proof) {
 	pending := z.pending
-	if _, inMemory := pending.(*spool); inMemory {
+	if _, inMemory := pending.(*memoryZip); inMemory {
 		return
 	}
 	_, err := work.Within(store.Patience, func() (any, error) { return nil, store.Survive(pending, p) }, func(any, error) {})
@@ -351,7 +351,7 @@ func (z *zipFill) markForRecovery(ctx context.Context, p store.Proof) {
 // requests that wait for the complete zip. If the commit fails, the zip moves to memory. If that
 // also fails, those requests fetch it again.
 func (z *zipFill) commit(ctx context.Context, p store.Proof) {
-	_, inMemory := z.pending.(*spool)
+	_, inMemory := z.pending.(*memoryZip)
 	if !inMemory && !z.replace && z.fills.isDuplicate(ctx, z.target) {
 		return
 	}
@@ -361,7 +361,7 @@ func (z *zipFill) commit(ctx context.Context, p store.Proof) {
 			return
 		}
 		inMemory = true
-		entry, _ = z.pending.Commit(p) // committing a spool cannot fail
+		entry, _ = z.pending.Commit(p) // committing a memoryZip cannot fail
 	}
 	if z.replica {
 		return

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/table"
-	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
 // Table is the name of the table. A purge of an object deletes its row.
@@ -76,17 +75,17 @@ func (f *Finding) strings() []*string {
 func (f *Finding) encode() []byte {
 	b := []byte{version}
 	for _, s := range f.strings() {
-		b = codec.AppendText(b, (*s)[:min(len(*s), maxText)])
+		b = table.AppendText(b, (*s)[:min(len(*s), maxText)])
 	}
 	closed := f.Closed
 	if closed.IsZero() {
 		closed = time.Unix(0, 0)
 	}
-	return codec.AppendTime(codec.AppendTime(codec.AppendTime(b, f.First), f.Looked), closed)
+	return table.AppendTime(table.AppendTime(table.AppendTime(b, f.First), f.Looked), closed)
 }
 
 func decode(name string, b []byte) (f Finding, ok bool) {
-	d := codec.Decoder{Rest: b}
+	d := table.Decoder{Rest: b}
 	d.Version(version)
 	for _, s := range f.strings() {
 		*s = d.Text()

@@ -10,7 +10,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/changes"
-	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
 // hoursTable has the sum of each hour that has entries. It is valid while the changes.Summary of
@@ -59,7 +58,7 @@ func (h HourSum) change(hour uint32) table.Change {
 }
 
 func decodeHour(value []byte) HourSum {
-	d := codec.Decoder{Rest: value}
+	d := table.Decoder{Rest: value}
 	return HourSum{int(d.Varint()), d.Uvarint()}
 }
 
@@ -71,11 +70,11 @@ type Totals struct {
 }
 
 func (t Totals) encode(versions int) []byte {
-	return binary.AppendVarint(binary.AppendVarint(codec.AppendTime(nil, t.Counted), int64(versions)), t.Latest)
+	return binary.AppendVarint(binary.AppendVarint(table.AppendTime(nil, t.Counted), int64(versions)), t.Latest)
 }
 
 func decodeTotals(value []byte) (t Totals, versions int) {
-	d := codec.Decoder{Rest: value}
+	d := table.Decoder{Rest: value}
 	t.Counted, versions, t.Latest = d.Time(), int(d.Varint()), d.Varint()
 	return t, versions
 }

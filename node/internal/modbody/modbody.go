@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"github.com/ringmod/ringmod/internal/modules/modhash"
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 )

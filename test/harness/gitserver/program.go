@@ -13,7 +13,7 @@ func WriteProgram(t testing.TB, name, text string) {
 	t.Helper()
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
-	if err := os.WriteFile(name, []byte(text), 0o700); err != nil { //nolint:gosec // the file must be executable
+	if err := os.WriteFile(name, []byte(text), 0o700); err != nil {
 		t.Fatal(err)
 	}
 }

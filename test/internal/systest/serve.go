@@ -13,7 +13,7 @@ import (
 
 // ShortTimeouts are upstream timeouts that are short, yet long enough not to expire spuriously on a
 // loaded machine. They expire only in tests of an unresponsive upstream.
-var ShortTimeouts = upstream.Timeouts{ //nolint:gochecknoglobals // never modified
+var ShortTimeouts = upstream.Timeouts{
 	Connect: 10 * time.Second, TLS: 10 * time.Second, Header: 10 * time.Second, Stall: 3 * time.Second, Retry: 500 * time.Millisecond,
 }
 
@@ -30,10 +30,10 @@ func ServeVerifying(t *testing.T, fake *upstreamtest.Server, dir string, flags .
 }
 
 // NoZipMemory is an environment that keeps a gateway from serving popular zips from its memory.
-var NoZipMemory = []string{"RINGMOD_ZIP_MEMORY=off"} //nolint:gochecknoglobals // never modified
+var NoZipMemory = []string{"RINGMOD_ZIP_MEMORY=off"}
 
 // NoSpool is like [NoZipMemory], but also disables the spool, so that every request for a large zip goes to a node.
-var NoSpool = append([]string{"TMPDIR=/nonexistent"}, NoZipMemory...) //nolint:gochecknoglobals // never modified
+var NoSpool = append([]string{"TMPDIR=/nonexistent"}, NoZipMemory...)
 
 // StartCluster starts nodes n1, n2, ... and gateways g1, g2, ... on loopback, and waits for membership
 // to converge. So that requests keep reaching the nodes, the gateways have no memory for large zips, and

@@ -55,7 +55,7 @@ func Main(m *testing.M) {
 
 // machineLock is the open test/ directory, on which the test processes of one source tree take a
 // flock. Each running test package holds a shared lock, and [Alone] takes an exclusive one.
-var machineLock *os.File //nolint:gochecknoglobals // one lock per process
+var machineLock *os.File
 
 func lockMachine(mode int) error {
 	return os.NewSyscallError("flock", syscall.Flock(int(machineLock.Fd()), mode))

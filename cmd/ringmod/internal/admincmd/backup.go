@@ -14,10 +14,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/backupfile"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/coverage"
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/query/coverage"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -39,7 +38,7 @@ func (c *Client) Backup(ctx context.Context, name string, partial bool) error {
 		return ringmodv1.NewBackupServiceClient(conn).Backup(ctx, &ringmodv1.BackupRequest{})
 	}
 	err = sysfile.FillAtomic(name, 0o600, func(file io.Writer) error {
-		return backupfile.Write(file, func(write backupfile.Visitor) error {
+		return writeBackup(file, func(write backupVisitor) error {
 			return watchStream(ctx, c, open, func(part *ringmodv1.BackupResponse) error {
 				summary.Header, summary.Coverage = cmp.Or(summary.GetHeader(), part.GetHeader()), part.GetCoverage()
 				if part.GetCoverage().GetPartial() && !partial {
@@ -83,7 +82,7 @@ func readPrevious(name string) (previousBackup, error) {
 		return p, err
 	}
 	var state purge.State
-	err = backupfile.Read(file, info.Size(), func(part *ringmodv1.BackupResponse) error {
+	err = readBackup(file, info.Size(), func(part *ringmodv1.BackupResponse) error {
 		p.header = cmp.Or(p.header, part.GetHeader())
 		for _, encoded := range part.GetTombstones() {
 			if t, err := purge.Decode(encoded); err == nil {
@@ -99,7 +98,7 @@ func readPrevious(name string) (previousBackup, error) {
 			p.purges[found.Name.Name] = true
 		}
 	}
-	if errors.Is(err, backupfile.ErrDamaged) {
+	if errors.Is(err, errDamagedBackup) {
 		return p, nil
 	}
 	return p, err
@@ -143,7 +142,7 @@ func (c *Client) Restore(ctx context.Context, name string, force bool) error {
 		node   string
 	)
 	total := &ringmodv1.RestoreResponse{Coverage: coverage.New()}
-	err = backupfile.Read(file, info.Size(), func(part *ringmodv1.BackupResponse) error {
+	err = readBackup(file, info.Size(), func(part *ringmodv1.BackupResponse) error {
 		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 		defer cancel()
 		var at peer.Peer

@@ -68,7 +68,7 @@ func describeSimilar(near []string) string {
 func (c *Client) cachedVersions(ctx context.Context, n modname.Name) (*ringmodv1.HeldResponse, error) {
 	h, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: true})
 	if errors.Is(err, errUnsupported) {
-		return nil, nil //nolint:nilnil // nil means unsupported
+		return nil, nil // nil means unsupported
 	}
 	return h, err
 }

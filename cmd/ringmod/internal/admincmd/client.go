@@ -69,7 +69,7 @@ func (c *Client) HasCredentials() bool { return c.ClusterKeyFile != "" || c.Peer
 // plaintext.
 func (c *Client) Credentials() (*identity.Credentials, error) {
 	if !c.HasCredentials() {
-		return nil, nil //nolint:nilnil // nil credentials are valid
+		return nil, nil // nil credentials are valid
 	}
 	creds, err := identity.Open(identity.Config{
 		Cert: c.PeerCert, Key: c.PeerKey, CA: c.PeerCA, KeyFile: c.ClusterKeyFile,

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/tools/txtar"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/health"
-	"github.com/ringmod/ringmod/internal/health/healthtest"
+	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

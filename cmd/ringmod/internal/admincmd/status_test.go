@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/tools/txtar"
 
-	"github.com/ringmod/ringmod/internal/health"
-	"github.com/ringmod/ringmod/internal/health/healthtest"
+	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-var verdictColors = map[ringmodv1.HealthVerdict]string{ //nolint:gochecknoglobals // constant
+var verdictColors = map[ringmodv1.HealthVerdict]string{
 	ringmodv1.HealthVerdict_HEALTH_VERDICT_OK:       "\x1b[1;32m",
 	ringmodv1.HealthVerdict_HEALTH_VERDICT_DEGRADED: "\x1b[1;33m",
 	ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING:  "\x1b[1;31m",

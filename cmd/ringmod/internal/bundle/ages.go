@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
-	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -59,7 +59,7 @@ func encodeAges(e *ringmodv1.AgeEvidence) (string, error) {
 func decodeAges(comment string) (*ringmodv1.AgeEvidence, error) {
 	text, ok := strings.CutPrefix(comment, agesPrefix)
 	if !ok {
-		return nil, nil //nolint:nilnil // most tar headers carry no version ages
+		return nil, nil // most tar headers carry no version ages
 	}
 	r, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(text)))
 	if err != nil {

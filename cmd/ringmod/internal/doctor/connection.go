@@ -76,5 +76,5 @@ func (c *checker) usesTLS(ctx context.Context, g *gateway) bool {
 		return false
 	}
 	defer conn.Close()
-	return tls.Client(conn, &tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx) == nil //nolint:gosec // only detects TLS; no data is sent
+	return tls.Client(conn, &tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx) == nil
 }

@@ -15,8 +15,8 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
+	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/netrc"
-	"github.com/ringmod/ringmod/internal/goenv"
 )
 
 // Machine describes the client machine to diagnose.

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/goenv"
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/config/goenv"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 )
 
 // entry is one element of a GOPROXY list.
@@ -31,7 +31,7 @@ func entries(list string) (all []entry) {
 }
 
 // publicProxies lists hosts that are never contacted, in addition to the default GOPROXY's.
-var publicProxies = []string{ //nolint:gochecknoglobals // read-only table
+var publicProxies = []string{
 	"goproxy.io", "goproxy.cn", "goproxy.dev", "mirrors.aliyun.com", "mirrors.cloud.tencent.com", "athens.azurefd.net", "gocenter.io",
 }
 

@@ -12,8 +12,8 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
+	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/netrc"
-	"github.com/ringmod/ringmod/internal/goenv"
 )
 
 // Env holds the go command's settings for one directory.

@@ -20,9 +20,9 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
+	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/netrc"
-	"github.com/ringmod/ringmod/internal/goenv"
-	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
 )

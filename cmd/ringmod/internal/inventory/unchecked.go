@@ -8,7 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/catalog"
-	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/query/coverage"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 )
 
 // sumLength is the length of an h1 hash.
@@ -152,7 +152,7 @@ func (e *Entry) removeSource() error {
 	if !exists(e.dir) {
 		return nil
 	}
-	if err := os.WriteFile(e.base+".partial", nil, 0o666); err != nil { //nolint:gosec // the umask applies, as for the go command
+	if err := os.WriteFile(e.base+".partial", nil, 0o666); err != nil {
 		return err
 	}
 	return removeTree(e.dir)

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/mod/modfile"
 	modzip "golang.org/x/mod/zip"
 
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 )
 
 // Bucket is a [Source] in an object store. It keeps the names of one directory in memory at a time.

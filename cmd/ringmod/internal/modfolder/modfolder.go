@@ -59,7 +59,7 @@ func newDir(name string, root *os.Root) *Dir {
 }
 
 // storeSubdirs are the store's paths in a GOPATH, GOMODCACHE, GOMODCACHE/cache or --data-dir.
-var storeSubdirs = []string{"pkg/mod/cache/download", "cache/download", "download", "objects"} //nolint:gochecknoglobals // constant
+var storeSubdirs = []string{"pkg/mod/cache/download", "cache/download", "download", "objects"}
 
 // Open opens a directory that is a module store, contains stores, or is part of one.
 func Open(ctx context.Context, name string) (*Dir, error) {

@@ -20,13 +20,13 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
+	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/config/textfile"
-	"github.com/ringmod/ringmod/internal/coverage"
-	"github.com/ringmod/ringmod/internal/goenv"
-	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
-	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -51,7 +51,7 @@ func (c *Checker) Validate() error {
 	if err != nil {
 		return err
 	}
-	return c.Print(&ringmodv1.RulesStatus{Digest: rules.Digest(), Count: uint32(rules.Len())}, func() { //nolint:gosec // limited by policy.MaxFile
+	return c.Print(&ringmodv1.RulesStatus{Digest: rules.Digest(), Count: uint32(rules.Len())}, func() {
 		c.printf("%s is valid: %s, digest %s. No project was checked.", c.File, textfmt.Number(rules.Len(), "rule", "rules"), rules.Digest())
 	})
 }

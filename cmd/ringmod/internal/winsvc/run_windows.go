@@ -49,7 +49,7 @@ func (s service) Execute(_ []string, requests <-chan svc.ChangeRequest, states c
 	for {
 		select {
 		case status := <-done:
-			return status != 0, uint32(status) //nolint:gosec // exit statuses are small and not negative
+			return status != 0, uint32(status)
 		case r := <-requests:
 			if r.Cmd == svc.Stop || r.Cmd == svc.Shutdown {
 				state = svc.Status{State: svc.StopPending, WaitHint: stopHint}

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-var record = flag.String("record", "", "append the current tree head, fetched through the first entry of this GOPROXY `list`") //nolint:gochecknoglobals // a flag
+var record = flag.String("record", "", "append the current tree head, fetched through the first entry of this GOPROXY `list`")
 
 // timestampKeyHash identifies the database's second signature, a c2sp.org/tlog-cosignature.
 const timestampKeyHash = 0xc987407f

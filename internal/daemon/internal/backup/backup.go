@@ -21,10 +21,10 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/age"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
-	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
-	"github.com/ringmod/ringmod/internal/fanout"
-	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -50,7 +50,7 @@ type Service struct {
 	Membership         *member.Membership
 	Roster             *catalog.Roster
 	Purges             *purge.Set
-	Ages               *age.Keeper
+	Ages               *age.Service
 	Usage              *usage.Replicator
 	Patterns           *clusterstate.State
 	Findings           audit.Findings
@@ -115,9 +115,9 @@ func (s *Service) relay(ctx context.Context, id string, ages []uint64, send func
 	})
 }
 
-// sendLocal sends this node's state, restrictions first. See age.Keeper.Backup for the digests.
+// sendLocal sends this node's state, restrictions first. See age.Service.Backup for the digests.
 func (s *Service) sendLocal(ctx context.Context, have []uint64, send func(*ringmodv1.BackupResponse) error) (ages []uint64, err error) {
-	err = send(&ringmodv1.BackupResponse{Private: s.Patterns.All(), Replicas: uint32(s.Membership.Entry().Replicas.Count)}) //nolint:gosec // at most 5
+	err = send(&ringmodv1.BackupResponse{Private: s.Patterns.All(), Replicas: uint32(s.Membership.Entry().Replicas.Count)})
 	tombstones, _ := s.Purges.News(0)
 	for batch := range slices.Chunk(tombstones, batchSize) {
 		err = cmp.Or(err, send(&ringmodv1.BackupResponse{Tombstones: batch}))

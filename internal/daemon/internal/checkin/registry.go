@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/ringmod/ringmod/internal/fanout"
-	"github.com/ringmod/ringmod/internal/health"
-	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/purge"
@@ -132,7 +132,7 @@ func (r *Registry) AddTo(report *ringmodv1.MemberReport) {
 		known.extra = slices.DeleteFunc(known.extra, r.isSettled)
 		g := proto.CloneOf(known.record)
 		g.Age, g.Forgotten = durationpb.New(time.Since(known.seen)), g.GetForgotten() || missed >= health.ForgetAfter(g)
-		g.ExtraPurges, g.HasPurges = uint32(len(known.extra)), known.behind != nil //nolint:gosec // at most purge.MaxTombstones
+		g.ExtraPurges, g.HasPurges = uint32(len(known.extra)), known.behind != nil
 		select {
 		case <-known.behind:
 			g.HasPurges = false

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/license"
+	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/store"

@@ -140,7 +140,7 @@ type timedFile struct {
 	file  store.File
 }
 
-var readBuffers = sync.Pool{New: func() any { return new([readSize]byte) }} //nolint:gochecknoglobals // a pool
+var readBuffers = sync.Pool{New: func() any { return new([readSize]byte) }}
 
 // ReadAt reads through its own buffer, because an abandoned read may still write to it.
 func (f *timedFile) ReadAt(p []byte, offset int64) (int, error) {

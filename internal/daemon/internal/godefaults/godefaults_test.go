@@ -3,7 +3,7 @@ package godefaults
 import (
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/goenv"
+	"github.com/ringmod/ringmod/internal/config/goenv"
 )
 
 func TestGoEnvDeterminesWhetherPrivateModulesBypassUpstreamProxies(t *testing.T) {

@@ -15,10 +15,10 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/config/textfile"
-	"github.com/ringmod/ringmod/internal/goenv"
-	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/node/upstream"
 )
 

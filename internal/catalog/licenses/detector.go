@@ -1,0 +1,254 @@
+// Package licenses implements LicenseService. Each node detects the licenses of its own zips and
+// stores the results, so nothing is replicated. See docs/design/licenses.md.
+package licenses
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"log/slog"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
+	"github.com/ringmod/ringmod/internal/sys/worker"
+	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/store"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	// maxDetections limits the zips whose directories are in memory.
+	maxDetections = 4
+	// detectTimeout limits a detection, including its wait for others.
+	detectTimeout = 2 * time.Minute
+	// diskTimeout is how long a request waits for the index and the table before it does without them.
+	diskTimeout = time.Second
+	// replaceTimeout is how long it waits for a detection if there is an outdated result.
+	replaceTimeout = 5 * time.Second
+)
+
+// Disk is a node's storage. *store.Disk implements it.
+type Disk interface {
+	Open(ctx context.Context, name string) (*store.Object, error)
+	Stat(name string) (store.Entry, error)
+	Walk(ctx context.Context, prefix string, visit func(store.Entry) bool) error
+	Tables() table.DB
+}
+
+// Config configures a [Detector].
+type Config struct {
+	Disk Disk
+	// Get is the node's cache.
+	Get     func(context.Context, cache.Request) (*cache.Object, error)
+	Scan    license.ScanFunc
+	Archive *Archive     // may be nil
+	Logger  *slog.Logger // may be nil
+}
+
+// Detector implements ringmodv1.LicenseServiceServer on a node.
+type Detector struct {
+	ringmodv1.UnimplementedLicenseServiceServer
+
+	cfg       Config
+	results   *results
+	queue     *queue
+	archived  *queue
+	slots     *semaphore.Weighted
+	detecting work.KeyLock
+}
+
+// NewDetector returns a Detector. The caller must call Run.
+func NewDetector(cfg Config) *Detector {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	return &Detector{cfg: cfg, results: newResults(cfg.Disk.Tables()), queue: newQueue(), archived: newQueue(), slots: semaphore.NewWeighted(maxDetections)}
+}
+
+// GetLicenses implements ringmodv1.LicenseServiceServer.
+func (k *Detector) GetLicenses(ctx context.Context, req *ringmodv1.GetLicensesRequest) (*ringmodv1.GetLicensesResponse, error) {
+	t, err := target.ForVersion(module.Version{Path: req.GetModule(), Version: req.GetVersion()}, target.Zip)
+	if err != nil {
+		return nil, wire.Status(&cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err})
+	}
+	if known := k.stored(ctx, t); known != nil {
+		return known, nil
+	}
+	mode := cache.AllowFill
+	if req.GetPeek() {
+		ctx, mode = store.Unused(ctx), cache.Peek
+	} else if req.GetCachedOnly() {
+		mode = cache.OnlyIfCached
+	}
+	obj, err := k.cfg.Get(ctx, cache.Request{Target: t, Mode: mode, Whole: true})
+	if err != nil {
+		return nil, wire.Status(err)
+	}
+	defer obj.Body.Close()
+	return &ringmodv1.GetLicensesResponse{Licenses: k.detect(ctx, t, obj.SHA256, obj.Body, obj.Size), H1: obj.H1, Verified: obj.Verified}, nil
+}
+
+// stored is like known, but does without a slow disk. It returns the result of an earlier revision unless that is replaced in time.
+func (k *Detector) stored(ctx context.Context, t target.Target) *ringmodv1.GetLicensesResponse {
+	type result struct {
+		current, old *ringmodv1.GetLicensesResponse
+	}
+	for start := time.Now(); ; {
+		r, _ := work.Within(diskTimeout, func() (r result, _ error) {
+			if r.current = k.known(t); r.current == nil {
+				entry, _ := k.cfg.Disk.Stat(t.String())
+				if found := k.results.outdated(entry.SHA256); found != nil {
+					r.old = &ringmodv1.GetLicensesResponse{Licenses: found, H1: entry.H1} // without Verified, gateways ask again
+				}
+			}
+			return r, nil
+		}, func(result, error) {})
+		if r.old == nil {
+			return r.current
+		}
+		k.queue.add(t.String())
+		if k.queue.hurry(); time.Since(start) > replaceTimeout || work.Sleep(ctx, replaceTimeout/50) != nil {
+			return r.old
+		}
+	}
+}
+
+// known returns the response for a stored zip that has a final result, or nil.
+func (k *Detector) known(t target.Target) *ringmodv1.GetLicensesResponse {
+	entry, err := k.cfg.Disk.Stat(t.String())
+	if found := k.results.get(entry.SHA256); err == nil && license.IsFinal(found.GetStatus()) {
+		return &ringmodv1.GetLicensesResponse{Licenses: found, H1: entry.H1, Verified: entry.Verified}
+	}
+	return nil
+}
+
+// Summary returns the licenses of a version whose zip this node has, without their files. It does
+// not wait: an unknown version is pending, and is detected next.
+func (k *Detector) Summary(m module.Version) *ringmodv1.Licenses {
+	t, err := target.ForVersion(m, target.Zip)
+	if err != nil {
+		return nil
+	}
+	entry, _ := k.cfg.Disk.Stat(t.String()) // a zip that is not on disk yet has no result
+	return k.summary(k.queue, t, entry.SHA256)
+}
+
+func (k *Detector) summary(q *queue, t target.Target, sum [32]byte) *ringmodv1.Licenses {
+	found := k.results.get(sum)
+	if !license.IsFinal(found.GetStatus()) {
+		q.add(t.String())
+		q.hurry()
+	}
+	return &ringmodv1.Licenses{Status: cmp.Or(found.GetStatus(), license.Pending), Ids: found.GetIds(), Failure: found.GetFailure()}
+}
+
+// detectStored detects the licenses of a zip on the disk, unless they are known.
+func (k *Detector) detectStored(ctx context.Context, name string) {
+	t, err := target.Parse(name)
+	if err != nil || t.Kind != target.Zip || k.known(t) != nil {
+		return
+	}
+	obj, err := k.cfg.Disk.Open(store.Unused(ctx), name)
+	if err != nil {
+		if entry, statErr := k.cfg.Disk.Stat(name); statErr == nil && !errors.Is(err, fs.ErrNotExist) {
+			k.results.put(entry.SHA256, name, k.failure(ctx, t, err))
+		}
+		return
+	}
+	defer func() { _ = obj.File.Close() }()
+	k.detect(ctx, t, obj.SHA256, obj.File, obj.Size)
+}
+
+// detect returns the licenses of the zip with the given hash, from body unless they are known.
+func (k *Detector) detect(ctx context.Context, t target.Target, sum [32]byte, body io.Reader, size int64) *ringmodv1.Licenses {
+	ctx, cancel := context.WithTimeout(ctx, detectTimeout)
+	defer cancel()
+	release, err := k.detecting.Lock(ctx, t.String())
+	if err != nil {
+		return k.failure(ctx, t, err)
+	}
+	defer release()
+	if found := k.results.get(sum); license.IsFinal(found.GetStatus()) || k.results.failedRecently(sum) {
+		return found
+	}
+	found, err := k.read(ctx, t, body, size)
+	if err != nil {
+		found = k.failure(ctx, t, err)
+	}
+	if err == nil || !errors.Is(ctx.Err(), context.Canceled) {
+		k.results.put(sum, t.String(), found)
+	}
+	if key := archivedKey(t.String()); err == nil && k.cfg.Archive != nil && k.results.get(key) != nil { // the version may have been republished
+		k.results.put(key, t.String(), found)
+	}
+	return found
+}
+
+func (k *Detector) read(ctx context.Context, t target.Target, body io.Reader, size int64) (*ringmodv1.Licenses, error) {
+	if err := k.slots.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer k.slots.Release(1)
+	if seeker, ok := body.(io.ReadSeeker); ok {
+		return license.Detect(ctx, seekingReader{seeker}, size, t.Module(), k.cfg.Scan)
+	}
+	// The zip comes from another node, and this one does not store it.
+	if size >= 0 && size <= cache.MaxText {
+		data, err := io.ReadAll(body)
+		if err != nil {
+			return nil, err
+		}
+		return license.Detect(ctx, bytes.NewReader(data), size, t.Module(), k.cfg.Scan)
+	}
+	file, err := sysfile.NewTemp()
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = file.Close() }()
+	if size, err = io.Copy(file, body); err != nil {
+		return nil, err
+	}
+	return license.Detect(ctx, file, size, t.Module(), k.cfg.Scan)
+}
+
+// seekingReader implements io.ReaderAt for one goroutine.
+type seekingReader struct{ io.ReadSeeker }
+
+func (r seekingReader) ReadAt(p []byte, offset int64) (int, error) {
+	if _, err := r.Seek(offset, io.SeekStart); err != nil {
+		return 0, err
+	}
+	n, err := io.ReadFull(r, p)
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		err = io.EOF
+	}
+	return n, err
+}
+
+// failure logs the cause of a failed detection, and returns a result without its details.
+func (k *Detector) failure(ctx context.Context, t target.Target, err error) *ringmodv1.Licenses {
+	if !errors.Is(ctx.Err(), context.Canceled) {
+		k.results.warn.Do(func() {
+			k.cfg.Logger.WarnContext(ctx, "license detection failed", "module", t.Module().Path, "version", t.Module().Version, "err", err)
+		})
+	}
+	switch {
+	case errors.Is(err, license.ErrTooMany):
+		return license.Failure(err.Error())
+	case errors.Is(err, worker.ErrLowMemory):
+		return license.Failure("the node has too little free memory")
+	case errors.Is(err, worker.ErrTimeout), errors.Is(err, context.DeadlineExceeded):
+		return license.Failure("the node did not finish in time")
+	default:
+		return license.Failure("the node's log has the cause")
+	}
+}

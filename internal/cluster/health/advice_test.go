@@ -1,0 +1,95 @@
+package health_test
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// reasonOf returns the reason with this code, or nil.
+func reasonOf(r *ringmodv1.StatusResponse, code string) *ringmodv1.HealthReason {
+	for _, reason := range health.Judge(r, healthtest.Now).GetReasons() {
+		if reason.GetCode() == code {
+			return reason
+		}
+	}
+	return nil
+}
+
+func TestAdviceForALostRegionListsTheNodesToForget(t *testing.T) {
+	t.Parallel()
+	r := healthtest.Healthy()
+	for _, m := range r.GetMembers()[2:] {
+		m.Up, m.Report = false, nil
+	}
+	cure := reasonOf(r, "region-down").GetCure()
+	for _, want := range []string{"ringmod forget", "us-1", "us-2"} {
+		if !strings.Contains(cure, want) {
+			t.Errorf("%q lacks %q", cure, want)
+		}
+	}
+}
+
+func TestRegionDrainedToOneNodeIsNotReportedAsMisnamed(t *testing.T) {
+	t.Parallel()
+	r := healthtest.Healthy()
+	r.Members[3].Member.State = ringmodv1.MemberState_MEMBER_STATE_LEFT
+	if got := reasonOf(r, "region-of-one"); got == nil || strings.Contains(got.String(), "--region") {
+		t.Errorf("after a drain: got %v, want no advice about --region", got)
+	}
+	r.Members[2].Member.State = ringmodv1.MemberState_MEMBER_STATE_LEAVING
+	if got := reasonOf(r, "region-of-one"); got != nil {
+		t.Errorf("while the last node drains: got %v", got)
+	}
+}
+
+func TestEarlyEvictionAdviceSuggestsWeightsOnlyIfTheyHelp(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name    string
+		disks   []uint64 // in GiB; the first node evicts
+		weights []uint32
+		want    []string
+	}{
+		{"one small disk", []uint64{40, 160, 160}, nil, []string{"4 on n1, n2"}},
+		{"three sizes", []uint64{50, 100, 210}, nil, []string{"2 on n1", "4 on n2"}},
+		{"beyond the range of weights", []uint64{3, 500, 1000}, nil, []string{"8 on n1", "16 on n2"}},
+		{"too much weight", []uint64{100, 100, 100}, []uint32{4, 1, 1}, []string{"1 on n0"}},
+		{"already weighted", []uint64{40, 160, 160}, []uint32{1, 4, 4}, nil},
+		{"similar disks", []uint64{90, 100, 110}, nil, nil},
+		{"the large disk evicts", []uint64{160, 40, 40}, nil, nil},
+		{"each node stores everything", []uint64{40, 160}, nil, nil},
+		{"a limit is unknown", []uint64{40, 160, 0}, nil, nil},
+	} {
+		r := healthtest.Healthy()
+		template := r.GetMembers()[0]
+		r.Members = r.GetMembers()[2:]
+		for i, disk := range test.disks {
+			m := proto.CloneOf(template)
+			m.Member.Id, m.Member.Weight, m.Report.DiskLimit, m.Report.DiskConfigured = fmt.Sprint("n", i), 1, disk<<30, disk<<30
+			if test.weights != nil {
+				m.Member.Weight = test.weights[i]
+			}
+			r.Members = append(r.Members, m)
+		}
+		r.Members[2].Report.EvictedUnused = durationpb.New(time.Hour)
+		reason := reasonOf(r, "evicting-early")
+		var got []string
+		for _, match := range regexp.MustCompile(`--weight (\d+ on n\d(?:, n\d)*)`).FindAllStringSubmatch(reason.GetCure(), -1) {
+			got = append(got, match[1])
+		}
+		if reason == nil || !slices.Equal(got, test.want) {
+			t.Errorf("%s: got %v, want the weights %q", test.name, reason, test.want)
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package health_test
+
+import (
+	"slices"
+	"testing"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/ringmod/ringmod/internal/cluster/health"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+func TestFailedGatewayIsDownUnlessANewOneTakesItsPlace(t *testing.T) {
+	t.Parallel()
+	// run returns a process that started, and was last heard from, some seconds ago.
+	run := func(id, region string, started, seen int64) *ringmodv1.GatewayRun {
+		return &ringmodv1.GatewayRun{Id: id, Host: id, Region: region, Uptime: &durationpb.Duration{Seconds: started - seen}, Age: &durationpb.Duration{Seconds: seen}}
+	}
+	stopped := func(g *ringmodv1.GatewayRun) *ringmodv1.GatewayRun { g.Stopped = true; return g }
+	type runs = []*ringmodv1.GatewayRun
+	for name, tt := range map[string]struct {
+		others runs
+		down   int
+	}{
+		"alone":                     {nil, 1},
+		"restarted":                 {runs{run("a", "eu", 50, 0)}, 0},
+		"replaced":                  {runs{run("b", "eu", 50, 0)}, 0},
+		"one replacement for two":   {runs{run("b", "eu", 900, 90), run("c", "eu", 50, 0)}, 1},
+		"another ran alongside":     {runs{run("b", "eu", 200, 0)}, 1},
+		"new one in another region": {runs{run("b", "us", 50, 0)}, 1},
+		"another was restarted":     {runs{run("b", "eu", 900, 200), run("b", "eu", 50, 0)}, 1},
+		"another was replaced":      {runs{stopped(run("b", "eu", 900, 60)), run("c", "eu", 50, 0)}, 1},
+	} {
+		all := slices.Concat(tt.others, runs{run("a", "eu", 900, 100)})
+		for i, g := range all {
+			g.BootId = uint64(i + 1)
+		}
+		r := &ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{{Report: &ringmodv1.MemberReport{GatewayRuns: all}}}}
+		if got := health.DownGateways(r); len(got) != tt.down {
+			t.Errorf("%s: got %v, want %d", name, got, tt.down)
+		}
+	}
+}

@@ -1,0 +1,31 @@
+package viewer_test
+
+import (
+	"testing"
+
+	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/query/viewer"
+)
+
+func TestPermissionsSurviveTheContextAndTheRequest(t *testing.T) {
+	t.Parallel()
+	ctx := viewer.NewContext(t.Context(), viewer.Viewer{Admin: true, Read: []patterns.Set{{Include: "a.example/team"}, {Include: "*", Exclude: "a.example"}}})
+	v := viewer.FromProto(viewer.FromContext(ctx).Proto())
+	if !v.Admin || !v.CanRead("a.example/team/lib") || !v.CanRead("b.example") || v.CanRead("a.example/other") {
+		t.Errorf("got %+v", v)
+	}
+}
+
+func TestContextWithoutAViewerSeesNothing(t *testing.T) {
+	t.Parallel()
+	if v := viewer.FromProto(viewer.FromContext(t.Context()).Proto()); v.Admin || v.CanRead("a.example") {
+		t.Errorf("got %+v", v)
+	}
+}
+
+func TestRequestWithoutAViewerIsUnrestricted(t *testing.T) {
+	t.Parallel()
+	if v := viewer.FromProto(nil); !v.Admin || !v.CanRead("a.example") {
+		t.Errorf("got %+v", v)
+	}
+}
