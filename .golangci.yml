@@ -1,5 +1,5 @@
 # Run by `make lint`. Each line that switches something off says why. What is
-# left out on purpose: length and complexity limits, repetition, magic numbers,
+# left out on purpose: length limits, repetition, magic numbers,
 # wrapping of every error: those are for review.
 version: "2"
 run:
@@ -31,6 +31,7 @@ linters:
     - errname
     - forbidigo
     - gochecknoinits
+    - gocyclo
     - iface
     - importas
     - interfacebloat
@@ -205,6 +206,8 @@ linters:
           msg: wait on a channel or a ticker
         - pattern: ^http\.(DefaultClient|DefaultTransport|DefaultServeMux)$
           msg: two instances in one process must not share it
+    gocyclo:
+      min-complexity: 25
     importas:
       no-unaliased: true
       alias:
@@ -258,6 +261,10 @@ linters:
         linters: [lll]
       - path: _test\.go
         linters: [lll]
+      # Deprecated names must keep working, so tests use them.
+      - path: (_test\.go|/archivetest/.*)$
+        linters: [staticcheck]
+        text: "SA1019: .*ringmod no longer uses it"
       # The strings that tests build are short.
       - path: _test\.go
         linters: [modernize]

@@ -133,6 +133,7 @@ type Region struct {
 // Gateway serves HTTP requests. It is safe for concurrent use.
 type Gateway struct {
 	cfg        Config
+	disk       cache.DiskBacked // nil unless the gateway is an edge
 	router     router
 	authz      authz.Authorizer
 	via        string // the pseudonym in Config.Via
@@ -169,6 +170,7 @@ func New(cfg Config) (*Gateway, error) {
 	}
 	cfg.Refreshes = cmp.Or(cfg.Refreshes, refresh.New())
 	g := &Gateway{
+		disk:      adaptDisk(cfg.Cache),
 		cfg:       cfg,
 		authz:     authz.Authorizer{Tokens: cfg.Access, Purged: cfg.Purges.Check, Policy: cfg.Policy},
 		via:       viaName(cfg.Via),

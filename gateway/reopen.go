@@ -15,8 +15,8 @@ func (g *Gateway) get(ctx context.Context, req cache.Request) (*cache.Object, er
 	if err != nil {
 		return nil, err
 	}
-	body, seekable := obj.Body.(io.ReadSeekCloser)
-	_, buffered := obj.Body.(io.WriterTo) // a body with WriteTo is in memory or in a spool, not in the store
+	body, seekable := cache.Seekable(obj.Body)
+	_, buffered := cache.Buffered(obj.Body) // a body with WriteTo is in memory or in a spool, not in the store
 	if !seekable || buffered || !req.Target.Kind.Immutable() || obj.SHA256 == [32]byte{} {
 		return obj, nil
 	}
@@ -68,7 +68,7 @@ func (b *reopeningBody) replace() error {
 	if err != nil {
 		return err
 	}
-	body, seekable := obj.Body.(io.ReadSeekCloser)
+	body, seekable := cache.Seekable(obj.Body)
 	if !seekable || obj.SHA256 != b.digest {
 		return errors.Join(errDigest, obj.Body.Close())
 	}

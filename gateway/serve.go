@@ -49,13 +49,17 @@ func (g *Gateway) serveMiss(x *exchange, mode cache.Mode) {
 	g.serveDirect(x, req, q)
 }
 
+func adaptDisk(c Cache) cache.DiskBacked {
+	disk, _ := c.(cache.DiskBacked)
+	return disk
+}
+
 // rejectUnstored responds with 504 if x has the directive only-if-cached and an edge's disk lacks the file.
 func (g *Gateway) rejectUnstored(x *exchange, name string) bool {
-	disk, isEdge := g.cfg.Cache.(cache.DiskBacked)
-	if !isEdge || x.r.Header.Get("Cache-Control") != "only-if-cached" {
+	if g.disk == nil || x.r.Header.Get("Cache-Control") != "only-if-cached" {
 		return false
 	}
-	if t, err := target.Parse(name); err != nil || !t.Kind.Immutable() || disk.Stores(x.r.Context(), t) {
+	if t, err := target.Parse(name); err != nil || !t.Kind.Immutable() || g.disk.Stores(x.r.Context(), t) {
 		return false
 	}
 	x.reject(http.StatusGatewayTimeout, "not in the disk cache")
@@ -94,7 +98,7 @@ func (g *Gateway) serveDirect(x *exchange, req cache.Request, q *readahead.Quest
 	o := originOf(obj)
 	q.Answer(nil, 0, o.fetched())
 	defer countFetch(x, q, obj)
-	_, seekable := obj.Body.(io.ReadSeeker)
+	_, seekable := cache.Seekable(obj.Body)
 	if !seekable || obj.Unverified || req.Target.Kind != target.Zip || obj.Size > cache.MaxSmallZip || !g.immutable.admits(obj.Size) {
 		x.setOrigin(o)
 		x.serveObject(obj)
@@ -116,7 +120,7 @@ func (x *exchange) serveObject(obj *cache.Object) {
 	if !x.target.Kind.Immutable() {
 		setAge(dst, obj.Age)
 	}
-	content, seekable := obj.Body.(io.ReadSeeker)
+	content, seekable := cache.Seekable(obj.Body)
 	h.ranges = seekable
 	if seekable && hasRangeOrCondition(x.r.Header) {
 		// Check the size first, because another process may have truncated the file.
@@ -192,7 +196,7 @@ func (x *exchange) copyBody(obj *cache.Object) {
 
 // copyAll is like io.Copy, but does not call dst.ReadFrom. src.WriteTo may still call it.
 func copyAll(dst io.Writer, src io.Reader) error {
-	if from, ok := src.(io.WriterTo); ok {
+	if from, ok := cache.Buffered(src); ok {
 		_, err := from.WriteTo(dst)
 		return err
 	}

@@ -5,18 +5,16 @@ import (
 	"errors"
 	"io/fs"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
-	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/sumdb"
-	"github.com/ringmod/ringmod/node/upstream"
 )
 
 // headTTL is how long callers may cache a checksum database's latest tree head.
@@ -37,18 +35,19 @@ func (n *Node) getSumdb(ctx context.Context, req cache.Request) (*cache.Object, 
 		if err == nil || !errors.Is(err, fs.ErrNotExist) {
 			return obj, err
 		}
-		if err := n.jobs.CachedNotFound(t); err != nil && !upstream.HasBundle(ctx) {
+		if err := n.jobs.CachedNotFound(t); err != nil && req.Import == nil {
 			return nil, err
 		}
 	}
 	if !route.MayFill(req.Mode) {
 		return nil, fault.NotCached(t)
 	}
+	options := call.Options{Import: req.Import}
 	if req.Ahead { // the prefetch has low priority until a client waits for the same lookup
-		ctx = gate.WithPrefetch(ctx, context.WithoutCancel(ctx))
+		options.Demand = context.WithoutCancel(ctx)
 	}
 	requested := time.Now()
-	data, err := fetchSumdb(ctx, db, t, req.Mode)
+	data, err := fetchSumdb(ctx, call.With(db, options), req)
 	if err != nil {
 		// Record failures only for lookups, because a missing tile may exist a moment later. The
 		// failure of a prefetch must not affect clients, so record it only if it is a 404 or 410.
@@ -64,13 +63,13 @@ func (n *Node) getSumdb(ctx context.Context, req cache.Request) (*cache.Object, 
 	return obj, nil
 }
 
-func fetchSumdb(ctx context.Context, db *sumdb.DB, t target.Target, mode cache.Mode) ([]byte, error) {
-	switch {
+func fetchSumdb(ctx context.Context, db *sumdb.DB, req cache.Request) ([]byte, error) {
+	switch t, mode := req.Target, req.Mode; {
 	case t.Kind == target.SumdbLookup && mode == cache.Coordinate:
 		return db.LookupDirect(ctx, t.Module())
 	case t.Kind == target.SumdbLookup:
 		return db.Lookup(ctx, t.Module())
-	case mode == cache.Coordinate && !upstream.HasBundle(ctx):
+	case mode == cache.Coordinate && req.Import == nil:
 		return db.Relay(ctx, t)
 	case t.Kind == target.SumdbTile:
 		return db.Tile(ctx, t)
@@ -91,12 +90,14 @@ func (n *Node) database(name string) *sumdb.DB {
 // ChecksumFiles stores a checksum database's lookups, tiles and tree heads in the node's store. It
 // implements sumdb.Storage and sumdb.Heads.
 type ChecksumFiles struct {
+	scope
+
 	Store     store.Store
 	Documents store.Documents
 	Writes    *WriteBehind
-
-	marked sync.Map // databases whose "supported" file was written by this process
 }
+
+type scope = call.Scope
 
 // ReadFile returns a stored lookup or tile, or fs.ErrNotExist.
 func (c *ChecksumFiles) ReadFile(ctx context.Context, name string) ([]byte, error) {
@@ -113,7 +114,7 @@ func (c *ChecksumFiles) ReadFile(ctx context.Context, name string) ([]byte, erro
 // WriteFile stores a verified lookup or tile. The write is asynchronous, except during an import,
 // because the import must report whether the file was stored.
 func (c *ChecksumFiles) WriteFile(ctx context.Context, name string, data []byte) error {
-	if upstream.HasBundle(ctx) {
+	if call.Of(ctx, c).Import != nil {
 		return local.Put(c.Store, name, local.Small{Data: data})
 	}
 	return c.Writes.Put(ctx, name, data, store.Proof{})
@@ -128,7 +129,7 @@ func (c *ChecksumFiles) Head(db string) ([]byte, error) {
 // SetHead stores a newer signed tree head of db. It also writes the empty "supported" file, which
 // the go command needs to read lookups and tiles when GOPROXY is the store's objects directory.
 func (c *ChecksumFiles) SetHead(db string, msg []byte) error {
-	if _, marked := c.marked.LoadOrStore(db, true); !marked {
+	if _, err := c.Store.Stat("sumdb/" + db + "/supported"); err != nil {
 		if err := c.Writes.Put(context.Background(), "sumdb/"+db+"/supported", []byte{}, store.Proof{}); err != nil {
 			return err
 		}

@@ -13,7 +13,6 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/document"
 	"github.com/ringmod/ringmod/node/internal/fault"
-	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -29,7 +28,7 @@ func (n *Node) Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding
 	switch {
 	case n.cfg.Purges.Check(t.String()) != nil:
 	case t.Kind.Immutable():
-		isWhole := table.WatchObjects(table.Of(n.cfg.Store))
+		isWhole := table.WatchObjects(n.tables)
 		if h.Copy, err = n.copyOf(t); errors.Is(err, fs.ErrNotExist) && !isWhole() {
 			h.Copy, err = n.unindexedCopy(ctx, t)
 		}
@@ -40,7 +39,7 @@ func (n *Node) Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding
 		n.cfg.Logger.ErrorContext(ctx, "failed to read index entry", "key", t.String(), "err", err)
 		return nil, fault.Unreadable(err)
 	}
-	if archive, ok := n.cfg.Archive.(route.Authority); ok {
+	if archive := n.routes.Archive; archive != nil {
 		archive.Annotate(t, h)
 	}
 	return h, nil

@@ -13,8 +13,8 @@
 // # Guarantees
 //   - A caller never receives all of an unverified object. The last 64 KiB of a zip are withheld
 //     until its length, structure and checksum are verified. Small objects are withheld entirely.
-//   - NotFound and Gone come from upstream. The node that received them caches them for 60 seconds
-//     and 10 minutes respectively, and passing them on never extends that time. No other failure is
+//   - NotFound and Gone come from upstream. The node that received them caches them for 60 seconds,
+//     and passing them on never extends that time. No other failure is
 //     cached as a missing module.
 //   - A fill belongs to the node, not to the caller that started it. Cache hits do not wait for
 //     fills of other objects, and a request for a .info or .mod file never fetches a zip.
@@ -43,8 +43,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/document"
@@ -99,6 +101,7 @@ type Config struct {
 type Node struct {
 	cfg       Config
 	files     *local.Files
+	tables    table.DB // of the store; may be nil
 	jobs      *jobs.Jobs
 	routes    *route.Routes
 	fills     *fill.Fills
@@ -109,8 +112,9 @@ type Node struct {
 func New(cfg Config) *Node {
 	cfg.setDefaults()
 	n := &Node{cfg: cfg, files: &local.Files{Store: cfg.Store, Hot: cfg.Hot, Writes: cfg.Writes, Private: cfg.Private, Log: cfg.Logger}}
+	n.tables = table.Of(cfg.Store)
 	n.jobs = jobs.New(cfg.Fills, cfg.Refreshes, cfg.Metrics, cfg.Logger)
-	n.routes = &route.Routes{Upstream: cfg.Upstream, Peers: cfg.Peers, Archive: cfg.Archive, Jobs: n.jobs, Log: cfg.Logger}
+	n.routes = &route.Routes{Upstream: cfg.Upstream, Peers: route.AdaptPeers(cfg.Peers), Archive: route.AdaptArchive(cfg.Archive), Jobs: n.jobs, Log: cfg.Logger}
 	fillCfg := fill.Config{
 		Files: n.files, Jobs: n.jobs, Routes: n.routes, Verifier: cfg.Verifier, Copier: cfg.Copier,
 		Purged: cfg.Purges.Check, Verified: cfg.Verified, Spool: cfg.Spool, Log: cfg.Logger,
@@ -183,6 +187,7 @@ func (n *Node) Fills() int { return n.fills.Running() }
 // Get serves req. An error is a *cache.Error or comes from ctx. The caller must close the body.
 func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	t := req.Target
+	req.Import = adaptImport(ctx, req)
 	n.cfg.Refreshes.Learn(t.Path, req.Refresh)
 	forwardedLookup := t.Kind == target.SumdbLookup && req.Mode == cache.Coordinate
 	if req.Ahead && !forwardedLookup && (t.Kind.Sumdb() || !t.Kind.Immutable()) {
@@ -291,4 +296,9 @@ func (n *Node) TakeHot(ctx context.Context, t target.Target, obj *cache.Object) 
 // different hash; any other error means that the lookup failed.
 func (n *Node) Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error) {
 	return n.fills.Vet(ctx, t, h1)
+}
+
+// adaptImport also accepts the bundle of the deprecated upstream.WithBundle.
+func adaptImport(ctx context.Context, req cache.Request) *cache.Import {
+	return cmp.Or(req.Import, call.FromContext(ctx).Import)
 }

@@ -2,7 +2,6 @@ package node
 
 import (
 	"github.com/ringmod/ringmod/node/internal/document"
-	"github.com/ringmod/ringmod/node/internal/fill"
 )
 
 // UseRegions makes lists, @latest and queries include versions that only other regions have, and
@@ -10,5 +9,5 @@ import (
 // It must be called before the node serves requests.
 func (n *Node) UseRegions(r document.Regions) {
 	n.documents.Regions = r
-	n.fills.Cluster, _ = r.(fill.Cluster)
+	n.fills.Cluster = r
 }

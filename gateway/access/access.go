@@ -36,6 +36,8 @@ type List struct {
 }
 
 // Open reads a token file. A syntax error includes advice on how to fix the file.
+//
+// Deprecated: ringmod no longer uses it. It keeps working.
 func Open(file string, log *slog.Logger) (*List, error) {
 	return OpenWith(file, oidc.Config{Logger: log})
 }

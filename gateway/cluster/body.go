@@ -44,7 +44,7 @@ func (c *Cluster) object(ctx context.Context, q query, r reply) *cache.Object {
 	if r.node.far && obj.Source != cache.Inflight && obj.Source != cache.Upstream && obj.Source != cache.Archive {
 		obj.Source = cache.Region
 	}
-	if content, seekable := r.Body.(io.ReadSeeker); seekable && obj.Size <= cache.MaxText {
+	if content, seekable := cache.Seekable(r.Body); seekable && obj.Size <= cache.MaxText {
 		obj.Body = &spool.MemoryBody{ReadSeeker: content, Done: r.close}
 		return &obj
 	}
@@ -200,10 +200,7 @@ func (b *body) retryTakeover(at spool.Position, from string, cause error) (to st
 }
 
 func positionOf(src reply) (spool.Position, bool) {
-	from, ok := src.Body.(interface {
-		Resume() (wire.Resume, bool)
-		Prefix() (n int64, sum [32]byte)
-	})
+	from, ok := wire.AdaptResumable(src.Body)
 	if !ok {
 		return spool.Position{}, false
 	}

@@ -86,6 +86,7 @@ type Config struct {
 // Cluster is a gateway.Cache. It is safe for concurrent use.
 type Cluster struct {
 	cfg         Config
+	lanes       conns.Lanes // may be nil
 	started     time.Time
 	log         *slog.Logger
 	metrics     *metrics
@@ -108,7 +109,8 @@ func New(cfg Config) *Cluster {
 	cfg.Pool = cmp.Or(cfg.Pool, new(wire.Pool))
 	hot, _ := lru.New[module.Version, hotVersion](maxHotVersions)
 	c := &Cluster{
-		cfg: cfg, started: time.Now(), log: cfg.Logger, budget: newBudget(),
+		lanes: adaptLanes(cfg.Peers),
+		cfg:   cfg, started: time.Now(), log: cfg.Logger, budget: newBudget(),
 		selector:    selector{region: cfg.Region, zone: cfg.Zone, peers: cfg.Peers},
 		hotVersions: hotVersions{hot},
 		spools:      spool.New(cfg.SpoolDir, cfg.SpoolLimit, cfg.Logger),

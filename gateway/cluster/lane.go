@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"math/rand/v2"
-	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
@@ -11,20 +10,18 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// lanePeers is an optional extension of Peers.
-type lanePeers interface {
-	TryLane(ctx context.Context, id string, req cache.Request, limit time.Duration) conns.LaneResult
+// adaptLanes returns nil for an outside Peers without lanes.
+func adaptLanes(p Peers) conns.Lanes {
+	lanes, _ := p.(conns.Lanes)
+	return lanes
 }
-
-var _ lanePeers = (*conns.Set)(nil)
 
 // tryLane makes the first call of a search for a small object without the contexts, timers and
 // goroutines that failover and hedging need, which cost more than a hit itself. It returns either
 // the object, or the call for the search to continue, if it missed or is due to be hedged.
 func (c *Cluster) tryLane(ctx context.Context, req cache.Request) (*cache.Object, firstCall) {
-	peers, ok := c.cfg.Peers.(lanePeers)
 	view := c.cfg.View.View()
-	if !ok || view == nil || ctx.Err() != nil || !wire.CanUseLane(req, wire.Options{}) || c.hotVersions.get(req.Target) > 0 {
+	if c.lanes == nil || view == nil || ctx.Err() != nil || !wire.CanUseLane(req, wire.Options{}) || c.hotVersions.get(req.Target) > 0 {
 		return nil, firstCall{}
 	}
 	own, _ := c.selector.group(view, c.cfg.Region, ring.OfTarget(req.Target))
@@ -32,7 +29,7 @@ func (c *Cluster) tryLane(ctx context.Context, req cache.Request) (*cache.Object
 		return nil, firstCall{}
 	}
 	n := own.readers(0, rand.IntN)[0]
-	r := peers.TryLane(ctx, n.id, req, hedgeDelay(n))
+	r := c.lanes.TryLane(ctx, n.id, req, hedgeDelay(n))
 	if r.Object != nil {
 		c.budget.earn()
 		c.hotVersions.record(req.Target, r.Fanout)

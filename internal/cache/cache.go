@@ -63,6 +63,17 @@ type Request struct {
 	Spool bool
 	// Confirm makes a gateway only confirm that a node has this content. The Body is then empty.
 	Confirm *Content
+	// Import makes a node in this process fill the object from an import instead of upstream.
+	Import *Import
+	// Searched is the region in which the calling node has already looked for copies, or "".
+	Searched string
+}
+
+// Import supplies the files that a client has sent.
+type Import struct {
+	Open      func(ctx context.Context, t target.Target) (body io.ReadCloser, size int64, err error)
+	Check     func(t target.Target, h1 string) error // fails if the client expects another hash; may be nil
+	HasProofs bool                                   // Open has checksum database files too
 }
 
 // Content identifies the bytes of an object.
@@ -176,8 +187,22 @@ func (o *Object) ReadAll(limit int64) ([]byte, error) {
 	return nil, ErrLength
 }
 
+// CopyChecker is implemented by a publisher's node if it can compare a hash with the copies in all regions.
+type CopyChecker interface {
+	BeginPublishing(zip target.Target) (end func())
+	CheckCopies(ctx context.Context, zip target.Target, h1, modH1 string) error
+}
+
 // DiskBacked is implemented by the cache of a gateway that has its own disk.
 type DiskBacked interface {
 	// Stores reports whether t is on that disk, after waiting for a write of it.
 	Stores(ctx context.Context, t target.Target) bool
+}
+
+// Verify calls i.Check, unless either is nil.
+func (i *Import) Verify(t target.Target, h1 string) error {
+	if i == nil || i.Check == nil {
+		return nil
+	}
+	return i.Check(t, h1)
 }

@@ -129,3 +129,6 @@ func IsUnreachable(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.Unreachable
 }
+
+// NoNodeRetryAfter is the Retry-After delay for requests that need a node while none is reachable.
+const NoNodeRetryAfter = 3 * time.Second

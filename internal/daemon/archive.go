@@ -3,23 +3,17 @@ package daemon
 import (
 	"cmp"
 	"context"
-	"errors"
-	"io/fs"
 	"path/filepath"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-	"golang.org/x/mod/sumdb/tlog"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon/internal/holdings"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
-	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/archive"
@@ -161,54 +155,4 @@ func (b *base) archiveReport(a nodeArchive, disk Disk) func() *ringmodv1.Archive
 		}
 		return r
 	}
-}
-
-// wrapDatabase adds the archive as a source of a checksum database's files.
-func (a nodeArchive) wrapDatabase(remote sumdb.Remote) sumdb.Remote {
-	if a.keeper == nil {
-		return remote
-	}
-	requested, _ := lru.New[string, bool](maxRememberedRequests)
-	return archivedDatabase{remote, a.keeper, requested}
-}
-
-const maxRememberedRequests = 4096
-
-// archivedDatabase reads a checksum database's immutable files from the archive first, since the
-// archive is closer and works while the database is down. The caller verifies them. A repeated
-// request suggests that the first copy was invalid or lost, so it goes to the database first.
-type archivedDatabase struct {
-	sumdb.Remote
-
-	archive   *archiver.Keeper
-	requested *lru.Cache[string, bool]
-}
-
-// Fetch implements sumdb.Remote.
-func (a archivedDatabase) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
-	repeated, _ := a.requested.ContainsOrAdd(t.String(), true)
-	first := !repeated && t.Kind.Immutable()
-	if first {
-		if data := a.archive.Text(ctx, t, time.Time{}); data != nil {
-			return data, nil
-		}
-	}
-	data, err := a.Remote.Fetch(ctx, t)
-	if err == nil || ctx.Err() != nil || cache.ReasonOf(err) == cache.Mismatch {
-		return data, err
-	}
-	offline := cache.ReasonOf(err) == cache.NotCached // the node is offline, so the archive is the only source
-	data, archiveErr := a.archive.ReadText(ctx, t, time.Time{}, offline)
-	if archiveErr == nil {
-		return data, nil
-	}
-	if offline && !errors.Is(archiveErr, fs.ErrNotExist) {
-		return nil, archiveErr
-	}
-	if tile, parseErr := tlog.ParseTilePath(t.Rest); t.Kind == target.SumdbTile && parseErr == nil && tile.L >= 0 {
-		if data := a.archive.Wider(ctx, t, tile.W*tlog.HashSize); data != nil {
-			return data, nil
-		}
-	}
-	return nil, err
 }

@@ -1,23 +1,18 @@
 package daemon
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
-	"github.com/ringmod/ringmod/internal/work"
 )
 
 const (
 	// availablePath is the load balancer health check on a gateway's HTTP and admin ports.
 	availablePath = "/-/available"
 
-	probeTimeout  = 3 * time.Second
-	probeInterval = 10 * time.Second
 	// noticeTime lets a load balancer see three failed checks, 2 s apart.
 	noticeTime = 7 * time.Second
 )
@@ -40,7 +35,7 @@ func (g *gatewayRole) available() error {
 		err = errors.New("even " + egress.PublicProbe + " matches --private")
 	}
 	if err == nil {
-		err = g.nodes.fallback.probe.check(g.upstream)
+		err = g.nodes.fallback.Check()
 	}
 	if err != nil {
 		return fmt.Errorf("%w; cannot fall back to upstream: %w", nodeErr, err)
@@ -67,33 +62,4 @@ func (h *healthChecks) areRegular() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return time.Since(h.last) < noticeTime && h.last.Sub(h.first) > time.Second
-}
-
-// upstreamProbe tracks whether upstream responds. The zero value is ready for use.
-type upstreamProbe struct{ result work.Memo[error] }
-
-// responded records a successful request, which makes a probe unnecessary. Failed requests are not
-// recorded, because they may concern only one module.
-func (p *upstreamProbe) responded() { p.result.Set(nil) }
-
-// check returns the latest result. If that has expired, it first probes upstream again.
-func (p *upstreamProbe) check(source Upstream) error {
-	return p.result.Get(probeInterval, func() error { return probeUpstream(source) })
-}
-
-// probeUpstream checks that upstream responds, by listing the versions of a nonexistent module. A
-// refusal such as 403 counts as a failure, because it may apply to all modules.
-func probeUpstream(source Upstream) error {
-	ctx, cancel := context.WithTimeout(egress.WithProbe(context.Background()), probeTimeout)
-	defer cancel()
-	err := requestList(ctx, source, egress.PublicProbe)
-	switch {
-	case err == nil:
-		return nil
-	case ctx.Err() != nil:
-		return fmt.Errorf("no response within %v", probeTimeout)
-	case cache.ReasonOf(err).Absent(): // "not found" is expected; it is also the result if the upstream list is only "direct", which is not probed
-		return nil
-	}
-	return fmt.Errorf("%s/@v/list: %w", egress.PublicProbe, err)
 }

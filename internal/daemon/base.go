@@ -15,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
 	"github.com/ringmod/ringmod/internal/daemon/internal/holdings"
+	"github.com/ringmod/ringmod/internal/daemon/internal/source"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -58,7 +59,7 @@ type base struct {
 	private    *privacy.Modules
 
 	hosts    *polite.Hosts
-	upstream Upstream
+	upstream *source.Guarded
 	via      string // Via header of upstream requests
 
 	gatewayReporter *report.Reporter // nil without a gateway in this process

@@ -2,19 +2,18 @@ package daemon
 
 import (
 	"context"
-	"io"
-	"net/url"
 	"slices"
 	"strings"
 
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/daemon/internal/source"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/peer"
 	"github.com/ringmod/ringmod/node/sumdb"
-	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -48,7 +47,9 @@ func (b *base) newSources(services grpc.ServiceRegistrar, disk Disk) sources {
 		Logger:    b.log,
 	})
 	b.run(monitor.Run, others.Run)
-	return sources{monitor, monitoredUpstream{b.upstream, monitor}, others}
+	monitored := *b.upstream
+	monitored.Monitor = monitor
+	return sources{monitor, &monitored, others}
 }
 
 // coordinates returns a function that reports whether this node is the first of a target's
@@ -81,71 +82,22 @@ func (b *base) sourceOf(t target.Target) egress.Source {
 	return b.upstream.SourceOf(t.Path)
 }
 
-func (b *base) probe(ctx context.Context, source egress.Source, path string) error {
-	if name, ok := source.Database(); ok {
+func (b *base) probe(ctx context.Context, from egress.Source, path string, o call.Options) error {
+	if name, ok := from.Database(); ok {
 		specs := b.specs()
 		i := slices.IndexFunc(specs, func(s sumdb.Spec) bool { return s.Name == name })
 		latest, err := target.ForSumdb(name, "latest")
 		if i < 0 || err != nil {
 			return &cache.Error{Reason: cache.NotCached, Text: "checksum database " + name + " is not served by this proxy"}
 		}
-		_, err = remoteDatabase{b.upstream, specs[i]}.Fetch(ctx, latest)
+		_, err = source.Database{Upstream: b.upstream, Spec: specs[i]}.Read(ctx, latest, o)
 		return err
 	}
-	switch source {
+	switch from {
 	case egress.Public:
 		path = egress.PublicProbe
 	case egress.Private:
 		path = egress.PrivateProbe
 	}
-	return requestList(ctx, b.upstream, path)
-}
-
-func requestList(ctx context.Context, source Upstream, path string) error {
-	list, err := target.ForModule(path, target.List)
-	if err != nil {
-		return err
-	}
-	resp, err := source.Fetch(ctx, list, upstream.Validators{})
-	if err != nil {
-		return err
-	}
-	return resp.Body.Close()
-}
-
-// monitoredUpstream passes upstream requests through an egress.Monitor.
-type monitoredUpstream struct {
-	Upstream
-
-	monitor *egress.Monitor
-}
-
-func (u monitoredUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
-	return u.observe(ctx, t, func(ctx context.Context) (*upstream.Response, error) { return u.Upstream.Fetch(ctx, t, v) })
-}
-
-func (u monitoredUpstream) FetchSumdb(ctx context.Context, t target.Target, base *url.URL) (*upstream.Response, error) {
-	return u.observe(ctx, t, func(ctx context.Context) (*upstream.Response, error) { return u.Upstream.FetchSumdb(ctx, t, base) })
-}
-
-func (u monitoredUpstream) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL) (*upstream.Response, error) {
-	return u.observe(ctx, t, func(ctx context.Context) (*upstream.Response, error) { return u.Upstream.FetchSumdbFrom(ctx, t, base) })
-}
-
-func (u monitoredUpstream) observe(ctx context.Context, t target.Target, fetch func(context.Context) (*upstream.Response, error)) (*upstream.Response, error) {
-	if upstream.HasBundle(ctx) || u.Offline() { // an import, or offline mode: there is no network request to monitor
-		return fetch(ctx)
-	}
-	var resp *upstream.Response
-	body, err := u.monitor.Fetch(ctx, t, func(ctx context.Context) (_ io.ReadCloser, err error) {
-		if resp, err = fetch(ctx); err != nil {
-			return nil, err
-		}
-		return resp.Body, nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Body = body
-	return resp, nil
+	return source.RequestList(ctx, b.upstream, path, o)
 }

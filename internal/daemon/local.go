@@ -68,6 +68,8 @@ type localConns struct {
 	services grpc.ClientConnInterface
 }
 
+var _ conns.Lanes = localConns{}
+
 // Conn implements fanout.Conns.
 func (r localConns) Conn(id string) (grpc.ClientConnInterface, error) {
 	if id == r.self {
@@ -98,7 +100,7 @@ func (r localConns) resume(ctx context.Context, req cache.Request, from *wire.Re
 	if err != nil {
 		return nil, err
 	}
-	content, ok := obj.Body.(io.Seeker)
+	content, ok := cache.Seekable(obj.Body)
 	if ok && obj.SHA256 == from.SHA256 {
 		_, err = content.Seek(from.Offset, io.SeekStart)
 	} else {

@@ -60,7 +60,7 @@ func (l *lockout) err() error {
 func (l *lockout) refusal() error {
 	if l.expired != nil && l.expired() {
 		return &cache.Error{
-			Reason: cache.Busy, RetryAfter: noNodeRetryAfter,
+			Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter,
 			Text: "this gateway has reached no node for 72 hours, so it cannot tell which modules are purged: ask the proxy operator to restore its link",
 		}
 	}
@@ -68,7 +68,7 @@ func (l *lockout) refusal() error {
 		return nil
 	}
 	return &cache.Error{
-		Reason: cache.Busy, RetryAfter: noNodeRetryAfter,
+		Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter,
 		Text: "the nodes reject this gateway, so it cannot tell which modules are purged: ask the proxy operator to check its key and its clock",
 	}
 }
@@ -155,6 +155,7 @@ func nodeLockout(rejections []identity.Rejection, joinErr error) error {
 // probeDownNodes connects to the nodes that appear to be down, because a node with another key does too.
 // Only a TLS handshake shows the difference.
 func (b *base) probeDownNodes(ctx context.Context) error {
+	const probeTimeout = 3 * time.Second
 	for delay := lockoutPoll; work.Sleep(ctx, delay) == nil; delay = downProbeInterval {
 		fanout.All(ctx, slices.DeleteFunc(peersync.IDs(b.peers.Others()), b.members.Up), fanout.Call[*healthpb.HealthCheckResponse]{
 			Conns: b.conns, Timeout: probeTimeout,

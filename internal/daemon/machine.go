@@ -4,16 +4,14 @@ import (
 	"context"
 	"net"
 	"net/http"
-	"net/url"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/catalog/listing"
-	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/daemon/internal/source"
 	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/table"
-	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/archive"
@@ -25,7 +23,6 @@ import (
 	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/scrub"
 	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -78,6 +75,7 @@ type Disk interface {
 	scrub.Disk
 	diskHealth
 
+	DocumentNames(ctx context.Context) ([]string, error)
 	Evicted(name string) time.Time
 	Hot() *store.HotArea
 	Tables() table.DB
@@ -87,20 +85,5 @@ type Disk interface {
 	Close() error
 }
 
-// Upstream is the source of modules and checksum database files. *upstream.Client implements it.
-type Upstream interface {
-	node.Upstream
-	audit.Upstream
-
-	// FetchSumdb tries the upstream proxies first. FetchSumdbFrom goes directly to url.
-	FetchSumdb(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
-	FetchSumdbFrom(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
-	upstreamNames
-}
-
-type upstreamNames interface {
-	Entries() []string // the entries of --upstream, without credentials or paths
-	Hosts() []string   // the hosts of all proxies, including private ones
-	// SourceOf returns the first network source that a fetch of the module would use.
-	SourceOf(path string) egress.Source
-}
+// Upstream is the source of modules and checksum database files.
+type Upstream = source.Upstream

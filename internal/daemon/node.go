@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
 	"github.com/ringmod/ringmod/internal/cluster/peersync/regioncopy"
 	"github.com/ringmod/ringmod/internal/daemon/internal/checkin"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/archiver"
@@ -53,21 +53,25 @@ type NodeRole struct {
 	regions  *regioncopy.Copier // nil without --copy all
 }
 
-// lateComponents holds components that are built after the components that call them. Its fields
-// are set before any task runs.
+// lateComponents holds components that are built after the components that call them.
 type lateComponents struct {
-	archiver atomic.Pointer[archiver.Keeper] // atomic, because the disk's goroutines start earlier
-	writes   *node.WriteBehind
-	scrubber *scrub.Scrubber
-	auditor  *audit.Auditor
-	ages     atomic.Pointer[age.Service] // atomic, because the recovery of files starts earlier
-	licenses atomic.Pointer[licenses.Detector]
+	archiver work.Late[*archiver.Keeper] // nil without an archive
+	writes   work.Late[*node.WriteBehind]
+	scrubber work.Late[*scrub.Scrubber]
+	auditor  work.Late[*audit.Auditor]
+	ages     work.Late[*age.Service]
+	licenses work.Late[*licenses.Detector]
 }
 
-// stored tells the components that examine new objects about one.
+// check panics if a link is missing.
+func (l *lateComponents) check() {
+	_ = []any{l.archiver.Get(), l.writes.Get(), l.scrubber.Get(), l.auditor.Get(), l.ages.Get(), l.licenses.Get()}
+}
+
+// stored tells the components that examine new objects about one. The recovery of files starts before they exist.
 func (l *lateComponents) stored(e store.Entry) {
-	l.ages.Load().Stored(e)
-	l.licenses.Load().Stored(e)
+	l.ages.OrZero().Stored(e)
+	l.licenses.OrZero().Stored(e)
 }
 
 func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error) {
@@ -96,34 +100,34 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	if err != nil {
 		return nil, err
 	}
-	later.archiver.Store(archived.keeper)
+	later.archiver.Set(archived.keeper)
 	modules := b.newModuleIndex(stored.disk, server.ending)
 	cached, err := b.openCache(stored, replicas.copies, sources, archived, purger, modules, later)
 	if err != nil {
 		return nil, err
 	}
-	later.scrubber = b.newScrubber(stored.disk, cached.node, sources.peers, replicas.copies)
-	later.auditor = b.newAuditor(stored.disk, sources.peers)
+	later.scrubber.Set(b.newScrubber(stored.disk, cached.node, sources.peers, replicas.copies))
+	later.auditor.Set(b.newAuditor(stored.disk, sources.peers))
 
 	vulnDB, err := b.openVulnDB(server.services, cached.dbs) //nolint:contextcheck // it reads only a local file
 	if err != nil {
 		return nil, err
 	}
 	downloads := b.serveUsage(server.services, stored.disk)
-	later.licenses.Store(b.serveLicenses(server.services, stored.disk, cached, archived))
+	later.licenses.Set(b.serveLicenses(server.services, stored.disk, cached, archived))
 	roster := catalog.OpenRoster(b.ID, b.Membership, stored.disk.Tables())
 	b.run(roster.Run, b.watchAddress)
 	if b.creds != nil {
 		b.run(b.probeDownNodes)
 	}
-	b.serveQueries(server.services, roster, stored.disk, later.writes, archived, downloads, vulnDB, later.licenses.Load())
-	later.ages.Store(b.serveAges(server.services, stored.disk, cached, sources.peers, later.scrubber))
+	b.serveQueries(server.services, roster, stored.disk, later.writes.Get(), archived, downloads, vulnDB, later.licenses.Get())
+	later.ages.Set(b.serveAges(server.services, stored.disk, cached, sources.peers, later.scrubber.Get()))
 
 	n := &NodeRole{
 		base:     b,
 		Life:     b.newLifecycle(server, replicas.comparer, downloads),
 		Purger:   purger,
-		Scrubber: later.scrubber,
+		Scrubber: later.scrubber.Get(),
 		node:     cached.node,
 		disk:     stored.disk,
 		hot:      b.newHotKeys(cached.node),
@@ -133,10 +137,11 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	}
 	refreshes := n.servePeers(replicas, vcs)
 	n.registry, n.regions = n.serveGateways(), n.copyRegions(replicas)
-	n.serveBackups(roster, later.ages.Load(), downloads, sources.peers)
+	n.serveBackups(roster, later.ages.Get(), downloads, sources.peers)
 	n.reporter = n.newReporter(replicas, sources, archived, cached.dbs)
-	n.admin = n.serveAdmin(stored, archived, later.auditor, refreshes)
+	n.admin = n.serveAdmin(stored, archived, later.auditor.Get(), refreshes)
 	b.run(func(ctx context.Context) error { return n.watchDisk(ctx, replicas.comparer.Wake) })
+	later.check()
 	return n, nil
 }
 

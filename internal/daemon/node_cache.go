@@ -31,7 +31,7 @@ func (b *base) openCache(
 		Peers: b.peers, Conns: usableConns{b.conns}, JoinError: b.Membership.JoinError, Index: modules.Versions,
 		LastPurge: b.Purges.Ordered, Archives: a.keeper != nil && !b.ArchiveReadOnly, Logger: b.log,
 		Sighted: func(ctx context.Context, m module.Version, after time.Time) ([]string, error) {
-			return later.ages.Load().Sighted(ctx, m, after)
+			return later.ages.Get().Sighted(ctx, m, after)
 		},
 	}
 	cfg := node.Config{
@@ -59,19 +59,19 @@ func (b *base) openCache(
 	if b.Durability > 1 {
 		cfg.Copier = copier
 	}
-	later.writes = node.NewWriteBehind(cfg.Store, b.log)
-	s.inventory.Use(later.writes.Names)
-	dbs, err := b.openDatabases(r, a, &node.ChecksumFiles{Store: s.disk, Documents: s.disk, Writes: later.writes}, later)
+	later.writes.Set(node.NewWriteBehind(cfg.Store, b.log))
+	s.inventory.Use(later.writes.Get().Names)
+	dbs, err := b.openDatabases(r, a, &node.ChecksumFiles{Store: s.disk, Documents: s.disk, Writes: later.writes.Get()}, later)
 	if err != nil {
 		return nodeCache{}, err
 	}
 	s.inspector.Use(dbs, b.private.Own())
-	cfg.Databases, cfg.Writes = dbs, later.writes
+	cfg.Databases, cfg.Writes = dbs, later.writes.Get()
 
 	n := node.New(cfg)
 	n.UseRegions(b.holdings)
 	copier.Use(n)
-	later.writes.UseJournal(s.disk)
+	later.writes.Get().UseJournal(s.disk)
 	if a.keeper != nil {
 		a.keeper.Use(n, func(path string) archiver.Database { return b.databaseOf(dbs, path) })
 	}

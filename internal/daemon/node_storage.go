@@ -56,7 +56,7 @@ func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, 
 		Logger:  log,
 		Archive: b.writableArchive(),
 		Archiving: func() bool {
-			keeper := later.archiver.Load()
+			keeper := later.archiver.OrZero()
 			return keeper == nil || keeper.Hurry()
 		},
 	})
@@ -88,10 +88,10 @@ func (b *base) newPurger(s storage, later *lateComponents) *purge.Keeper {
 	}
 	if b.Archive != "" {
 		cfg.Archived = func(ctx context.Context, name string, prefix bool) ([]string, bool, error) {
-			return later.archiver.Load().Matching(ctx, name, prefix)
+			return later.archiver.Get().Matching(ctx, name, prefix)
 		}
-		cfg.DeleteArchived = func(ctx context.Context, all []purge.Tombstone) error { return later.archiver.Load().Purge(ctx, all) }
-		cfg.LiftArchived = func(ctx context.Context, all []purge.Tombstone) error { return later.archiver.Load().Lift(ctx, all) }
+		cfg.DeleteArchived = func(ctx context.Context, all []purge.Tombstone) error { return later.archiver.Get().Purge(ctx, all) }
+		cfg.LiftArchived = func(ctx context.Context, all []purge.Tombstone) error { return later.archiver.Get().Lift(ctx, all) }
 	}
 	purger := purge.New(cfg)
 	b.run(purger.Run)
@@ -111,7 +111,7 @@ func (b *base) newReplication(s storage, later *lateComponents) replication {
 	}
 	declines := func(t target.Target, theirs *ringmodv1.Copy) bool { return b.declines(s.disk, t, theirs) }
 	conflict := func(t target.Target, holder string, theirs *ringmodv1.Copy) {
-		later.scrubber.Conflict(t, holder, theirs)
+		later.scrubber.Get().Conflict(t, holder, theirs)
 	}
 	copier := copies.New(copies.Config{
 		Self:       b.ID,
@@ -139,7 +139,7 @@ func (b *base) newReplication(s storage, later *lateComponents) replication {
 		Pulls:      copier,
 		Hints:      copier,
 		Orphans:    s.orphans,
-		Unflushed:  func() bool { return len(later.writes.Names("")) > 0 },
+		Unflushed:  func() bool { return len(later.writes.Get().Names("")) > 0 },
 		Declines:   declines,
 		OnConflict: conflict,
 		OnView:     b.sync.Observe,

@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"errors"
 	"io"
 	"slices"
 
@@ -17,11 +16,12 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/daemon/internal/edge"
+	"github.com/ringmod/ringmod/internal/daemon/internal/fallback"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/admin"
-	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/sumdb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -30,8 +30,8 @@ import (
 type nodeClient struct {
 	cluster  *cluster.Cluster // routes module requests
 	cache    gateway.Cache
-	fallback *lastResort // nil if the gateway does not use upstream itself
-	edge     *edge.Cache // nil without --disk-cache
+	fallback *fallback.Cache // nil if the gateway does not use upstream itself
+	edge     *edge.Cache     // nil without --disk-cache
 	vulnDB   vulnDBSource
 	reportTo report.Nodes // nil if the local node collects the gateway's report
 
@@ -50,14 +50,14 @@ type nodeClient struct {
 
 // remoteNodeClient returns the nodeClient for a gateway whose process runs no node.
 func (b *base) remoteNodeClient() *nodeClient {
-	fallback := b.newLastResort()
-	routing := b.newRouting(b.conns, fallback)
+	direct := b.newFallback()
+	routing := b.newRouting(b.conns, direct)
 	vulnDB := vulnsync.NewFollower(b.vulnDBCluster())
 	b.run(vulnDB.Run, b.noticeNodes(vulnDB.Notice))
 	return &nodeClient{
 		cluster:   routing,
-		cache:     throttledCache{routing, b.hosts},
-		fallback:  fallback,
+		cache:     fallback.Throttled{Nodes: routing, Hosts: b.hosts},
+		fallback:  direct,
 		vulnDB:    vulnDB,
 		reportTo:  b.conns,
 		peers:     b.peers,
@@ -99,8 +99,8 @@ func (b *base) localNodeClient(n *NodeRole) *nodeClient {
 	}
 }
 
-// newRouting builds the component that picks a node for each module request. fallback may be nil.
-func (b *base) newRouting(nodes cluster.Peers, fallback *lastResort) *cluster.Cluster {
+// newRouting builds the component that picks a node for each module request. direct may be nil.
+func (b *base) newRouting(nodes cluster.Peers, direct *fallback.Cache) *cluster.Cluster {
 	cfg := cluster.Config{
 		Cluster: b.Cluster,
 		Region:  b.Region,
@@ -113,8 +113,8 @@ func (b *base) newRouting(nodes cluster.Peers, fallback *lastResort) *cluster.Cl
 		Metrics: b.Metrics,
 		Logger:  b.log,
 	}
-	if fallback != nil {
-		cfg.Upstream, cfg.Restored = fallback, b.state.Known() == nil
+	if direct != nil {
+		cfg.Upstream, cfg.Restored = direct, b.state.Known() == nil
 	}
 	routing := cluster.New(cfg)
 	b.run(routing.Run)
@@ -147,18 +147,13 @@ func (c *nodeClient) ranked(t target.Target) []string {
 	return append(first, rest...)
 }
 
-// throttledCache inspects the nodes' errors to detect upstream hosts that are rate limiting, so
-// that the gateway also backs off from those hosts when it falls back to upstream.
-type throttledCache struct {
-	nodes gateway.Cache
-	hosts *polite.Hosts
-}
-
-// Get implements gateway.Cache.
-func (c throttledCache) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	obj, err := c.nodes.Get(ctx, req)
-	if e, ok := errors.AsType[*cache.Error](err); ok {
-		c.hosts.Heed(e)
+func (b *base) newFallback() *fallback.Cache {
+	if b.upstream.Offline() {
+		return nil
 	}
-	return obj, err
+	specs := make(map[string]sumdb.Spec)
+	for _, spec := range b.specs() {
+		specs[spec.Name] = spec
+	}
+	return &fallback.Cache{Upstream: b.upstream, Specs: specs, State: guardedState{b.state, &b.lockout}, Private: b.private}
 }

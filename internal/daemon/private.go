@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"net/url"
 
 	"golang.org/x/mod/module"
 
@@ -15,7 +14,6 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -49,9 +47,9 @@ func dropReclassified(ctx context.Context, private *privacy.Modules, before priv
 	}
 }
 
-// publishHandler returns a publish handler that refuses a module that only the client treats as
+// adaptPublisher returns a publish handler that refuses a module that only the client treats as
 // private, because a node would look it up upstream and in the checksum database.
-func (b *base) publishHandler(nodes *nodeClient, cfg publish.Config) http.Handler {
+func (b *base) adaptPublisher(nodes *nodeClient, cfg publish.Config) http.Handler {
 	type privateKey struct{}
 	send := cfg.Send
 	cfg.Send = func(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
@@ -64,70 +62,4 @@ func (b *base) publishHandler(nodes *nodeClient, cfg publish.Config) http.Handle
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), privateKey{}, r.Header.Get(privacy.Header))))
 	})
-}
-
-// guardedUpstream refuses the modules that are private only on other nodes, which the wrapped
-// client would treat as public. The request then fails over to a node that has the pattern.
-type guardedUpstream struct {
-	Upstream
-
-	private  *privacy.Modules
-	patterns *clusterstate.State // nil on a gateway
-}
-
-func (u guardedUpstream) check(ctx context.Context, path string) error {
-	if path == "" || path == egress.PublicProbe || path == egress.PrivateProbe || u.Offline() {
-		return nil
-	}
-	if u.patterns != nil && u.private.Own() == "" && !u.patterns.AwaitInformed(ctx) {
-		return &cache.Error{
-			Reason: cache.Busy, RetryAfter: noNodeRetryAfter, Err: privacy.ErrOtherNode,
-			Text: "the node has not heard from its cluster, so it cannot tell which modules are private: " +
-				"ask the proxy operator to start the nodes in --join, or to set --private (or --private none)",
-		}
-	}
-	if err := u.private.Wait(ctx); err != nil || !u.private.OnlyElsewhere(path) {
-		return err
-	}
-	return &cache.Error{
-		Reason: cache.Busy, RetryAfter: noNodeRetryAfter, Err: privacy.ErrOtherNode,
-		Text: "the module matches --private on only some nodes, or only in a restored backup: ask the proxy operator to set the same patterns on all of them",
-	}
-}
-
-func (u guardedUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
-	if !upstream.HasBundle(ctx) {
-		if err := u.check(ctx, t.Path); err != nil {
-			return nil, err
-		}
-	}
-	return u.Upstream.Fetch(ctx, t, v)
-}
-
-func (u guardedUpstream) FetchListed(ctx context.Context, t target.Target) (resp *upstream.Response, vcs bool, err error) {
-	if err := u.check(ctx, t.Path); err != nil {
-		return nil, false, err
-	}
-	return u.Upstream.FetchListed(ctx, t)
-}
-
-func (u guardedUpstream) Refs(ctx context.Context, path, repository string) (map[string]string, error) {
-	if err := u.check(ctx, path); err != nil {
-		return nil, err
-	}
-	return u.Upstream.Refs(ctx, path, repository)
-}
-
-func (u guardedUpstream) FetchSumdb(ctx context.Context, t target.Target, base *url.URL) (*upstream.Response, error) {
-	if err := u.check(ctx, t.Path); err != nil {
-		return nil, err
-	}
-	return u.Upstream.FetchSumdb(ctx, t, base)
-}
-
-func (u guardedUpstream) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL) (*upstream.Response, error) {
-	if err := u.check(ctx, t.Path); err != nil {
-		return nil, err
-	}
-	return u.Upstream.FetchSumdbFrom(ctx, t, base)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"log/slog"
 	"net"
@@ -21,7 +20,8 @@ import (
 	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon/internal/godefaults"
-	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/daemon/internal/privateguard"
+	"github.com/ringmod/ringmod/internal/daemon/internal/source"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/direct"
@@ -31,8 +31,9 @@ import (
 
 // openUpstream sets b.upstream. vcs is nil without a node, because git clones need a disk.
 func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
+	b.upstream = &source.Guarded{Guard: privateguard.Guard{Private: b.private, Patterns: b.patterns}}
 	if b.machine.Upstream != nil {
-		b.upstream = guardedUpstream{b.machine.Upstream, b.private, b.patterns}
+		b.upstream.Upstream = b.machine.Upstream
 		return nil
 	}
 	warnIfNetrcMissing(b.log)
@@ -83,7 +84,7 @@ func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 	}
 	b.run(client.Run)
 	b.hosts.UseRobots(client.Robots)
-	b.upstream = guardedUpstream{client, b.private, b.patterns}
+	b.upstream.Upstream = client
 	return nil
 }
 
@@ -126,7 +127,7 @@ func (b *base) openDirect(later *lateComponents) (*direct.Direct, error) {
 		CAFile:      cmp.Or(os.Getenv("GIT_SSL_CAINFO"), os.Getenv("SSL_CERT_FILE")),
 		Via:         b.via,
 		Logger:      b.log,
-		Moved:       func(ctx context.Context, root, before, now string) { later.auditor.Leads(ctx, root, before, now) },
+		Moved:       func(ctx context.Context, root, before, now string) { later.auditor.Get().Leads(ctx, root, before, now) },
 		Others:      b.otherConns,
 	}), nil
 }
@@ -155,14 +156,13 @@ func (b *base) openDatabases(r sources, a nodeArchive, files *node.ChecksumFiles
 	for _, spec := range b.specs() {
 		db, err := sumdb.New(sumdb.Config{
 			Spec:     spec,
-			Remote:   r.peers.Copies(a.wrapDatabase(remoteDatabase{r.upstream, spec})),
+			Remote:   r.peers.Copies(source.WithArchive(source.Database{Upstream: r.upstream, Spec: spec}.Read, a.keeper)),
 			Members:  r.peers.Lookups(),
 			Storage:  files,
 			Heads:    files,
 			Refused:  func(why string) { b.nodeMetrics.SumdbRefused(spec.Name, why) },
-			Brought:  upstream.HasProofs,
 			Logger:   b.log,
-			Advanced: func(size int64) { later.ages.Load().Observe(spec.Key, size) },
+			Advanced: func(size int64) { later.ages.OrZero().Observe(spec.Key, size) },
 		})
 		if err != nil {
 			return nil, settings.Usagef("--sumdb: %w", err)
@@ -183,28 +183,6 @@ func (o *Options) specs() []sumdb.Spec {
 		}
 	}
 	return specs
-}
-
-// remoteDatabase fetches a checksum database's files, directly or via the upstream proxies.
-type remoteDatabase struct {
-	upstream Upstream
-	spec     sumdb.Spec
-}
-
-func (r remoteDatabase) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
-	resp, err := r.fetch(ctx, t)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	return io.ReadAll(resp.Body)
-}
-
-func (r remoteDatabase) fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
-	if r.spec.Direct {
-		return r.upstream.FetchSumdbFrom(ctx, t, r.spec.URL)
-	}
-	return r.upstream.FetchSumdb(ctx, t, r.spec.URL)
 }
 
 // netrcFile returns [netrc.Path] as an absolute path, or "" if the file is in an inaccessible home

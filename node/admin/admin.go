@@ -28,6 +28,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -112,7 +113,7 @@ type Archive struct {
 // Register registers AdminService on server and returns it for in-process callers.
 func Register(server grpc.ServiceRegistrar, cfg Config) ringmodv1.AdminServiceServer {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	s := &service{cfg: cfg}
+	s := adapt(cfg)
 	ringmodv1.RegisterAdminServiceServer(server, s)
 	return s
 }
@@ -122,7 +123,25 @@ type service struct {
 
 	cfg Config
 
-	importing work.KeyLock // by version
+	namer     Namer          // may be nil
+	lister    Lister         // may be nil
+	importing *work.KeyLock  // by version
+	gaps      *coverage.Gaps // set in the copy that serves a request with a coverage
+}
+
+// adapt finds the methods that the exported interfaces lack.
+func adapt(cfg Config) *service {
+	s := &service{cfg: cfg, importing: new(work.KeyLock)}
+	s.namer, _ = cfg.Filler.(Namer)
+	s.lister, _ = cfg.Purger.(Lister)
+	return s
+}
+
+// withGaps returns a copy of s that records what it could not find out.
+func (s *service) withGaps() *service {
+	request := *s
+	request.gaps = new(coverage.Gaps)
+	return &request
 }
 
 // finish is deferred by each handler. It recovers from a panic and converts *err to a gRPC status.

@@ -15,7 +15,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
-	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -49,14 +48,14 @@ func (s *service) otherNodeIDs() []string {
 	return slices.DeleteFunc(s.nodeIDs(), func(id string) bool { return id == s.cfg.Self })
 }
 
-// noteFailure logs a failed request to a member, and reports a gap to the coverage that ctx collects.
+// noteFailure logs a failed request to a member, and records a gap.
 func (s *service) noteFailure(ctx context.Context, id string, err error) {
 	s.cfg.Logger.DebugContext(ctx, "request to member failed", "member", id, "err", err)
 	switch {
 	case status.Code(err) == codes.Unimplemented:
-		coverage.Report(ctx, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, Member: id})
+		s.gaps.Add(&ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, Member: id})
 	case ctx.Err() == nil: // otherwise, another member may have used up the time
-		coverage.Report(ctx, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id})
+		s.gaps.Add(&ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id})
 	}
 }
 

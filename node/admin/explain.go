@@ -14,7 +14,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/modules/modname"
-	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -33,7 +32,7 @@ func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_
 		return nil, errNotJoined
 	}
 	up := s.liveness(s.cfg.Membership.Members())
-	ctx, covered := coverage.Collect(ctx)
+	s = s.withGaps()
 	waitAdvice := s.startAdvice(ctx, v, req.GetModule())
 	waitVersions := s.startVersions(ctx, req.GetModule())
 	holdings := s.holdings(ctx, v, targets)
@@ -54,7 +53,7 @@ func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_
 	if resp.Held = waitVersions(); len(resp.GetHeld().GetVersions()) == 0 {
 		resp.Near, resp.Archived = s.alternatives(ctx, targets[0], holdings)
 	}
-	resp.Coverage = covered()
+	resp.Coverage = s.gaps.Coverage()
 	return resp, nil
 }
 
@@ -74,7 +73,7 @@ func (s *service) alternatives(ctx context.Context, t target.Target, holdings ma
 		n.Version = t.Version
 	}
 	if s.cfg.Archived != nil {
-		archived = s.cfg.Archived(ctx, n)
+		archived = s.cfg.Archived(s.gaps.Collect(ctx), n)
 	}
 	return s.cachedVersions(ctx, n, true, slices.Sorted(maps.Keys(holdings))).GetNear(), archived
 }

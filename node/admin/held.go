@@ -9,7 +9,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/modules/modname"
-	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/node/inventory"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -38,12 +37,12 @@ func (s *service) Held(ctx context.Context, req *ringmodv1.HeldRequest) (_ *ring
 	case req.GetLocal():
 		return s.heldLocal(ctx, n, req.GetNear())
 	}
-	ctx, covered := coverage.Collect(ctx)
+	s = s.withGaps()
 	held := s.cachedVersions(ctx, n, req.GetNear(), s.nodeIDs())
 	if req.GetArchive() {
 		s.addArchived(ctx, n, held)
 	}
-	held.Coverage = covered()
+	held.Coverage = s.gaps.Coverage()
 	return held, nil
 }
 

@@ -60,7 +60,7 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 	}
 	s.operatorLog(ctx).InfoContext(ctx, "import requested")
 	i := &importer{service: s, fill: s.cfg.Filler, stream: stream, proofs: proofs{files: map[string][]byte{}}, updated: map[string]bool{}}
-	i.proofSource = &i.proofs
+	i.proofSource = i.proofs.supply
 	i.group.SetLimit(importConcurrency)
 	i.prepareRetention()
 	err = i.run(ctx)
@@ -92,7 +92,7 @@ type importer struct {
 	stream      grpc.BidiStreamingServer[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
 	proofs      proofs
 	requester   *proofRequester // nil unless the client sends proofs on demand
-	proofSource upstream.Source // i.requester if it is set, otherwise &i.proofs
+	proofSource supplier        // that of i.requester if it is set, otherwise that of i.proofs
 	group       errgroup.Group
 	retention   retention
 
@@ -116,14 +116,14 @@ type proofs struct {
 // client matches this text if the client or the node predates ErrorDetail.missing_proof.
 const NotInBundle = "the bundle has no "
 
-func (p *proofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
+func (p *proofs) supply(_ context.Context, t target.Target) (io.ReadCloser, int64, error) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	data, ok := p.files[t.String()]
 	if !ok {
-		return nil, &cache.Error{Reason: cache.NotCached, Source: "bundle", Text: NotInBundle + t.String(), MissingProof: cache.MissingFile(t)}
+		return nil, 0, &cache.Error{Reason: cache.NotCached, Source: "bundle", Text: NotInBundle + t.String(), MissingProof: cache.MissingFile(t)}
 	}
-	return bundleResponse(io.NopCloser(bytes.NewReader(data)), int64(len(data))), nil
+	return io.NopCloser(bytes.NewReader(data)), int64(len(data)), nil
 }
 
 func (p *proofs) add(t target.Target, data []byte) error {
@@ -139,15 +139,13 @@ func (p *proofs) add(t target.Target, data []byte) error {
 	return nil
 }
 
-func bundleResponse(body io.ReadCloser, size int64) *upstream.Response {
-	return &upstream.Response{Body: body, Size: size, Source: "bundle"}
-}
+// supplier is the type of cache.Import.Open.
+type supplier = func(context.Context, target.Target) (io.ReadCloser, int64, error)
 
-// importedFile is an upstream.Source for one module file that the client sent. Requests for other
-// files, such as proofs, go to the embedded Source.
+// importedFile supplies one module file that the client sent. Requests for other
+// files, such as proofs, go to its proofs field.
 type importedFile struct {
-	upstream.Source
-
+	proofs    supplier
 	target    target.Target
 	open      func() (io.ReadCloser, error)
 	size      int64
@@ -155,22 +153,18 @@ type importedFile struct {
 	generated bool   // the client lacked the original and generated this file from the version's other files
 }
 
-func (b *importedFile) Fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
+func (b *importedFile) supply(ctx context.Context, t target.Target) (io.ReadCloser, int64, error) {
 	if t.String() != b.target.String() {
-		return b.Source.Fetch(ctx, t)
+		return b.proofs(ctx, t)
 	}
 	body, err := b.open()
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Internal, Text: "failed to read the imported file", Err: err}
+		return nil, 0, &cache.Error{Reason: cache.Internal, Text: "failed to read the imported file", Err: err}
 	}
-	return bundleResponse(body, b.size), nil
+	return body, b.size, nil
 }
 
-// HasProofs reports whether the client supplies checksum database files; see upstream.HasProofs.
-func (b *importedFile) HasProofs() bool { return b.Source != upstream.Source(noProofs{}) }
-
-// Check implements upstream.Checker.
-func (b *importedFile) Check(t target.Target, h1 string) error {
+func (b *importedFile) check(t target.Target, h1 string) error {
 	if b.h1 == "" || b.h1 == h1 || t.String() != b.target.String() {
 		return nil
 	}
@@ -185,7 +179,7 @@ func (i *importer) run(ctx context.Context) error {
 		req, err := i.recv()
 		if first && req.GetAnswers() {
 			i.requester = &proofRequester{done: ctx.Done(), send: i.send, pending: map[string]*proofRequest{}}
-			i.proofSource = i.requester
+			i.proofSource = i.requester.supply
 			i.group.SetLimit(maxUnacknowledged)
 		}
 		if errors.Is(err, io.EOF) {
@@ -207,7 +201,7 @@ func (i *importer) run(ctx context.Context) error {
 // receiveFile reads one file. It buffers a checksum database file, or starts storing a module file.
 func (i *importer) receiveFile(ctx context.Context, t target.Target, first *ringmodv1.ImportRequest) error {
 	in := &fileReader{recv: i.recv, next: first, remaining: upstream.Limit(t.Kind)}
-	b := &importedFile{Source: i.proofSource, target: t, h1: first.GetH1(), generated: first.GetMade()}
+	b := &importedFile{proofs: i.proofSource, target: t, h1: first.GetH1(), generated: first.GetMade()}
 	switch {
 	case t.Kind == target.Zip:
 		return i.receiveZip(ctx, b, in)
@@ -260,13 +254,12 @@ func (i *importer) store(ctx context.Context, b *importedFile, done func()) erro
 
 // storeProofs verifies and stores the proofs received since the last call.
 func (i *importer) storeProofs(ctx context.Context) error {
-	ctx = upstream.WithBundle(ctx, &i.proofs)
 	names := i.proofs.names[i.proofsDone:]
 	i.proofsDone = len(i.proofs.names)
 	for _, kind := range []target.Kind{target.SumdbLookup, target.SumdbTile} { // lookups go first, because they supply the tree head that verifies the tiles
 		work.Each(ctx, importConcurrency, names, func(t target.Target) {
 			if t.Kind == kind {
-				i.storeAndReport(ctx, t, func() (bool, error) { return i.get(ctx, t, nil) })
+				i.storeAndReport(ctx, t, func() (bool, error) { return i.get(ctx, t, &cache.Import{Open: i.proofs.supply, HasProofs: true}, nil) })
 			}
 		})
 	}
@@ -281,8 +274,8 @@ func (i *importer) storeAndReport(ctx context.Context, t target.Target, store fu
 		defer work.Recover(ctx, i.cfg.Logger, "serving an admin request", &err, "about", t.String())
 		existed, err = store()
 	}()
-	if namer, ok := i.fill.(Namer); ok && err == nil && !existed && t.Kind == target.Info {
-		namer.Name(context.WithoutCancel(upstream.WithoutBundle(ctx)), t.Module())
+	if i.namer != nil && err == nil && !existed && t.Kind == target.Info {
+		i.namer.Name(context.WithoutCancel(ctx), t.Module())
 		i.mu.Lock()
 		i.updated[t.Path] = true
 		i.mu.Unlock()
@@ -350,24 +343,25 @@ func (i *importer) storeFile(ctx context.Context, b *importedFile) (existed bool
 		return false, err
 	}
 	defer unlock()
-	existed, err = i.get(upstream.WithBundle(ctx, b), b.target, b)
+	files := &cache.Import{Open: b.supply, Check: b.check, HasProofs: true}
+	existed, err = i.get(ctx, b.target, files, b)
 	for delay := 100 * time.Millisecond; errors.Is(err, fault.ErrConcurrent) && delay < maxImportDelay; delay *= 2 {
 		if err = work.Sleep(ctx, work.Jitter(delay, 1)); err == nil { // the other node may be waiting for this one
-			existed, err = i.get(upstream.WithBundle(ctx, b), b.target, b)
+			existed, err = i.get(ctx, b.target, files, b)
 		}
 	}
 	if i.requester.mayHaveCaused(err) {
 		withoutProofs := *b
-		withoutProofs.Source = noProofs{}
-		existed, err = i.get(upstream.WithBundle(ctx, &withoutProofs), b.target, b)
+		withoutProofs.proofs = noProofs
+		existed, err = i.get(ctx, b.target, &cache.Import{Open: withoutProofs.supply, Check: b.check}, b)
 	}
 	return existed, err
 }
 
 // get makes the node fill t from the import's files instead of upstream, and returns when t is
-// stored. The files must have been attached to ctx with upstream.WithBundle.
-func (i *importer) get(ctx context.Context, t target.Target, b *importedFile) (existed bool, err error) {
-	return i.fetch(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: wire.MaxHops, Whole: true}, b)
+// stored.
+func (i *importer) get(ctx context.Context, t target.Target, files *cache.Import, b *importedFile) (existed bool, err error) {
+	return i.fetch(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: wire.MaxHops, Whole: true, Import: files}, b)
 }
 
 // fetch runs req and waits until the file is cached. For a module file, it also waits until the
@@ -386,7 +380,7 @@ func (i *importer) fetch(ctx context.Context, req cache.Request, b *importedFile
 		}
 	}
 	if i.retention.secure != nil && !req.Target.Kind.Sumdb() {
-		err = i.retention.secure(upstream.WithoutBundle(ctx), req.Target, obj)
+		err = i.retention.secure(ctx, req.Target, obj)
 	}
 	return obj.Source == cache.Disk, err
 }
@@ -399,7 +393,7 @@ func (b *importedFile) compare(ctx context.Context, cached string) error {
 	}
 	defer body.Close()
 	var h1 string
-	if zip, ok := body.(io.ReaderAt); ok && b.target.Kind == target.Zip {
+	if zip, ok := cache.RandomAccess(body); ok && b.target.Kind == target.Zip {
 		h1, err = verify.New(1).Zip(ctx, b.target.Module(), zip, b.size)
 	} else {
 		var data []byte

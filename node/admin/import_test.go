@@ -23,7 +23,7 @@ func (fullDisk) Get(_ context.Context, req cache.Request) (*cache.Object, error)
 func TestImportFailsIfTheFileCannotBeStored(t *testing.T) {
 	t.Parallel()
 	i := &importer{fill: fullDisk{}}
-	if existed, err := i.get(t.Context(), target.MustParse("example.com/m/@v/v1.0.0.zip"), nil); existed || cache.ReasonOf(err) != cache.Busy {
+	if existed, err := i.get(t.Context(), target.MustParse("example.com/m/@v/v1.0.0.zip"), nil, nil); existed || cache.ReasonOf(err) != cache.Busy {
 		t.Errorf("got %v, %v, want false and a Busy error", existed, err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// proofRequester is an upstream.Source that gets checksum database files from the importing client.
+// proofRequester gets checksum database files from the importing client.
 type proofRequester struct {
 	done <-chan struct{} // closed when the import ends
 	send func(*ringmodv1.ImportResponse)
@@ -41,26 +41,23 @@ type proofRequest struct {
 	data []byte // nil if the client does not have the file
 }
 
-// Fetch implements upstream.Source.
-func (w *proofRequester) Fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
+func (w *proofRequester) supply(ctx context.Context, t target.Target) (io.ReadCloser, int64, error) {
 	if t.Kind == target.SumdbLookup || t.Kind == target.SumdbTile { // never request the tree head: the client's copy is outdated
 		data, err := w.request(ctx, t.String())
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 		if data != nil {
 			w.supplied.Store(t.DB, true)
-			return bundleResponse(io.NopCloser(bytes.NewReader(data)), int64(len(data))), nil
+			return io.NopCloser(bytes.NewReader(data)), int64(len(data)), nil
 		}
 	}
-	return noProofs{}.Fetch(ctx, t)
+	return noProofs(ctx, t)
 }
 
-// noProofs is an empty upstream.Source. Its error makes the node query the checksum database.
-type noProofs struct{}
-
-func (noProofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
-	return nil, &cache.Error{Reason: cache.NotCached, Source: "import", Text: NotInBundle + t.String(), MissingProof: cache.MissingFile(t), Err: upstream.ErrNotBrought}
+// noProofs supplies no file. Its error makes the node query the checksum database.
+func noProofs(_ context.Context, t target.Target) (io.ReadCloser, int64, error) {
+	return nil, 0, &cache.Error{Reason: cache.NotCached, Source: "import", Text: NotInBundle + t.String(), MissingProof: cache.MissingFile(t), Err: upstream.ErrNotBrought}
 }
 
 // request asks the client for the named file and waits for it. It returns nil if the client does

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/node/inventory"
@@ -50,10 +51,8 @@ func (s *service) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (_ *ri
 	if !req.GetLift() {
 		published = s.published(ctx, names)
 	}
-	if req.GetForce() {
-		ctx = purge.WithForce(ctx)
-	}
-	resp, err := s.cfg.Purger.Purge(ctx, names, req.GetLift(), req.GetText())
+	ctx, purger := call.Pass(ctx, s.cfg.Purger, call.Options{Force: req.GetForce()})
+	resp, err := purger.Purge(ctx, names, req.GetLift(), req.GetText())
 	if held := resp.GetHeld(); held != nil {
 		if held.Published = published; len(held.GetVersions()) == 0 {
 			s.suggest(ctx, req, held)
@@ -70,7 +69,7 @@ func (s *service) published(ctx context.Context, names []purge.Name) []string {
 	}
 	for _, n := range names {
 		if n.Prefix || strings.HasSuffix(n.Name, ".zip") || len(names) == 1 {
-			return s.cfg.Archive.Published(ctx, n.Name, n.Prefix)
+			return s.cfg.Archive.Published(s.gaps.Collect(ctx), n.Name, n.Prefix)
 		}
 	}
 	return nil
@@ -81,7 +80,7 @@ func (s *service) addArchived(ctx context.Context, n modname.Name, held *ringmod
 		return
 	}
 	var more bool
-	held.Versions, more = inventory.Merge(held.GetVersions(), s.cfg.Archived(ctx, n))
+	held.Versions, more = inventory.Merge(held.GetVersions(), s.cfg.Archived(s.gaps.Collect(ctx), n))
 	held.More = held.GetMore() || more
 	names := []purge.Name{{Name: n.Escaped() + "/", Prefix: true}}
 	if !n.Below {
@@ -94,8 +93,7 @@ const purgesPerMessage = 256 // maximum records in a PurgesResponse; documented 
 
 func (s *service) Purges(_ *ringmodv1.PurgesRequest, stream grpc.ServerStreamingServer[ringmodv1.PurgesResponse]) (err error) {
 	defer s.finish(stream.Context(), "Purges", &err)
-	purges, ok := s.cfg.Purger.(Lister)
-	if !ok {
+	if s.lister == nil {
 		return errNoPurges
 	}
 	var gaps []*ringmodv1.Gap
@@ -104,7 +102,7 @@ func (s *service) Purges(_ *ringmodv1.PurgesRequest, stream grpc.ServerStreaming
 			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id})
 		}
 	}
-	all := purges.List()
+	all := s.lister.List()
 	for first := true; first || len(all) > 0; first = false {
 		n := min(purgesPerMessage, len(all))
 		if err := stream.Send(&ringmodv1.PurgesResponse{Purges: all[:n], Coverage: coverage.New(gaps...)}); err != nil {

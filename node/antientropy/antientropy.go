@@ -32,6 +32,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cluster/peersync/regioncopy"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -128,6 +129,10 @@ type Comparer struct {
 	wake    work.Signal
 	regions *regioncopy.Copier // Config.Pulls, if this Comparer copies all regions; otherwise nil
 
+	disk      drainStore // nil for an outside Store that is not one
+	tables    table.DB
+	receiving func() bool // objects are still arriving
+
 	restarted atomic.Bool // the node started with objects
 	notified  sync.Map    // IDs of the peers that have been asked for a round since then
 
@@ -155,7 +160,7 @@ func New(cfg Config) *Comparer {
 	}
 	cfg.Orphans = cmp.Or(cfg.Orphans, new(Orphans))
 	c := &Comparer{cfg: cfg, log: cfg.Logger, wake: work.NewSignal(), mem: newMemory()}
-	c.regions, _ = cfg.Pulls.(*regioncopy.Copier)
+	c.adapt()
 	c.metrics = newMetrics(cfg.Metrics, c)
 	return c
 }

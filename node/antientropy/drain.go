@@ -18,6 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/ringmod/ringmod/internal/cluster/peersync/regioncopy"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -40,28 +42,25 @@ const (
 	maxAttached   = 1 << 20 // maximum bytes of documents attached to an announcement; the heir pulls those that do not fit
 )
 
-// documentStore is an optional interface of Store, needed to hand over documents.
-type documentStore interface {
+// drainStore is what a drain needs beyond Store, to hand over documents and to count corrupt objects.
+type drainStore interface {
 	DocumentNames(ctx context.Context) ([]string, error)
 	Document(name string) (store.Document, error)
-}
-
-// checkedStore is an optional interface of Store, needed to detect and count corrupt objects.
-type checkedStore interface {
 	Open(ctx context.Context, name string) (*store.Object, error)
 	Losses(from string, limit int) (all []store.Loss, next string, err error)
 }
 
-// receiver is an optional interface of Puller that reports whether objects are still arriving.
-type receiver interface {
-	Receiving() bool
-}
+var _ drainStore = (*store.Disk)(nil)
 
-var (
-	_ documentStore = (*store.Disk)(nil)
-	_ documentStore = (*store.Mem)(nil)
-	_ checkedStore  = (*store.Disk)(nil)
-)
+// adapt finds the methods that the exported interfaces lack.
+func (c *Comparer) adapt() {
+	c.disk, _ = c.cfg.Store.(drainStore)
+	c.tables, c.receiving = table.Of(c.cfg.Store), func() bool { return false }
+	if pulls, ok := c.cfg.Pulls.(interface{ Receiving() bool }); ok {
+		c.receiving = pulls.Receiving
+	}
+	c.regions, _ = c.cfg.Pulls.(*regioncopy.Copier)
+}
 
 // remainder counts the objects that heirs have not confirmed.
 type remainder struct {
@@ -133,7 +132,7 @@ func (c *Comparer) Left() (objects, bytes int64, known bool) {
 	}
 	// Check for arrivals before reading the sums, so that an object stored in between is not
 	// missed.
-	if pulls, ok := c.cfg.Pulls.(receiver); ok && pulls.Receiving() || c.cfg.Unflushed != nil && c.cfg.Unflushed() {
+	if c.receiving() || c.cfg.Unflushed != nil && c.cfg.Unflushed() {
 		return 0, 0, false
 	}
 	sums, err := c.sums(context.Background())
@@ -184,7 +183,7 @@ func (r *round) heirFailed(id string, err error) {
 // inspect opens and closes an indexed object whose file is missing or has the wrong size. Opening
 // it makes the store record a truncated file as lost, which triggers a repair.
 func (r *round) inspect(ctx context.Context, name string) {
-	if s, ok := r.cfg.Store.(checkedStore); ok {
+	if s := r.disk; s != nil {
 		if obj, err := s.Open(store.Unused(ctx), name); err == nil {
 			obj.File.Close()
 		}
@@ -192,7 +191,7 @@ func (r *round) inspect(ctx context.Context, name string) {
 }
 
 func (r *round) countLost() (lost int64, err error) {
-	s, more := r.cfg.Store.(checkedStore)
+	s, more := r.disk, r.disk != nil
 	for from := ""; more; more = err == nil && from != "" {
 		var page []store.Loss
 		page, from, err = s.Losses(from, lossPageSize)
@@ -295,11 +294,10 @@ type documentKey struct{ heir, name string }
 // handOverDocuments sends each document to the heirs that have not confirmed its content. Heirs
 // cannot rely on upstream, because a document can list imported or since-deleted versions.
 func (r *round) handOverDocuments(ctx context.Context) (remainder, error) {
-	documents, ok := r.cfg.Store.(documentStore)
-	if !ok {
+	if r.disk == nil {
 		return remainder{}, nil
 	}
-	names, err := documents.DocumentNames(ctx)
+	names, err := r.disk.DocumentNames(ctx)
 	if err != nil {
 		return remainder{}, err
 	}
@@ -315,7 +313,7 @@ func (r *round) handOverDocuments(ctx context.Context) (remainder, error) {
 	outstanding := unconfirmed{}
 	for id, names := range byHeir {
 		work.Each(ctx, concurrency, slices.Collect(slices.Chunk(names, documentBatch)), func(batch []string) {
-			req, readErr := r.documentRequest(documents, id, batch)
+			req, readErr := r.documentRequest(id, batch)
 			verdicts := r.announceDocuments(ctx, id, req)
 			mu.Lock()
 			defer mu.Unlock()
@@ -331,11 +329,11 @@ func (r *round) handOverDocuments(ctx context.Context) (remainder, error) {
 }
 
 // documentRequest builds an announcement of those named documents that the heir has not confirmed.
-func (r *round) documentRequest(documents documentStore, id string, names []string) (*ringmodv1.AnnounceRequest, error) {
+func (r *round) documentRequest(id string, names []string) (*ringmodv1.AnnounceRequest, error) {
 	req := &ringmodv1.AnnounceRequest{Wait: true, Documents: map[string][]byte{}}
 	size := 0
 	for _, name := range names {
-		doc, err := documents.Document(name)
+		doc, err := r.disk.Document(name)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // purged meanwhile
 		}

@@ -86,7 +86,7 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leavin
 	r := &round{
 		Comparer: c, plan: c.mem.plan, now: time.Now(), hasRoom: c.regions != nil || c.cfg.Store.HasRoom(),
 		wants: map[wantKey]*want{}, openWants: map[ring.Partition]int{}, coldBytes: map[ring.Partition]int64{}, excluded: map[string]bool{},
-		obstacles: map[string]string{}, mostMissing: map[ring.Partition]int64{}, isWhole: table.WatchObjects(table.Of(c.cfg.Store)),
+		obstacles: map[string]string{}, mostMissing: map[ring.Partition]int64{}, isWhole: table.WatchObjects(c.tables),
 	}
 	var err error
 	if r.sums, err = c.sums(ctx); err != nil {

@@ -169,6 +169,8 @@ func Read(ctx context.Context, s Store, name string, limit int64) ([]byte, error
 }
 
 // Same reports whether the named file is identical to content.
+//
+// Deprecated: ringmod no longer uses it. It keeps working.
 func Same(ctx context.Context, s Store, name string, content *io.SectionReader) (bool, error) {
 	file, err := s.Open(ctx, name)
 	if err != nil {

@@ -28,6 +28,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/internal/archivefile"
+	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/verify"
@@ -86,7 +87,8 @@ type Config struct {
 type Keeper struct {
 	cfg      Config
 	log      *slog.Logger
-	node     Node
+	node     work.Late[Node]
+	replacer replacer // nil for an outside Node that is not one
 	database func(path string) Database
 	metrics  *metrics
 	store    *guard
@@ -136,15 +138,21 @@ func New(cfg Config) *Keeper {
 	return k
 }
 
+var _ route.FullArchive = (*Keeper)(nil)
+
 // Use sets the node and the function that returns a module's checksum database. They are not in
 // Config because the node is built from the result of k.Store. Use must be called before Run.
-func (k *Keeper) Use(n Node, database func(path string) Database) { k.node, k.database = n, database }
+func (k *Keeper) Use(n Node, database func(path string) Database) {
+	k.node.Set(n)
+	k.database, k.replacer = database, adaptReplacer(n)
+}
 
 // Archive returns the store through which other writers on this node must access the archive.
 func (k *Keeper) Archive() archive.Store { return k.store }
 
 // Run maintains the archive until ctx is done.
 func (k *Keeper) Run(ctx context.Context) error {
+	k.node.Get()
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	for _, task := range []func(context.Context){k.probe, k.scanLoop, k.catalog.persist, k.contents.persist, k.watchPurges} {

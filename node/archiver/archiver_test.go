@@ -271,7 +271,8 @@ func TestVersionsReturnsMatchingVersionsOrTimesOutIfTheArchiveHangs(t *testing.T
 			"Versions":  func(ctx context.Context) { w.keeper.Versions(ctx, modname.Name{Path: "example.com/lib"}) },
 			"Published": func(ctx context.Context) { w.keeper.Published(ctx, lib, true) },
 		} {
-			ctx, covered := coverage.Collect(t.Context())
+			collected := new(coverage.Gaps)
+			ctx, covered := collected.Collect(t.Context()), collected.Coverage
 			if list(ctx); !covered().GetPartial() {
 				t.Errorf("%s reports no gap for a hung archive", name)
 			}

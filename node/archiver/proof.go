@@ -79,7 +79,7 @@ func (r *proofOps) ReadRemote(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	obj, err := r.keeper.node.Get(r.ctx, cache.Request{Target: t, Whole: true})
+	obj, err := r.keeper.node.Get().Get(r.ctx, cache.Request{Target: t, Whole: true})
 	if err != nil {
 		return nil, err
 	}

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/archive"
@@ -111,7 +112,7 @@ func (u *fakeUpstream) Offline() bool { return u.offline }
 
 func (u *fakeUpstream) Fetch(ctx context.Context, t target.Target, _ origin.Validators) (*origin.Response, error) {
 	text, ok := u.texts.Load(t.Path)
-	if origin.HasBundle(ctx) {
+	if call.FromContext(ctx).Import != nil {
 		text, ok = "imported", true
 	}
 	if !ok {

@@ -195,7 +195,7 @@ type replacer interface {
 // succeeds, it records and returns the given conflict error.
 func (k *Keeper) replaceCached(ctx context.Context, t target.Target, conflict error) error {
 	k.log.ErrorContext(ctx, "cached file differs from the archive, replacing the cached copy", "key", t.String(), "err", conflict)
-	if node, ok := k.node.(replacer); ok {
+	if node := k.replacer; node != nil {
 		obj, err := k.Open(ctx, t, true)
 		if err == nil {
 			obj.H1 = "" // make the node compute the hash
@@ -212,7 +212,7 @@ func (k *Keeper) replaceCached(ctx context.Context, t target.Target, conflict er
 // Secure synchronously archives obj, which must have the complete content of t. It works even if
 // the node has evicted the file meanwhile. Errors are *cache.Error.
 func (k *Keeper) Secure(ctx context.Context, t target.Target, obj *cache.Object) error {
-	content, ok := obj.Body.(io.ReaderAt)
+	content, ok := cache.RandomAccess(obj.Body)
 	if !ok {
 		return &cache.Error{Reason: cache.Internal, Text: t.Describe() + " is not completely cached"}
 	}
@@ -347,7 +347,7 @@ func (k *Keeper) putFetched(ctx context.Context, t target.Target) error {
 	lastPurge := k.cfg.Purges.Ordered(t.Module())
 	fetchCtx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	obj, err := k.node.Get(fetchCtx, cache.Request{Target: t, Whole: true})
+	obj, err := k.node.Get().Get(fetchCtx, cache.Request{Target: t, Whole: true})
 	var data []byte
 	if err == nil {
 		defer obj.Body.Close()
@@ -363,4 +363,9 @@ func (k *Keeper) putFetched(ctx context.Context, t target.Target) error {
 	}
 	k.fetched.Add(e.Name, e.Size) // the node is about to cache the file, and need not archive it again
 	return nil
+}
+
+func adaptReplacer(n Node) replacer {
+	r, _ := n.(replacer)
+	return r
 }

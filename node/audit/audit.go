@@ -20,11 +20,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/checktimes"
-	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/upstream"
 )
@@ -137,8 +137,8 @@ var errInterrupted = errors.New("the round was interrupted")
 // auditDue checks the due versions in the next slice of the index, and the open findings. It returns
 // how many it attempted, and whether those were all.
 func (a *Auditor) auditDue(ctx context.Context, now time.Time) (done int, complete bool) {
-	ctx = polite.WithBackground(ctx)
 	r := a.newRound(a.cfg.Rest)
+	ctx, r.upstream = call.Pass(ctx, r.upstream, call.Options{Background: true})
 	failures := 0
 	var (
 		pacer  work.Pacer

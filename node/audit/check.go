@@ -50,6 +50,7 @@ type upstreamReply struct {
 type round struct {
 	*Auditor
 
+	upstream  Upstream
 	pause     time.Duration
 	noRequest bool // the last check made no upstream request
 	refs      map[string]refs
@@ -62,7 +63,7 @@ type refs struct {
 }
 
 func (a *Auditor) newRound(pause time.Duration) *round {
-	return &round{Auditor: a, pause: pause, refs: map[string]refs{}}
+	return &round{Auditor: a, upstream: a.cfg.Upstream, pause: pause, refs: map[string]refs{}}
 }
 
 func (r *round) throttle(ctx context.Context) {
@@ -154,7 +155,7 @@ func readOrigin(from io.Reader) (origin, error) {
 }
 
 func (r *round) queryUpstream(ctx context.Context, t target.Target, cached origin) (upstreamReply, error) {
-	resp, vcs, err := r.cfg.Upstream.FetchListed(ctx, t)
+	resp, vcs, err := r.upstream.FetchListed(ctx, t)
 	r.noRequest = vcs && err == nil
 	switch {
 	case vcs:
@@ -203,7 +204,7 @@ func (r *round) tagsOf(ctx context.Context, path, url string) refs {
 	if len(r.refs) >= refsCacheSize {
 		clear(r.refs)
 	}
-	known.commits, known.err = r.cfg.Upstream.Refs(ctx, path, url)
+	known.commits, known.err = r.upstream.Refs(ctx, path, url)
 	known.at = time.Now()
 	if ctx.Err() == nil {
 		r.refs[url] = known

@@ -114,7 +114,7 @@ func (k *Keeper) buildRequest(ctx context.Context, b *backlog, batch []string) *
 			b.drop(name)
 			continue
 		}
-		h, err := k.node.Holding(ctx, t)
+		h, err := k.node.Get().Holding(ctx, t)
 		switch {
 		case err != nil:
 			b.postpone(name)

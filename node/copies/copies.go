@@ -27,6 +27,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -80,7 +81,7 @@ const DefaultRate = 50 << 20
 type Keeper struct {
 	cfg     Config
 	log     *slog.Logger
-	node    Node
+	node    work.Late[Node]
 	metrics *metrics
 	pulls   *pulls
 	started time.Time
@@ -109,10 +110,11 @@ func New(cfg Config) *Keeper {
 
 // Use sets the local node, which cannot be part of Config because it is built from k.Store and
 // k.Documents. Use must be called before Run and Announce.
-func (k *Keeper) Use(n Node) { k.node = n }
+func (k *Keeper) Use(n Node) { k.node.Set(n) }
 
 // Run announces and pulls objects until ctx is done, then saves undelivered announcements as hints.
 func (k *Keeper) Run(ctx context.Context) error {
+	k.node.Get()
 	k.loadHints(ctx)
 	k.mu.Lock()
 	k.runCtx = ctx
@@ -210,7 +212,7 @@ func (k *Keeper) Hints() int {
 }
 
 // Receiving reports whether any fill is running, or any pull is queued or running.
-func (k *Keeper) Receiving() bool { return k.node.Fills() > 0 || !k.pulls.hasRoom(maxPulls) }
+func (k *Keeper) Receiving() bool { return k.node.Get().Fills() > 0 || !k.pulls.hasRoom(maxPulls) }
 
 // Unsynced reports whether a member's backlog overflowed, so that it missed announcements.
 func (k *Keeper) Unsynced(id string) bool {

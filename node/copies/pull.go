@@ -213,7 +213,7 @@ func (k *Keeper) pullOne(ctx context.Context, p *pull) {
 	o := pullResult{result: pulledSkipped}
 	if k.pulls.begin(p) {
 		defer k.pulls.end(p)
-		for waited := time.Duration(0); !p.urgent && waited < maxYield && k.node.Fills() > busyFills && work.Sleep(ctx, yieldPollInterval) == nil; {
+		for waited := time.Duration(0); !p.urgent && waited < maxYield && k.node.Get().Fills() > busyFills && work.Sleep(ctx, yieldPollInterval) == nil; {
 			waited += yieldPollInterval
 		}
 		o.result, o.err = k.pull(ctx, p)
@@ -254,7 +254,7 @@ func (k *Keeper) pull(ctx context.Context, p *pull) (result string, err error) {
 	}
 	obj.Body = &throttledBody{obj.Body, ctx, k, p.urgent}
 	k.pulls.markStoring(p)
-	if err := k.node.Take(ctx, p.target, obj); err != nil {
+	if err := k.node.Get().Take(ctx, p.target, obj); err != nil {
 		return pulledFailed, err
 	}
 	if p.target.Kind == target.List {
@@ -269,7 +269,7 @@ func (k *Keeper) isStoredOrFilling(ctx context.Context, t target.Target) bool {
 	if !t.Kind.Immutable() {
 		return false
 	}
-	h, err := k.node.Holding(ctx, t)
+	h, err := k.node.Get().Holding(ctx, t)
 	return err == nil && (h.GetCopy() != nil || h.GetFilling())
 }
 

@@ -51,7 +51,7 @@ func (k *Keeper) secure(ctx context.Context, t target.Target) error {
 	if len(ids) == 0 {
 		return ErrAlone // checked first, to avoid reading the index
 	}
-	h, err := k.node.Holding(ctx, t)
+	h, err := k.node.Get().Holding(ctx, t)
 	if err != nil {
 		return err
 	}

@@ -88,7 +88,7 @@ func (k *Keeper) takeDocument(ctx context.Context, t target.Target, c *ringmodv1
 	age := max(0, c.GetAge().AsDuration())
 	fetched := time.Now().Add(-age)
 	obj := &cache.Object{Size: int64(len(body)), SHA256: [32]byte(c.GetSha256()), Age: age, Body: io.NopCloser(bytes.NewReader(body))}
-	if err := k.node.Take(ctx, t, obj); err != nil {
+	if err := k.node.Get().Take(ctx, t, obj); err != nil {
 		k.log.WarnContext(ctx, "rejected a document from a draining node", "key", t.String(), "err", err)
 		return ringmodv1.Outcome_OUTCOME_DECLINED
 	}

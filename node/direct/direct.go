@@ -44,6 +44,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/polite"
@@ -102,6 +103,15 @@ type Config struct {
 
 // Direct fetches modules by running the go command. It is safe for concurrent use.
 type Direct struct {
+	scope
+	*sandbox
+
+	replay *replayProxy // the proxy that commands must use, or nil for normal discovery
+}
+
+type scope = call.Scope
+
+type sandbox struct {
 	cfg   Config
 	log   *slog.Logger
 	slots chan struct{} // semaphore that limits concurrent commands
@@ -131,7 +141,7 @@ func New(cfg Config) *Direct {
 	if cfg.Hosts == nil {
 		cfg.Hosts = polite.New(polite.Config{Logger: cfg.Logger})
 	}
-	d := &Direct{cfg: cfg, log: cfg.Logger, slots: make(chan struct{}, cfg.AtOnce)}
+	d := &Direct{sandbox: &sandbox{cfg: cfg, log: cfg.Logger, slots: make(chan struct{}, cfg.AtOnce)}}
 	if cfg.Status == nil {
 		d.cfg.Status = d.status
 	}

@@ -106,7 +106,7 @@ func (d *Direct) loadImport(path string) (r importRecord, ok bool) {
 // maxImports records exist, it adds one only if isModule is set. If the repository has changed, it
 // calls Config.Moved.
 func (d *Direct) storeImport(ctx context.Context, path string, tag goImport, isModule bool) {
-	if tag.Prefix == "" || replayFrom(ctx) != nil {
+	if tag.Prefix == "" || d.replay != nil {
 		return
 	}
 	before, known := d.loadImport(tag.Prefix)

@@ -26,9 +26,9 @@ func (d *Direct) loadGuess(root string) (p location, ok bool) {
 	return p, ok
 }
 
-// confirm checks that a guessed repository, the one in ctx's replayProxy, contains t's module.
+// confirm checks that a guessed repository, the one in d.replay, contains t's module.
 func (d *Direct) confirm(ctx context.Context, t target.Target) error {
-	w := *replayFrom(ctx)
+	w := *d.replay
 	key := [2]any{t.Path, w.location}
 	if _, ok := d.confirmed.Load(key); ok || w.Root == t.Path && d.fetchedFrom(ctx, t.Path, w.URL) {
 		return nil
@@ -40,7 +40,7 @@ func (d *Direct) confirm(ctx context.Context, t target.Target) error {
 			return nil, internalError("creating a temporary module cache", err)
 		}
 		defer func() { _ = os.RemoveAll(w.modCache) }()
-		return nil, d.checkDeclared(withReplay(ctx, &w), t)
+		return nil, d.withReplay(&w).checkDeclared(ctx, t)
 	})
 	if err == nil {
 		d.confirmed.Store(key, true)
@@ -63,7 +63,7 @@ func (d *Direct) checkDeclared(ctx context.Context, t target.Target) error {
 	}
 	// For other paths, the go command synthesizes a missing go.mod, so check that the file exists.
 	o := f.origin()
-	clone := filepath.Join(replayFrom(ctx).modCache, "cache", "vcs", fmt.Sprintf("%x", sha256.Sum256([]byte(cloneKey+o.URL))))
+	clone := filepath.Join(d.replay.modCache, "cache", "vcs", fmt.Sprintf("%x", sha256.Sum256([]byte(cloneKey+o.URL))))
 	if _, _, err := d.execute(ctx, t, &visit{}, "git", "--git-dir", clone, "cat-file", "-e", o.Hash+":"+path.Join(o.Subdir, "go.mod")); err != nil {
 		return undeclared
 	}

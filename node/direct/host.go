@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -68,14 +69,14 @@ func (d *Direct) checkRobots(ctx context.Context, module string, needsDiscovery 
 		if needsDiscovery {
 			path += "?go-get=1"
 		}
-		if err := d.cfg.Hosts.Host(site, polite.Repository).Crawl(ctx, "/"+path); err != nil || remote == nil {
+		if err := call.With(d.cfg.Hosts.Host(site, polite.Repository), call.Of(ctx, d)).Crawl(ctx, "/"+path); err != nil || remote == nil {
 			return err
 		}
 	}
 	if e, _ := d.cfg.Credentials.For(ctx, module); e.SSHKey != "" || !strings.HasPrefix(remote.Scheme, "http") {
 		return nil
 	}
-	return d.cfg.Hosts.Host(remote.Hostname(), polite.Repository).Crawl(ctx, remote.EscapedPath())
+	return call.With(d.cfg.Hosts.Host(remote.Hostname(), polite.Repository), call.Of(ctx, d)).Crawl(ctx, remote.EscapedPath())
 }
 
 // host returns the host of a module's repository or, if that is unknown, the host in its path.

@@ -110,7 +110,7 @@ func (d *Direct) fetchFromLastLocation(ctx context.Context, t target.Target, err
 	defer w.close()
 	d.origins.record(t.Path, p.URL)
 	d.log.InfoContext(ctx, "module host is unresponsive, using last known repository", "module", t.Path, "upstream", p.URL, "err", err)
-	ctx = withReplay(ctx, w)
+	d = d.withReplay(w)
 	if guessed {
 		if confirmErr := d.confirm(ctx, t); confirmErr != nil {
 			d.log.InfoContext(ctx, "cannot confirm that the repository contains the module", "module", t.Path, "upstream", p.URL, "err", confirmErr)

@@ -32,17 +32,7 @@ type replayProxy struct {
 	modCache string // replaces the shared module cache if set
 }
 
-type replayKey struct{}
-
-func withReplay(ctx context.Context, w *replayProxy) context.Context {
-	return context.WithValue(ctx, replayKey{}, w)
-}
-
-// replayFrom returns the proxy that commands under ctx must use, or nil for normal discovery.
-func replayFrom(ctx context.Context) *replayProxy {
-	w, _ := ctx.Value(replayKey{}).(*replayProxy)
-	return w
-}
+func (d *Direct) withReplay(w *replayProxy) *Direct { return &Direct{d.scope, d.sandbox, w} }
 
 func (d *Direct) startReplay(ctx context.Context, p location, private bool) (*replayProxy, error) {
 	remote, err := url.Parse(p.URL)

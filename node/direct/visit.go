@@ -50,7 +50,7 @@ func (d *Direct) startVisit(ctx context.Context, t target.Target) (*visit, error
 		err = errors.Join(v.writePassword(), v.writeSSH())
 	}
 	proxyConfig := ""
-	if w := replayFrom(ctx); w != nil {
+	if w := d.replay; w != nil {
 		v.env, proxyConfig = append(v.env, w.environ()...), w.gitConfig()
 		v.modCache = cmp.Or(w.modCache, v.modCache)
 	}

@@ -29,6 +29,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -76,7 +77,7 @@ type Config struct {
 type Keys struct {
 	cfg    Config
 	log    *slog.Logger
-	node   Node
+	node   work.Late[Node]
 	pulled *prometheus.CounterVec // by result
 	sketch *sketch
 	pulls  pulls
@@ -107,7 +108,7 @@ func New(cfg Config) *Keys {
 }
 
 // Use sets the local node. It must be called before Run.
-func (k *Keys) Use(n Node) { k.node = n }
+func (k *Keys) Use(n Node) { k.node.Set(n) }
 
 // Spreads reports whether objects of the given kind can have hot copies.
 func Spreads(kind target.Kind) bool {

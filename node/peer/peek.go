@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -25,7 +25,7 @@ func anyCopy(*cache.Object) bool { return true }
 // PeekFormerHomes is like Peek, but searches the other regions that may have fetched t before this
 // node became the coordinator for t.
 func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Object, error) {
-	return p.peekAt(ctx, t, anyCopy, func() (near, far []string) { return nil, p.formerHomes(t, route.Searched(ctx)) })
+	return p.peekAt(ctx, t, anyCopy, func() (near, far []string) { return nil, p.formerHomes(t, call.Of(ctx, p).Searched) })
 }
 
 // formerHomes returns the nodes for PeekFormerHomes to query, omitting the region already searched.
@@ -154,7 +154,7 @@ func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 			add(table.Member(i))
 		}
 	}
-	if lookup, ok := route.LookupOf(ctx); ok {
+	if lookup := call.Of(ctx, p).Lookup; lookup.Kind == target.SumdbLookup {
 		for _, m := range p.regionCoordinators(view, p.cfg.Region, ring.OfTarget(lookup)) {
 			add(m)
 		}

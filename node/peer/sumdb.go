@@ -6,8 +6,8 @@ import (
 	"io"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -16,28 +16,25 @@ import (
 // Lookups returns a source of checksum database lookups that uses the region's copies and the
 // coordinators, so that the cluster normally sends each lookup upstream once. The source returns
 // NotCached when this node should query the database itself.
-func (p *Peers) Lookups() sumdb.Remote { return lookups{p} }
-
-type lookups struct{ peers *Peers }
+func (p *Peers) Lookups() sumdb.Remote { return call.Remote(p.lookUp) }
 
 func (p *Peers) failover() route.Failover { return route.Failover{Peers: p, Log: p.cfg.Logger} }
 
 // errOwnTurn ends a failover when this node is the next coordinator to try.
 var errOwnTurn = errors.New("this node is the next coordinator")
 
-// Fetch implements sumdb.Remote.
-func (l lookups) Fetch(ctx context.Context, t target.Target) (data []byte, err error) {
-	first := l.peers.failover().First(t)
+func (p *Peers) lookUp(ctx context.Context, t target.Target, o call.Options) (data []byte, err error) {
+	first := p.failover().First(t)
 	if !first.Self {
-		if data, ok := l.peers.copyOf(ctx, t); ok {
+		if data, ok := call.With(p, o).copyOf(ctx, t); ok {
 			return data, nil
 		}
 	}
-	err = l.peers.failover().Run(ctx, t, first, func(c route.Coordinator) (err error) {
+	err = p.failover().Run(ctx, t, first, func(c route.Coordinator) (err error) {
 		if c.Self {
 			return errOwnTurn
 		}
-		data, err = l.forward(ctx, c.ID, t)
+		data, err = p.forward(ctx, c.ID, t, o)
 		return err
 	})
 	if reason := cache.ReasonOf(err); err == nil || reason.Missing() || reason == cache.Busy {
@@ -46,22 +43,22 @@ func (l lookups) Fetch(ctx context.Context, t target.Target) (data []byte, err e
 	return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node could serve " + t.Describe()}
 }
 
-// forward sends a lookup to a coordinator with the priority of ctx. If a client starts to wait for
+// forward sends a lookup to a coordinator with the priority in o. If a client starts to wait for
 // a prefetched lookup, forward resends the lookup so that the coordinator raises its priority.
-func (l lookups) forward(ctx context.Context, id string, t target.Target) ([]byte, error) {
+func (p *Peers) forward(ctx context.Context, id string, t target.Target, o call.Options) ([]byte, error) {
 	send := func(ctx context.Context, prefetch bool) ([]byte, error) {
-		obj, err := l.peers.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Ahead: prefetch})
+		obj, err := p.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Ahead: prefetch})
 		if err != nil {
 			return nil, err
 		}
 		return readAll(obj, t)
 	}
-	prefetchCtx, cancel := gate.UntilClientWaits(ctx)
+	prefetchCtx, cancel := o.UntilClientWaits(ctx)
 	defer cancel()
-	if gate.IsPrefetch(ctx) {
+	if o.IsPrefetch() {
 		data, err := send(prefetchCtx, true)
 		unsupported := cache.ReasonOf(err) == cache.NotCached // older releases reject prefetched lookups
-		if err == nil || gate.IsPrefetch(ctx) && !unsupported {
+		if err == nil || o.IsPrefetch() && !unsupported {
 			return data, err
 		}
 	}
@@ -71,22 +68,23 @@ func (l lookups) forward(ctx context.Context, id string, t target.Target) ([]byt
 // Copies returns a source of checksum database files that tries the region's stored copies before
 // the direct source. One proof needs many tiles, so a missing tile or tree head is requested from a
 // coordinator only if this node should not or cannot reach the database itself.
-func (p *Peers) Copies(direct sumdb.Remote) sumdb.Remote { return copies{p, direct} }
+func (p *Peers) Copies(direct sumdb.Remote) sumdb.Remote {
+	return call.Remote(copies{p, call.RemoteOf(direct)}.fetch)
+}
 
 type copies struct {
 	peers  *Peers
-	direct sumdb.Remote
+	direct call.Remote
 }
 
-// Fetch implements sumdb.Remote.
-func (r copies) Fetch(ctx context.Context, t target.Target) (data []byte, err error) {
+func (r copies) fetch(ctx context.Context, t target.Target, o call.Options) (data []byte, err error) {
 	if t.Kind.Immutable() {
-		if data, ok := r.peers.copyOf(ctx, t); ok {
+		if data, ok := call.With(r.peers, o).copyOf(ctx, t); ok {
 			return data, nil
 		}
 	}
-	if t.Kind == target.SumdbLookup || route.IsRelay(ctx) || upstream.HasBundle(ctx) {
-		return r.direct.Fetch(ctx, t)
+	if t.Kind == target.SumdbLookup || o.Relay || o.Import != nil {
+		return r.direct(ctx, t, o)
 	}
 	first := route.Coordinator{Self: true}
 	if self, ok := r.peers.self(r.peers.cfg.View()); ok && r.peers.preference(self, t) > shared {
@@ -94,7 +92,7 @@ func (r copies) Fetch(ctx context.Context, t target.Target) (data []byte, err er
 	}
 	err = r.peers.failover().Run(ctx, t, first, func(c route.Coordinator) (err error) {
 		if c.Self {
-			data, err = r.direct.Fetch(ctx, t)
+			data, err = r.direct(ctx, t, o)
 			return err
 		}
 		obj, err := r.peers.Coordinate(ctx, c.ID, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1})

@@ -12,12 +12,12 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/internal/fault"
-	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/peer"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/ring"
@@ -87,7 +87,7 @@ func TestForwardedLookupForAPrefetchHasLowPriorityUntilAClientNeedsIt(t *testing
 			mu.Lock()
 			defer mu.Unlock()
 			kind, _, _ := strings.Cut(rest, "/")
-			ahead[kind] = gate.IsPrefetch(ctx)
+			ahead[kind] = call.FromContext(ctx).IsPrefetch()
 		}
 		view := ringtest.View(t, members(3, "a")...)
 		clients := newWorld(t, nil).startWithDatabase(t, view, d)
@@ -95,7 +95,7 @@ func TestForwardedLookupForAPrefetchHasLowPriorityUntilAClientNeedsIt(t *testing
 		wanted, want := context.WithCancel(t.Context())
 		time.AfterFunc(roundTrip/2, want)
 		start := time.Now()
-		if _, err := clients[f.other].Lookup(gate.WithPrefetch(t.Context(), wanted), f.module); err != nil {
+		if _, err := clients[f.other].Lookup(call.Carry(t.Context(), func(o *call.Options) { o.Demand = wanted }), f.module); err != nil {
 			t.Fatal(err)
 		}
 		mu.Lock()
@@ -119,7 +119,7 @@ func TestLowPriorityLookupRejectedByAnOlderNodeIsRetriedAtNormalPriority(t *test
 		t.Fatal(err)
 	}
 	peers := peer.New(peer.Config{Self: f.other, Region: "a", View: func() *ring.View { return view }, Nodes: olderNodes{}})
-	data, err := peers.Lookups().Fetch(gate.WithPrefetch(t.Context(), t.Context()), lookup)
+	data, err := peers.Lookups().Fetch(call.Carry(t.Context(), func(o *call.Options) { o.Demand = t.Context() }), lookup)
 	if err != nil || string(data) != f.coordinator {
 		t.Errorf("Fetch = %q, %v, want the response of %s", data, err, f.coordinator)
 	}

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/gate"
 )
@@ -52,6 +53,13 @@ type Hold struct {
 // A request calls Enter once to take a slot. Each attempt calls Turn before it is sent, and the
 // outcome is reported with Answered, Refused, Failed or Dropped.
 type Host struct {
+	scope
+	*hostState
+}
+
+type scope = call.Scope
+
+type hostState struct {
 	set  *Hosts
 	name string
 	gate gate.Gate
@@ -96,7 +104,7 @@ func (h *Host) limit() int {
 }
 
 // Enter waits for a concurrency slot. Like Turn, it fails immediately if the host's backoff forbids
-// the request; a prefetch (gate.WithPrefetch) fails during any backoff. The caller must call leave
+// the request; a prefetch fails during any backoff. The caller must call leave
 // when it has finished with the response body. Calling leave again has no effect.
 func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave func(), err error) {
 	select {
@@ -105,12 +113,12 @@ func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave
 		return nil, ctx.Err()
 	}
 	h.mu.Lock()
-	err = h.backoffError(time.Now(), deadline, gate.IsPrefetch(ctx))
+	err = h.backoffError(time.Now(), deadline, call.Of(ctx, h).IsPrefetch())
 	h.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
-	leave, err = h.gate.Enter(ctx, large)
+	leave, err = h.gate.Enter(ctx, large, call.Of(ctx, h))
 	if errors.Is(err, gate.ErrNoPrefetchSlots) {
 		return nil, h.prefetchLimitError()
 	}
@@ -135,11 +143,11 @@ func (h *Host) Pass(ctx context.Context, deadline time.Time) error {
 
 func (h *Host) wait(ctx context.Context, deadline time.Time, paced bool) error {
 	for {
-		wait, err := h.tryTurn(deadline, paced, gate.IsPrefetch(ctx))
+		wait, err := h.tryTurn(deadline, paced, call.Of(ctx, h).IsPrefetch())
 		if err != nil || wait <= 0 {
 			return err
 		}
-		waiting, stop := gate.UntilClientWaits(ctx)
+		waiting, stop := call.Of(ctx, h).UntilClientWaits(ctx)
 		_ = work.Sleep(waiting, wait)
 		stop()
 		if ctx.Err() != nil {

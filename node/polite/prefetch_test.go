@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/node/internal/gate"
+	"github.com/ringmod/ringmod/internal/cache/call"
 )
 
 // A prefetch is rejected even if the throttling is so short that a client request would wait.
@@ -26,7 +26,7 @@ func TestPrefetchIsRejectedWhileAHostIsThrottledOrDown(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := New(Config{}).Host("a", Proxy)
 				setup(h)
-				prefetch := gate.WithPrefetch(t.Context(), t.Context())
+				prefetch := call.Carry(t.Context(), func(o *call.Options) { o.Demand = t.Context() })
 				if _, err := h.Enter(prefetch, false, soon()); cache.ReasonOf(err) != cache.Busy {
 					t.Errorf("Enter returned %v, want %v", err, cache.Busy)
 				}
@@ -45,7 +45,7 @@ func TestPrefetchLeavesHalfOfTheBurstForClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{Rate: 100}).Host("a", Proxy)
 		wanted, promote := context.WithCancel(t.Context())
-		prefetch := gate.WithPrefetch(t.Context(), wanted)
+		prefetch := call.Carry(t.Context(), func(o *call.Options) { o.Demand = wanted })
 		start := time.Now()
 		for range 50 {
 			if err := h.Turn(prefetch, soon()); err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"sync"
 	"time"
@@ -207,22 +206,12 @@ func (a *attempt) goModOf(ctx context.Context, h1 string) []byte {
 		return nil
 	}
 	defer theirs.Body.Close()
-	content, ok := theirs.Body.(io.ReaderAt)
+	content, ok := cache.RandomAccess(theirs.Body)
 	if !ok {
 		return nil
 	}
 	mod, _ := goMod(a.Version, content, theirs.Size)
 	return mod
-}
-
-// lastPurge returns when m was last purged or its purge was lifted.
-func (p *Publisher) lastPurge(m module.Version) time.Time {
-	if history, ok := p.cfg.Purges.(interface {
-		Ordered(m module.Version) time.Time
-	}); ok {
-		return history.Ordered(m)
-	}
-	return time.Time{}
 }
 
 // checkPurged fails if the version is purged, or if its purge was lifted during the attempt.

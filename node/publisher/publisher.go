@@ -48,12 +48,6 @@ type Node interface {
 	Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error)
 }
 
-// copyChecker is a Node that can compare a hash with the copies in all regions.
-type copyChecker interface {
-	BeginPublishing(zip target.Target) (end func())
-	CheckCopies(ctx context.Context, zip target.Target, h1, modH1 string) error
-}
-
 // Purges reports whether a version is purged. *purge.Set implements it.
 type Purges interface {
 	CheckVersion(m module.Version) error
@@ -77,9 +71,11 @@ type Config struct {
 
 // Publisher publishes versions on one node. Its methods are safe for concurrent use.
 type Publisher struct {
-	cfg   Config
-	files archivefile.Files
-	locks work.KeyLock // by zip name, so that concurrent Publish calls for a version write only one zip
+	cfg       Config
+	files     archivefile.Files
+	copies    cache.CopyChecker              // nil without a cluster
+	lastPurge func(module.Version) time.Time // or when the purge was lifted
+	locks     work.KeyLock                   // by zip name, so that concurrent Publish calls for a version write only one zip
 
 	prefetches chan target.Target // zips of published versions that are waiting to be cached
 
@@ -96,7 +92,20 @@ func New(cfg Config) *Publisher {
 	if cfg.ReadOnly {
 		p.verdict.Store(&verdict{&cache.Error{Reason: cache.Denied, Text: "publishing is disabled: the archive is read-only (--archive-read-only)"}})
 	}
+	p.adapt()
 	return p
+}
+
+// adapt finds the methods that the exported interfaces lack.
+func (p *Publisher) adapt() {
+	type history interface {
+		Ordered(m module.Version) time.Time
+	}
+	p.copies, _ = p.cfg.Node.(cache.CopyChecker)
+	p.lastPurge = func(module.Version) time.Time { return time.Time{} }
+	if purges, ok := p.cfg.Purges.(history); ok {
+		p.lastPurge = purges.Ordered
+	}
 }
 
 // Run probes the archive for conditional writes, retrying until the result is conclusive. If
@@ -184,7 +193,7 @@ func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.Reader
 		return nil, err
 	}
 	defer v.release()
-	if cluster, ok := p.cfg.Node.(copyChecker); ok {
+	if cluster := p.copies; cluster != nil {
 		defer cluster.BeginPublishing(v.zip)()
 		if err := cluster.CheckCopies(ctx, v.zip, v.h1, modhash.Mod(v.mod)); err != nil {
 			return nil, err

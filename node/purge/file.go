@@ -30,9 +30,10 @@ func checksum(line []byte) string {
 // State is the purge state that a node persists.
 type State struct {
 	Tombstones []Tombstone
-	Epoch      uint64    // highest epoch ever seen
-	Forgotten  time.Time // unused; neither saved nor loaded
-	Heard      time.Time // time of the first sync with another node; zero if there has been none
+	Epoch      uint64 // highest epoch ever seen
+	// Deprecated: Forgotten is neither saved nor loaded.
+	Forgotten time.Time
+	Heard     time.Time // time of the first sync with another node; zero if there has been none
 }
 
 // record is one line of the file: a tombstone if Name is set, or else State.Epoch and State.Heard.

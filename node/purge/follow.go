@@ -44,6 +44,8 @@ type Follower struct {
 }
 
 // Heard reports whether tombstones, even an empty set, have been received from a node.
+//
+// Deprecated: ringmod no longer uses it. It keeps working.
 func (f *Follower) Heard() bool { return f.received.Load() }
 
 // Run streams purges from a node until ctx is done, choosing a node again whenever a stream ends.

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -173,11 +174,13 @@ func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string
 	return resp, nil
 }
 
-type forceKey struct{}
-
 // WithForce returns a context that makes Keeper.Purge lift a purge even if the archive may still
 // contain the purged files.
-func WithForce(ctx context.Context) context.Context { return context.WithValue(ctx, forceKey{}, true) }
+//
+// Deprecated: ringmod no longer uses it. It keeps working.
+func WithForce(ctx context.Context) context.Context {
+	return call.Carry(ctx, func(o *call.Options) { o.Force = true })
+}
 
 // liftArchived prepares the archive for a lift, so that the lift does not restore purged files.
 func (k *Keeper) liftArchived(ctx context.Context, names []Name) error {
@@ -190,7 +193,7 @@ func (k *Keeper) liftArchived(ctx context.Context, names []Name) error {
 			purges = append(purges, t)
 		}
 	}
-	if err := k.cfg.LiftArchived(ctx, purges); err != nil && ctx.Value(forceKey{}) == nil {
+	if err := k.cfg.LiftArchived(ctx, purges); err != nil && !call.Of(ctx, k).Force {
 		return &cache.Error{Reason: cache.Busy, Err: err, Text: "the purge was not lifted, because the archive may still contain the purged files (" +
 			CleanText(err.Error()) + "): fix the archive and try again, or use --force to serve those files again"}
 	}

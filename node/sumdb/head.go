@@ -51,12 +51,12 @@ func (d *DB) Size(ctx context.Context) (int64, error) {
 // refresh fetches and verifies the database's latest head, and keeps it if it is newer. It makes no
 // request if the last one succeeded within maxAge or was made within minRefreshInterval.
 func (d *DB) refresh(ctx context.Context, maxAge time.Duration) error {
-	_, err := d.shared(ctx, "latest", func(ctx context.Context) ([]byte, error) {
+	_, err := d.shared(ctx, "latest", func(ctx context.Context, d *DB) ([]byte, error) {
 		if ok, err := d.beginRefresh(maxAge); !ok {
 			return nil, err
 		}
 		known, _ := d.current(ctx) // read before the request, during which a lookup may advance the head
-		msg, err := d.fetch(ctx, d.cfg.Remote, "latest")
+		msg, err := d.fetch(ctx, d.remote, "latest")
 		var h *head
 		if err == nil {
 			h, err = d.open(msg)

@@ -13,9 +13,9 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/internal/route"
 )
 
 type record struct {
@@ -35,7 +35,7 @@ type record struct {
 // database's. Their "not found" and Busy errors are returned to the caller. After any other
 // failure, Lookup tries the database, and then Config.Members again if the database is unreachable.
 func (d *DB) Lookup(ctx context.Context, m module.Version) ([]byte, error) {
-	return d.lookupBy(ctx, m, d.cfg.Members)
+	return d.lookupBy(ctx, m, d.members)
 }
 
 // LookupDirect is like Lookup, but never uses Config.Members. It serves requests from other cluster
@@ -44,7 +44,7 @@ func (d *DB) LookupDirect(ctx context.Context, m module.Version) ([]byte, error)
 	return d.lookupBy(ctx, m, nil)
 }
 
-func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]byte, error) {
+func (d *DB) lookupBy(ctx context.Context, m module.Version, members call.Remote) ([]byte, error) {
 	t, err := target.ForLookup(d.name, m)
 	if err != nil {
 		return nil, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
@@ -59,24 +59,26 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]
 	if members != nil {
 		key = "members " + rest
 	}
-	return d.sharedLimited(ctx, key, func(ctx context.Context) ([]byte, error) {
+	return d.sharedLimited(ctx, key, func(ctx context.Context, d *DB) ([]byte, error) {
 		if data, rec, ok := d.storedRecord(ctx, m, rest); ok && d.recheckStored(ctx, rest, rec) {
 			return data, nil
 		}
 		if members == nil {
-			return d.lookup(ctx, d.cfg.Remote, m, rest)
+			return d.lookup(ctx, d.remote, m, rest)
 		}
+		forwarded := call.Of(ctx, d)
+		forwarded.Lookup = t
 		isFinal := func(err error) bool {
 			return err == nil || cache.ReasonOf(err).Missing() || cache.ReasonOf(err) == cache.Busy
 		}
-		data, err := d.lookup(route.WithLookup(ctx, t), members, m, rest)
+		data, err := call.With(d, forwarded).lookup(ctx, members, m, rest)
 		if isFinal(err) {
 			return data, err
 		}
 		d.log.DebugContext(ctx, "checksum lookup failed on all peers", "key", d.file(rest), "err", err)
 		data, err = d.LookupDirect(ctx, m)
 		if cache.IsUnreachable(err) { // this node has just found the database unreachable, so a retry may be routed to a member that can reach it
-			if data, err := d.lookup(route.WithLookup(ctx, t), members, m, rest); isFinal(err) {
+			if data, err := call.With(d, forwarded).lookup(ctx, members, m, rest); isFinal(err) {
 				return data, err
 			}
 		}
@@ -87,7 +89,7 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]
 // Relay fetches a tile or the tree head from Config.Remote for another node, which verifies it. The
 // fetch is not coalesced with this node's own requests, which may be waiting for that node.
 func (d *DB) Relay(ctx context.Context, t target.Target) ([]byte, error) {
-	return d.cfg.Remote.Fetch(route.WithRelay(ctx), t)
+	return d.remote(ctx, t, call.Options{Relay: true})
 }
 
 func (d *DB) storedRecord(ctx context.Context, m module.Version, rest string) ([]byte, record, bool) {
@@ -102,7 +104,7 @@ func (d *DB) storedRecord(ctx context.Context, m module.Version, rest string) ([
 	return data, rec, err == nil
 }
 
-func (d *DB) lookup(ctx context.Context, from Remote, m module.Version, rest string) ([]byte, error) {
+func (d *DB) lookup(ctx context.Context, from call.Remote, m module.Version, rest string) ([]byte, error) {
 	data, err := d.fetch(ctx, from, rest)
 	if err != nil {
 		d.triggerProbe(err)

@@ -37,6 +37,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/gate"
@@ -95,6 +96,8 @@ type Config struct {
 	// Brought, if set, reports whether ctx belongs to a bundle import, in which Remote reads from
 	// the bundle instead of the database. Such calls are not coalesced with ordinary ones, and
 	// their verification failures are not attributed to the database.
+	//
+	// Deprecated: ringmod no longer uses it. It keeps working.
 	Brought func(ctx context.Context) bool
 	Logger  *slog.Logger // optional
 }
@@ -103,7 +106,16 @@ type Config struct {
 // shared and must not be modified. Except in Relay, identical concurrent calls share one operation,
 // which continues even if the first caller is canceled.
 type DB struct {
+	scope
+	*dbState
+}
+
+type scope = call.Scope
+
+type dbState struct {
 	cfg       Config
+	remote    call.Remote
+	members   call.Remote // may be nil
 	name      string
 	verifiers note.Verifiers
 	log       *slog.Logger
@@ -149,10 +161,9 @@ func New(cfg Config) (*DB, error) {
 	if cfg.Refused == nil {
 		cfg.Refused = func(string) {}
 	}
-	if cfg.Brought == nil {
-		cfg.Brought = func(context.Context) bool { return false }
-	}
-	return &DB{
+	return &DB{dbState: &dbState{
+		remote:      call.RemoteOf(cfg.Remote),
+		members:     call.RemoteOf(cfg.Members),
 		cfg:         cfg,
 		name:        cfg.Spec.Name,
 		verifiers:   note.VerifierList(verifier),
@@ -164,7 +175,7 @@ func New(cfg Config) (*DB, error) {
 		edges:       newLRU[int64, struct{}](verifiedCacheSize),
 		signedHeads: newLRU[string, *head](headCacheSize),
 		consistent:  newLRU[treePair, struct{}](headCacheSize),
-	}, nil
+	}}, nil
 }
 
 func newLRU[K comparable, V any](size int) *lru.Cache[K, V] {
@@ -181,25 +192,31 @@ func (d *DB) Name() string { return d.name }
 // Key returns the verifier key for the database's signatures.
 func (d *DB) Key() string { return d.cfg.Spec.Key }
 
+// readsImport reports whether the files come from an import; see Config.Brought.
+func (d *DB) readsImport(ctx context.Context) bool {
+	files := call.Of(ctx, d).Import
+	return files != nil && files.HasProofs || d.cfg.Brought != nil && d.cfg.Brought(ctx)
+}
+
 // shared calls the function do once for all concurrent callers with the same key, such as "latest".
 // Canceling ctx ends only the caller's wait; the function keeps running for up to workTimeout.
-func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([]byte, error)) ([]byte, error) {
-	if d.cfg.Brought(ctx) {
+func (d *DB) shared(ctx context.Context, key string, do func(context.Context, *DB) ([]byte, error)) ([]byte, error) {
+	if d.readsImport(ctx) {
 		key = "brought " + key
 	}
-	ctx, leave := d.joint.Join(ctx, key)
+	o, leave := d.joint.Join(call.Of(ctx, d), key)
 	defer leave()
 	done := d.flights.DoChan(key, func() (_ any, err error) {
-		ctx, leave := d.joint.Join(ctx, key) // join again, so that d.joint keeps tracking the operation even if all its callers leave
+		o, leave := d.joint.Join(o, key) // join again, so that d.joint keeps tracking the operation even if all its callers leave
 		defer leave()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), workTimeout)
 		defer cancel()
 		defer work.Recover(ctx, d.log, "asking "+d.name, &err, "work", key) // a panic in singleflight would crash the process
-		data, err := do(ctx)
+		data, err := do(ctx, call.With(d, o))
 		if _, known := errors.AsType[*cache.Error](err); err != nil && !known && ctx.Err() != nil {
 			err = &cache.Error{Reason: cache.Slow, Source: d.name, Text: "no response within " + workTimeout.String(), Err: err}
 		}
-		if cache.ReasonOf(err) == cache.Mismatch && !d.cfg.Brought(ctx) {
+		if cache.ReasonOf(err) == cache.Mismatch && !d.readsImport(ctx) {
 			d.recordMismatch(ctx, key, err)
 		}
 		return data, err
@@ -216,23 +233,23 @@ func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([
 // sharedLimited is like d.shared, but fails with cache.Busy if maxWork operations are already
 // running. Clients choose the keys, and operations outlive their callers, so without a limit,
 // requests for made-up names could pile up.
-func (d *DB) sharedLimited(ctx context.Context, key string, do func(context.Context) ([]byte, error)) ([]byte, error) {
-	return d.shared(ctx, key, func(ctx context.Context) ([]byte, error) {
+func (d *DB) sharedLimited(ctx context.Context, key string, do func(context.Context, *DB) ([]byte, error)) ([]byte, error) {
+	return d.shared(ctx, key, func(ctx context.Context, d *DB) ([]byte, error) {
 		defer d.inFlight.Add(-1)
 		if d.inFlight.Add(1) > maxWork {
 			return nil, &cache.Error{Reason: cache.Busy, Text: "too many queued requests to " + d.name, RetryAfter: busyRetryAfter}
 		}
-		return do(ctx)
+		return do(ctx, d)
 	})
 }
 
 // fetch requests a file from r. rest is the file's path within the database, such as "latest".
-func (d *DB) fetch(ctx context.Context, r Remote, rest string) ([]byte, error) {
+func (d *DB) fetch(ctx context.Context, r call.Remote, rest string) ([]byte, error) {
 	t, err := target.ForSumdb(d.name, rest)
 	if err != nil {
 		return nil, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
 	}
-	return r.Fetch(ctx, t)
+	return r(ctx, t, call.Of(ctx, d))
 }
 
 func (d *DB) file(rest string) string { return "sumdb/" + d.name + "/" + rest }
@@ -253,7 +270,8 @@ func (d *DB) load(ctx context.Context, rest string) []byte {
 // logged, because the response is still valid.
 func (d *DB) save(ctx context.Context, rest string, data []byte) {
 	_, err, _ := d.flights.Do("save "+rest, func() (any, error) {
-		return nil, d.cfg.Storage.WriteFile(ctx, d.file(rest), data)
+		ctx, storage := call.Pass(ctx, d.cfg.Storage, call.Of(ctx, d))
+		return nil, storage.WriteFile(ctx, d.file(rest), data)
 	})
 	if err != nil {
 		d.log.WarnContext(ctx, "failed to store checksum database file", "key", d.file(rest), "err", err)

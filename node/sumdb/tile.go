@@ -58,7 +58,7 @@ func (d *DB) Tile(ctx context.Context, t target.Target) ([]byte, error) {
 	if data := stored(ctx, tile); data != nil {
 		return data, nil
 	}
-	return d.sharedLimited(ctx, "prove "+t.Rest, func(ctx context.Context) ([]byte, error) {
+	return d.sharedLimited(ctx, "prove "+t.Rest, func(ctx context.Context, d *DB) ([]byte, error) {
 		if data := stored(ctx, tile); data != nil { // it may have been stored since the first check
 			return data, nil
 		}
@@ -205,8 +205,8 @@ func (r *tileReader) readTile(tile tlog.Tile) []byte {
 			return data
 		}
 	}
-	data, err := r.db.shared(r.ctx, "fetch "+tile.Path(), func(ctx context.Context) ([]byte, error) {
-		return r.db.fetchTile(ctx, tile, r.refetch)
+	data, err := r.db.shared(r.ctx, "fetch "+tile.Path(), func(ctx context.Context, d *DB) ([]byte, error) {
+		return d.fetchTile(ctx, tile, r.refetch)
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -249,7 +249,7 @@ func (r *tileReader) keep(tile tlog.Tile) {
 // fetchTile fetches a hash tile without verifying it. Unless refetch is set, it may use a cache.
 func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool) ([]byte, error) {
 	size := tile.W * tlog.HashSize
-	fromBundle := d.cfg.Brought(ctx)
+	fromBundle := d.readsImport(ctx)
 	if data, ok := d.pending.Get(tile); ok && !refetch && !fromBundle {
 		return data, nil
 	}
@@ -271,12 +271,12 @@ func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool) ([]byt
 
 // fetchWide fetches a tile, or the full tile if a partial one is no longer served.
 func (d *DB) fetchWide(ctx context.Context, tile tlog.Tile) ([]byte, tlog.Tile, error) {
-	data, err := d.fetch(ctx, d.cfg.Remote, tile.Path())
+	data, err := d.fetch(ctx, d.remote, tile.Path())
 	full := posOf(tile).at(fullWidth)
 	if reason := cache.ReasonOf(err); err == nil || tile == full || !reason.Absent() && reason != cache.Denied {
 		return data, tile, err
 	}
-	if data, fullErr := d.fetch(ctx, d.cfg.Remote, full.Path()); fullErr == nil {
+	if data, fullErr := d.fetch(ctx, d.remote, full.Path()); fullErr == nil {
 		return data, full, nil
 	}
 	return nil, tile, err

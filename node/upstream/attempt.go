@@ -17,7 +17,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/internal/work"
@@ -115,11 +115,11 @@ type failure struct {
 func (c *Client) send(ctx context.Context, r request, header http.Header) (*http.Response, error) {
 	h := r.src.host
 	deadline := time.Now()
-	if !egress.IsProbe(ctx) {
+	if !call.Of(ctx, c).Probe {
 		deadline = deadline.Add(c.cfg.Timeouts.Retry)
 	}
 	for n := 1; ; n++ {
-		if err := h.Turn(ctx, deadline); err != nil {
+		if err := call.With(h, call.Of(ctx, c)).Turn(ctx, deadline); err != nil {
 			return nil, waitError(ctx, h, err)
 		}
 		began := time.Now()
@@ -180,7 +180,8 @@ func (c *Client) attempt(ctx context.Context, r request, header http.Header) (*h
 	auth := c.authorization(ctx, r.src)
 	c.setHeader(req, r, auth, header)
 	start := time.Now()
-	resp, err := c.http.Do(req)
+	client := http.Client{CheckRedirect: checkRedirect, Transport: call.With(c.transport, call.Of(ctx, c))}
+	resp, err := client.Do(req)
 	if err != nil {
 		c.cfg.Observer(name, 0, time.Since(start))
 		f := requestFailure(r.src.host, err, context.Cause(ctx))

@@ -13,10 +13,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/polite"
 )
 
@@ -25,23 +25,23 @@ import (
 //
 // If every entry that was tried reports t as absent, the error's reason is NotFound, or Gone if any
 // returned 410. NotCached means that "off" was reached before any request was sent. Prefetches
-// (gate.WithPrefetch) and route probes (egress.IsProbe) may not use "direct". On reaching it, they
+// and route probes may not use "direct". On reaching it, they
 // also fail with NotCached, except that a probe returns an earlier entry's error if there is one.
 func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Response, error) {
 	if t.Kind.Sumdb() || t.Path == "" {
 		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a module file: " + t.String()}
 	}
-	if b := bundleOf(ctx); b != nil {
-		return b.Fetch(ctx, t)
+	if b := call.Of(ctx, c).Import; b != nil {
+		return fetchImported(ctx, b, t)
 	}
 	if c.Offline() {
 		return nil, offError()
 	}
 	resp, vcs, best := c.walk(ctx, t, v)
-	if vcs && egress.IsProbe(ctx) {
+	if vcs && call.Of(ctx, c).Probe {
 		return nil, cmp.Or(best, offError())
 	}
-	if vcs && gate.IsPrefetch(ctx) {
+	if vcs && call.Of(ctx, c).IsPrefetch() {
 		return nil, &cache.Error{Reason: cache.NotCached, Text: "modules are not prefetched from version control"}
 	}
 	if vcs {
@@ -64,22 +64,6 @@ func (c *Client) FetchListed(ctx context.Context, t target.Target) (resp *Respon
 		err = best
 	}
 	return resp, vcs, err
-}
-
-// Refs returns the commit of each tag in the repository at url. It delegates to Config.Direct,
-// which must have a Refs method like that of *direct.Direct.
-func (c *Client) Refs(ctx context.Context, path, url string) (map[string]string, error) {
-	vcs, ok := c.cfg.Direct.(interface {
-		Refs(ctx context.Context, path, url string) (map[string]string, error)
-	})
-	switch {
-	case c.Offline():
-		return nil, offError()
-	case !ok:
-		return nil, &cache.Error{Reason: cache.Broken, Source: "direct", Text: "listing repository tags is not supported by this process"}
-	default:
-		return vcs.Refs(ctx, path, url)
-	}
 }
 
 func (c *Client) listFor(path string) []entry {
@@ -173,9 +157,9 @@ func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Val
 // get fetches r. It holds one of the host's concurrency slots until the body ends or is closed.
 func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *cache.Error) {
 	release := func() {}
-	if !egress.IsProbe(ctx) { // route probes take no slot, because stalled requests may hold them all
+	if !call.Of(ctx, c).Probe { // route probes take no slot, because stalled requests may hold them all
 		var err error
-		if release, err = r.src.host.Enter(ctx, r.kind == target.Zip, time.Now().Add(c.cfg.Timeouts.Retry)); err != nil {
+		if release, err = call.With(r.src.host, call.Of(ctx, c)).Enter(ctx, r.kind == target.Zip, time.Now().Add(c.cfg.Timeouts.Retry)); err != nil {
 			return nil, asError(waitError(ctx, r.src.host, err))
 		}
 	}
@@ -249,7 +233,8 @@ func (c *Client) fromVCS(ctx context.Context, best *cache.Error, t target.Target
 	if c.cfg.Direct == nil {
 		return nil, noDirectError(best, t)
 	}
-	resp, err := c.cfg.Direct.Fetch(ctx, t)
+	ctx, direct := call.Pass(ctx, c.cfg.Direct, call.Of(ctx, c))
+	resp, err := direct.Fetch(ctx, t)
 	switch {
 	case err == nil:
 		return resp, nil
@@ -281,51 +266,14 @@ func asError(err error) *cache.Error {
 	return &cache.Error{Reason: cache.Internal, Err: err}
 }
 
-type bundleKey struct{}
-
-// WithBundle returns a context in which Fetch and FetchSumdb read from b, a bundle that is being
-// imported, even if the GOPROXY list is "off". See ErrNotBrought for the one fallback.
-func WithBundle(ctx context.Context, b Source) context.Context {
-	return context.WithValue(ctx, bundleKey{}, b)
-}
-
-// WithoutBundle returns a context that undoes WithBundle.
-func WithoutBundle(ctx context.Context) context.Context {
-	return context.WithValue(ctx, bundleKey{}, nil)
-}
-
-// HasBundle reports whether ctx has a bundle set by WithBundle.
-func HasBundle(ctx context.Context) bool { return bundleOf(ctx) != nil }
-
-// HasProofs reports whether ctx has a bundle that supplies checksum database files. A bundle is
-// assumed to supply them unless it has a HasProofs method that returns false.
-func HasProofs(ctx context.Context) bool {
-	b := bundleOf(ctx)
-	prover, ok := b.(interface{ HasProofs() bool })
-	return b != nil && (!ok || prover.HasProofs())
-}
-
 // ErrNotBrought is wrapped by a bundle's error for a checksum database file that it does not
 // contain. A Client that is not offline then requests the file from the database.
 var ErrNotBrought = errors.New("not included in the bundle")
 
-// Checker is implemented by bundles that list the expected hashes of their files.
-type Checker interface {
-	Source
-	// Check returns an error if h1 is not the expected hash of t.
-	Check(t target.Target, h1 string) error
-}
-
-// CheckBrought checks h1 against the hash that the bundle in ctx lists for t, for files that no
-// checksum database covers. It returns nil if there is no bundle or the bundle is not a Checker.
-func CheckBrought(ctx context.Context, t target.Target, h1 string) error {
-	if b, ok := bundleOf(ctx).(Checker); ok {
-		return b.Check(t, h1)
+func fetchImported(ctx context.Context, from *cache.Import, t target.Target) (*Response, error) {
+	body, size, err := from.Open(ctx, t)
+	if err != nil {
+		return nil, err
 	}
-	return nil
-}
-
-func bundleOf(ctx context.Context) Source {
-	b, _ := ctx.Value(bundleKey{}).(Source)
-	return b
+	return &Response{Body: body, Size: size, Source: "bundle"}, nil
 }

@@ -14,12 +14,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/node/polite"
 )
 
 // hopTransport is an http.RoundTripper that tracks redirect targets and forward proxies. Each has
 // its own backoff state, and is named in its errors instead of the original host.
 type hopTransport struct {
+	scope
 	*http.Transport
 
 	hosts  *polite.Hosts
@@ -120,12 +122,12 @@ func (h *hopTransport) waitForHosts(ctx context.Context, hp *hop) error {
 	deadline := time.Now().Add(h.dialer.timeouts.Retry)
 	if hp.from != "" {
 		h.hosts.Host(hp.from, polite.Repository).Answered()
-		if err := hp.host.Pass(ctx, deadline); err != nil {
+		if err := call.With(hp.host, call.Of(ctx, h)).Pass(ctx, deadline); err != nil {
 			return err
 		}
 	}
 	if hp.proxy != nil {
-		return hp.proxy.Pass(ctx, deadline)
+		return call.With(hp.proxy, call.Of(ctx, h)).Pass(ctx, deadline)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -65,8 +66,8 @@ func (c *Client) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.
 }
 
 func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (entry, *cache.Error)) (*Response, error) {
-	if b := bundleOf(ctx); b != nil {
-		if resp, err := b.Fetch(ctx, t); c.Offline() || !errors.Is(err, ErrNotBrought) {
+	if b := call.Of(ctx, c).Import; b != nil {
+		if resp, err := fetchImported(ctx, b, t); c.Offline() || !errors.Is(err, ErrNotBrought) {
 			return resp, err
 		}
 	}

@@ -38,6 +38,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/target"
@@ -122,6 +123,13 @@ func (t Timeouts) withDefaults() Timeouts {
 
 // Client fetches from the entries of a GOPROXY list. It is safe for concurrent use.
 type Client struct {
+	scope
+	*clientState
+}
+
+type scope = call.Scope
+
+type clientState struct {
 	cfg       Config // with defaults applied
 	entries   []entry
 	private   []entry // the list for unproxied modules
@@ -144,7 +152,7 @@ func New(cfg Config) (*Client, error) {
 	if cfg.Observer == nil {
 		cfg.Observer = func(string, int, time.Duration) {}
 	}
-	c := &Client{cfg: cfg, dbs: make(map[string]*sumdbSource)}
+	c := &Client{clientState: &clientState{cfg: cfg, dbs: make(map[string]*sumdbSource)}}
 	var err error
 	if c.netrc, err = netrc.Open(cfg.Netrc, cfg.Logger); err != nil {
 		return nil, err

@@ -104,7 +104,7 @@ func (d *Download) finish(size int64) {
 func (d *Download) run() {
 	defer close(d.done)
 	defer func() { d.panicValue = recover() }() // Download.Zip rethrows the panic on the caller's goroutine, where it can be handled
-	release, err := d.v.slots.Enter(d.ctx, false)
+	release, err := d.v.acquire(d.ctx)
 	if err != nil {
 		return
 	}

@@ -76,7 +76,7 @@ func (v *Verifier) hashAll(ctx context.Context, src *source, items []*item) erro
 // hashEntries hashes one group of items. It holds a worker slot for just this group, so that
 // concurrent fills take turns.
 func (v *Verifier) hashEntries(ctx context.Context, src *source, items []*item) error {
-	release, err := v.slots.Enter(ctx, false)
+	release, err := v.acquire(ctx)
 	if err != nil {
 		return err
 	}

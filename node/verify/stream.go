@@ -56,7 +56,7 @@ func (s *streamReader) pause(c <-chan struct{}) error {
 			return s.d.ctx.Err()
 		}
 	}
-	release, err := s.d.v.slots.Enter(s.d.ctx, false)
+	release, err := s.d.v.acquire(s.d.ctx)
 	s.release = release
 	return err
 }

@@ -21,6 +21,7 @@ import (
 	modzip "golang.org/x/mod/zip"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/internal/gate"
 )
@@ -39,11 +40,19 @@ var (
 )
 
 // Verifier checks module zips. It is safe for concurrent use. All calls share a fixed number of
-// worker slots, which bounds their CPU use. Prefetches (see gate.WithPrefetch) have low priority.
+// worker slots, which bounds their CPU use. Prefetches have low priority.
 type Verifier struct {
+	scope
+
 	workers int
-	slots   gate.Gate // a slot must be held for CPU-intensive work
-	pool    sync.Pool // of *scratch
+	slots   *gate.Gate // a slot must be held for CPU-intensive work
+	pool    *sync.Pool // of *scratch
+}
+
+type scope = call.Scope
+
+func (v *Verifier) acquire(ctx context.Context) (release func(), err error) {
+	return v.slots.Enter(ctx, false, call.Of(ctx, v))
 }
 
 // scratch holds one worker's reusable buffers and decompressor.
@@ -62,7 +71,7 @@ func New(workers int) *Verifier {
 	if workers <= 0 {
 		workers = max(1, runtime.GOMAXPROCS(0)-1)
 	}
-	v := &Verifier{workers: workers, slots: gate.Gate{Limit: func() int { return workers }, FIFO: true, ShortJobs: true}}
+	v := &Verifier{workers: workers, pool: new(sync.Pool), slots: &gate.Gate{Limit: func() int { return workers }, FIFO: true, ShortJobs: true}}
 	v.pool.New = func() any {
 		raw := bufio.NewReaderSize(nil, rawSize)
 		return &scratch{sum: sha256.New(), cached: bytes.NewReader(nil), raw: raw, inflate: flate.NewReader(raw)}
@@ -120,7 +129,7 @@ func (d *Download) Zip(m module.Version, size int64) (h1 string, err error) {
 // open parses and validates the central directory, holding a worker slot to bound the memory used.
 // It first reads the directory with a size limit, because modzip.CheckZip has none.
 func (v *Verifier) open(ctx context.Context, m module.Version, src *source, name string) ([]*zip.File, error) {
-	release, err := v.slots.Enter(ctx, false)
+	release, err := v.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	options "github.com/ringmod/ringmod/internal/cache/call"
+
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -155,7 +157,7 @@ type ledgerSource struct {
 
 // Fetch implements node.Upstream.
 func (s ledgerSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
-	if upstream.HasBundle(ctx) {
+	if isImport(ctx) {
 		return s.bundles.Fetch(ctx, t, v)
 	}
 	if err := s.connect(ctx, moduleHost); err != nil {
@@ -170,7 +172,7 @@ func (s ledgerSource) Fetch(ctx context.Context, t target.Target, v upstream.Val
 
 // FetchSumdb implements daemon.Upstream.
 func (s ledgerSource) FetchSumdb(ctx context.Context, t target.Target, at *url.URL) (*upstream.Response, error) {
-	if upstream.HasBundle(ctx) {
+	if isImport(ctx) {
 		if resp, err := s.bundles.FetchSumdbFrom(ctx, t, at); !errors.Is(err, upstream.ErrNotBrought) {
 			return resp, err
 		}
@@ -220,3 +222,5 @@ func (l *ledger) upstreamContent(t target.Target) (data []byte) {
 	}
 	return data
 }
+
+func isImport(ctx context.Context) bool { return options.FromContext(ctx).Import != nil }

@@ -119,7 +119,7 @@ type importSource struct {
 }
 
 func (s importSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
-	if upstream.HasBundle(ctx) {
+	if isImport(ctx) {
 		return s.bundles.Fetch(ctx, t, v)
 	}
 	if s.tagged != nil && strings.HasPrefix(t.Path, "corp.test/") {

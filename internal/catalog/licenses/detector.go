@@ -198,7 +198,7 @@ func (k *Detector) read(ctx context.Context, t target.Target, body io.Reader, si
 		return nil, err
 	}
 	defer k.slots.Release(1)
-	if seeker, ok := body.(io.ReadSeeker); ok {
+	if seeker, ok := cache.Seekable(body); ok {
 		return license.Detect(ctx, seekingReader{seeker}, size, t.Module(), k.cfg.Scan)
 	}
 	// The zip comes from another node, and this one does not store it.

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/table"
@@ -119,7 +120,7 @@ func (c *cluster) start(id string, mode ring.FetchMode) {
 			}
 			return egress.Public
 		},
-		Probe: func(ctx context.Context, _ egress.Source, _ string) error {
+		Probe: func(ctx context.Context, _ egress.Source, _ string, _ call.Options) error {
 			c.mu.Lock()
 			n.probes++
 			l := n.link

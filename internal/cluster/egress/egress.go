@@ -19,6 +19,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
@@ -83,7 +84,7 @@ type Config struct {
 	SourceOf func(target.Target) Source
 	// Probe requests a small file from a source, and returns a *cache.Error if that fails. For a
 	// repository host, module is one that could not be fetched.
-	Probe func(ctx context.Context, source Source, module string) error
+	Probe func(ctx context.Context, source Source, module string, o call.Options) error
 
 	CopiesAll  bool        // the node has --copy all
 	HasObjects func() bool // reports whether the node's disk has any object

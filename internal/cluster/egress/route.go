@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/ring"
@@ -326,15 +327,15 @@ func (m *Monitor) worksElsewhere(r *route) bool {
 }
 
 func (m *Monitor) probe(ctx context.Context, r *route, module string) {
-	probeCtx, timeout := WithProbe(ctx), probeTimeout
+	options, timeout := call.Options{Probe: true}, probeTimeout
 	if r.source.isRepository() {
-		probeCtx, timeout = ctx, vcsProbeTimeout
+		options.Probe, timeout = false, vcsProbeTimeout
 	}
-	probeCtx, cancel := context.WithTimeout(probeCtx, timeout)
+	probeCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := func() (err error) {
 		defer work.Recover(ctx, m.cfg.Logger, "probing upstream", &err)
-		return m.cfg.Probe(probeCtx, r.source, module)
+		return m.cfg.Probe(probeCtx, r.source, module, options)
 	}()
 	e, _ := errors.AsType[*cache.Error](err)
 	if e != nil && probeCtx.Err() != nil {

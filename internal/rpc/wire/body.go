@@ -283,3 +283,17 @@ func (s *stream) inline(obj *cache.Object, data []byte, from Resume) (io.ReadClo
 	}
 	return inlineBody{bytes.NewReader(data)}, nil
 }
+
+// Resumable is a body whose transfer another node can continue.
+type Resumable interface {
+	Resume() (Resume, bool)
+	Prefix() (n int64, sum [32]byte)
+}
+
+var _ Resumable = (*Body)(nil)
+
+// AdaptResumable reports false for a body that is not a stream from a node.
+func AdaptResumable(body io.Reader) (Resumable, bool) {
+	r, ok := body.(Resumable)
+	return r, ok
+}

@@ -4,7 +4,6 @@ import (
 	"archive/zip"
 	"cmp"
 	"context"
-	"io"
 	"path"
 	"slices"
 	"strings"
@@ -107,7 +106,7 @@ func (d *Documents) hasDirectory(ctx context.Context, modulePath, version, dir s
 		return false
 	}
 	defer obj.Body.Close()
-	content, ok := obj.Body.(io.ReaderAt)
+	content, ok := cache.RandomAccess(obj.Body)
 	if !ok {
 		return false
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/jobs"
@@ -79,7 +80,7 @@ func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Do
 	}
 	ctx = context.WithoutCancel(ctx)
 	if err := d.Jobs.Go(func() {
-		err := d.Jobs.Do(ctx, t, first.Self, timeout, func(ctx context.Context, slot *jobs.Slot) error { return d.fetch(ctx, t, old, r, slot) })
+		err := d.Jobs.Do(ctx, t, call.Options{}, first.Self, timeout, func(ctx context.Context, slot *jobs.Slot) error { return d.fetch(ctx, t, old, r, slot) })
 		d.finish(r, err, !old.Fetched.IsZero())
 	}); err != nil {
 		return nil, false, err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/internal/fill"
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/verify"
@@ -18,6 +19,8 @@ import (
 // which names the versions that the cluster has stored. A request therefore normally contacts other
 // regions only for a version that is in the index but not available locally.
 type Regions interface {
+	fill.Cluster
+
 	// Indexed returns the versions whose zips the cluster has stored at some time, without contacting
 	// other nodes. ok is false if the index is unreadable or incomplete.
 	Indexed(path string) (versions []string, ok bool)

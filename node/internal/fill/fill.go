@@ -16,16 +16,15 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/node/internal/fault"
-	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/internal/jobs"
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/sumdb"
-	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
 )
 
@@ -65,7 +64,8 @@ type Fills struct {
 
 	Cluster Cluster // optional; set before the first request
 
-	flights          flights
+	options          call.Options // set in the copy that runs a fill
+	flights          *flights
 	memory           *memoryBudget
 	remotePrefetches *semaphore.Weighted
 }
@@ -73,9 +73,17 @@ type Fills struct {
 // New returns a Fills for cfg.
 func New(cfg Config) *Fills {
 	return &Fills{
-		Config: cfg, flights: flights{running: map[flightKey]*flight{}, queuedGauge: cfg.Jobs.Metrics.Queued}, memory: newMemoryBudget(cfg.Spool),
+		Config: cfg, flights: &flights{running: map[flightKey]*flight{}, queuedGauge: cfg.Jobs.Metrics.Queued}, memory: newMemoryBudget(cfg.Spool),
 		remotePrefetches: semaphore.NewWeighted(maxRemotePrefetches),
 	}
+}
+
+// with returns a copy of f whose methods and dependencies follow o.
+func (f *Fills) with(o call.Options) *Fills {
+	view, routes := *f, *f.Routes
+	view.options, routes.Options = o, o
+	view.Routes, view.Database, view.Verifier = &routes, call.With(f.Database, o), call.With(f.Verifier, o)
+	return &view
 }
 
 // Get serves req by joining the running fill for its target or starting a new one.
@@ -90,7 +98,7 @@ func (f *Fills) Get(ctx context.Context, req cache.Request) (obj *cache.Object, 
 		}
 		obj, err = f.follow(ctx, running, req, started)
 		// An import brings its own copy of the file, so it retries if a fill that it joined fails.
-		retryImport := err != nil && !started && upstream.HasBundle(ctx) && cache.ReasonOf(err) != cache.Purged && ctx.Err() == nil
+		retryImport := err != nil && !started && req.Import != nil && cache.ReasonOf(err) != cache.Purged && ctx.Err() == nil
 		if retryImport || errors.Is(err, errUnstored) || errors.Is(err, store.ErrDead) && !f.Routes.HasWritablePeer(req.Target) {
 			n++
 		} else if ctx.Err() != nil || !running.needsRetry(req, err) {
@@ -111,7 +119,7 @@ func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, s
 	if running := f.findRunning(req); running != nil {
 		return running, false, nil
 	}
-	importing := upstream.HasBundle(ctx)
+	importing := req.Import != nil
 	if err := f.Jobs.CachedNotFound(t); err != nil && !importing {
 		return nil, false, err
 	}
@@ -129,7 +137,8 @@ func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, s
 	}
 	running, started, err = f.flights.start(ctx, req, f.Routes.First(req))
 	if started {
-		if err := f.Jobs.Go(func() { f.run(t, running) }); err != nil { //nolint:contextcheck // the fill has its own context
+		options := call.Options{Import: req.Import, Demand: running.demand, Searched: req.Searched}
+		if err := f.Jobs.Go(func() { f.with(options).run(t, running) }); err != nil { //nolint:contextcheck // the fill has its own context
 			f.flights.remove(running)
 			running.finish(local.Small{}, err) // other requests may already have joined
 			return nil, false, err
@@ -167,7 +176,7 @@ func (f *Fills) run(t target.Target, fl *flight) {
 
 // fill waits for a concurrency slot and fetches t for fl. It puts a .info or .mod file in *o.
 func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.Small) error {
-	return f.Jobs.Do(ctx, t, fl.first.Self, timeout, func(ctx context.Context, slot *jobs.Slot) (err error) {
+	return f.Jobs.Do(ctx, t, f.options, fl.first.Self, timeout, func(ctx context.Context, slot *jobs.Slot) (err error) {
 		fl.slot = slot
 		if fl.wasPrefetch() {
 			fl.dequeue()
@@ -194,12 +203,12 @@ func (f *Fills) trySources(ctx context.Context, t target.Target, fl *flight, use
 	if done, err := f.Routes.Region(ctx, t, use); done {
 		return nil, err
 	}
-	if upstream.HasBundle(ctx) {
+	if f.options.Import != nil {
 		return nil, f.fetchFromBundle(ctx, t, use)
 	}
 	err = f.Routes.Failover().Run(ctx, t, fl.first, func(c route.Coordinator) (err error) {
 		switch {
-		case gate.IsPrefetch(ctx) && c != fl.first: // a prefetch does not fail over
+		case f.options.IsPrefetch() && c != fl.first: // a prefetch does not fail over
 			return route.ErrStop
 		case c.Self:
 			other, err = f.coordinate(ctx, t, fl, use)
@@ -304,12 +313,12 @@ func (f *Fills) startLookup(ctx context.Context, t target.Target) {
 // fetchUpstream fetches t from upstream and passes it to the use callback. If h1 is not empty, the
 // content must have that hash.
 func (f *Fills) fetchUpstream(ctx context.Context, t target.Target, h1 string, use func(*route.Supply) error) error {
-	resp, err := f.Routes.Upstream.Fetch(ctx, t, upstream.Validators{})
+	resp, err := f.Routes.Fetch(ctx, t)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	err = use(&route.Supply{Source: cache.Upstream, Name: resp.Source, Size: resp.Size, Body: resp.Body, H1: h1})
+	err = use(&route.Supply{Source: cache.Upstream, Name: resp.Source, Size: resp.Size, Body: resp.Body, Close: resp.Body.Close, H1: h1})
 	if err == nil {
 		f.Jobs.Metrics.Supplied(t.Kind, route.FromUpstream)
 	}
@@ -333,8 +342,8 @@ func (f *Fills) check(ctx context.Context, t target.Target, s *route.Supply, h1 
 		return store.Proof{}, err
 	}
 	db := f.database(t)
-	if db == nil || t.Kind == target.Info && !upstream.HasBundle(ctx) {
-		return store.Proof{H1: h1}, upstream.CheckBrought(ctx, t, h1)
+	if db == nil || t.Kind == target.Info && f.options.Import == nil {
+		return store.Proof{H1: h1}, f.options.Import.Verify(t, h1)
 	}
 	if err := db.Check(ctx, t.Module(), t.Kind, h1); err != nil {
 		return store.Proof{}, err
@@ -387,7 +396,7 @@ func (f *Fills) JoinUnreplicated(ctx context.Context, req cache.Request) (*cache
 		return nil, fault.NotCached(req.Target)
 	}
 	obj, err := f.follow(ctx, running, req, false)
-	if errors.Is(err, errUnstored) || running.needsRetry(req, err) || err != nil && upstream.HasBundle(ctx) {
+	if errors.Is(err, errUnstored) || running.needsRetry(req, err) || err != nil && req.Import != nil {
 		return nil, nil // the caller checks the disk again
 	}
 	if err == nil && !req.Ahead {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/internal/route"
 )
 
@@ -25,7 +24,6 @@ type prefetchState struct {
 // markPrefetch makes f a queued prefetch. f must not have started.
 func (fs *flights) markPrefetch(f *flight) {
 	f.demand, f.signalDemand = context.WithCancel(context.Background())
-	f.ctx = gate.WithPrefetch(f.ctx, f.demand)
 	fs.addQueued(1)
 	f.dequeue = sync.OnceFunc(func() {
 		f.dequeued.Store(true)
@@ -67,19 +65,19 @@ func prefetchError(err error) error {
 }
 
 // prefetchRemotely delegates a prefetch to coordinator c, and waits until t can be copied or a
-// client needs t. It does nothing if c is this node or ctx is not a prefetch.
+// client needs t. It does nothing if c is this node or the fill is not a prefetch.
 func (f *Fills) prefetchRemotely(ctx context.Context, t target.Target, c route.Coordinator) error {
-	if c.Self || !gate.IsPrefetch(ctx) {
+	if c.Self || !f.options.IsPrefetch() {
 		return nil
 	}
-	prefetchCtx, cancel := gate.UntilClientWaits(ctx)
+	prefetchCtx, cancel := f.options.UntilClientWaits(ctx)
 	defer cancel()
 	err := f.remotePrefetches.Acquire(prefetchCtx, 1)
 	if err == nil {
 		err = f.Routes.Prefetch(prefetchCtx, t, c)
 		f.remotePrefetches.Release(1)
 	}
-	if !gate.IsPrefetch(ctx) {
+	if !f.options.IsPrefetch() {
 		return nil
 	}
 	return err

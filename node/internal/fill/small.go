@@ -9,18 +9,13 @@ import (
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// ProofOf returns the hash and verification status of obj. If obj is being filled, the result is
-// valid only after its body has been read to the end.
-func ProofOf(obj *cache.Object) store.Proof {
-	if body, ok := obj.Body.(interface{ Proof() (string, bool) }); ok {
-		h1, verified := body.Proof()
-		return store.Proof{H1: h1, Verified: verified}
-	}
-	return store.Proof{H1: obj.H1, Verified: obj.Verified}
+// ProofOf converts the result of obj.Proof.
+func ProofOf(obj *cache.Object) (p store.Proof) {
+	p.H1, p.Verified = obj.Proof()
+	return p
 }
 
 // fillSmall fetches and verifies a .info or .mod file. It normally queues the write, so that
@@ -39,12 +34,12 @@ func (f *Fills) fillSmall(ctx context.Context, t target.Target, fl *flight) (o l
 		return local.Small{}, nil
 	case f.isDuplicate(ctx, t):
 		return o, nil
-	case f.Copier == nil && !upstream.HasBundle(ctx):
+	case f.Copier == nil && f.options.Import == nil:
 		return o, f.Files.Writes.Put(ctx, t.String(), o.Data, o.Proof)
 	}
 	if err := local.Put(f.Files.Store, t.String(), o); err != nil {
 		local.LogStoreError(ctx, f.Log, t.String(), err)
-		if upstream.HasBundle(ctx) { // an import must report the failure, because upstream may not have the file
+		if f.options.Import != nil { // an import must report the failure, because upstream may not have the file
 			return local.Small{}, fault.Disk(err)
 		}
 		return o, nil // the caller still gets the object

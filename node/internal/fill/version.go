@@ -20,7 +20,6 @@ import (
 	"github.com/ringmod/ringmod/node/internal/modbody"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -61,7 +60,7 @@ func (f *Fills) checkVersion(ctx context.Context, t target.Target, s *route.Supp
 		return err
 	case s.Object != nil:
 		return f.checkForwarded(ctx, c)
-	case upstream.HasBundle(ctx):
+	case f.options.Import != nil:
 		return f.checkImported(ctx, c)
 	}
 	return f.checkFetched(ctx, c)
@@ -183,10 +182,8 @@ func (f *Fills) upstreamZipHash(ctx context.Context, c candidate) (string, error
 }
 
 func (f *Fills) fetchSibling(ctx context.Context, s *route.Supply, sibling target.Target) (io.ReadCloser, error) {
-	if body, ok := s.Body.(io.Closer); ok { // it holds one of the host's slots
-		_ = body.Close()
-	}
-	resp, err := f.Routes.Upstream.Fetch(ctx, sibling, upstream.Validators{})
+	_ = s.Close() // it holds one of the host's slots
+	resp, err := f.Routes.Fetch(ctx, sibling)
 	if err != nil {
 		return nil, err
 	}
@@ -196,7 +193,7 @@ func (f *Fills) fetchSibling(ctx context.Context, s *route.Supply, sibling targe
 // checkInfo refuses an imported .info whose zip would be refused for lack of a node, since lists would name the version.
 func (f *Fills) checkInfo(ctx context.Context, info target.Target) error {
 	t, err := info.Sibling(target.Zip)
-	if err != nil || !upstream.HasBundle(ctx) || f.Cluster == nil || f.Routes.Archive != nil || f.Files.Has(ctx, t) {
+	if err != nil || f.options.Import == nil || f.Cluster == nil || f.Routes.Archive != nil || f.Files.Has(ctx, t) {
 		return err
 	}
 	holdings, err := f.Cluster.Holdings(ctx, true, t)
@@ -286,7 +283,7 @@ func (f *Fills) storedMod(ctx context.Context, t target.Target, holdings map[str
 	if err != nil || !useArchive || f.Routes.Archive == nil {
 		return nil, err
 	}
-	obj, err := f.Routes.Archive.Open(ctx, t, upstream.HasBundle(ctx))
+	obj, err := f.Routes.Archive.Open(ctx, t, f.options.Import != nil)
 	data, err = read(obj, err)
 	damaged := errors.Is(err, archivefile.ErrDamaged) || errors.Is(err, zip.ErrFormat) || errors.Is(err, zip.ErrChecksum) ||
 		err == nil && t.Kind == target.Mod && obj.H1 != "" && obj.H1 != modhash.Mod(data)

@@ -13,7 +13,6 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/fault"
-	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
@@ -132,7 +131,7 @@ func (z *zipFill) fillFrom(ctx context.Context, s *route.Supply) error {
 // caused the switch: the content is unchanged, so readers continue. Otherwise the content is new,
 // so flight.generation is incremented and current readers fail.
 func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr error) error {
-	if z.pending == nil && gate.IsPrefetch(ctx) {
+	if z.pending == nil && z.fills.options.IsPrefetch() {
 		if err := z.fills.CheckPrefetchSpace(max(0, size)); err != nil {
 			return fault.NoPrefetchSpace(err)
 		}
@@ -146,7 +145,7 @@ func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr err
 			file, writeErr = z.prepare(next, keep, size)
 		}
 	}
-	if writeErr != nil && gate.IsPrefetch(ctx) { // the memory buffer is reserved for zips that a client is waiting for
+	if writeErr != nil && z.fills.options.IsPrefetch() { // the memory buffer is reserved for zips that a client is waiting for
 		return fault.NoPrefetchSpace(writeErr)
 	}
 	if writeErr != nil && (inMemory || !z.mayBuffer(ctx, writeErr)) {

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 	"sync"
+
+	"github.com/ringmod/ringmod/internal/cache/call"
 )
 
 // ErrNoPrefetchSlots is returned for a prefetch if the limit is too low to ever admit it.
@@ -14,7 +16,7 @@ var ErrNoPrefetchSlots = errors.New("too few slots to allow prefetching")
 // Gate limits the number of concurrent jobs. Large jobs that clients wait for take at most three
 // quarters of the slots, so that they cannot starve small ones.
 //
-// A prefetch (see WithPrefetch) is admitted only when no client's job is queued. Unless ShortJobs
+// A prefetch (see call.Options) is admitted only when no client's job is queued. Unless ShortJobs
 // is set, prefetches leave a quarter of the slots free. A queued prefetch gets normal priority when
 // a client starts waiting for it.
 type Gate struct {
@@ -36,8 +38,12 @@ type job struct {
 }
 
 // Enter waits for a slot; call leave exactly once. The error is ctx.Err() or ErrNoPrefetchSlots.
-func (g *Gate) Enter(ctx context.Context, large bool) (leave func(), err error) {
-	j := &job{large, IsPrefetch(ctx), make(chan struct{})}
+func (g *Gate) Enter(ctx context.Context, large bool, o call.Options) (leave func(), err error) {
+	j := &job{large, o.IsPrefetch(), make(chan struct{})}
+	var clientWaiting <-chan struct{}
+	if j.prefetch {
+		clientWaiting = o.Demand.Done()
+	}
 	g.update(func() {
 		if j.prefetch && g.maxActive(j) < 1 {
 			err = ErrNoPrefetchSlots
@@ -45,7 +51,6 @@ func (g *Gate) Enter(ctx context.Context, large bool) (leave func(), err error) 
 		}
 		g.waiting = append(g.waiting, j)
 	})
-	clientWaiting := ClientWaiting(ctx)
 	for err == nil {
 		select {
 		case <-j.admitted:

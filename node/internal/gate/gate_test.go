@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/cache/call"
 )
 
 func fixedLimit(n int) func() int { return func() int { return n } }
@@ -23,7 +25,7 @@ func (g *recordingGate) start(ctx context.Context, name string, large bool) (lea
 	ctx, cancel := context.WithCancel(ctx)
 	stay := make(chan struct{})
 	go func() {
-		leave, err := g.Enter(ctx, large)
+		leave, err := g.Enter(ctx, large, call.FromContext(ctx))
 		if err != nil {
 			return
 		}
@@ -62,7 +64,7 @@ func TestPrefetchesLeaveSlotsFreeForClients(t *testing.T) {
 				g := &recordingGate{Gate: Gate{Limit: fixedLimit(test.limit)}}
 				var leave []func()
 				for range 60 {
-					leave = append(leave, g.start(WithPrefetch(t.Context(), t.Context()), "ahead", large))
+					leave = append(leave, g.start(withPrefetch(t.Context(), t.Context()), "ahead", large))
 				}
 				for range 60 {
 					leave = append(leave, g.start(t.Context(), "client", large))
@@ -90,19 +92,19 @@ func TestClientJobsAreAdmittedBeforePrefetches(t *testing.T) {
 	for _, fifo := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			g := Gate{Limit: fixedLimit(1), FIFO: fifo, ShortJobs: true}
-			leave, _ := g.Enter(t.Context(), false)
+			leave, _ := g.Enter(t.Context(), false, call.Options{})
 			var admitted []string
 			start := func(ctx context.Context, name string, large bool) {
 				go func() {
-					leave, _ := g.Enter(ctx, large)
+					leave, _ := g.Enter(ctx, large, call.FromContext(ctx))
 					admitted = append(admitted, name)
 					leave()
 				}()
 				synctest.Wait()
 			}
 			demand, signalDemand := context.WithCancel(t.Context())
-			start(WithPrefetch(t.Context(), t.Context()), "ahead", false)
-			start(WithPrefetch(t.Context(), demand), "wanted", true)
+			start(withPrefetch(t.Context(), t.Context()), "ahead", false)
+			start(withPrefetch(t.Context(), demand), "wanted", true)
 			start(t.Context(), "large", true)
 			start(t.Context(), "small", false)
 			signalDemand()
@@ -123,7 +125,7 @@ func TestClientJobsAreAdmittedBeforePrefetches(t *testing.T) {
 func TestPrefetchIsRejectedIfTheGateHasOnlyOneSlot(t *testing.T) {
 	t.Parallel()
 	g := Gate{Limit: fixedLimit(1)}
-	if _, err := g.Enter(WithPrefetch(t.Context(), t.Context()), false); !errors.Is(err, ErrNoPrefetchSlots) {
+	if _, err := g.Enter(t.Context(), false, call.Options{Demand: t.Context()}); !errors.Is(err, ErrNoPrefetchSlots) {
 		t.Errorf("got %v, want %v", err, ErrNoPrefetchSlots)
 	}
 }
@@ -132,7 +134,7 @@ func TestTimeoutOfAPrefetchStartsWhenAClientBeginsToWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		demand, signalDemand := context.WithCancel(t.Context())
-		ctx, cancel := WithClientTimeout(WithPrefetch(t.Context(), demand), time.Second)
+		ctx, cancel := call.Options{Demand: demand}.WithClientTimeout(t.Context(), time.Second)
 		defer cancel()
 		time.Sleep(time.Hour)
 		if ctx.Err() != nil {
@@ -151,19 +153,19 @@ func TestSharedOperationStopsBeingAPrefetchOnceAClientWaitsForIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var shared SharedWork
-		work, leave := shared.Join(WithPrefetch(t.Context(), t.Context()), "a")
+		work, leave := shared.Join(call.Options{Demand: t.Context()}, "a")
 		later, signalDemand := context.WithCancel(t.Context())
-		_, leaveLater := shared.Join(WithPrefetch(t.Context(), later), "a")
-		if !IsPrefetch(work) {
+		_, leaveLater := shared.Join(call.Options{Demand: later}, "a")
+		if !work.IsPrefetch() {
 			t.Error("not a prefetch, although no client is waiting")
 		}
 		signalDemand()
 		synctest.Wait()
-		if IsPrefetch(work) {
+		if work.IsPrefetch() {
 			t.Error("still a prefetch, although a client waits for one caller")
 		}
-		other, leaveOther := shared.Join(t.Context(), "b")
-		if IsPrefetch(other) {
+		other, leaveOther := shared.Join(call.Options{}, "b")
+		if other.IsPrefetch() {
 			t.Error("a client's own work is a prefetch")
 		}
 		leave()
@@ -173,4 +175,8 @@ func TestSharedOperationStopsBeingAPrefetchOnceAClientWaitsForIt(t *testing.T) {
 			t.Error("an operation remains after all callers left")
 		}
 	})
+}
+
+func withPrefetch(ctx, demand context.Context) context.Context {
+	return call.Carry(ctx, func(o *call.Options) { o.Demand = demand })
 }

@@ -3,6 +3,8 @@ package gate
 import (
 	"context"
 	"sync"
+
+	"github.com/ringmod/ringmod/internal/cache/call"
 )
 
 // SharedWork tracks the priority of named operations that several callers share. An operation is a
@@ -18,9 +20,9 @@ type operation struct {
 	callers      int
 }
 
-// Join registers a caller of the named operation until leave is called. The operation should run in
-// the returned context, which has the highest priority of any of the operation's callers.
-func (s *SharedWork) Join(ctx context.Context, name string) (_ context.Context, leave func()) {
+// Join registers a caller of the named operation until leave is called. The operation should run with
+// the returned options, which have the highest priority of any of the operation's callers.
+func (s *SharedWork) Join(o call.Options, name string) (_ call.Options, leave func()) {
 	s.mu.Lock()
 	w := s.work[name]
 	if w == nil {
@@ -34,12 +36,13 @@ func (s *SharedWork) Join(ctx context.Context, name string) (_ context.Context, 
 	w.callers++
 	s.mu.Unlock()
 	stop := func() bool { return true }
-	if demand := demandOf(ctx); demand != nil {
-		stop = context.AfterFunc(demand, w.signalDemand)
+	if o.IsPrefetch() {
+		stop = context.AfterFunc(o.Demand, w.signalDemand)
 	} else {
 		w.signalDemand()
 	}
-	return WithPrefetch(ctx, w.demand), func() {
+	o.Demand = w.demand
+	return o, func() {
 		stop()
 		s.mu.Lock()
 		defer s.mu.Unlock()

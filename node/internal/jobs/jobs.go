@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/polite"
-	"github.com/ringmod/ringmod/node/upstream"
 )
 
 // Queue limits.
@@ -108,21 +108,21 @@ func (j *Jobs) GoSubtask(ctx context.Context, t target.Target, subtask func() er
 // Do waits for a slot and runs the callback with a context that ends after timeout or when the node
 // stops. direct is true if the job fetches from upstream rather than from another node. Failures
 // are logged and recorded, but those of a prefetch only if they are a 404 or 410.
-func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, timeout time.Duration, do func(context.Context, *Slot) error) error {
+func (j *Jobs) Do(ctx context.Context, t target.Target, o call.Options, direct bool, timeout time.Duration, do func(context.Context, *Slot) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer context.AfterFunc(j.stopping, cancel)() //nolint:contextcheck // shutdown cancels the job in addition to ctx
 	start := time.Now()
 	err := func() (err error) {
 		defer work.Recover(ctx, j.log, "fetching "+t.Describe(), &err, "key", t.String())
-		slot := &Slot{jobs: j, kind: t.Kind}
+		slot := &Slot{jobs: j, kind: t.Kind, options: o}
 		if err := slot.Switch(ctx, direct); err != nil {
 			return err
 		}
 		defer slot.release()
 		return do(ctx, slot)
 	}()
-	if gate.IsPrefetch(ctx) && err != nil && !cache.ReasonOf(err).Missing() {
+	if o.IsPrefetch() && err != nil && !cache.ReasonOf(err).Missing() {
 		return err // a failed prefetch affects no client
 	}
 	j.RecordFailure(t, err, start)
@@ -135,13 +135,13 @@ func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, timeout tim
 	}
 	took := time.Since(start)
 	j.Metrics.observeFill(t.Kind, err, took)
-	j.logResult(ctx, t, err, took)
+	j.logResult(ctx, t, o, err, took)
 	return err
 }
 
 // logResult logs one line per job. It uses the debug level for missing objects, which are normal,
 // and for upstream backoff and import errors, which are reported elsewhere.
-func (j *Jobs) logResult(ctx context.Context, t target.Target, err error, took time.Duration) {
+func (j *Jobs) logResult(ctx context.Context, t target.Target, o call.Options, err error, took time.Duration) {
 	if err == nil {
 		j.log.DebugContext(ctx, "filled", "key", t.String(), "duration_ms", float64(took.Microseconds())/1000)
 		return
@@ -149,7 +149,7 @@ func (j *Jobs) logResult(ctx context.Context, t target.Target, err error, took t
 	level := slog.LevelWarn
 	reason := cache.ReasonOf(err)
 	switch {
-	case reason.Absent(), errors.Is(err, polite.ErrLeftAlone), upstream.HasBundle(ctx):
+	case reason.Absent(), errors.Is(err, polite.ErrLeftAlone), o.Import != nil:
 		level = slog.LevelDebug
 	case reason == cache.Mismatch || reason == cache.Internal:
 		level = slog.LevelError
@@ -159,10 +159,11 @@ func (j *Jobs) logResult(ctx context.Context, t target.Target, err error, took t
 
 // Slot is a running job's share of the concurrency limit.
 type Slot struct {
-	jobs   *Jobs
-	kind   target.Kind
-	direct bool
-	leave  func() // nil if the slot is not held
+	jobs    *Jobs
+	kind    target.Kind
+	options call.Options
+	direct  bool
+	leave   func() // nil if the slot is not held
 }
 
 // Switch moves s to the upstream pool (if direct) or the forwarding pool, waiting for a free slot.
@@ -170,7 +171,7 @@ func (s *Slot) Switch(ctx context.Context, direct bool) (err error) {
 	if s.leave == nil || s.direct != direct {
 		s.release()
 		s.direct = direct
-		s.leave, err = s.jobs.acquireSlot(ctx, s.kind, direct)
+		s.leave, err = s.jobs.acquireSlot(ctx, s.kind, s.options, direct)
 	}
 	return err
 }
@@ -185,19 +186,19 @@ func (s *Slot) release() {
 // acquireSlot waits up to QueueWait for a slot. A prefetch waits without limit until a client needs
 // it or shutdown begins. Upstream fetches have their own pool; otherwise nodes could deadlock with
 // all their slots taken by fills that wait for each other.
-func (j *Jobs) acquireSlot(ctx context.Context, kind target.Kind, direct bool) (leave func(), err error) {
+func (j *Jobs) acquireSlot(ctx context.Context, kind target.Kind, o call.Options, direct bool) (leave func(), err error) {
 	slots := &j.forwards
 	if direct {
 		slots = &j.direct
 	}
-	ctx, cancel := gate.WithClientTimeout(ctx, QueueWait)
+	ctx, cancel := o.WithClientTimeout(ctx, QueueWait)
 	defer cancel()
 	defer context.AfterFunc(j.accepting, func() { //nolint:contextcheck // shutdown cancels the wait in addition to ctx
-		if gate.IsPrefetch(ctx) {
+		if o.IsPrefetch() {
 			cancel()
 		}
 	})()
-	leave, err = slots.Enter(ctx, kind == target.Zip)
+	leave, err = slots.Enter(ctx, kind == target.Zip, o)
 	if err != nil {
 		err = &cache.Error{Reason: cache.Busy, Text: "too many concurrent fetches", RetryAfter: QueueWait, Err: err}
 	}

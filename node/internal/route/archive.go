@@ -129,8 +129,8 @@ func (a *ArchiveRead) damage() *DamagedError {
 func (a *ArchiveRead) catalogs(ctx context.Context) ringmodv1.ArchivePresence {
 	if a.presence == nil {
 		a.presence = new(ringmodv1.ArchivePresence)
-		if authority, ok := a.routes.Archive.(Authority); ok {
-			*a.presence = authority.Presence(ctx, a.target)
+		if a.routes.Archive != nil {
+			*a.presence = a.routes.Archive.Presence(ctx, a.target)
 		}
 	}
 	return *a.presence
@@ -139,8 +139,8 @@ func (a *ArchiveRead) catalogs(ctx context.Context) ringmodv1.ArchivePresence {
 // ArchivedHash returns the hash that the archive requires for t, or "" if any content may be
 // stored.
 func (r *Routes) ArchivedHash(ctx context.Context, t target.Target) (string, error) {
-	if authority, ok := r.Archive.(Authority); ok && t.Kind != target.Info {
-		return authority.Hash(ctx, t)
+	if r.Archive != nil && t.Kind != target.Info {
+		return r.Archive.Hash(ctx, t)
 	}
 	return "", nil
 }

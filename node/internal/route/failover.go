@@ -76,10 +76,10 @@ func isLocal(ctx context.Context, err error) bool {
 // Failover tries the coordinators of an object in order. If this node is not among them, it is
 // tried last.
 type Failover struct {
-	Peers     Peers  // nil without a cluster
-	NoSource  bool   // this node has neither an upstream nor an archive
-	Offline   bool   // this node has no upstream, so unresponsive nodes are tried a second time
-	OnFailure func() // called when another node is skipped or fails; may be nil
+	Peers     Cluster // nil without a cluster
+	NoSource  bool    // this node has neither an upstream nor an archive
+	Offline   bool    // this node has no upstream, so unresponsive nodes are tried a second time
+	OnFailure func()  // called when another node is skipped or fails; may be nil
 	Log       *slog.Logger
 }
 
@@ -185,8 +185,7 @@ func (a *attempts) next() (Coordinator, bool) {
 // that this region does not use.
 func (a *attempts) confirmAbsence(ctx context.Context, absence error, try func(Coordinator) error) error {
 	e, _ := errors.AsType[*cache.Error](absence)
-	peers, ok := a.Peers.(mirrors)
-	if _, failed := a.regions[region{}]; failed || !ok || !peers.HasOtherMirror(e.Source) {
+	if _, failed := a.regions[region{}]; failed || !a.Peers.HasOtherMirror(e.Source) {
 		return absence
 	}
 	i := slices.IndexFunc(a.list, func(c Coordinator) bool { return !c.Far && !c.Failing && !a.wasTried(c) })
@@ -201,8 +200,7 @@ func (a *attempts) confirmAbsence(ctx context.Context, absence error, try func(C
 
 // isDown reports whether c has become unusable since it was listed.
 func (a *attempts) isDown(c Coordinator) bool {
-	peers, ok := a.Peers.(interface{ Usable(id string) bool })
-	return ok && !c.Self && !peers.Usable(c.ID)
+	return !c.Self && !a.Peers.Usable(c.ID)
 }
 
 func (a *attempts) wasTried(c Coordinator) bool {

@@ -14,6 +14,7 @@ import (
 	"slices"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/jobs"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -42,18 +43,6 @@ type Peers interface {
 	Answers(ctx context.Context, id string) bool
 }
 
-// formerHomes is an interface that a Peers may also implement.
-type formerHomes interface {
-	// PeekFormerHomes is like Peek, but searches the other regions that may have fetched t earlier.
-	PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Object, error)
-}
-
-// mirrors is an interface that a Peers may also implement.
-type mirrors interface {
-	// HasOtherMirror reports whether source is a proxy and this region uses different proxies.
-	HasOtherMirror(source string) bool
-}
-
 // Coordinator is a node that may fetch from upstream.
 type Coordinator struct {
 	ID      string
@@ -67,10 +56,17 @@ type Coordinator struct {
 // Routes holds the sources from which a node fetches objects.
 type Routes struct {
 	Upstream Upstream
-	Archive  Archive // may be nil
-	Peers    Peers   // nil without a cluster
+	Archive  FullArchive // may be nil
+	Peers    Cluster     // nil without a cluster
 	Jobs     *jobs.Jobs
 	Log      *slog.Logger
+	Options  call.Options // of the fill that uses this copy
+}
+
+// Fetch requests an immutable file from upstream.
+func (r *Routes) Fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
+	ctx, source := call.Pass(ctx, r.Upstream, r.Options)
+	return source.Fetch(ctx, t, upstream.Validators{})
 }
 
 // MayFill reports whether a request in mode m may start a fetch.

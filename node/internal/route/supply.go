@@ -7,9 +7,9 @@ import (
 	"io"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
-	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
@@ -30,6 +30,7 @@ type Supply struct {
 	Name   string // name of the upstream or archive, for errors
 	Size   int64  // -1 if unknown
 	Body   io.Reader
+	Close  func() error  // set if the source is upstream; closes Body early
 	Object *cache.Object // set if the source is a node, which verifies what it sends
 	H1     string        // the hash that the archive requires for the object, or ""
 }
@@ -63,10 +64,10 @@ func (r *Routes) Region(ctx context.Context, t target.Target, use func(*Supply) 
 
 // FormerHomes is like Region, but searches the other regions that may have fetched t earlier.
 func (r *Routes) FormerHomes(ctx context.Context, t target.Target, use func(*Supply) error) (done bool, err error) {
-	peers, ok := r.Peers.(formerHomes)
-	if !ok {
+	if r.Peers == nil {
 		return false, nil
 	}
+	ctx, peers := call.Pass(ctx, r.Peers, r.Options)
 	return r.copies(ctx, t, peers.PeekFormerHomes, cache.Region, use)
 }
 
@@ -95,7 +96,7 @@ func (r *Routes) copies(ctx context.Context, t target.Target, peek peekFunc, sou
 // After an error, the callback may have consumed part of the response.
 func (r *Routes) Forward(ctx context.Context, t target.Target, c Coordinator, use func(*Supply) error) error {
 	mode := cache.Coordinate
-	if gate.IsPrefetch(ctx) { // Routes.Prefetch has already made c fetch t, so only read its copy
+	if r.Options.IsPrefetch() { // Routes.Prefetch has already made c fetch t, so only read its copy
 		mode = cache.Peek
 	}
 	obj, err := r.Peers.Coordinate(ctx, c.ID, cache.Request{

@@ -28,8 +28,8 @@ func (r *Routes) ReadArchiveVersions(ctx context.Context, t target.Target, all b
 			}
 			found.Merge(resolve.CompleteInventory(target.VersionOf(latest)))
 		}
-		if authority, ok := r.Archive.(Authority); ok && all && (list != nil || r.Upstream.Offline()) {
-			names, err := authority.Files(ctx, t.Path, r.Jobs.Orders.Latest(t.Path).Given, patient)
+		if all && (list != nil || r.Upstream.Offline()) {
+			names, err := r.Archive.Files(ctx, t.Path, r.Jobs.Orders.Latest(t.Path).Given, patient)
 			if err != nil && (len(found) == 0 || t.Kind == target.Query) { // the error matters only for a version query or if no version has been found yet
 				return false, err
 			}
@@ -47,12 +47,7 @@ func (r *Routes) archivedText(ctx context.Context, path string, kind target.Kind
 	if err != nil {
 		return nil, err
 	}
-	since := r.Jobs.Orders.Latest(path).Given
-	if authority, ok := r.Archive.(Authority); ok {
-		data, err = authority.ReadText(ctx, t, since, patient)
-	} else {
-		data = r.Archive.Text(ctx, t, since)
-	}
+	data, err = r.Archive.ReadText(ctx, t, r.Jobs.Orders.Latest(path).Given, patient)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, nil

@@ -168,7 +168,7 @@ func skip(body io.Reader, offset int64) error {
 	if offset == 0 {
 		return nil
 	}
-	if s, ok := body.(io.Seeker); ok {
+	if s, ok := cache.Seekable(body); ok {
 		_, err := s.Seek(offset, io.SeekStart)
 		return err
 	}

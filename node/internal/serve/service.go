@@ -20,7 +20,6 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/jobs"
-	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -114,7 +113,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 		ctx = store.Unused(ctx)
 	}
 	if parsed.Mode == cache.Coordinate {
-		ctx = route.WithSearched(ctx, req.GetCallerRegion())
+		parsed.Searched = req.GetCallerRegion()
 	}
 	obj, err := s.cfg.Cache.Get(ctx, parsed)
 	if err != nil {

@@ -104,6 +104,8 @@ func (c *Cache) versionsBelow(ctx context.Context, path, suffix string, limit in
 	return all
 }
 
+var _ cache.DiskBacked = (*Cache)(nil)
+
 // Stores implements cache.DiskBacked.
 func (c *Cache) Stores(ctx context.Context, t target.Target) bool {
 	name := t.String()

@@ -22,6 +22,8 @@ type PublishingNode struct {
 	Archive *archiver.Keeper
 }
 
+var _ cache.CopyChecker = PublishingNode{}
+
 // BeginPublishing makes imports of zip's version wait on all nodes, until end is called.
 func (n PublishingNode) BeginPublishing(zip target.Target) (end func()) {
 	n.Cluster.publishing.Store(&zip, zip.String())

@@ -1,4 +1,4 @@
-package daemon
+package fallback
 
 import (
 	"io"
@@ -21,28 +21,28 @@ func TestUpstreamFallbackRejectsMalformedFilesAndPrivateModules(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fallback := &lastResort{upstream: client, private: privacy.New("")}
-	fallback.private.Learn("corp.example.com")
+	fallback := &Cache{Upstream: client, Private: privacy.New("")}
+	fallback.Private.Learn("corp.example.com")
 	for archive, want := range map[bool]cache.Reason{false: cache.NotFound, true: cache.Busy} {
-		fallback.state = fixedState{archive}
-		if _, err := readLastResort(t, fallback, "example.com/absent/@v/list"); cache.ReasonOf(err) != want {
+		fallback.State = fixedState{archive}
+		if _, err := read(t, fallback, "example.com/absent/@v/list"); cache.ReasonOf(err) != want {
 			t.Errorf("upstream lacks it, nodes have an archive = %v: got %v, want %v", archive, err, want)
 		}
 	}
 	names := []string{"/@v/list", "/@latest", "/@v/v1.0.0.info", "/@v/v1.0.0.mod"}
 	for _, name := range append(names, "/@v/v1.0.0.zip") {
-		if data, err := readLastResort(t, fallback, "example.com/m"+name); err != nil || len(data) == 0 {
+		if data, err := read(t, fallback, "example.com/m"+name); err != nil || len(data) == 0 {
 			t.Errorf("%s: got %q, %v", name, data, err)
 		}
 	}
 	for _, name := range []string{"corp.example.com/m/@v/v1.0.0.zip", "sumdb/sum.golang.org/lookup/corp.example.com/m@v1.0.0"} {
-		if _, err := readLastResort(t, fallback, name); cache.ReasonOf(err) != cache.Busy || strings.Contains(strings.Join(server.Requests(), " "), "corp.") {
+		if _, err := read(t, fallback, name); cache.ReasonOf(err) != cache.Busy || strings.Contains(strings.Join(server.Requests(), " "), "corp.") {
 			t.Errorf("%s: got %v, want Busy and no upstream request", name, err)
 		}
 	}
 	server.Fault("", upstreamtest.Fault{Body: "please sign in to the wireless network"})
 	for _, name := range names {
-		if data, err := readLastResort(t, fallback, "example.com/m"+name); cache.ReasonOf(err) != cache.Broken {
+		if data, err := read(t, fallback, "example.com/m"+name); cache.ReasonOf(err) != cache.Broken {
 			t.Errorf("%s: got %q, %v, want a broken upstream", name, data, err)
 		}
 	}
@@ -53,7 +53,7 @@ type fixedState struct{ archive bool }
 func (fixedState) Known() error    { return nil }
 func (s fixedState) Archive() bool { return s.archive }
 
-func readLastResort(t *testing.T, fallback *lastResort, name string) ([]byte, error) {
+func read(t *testing.T, fallback *Cache, name string) ([]byte, error) {
 	t.Helper()
 	parsed, err := target.Parse(name)
 	if err != nil {

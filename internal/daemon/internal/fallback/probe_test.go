@@ -1,4 +1,4 @@
-package daemon
+package fallback
 
 import (
 	"context"
@@ -6,7 +6,9 @@ import (
 	"net/http/httptest"
 	"testing"
 
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/daemon/internal/source"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 )
@@ -28,7 +30,7 @@ func TestUpstreamProbePassesOnlyOnSuccessOrNotFound(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := new(upstreamProbe).check(probeOnly{client, t}); (err == nil) != want {
+		if err := (&Cache{Upstream: probeOnly{client, t}}).Check(); (err == nil) != want {
 			t.Errorf("status %d: got %v, want available = %v", status, err, want)
 		}
 	}
@@ -37,13 +39,13 @@ func TestUpstreamProbePassesOnlyOnSuccessOrNotFound(t *testing.T) {
 // probeOnly fails the test if a request is not marked as a probe. An unmarked request could fall
 // back to version control, where the probe module does not exist.
 type probeOnly struct {
-	Upstream
+	source.Upstream
 
 	t *testing.T
 }
 
 func (p probeOnly) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
-	if !egress.IsProbe(ctx) {
+	if !call.FromContext(ctx).Probe {
 		p.t.Error("the request is not marked as a probe")
 	}
 	return p.Upstream.Fetch(ctx, t, v)

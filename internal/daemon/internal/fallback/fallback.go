@@ -1,0 +1,106 @@
+// Package fallback lets a gateway use upstream while no node is reachable.
+package fallback
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/daemon/internal/source"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/polite"
+	"github.com/ringmod/ringmod/node/sumdb"
+	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/node/verify"
+)
+
+// mutableTTL is how long a mutable response may be cached if it was fetched without a node.
+const mutableTTL = time.Minute
+
+// Cache fetches from upstream when a gateway cannot reach any node. It stores nothing, and
+// checks only the format of lists, .info and .mod files. Checksum verification is left to the go
+// command, which does it anyway.
+type Cache struct {
+	Upstream source.Upstream
+	Specs    map[string]sumdb.Spec // the checksum databases that are served, by name
+	State    clusterState
+	Private  *privacy.Modules
+
+	reachable work.Memo[error]
+}
+
+// clusterState holds the settings received from nodes. *clusterstate.State implements it.
+type clusterState interface {
+	Known() error
+	Archive() bool // whether a node has an archive, which may contain modules that upstream lacks
+}
+
+// Get fetches an object from upstream. The caller must close the body.
+func (c *Cache) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	resp, err := c.fetch(ctx, req)
+	if cache.ReasonOf(err).Absent() && !req.Target.Kind.Sumdb() && req.Target.Kind != target.Query && c.State.Archive() {
+		return nil, &cache.Error{
+			Reason:     cache.Busy,
+			RetryAfter: cache.NoNodeRetryAfter,
+			Text:       "upstream does not have it, and no node is reachable to read the archive",
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.reachable.Set(nil) // a failure is not recorded, because it may concern only one module
+	obj := &cache.Object{Size: resp.Size, TTL: mutableTTL, Source: cache.Upstream, Body: resp.Body}
+	if req.Target.Kind == target.Zip || req.Target.Kind.Sumdb() {
+		return obj, nil
+	}
+	defer resp.Body.Close()
+	data, err := io.ReadAll(resp.Body) // the upstream client limits the size
+	if err == nil {
+		err = verify.Form(req.Target, data)
+	}
+	if err != nil {
+		return nil, err
+	}
+	obj.Size, obj.Body = int64(len(data)), io.NopCloser(bytes.NewReader(data))
+	return obj, nil
+}
+
+func (c *Cache) fetch(ctx context.Context, req cache.Request) (*upstream.Response, error) {
+	t := req.Target
+	if err := c.State.Known(); err != nil && t.Path != "" {
+		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter, Text: "no node is reachable, and " + err.Error()}
+	}
+	if t.Path != "" && c.Private.Contains(t.Path) {
+		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter, Text: "the module is private and no node is reachable"}
+	}
+	if !t.Kind.Sumdb() {
+		return c.Upstream.Fetch(ctx, t, upstream.Validators{})
+	}
+	spec, ok := c.Specs[t.DB]
+	if !ok {
+		return nil, &cache.Error{Reason: cache.NotCached, Text: "checksum database " + t.DB + " is not served by this proxy"}
+	}
+	return source.Database{Upstream: c.Upstream, Spec: spec}.Open(ctx, t)
+}
+
+// Throttled inspects the nodes' errors to detect upstream hosts that are rate limiting, so
+// that the gateway also backs off from those hosts when it falls back to upstream.
+type Throttled struct {
+	Nodes gateway.Cache
+	Hosts *polite.Hosts
+}
+
+// Get implements gateway.Cache.
+func (c Throttled) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	obj, err := c.Nodes.Get(ctx, req)
+	if e, ok := errors.AsType[*cache.Error](err); ok {
+		c.Hosts.Heed(e)
+	}
+	return obj, err
+}

@@ -1,0 +1,39 @@
+// Package privateguard keeps the names of private modules from public hosts.
+package privateguard
+
+import (
+	"context"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
+)
+
+// Guard refuses the modules that are private only on other nodes, which this member's
+// upstream client would treat as public. The request then fails over to a node that has the pattern.
+type Guard struct {
+	Private  *privacy.Modules
+	Patterns *clusterstate.State // nil on a gateway
+}
+
+// Check fails unless the module path may be passed to the upstream client.
+func (g Guard) Check(ctx context.Context, path string) error {
+	if path == "" || path == egress.PublicProbe || path == egress.PrivateProbe {
+		return nil
+	}
+	if g.Patterns != nil && g.Private.Own() == "" && !g.Patterns.AwaitInformed(ctx) {
+		return &cache.Error{
+			Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter, Err: privacy.ErrOtherNode,
+			Text: "the node has not heard from its cluster, so it cannot tell which modules are private: " +
+				"ask the proxy operator to start the nodes in --join, or to set --private (or --private none)",
+		}
+	}
+	if err := g.Private.Wait(ctx); err != nil || !g.Private.OnlyElsewhere(path) {
+		return err
+	}
+	return &cache.Error{
+		Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter, Err: privacy.ErrOtherNode,
+		Text: "the module matches --private on only some nodes, or only in a restored backup: ask the proxy operator to set the same patterns on all of them",
+	}
+}

@@ -1,0 +1,92 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/archiver"
+	"github.com/ringmod/ringmod/node/sumdb"
+	"github.com/ringmod/ringmod/node/upstream"
+)
+
+// Database fetches a checksum database's files, directly or via the upstream proxies.
+type Database struct {
+	Upstream Upstream
+	Spec     sumdb.Spec
+}
+
+// Read is a call.Remote.
+func (d Database) Read(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
+	ctx, d.Upstream = call.Pass(ctx, d.Upstream, o)
+	resp, err := d.Open(ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	return io.ReadAll(resp.Body)
+}
+
+// Open requests a file. The caller must close the body.
+func (d Database) Open(ctx context.Context, t target.Target) (*upstream.Response, error) {
+	if d.Spec.Direct {
+		return d.Upstream.FetchSumdbFrom(ctx, t, d.Spec.URL)
+	}
+	return d.Upstream.FetchSumdb(ctx, t, d.Spec.URL)
+}
+
+// WithArchive adds the archive, which may be nil, as a source of a checksum database's files.
+func WithArchive(remote call.Remote, archive *archiver.Keeper) call.Remote {
+	if archive == nil {
+		return remote
+	}
+	requested, _ := lru.New[string, bool](maxRememberedRequests)
+	return archivedDatabase{remote, archive, requested}.fetch
+}
+
+const maxRememberedRequests = 4096
+
+// archivedDatabase reads a checksum database's immutable files from the archive first, since the
+// archive is closer and works while the database is down. The caller verifies them. A repeated
+// request suggests that the first copy was invalid or lost, so it goes to the database first.
+type archivedDatabase struct {
+	remote    call.Remote
+	archive   *archiver.Keeper
+	requested *lru.Cache[string, bool]
+}
+
+func (a archivedDatabase) fetch(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
+	repeated, _ := a.requested.ContainsOrAdd(t.String(), true)
+	first := !repeated && t.Kind.Immutable()
+	if first {
+		if data := a.archive.Text(ctx, t, time.Time{}); data != nil {
+			return data, nil
+		}
+	}
+	data, err := a.remote(ctx, t, o)
+	if err == nil || ctx.Err() != nil || cache.ReasonOf(err) == cache.Mismatch {
+		return data, err
+	}
+	offline := cache.ReasonOf(err) == cache.NotCached // the node is offline, so the archive is the only source
+	data, archiveErr := a.archive.ReadText(ctx, t, time.Time{}, offline)
+	if archiveErr == nil {
+		return data, nil
+	}
+	if offline && !errors.Is(archiveErr, fs.ErrNotExist) {
+		return nil, archiveErr
+	}
+	if tile, parseErr := tlog.ParseTilePath(t.Rest); t.Kind == target.SumdbTile && parseErr == nil && tile.L >= 0 {
+		if data := a.archive.Wider(ctx, t, tile.W*tlog.HashSize); data != nil {
+			return data, nil
+		}
+	}
+	return nil, err
+}

@@ -1,0 +1,70 @@
+package route
+
+import (
+	"context"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/internal/fault"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Cluster is all that a node needs of its peers. Peers is exported, so it cannot grow.
+type Cluster interface {
+	Peers
+	topology
+}
+
+type topology interface {
+	// PeekFormerHomes is like Peek, but searches the other regions that may have fetched t earlier.
+	PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Object, error)
+	// HasOtherMirror reports whether source is a proxy and this region uses different proxies.
+	HasOtherMirror(source string) bool
+	Usable(id string) bool
+}
+
+// AdaptPeers completes an outside implementation, which may be nil.
+func AdaptPeers(p Peers) Cluster {
+	if c, ok := p.(Cluster); ok || p == nil {
+		return c
+	}
+	return plainPeers{p}
+}
+
+type plainPeers struct{ Peers }
+
+func (plainPeers) HasOtherMirror(string) bool { return false }
+func (plainPeers) Usable(string) bool         { return true }
+
+func (plainPeers) PeekFormerHomes(_ context.Context, t target.Target) (*cache.Object, error) {
+	return nil, fault.NotCached(t)
+}
+
+// FullArchive is all that a node needs of its archive.
+type FullArchive interface {
+	Archive
+	Authority
+}
+
+// AdaptArchive completes an outside implementation, which may be nil.
+func AdaptArchive(a Archive) FullArchive {
+	if full, ok := a.(FullArchive); ok || a == nil {
+		return full
+	}
+	return plainArchive{a}
+}
+
+type plainArchive struct{ Archive }
+
+func (a plainArchive) ReadText(ctx context.Context, t target.Target, since time.Time, _ bool) ([]byte, error) {
+	return a.Text(ctx, t, since), nil
+}
+
+func (plainArchive) Files(context.Context, string, time.Time, bool) ([]string, error) {
+	return nil, nil
+}
+
+func (plainArchive) Hash(context.Context, target.Target) (string, error)               { return "", nil }
+func (plainArchive) Presence(context.Context, target.Target) ringmodv1.ArchivePresence { return 0 }
+func (plainArchive) Annotate(target.Target, *ringmodv1.Holding)                        {}
