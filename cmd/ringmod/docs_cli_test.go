@@ -5,94 +5,154 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"testing"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
 
-// settingsTable lists the flags of the server commands.
+// usedBy records which commands have each piece of help text, so that the manual can show it once.
+type usedBy struct {
+	texts    []string // in order of first use
+	commands map[string][]string
+}
+
+func (u *usedBy) add(text, command string) {
+	if u.commands == nil {
+		u.commands = map[string][]string{}
+	}
+	if u.commands[text] == nil {
+		u.texts = append(u.texts, text)
+	}
+	u.commands[text] = append(u.commands[text], "`"+command+"`")
+}
+
+func (u *usedBy) shared(text string) bool { return len(u.commands[text]) > 1 }
+
+func (u *usedBy) names(text string) string { return strings.Join(u.commands[text], ", ") }
+
+// settingsTable lists the flags of the server commands, in one table for each set of commands.
 func settingsTable() string {
-	type row struct{ name, usage string }
-	var rows []row
-	commands := map[row][]string{}
+	var rows usedBy
+	var devAlso []string
 	root := rootCommand()
 	for _, name := range []string{"serve", "node", "gateway", "dev"} {
 		cmd, _, _ := root.Find([]string{name})
 		for _, f := range documentedFlags(cmd) {
 			variable := "RINGMOD_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
-			r := row{flagSyntax(f) + "<br>`" + variable + "`", flagDescription(f)}
-			if commands[r] == nil {
-				rows = append(rows, r)
+			row := "| " + flagSyntax(f) + "<br>`" + variable + "` | " + flagDescription(f) + " |\n"
+			if name == "dev" && rows.commands[row] != nil {
+				devAlso = append(devAlso, "`--"+f.Name+"`")
+			} else {
+				rows.add(row, name)
 			}
-			commands[r] = append(commands[r], name)
 		}
 	}
-	var b strings.Builder
-	b.WriteString("| Setting | Commands | Description |\n|---|---|---|\n")
-	for _, r := range rows {
-		fmt.Fprintf(&b, "| %s | %s | %s |\n", r.name, strings.Join(commands[r], ", "), r.usage)
+	slices.SortStableFunc(rows.texts, func(a, b string) int { return len(rows.commands[b]) - len(rows.commands[a]) })
+	var titles []string
+	tables := map[string][]string{}
+	for _, row := range rows.texts {
+		title := rows.names(row)
+		if tables[title] == nil {
+			titles = append(titles, title)
+		}
+		tables[title] = append(tables[title], row)
 	}
-	return b.String()
+	var b strings.Builder
+	for _, title := range titles {
+		fmt.Fprintf(&b, "### %s\n\n%s\n", title, flagTable(tables[title]))
+	}
+	return b.String() + "`dev` also accepts " + strings.Join(devAlso, ", ") + ".\n"
 }
 
 // commandReference renders the help of all visible commands, in the groups of 'ringmod --help'.
-func commandReference(t *testing.T) string {
-	t.Helper()
+func commandReference() string {
 	root := rootCommand()
+	visible := slices.DeleteFunc(slices.Clone(root.Commands()), func(cmd *cobra.Command) bool { return !cmd.IsAvailableCommand() })
+	var flags usedBy
+	for _, cmd := range visible {
+		for _, row := range commandFlags(cmd) {
+			flags.add(row, cmd.Name())
+		}
+	}
+
 	var index, sections strings.Builder
-	index.WriteString("| Command | Description |\n|---|---|\n")
-
-	status, _, err := root.Find([]string{"status"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	var connection []string
-	for _, name := range []string{"addr", "peer-cert", "peer-key", "peer-ca"} {
-		connection = append(connection, flagRow(status.Flags().Lookup(name)))
-	}
-	fmt.Fprintf(&sections, "\n## Connection flags\n\n%s", flagTable(connection))
-
+	index.WriteString("| Group | Commands |\n|---|---|\n")
 	for _, group := range append(slices.Clone(root.Groups()), &cobra.Group{Title: "Other commands"}) {
-		commands := slices.DeleteFunc(slices.Clone(root.Commands()), func(cmd *cobra.Command) bool {
-			return cmd.GroupID != group.ID || !cmd.IsAvailableCommand()
-		})
-		if len(commands) > 0 {
-			fmt.Fprintf(&sections, "\n## %s\n", strings.TrimSuffix(group.Title, ":"))
+		commands := slices.DeleteFunc(slices.Clone(visible), func(cmd *cobra.Command) bool { return cmd.GroupID != group.ID })
+		if len(commands) == 0 {
+			continue
 		}
+		var links []string
 		for _, cmd := range commands {
-			fmt.Fprintf(&index, "| [`%s`](#ringmod-%[1]s) | %s. |\n", cmd.Name(), escapeMarkdown(cmd.Short))
-			sections.WriteString(commandSection(cmd, connection))
+			links = append(links, fmt.Sprintf("[`%s`](#ringmod-%[1]s)", cmd.Name()))
 		}
+		title := strings.TrimSuffix(group.Title, ":")
+		fmt.Fprintf(&index, "| %s | %s |\n", title, strings.Join(links, ", "))
+		fmt.Fprintf(&sections, "\n## %s\n%s", title, groupSection(commands, &flags))
 	}
-	return index.String() + sections.String()
+	return index.String() + sharedFlags(&flags) + sections.String()
 }
 
-// commandSection renders the reference section of cmd. The connection argument holds the table rows
-// of the shared connection flags. The section links to those flags and to the server settings
-// instead of repeating them.
-func commandSection(cmd *cobra.Command, connection []string) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "\n### %s\n\n%s.\n\n```txt\n%s\n```\n", cmd.CommandPath(), escapeMarkdown(cmd.Short), cmd.UseLine())
-	if cmd.Long != "" {
-		b.WriteString("\n" + helpToMarkdown(cmd.Long) + "\n")
-	}
-	if cmd.Example != "" {
-		fmt.Fprintf(&b, "\nExamples:\n\n<!-- not run: examples from --help -->\n```sh\n%s\n```\n", unindent(cmd.Example))
-	}
+// commandFlags returns the table rows for the flags of cmd. Those of a server are in settingsTable.
+func commandFlags(cmd *cobra.Command) []string {
 	if cmd.Flags().Lookup("config") != nil {
-		return b.String() + "\nFor the flags, see [Settings](configuration.md#settings).\n"
+		return nil
 	}
 	var rows []string
 	for _, f := range documentedFlags(cmd) {
 		rows = append(rows, flagRow(f))
 	}
-	own := slices.DeleteFunc(slices.Clone(rows), func(row string) bool { return slices.Contains(connection, row) })
-	if len(rows)-len(own) == len(connection) {
-		rows = own
-		b.WriteString("\nAccepts the [connection flags](#connection-flags).\n")
+	return rows
+}
+
+// sharedFlags lists the flags that several commands have with the same description and default.
+func sharedFlags(flags *usedBy) string {
+	var b strings.Builder
+	b.WriteString("\n## Shared flags\n\n| Flag | Description | Commands |\n|---|---|---|\n")
+	first := map[string]string{} // the first flag of each long list of commands
+	for _, row := range slices.Sorted(slices.Values(flags.texts)) {
+		if !flags.shared(row) {
+			continue
+		}
+		names := flags.names(row)
+		if flag, ok := first[names]; ok {
+			names = "Same as " + flag
+		} else if len(flags.commands[row]) > 10 {
+			first[names] = strings.Fields(row)[1]
+		}
+		fmt.Fprintf(&b, "%s %s |\n", strings.TrimSuffix(row, "\n"), names)
 	}
-	if len(rows) > 0 {
+	return b.String()
+}
+
+// groupSection renders a group of commands, starting with the paragraphs that several of them share.
+func groupSection(commands []*cobra.Command, flags *usedBy) string {
+	var paragraphs usedBy
+	for _, cmd := range commands {
+		for p := range strings.SplitSeq(cmd.Long, "\n\n") {
+			if p != "" && !strings.HasPrefix(p, "Exit status") {
+				paragraphs.add(p, cmd.Name())
+			}
+		}
+	}
+	var b strings.Builder
+	for _, p := range paragraphs.texts {
+		if paragraphs.shared(p) {
+			fmt.Fprintf(&b, "\nFor %s: %s\n", paragraphs.names(p), helpToMarkdown(p))
+		}
+	}
+	for _, cmd := range commands {
+		b.WriteString(commandSection(cmd, &paragraphs, flags))
+	}
+	return b.String()
+}
+
+// commandSection renders the help of cmd, without its examples and the text that it shares.
+func commandSection(cmd *cobra.Command, paragraphs, flags *usedBy) string {
+	var b strings.Builder
+	own := slices.DeleteFunc(strings.Split(cmd.Long, "\n\n"), paragraphs.shared)
+	fmt.Fprintf(&b, "\n### %s\n\n```txt\n%s\n```\n\n%s\n", cmd.CommandPath(), cmd.UseLine(), helpToMarkdown(strings.Join(own, "\n\n")))
+	if rows := slices.DeleteFunc(commandFlags(cmd), flags.shared); len(rows) > 0 {
 		b.WriteString("\n" + flagTable(rows))
 	}
 	return b.String()

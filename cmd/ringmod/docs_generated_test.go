@@ -25,7 +25,7 @@ func TestGeneratedTables(t *testing.T) {
 	t.Parallel()
 	for _, section := range []struct{ page, name, text string }{
 		{"docs/reference/configuration.md", "settings", settingsTable()},
-		{"docs/reference/cli.md", "commands", commandReference(t)},
+		{"docs/reference/cli.md", "commands", commandReference()},
 		{"docs/reference/metrics.md", "metrics", metricTable(t)},
 		{"docs/reference/health-codes.md", "health", healthTable()},
 		{"docs/operate/monitoring.md", "alerts", alertTable(t)},

@@ -187,7 +187,11 @@ ringmod() { printf '%s\0' "$@" $'\1' >&3; } # no newline: bash would write it in
 go() { case "$1 $2" in 'run ./cmd/ringmod') ringmod "${@:3}"; esac; }
 command_not_found_handle() { :; }
 `
-	for name, page := range pages(t) {
+	all := pages(t)
+	for _, cmd := range rootCommand().Commands() {
+		all["the examples of --help"] += "```sh\n" + unindent(cmd.Example) + "\n```\n"
+	}
+	for name, page := range all {
 		var script strings.Builder
 		script.WriteString(shell)
 		for _, b := range blocks(t, name, page) {
