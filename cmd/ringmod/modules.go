@@ -70,7 +70,7 @@ purge asks for confirmation before deleting one.
 --list shows active purges and those lifted in the last 30 days, with operator and
 reason.
 
-Exit status: 0 if all nodes and the archive confirmed, 1 otherwise.`,
+Exit status: 0 if all members and the archive confirmed, 1 otherwise.`,
 		Example: "  ringmod purge example.com/leaked@v1.2.3 --reason \"contains a password, use v1.2.4\"\n" +
 			"  ringmod purge example.com/leaked\n" +
 			"  ringmod purge example.com/leaked@v1.2.3 --lift\n" +
