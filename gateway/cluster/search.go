@@ -56,6 +56,7 @@ type search struct {
 	needsBudget bool                   // the next call follows an overload and needs retry budget
 	checks      map[string]<-chan bool // health checks in flight, by node ID; each yields one result
 	timedOut    bool                   // a node has timed out since the last checkAll
+	mayRecover  bool                   // after the last round, an unresponsive node was worth waiting for
 }
 
 func (c *Cluster) newSearch(q query) *search {
@@ -97,42 +98,67 @@ func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	}
 	q.spread = c.hotVersions.get(q.req.Target)
 	s := c.newSearch(q)
-	var lastResortErr error // error from c.lastResort; nil until it is called
 	for {
-		r, err := s.round(ctx, &w)
-		switch {
-		case err == nil || !errors.Is(err, errExhausted):
-			c.endOutage()
-			s.queueRepairs(r)
+		if r, final, err := s.attempt(ctx, &w); final {
 			return r, err
-		case s.busyErr != nil:
-			return reply{}, overloadError(s.busyErr)
 		}
-		mayRecover := !q.req.Ahead && w.shouldWait(s.down)
-		if lastResortErr != nil || !w.within(retryFor) || !w.sleep(ctx) {
-			if ctx.Err() != nil {
-				return reply{}, ctx.Err()
-			}
-			now := time.Now()
-			c.lastOutage.Store(&now)
-			waited := lastResortErr != nil
-			if !waited {
-				w.done()
-				if r, lastResortErr = c.lastResort(ctx, q, s.lastErr); lastResortErr == nil {
-					return r, nil
-				}
-			}
-			// A node may have an object that upstream lacks, so keep waiting.
-			if !mayRecover || !w.sleep(ctx) {
-				if waited && cache.ReasonOf(lastResortErr) == cache.Broken && ctx.Err() == nil { // upstream may have recovered meanwhile
-					w.done()
-					return c.lastResort(ctx, q, s.lastErr)
-				}
-				return reply{}, cmp.Or(ctx.Err(), lastResortErr)
-			}
+		if !w.within(retryFor) || !w.sleep(ctx) {
+			return s.duringOutage(ctx, &w)
 		}
-		s.failed, s.missed, s.down, s.checks = nil, nil, nil, nil
 	}
+}
+
+// attempt runs one round. Unless its result is final, it prepares s for the next one.
+func (s *search) attempt(ctx context.Context, w *waiter) (_ reply, final bool, _ error) {
+	r, err := s.round(ctx, w)
+	switch {
+	case !errors.Is(err, errExhausted):
+		s.endOutage()
+		s.queueRepairs(r)
+		return r, true, err
+	case s.busyErr != nil:
+		return reply{}, true, overloadError(s.busyErr)
+	}
+	s.mayRecover = !s.req.Ahead && w.shouldWait(s.down)
+	s.failed, s.missed, s.down, s.checks = nil, nil, nil, nil
+	return reply{}, false, nil
+}
+
+// duringOutage tries Config.Upstream. If that fails, it keeps waiting for unresponsive nodes, which
+// may have an object that upstream lacks.
+func (s *search) duringOutage(ctx context.Context, w *waiter) (reply, error) {
+	if !s.recordOutage(ctx) {
+		return reply{}, ctx.Err()
+	}
+	w.done()
+	r, upstreamErr := s.lastResort(ctx, s.query, s.lastErr)
+	if upstreamErr == nil {
+		return r, nil
+	}
+	waited := false
+	for s.mayRecover && w.sleep(ctx) {
+		if r, final, err := s.attempt(ctx, w); final {
+			return r, err
+		}
+		if !s.recordOutage(ctx) {
+			return reply{}, ctx.Err()
+		}
+		waited = true
+	}
+	if waited && cache.ReasonOf(upstreamErr) == cache.Broken && ctx.Err() == nil { // upstream may have recovered meanwhile
+		w.done()
+		return s.lastResort(ctx, s.query, s.lastErr)
+	}
+	return reply{}, cmp.Or(ctx.Err(), upstreamErr)
+}
+
+// recordOutage records that all nodes have failed. If ctx has ended, which may be the cause, it only returns false.
+func (c *Cluster) recordOutage(ctx context.Context) bool {
+	if ctx.Err() != nil {
+		return false
+	}
+	c.lastOutage.Store(new(time.Now()))
+	return true
 }
 
 // endOutage records that a node has responded.

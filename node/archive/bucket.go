@@ -143,15 +143,9 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 		return err
 	}
 	defer release()
-	conditional, unquoted := !b.unconditional.Load(), b.unquoted.Load()
-	rejected, mismatches := "", 0 // the version that got a 412, and how many times it was still current afterwards
+	c := &condition{lenient: b.lenient, enabled: !b.unconditional.Load(), unquoted: b.unquoted.Load()}
 	for retry := new(objects.Retrier); ; {
-		var old []byte
-		body, info, err := b.open(ctx, name)
-		if err == nil {
-			old, err = io.ReadAll(body)
-			_ = body.Close()
-		}
+		old, version, err := b.read(ctx, name)
 		absent := errors.Is(err, fs.ErrNotExist)
 		if err != nil && !absent {
 			if retry.After(ctx, err) {
@@ -163,38 +157,66 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 		if !absent && bytes.Equal(updated, old) || absent && updated == nil {
 			return nil
 		}
-		if rejected != "" && info.Version == rejected { // the 412 was not caused by a race; Ceph, for example, rejects quoted ETags
-			mismatches++
-			unquoted, conditional = !unquoted, conditional && (mismatches < maxMismatches || !b.lenient)
-		} else {
-			mismatches = 0
-		}
-		if conditional && !absent && info.Version == "" && !b.lenient {
+		opts, ok := c.next(version, absent)
+		if !ok {
 			return errors.New("the store returned " + name + " without its version: check any proxy in front of it")
 		}
-		var opts objects.PutOptions
-		if conditional {
-			opts = objects.PutOptions{IfAbsent: absent, IfVersion: info.Version, Unquoted: unquoted}
-		}
-		err = b.put(ctx, b.prefix+name, Bytes(updated), opts)
-		rejected = ""
-		if objects.KindOf(err) == objects.Mismatch {
-			rejected = info.Version
-		}
-		switch {
-		case err == nil && conditional:
-			b.unquoted.Store(unquoted)
+		switch err := b.put(ctx, b.prefix+name, Bytes(updated), opts); {
+		case err == nil && c.enabled:
+			b.unquoted.Store(c.unquoted)
 			return nil
-		case err == nil:
-		case isUnsupported(err) && conditional:
-			conditional = false
-		case mismatches >= maxMismatches && !b.lenient:
-			return err
-		case isAbsent(err) && retry.Pause(ctx): // the object was removed after it was read
-		case !retry.After(ctx, err):
+		case err != nil && !c.retryAfter(ctx, retry, version, err):
 			return err
 		}
 	}
+}
+
+func (b *bucket) read(ctx context.Context, name string) (data []byte, version string, err error) {
+	body, info, err := b.open(ctx, name)
+	if err == nil {
+		data, err = io.ReadAll(body)
+		_ = body.Close()
+	}
+	return data, info.Version, err
+}
+
+// condition adapts the writes of one Update to the conditions that the server accepts.
+type condition struct {
+	lenient, enabled, unquoted bool
+
+	rejected   string // the version for which the last write got a 412
+	mismatches int    // how many times in a row that version was still current afterwards
+}
+
+// next returns the options of a write that replaces version. ok is false if no safe write is possible.
+func (c *condition) next(version string, absent bool) (_ objects.PutOptions, ok bool) {
+	if c.rejected != "" && version == c.rejected { // the 412 was not caused by a race; Ceph, for example, rejects quoted ETags
+		c.mismatches++
+		c.unquoted, c.enabled = !c.unquoted, c.enabled && (c.mismatches < maxMismatches || !c.lenient)
+	} else {
+		c.mismatches = 0
+	}
+	c.rejected = ""
+	if !c.enabled {
+		return objects.PutOptions{}, true
+	}
+	return objects.PutOptions{IfAbsent: absent, IfVersion: version, Unquoted: c.unquoted}, absent || version != "" || c.lenient
+}
+
+// retryAfter records a failed write and reports, after any delay, whether to try again.
+func (c *condition) retryAfter(ctx context.Context, retry *objects.Retrier, version string, err error) bool {
+	switch {
+	case isUnsupported(err) && c.enabled:
+		c.enabled = false
+		return true
+	case c.mismatches >= maxMismatches && !c.lenient:
+		return false
+	case isAbsent(err): // the object was removed after it was read
+		return retry.Pause(ctx)
+	case objects.KindOf(err) == objects.Mismatch:
+		c.rejected = version
+	}
+	return retry.After(ctx, err)
 }
 
 func (b *bucket) Remove(ctx context.Context, name string) error {

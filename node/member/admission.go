@@ -134,12 +134,8 @@ func (t *table) knowsActiveNode() bool {
 // count because a host that is off looks like one behind a firewall; only the node listed as the
 // first seed ignores them.
 func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
-	select {
-	case <-m.Joined():
-	default:
-		if len(m.others()) > 0 || m.hasMerged() || m.knowsActiveNode() {
-			return false // the first exchange of member tables is in progress, or the remembered nodes are down
-		}
+	if !m.joined.IsOpen() && (len(m.others()) > 0 || m.hasMerged() || m.knowsActiveNode()) {
+		return false // the first exchange of member tables is in progress, or the remembered nodes are down
 	}
 	newNodes := 0
 	for _, s := range members {
@@ -151,28 +147,38 @@ func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
 			newNodes++
 		}
 	}
-	uncertainSeeds := 0
-	for addr, result := range seeds.outcomes {
-		up := slices.ContainsFunc(members, func(s Status) bool { return s.Up && s.Gossip == addr })
-		if !up && (result == untried || result == rejected || result == unreachable && !seeds.first) {
-			uncertainSeeds++
+	return len(m.cfg.Seeds) == 0 || seeds.mayBootstrap(members, newNodes) && newNodes > seeds.uncertain(members)
+}
+
+func (s *seedReport) mayBootstrap(members []Status, newNodes int) bool {
+	return s.resolved && (s.self || newNodes > 1 && s.reachedNode(members) || len(members) > 1 && s.reachedAll(members))
+}
+
+// uncertain counts the seeds that may belong to an existing cluster.
+func (s *seedReport) uncertain(members []Status) (n int) {
+	for addr, result := range s.outcomes {
+		if !slices.ContainsFunc(members, isUpAt(addr)) && (result == untried || result == rejected || result == unreachable && !s.first) {
+			n++
 		}
 	}
-	mayBootstrap := seeds.self || newNodes > 1 && seeds.reachedNode(members) || len(members) > 1 && seeds.reachedAll(members)
-	return len(m.cfg.Seeds) == 0 || seeds.resolved && mayBootstrap && newNodes > uncertainSeeds
+	return n
+}
+
+func isUpAt(addr netip.AddrPort) func(Status) bool {
+	return func(m Status) bool { return m.Up && m.Gossip == addr }
 }
 
 // reachedAll reports whether every seed that has an address has responded.
 func (s *seedReport) reachedAll(members []Status) bool {
 	return !slices.ContainsFunc(s.addrs, func(addr netip.AddrPort) bool {
-		return s.outcomes[addr] != reached && !slices.ContainsFunc(members, func(m Status) bool { return m.Up && m.Gossip == addr })
+		return s.outcomes[addr] != reached && !slices.ContainsFunc(members, isUpAt(addr))
 	})
 }
 
 // reachedNode reports whether any seed that is not known to be a gateway has responded.
 func (s *seedReport) reachedNode(members []Status) bool {
 	return slices.ContainsFunc(s.addrs, func(addr netip.AddrPort) bool {
-		if i := slices.IndexFunc(members, func(m Status) bool { return m.Up && m.Gossip == addr }); i >= 0 {
+		if i := slices.IndexFunc(members, isUpAt(addr)); i >= 0 {
 			return members[i].Entry.Role == ring.Node
 		}
 		// An address that no member has may be a load balancer or a member's second address.

@@ -1,6 +1,7 @@
 package document
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -16,82 +17,117 @@ import (
 // response is normally computed from the cached and archived versions. During an outage, a usable
 // stored document is served instead, so that no client silently gets an older version.
 func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc store.Document, cause error) (response, error) {
-	t, reason, usable := req.Target, cache.ReasonOf(cause), d.isUsable(doc)
-	offline, final := reason == cache.NotCached, reason.Absent()
-	failure := cause
-	if failure == nil {
-		failure = fault.NotCached(t)
-	}
+	t, usable := req.Target, d.isUsable(doc)
+	f := &fallback{req: req, cause: cause}
 	switch {
-	case reason == cache.Purged, offline && req.Mode == cache.Coordinate: // if this node is offline, defer to the calling node, which may have an upstream
+	case cache.ReasonOf(cause) == cache.Purged, f.offline() && req.Mode == cache.Coordinate: // if this node is offline, defer to the calling node, which may have an upstream
 		return response{}, cause
-	case usable && (!final || offline && t.Kind == target.Query):
-		return response{doc, cache.Disk, true}, nil
-	case usable && offline && d.Routes.Peers != nil && d.Inventories == nil: // the peers' files are unknown, so a computed response could omit versions
+	case usable && d.prefersStored(f):
 		return response{doc, cache.Disk, true}, nil
 	case t.Kind == target.Query && !resolve.CanQuery(t.Version):
-		return response{}, failure
+		return response{}, f.failure()
 	}
-
-	list := d.storedList(ctx, t.Path)
-	f := d.factsOf(ctx, t.Path, list.Body)
-	archive := &route.ArchiveRead{}
-	if req.Scope != cache.Downloadable { // a Downloadable request lists only versions that need no fill, which excludes the archive
-		archive = d.Routes.ReadArchiveVersions(ctx, t, true, f.archived)
-	}
-	useCatalogs := cause != nil && !offline
-	if !usable {
-		archive.Retry(ctx, useCatalogs)
-	}
-	archiveKnown := archive.Done || archive.Absent(ctx, useCatalogs)
-	if usable && !archiveKnown {
+	f.list = d.storedList(ctx, t.Path)
+	f.facts = d.factsOf(ctx, t.Path, f.list.Body)
+	if f.readArchive(ctx, !usable); usable && !f.archiveKnown {
 		return response{doc, cache.Disk, true}, nil
 	}
 	var indexed []string
-	if !offline {
+	if !f.offline() {
 		indexed = d.indexed(ctx, t.Path)
 	}
-	if cause != nil && !final && !archive.Done && len(indexed) > 0 { // another region may have stored the last response from upstream
+	if f.outage() && !f.archive.Done && len(indexed) > 0 { // another region may have stored the last response from upstream
 		if doc = d.fromOtherNode(ctx, t, doc); d.isUsable(doc) {
 			return response{doc, cache.Region, true}, nil
 		}
-		if listTarget, err := target.ForModule(t.Path, target.List); err == nil && t.Kind == target.Latest {
-			list = d.fromOtherNode(ctx, listTarget, list)
-			f.listed = versionsOf(list.Body)
-		}
+		f.copyListForLatest(ctx)
 	}
-	peersKnown := f.addPeerFiles(ctx, offline)
-	// When online, query all regions only if the module is known but was not found in the archive.
-	if !offline && !archive.Done && len(f.cached)+len(f.listed)+len(indexed) > 0 {
-		peersKnown = f.addPeerFiles(ctx, true)
-	} else if !f.locate(ctx, indexed, resolve.Zip) {
-		peersKnown = false
-	}
+	return f.compute(ctx, f.readPeers(ctx, indexed))
+}
 
-	m := f.module(ctx, req.Mode, false)
-	if m.Offline = final; !final { // upstream may be only temporarily down, so list all versions that are known to exist
+// fallback is the state of one call of withoutUpstream.
+type fallback struct {
+	*facts
+
+	req          cache.Request
+	cause        error
+	list         store.Document // the module's version list
+	archive      *route.ArchiveRead
+	archiveKnown bool // the archive was read, or is known to lack the module
+}
+
+// final reports whether upstream is off or lacks the module, so that a retry would not help.
+func (f *fallback) final() bool { return cache.ReasonOf(f.cause).Absent() }
+
+func (f *fallback) offline() bool { return cache.ReasonOf(f.cause) == cache.NotCached }
+
+func (f *fallback) outage() bool { return f.cause != nil && !f.final() }
+
+func (f *fallback) failure() error { return cmp.Or(f.cause, fault.NotCached(f.req.Target)) }
+
+// prefersStored reports whether a usable document is better than any computed response.
+func (d *Documents) prefersStored(f *fallback) bool {
+	peersUnknown := d.Routes.Peers != nil && d.Inventories == nil // a computed response could omit their versions
+	return !f.final() || f.offline() && (f.req.Target.Kind == target.Query || peersUnknown)
+}
+
+// readArchive adds the archived versions to the facts.
+func (f *fallback) readArchive(ctx context.Context, retry bool) {
+	f.archive = &route.ArchiveRead{}
+	if f.req.Scope != cache.Downloadable { // a Downloadable request lists only versions that need no fill, which excludes the archive
+		f.archive = f.Routes.ReadArchiveVersions(ctx, f.req.Target, true, f.archived)
+	}
+	useCatalogs := f.cause != nil && !f.offline()
+	if retry {
+		f.archive.Retry(ctx, useCatalogs)
+	}
+	f.archiveKnown = f.archive.Done || f.archive.Absent(ctx, useCatalogs)
+}
+
+// copyListForLatest gets another node's version list, so that @latest does not select an older version.
+func (f *fallback) copyListForLatest(ctx context.Context) {
+	if t, err := target.ForModule(f.path, target.List); err == nil && f.req.Target.Kind == target.Latest {
+		f.list = f.fromOtherNode(ctx, t, f.list)
+		f.listed = versionsOf(f.list.Body)
+	}
+}
+
+// readPeers adds other nodes' files to the facts, and reports whether they are complete.
+func (f *fallback) readPeers(ctx context.Context, indexed []string) bool {
+	complete := f.addPeerFiles(ctx, f.offline())
+	// When online, query all regions only if the module is known but was not found in the archive.
+	if !f.offline() && !f.archive.Done && len(f.cached)+len(f.listed)+len(indexed) > 0 {
+		return f.addPeerFiles(ctx, true)
+	}
+	return f.locate(ctx, indexed, resolve.Zip) && complete
+}
+
+// compute resolves the request from the facts.
+func (f *fallback) compute(ctx context.Context, peersKnown bool) (response, error) {
+	m := f.module(ctx, f.req.Mode, false)
+	if m.Offline = f.final(); !m.Offline { // upstream may be only temporarily down, so list all versions that are known to exist
 		m.Listed = m.Available.With(resolve.Info)
-		if d.isUsable(list) {
+		if f.isUsable(f.list) {
 			m.Listed = append(m.Listed, f.listed...)
 		}
 	}
-	a := response{source: cache.Disk, stale: !final || !archiveKnown || !peersKnown}
-	if archive.Done {
+	a := response{source: cache.Disk, stale: !f.final() || !f.archiveKnown || !peersKnown}
+	if f.archive.Done {
 		a.source = cache.Archive
 	}
 	var selected string
-	switch a.Body, selected = bodyOf(m, t); {
+	switch a.Body, selected = bodyOf(m, f.req.Target); {
 	case a.Body != nil:
 		return a, nil
 	case m.Available.Has(selected, resolve.Complete):
-		return response{}, &cache.Error{Reason: cache.Busy, RetryAfter: shortTTL, Text: "cannot read the .info file of the selected version of " + t.Path}
-	case req.Scope == cache.AnyFile && len(m.Available) > 0:
+		return response{}, &cache.Error{Reason: cache.Busy, RetryAfter: shortTTL, Text: "cannot read the .info file of the selected version of " + f.path}
+	case f.req.Scope == cache.AnyFile && len(m.Available) > 0:
 		a.Body = resolve.FormatList(nil)
 		return a, nil
-	case (cause == nil || final) && !archiveKnown:
-		return response{}, archive.Failure()
+	case !f.outage() && !f.archiveKnown:
+		return response{}, f.archive.Failure()
 	}
-	return response{}, failure
+	return response{}, f.failure()
 }
 
 // bodyOf returns m's response body for t (nil if there is none) and any version it selected.
