@@ -230,12 +230,18 @@ func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 		}
 	}
 
-	// The comparison above is meaningful only if each route returns results, and if an admin does
-	// see the hidden modules.
+	checkEveryRouteHasResults(t, before[teamToken], operatorBefore, operatorAfter)
+	checkOnlyPrivateRecordsNeedAToken(t, gateways)
+}
+
+// checkEveryRouteHasResults checks that each route returns results and that an admin sees the hidden
+// modules. Otherwise, unchanged responses would prove nothing.
+func checkEveryRouteHasResults(t *testing.T, team, operatorBefore, operatorAfter map[string]string) {
+	t.Helper()
 	for route, queries := range isolationQueries {
 		query := route + "?" + queries[0]
-		if !strings.Contains(before[teamToken][query], publicLib) {
-			t.Errorf("%s: the team does not see %s: %s", query, publicLib, before[teamToken][query])
+		if !strings.Contains(team[query], publicLib) {
+			t.Errorf("%s: the team does not see %s: %s", query, publicLib, team[query])
 		}
 		if operatorBefore[query] == operatorAfter[query] && !strings.HasSuffix(route, "rules/check") || !strings.Contains(operatorAfter[query], hiddenLib) {
 			t.Errorf("%s: the admin does not see %s: %s", query, hiddenLib, operatorAfter[query])
@@ -245,8 +251,10 @@ func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 	if !strings.Contains(seen, "reader-team") || !strings.Contains(seen, "member-one") {
 		t.Error("the admin sees no reader names or no node IDs")
 	}
+}
 
-	// The vulnerability database needs no token, but its records for private modules do.
+func checkOnlyPrivateRecordsNeedAToken(t *testing.T, gateways []*harness.Process) {
+	t.Helper()
 	for _, g := range gateways {
 		if status, _ := requestAs(t, g, "a-wrong-token-0000", http.MethodGet, "/-/vulndb/index/modules.json"); status != http.StatusUnauthorized {
 			t.Errorf("got %d with a wrong token", status)

@@ -44,14 +44,7 @@ func scan(data []byte, batchSize int, visit func(*modfile.File)) error {
 		}
 		batch = append(append(batch, l.code...), '\n')
 		tokens += l.tokens + 1
-		switch {
-		case block != "" && string(l.first) == ")":
-			block = ""
-		case block == "" && l.tokens == 2 && string(l.last) == "(" && len(l.first) <= maxVerb && l.first[0] != '"':
-			block = string(l.first) + " (\n"
-		case block == "" && l.tokens >= 2 && string(l.last) == "(":
-			block = "unknown (\n"
-		}
+		block = l.blockAfter(block)
 		if len(data) > 0 && tokens < batchSize {
 			continue
 		}
@@ -83,6 +76,19 @@ type line struct {
 	code        []byte // up to the end of the last token
 	first, last []byte // tokens
 	tokens      int
+}
+
+// blockAfter returns the opening line of the block that is open after l, given the one before it.
+func (l line) blockAfter(block string) string {
+	switch {
+	case block != "" && string(l.first) == ")":
+		return ""
+	case block == "" && l.tokens == 2 && string(l.last) == "(" && len(l.first) <= maxVerb && l.first[0] != '"':
+		return string(l.first) + " (\n"
+	case block == "" && l.tokens >= 2 && string(l.last) == "(":
+		return "unknown (\n"
+	}
+	return block
 }
 
 const (

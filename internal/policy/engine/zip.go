@@ -10,6 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/target"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 const (
@@ -82,20 +83,25 @@ func (e *Engine) CheckZip(ctx context.Context, object string, cachedOnly bool, m
 	if young || ev.state.lacksDatabase() {
 		z.expires = earliest(z.expires, ev.base.Now.Add(provisionalFor))
 	}
-	anyContent := ev.ages == nil || ev.ages[0].Recorded
-	if !anyContent {
-		z.h1 = ev.ages[0].H1
-	}
-	if licenses != nil && !licenses.GetVerified() {
-		if !anyContent && z.h1 != licenses.GetH1() { // the content changed between the two lookups
-			return z.verdict, nil
-		}
-		anyContent, z.h1 = false, licenses.GetH1()
-	}
-	if !d.Denied && (anyContent || z.h1 != "") {
+	var known bool
+	if z.h1, known = ev.decidedContent(licenses); known && !d.Denied {
 		ev.state.allowed.put(object, z)
 	}
 	return z.verdict, nil
+}
+
+// decidedContent returns the hash of the zip that the decision applies to, or "" if it applies to any content.
+func (ev *evaluation) decidedContent(licenses *ringmodv1.GetLicensesResponse) (h1 string, known bool) {
+	byAge, byLicenses := ev.ages != nil && !ev.ages[0].Recorded, licenses != nil && !licenses.GetVerified()
+	switch {
+	case byAge && byLicenses && ev.ages[0].H1 != licenses.GetH1(): // the content changed between the two lookups
+		return "", false
+	case byAge:
+		return ev.ages[0].H1, ev.ages[0].H1 != ""
+	case byLicenses:
+		return licenses.GetH1(), licenses.GetH1() != ""
+	}
+	return "", true
 }
 
 // MayPrefetch reports whether an object is known to be allowed, apart from its age and licenses. It does

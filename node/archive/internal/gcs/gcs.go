@@ -129,8 +129,6 @@ func (b *Bucket) do(ctx context.Context, method, path string, prepare func(*http
 		r.Kind = objects.Absent
 	case r.Status == http.StatusNotFound:
 		r.Fix = "create the bucket, or correct the URL"
-	case r.Status == http.StatusPreconditionFailed && strings.Contains(r.Code, "condition"): // a violated organization policy is also a 412
-		r.Kind = objects.Mismatch
 	case r.Code == "retentionPolicyNotMet" || r.Code == "objectUnderActiveHold":
 		r.Kind = objects.Immutable
 	case r.Status == http.StatusBadRequest && (r.Code == "required" || strings.Contains(r.Message, "requester pays")):
@@ -140,17 +138,27 @@ func (b *Bucket) do(ctx context.Context, method, path string, prepare func(*http
 			return b.do(ctx, method, path, prepare)
 		}
 		r.Fix = "for a Requester Pays bucket, set GOOGLE_CLOUD_QUOTA_PROJECT to the project to bill"
-	case r.Status == http.StatusConflict:
-		r.Kind = objects.Transient
 	case r.Status == http.StatusUnauthorized && b.bearer != nil:
 		b.bearer.Rejected(req)
 		r.Fix = "check that the credentials have not expired or been revoked"
+	default:
+		classify(&r)
+	}
+	return nil, b.client.Refused(r)
+}
+
+// classify sets the kind or the fix of a refusal that means the same for every request.
+func classify(r *objects.Refusal) {
+	switch {
+	case r.Status == http.StatusPreconditionFailed && strings.Contains(r.Code, "condition"): // a violated organization policy is also a 412
+		r.Kind = objects.Mismatch
+	case r.Status == http.StatusConflict:
+		r.Kind = objects.Transient
 	case r.Status == http.StatusForbidden && (r.Code == "rateLimitExceeded" || r.Code == "userRateLimitExceeded"):
 		r.Kind = objects.Throttled
 	case r.Status == http.StatusForbidden && (r.Code == "forbidden" || r.Code == "insufficientPermissions" || r.Code == ""):
 		r.Fix = "grant roles/storage.objectUser on the bucket (objectViewer to import); on a VM, also check its access scopes"
 	}
-	return nil, b.client.Refused(r)
 }
 
 func readRefusal(resp *http.Response) objects.Refusal {
