@@ -66,3 +66,30 @@ func TestEveryKeyAndFieldAffectsTheDigest(t *testing.T) {
 		t.Errorf("digestChanges lacks the keys %q and the fields %q", keys, untested)
 	}
 }
+
+func TestEveryPropertyAffectsTheDigestAndTheIndex(t *testing.T) {
+	t.Parallel()
+	text := func(r *rule) string {
+		var b strings.Builder
+		r.writeDigest(&b)
+		return b.String()
+	}
+	seen := map[string]bool{text(&rule{include: []string{"a.com"}}): true}
+	for p := range numProperties {
+		for _, e := range []effect{permit, restrict} {
+			r := &rule{include: []string{"a.com"}}
+			if r.effects[p] = e; p == licenses && e == restrict {
+				r.licenses = []string{"MIT"}
+			}
+			if seen[text(r)] {
+				t.Errorf("property %d with effect %d has the digest of another rule", p, e)
+			}
+			seen[text(r)] = true
+			var rules Rules
+			rules.index.add(r, 0)
+			if got := rules.For("a.com").Empty(); got != (p == licenses) {
+				t.Errorf("property %d with effect %d: Empty = %t", p, e, got)
+			}
+		}
+	}
+}

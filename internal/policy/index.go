@@ -125,8 +125,4 @@ func (r *Rules) For(path string) Module {
 }
 
 // Empty reports whether no rule affects [Module.Decide]. Facts.MinAge can still deny the module's versions.
-func (m Module) Empty() bool {
-	return !slices.ContainsFunc(m.matches, func(r match) bool {
-		return slices.ContainsFunc(r.effects[:licenses], func(e effect) bool { return e != unset })
-	})
-}
+func (m Module) Empty() bool { return !slices.ContainsFunc(m.matches, match.affectsDecide) }

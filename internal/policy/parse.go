@@ -85,11 +85,7 @@ func Parse(data []byte) (*Rules, error) {
 			return nil, &Error{each.line, err}
 		}
 		r.index.add(each, i)
-		fmt.Fprintf(hash, "%q %q %q %q %d %d %d %t %d %q\n", each.include, each.exclude, each.versions, each.reason,
-			each.effects[:licenses], each.minAge, each.grace, each.dryRun, each.expires.Unix(), each.advisories)
-		if each.effects[licenses] != unset { // other rules keep the digest that releases without licenses compute
-			fmt.Fprintf(hash, "%q\n", each.licenses)
-		}
+		each.writeDigest(hash)
 	}
 	r.digest = hex.EncodeToString(hash.Sum(nil)[:8])
 	return r, nil

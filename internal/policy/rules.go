@@ -5,6 +5,8 @@
 package policy
 
 import (
+	"fmt"
+	"io"
 	"slices"
 	"time"
 )
@@ -23,7 +25,8 @@ type Rules struct {
 	digest string
 }
 
-// property is something that the first matching rule decides.
+// property is something that the first matching rule decides. The values are part of the digest,
+// so a new one goes last.
 type property uint8
 
 const (
@@ -60,6 +63,29 @@ type rule struct {
 	exception  bool
 	expires    time.Time
 	advisories []string
+}
+
+// writeDigest writes everything that affects the rule's decisions. Releases must agree on the digest of
+// a file, so the first line never changes, and a later property adds a line only if the rule sets it.
+func (r *rule) writeDigest(w io.Writer) {
+	fmt.Fprintf(w, "%q %q %q %q [%d %d %d] %d %d %t %d %q\n", r.include, r.exclude, r.versions, r.reason,
+		r.effects[access], r.effects[minAge], r.effects[vulnerable], r.minAge, r.grace, r.dryRun, r.expires.Unix(), r.advisories)
+	for p := vulnerable + 1; p < numProperties; p++ {
+		switch {
+		case r.effects[p] == unset:
+		case p == licenses:
+			fmt.Fprintf(w, "%q\n", r.licenses)
+		default:
+			fmt.Fprintf(w, "%d %d\n", p, r.effects[p])
+		}
+	}
+}
+
+// affectsDecide reports whether the rule sets a property other than licenses, which need the zip.
+func (r *rule) affectsDecide() bool {
+	effects := r.effects
+	effects[licenses] = unset
+	return effects != [numProperties]effect{}
 }
 
 // Digest identifies the rules. It does not depend on comments, layout or encoding. It is empty for nil.
