@@ -27,15 +27,14 @@ func (f *snapshotFile) load() *vulndb.Snapshot {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err != nil && !errors.Is(err, errEmpty) {
+	if err != nil {
 		f.log.Warn("cannot read the stored vulnerability database, loading it again", "path", f.path, "err", err)
 	}
 	f.saved, f.exists = s, true
 	return s
 }
 
-var errEmpty = errors.New("the file is empty")
-
+// readFile returns nil for an empty file.
 func readFile(name string) (*vulndb.Snapshot, error) {
 	f, err := sysfile.Open(name)
 	if err != nil {
@@ -43,11 +42,8 @@ func readFile(name string) (*vulndb.Snapshot, error) {
 	}
 	defer func() { _ = f.Close() }()
 	data, err := io.ReadAll(io.LimitReader(f, vulndb.MaxSize+1))
-	if err != nil {
+	if err != nil || len(data) == 0 {
 		return nil, err
-	}
-	if len(data) == 0 {
-		return nil, errEmpty
 	}
 	return vulndb.Decode(data)
 }
@@ -80,7 +76,7 @@ func (k *Updater) load() {
 }
 
 func (k *Updater) save(ctx context.Context) {
-	k.fileMu.Lock()
-	defer k.fileMu.Unlock()
+	k.storeMu.Lock()
+	defer k.storeMu.Unlock()
 	k.file.save(ctx, k.Current())
 }

@@ -1,6 +1,6 @@
 // Package vulnsync keeps the vulnerability database up to date on every member of a cluster.
 //
-// A [Updater] runs on each node, and a [Follower] on each gateway without a node. Both are idle until
+// An [Updater] runs on each node, and a [Follower] on each gateway without a node. Both are idle until
 // the database is first used. See docs/design/vulndb.md.
 package vulnsync
 

@@ -22,7 +22,7 @@ const (
 	// takeoverInterval is how often a node checks on another one that is expected to refresh.
 	takeoverInterval = 5 * time.Second
 	fetchTimeout     = 10 * time.Minute
-	joinWait         = 15 * time.Second
+	joinWait         = 15 * time.Second // until then, a poll of no nodes says nothing about the cluster
 	minRetry         = 30 * time.Second
 	// Work that is pending between refreshes is usually a gap, so it is retried sooner.
 	minPendingRetry = 2 * time.Second
@@ -40,7 +40,7 @@ type Feed interface {
 	Fetch(ctx context.Context, previous *vulndb.Snapshot, plan vulnfeed.Plan) (*vulndb.Snapshot, error)
 }
 
-// Config configures a [Updater].
+// Config configures an [Updater].
 type Config struct {
 	Cluster
 
@@ -62,24 +62,23 @@ type Updater struct {
 
 	cfg      Config
 	started  time.Time
-	joinedBy time.Time   // until then, a poll of no nodes says nothing about the cluster
 	metNodes atomic.Bool // another node has been seen, so status requests need not list the members
 	failures prometheus.Counter
 	fetching atomic.Bool
 	failed   atomic.Bool // the last fetch failed, or the node is reluctant
 
-	// Only Run uses these, for scheduled refreshes and for the work that is pending between them.
-	scheduled, pending retry
-	// reread is set once the node has read its files as a member of its cluster. Only Run uses it.
-	reread bool
-	// withheld is a first snapshot that lacks a source, until no other node can have a better one. Only
-	// Run uses it.
+	storeMu sync.Mutex // guards file, and is held to derive the next snapshot from the current one
+	file    snapshotFile
+}
+
+// rounds is the state of Run, which no other goroutine uses.
+type rounds struct {
+	*Updater
+
+	scheduled, pending retry // of scheduled refreshes, and of the work that is pending between them
+	reread             bool  // the node has read its files as a member of its cluster
+	// withheld is a first snapshot that lacks a source, until no other node can have a better one.
 	withheld *vulndb.Snapshot
-
-	storeMu sync.Mutex // held to derive the next snapshot from the current one
-
-	fileMu sync.Mutex
-	file   snapshotFile
 }
 
 // retry delays the attempts at some work until it is done.
@@ -95,15 +94,12 @@ func (r *retry) postpone(b work.Backoff) {
 	r.attempts++
 }
 
-// NewUpdater returns a Updater with the stored snapshot, if there is a valid one.
+// NewUpdater returns an Updater with the stored snapshot, if there is a valid one.
 func NewUpdater(cfg Config) *Updater {
 	cfg.Interval = cmp.Or(cfg.Interval, time.Hour)
 	k := &Updater{replica: replica{wake: work.NewSignal()}, cfg: cfg, started: time.Now(), file: snapshotFile{path: cfg.File, log: cfg.Logger}}
 	k.registerMetrics()
 	k.failed.Store(cfg.Reluctant)
-	if cfg.Seeded {
-		k.joinedBy = time.Now().Add(joinWait)
-	}
 	if !cfg.Disabled {
 		k.load()
 	}
@@ -146,7 +142,7 @@ func (k *Updater) Notice(ctx context.Context, id string) error {
 
 // joining reports whether there may be nodes that this one does not know.
 func (k *Updater) joining() bool {
-	alone := time.Now().Before(k.joinedBy) && !k.metNodes.Load()
+	alone := k.cfg.Seeded && time.Since(k.started) < joinWait && !k.metNodes.Load()
 	if alone && len(k.cfg.Members()) > 0 {
 		k.metNodes.Store(true)
 		alone = false
@@ -161,12 +157,15 @@ func (k *Updater) mayExistElsewhere() bool {
 
 func (k *Updater) hasSources() bool { return len(k.cfg.Feed.Keys()) > 0 }
 
+func (k *Updater) hasPending(plan vulnfeed.Plan) bool { return k.cfg.Feed.Pending(k.baseline(), plan) }
+
 // Run keeps the snapshot up to date until ctx ends.
 func (k *Updater) Run(ctx context.Context) error {
 	if k.cfg.Disabled {
 		return nil
 	}
-	if k.cfg.Feed.Pending(k.baseline(), vulnfeed.Plan{Complete: true, Restarted: k.restarted()}) {
+	r := &rounds{Updater: k}
+	if k.hasPending(vulnfeed.Plan{Complete: true, Restarted: r.restarted()}) {
 		k.wake.Notify() // --vulndb or its files may have changed
 	}
 	// The first delay lets a restarted node find its peers, which may have refreshed already.
@@ -175,49 +174,58 @@ func (k *Updater) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // the node has stopped
 		}
-		delay = k.round(ctx, woken)
+		delay = r.round(ctx, woken)
 	}
 }
 
 // round catches up with other nodes, and reads the sources if that is due and this node's turn. It
 // returns the delay until the next round.
-func (k *Updater) round(ctx context.Context, woken bool) time.Duration {
-	// Only a poll of all nodes shows whose turn it is, and whether one of them lists a source.
-	needsAll := func() bool {
-		return k.mayRefresh() || k.used.Load() && k.Current() == nil || k.cfg.Feed.Pending(k.baseline(), vulnfeed.Plan{Complete: true})
-	}
-	all := woken || needsAll()
+func (k *rounds) round(ctx context.Context, woken bool) time.Duration {
+	all := woken || k.needsAll()
 	peers := k.exchange(ctx, all, false)
-	if k.withheld != nil && !k.mayExistElsewhere() {
-		if k.Current() == nil {
-			k.install(ctx, k.withheld)
-		}
-		k.withheld = nil
-	}
+	k.releaseWithheld(ctx)
 	if k.used.Load() {
 		k.save(ctx)
 	}
 	switch {
-	case !all && needsAll():
+	case !all && k.needsAll():
 		return 0
 	case k.mayRefresh() && len(peers) < len(k.cfg.Nodes()): // a node came up during the poll
 		return takeoverInterval
 	}
 	plan := k.plan(peers)
 	plan.Scheduled = k.mayRefresh() && !k.defers(peers, true)
-	if plan.Scheduled || k.cfg.Feed.Pending(k.baseline(), plan) && k.pending.allowed() && (plan.Restarted || !k.defers(peers, false)) {
-		k.reread = k.reread || !k.joining() && (plan.Scheduled || plan.Restarted)
+	if plan.Scheduled || k.takesPending(peers, plan) {
 		err := k.refresh(ctx, plan)
 		peers = k.exchange(ctx, true, err != nil)
 	}
 	return k.nextRound(peers)
 }
 
+// needsAll reports whether to poll all nodes. Only that shows whose turn it is, and whether one of them lists a source.
+func (k *rounds) needsAll() bool {
+	return k.mayRefresh() || k.used.Load() && k.Current() == nil || k.hasPending(vulnfeed.Plan{Complete: true})
+}
+
+func (k *rounds) releaseWithheld(ctx context.Context) {
+	if k.withheld != nil && !k.mayExistElsewhere() {
+		if k.Current() == nil {
+			k.install(ctx, k.withheld)
+		}
+		k.withheld = nil
+	}
+}
+
+// takesPending reports whether there is work between refreshes that this node should do now.
+func (k *rounds) takesPending(peers []peer, plan vulnfeed.Plan) bool {
+	return k.hasPending(plan) && k.pending.allowed() && (plan.Restarted || !k.defers(peers, false))
+}
+
 // nextRound updates the state after a round, and returns the delay until the next one.
-func (k *Updater) nextRound(peers []peer) time.Duration {
+func (k *rounds) nextRound(peers []peer) time.Duration {
 	delay := work.Jitter(pollInterval, 0.2)
 	switch {
-	case k.cfg.Feed.Pending(k.baseline(), k.plan(peers)):
+	case k.hasPending(k.plan(peers)):
 		delay = min(delay, max(time.Until(k.pending.at), minPendingRetry))
 	case k.joining():
 		delay = takeoverInterval
@@ -252,7 +260,7 @@ func (k *Updater) exchange(ctx context.Context, all, failed bool) []peer {
 
 // plan returns the sources of the other nodes. Those of a node that does not respond, or that runs an
 // older release, are unknown.
-func (k *Updater) plan(peers []peer) vulnfeed.Plan {
+func (k *rounds) plan(peers []peer) vulnfeed.Plan {
 	plan := vulnfeed.Plan{Complete: !k.joining(), Restarted: k.restarted()}
 	for _, id := range k.cfg.Members() {
 		switch i := slices.IndexFunc(peers, func(p peer) bool { return p.ID == id }); {
@@ -272,11 +280,11 @@ func (k *Updater) due() bool {
 }
 
 // restarted reports whether the files were last read before the node started, and no refresh is due.
-func (k *Updater) restarted() bool {
+func (k *rounds) restarted() bool {
 	return !k.reread && !k.due() && !k.baseline().Meta().Checked.After(k.started)
 }
 
-func (k *Updater) mayRefresh() bool { return k.hasSources() && k.due() && k.scheduled.allowed() }
+func (k *rounds) mayRefresh() bool { return k.hasSources() && k.due() && k.scheduled.allowed() }
 
 // defers reports whether another node is reading its sources, or comes before this one. Nodes take turns
 // in the order of their IDs, and those that have failed go last. Work that is not scheduled is left
@@ -289,7 +297,8 @@ func (k *Updater) defers(peers []peer, scheduled bool) bool {
 	})
 }
 
-func (k *Updater) refresh(ctx context.Context, plan vulnfeed.Plan) error {
+func (k *rounds) refresh(ctx context.Context, plan vulnfeed.Plan) error {
+	k.reread = k.reread || !k.joining() && (plan.Scheduled || plan.Restarted)
 	k.fetching.Store(true)
 	defer k.fetching.Store(false)
 	k.setLoadFailure(nil)
@@ -306,7 +315,7 @@ func (k *Updater) refresh(ctx context.Context, plan vulnfeed.Plan) error {
 	return err
 }
 
-func (k *Updater) fetch(ctx context.Context, plan vulnfeed.Plan) (err error) {
+func (k *rounds) fetch(ctx context.Context, plan vulnfeed.Plan) (err error) {
 	defer work.Recover(ctx, k.cfg.Logger, "refreshing the vulnerability database", &err)
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -361,7 +370,7 @@ func (k *Updater) store(ctx context.Context, next func(old *vulndb.Snapshot) (*v
 		return false, err
 	}
 	k.used.Store(true)
-	k.save(ctx)
+	k.file.save(ctx, k.Current())
 	if m := k.Current().Meta(); old.Meta().Digest != m.Digest {
 		k.cfg.Logger.InfoContext(ctx, "updated the vulnerability database", "sources", m.Sources, "modified", m.Modified, "records", m.Records, "skipped", m.Skipped)
 	}
