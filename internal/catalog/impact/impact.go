@@ -11,12 +11,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/semver"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/vulndb"
@@ -110,7 +110,7 @@ type position struct {
 }
 
 func (p position) compare(q position) int {
-	return cmp.Or(cmp.Compare(p.Section, q.Section), comparePaths(p.Path, q.Path), compareVersions(p.Version, q.Version), strings.Compare(p.Name, q.Name))
+	return cmp.Or(cmp.Compare(p.Section, q.Section), comparePaths(p.Path, q.Path), resolve.Compare(p.Version, q.Version), strings.Compare(p.Name, q.Name))
 }
 
 func (p position) token(kind string) string {
@@ -151,8 +151,6 @@ func indexPrefix(path string) string {
 	b.WriteString(separator)
 	return b.String()
 }
-
-func compareVersions(a, b string) int { return cmp.Or(semver.Compare(a, b), strings.Compare(a, b)) }
 
 func toProto(m module.Version) *ringmodv1.ModuleVersion {
 	return &ringmodv1.ModuleVersion{Path: m.Path, Version: m.Version}

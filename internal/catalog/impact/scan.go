@@ -15,6 +15,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/changes"
@@ -96,8 +97,8 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 			return true, nil
 		}
 		if req.GetAllVersions() {
-			files = slices.DeleteFunc(files, func(f modFile) bool { return path == from.Path && compareVersions(f.version, from.Version) < 0 })
-			slices.SortFunc(files, func(a, b modFile) int { return compareVersions(a.version, b.version) })
+			files = slices.DeleteFunc(files, func(f modFile) bool { return path == from.Path && resolve.Compare(f.version, from.Version) < 0 })
+			slices.SortFunc(files, func(a, b modFile) int { return resolve.Compare(a.version, b.version) })
 		} else {
 			files = []modFile{newestOf(files)}
 			resp.Newest = append(resp.Newest, &ringmodv1.ModuleVersion{Path: path, Version: files[0].version})
@@ -170,7 +171,7 @@ type modFile struct {
 }
 
 func newestOf(files []modFile) modFile {
-	return slices.MaxFunc(files, func(a, b modFile) int { return compareNewest(a.version, b.version) })
+	return slices.MaxFunc(files, func(a, b modFile) int { return resolve.CompareLatest(a.version, b.version) })
 }
 
 // moduleWalk selects the modules that eachPrivate visits.

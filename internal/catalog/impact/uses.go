@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/semver"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -16,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -190,7 +190,7 @@ func (s *Service) scanNodes(ctx context.Context, req *ringmodv1.ScanRequirements
 		}
 		all = append(all, found...)
 		for _, m := range r.Value.GetNewest() {
-			if old, ok := newest[m.GetPath()]; !ok || compareNewest(m.GetVersion(), old) > 0 {
+			if old, ok := newest[m.GetPath()]; !ok || resolve.CompareLatest(m.GetVersion(), old) > 0 {
 				newest[m.GetPath()] = m.GetVersion()
 			}
 		}
@@ -222,21 +222,4 @@ func scanRemote(ctx context.Context, conn grpc.ClientConnInterface, req *ringmod
 		all.Requirements = append(all.Requirements, batch.GetRequirements()...)
 		all.Newest = append(all.Newest, batch.GetNewest()...)
 	}
-}
-
-// compareNewest orders versions as @latest does: pseudo-versions, then prereleases, then releases.
-func compareNewest(a, b string) int {
-	rank := func(v string) int {
-		switch {
-		case semver.Prerelease(v) == "":
-			return 2
-		case module.IsPseudoVersion(v):
-			return 0
-		}
-		return 1
-	}
-	if d := rank(a) - rank(b); d != 0 {
-		return d
-	}
-	return compareVersions(a, b)
 }

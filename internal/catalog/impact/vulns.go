@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
@@ -234,7 +235,7 @@ func sortedFrom(versions []module.Version, p position) []module.Version {
 		if a.Path != b.Path {
 			return comparePaths(a.Path, b.Path)
 		}
-		return compareVersions(a.Version, b.Version)
+		return resolve.Compare(a.Version, b.Version)
 	}
 	slices.SortFunc(versions, compare)
 	start, _ := slices.BinarySearchFunc(versions, module.Version{Path: p.Path, Version: p.Version}, compare)

@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/semver"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/table"
@@ -178,7 +178,7 @@ func (s *Service) ListModules(ctx context.Context, req *ringmodv1.ListModulesReq
 		}
 		m.Versions++
 		m.LastUsed = later(m.GetLastUsed(), v.GetLastUsed())
-		if m.GetLatest() == "" || rank(v.GetVersion()) >= rank(m.GetLatest()) {
+		if m.GetLatest() == "" || resolve.Stability(v.GetVersion()) >= resolve.Stability(m.GetLatest()) {
 			m.Latest = v.GetVersion()
 		}
 		return true
@@ -188,18 +188,6 @@ func (s *Service) ListModules(ctx context.Context, req *ringmodv1.ListModulesReq
 	}
 	resp.Coverage = coverage.ForViewer(viewer.FromProto(req.GetViewer()).Admin, gaps...)
 	return resp, nil
-}
-
-// rank orders the kinds of versions as @latest does: releases, then prereleases, then pseudo-versions.
-func rank(version string) int {
-	switch {
-	case semver.Prerelease(version) == "":
-		return 2
-	case !module.IsPseudoVersion(version):
-		return 1
-	default:
-		return 0
-	}
 }
 
 func moduleVersion(v *ringmodv1.InventoryVersion) module.Version {

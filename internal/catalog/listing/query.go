@@ -11,6 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -49,11 +50,9 @@ func (p position) compare(o position) int {
 	case p.version == "" || o.version == "":
 		return cmp.Compare(len(o.version), len(p.version))
 	default:
-		return compareVersions(p.version, o.version)
+		return resolve.Compare(p.version, o.version)
 	}
 }
-
-func compareVersions(a, b string) int { return cmp.Or(semver.Compare(a, b), strings.Compare(a, b)) }
 
 // pastDir returns the lowest key above all keys in dir.
 func pastDir(dir string) string { return strings.TrimSuffix(dir, "/") + "0" }

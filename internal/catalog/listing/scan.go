@@ -15,6 +15,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/store"
@@ -234,7 +235,7 @@ func (s *scanner) module(m position, stored []store.Version) ([]*ringmodv1.Inven
 		return v.GetPurged() && (!s.downloads || !v.GetInUse())
 	})
 	return slices.SortedFunc(maps.Values(found), func(a, b *ringmodv1.InventoryVersion) int {
-		return compareVersions(a.GetVersion(), b.GetVersion())
+		return resolve.Compare(a.GetVersion(), b.GetVersion())
 	}), nil
 }
 

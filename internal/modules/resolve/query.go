@@ -87,5 +87,7 @@ func (m *Module) commit(versions []string, hash string) string {
 	if len(commits) != 1 {
 		return ""
 	}
-	return slices.MaxFunc(matches, func(a, b string) int { return cmp.Or(cmp.Compare(min(rank(a), 1), min(rank(b), 1)), compare(a, b)) })
+	return slices.MaxFunc(matches, func(a, b string) int {
+		return cmp.Or(cmp.Compare(min(Stability(a), 1), min(Stability(b), 1)), Compare(a, b))
+	})
 }

@@ -51,7 +51,7 @@ func (m *Module) List() []string {
 	}
 	compatible := len(m.eligible(complete))
 	return append(complete[:compatible:compatible], slices.DeleteFunc(complete[compatible:], func(v string) bool {
-		_, found := slices.BinarySearchFunc(listed, v, compare)
+		_, found := slices.BinarySearchFunc(listed, v, Compare)
 		return !found
 	})...)
 }
@@ -89,7 +89,7 @@ func (m *Module) Supersede(upstream string) string {
 // Outranks reports whether any of versions could replace upstream's answer to @latest.
 func Outranks(versions []string, upstream string) bool {
 	return slices.ContainsFunc(versions, func(v string) bool {
-		return !isIncompatible(v) && !module.IsPseudoVersion(v) && compareLatest(v, upstream) > 0
+		return !isIncompatible(v) && !module.IsPseudoVersion(v) && CompareLatest(v, upstream) > 0
 	})
 }
 
@@ -127,7 +127,7 @@ func preferred(versions []string) string {
 	if len(versions) == 0 {
 		return ""
 	}
-	return slices.MaxFunc(versions, compareLatest)
+	return slices.MaxFunc(versions, CompareLatest)
 }
 
 // youngest returns the pseudo-version of the most recent commit.
@@ -139,13 +139,16 @@ func (m *Module) youngest(versions []string) string {
 		committed, _ := module.PseudoVersionTime(version)
 		return cmp.Or(m.times[version], committed)
 	}
-	return slices.MaxFunc(versions, func(a, b string) int { return cmp.Or(timeOf(a).Compare(timeOf(b)), compare(a, b)) })
+	return slices.MaxFunc(versions, func(a, b string) int { return cmp.Or(timeOf(a).Compare(timeOf(b)), Compare(a, b)) })
 }
 
-// compareLatest orders releases above prereleases above pseudo-versions, and then by precedence.
-func compareLatest(a, b string) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), compare(a, b)) }
+// CompareLatest orders releases above prereleases above pseudo-versions, and then by precedence.
+func CompareLatest(a, b string) int {
+	return cmp.Or(cmp.Compare(Stability(a), Stability(b)), Compare(a, b))
+}
 
-func rank(version string) int {
+// Stability returns 2 for a release, 1 for a prerelease, and 0 for a pseudo-version or an invalid version.
+func Stability(version string) int {
 	switch {
 	case module.IsPseudoVersion(version), !semver.IsValid(version):
 		return 0
@@ -156,10 +159,11 @@ func rank(version string) int {
 	}
 }
 
-func compare(a, b string) int { return cmp.Or(semver.Compare(a, b), strings.Compare(a, b)) }
+// Compare orders versions by precedence, and those of equal precedence by their text.
+func Compare(a, b string) int { return cmp.Or(semver.Compare(a, b), strings.Compare(a, b)) }
 
 func sorted(versions []string) []string {
-	slices.SortFunc(versions, compare)
+	slices.SortFunc(versions, Compare)
 	return slices.Compact(versions)
 }
 

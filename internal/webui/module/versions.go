@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/query/viewer"
@@ -98,20 +98,9 @@ func (h *Handler) find(ctx context.Context, loc location) (*view, *ringmodv1.Cov
 func preferred(all []*version, eligible func(*version) bool) *version {
 	var best *version
 	for _, v := range all {
-		if eligible(v) && (best == nil || stability(v.GetVersion()) > stability(best.GetVersion())) {
+		if eligible(v) && (best == nil || resolve.Stability(v.GetVersion()) > resolve.Stability(best.GetVersion())) {
 			best = v
 		}
 	}
 	return best
-}
-
-func stability(version string) int {
-	switch {
-	case module.IsPseudoVersion(version):
-		return 0
-	case semver.Prerelease(version) != "":
-		return 1
-	default:
-		return 2
-	}
 }
