@@ -195,7 +195,14 @@ func (c *Conn) explainUnavailable(message string) error {
 // method is a method expression of AdminServiceClient, such as AdminServiceClient.Status.
 type method[Req, Resp any] func(ringmodv1.AdminServiceClient, context.Context, Req, ...grpc.CallOption) (Resp, error)
 
-func invoke[Req, Resp any](ctx context.Context, c *Client, call method[Req, Resp], req Req) (resp Resp, err error) {
+func invoke[Req, Resp any](ctx context.Context, c *Client, call method[Req, Resp], req Req) (Resp, error) {
+	return Call(ctx, c, func(ctx context.Context, conn *Conn) (Resp, error) {
+		return call(ringmodv1.NewAdminServiceClient(conn), ctx, req)
+	})
+}
+
+// Call runs send on a new connection within c.Timeout, and explains its error.
+func Call[Resp any](ctx context.Context, c *Client, send func(context.Context, *Conn) (Resp, error)) (resp Resp, err error) {
 	conn, err := c.Dial()
 	if err != nil {
 		return resp, err
@@ -203,7 +210,7 @@ func invoke[Req, Resp any](ctx context.Context, c *Client, call method[Req, Resp
 	defer func() { _ = conn.Close() }()
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	if resp, err = call(ringmodv1.NewAdminServiceClient(conn), ctx, req); err != nil {
+	if resp, err = send(ctx, conn); err != nil {
 		err = conn.Explain(err)
 	}
 	return resp, err

@@ -59,16 +59,11 @@ func (c *Client) Forget(ctx context.Context, nodes []string, force bool) error {
 
 // AcceptLostDownloads stops queries from reporting the download records that have been lost so far.
 func (c *Client) AcceptLostDownloads(ctx context.Context) error {
-	conn, err := c.Dial()
+	r, err := Call(ctx, c, func(ctx context.Context, conn *Conn) (*ringmodv1.AcceptLostDownloadsResponse, error) {
+		return ringmodv1.NewUsageServiceClient(conn).AcceptLostDownloads(ctx, &ringmodv1.AcceptLostDownloadsRequest{})
+	})
 	if err != nil {
 		return err
-	}
-	defer func() { _ = conn.Close() }()
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-	r, err := ringmodv1.NewUsageServiceClient(conn).AcceptLostDownloads(ctx, &ringmodv1.AcceptLostDownloadsRequest{})
-	if err != nil {
-		return conn.Explain(err)
 	}
 	return c.Print(r, func() {
 		fmt.Fprintln(c.Out, "Download records that were lost until now no longer make results partial.")

@@ -37,33 +37,21 @@ func (c *Client) PrivateGuard(ctx context.Context) PrivateGuard {
 
 // nodePatterns returns the --private setting of the node at c.Addr.
 func (c *Client) nodePatterns(ctx context.Context) (privacy.Patterns, error) {
-	conn, err := c.Dial()
-	if err != nil {
-		return "", err
-	}
-	defer func() { _ = conn.Close() }()
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-	var msg *ringmodv1.WatchViewResponse
-	stream, err := ringmodv1.NewClusterServiceClient(conn).WatchView(ctx, &ringmodv1.WatchViewRequest{TombstoneEpoch: math.MaxUint64})
-	if err == nil {
-		msg, err = stream.Recv()
-	}
-	if err != nil {
-		return "", conn.Explain(err)
-	}
-	return privacy.Patterns(msg.GetPrivate()), nil
+	msg, err := Call(ctx, c, func(ctx context.Context, conn *Conn) (*ringmodv1.WatchViewResponse, error) {
+		stream, err := ringmodv1.NewClusterServiceClient(conn).WatchView(ctx, &ringmodv1.WatchViewRequest{TombstoneEpoch: math.MaxUint64})
+		if err != nil {
+			return nil, err
+		}
+		return stream.Recv()
+	})
+	return privacy.Patterns(msg.GetPrivate()), err
 }
 
 func (c *Client) isOffline(ctx context.Context) bool {
-	conn, err := c.Dial()
-	if err != nil {
-		return false
-	}
-	defer func() { _ = conn.Close() }()
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-	return egress.IsOffline(ctx, func(ctx context.Context, req cache.Request) (*cache.Object, error) {
-		return wire.Get(ctx, conn, req, wire.Options{})
+	offline, _ := Call(ctx, c, func(ctx context.Context, conn *Conn) (bool, error) {
+		return egress.IsOffline(ctx, func(ctx context.Context, req cache.Request) (*cache.Object, error) {
+			return wire.Get(ctx, conn, req, wire.Options{})
+		}), nil
 	})
+	return offline
 }

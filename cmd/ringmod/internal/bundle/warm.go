@@ -277,20 +277,15 @@ func (w *Warmer) join(ctx context.Context) (_ objectGetter, stop func(), err err
 // discover returns the cluster name and region of the member at --addr. Unless --sumdb is given, it
 // also sets w.spec to that member's checksum database.
 func (w *Warmer) discover(ctx context.Context) (name, region string, err error) {
-	conn, err := w.Dial()
+	var view *ringmodv1.GetViewResponse
+	status, err := admincmd.Call(ctx, w.Client, func(ctx context.Context, conn *admincmd.Conn) (_ *ringmodv1.StatusResponse, err error) {
+		if view, err = ringmodv1.NewClusterServiceClient(conn).GetView(ctx, &ringmodv1.GetViewRequest{}); err != nil {
+			return nil, err
+		}
+		return ringmodv1.NewAdminServiceClient(conn).Status(ctx, &ringmodv1.StatusRequest{Local: true})
+	})
 	if err != nil {
 		return "", "", err
-	}
-	defer func() { _ = conn.Close() }()
-	ctx, cancel := context.WithTimeout(ctx, w.Timeout)
-	defer cancel()
-	view, err := ringmodv1.NewClusterServiceClient(conn).GetView(ctx, &ringmodv1.GetViewRequest{})
-	if err != nil {
-		return "", "", conn.Explain(err)
-	}
-	status, err := ringmodv1.NewAdminServiceClient(conn).Status(ctx, &ringmodv1.StatusRequest{Local: true})
-	if err != nil {
-		return "", "", conn.Explain(err)
 	}
 	var self *ringmodv1.MemberStatus
 	for _, m := range status.GetMembers() {
