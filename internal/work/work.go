@@ -76,6 +76,23 @@ func Each[T any](ctx context.Context, parallel int, list []T, do func(T)) {
 	_ = group.Wait()
 }
 
+// Map is like Each, but returns the results in order. The first error cancels the other calls, and
+// is returned with the results so far.
+func Map[In, Out any](ctx context.Context, parallel int, list []In, do func(context.Context, In) (Out, error)) ([]Out, error) {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(parallel)
+	results := make([]Out, len(list))
+	for i, item := range list {
+		group.Go(func() (err error) {
+			if err = ctx.Err(); err == nil {
+				results[i], err = do(ctx, item)
+			}
+			return err
+		})
+	}
+	return results, group.Wait()
+}
+
 // Recover recovers from a panic and logs "panic while "+doing with the stack trace. If err is not
 // nil, it also sets *err to an internal error. It must be deferred directly.
 func Recover(ctx context.Context, log *slog.Logger, doing string, err *error, attrs ...any) {

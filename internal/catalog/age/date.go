@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -102,37 +103,29 @@ func (k *Service) each(ctx context.Context, n int, do func(i int) error) error {
 	if n == 1 {
 		return do(0)
 	}
-	indexes := make([]int, n)
-	for i := range indexes {
-		indexes[i] = i
-	}
-	var mu sync.Mutex
-	var first error
-	var failures int
+	var failures atomic.Int32
+	var calls errgroup.Group
+	calls.SetLimit(listLookups)
 	more, stop := context.WithCancel(ctx)
 	defer stop()
-	work.Each(more, listLookups, indexes, func(i int) {
-		select {
-		case k.slots <- struct{}{}:
-			defer func() { <-k.slots }()
-		case <-more.Done():
-			return
-		}
-		var err error
-		defer func() {
-			if err == nil {
-				return
+	for i := 0; i < n && more.Err() == nil; i++ {
+		calls.Go(func() (err error) {
+			select {
+			case k.slots <- struct{}{}:
+				defer func() { <-k.slots }()
+			case <-more.Done():
+				return nil
 			}
-			mu.Lock()
-			defer mu.Unlock()
-			if first, failures = cmp.Or(first, err), failures+1; failures >= maxFailures {
-				stop()
-			}
-		}()
-		defer work.Recover(ctx, k.cfg.Logger, "dating a version", &err)
-		err = do(i)
-	})
-	return cmp.Or(first, ctx.Err())
+			defer func() {
+				if err != nil && failures.Add(1) >= maxFailures {
+					stop()
+				}
+			}()
+			defer work.Recover(ctx, k.cfg.Logger, "dating a version", &err)
+			return do(i)
+		})
+	}
+	return cmp.Or(calls.Wait(), ctx.Err())
 }
 
 // lookup returns the record of m, and makes sure that an observation covers it.

@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -20,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/query/viewer"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -211,17 +211,6 @@ func (c *ruleCheck) failure(ctx context.Context, err error) error {
 // collect calls find for the items concurrently and concatenates the results in order. It stops at
 // the first error, and returns it with the results so far.
 func collect[In, Out any](ctx context.Context, items []In, find func(context.Context, In) ([]Out, error)) ([]Out, error) {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(parallelModules)
-	results := make([][]Out, len(items))
-	for i, item := range items {
-		group.Go(func() (err error) {
-			if err = ctx.Err(); err == nil {
-				results[i], err = find(ctx, item)
-			}
-			return err
-		})
-	}
-	err := group.Wait()
+	results, err := work.Map(ctx, parallelModules, items, find)
 	return slices.Concat(results...), err
 }

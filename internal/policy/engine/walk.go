@@ -85,10 +85,6 @@ func (s *state) isRecent(age policy.Age) bool {
 
 // mapEach returns the results of concurrent calls. Those that did not start before ctx ended are zero.
 func mapEach[T any](ctx context.Context, all []requirement, do func(requirement) T) []T {
-	results, indexes := make([]T, len(all)), make([]int, len(all))
-	for i := range indexes {
-		indexes[i] = i
-	}
-	work.Each(ctx, walkCalls, indexes, func(i int) { results[i] = do(all[i]) })
+	results, _ := work.Map(ctx, walkCalls, all, func(_ context.Context, r requirement) (T, error) { return do(r), nil })
 	return results
 }

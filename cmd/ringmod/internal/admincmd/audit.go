@@ -10,11 +10,10 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/textfmt"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -68,30 +67,22 @@ func Modules(args []string) ([]string, error) {
 // uncachedNotes returns a message for each module that is not cached or cannot be checked. The
 // boolean is true if at least one module was given and none is cached.
 func (c *Client) uncachedNotes(ctx context.Context, modules []string) (lines []string, all bool, err error) {
-	lines = make([]string, len(modules))
 	var uncached atomic.Int32
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(8)
-	for i, text := range modules {
-		group.Go(func() error {
-			n, err := modname.Parse(text)
-			if err != nil {
-				return err
-			}
-			h, err := c.cachedVersions(ctx, n)
-			switch {
-			case err != nil:
-				return err
-			case h == nil:
-				lines[i] = fmt.Sprintf("Cannot check whether %s is cached: the queried member runs an older ringmod version.", n)
-			case len(h.GetVersions()) == 0:
-				lines[i] = describeNotCached(n, h)
-				uncached.Add(1)
-			}
-			return nil
-		})
-	}
-	err = group.Wait()
+	lines, err = work.Map(ctx, 8, modules, func(ctx context.Context, text string) (string, error) {
+		n, err := modname.Parse(text)
+		if err != nil {
+			return "", err
+		}
+		switch h, err := c.cachedVersions(ctx, n); {
+		case err != nil || len(h.GetVersions()) > 0:
+			return "", err
+		case h == nil:
+			return fmt.Sprintf("Cannot check whether %s is cached: the queried member runs an older ringmod version.", n), nil
+		default:
+			uncached.Add(1)
+			return describeNotCached(n, h), nil
+		}
+	})
 	return slices.DeleteFunc(lines, func(line string) bool { return line == "" }), len(modules) > 0 && int(uncached.Load()) == len(modules), err
 }
 

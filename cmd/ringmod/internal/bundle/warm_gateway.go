@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"path"
 	"slices"
-	"sync/atomic"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/internal/cache"
@@ -17,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/sumdb"
 )
 
@@ -56,22 +55,11 @@ func repeatQueries(ctx context.Context, gateway objectGetter, names []modname.Na
 
 // checkStored returns an error if an edge has not kept all files that it served.
 func (w *Warmer) checkStored(ctx context.Context, gateway *gatewayclient.Client, files []target.Target) error {
-	var missing atomic.Int32
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(w.Parallel)
-	for _, t := range files {
-		group.Go(func() error {
-			stored, err := gateway.IsStored(ctx, t)
-			if !stored {
-				missing.Add(1)
-			}
-			return err
-		})
-	}
-	if err := group.Wait(); err != nil {
+	stored, err := work.Map(ctx, w.Parallel, files, gateway.IsStored)
+	if err != nil {
 		return fmt.Errorf("checking the gateway's disk cache: %w", err)
 	}
-	if n := missing.Load(); n > 0 {
+	if n := len(slices.DeleteFunc(stored, func(ok bool) bool { return ok })); n > 0 {
 		return fmt.Errorf("the gateway's disk cache lacks %d of the %d files: check its size, its disk and its contact with the nodes "+
 			"in 'ringmod status', and run this command again", n, len(files))
 	}
