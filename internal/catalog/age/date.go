@@ -47,15 +47,13 @@ func (k *Service) Ages(ctx context.Context, req *ringmodv1.AgesRequest) (*ringmo
 	k.receive(nil, true)
 	k.active.Open()
 	f := k.flights.join(ctx, req, func(ctx context.Context) ([]*ringmodv1.VersionAge, error) { return k.date(ctx, req) })
-	timer := time.NewTimer(pendingAfter)
-	defer timer.Stop()
 	select {
 	case <-f.done:
 		if f.err != nil {
 			return nil, wire.Status(f.err)
 		}
 		return &ringmodv1.AgesResponse{Ages: f.value}, nil
-	case <-timer.C:
+	case <-time.After(pendingAfter):
 		return &ringmodv1.AgesResponse{Pending: true}, nil
 	case <-ctx.Done():
 		return nil, wire.Status(ctx.Err())

@@ -22,10 +22,7 @@ const (
 )
 
 func newLRU[K comparable, V any]() *lru.Cache[K, V] {
-	c, err := lru.New[K, V](cacheSize)
-	if err != nil {
-		panic(err) // the size is positive
-	}
+	c, _ := lru.New[K, V](cacheSize) // the size is positive
 	return c
 }
 

@@ -37,13 +37,13 @@ const (
 
 // queue is the set of zips to examine next.
 type queue struct {
-	urgent chan struct{}
+	urgent work.Signal
 
 	mu    sync.Mutex
 	names map[string]bool
 }
 
-func newQueue() *queue { return &queue{urgent: make(chan struct{}, 1), names: map[string]bool{}} }
+func newQueue() *queue { return &queue{urgent: work.NewSignal(), names: map[string]bool{}} }
 
 func (q *queue) add(name string) {
 	q.mu.Lock()
@@ -54,12 +54,7 @@ func (q *queue) add(name string) {
 }
 
 // hurry makes the queue start without waiting for its interval.
-func (q *queue) hurry() {
-	select {
-	case q.urgent <- struct{}{}:
-	default:
-	}
-}
+func (q *queue) hurry() { q.urgent.Notify() }
 
 func (q *queue) take() []string {
 	q.mu.Lock()

@@ -52,7 +52,8 @@ type Client struct {
 // NewClient returns a Client. The caller must close it.
 func NewClient(cfg ClientConfig) *Client {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	c := &Client{cfg: cfg, cached: newLRU[module.Version, *ringmodv1.GetLicensesResponse](maxCached)}
+	c := &Client{cfg: cfg}
+	c.cached, _ = lru.New[module.Version, *ringmodv1.GetLicensesResponse](maxCached) // the size is positive
 	c.closed, c.close = context.WithCancel(context.Background())
 	return c
 }

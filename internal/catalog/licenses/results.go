@@ -43,15 +43,8 @@ type recentResult struct {
 }
 
 func newResults(db table.DB) *results {
-	return &results{db: db, recent: newLRU[[32]byte, recentResult](maxRecent), warn: rate.Sometimes{Interval: time.Second}, unsaved: map[[32]byte]table.Change{}}
-}
-
-func newLRU[K comparable, V any](size int) *lru.Cache[K, V] {
-	c, err := lru.New[K, V](size)
-	if err != nil {
-		panic(err) // the size is positive
-	}
-	return c
+	recent, _ := lru.New[[32]byte, recentResult](maxRecent) // the size is positive
+	return &results{db: db, recent: recent, warn: rate.Sometimes{Interval: time.Second}, unsaved: map[[32]byte]table.Change{}}
 }
 
 // get returns the last result for a zip, or nil. The zero hash is that of an unknown zip.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/changes"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -97,12 +98,7 @@ func (r *Replicator) eachUnconfirmed(ctx context.Context, s *sender, view *ring.
 // exchangePositions returns the positions that the usable nodes have for this one. If position is
 // not nil, it replaces them.
 func (s *sender) exchangePositions(ctx context.Context, view *ring.View, position []byte) (old [][]byte) {
-	var ids []string
-	for _, m := range view.Members() {
-		if m.ID != s.self && s.usable(m.ID) {
-			ids = append(ids, m.ID)
-		}
-	}
+	ids := peersync.IDs(peersync.Nearest(view, "", func(id string) bool { return id != s.self && s.usable(id) }))
 	var mu sync.Mutex
 	s.each(ctx, ids, func(ctx context.Context, id string) error {
 		resp, err := s.invoke(ctx, id, &ringmodv1.RecordUsageRequest{Sender: s.self, Position: position})

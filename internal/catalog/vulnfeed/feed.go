@@ -47,9 +47,7 @@ type Feed struct {
 
 // New returns a Feed. It performs no I/O.
 func New(cfg Config) *Feed {
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	remote, files := cfg.Sources.resolve(cfg.Upstream)
 	f := &Feed{cfg: cfg, hasRemote: len(remote) > 0}
 	if f.hasRemote && !cfg.Offline {

@@ -176,12 +176,10 @@ func inFuture(m vulndb.Meta) bool {
 
 // sleep waits for d or a wake-up. It reports which of them came first.
 func (r *replica) sleep(ctx context.Context, d time.Duration) (woken bool) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
 	case <-r.wake:
 		return true
-	case <-timer.C:
+	case <-time.After(d):
 	case <-ctx.Done():
 	}
 	return false

@@ -96,7 +96,7 @@ func (e *Engine) searchFixes(ctx context.Context, ev *evaluation, download bool)
 		}
 		ages, err := e.cfg.Ages.Ages(ctx, policy.AgeQuery{Path: fix.Path, Versions: []string{fix.Version}, CachedOnly: true})
 		if err == nil && ev.state.isRecent(ages[0]) {
-			e.walk(ctx, ev, fix, func(*requirement) bool { return true })
+			e.walk(ctx, ev, fix, func(*requirement) {})
 		}
 	})
 	e.exemptRequired(ev)

@@ -81,7 +81,7 @@ func (e *Engine) hideUnbuildable(ctx context.Context, ev *evaluation) {
 			continue
 		}
 		checked++
-		e.walk(ctx, ev, module.Version{Path: ev.Path, Version: version}, func(r *requirement) bool {
+		e.walk(ctx, ev, module.Version{Path: ev.Path, Version: version}, func(r *requirement) {
 			// A build can select the fixed version of a requirement instead.
 			if d := &r.decision; d.Denied && d.Fixed == "" {
 				if ev.decisions[i] = d.ForDependent(r.module); d.Undated() {
@@ -89,7 +89,6 @@ func (e *Engine) hideUnbuildable(ctx context.Context, ev *evaluation) {
 				}
 				delete(settled, series)
 			}
-			return true
 		})
 	}
 }

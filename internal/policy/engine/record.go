@@ -1,15 +1,14 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
-	"maps"
 	"math"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"golang.org/x/mod/module"
 	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -81,10 +80,9 @@ func (e *Engine) Recent() []*ringmodv1.PolicyDecision {
 
 // recent holds the decisions that were last recorded.
 type recent struct {
-	mu       sync.Mutex
-	entries  map[recentKey]*recentEntry
-	sequence uint64
-	logs     *rate.Limiter
+	mu      sync.Mutex
+	entries *simplelru.LRU[recentKey, recentEntry]
+	logs    *rate.Limiter
 }
 
 type recentKey struct {
@@ -99,12 +97,12 @@ type recentEntry struct {
 	decision     policy.Decision
 	reader       string // of the last request
 	count        uint32
-	sequence     uint64 // of the last request
 	last, logged time.Time
 }
 
 func newRecent() *recent {
-	return &recent{entries: make(map[recentKey]*recentEntry), logs: rate.NewLimiter(1, logBurst)}
+	entries, _ := simplelru.NewLRU[recentKey, recentEntry](maxRecent, nil) // the size is positive
+	return &recent{entries: entries, logs: rate.NewLimiter(1, logBurst)}
 }
 
 // add records a request, and reports whether it should be logged.
@@ -112,33 +110,22 @@ func (r *recent) add(key recentKey, d policy.Decision, reader string) bool {
 	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	entry := r.entries[key]
-	if entry == nil {
-		if len(r.entries) >= maxRecent {
-			delete(r.entries, slices.MaxFunc(slices.Collect(maps.Values(r.entries)), newestFirst).recentKey)
-		}
-		entry = &recentEntry{recentKey: key}
-		r.entries[key] = entry
-	}
-	r.sequence++
-	entry.decision, entry.reader, entry.last, entry.sequence = d, reader, now, r.sequence
+	entry, _ := r.entries.Peek(key)
+	entry.recentKey, entry.decision, entry.reader, entry.last = key, d, reader, now
 	entry.count = min(entry.count, math.MaxUint32-1) + 1
-	if now.Sub(entry.logged) < logInterval || !r.logs.AllowN(now, 1) {
-		return false
+	log := now.Sub(entry.logged) >= logInterval && r.logs.AllowN(now, 1)
+	if log {
+		entry.logged = now
 	}
-	entry.logged = now
-	return true
+	r.entries.Add(key, entry)
+	return log
 }
 
 // list returns copies of the entries, newest first.
 func (r *recent) list() []recentEntry {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all := make([]recentEntry, 0, len(r.entries))
-	for _, entry := range slices.SortedFunc(maps.Values(r.entries), newestFirst) {
-		all = append(all, *entry)
-	}
+	all := r.entries.Values()
+	slices.Reverse(all)
 	return all
 }
-
-func newestFirst(a, b *recentEntry) int { return cmp.Compare(b.sequence, a.sequence) }

@@ -30,9 +30,9 @@ type requirement struct {
 	recent   bool
 }
 
-// walk decides the requirements of root level by level, until visit returns false. It does not follow
+// walk decides the requirements of root level by level, and calls visit for each. It does not follow
 // denied versions, or those that are too old to require a young one.
-func (e *Engine) walk(ctx context.Context, ev *evaluation, root module.Version, visit func(*requirement) bool) {
+func (e *Engine) walk(ctx context.Context, ev *evaluation, root module.Version, visit func(*requirement)) {
 	seen, files := map[module.Version]bool{root: true}, 0
 	for parents := []requirement{{module: root}}; len(parents) > 0 && ctx.Err() == nil; {
 		parents = parents[:min(len(parents), maxWalkedFiles-files)]
@@ -45,9 +45,7 @@ func (e *Engine) walk(ctx context.Context, ev *evaluation, root module.Version, 
 		}
 		parents = nil
 		for _, r := range e.decideRequirements(ctx, ev, level) {
-			if !visit(&r) {
-				return
-			}
+			visit(&r)
 			if r.recent && !r.decision.Denied {
 				parents = append(parents, r)
 			}

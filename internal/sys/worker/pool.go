@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/sys/sysmem"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // argument selects worker mode. It looks like a flag so that a binary that does not
@@ -60,7 +61,7 @@ type Pool struct {
 
 	mu     sync.Mutex // orders jobs.Add before jobs.Wait
 	jobs   sync.WaitGroup
-	closed chan struct{}
+	closed *work.Latch
 }
 
 // job is the message from parent to child.
@@ -77,34 +78,23 @@ func NewPool(limits Limits) *Pool {
 		root:     os.DirFS("/"),
 		admitted: make(chan struct{}, limits.Workers+limits.Queue),
 		running:  make(chan struct{}, limits.Workers),
-		closed:   make(chan struct{}),
+		closed:   work.NewLatch(),
 	}
 }
 
 // Close kills the running processes and waits for them to exit.
 func (p *Pool) Close() {
 	p.mu.Lock()
-	if !p.isClosed() {
-		close(p.closed)
-	}
+	p.closed.Open()
 	p.mu.Unlock()
 	p.jobs.Wait()
-}
-
-func (p *Pool) isClosed() bool {
-	select {
-	case <-p.closed:
-		return true
-	default:
-		return false
-	}
 }
 
 // admit reserves a place in the queue.
 func (p *Pool) admit() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.isClosed() {
+	if p.closed.IsOpen() {
 		return ErrClosed
 	}
 	select {
@@ -130,7 +120,7 @@ func Run[Result, Request any](ctx context.Context, p *Pool, file *os.File, reque
 	defer cancel(nil)
 	go func() {
 		select {
-		case <-p.closed:
+		case <-p.closed.Opened():
 			cancel(ErrClosed)
 		case <-ctx.Done():
 		}

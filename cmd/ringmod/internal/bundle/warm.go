@@ -260,12 +260,10 @@ func (w *Warmer) join(ctx context.Context) (_ objectGetter, stop func(), err err
 		cancel()
 		_ = group.Wait()
 	}
-	timeout := time.NewTimer(w.Timeout)
-	defer timeout.Stop()
 	select {
 	case <-follower.Joined():
 		return guardedGetter{nodes, w.PrivateGuard(ctx)}, stop, nil
-	case <-timeout.C:
+	case <-time.After(w.Timeout):
 		err = fmt.Errorf("%s did not return the cluster membership within %v; increase --timeout", w.Addr, w.Timeout)
 	case <-ctx.Done():
 		err = ctx.Err()
