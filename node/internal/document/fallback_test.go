@@ -187,9 +187,9 @@ func (c fallbackCase) run(t *testing.T, d *Documents) fallbackResult {
 	switch cluster := (fallbackCluster{c: c}); c.cluster {
 	case "none":
 	case "no inventories":
-		d.Routes.Peers = cluster
+		d.Routes.Peers = route.AdaptPeers(cluster)
 	default:
-		d.Routes.Peers, d.Regions, d.Inventories = cluster, cluster, cluster.inventory
+		d.Routes.Peers, d.Regions, d.Inventories = route.AdaptPeers(cluster), cluster, cluster.inventory
 	}
 	req := map[string]cache.Request{
 		"fill": {Mode: cache.AllowFill}, "coordinate": {Mode: cache.Coordinate},
@@ -244,6 +244,7 @@ func (a fallbackArchive) Presence(context.Context, target.Target) ringmodv1.Arch
 
 // fallbackCluster has files only in another region.
 type fallbackCluster struct {
+	Regions
 	route.Peers
 
 	c fallbackCase
