@@ -132,12 +132,13 @@ linters:
               desc: placement must be the same on every member
         foundation:
           list-mode: lax
-          files: ["${config-path}/internal/{cache,config,modules,query,sys,table,target,textfmt,version,vulndb,work}/**.go"]
+          files: ["${config-path}/internal/{cache,config,modules,query,sliceutil,sys,table,target,textfmt,version,vulndb,work}/**.go"]
           allow:
             - github.com/ringmod/ringmod/internal/cache
             - github.com/ringmod/ringmod/internal/config
             - github.com/ringmod/ringmod/internal/modules
             - github.com/ringmod/ringmod/internal/query
+            - github.com/ringmod/ringmod/internal/sliceutil
             - github.com/ringmod/ringmod/internal/sys
             - github.com/ringmod/ringmod/internal/table
             - github.com/ringmod/ringmod/internal/target

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // flights coalesces concurrent requests for one target into one request to the Cache. That request
@@ -73,9 +74,7 @@ func (fs *flights) do(ctx context.Context, req cache.Request, load loadFunc) (*e
 		return f.entry, f.origin, f.err
 	}
 	spans.Link(ctx, f.span)
-	select {
-	case <-f.done:
-	case <-ctx.Done():
+	if !work.Await(ctx, f.done) {
 		fs.leave(key, f)
 		return nil, origin{}, ctx.Err()
 	}

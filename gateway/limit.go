@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 const (
@@ -62,10 +64,8 @@ func (l *limitListener) Accept() (net.Conn, error) {
 
 func (l *limitListener) acquire() error {
 	for {
-		select {
-		case l.slots <- struct{}{}:
+		if work.TrySend(l.slots, struct{}{}) {
 			return nil
-		default:
 		}
 		l.waiting.Store(true)
 		l.closeIdle()
@@ -94,10 +94,7 @@ func (l *limitListener) observe(conn net.Conn, state http.ConnState) {
 	case http.StateIdle:
 		l.idleSeq(conn).Store(l.lastIdleSeq.Add(1))
 		if l.waiting.Load() {
-			select {
-			case l.idled <- struct{}{}:
-			default:
-			}
+			work.TrySend(l.idled, struct{}{})
 		}
 	case http.StateActive:
 		if l.idleSeq(conn).Swap(connActive) == connClosing { // a request arrived just as closeIdle chose the connection

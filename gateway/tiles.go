@@ -3,7 +3,9 @@ package gateway
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -66,10 +68,7 @@ func (s *tileLog) flush(key tileKey) {
 
 func (s *tileLog) flushAll() {
 	s.mu.Lock()
-	var all []tileKey
-	for key := range s.sums {
-		all = append(all, key)
-	}
+	all := slices.Collect(maps.Keys(s.sums))
 	s.mu.Unlock()
 	for _, key := range all {
 		s.flush(key)

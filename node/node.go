@@ -302,3 +302,11 @@ func (n *Node) Vet(ctx context.Context, t target.Target, h1 string) (confirmed b
 func adaptImport(ctx context.Context, req cache.Request) *cache.Import {
 	return cmp.Or(req.Import, call.FromContext(ctx).Import)
 }
+
+// UseRegions makes lists, @latest and queries include versions that only other regions have, and
+// has imports compared with their files.
+// It must be called before the node serves requests.
+func (n *Node) UseRegions(r document.Regions) {
+	n.documents.Regions = r
+	n.fills.Cluster = r
+}

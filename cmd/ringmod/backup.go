@@ -4,7 +4,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
-	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
 func backupCommand() *cobra.Command {
@@ -19,7 +18,7 @@ contains no modules or keys, but it names private modules and their users.
 Exit status: 1 if a node did not contribute or FILE could not be written, 0 otherwise.
 After a failure, an existing FILE is unchanged.`,
 		Example: "  ringmod backup state.backup",
-		Args:    requireOneFile,
+		Args:    requireOne("file"),
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.Backup(cmd.Context(), args[0], partial) },
 	}, c)
 	cmd.Flags().BoolVar(&partial, "partial", false, "succeed even if some nodes are down or run an older release")
@@ -39,17 +38,10 @@ that they cover.
 Exit status: 1 if the file is damaged or of another cluster, or if a node did not store
 its share, 0 otherwise.`,
 		Example: "  ringmod restore state.backup",
-		Args:    requireOneFile,
+		Args:    requireOne("file"),
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.Restore(cmd.Context(), args[0], force) },
 	}, c)
 	cmd.Flags().BoolVar(&force, "force", false, "accept the backup of another cluster, or of one with other keys")
 	cmd.Flags().Lookup("timeout").Usage = "maximum time to wait for each part of the backup"
 	return cmd
-}
-
-func requireOneFile(cmd *cobra.Command, args []string) error {
-	if len(args) != 1 || args[0] == "" {
-		return settings.Usagef("specify one file; see '%s --help'", cmd.CommandPath())
-	}
-	return nil
 }

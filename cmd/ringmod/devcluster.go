@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // devCluster runs the members of 'ringmod dev' in this process.
@@ -92,12 +93,7 @@ func (m *devMember) running() bool {
 	if m.done == nil {
 		return false
 	}
-	select {
-	case <-m.done:
-		return false
-	default:
-		return true
-	}
+	return !work.IsClosed(m.done)
 }
 
 func (c *devCluster) member(id string) *devMember {

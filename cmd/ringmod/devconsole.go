@@ -10,6 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 const consoleHelp = `Commands: kill n2 (crash), stop n2 (graceful), start n2, add (new node), status. Press Ctrl-C to exit.`
@@ -20,9 +21,7 @@ func readLines(ctx context.Context, in io.Reader) <-chan string {
 	lines := make(chan string)
 	go func() {
 		for scanner := bufio.NewScanner(in); scanner.Scan(); {
-			select {
-			case lines <- scanner.Text():
-			case <-ctx.Done():
+			if !work.Send(ctx, lines, scanner.Text()) {
 				return
 			}
 		}

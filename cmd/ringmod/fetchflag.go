@@ -3,6 +3,7 @@ package main
 import (
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -26,11 +27,7 @@ func (f *fetchListFlag) Set(s string) error {
 }
 
 func (f *fetchListFlag) String() string {
-	names := make([]string, len(*f))
-	for i, mode := range *f {
-		names[i] = mode.String()
-	}
-	return strings.Join(names, ",")
+	return strings.Join(sliceutil.Map(*f, ring.FetchMode.String), ",")
 }
 
 func (*fetchListFlag) Type() string { return "string" }

@@ -15,7 +15,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
@@ -26,12 +25,8 @@ func filesCommand() *cobra.Command {
 		Long: `Write a sample configuration file (config.yaml), man pages (man) and shell completions
 (completions) to DIR.`,
 		Hidden: true,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) != 1 || args[0] == "" {
-				return settings.Usagef("specify one directory: ringmod files DIR")
-			}
-			return writeFiles(cmd.Root(), args[0])
-		},
+		Args:   requireOne("directory"),
+		RunE:   func(cmd *cobra.Command, args []string) error { return writeFiles(cmd.Root(), args[0]) },
 	}
 }
 

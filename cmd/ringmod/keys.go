@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
 func initCommand() *cobra.Command {
@@ -33,7 +34,7 @@ already has keys, they are kept.
 With --addr, the command also saves that address and the path of operator.key in your
 profile, so that admin commands need no flags.`,
 		Example: "  ringmod init keys --addr n1.example.com,n2.example.com\n  ringmod init keys --from-certs",
-		Args:    requireDirectory,
+		Args:    requireOne("directory"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c.dir, c.clusterSet = args[0], cmd.Flags().Changed("cluster")
 			return c.run(cmd.OutOrStdout())
@@ -45,13 +46,6 @@ profile, so that admin commands need no flags.`,
 	flags.StringVar(&c.cluster, "cluster", defaultCluster, "cluster `name`")
 	flags.BoolVar(&c.fromCerts, "from-certs", false, "create keys for moving a running cluster from --peer-cert without downtime")
 	return cmd
-}
-
-func requireDirectory(cmd *cobra.Command, args []string) error {
-	if len(args) != 1 || args[0] == "" {
-		return settings.Usagef("specify one directory: %s DIR", cmd.CommandPath())
-	}
-	return nil
 }
 
 // keyGenerator implements the init command.
@@ -116,10 +110,7 @@ func (c *keyGenerator) ensureKeys() (keys clusterkey.Set, verb string, err error
 
 func (c *keyGenerator) printStart(out io.Writer, hasProfile bool) {
 	addrs, status := "NODE_HOST", "ringmod status"
-	var hosts []string
-	for _, addr := range c.addrs {
-		hosts = append(hosts, settings.Host(addr))
-	}
+	hosts := sliceutil.Map(c.addrs, settings.Host)
 	join := "NODE_HOST"
 	if len(hosts) > 0 {
 		addrs, join = quote(strings.Join(c.addrs, ",")), quote(strings.Join(hosts, ","))
@@ -164,7 +155,7 @@ Members reload them within 5 seconds, and 'ringmod status' shows which have done
 The command connects with DIR/operator.key, and changes nothing unless every member has
 the files that are in DIR now.`,
 		Example: "  ringmod rotate keys\n  ringmod rotate keys --addr n1.example.com",
-		Args:    requireDirectory,
+		Args:    requireOne("directory"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			dir := args[0]
 			keys, err := readKeyDir(dir)

@@ -65,7 +65,7 @@ Exit status: 1 if the node did not leave or other nodes declined some of its dat
 otherwise. For a node that has already left, the status is 0 however its drain ended, so
 a script must not retry a failed drain and then delete the data directory.`,
 		Example: "  ringmod drain n3\n  ringmod drain n3 --addr n1.example.com:8082 --stream-timeout 5m",
-		Args:    requireOneNode,
+		Args:    requireOne("node ID, as shown by 'ringmod status'"),
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.Drain(cmd.Context(), args[0], streamTimeout) },
 	}
 	bindClient(cmd, c)
@@ -112,13 +112,6 @@ results for 90 days. To accept the loss, run this command with --lost-downloads 
 	cmd.Flags().BoolVar(&force, "force", false, "forget the node even if it appears to be up; a running node rejoins")
 	cmd.Flags().BoolVar(&lostDownloads, "lost-downloads", false, "accept the loss of download records, so that results are no longer partial")
 	return cmd
-}
-
-func requireOneNode(cmd *cobra.Command, args []string) error {
-	if len(args) != 1 || args[0] == "" {
-		return settings.Usagef("specify one node ID, as shown by 'ringmod status'; see '%s --help'", cmd.CommandPath())
-	}
-	return nil
 }
 
 func scrubCommand() *cobra.Command {

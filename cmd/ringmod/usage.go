@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
 // flagError converts err to a usage error. For an unknown flag, it tries to suggest a fix.
@@ -76,10 +77,7 @@ func rejectUnknownCommand(root *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
-	var names []string
-	for _, cmd := range root.Commands() {
-		names = append(names, cmd.Name())
-	}
+	names := sliceutil.Map(root.Commands(), (*cobra.Command).Name)
 	if suggestion := cmp.Or(synonyms[args[0]], settings.Near(args[0], names)); suggestion != "" {
 		return settings.Usagef("unknown command %q%s", args[0], settings.DidYouMean("ringmod "+suggestion))
 	}
@@ -125,4 +123,13 @@ func noArgumentsWithBoolHint(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("%w; to set a boolean flag, use =, as in --offline=true", err)
 	}
 	return nil
+}
+
+func requireOne(what string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) != 1 || args[0] == "" {
+			return settings.Usagef("specify one %s; see '%s --help'", what, cmd.CommandPath())
+		}
+		return nil
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/oidc"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
 // provider describes the tokens of one kind of issuer. Most kinds can be self-hosted, so an
@@ -76,10 +77,7 @@ func identifiesOwner(claim, value string) (isOwnerClaim, ok bool) {
 }
 
 func ownerExamples() string {
-	examples := make([]string, len(providers))
-	for i, p := range providers {
-		examples[i] = p.example + " (" + p.name + ")"
-	}
+	examples := sliceutil.Map(providers, func(p provider) string { return p.example + " (" + p.name + ")" })
 	return strings.Join(examples, ", ")
 }
 

@@ -84,9 +84,7 @@ func (p *repairs) add(to pair, t target.Target, obj *cache.Object) {
 	item := repair{to, &ringmodv1.Copy{
 		Target: t.String(), Size: uint64(obj.Size), Sha256: obj.SHA256[:], H1: obj.H1, Verified: obj.Verified, Private: obj.Private,
 	}}
-	select {
-	case p.queue <- item:
-	default:
+	if !work.TrySend(p.queue, item) {
 		p.c.metrics.repaired("dropped")
 	}
 }

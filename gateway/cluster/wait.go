@@ -80,12 +80,10 @@ func (w *waiter) shouldWait(ids []string) bool {
 // sleep waits for the next attempt. It returns false if ctx ends or too many requests are waiting.
 func (w *waiter) sleep(ctx context.Context) bool {
 	if !w.waiting {
-		select {
-		case w.c.waiting <- struct{}{}:
-			w.waiting = true
-		default:
+		if !work.TrySend(w.c.waiting, struct{}{}) {
 			return false
 		}
+		w.waiting = true
 	}
 	err := work.Sleep(ctx, w.delay)
 	w.retries++

@@ -32,6 +32,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/internal/reply"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 const (
@@ -86,12 +87,10 @@ func (h *Handler) handle(w http.ResponseWriter, r *http.Request) response {
 		w.Header().Set("Allow", http.MethodPost)
 		return response{http.StatusMethodNotAllowed, "method not allowed: send webhooks with POST"}
 	}
-	select {
-	case h.slots <- struct{}{}:
-		defer func() { <-h.slots }()
-	default:
+	if !work.TrySend(h.slots, struct{}{}) {
 		return response{http.StatusServiceUnavailable, "too many concurrent webhooks"}
 	}
+	defer func() { <-h.slots }()
 	if !isSigned(r.Header) {
 		return response{http.StatusForbidden, "missing signature: configure the webhook with a secret from --hook-secret-file"}
 	}

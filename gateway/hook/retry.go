@@ -17,9 +17,7 @@ var retryBackoff = work.Backoff{Min: time.Second, Max: 30 * time.Second}
 // retry repeats the refresh of paths in the background until it succeeds, and calls forget on
 // giving up. It returns false if too many webhooks are being retried already.
 func (h *Handler) retry(ctx context.Context, paths []string, forget func()) bool {
-	select {
-	case h.retrySlots <- struct{}{}:
-	default:
+	if !work.TrySend(h.retrySlots, struct{}{}) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), retryFor)

@@ -33,6 +33,7 @@ import (
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -72,9 +73,7 @@ type Handler struct {
 
 // New returns a Handler. It does no I/O.
 func New(cfg Config) *Handler {
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	return &Handler{
 		cfg: cfg, authz: authz.Authorizer{Tokens: cfg.Access, Purged: cfg.checkPurged},
 		slots: make(chan struct{}, maxUploads), refused: make(chan struct{}, maxUploads),
@@ -119,11 +118,9 @@ func (h *Handler) drain(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Expect") != "" || r.ContentLength > modzip.MaxZipFile {
 		return
 	}
-	select {
-	case h.refused <- struct{}{}:
+	if work.TrySend(h.refused, struct{}{}) {
 		defer func() { <-h.refused }()
 		_, _ = io.CopyN(io.Discard, newSteady(w, r), modzip.MaxZipFile)
-	default:
 	}
 }
 
@@ -201,12 +198,10 @@ var tooLarge = response{http.StatusRequestEntityTooLarge, "zip exceeds the go co
 
 // take receives the zip and passes it on. The response is nil if no node accepted the zip.
 func (h *Handler) take(w http.ResponseWriter, r *http.Request, t target.Target, tokenName string) (*ringmodv1.PublishResponse, response) {
-	select {
-	case h.slots <- struct{}{}:
-		defer func() { <-h.slots }()
-	default:
+	if !work.TrySend(h.slots, struct{}{}) {
 		return nil, response{http.StatusServiceUnavailable, "too many concurrent uploads; try again in 5 s"}
 	}
+	defer func() { <-h.slots }()
 	file, err := sysfile.CreateUnlinked("", "ringmod-publish-*")
 	if err != nil {
 		return nil, h.full(r, err)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -166,9 +167,5 @@ func (r *Reporter) choose() []string {
 		return 2
 	}
 	slices.SortStableFunc(all, func(a, b ring.Member) int { return cmp.Compare(rank(a), rank(b)) })
-	ids := make([]string, len(all))
-	for i, m := range all {
-		ids[i] = m.ID
-	}
-	return ids
+	return sliceutil.Map(all, func(m ring.Member) string { return m.ID })
 }

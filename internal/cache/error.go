@@ -132,3 +132,8 @@ func IsUnreachable(err error) bool {
 
 // NoNodeRetryAfter is the Retry-After delay for requests that need a node while none is reachable.
 const NoNodeRetryAfter = 3 * time.Second
+
+// IsOutage reports whether err says nothing about the requested object.
+func IsOutage(err error) bool {
+	return err != nil && slices.Contains([]Reason{Internal, Busy, Broken, Slow}, ReasonOf(err))
+}

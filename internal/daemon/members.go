@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/version"
+	"github.com/ringmod/ringmod/internal/work"
 
 	"google.golang.org/grpc"
 
@@ -178,9 +179,7 @@ func (b *base) AwaitNodes(ctx context.Context, n int) error {
 		if up >= n {
 			return nil
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if !work.Await(ctx, changed) {
 			return ctx.Err()
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -39,9 +40,7 @@ func dropReclassified(ctx context.Context, private *privacy.Modules, before priv
 			})
 			before = now
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if !work.Await(ctx, changed) {
 			return nil
 		}
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/purge"
 )
@@ -151,10 +152,8 @@ func (p *Process) Run(ctx, abort context.Context, ready func()) error {
 	if n := p.NodeRole; n != nil {
 		start(func() error {
 			err := n.Life.Run(serving)
-			select {
-			case <-n.Life.Gone():
+			if work.IsClosed(n.Life.Gone()) {
 				stop(nil)
-			default:
 			}
 			return err
 		})

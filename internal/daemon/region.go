@@ -6,7 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // regionCheckDelay is how long a starting process has to discover the nodes of its region.
@@ -17,17 +19,8 @@ func (b *base) checkRegion(ctx context.Context) error {
 	if work.Sleep(ctx, regionCheckDelay) != nil {
 		return nil //nolint:nilerr // the process is stopping
 	}
-	var regions []string
-	for _, m := range b.members.View().Members() {
-		if m.ID == b.ID {
-			continue
-		}
-		if m.Region == b.Region {
-			return nil
-		}
-		regions = append(regions, m.Region)
-	}
-	if slices.Sort(regions); len(regions) > 0 {
+	regions := sliceutil.Map(b.peers.Others(), func(m ring.Member) string { return m.Region })
+	if slices.Sort(regions); len(regions) > 0 && !slices.Contains(regions, b.Region) {
 		b.log.WarnContext(ctx, "no other node is in this region: check --region", "region", b.Region, "others", strings.Join(slices.Compact(regions), ","))
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/query/viewer"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -71,8 +72,5 @@ func (b *base) knownVersions(ctx context.Context, nodes *nodeClient, client *api
 	if err != nil {
 		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: "cannot list the cached versions", Err: err}
 	}
-	for _, m := range stored {
-		versions = append(versions, m.Version)
-	}
-	return versions, nil
+	return sliceutil.Map(stored, func(m module.Version) string { return m.Version }), nil
 }

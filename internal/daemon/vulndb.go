@@ -152,15 +152,11 @@ func (u uncachedModules) zip(ctx context.Context, path, version string, read fun
 		return err
 	}
 	defer resp.Body.Close()
-	file, err := sysfile.NewTemp()
-	if err != nil {
-		return err
-	}
-	defer func() { _ = file.Close() }()
-	size, err := io.Copy(file, resp.Body)
+	file, size, err := sysfile.CopyToTemp(resp.Body)
 	if err != nil {
 		return fmt.Errorf("downloading %s: %w", m, err)
 	}
+	defer func() { _ = file.Close() }()
 	h1, err := verify.New(1).Zip(ctx, m, file, size)
 	if err != nil {
 		return err

@@ -99,12 +99,10 @@ func (i *issuer) await(ctx context.Context) error {
 		ctx, cancel = context.WithDeadline(ctx, f.start.Add(outageWait))
 		defer cancel()
 	}
-	select {
-	case <-f.done:
-		return f.err
-	case <-ctx.Done():
+	if !work.Await(ctx, f.done) {
 		return ctx.Err()
 	}
+	return f.err
 }
 
 func (i *issuer) scheduleLocked(ctx context.Context) *fetch {

@@ -1,6 +1,6 @@
 // Package table defines the named key-value tables in which features keep their records on a node.
 //
-// A feature chooses a table name, encodes its own values (see package codec) and receives a DB from
+// A feature chooses a table name, encodes its own values (see [Decoder]) and receives a DB from
 // store.Disk.Tables. A table needs no registration: it is empty until the first write. Releases that
 // do not know a table leave it unchanged.
 //

@@ -155,3 +155,6 @@ func (e *Error) Error() string {
 
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
+
+// HasFixedContent reports whether all copies must be identical. A checksum lookup is immutable, but includes the tree head of its time.
+func (k Kind) HasFixedContent() bool { return k.Immutable() && k != SumdbLookup }

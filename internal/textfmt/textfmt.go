@@ -4,6 +4,7 @@ package textfmt
 
 import (
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 )
@@ -29,4 +30,18 @@ func Line(text string, limit int) string {
 		b.WriteRune(r)
 	}
 	return b.String()
+}
+
+// Duration rounds d to one unit, as in "3 minutes".
+func Duration(d time.Duration) string {
+	for _, unit := range []struct {
+		size time.Duration
+		name string
+	}{{24 * time.Hour, "day"}, {time.Hour, "hour"}, {time.Minute, "minute"}} {
+		if d >= 2*unit.size || d >= unit.size && unit.size > time.Minute {
+			n := int((d + unit.size/2) / unit.size)
+			return Number(n, unit.name, unit.name+"s")
+		}
+	}
+	return Number(max(1, int(d.Round(time.Second)/time.Second)), "second", "seconds")
 }

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -160,12 +161,7 @@ func (s *Snapshot) Affecting(path, version string) []Match {
 	if slices.ContainsFunc(spellings, func(l link) bool { return l.module != path }) {
 		links = slices.Concat(links, spellings) // combine ignores duplicates
 	}
-	var hits []link
-	for _, l := range links {
-		if l.affects(version) && !l.isWithdrawn() {
-			hits = append(hits, l)
-		}
-	}
+	hits := sliceutil.Filter(links, func(l link) bool { return l.affects(version) && !l.isWithdrawn() })
 	slices.SortFunc(hits, func(a, b link) int { return compareIDs(a.group.entries[0], b.group.entries[0]) })
 	var matches []Match
 	for len(hits) > 0 {
@@ -301,11 +297,7 @@ func (s *Snapshot) Modules(records []*Record) (paths []string, anySpelling bool)
 
 // Records returns all records, including withdrawn ones, sorted by ID.
 func (s *Snapshot) Records() []*Record {
-	records := make([]*Record, len(s.entries))
-	for i, e := range s.entries {
-		records[i] = &e.Record
-	}
-	return records
+	return sliceutil.Map(s.entries, func(e *entry) *Record { return &e.Record })
 }
 
 // Record returns the record with exactly this ID and its gzip-compressed OSV document, or nil.

@@ -1,6 +1,9 @@
 package work
 
-import "sync"
+import (
+	"context"
+	"sync"
+)
 
 // Signal wakes a single goroutine, typically a loop that receives from it.
 type Signal chan struct{}
@@ -9,12 +12,7 @@ type Signal chan struct{}
 func NewSignal() Signal { return make(Signal, 1) }
 
 // Notify wakes the receiver without blocking. Notifications not yet received merge into one.
-func (s Signal) Notify() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
+func (s Signal) Notify() { TrySend(s, struct{}{}) }
 
 // Broadcast wakes all waiters on each call to Notify. The zero value is ready for use.
 type Broadcast struct {
@@ -59,11 +57,64 @@ func (l *Latch) Open() { l.once.Do(func() { close(l.ch) }) }
 func (l *Latch) Opened() <-chan struct{} { return l.ch }
 
 // IsOpen reports whether the latch is open.
-func (l *Latch) IsOpen() bool {
+func (l *Latch) IsOpen() bool { return IsClosed(l.ch) }
+
+// Await receives from ch. It reports false if ctx ends first.
+func Await[T any](ctx context.Context, ch <-chan T) bool {
 	select {
-	case <-l.ch:
+	case <-ch:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// Send reports false if ctx ends before ch accepts v.
+func Send[T any](ctx context.Context, ch chan<- T, v T) bool {
+	select {
+	case ch <- v:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// TrySend reports false if ch does not accept v immediately.
+func TrySend[T any](ch chan<- T, v T) bool {
+	select {
+	case ch <- v:
 		return true
 	default:
 		return false
 	}
+}
+
+// IsClosed reports whether a channel that carries no values is closed.
+func IsClosed(ch <-chan struct{}) bool {
+	select {
+	case <-ch:
+		return true
+	default:
+		return false
+	}
+}
+
+// Consume calls do for each item of queue until ctx ends.
+func Consume[T any](ctx context.Context, queue <-chan T, do func(context.Context, T)) {
+	for {
+		select {
+		case item := <-queue:
+			do(ctx, item)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Wait fails if ctx ends while l is closed.
+func (l *Latch) Wait(ctx context.Context) error {
+	if l.IsOpen() || Await(ctx, l.ch) {
+		return nil
+	}
+	return context.Cause(ctx)
 }

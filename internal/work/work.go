@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"runtime/debug"
 	"time"
@@ -104,5 +105,21 @@ func Recover(ctx context.Context, log *slog.Logger, doing string, err *error, at
 	log.ErrorContext(ctx, "panic while "+doing, attrs...) //nolint:sloglint // callers pass only a few constant strings
 	if err != nil {
 		*err = &cache.Error{Reason: cache.Internal, Text: "the cache failed while " + doing, Err: fmt.Errorf("panic: %v", p)}
+	}
+}
+
+// Receive visits the messages of a stream until recv returns io.EOF.
+func Receive[R any](recv func() (*R, error), visit func(*R) error) error {
+	for {
+		r, err := recv()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err == nil {
+			err = visit(r)
+		}
+		if err != nil {
+			return err
+		}
 	}
 }

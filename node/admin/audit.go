@@ -16,6 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/audit"
 	"github.com/ringmod/ringmod/node/store"
@@ -116,10 +117,7 @@ func (s *service) auditLocal(ctx context.Context, req *ringmodv1.AuditRequest, s
 			return auditError(err)
 		}
 	}
-	var findings []*ringmodv1.AuditFinding
-	for _, f := range s.cfg.Auditor.List(ctx, req.GetModules()) {
-		findings = append(findings, findingOf(f, time.Now()))
-	}
+	findings := sliceutil.Map(s.cfg.Auditor.List(ctx, req.GetModules()), func(f store.Finding) *ringmodv1.AuditFinding { return findingOf(f, time.Now()) })
 	for batch := range slices.Chunk(findings, findingsPerMessage) {
 		r := next()
 		r.Findings = batch

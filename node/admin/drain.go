@@ -59,8 +59,7 @@ func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 	case err != nil:
 		return status.Errorf(codes.Internal, "%s cannot leave: %v", s.cfg.Self, err)
 	}
-	tick := time.NewTicker(progressInterval)
-	defer tick.Stop()
+	tick := time.Tick(progressInterval)
 	for {
 		h, err := s.cfg.Leaver.Handover()
 		if err != nil {
@@ -74,10 +73,8 @@ func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 		if err := stream.Send(r); err != nil || h.Gone {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !work.Await(ctx, tick) {
 			return status.FromContextError(ctx.Err()).Err()
-		case <-tick.C:
 		}
 	}
 }

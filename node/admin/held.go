@@ -9,6 +9,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/node/inventory"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -56,16 +57,8 @@ func (s *service) heldLocal(ctx context.Context, n modname.Name, near bool) (*ri
 		return resp, err
 	}
 	names, err := s.cfg.Inventory.Near(ctx, n)
-	resp.Near = nameStrings(names)
+	resp.Near = sliceutil.Map(names, modname.Name.String)
 	return resp, err
-}
-
-func nameStrings(names []modname.Name) []string {
-	all := make([]string, len(names))
-	for i, n := range names {
-		all[i] = n.String()
-	}
-	return all
 }
 
 // cachedVersions returns the versions that match n and are cached on any of the given nodes. If
@@ -94,7 +87,7 @@ func (s *service) cachedVersions(ctx context.Context, n modname.Name, near bool,
 
 func (s *service) similarNames(ctx context.Context, n modname.Name, ids []string) []string {
 	responses := s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Near: true, Local: true})
-	return nameStrings(modname.Nearest(n, func(yield func(modname.Name) bool) {
+	return sliceutil.Map(modname.Nearest(n, func(yield func(modname.Name) bool) {
 		for _, resp := range responses {
 			for _, text := range resp.GetNear() {
 				if similar, err := modname.Parse(text); err == nil && !yield(similar) {
@@ -102,7 +95,7 @@ func (s *service) similarNames(ctx context.Context, n modname.Name, ids []string
 				}
 			}
 		}
-	}, inventory.MostNear))
+	}, inventory.MostNear), modname.Name.String)
 }
 
 func (s *service) collectHeld(ctx context.Context, ids []string, req *ringmodv1.HeldRequest) map[string]*ringmodv1.HeldResponse {

@@ -220,17 +220,13 @@ func (i *importer) receiveFile(ctx context.Context, t target.Target, first *ring
 }
 
 func (i *importer) receiveZip(ctx context.Context, b *importedFile, in io.Reader) error {
-	file, err := sysfile.NewTemp()
+	file, size, err := sysfile.CopyToTemp(in)
 	if err != nil {
 		return err
 	}
-	cleanup := func() { _ = file.Close() }
-	if b.size, err = io.Copy(file, in); err != nil {
-		cleanup()
-		return err
-	}
+	b.size = size
 	b.open = func() (io.ReadCloser, error) { return os.Open(file.Name()) }
-	return i.store(ctx, b, cleanup)
+	return i.store(ctx, b, func() { _ = file.Close() })
 }
 
 // store stores any buffered proofs, and then starts storing the file b in the background. It calls

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/scrub"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -82,10 +83,8 @@ func (s *service) scrubCall(req *ringmodv1.ScrubRequest) streamCall[ringmodv1.Sc
 func (s *service) withShutdown(parent context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(parent)
 	go func() {
-		select {
-		case <-s.cfg.Ending:
+		if work.Await(ctx, s.cfg.Ending) {
 			cancel(errStopping)
-		case <-ctx.Done():
 		}
 	}()
 	return ctx, func() { cancel(nil) }

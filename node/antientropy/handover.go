@@ -47,7 +47,7 @@ type heirSums map[string]map[ring.Partition]store.Sum
 // remains unconfirmed. A partition with nothing pending is orphaned after orphanGrace.
 func (r *round) handOver(ctx context.Context) (left remainder) {
 	sums := heirSums{}
-	for _, id := range sortedIDs(r.plan.heirs) {
+	for _, id := range slices.Sorted(maps.Keys(r.plan.heirs)) {
 		parts := slices.DeleteFunc(slices.Clone(r.plan.heirs[id]), func(p ring.Partition) bool { return r.sums[p].Objects == 0 })
 		if len(parts) == 0 || ctx.Err() != nil || !r.checkReachable(id) {
 			continue

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -118,14 +118,7 @@ func (c *Comparer) keys(ctx context.Context, id string, p ring.Partition, hashes
 	if err != nil {
 		return err
 	}
-	for {
-		resp, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
+	return work.Receive(stream.Recv, func(resp *ringmodv1.KeysResponse) error {
 		if len(resp.GetKeys()) > maxPage {
 			return fmt.Errorf("%w: a page of %d keys", errInvalidResponse, len(resp.GetKeys()))
 		}
@@ -134,5 +127,6 @@ func (c *Comparer) keys(ctx context.Context, id string, p ring.Partition, hashes
 				return err
 			}
 		}
-	}
+		return nil
+	})
 }

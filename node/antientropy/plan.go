@@ -1,10 +1,10 @@
 package antientropy
 
 import (
-	"maps"
 	"math"
 	"slices"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -62,11 +62,7 @@ func (p *plan) heirsOf(part ring.Partition) []ring.Index {
 }
 
 func (p *plan) heirIDs(part ring.Partition) []string {
-	var ids []string
-	for _, i := range p.heirsOf(part) {
-		ids = append(ids, p.view.Member(i).ID)
-	}
-	return ids
+	return sliceutil.Map(p.heirsOf(part), func(i ring.Index) string { return p.view.Member(i).ID })
 }
 
 // addPartition adds p to byMember for each member in lists other than me, without duplicates.
@@ -79,8 +75,4 @@ func addPartition(byMember map[string][]ring.Partition, view *ring.View, p ring.
 			}
 		}
 	}
-}
-
-func sortedIDs(byMember map[string][]ring.Partition) []string {
-	return slices.Sorted(maps.Keys(byMember))
 }

@@ -101,7 +101,7 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leavin
 	if c.mem.unannounced == nil {
 		c.noteRestart(r.sums)
 	}
-	for _, id := range sortedIDs(r.plan.partners) {
+	for _, id := range slices.Sorted(maps.Keys(r.plan.partners)) {
 		switch {
 		case ctx.Err() != nil:
 		case c.cfg.Nodes.Usable(id):
@@ -195,16 +195,11 @@ func (r *round) trimWants() {
 // sorted returns the wanted objects in pull order: most recently used first, then grouped by
 // partition and holder so that one Keys call covers many objects.
 func (r *round) sorted() []*want {
-	all := make([]*want, 0, len(r.wants))
-	for _, w := range r.wants {
-		all = append(all, w)
-	}
-	slices.SortFunc(all, func(a, b *want) int {
+	return slices.SortedFunc(maps.Values(r.wants), func(a, b *want) int {
 		return cmp.Or(
 			cmp.Compare(a.unusedDays, b.unusedDays), cmp.Compare(a.partition, b.partition), cmp.Compare(a.holder, b.holder), cmp.Compare(a.hash, b.hash),
 		)
 	})
-	return all
 }
 
 // publish makes the results of the comparisons available to Progress.

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // dirStore is a Store in a directory, which several machines may share. It writes each file to a
@@ -218,9 +219,7 @@ func (f *dirStore) lock(ctx context.Context) (unlock func(), err error) {
 		case locked:
 			return func() { _ = file.Close() }, nil
 		}
-		select {
-		case <-time.After(lockPollInterval):
-		case <-ctx.Done():
+		if !work.Await(ctx, time.After(lockPollInterval)) {
 			_ = file.Close()
 			return nil, ctx.Err()
 		}

@@ -109,10 +109,7 @@ func (c *catalog) presence(t target.Target) ringmodv1.ArchivePresence {
 // persist saves new entries in the background, so that archive reads never wait for the disk.
 func (c *catalog) persist(ctx context.Context) {
 	for c.path != "" && ctx.Err() == nil {
-		select {
-		case <-c.dirty:
-		case <-ctx.Done():
-		}
+		work.Await(ctx, c.dirty)
 		if err := c.save(); err != nil {
 			c.log.WarnContext(ctx, "cannot save the archive catalog, retrying", "path", c.path, "err", err)
 			c.mu.Lock()

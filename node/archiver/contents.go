@@ -212,9 +212,7 @@ func (c *Contents) found(file archive.Info, seen []uint64) []uint64 {
 
 func (c *Contents) persist(ctx context.Context) {
 	for {
-		select {
-		case <-c.dirty:
-		case <-ctx.Done():
+		if !work.Await(ctx, c.dirty) {
 			return
 		}
 		_ = work.Sleep(ctx, saveDelay)

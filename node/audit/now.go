@@ -33,12 +33,10 @@ var (
 // responsible for or has open findings about. It calls report at most once a second between checks,
 // and once at the end. It stops if report returns an error or ctx is done.
 func (a *Auditor) AuditNow(ctx context.Context, modules []string, report func(Progress) error) error {
-	select {
-	case a.busy <- struct{}{}:
-		defer func() { <-a.busy }()
-	default:
+	if !work.TrySend(a.busy, struct{}{}) {
 		return ErrBusy
 	}
+	defer func() { <-a.busy }()
 	if a.cfg.Upstream.Offline() {
 		return ErrOffline
 	}

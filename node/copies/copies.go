@@ -127,7 +127,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		pulling.Go(func() { k.runPulls(ctx) })
 	}
 	for range urgentWorkers {
-		pulling.Go(func() { k.runUrgentPulls(ctx) })
+		pulling.Go(func() { work.Consume(ctx, k.pulls.urgentQueue, k.pullOne) })
 	}
 	<-ctx.Done()
 	pulling.Wait()

@@ -91,10 +91,8 @@ func (p *pulls) add(item *pull, urgent bool) {
 	if urgent {
 		queue = p.urgentQueue
 	}
-	select {
-	case queue <- item:
+	if work.TrySend(queue, item) { // or else the channel is full; an existing pull stays in p.queue
 		p.active[name], item.urgent = item, urgent
-	default: // the channel is full; an existing pull stays in p.queue
 	}
 }
 
@@ -128,10 +126,8 @@ func (p *pulls) end(item *pull) {
 	}
 	next := item.followUps[0]
 	next.followUps = item.followUps[1:]
-	select {
-	case p.queue <- next:
+	if work.TrySend(p.queue, next) { // or else the queue is full; the document is announced again after its next fetch
 		p.active[next.target.String()] = next
-	default: // the queue is full; the document is announced again after its next fetch
 	}
 }
 
@@ -175,17 +171,6 @@ func (k *Keeper) runPulls(ctx context.Context) {
 	}
 }
 
-func (k *Keeper) runUrgentPulls(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case p := <-k.pulls.urgentQueue:
-			k.pullOne(ctx, p)
-		}
-	}
-}
-
 // Pull copies an object from holder at low priority and waits for the result. It returns false and
 // no error if the object is already stored or is arriving through a fill or another pull.
 func (k *Keeper) Pull(ctx context.Context, t target.Target, sha256 [32]byte, holder string) (pulled bool, err error) {
@@ -196,9 +181,7 @@ func (k *Keeper) Pull(ctx context.Context, t target.Target, sha256 [32]byte, hol
 		o := <-p.done
 		return o.result == pulledOK, o.err
 	}
-	select {
-	case k.pulls.lowPriority <- p:
-	case <-ctx.Done():
+	if !work.Send(ctx, k.pulls.lowPriority, p) {
 		return false, ctx.Err()
 	}
 	select {
@@ -248,7 +231,7 @@ func (k *Keeper) pull(ctx context.Context, p *pull) (result string, err error) {
 	if err != nil {
 		return pulledFailed, err
 	}
-	if hasFixedContent(p.target.Kind) && obj.SHA256 != p.digest {
+	if p.target.Kind.HasFixedContent() && obj.SHA256 != p.digest {
 		obj.Body.Close()
 		return pulledChanged, errChanged
 	}
@@ -286,10 +269,6 @@ func (k *Keeper) isIntact(ctx context.Context, t target.Target) bool {
 	obj.File.Close()
 	return true
 }
-
-// hasFixedContent reports whether all copies of a target must be identical. Checksum lookups are
-// immutable but may differ, because each includes the tree head from the time it was fetched.
-func hasFixedContent(kind target.Kind) bool { return kind.Immutable() && kind != target.SumdbLookup }
 
 type throttledBody struct {
 	io.ReadCloser

@@ -116,7 +116,7 @@ func (k *Keeper) outcome(t target.Target, c *ringmodv1.Copy, digest [32]byte) ri
 	case err != nil:
 		k.log.Error("failed to read index entry", "key", t.String(), "err", err)
 		return ringmodv1.Outcome_OUTCOME_WANTED // the local copy cannot be confirmed
-	case entry.SHA256 == digest || !hasFixedContent(t.Kind):
+	case entry.SHA256 == digest || !t.Kind.HasFixedContent():
 		return ringmodv1.Outcome_OUTCOME_HELD
 	default:
 		return ringmodv1.Outcome_OUTCOME_CONFLICT

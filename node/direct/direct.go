@@ -46,6 +46,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -135,9 +136,7 @@ func New(cfg Config) *Direct {
 	if cfg.LookupHost == nil {
 		cfg.LookupHost = net.DefaultResolver.LookupHost
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Hosts == nil {
 		cfg.Hosts = polite.New(polite.Config{Logger: cfg.Logger})
 	}
@@ -190,12 +189,10 @@ func (d *Direct) fetch(ctx context.Context, t target.Target) (*upstream.Response
 }
 
 func (d *Direct) withSlot(ctx context.Context, fn func() (*upstream.Response, error)) (*upstream.Response, error) {
-	select {
-	case d.slots <- struct{}{}:
-		defer func() { <-d.slots }()
-	case <-ctx.Done():
+	if !work.Send(ctx, d.slots, struct{}{}) {
 		return nil, d.contextError(ctx)
 	}
+	defer func() { <-d.slots }()
 	if err := d.prepare(); err != nil {
 		return nil, internalError("preparing the go command's sandbox", err)
 	}

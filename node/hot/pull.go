@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -69,16 +70,7 @@ func (k *Keys) Run(ctx context.Context) error {
 	k.node.Get()
 	var wg sync.WaitGroup
 	for range pullWorkers {
-		wg.Go(func() {
-			for {
-				select {
-				case <-ctx.Done():
-					return
-				case t := <-k.pulls.queue:
-					k.pull(ctx, t)
-				}
-			}
-		})
+		wg.Go(func() { work.Consume(ctx, k.pulls.queue, k.pull) })
 	}
 	wg.Wait()
 	return nil

@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/paths"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/stored"
 	"github.com/ringmod/ringmod/node/store"
 )
@@ -147,12 +148,10 @@ func Merge(lists ...[]string) (versions []string, more bool) {
 
 // Near returns cached modules and versions whose names resemble n, best match first.
 func (i *Inventory) Near(ctx context.Context, n modname.Name) ([]modname.Name, error) {
-	select {
-	case i.reading <- struct{}{}:
-		defer func() { <-i.reading }()
-	case <-ctx.Done():
+	if !work.Send(ctx, i.reading, struct{}{}) {
 		return nil, context.Cause(ctx)
 	}
+	defer func() { <-i.reading }()
 	var others []string
 	var err error
 	if n.Version != "" {

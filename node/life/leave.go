@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -49,11 +50,9 @@ func (l *Life) Handover() (Handover, error) {
 	h := l.handover
 	l.mu.Unlock()
 	h.Streams = l.cfg.Streams()
-	select {
-	case <-l.gone:
+	if work.IsClosed(l.gone) {
 		h.Gone = true
 		return h, nil
-	default:
 	}
 	select {
 	case <-l.ended:
@@ -128,13 +127,10 @@ func (l *Life) finishStreams(ctx context.Context) {
 	l.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	tick := time.NewTicker(fastPollInterval)
-	defer tick.Stop()
+	tick := time.Tick(fastPollInterval)
 	for l.cfg.Streams() > 0 {
-		select {
-		case <-ctx.Done():
+		if !work.Await(ctx, tick) {
 			return
-		case <-tick.C:
 		}
 	}
 }

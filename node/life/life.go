@@ -260,12 +260,7 @@ func (l *Life) joinComplete() (reason string, done bool) {
 }
 
 func (l *Life) metCluster() bool {
-	select {
-	case <-l.cfg.Membership.Joined():
-		return true
-	default:
-		return false
-	}
+	return work.IsClosed(l.cfg.Membership.Joined())
 }
 
 // viewIsCurrent reports whether the view, which is built asynchronously, matches the member table.

@@ -7,6 +7,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 const msgRejectedTable = "rejected member table"
@@ -64,10 +66,7 @@ func (d delegate) NotifyMsg(b []byte) {
 		return
 	}
 	if err := d.m.handleClaim(c, d.m.tenure()); err != nil {
-		select {
-		case d.m.fatal <- err:
-		default:
-		}
+		work.TrySend(d.m.fatal, err)
 	}
 }
 

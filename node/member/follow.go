@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -172,10 +174,7 @@ func (f *Follower) attempt(ctx context.Context, r *race, c candidate, t *followA
 // candidates returns the seeds plus the known nodes (or, if none, the saved addresses), least
 // recently tried first and down nodes last. It removes all other addresses from f.history.
 func (f *Follower) candidates(ctx context.Context) []candidate {
-	var all []candidate
-	for _, a := range f.seeds.resolve(ctx) {
-		all = append(all, candidate{addr: a.String()})
-	}
+	all := sliceutil.Map(f.seeds.resolve(ctx), func(a netip.AddrPort) candidate { return candidate{addr: a.String()} })
 	members := f.Members()
 	if len(members) == 0 {
 		for _, addr := range f.cfg.Saved {

@@ -157,8 +157,7 @@ func (t *table) mustRewrite() bool {
 func (m *Membership) maintainLocalEntry(ctx context.Context, list *memberlist.Memberlist) {
 	var claims sync.WaitGroup
 	defer claims.Wait()
-	tick := time.NewTicker(guardTick)
-	defer tick.Stop()
+	tick := time.Tick(guardTick)
 	for alone := true; ; {
 		select {
 		case <-ctx.Done():
@@ -167,7 +166,7 @@ func (m *Membership) maintainLocalEntry(ctx context.Context, list *memberlist.Me
 			m.broadcastMeta(ctx, list, time.Nanosecond)
 			continue
 		case <-m.guard:
-		case <-tick.C:
+		case <-tick:
 		}
 		for boot, to := range m.dueDuplicates(ctx) {
 			msg := claim{m.id, bootNumber(m.boot), boot, m.tenure()}.encode()

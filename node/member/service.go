@@ -53,8 +53,7 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 		return status.Errorf(codes.ResourceExhausted, "too many watchers on this member, the limit is %d", maxWatchers)
 	}
 	defer s.m.watchers.add(req.GetCaller())()
-	tick := time.NewTicker(heartbeatInterval)
-	defer tick.Stop()
+	tick := time.Tick(heartbeatInterval)
 	var sent *ring.Members
 	purges, refreshes := feed[*ringmodv1.Tombstone]{source: s.m.cfg.Tombstones}, feed[*ringmodv1.RefreshOrder]{source: s.m.cfg.Refreshes}
 	purges.load()
@@ -82,7 +81,7 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 		case <-changed:
 		case <-purged:
 		case <-refreshed:
-		case <-tick.C:
+		case <-tick:
 		}
 	}
 }

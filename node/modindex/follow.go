@@ -101,9 +101,7 @@ func (k *Keeper) FollowModuleIndex(req *ringmodv1.FollowModuleIndexRequest, stre
 	if len(req.GetHours()) != len(req.GetSums()) {
 		return status.Errorf(codes.InvalidArgument, "got %d hours but %d sums", len(req.GetHours()), len(req.GetSums()))
 	}
-	select {
-	case <-k.loaded.Opened():
-	case <-ctx.Done():
+	if !work.Await(ctx, k.loaded.Opened()) {
 		return status.FromContextError(ctx.Err()).Err()
 	}
 	seq, hours, unsaved := k.index.sums()

@@ -7,6 +7,7 @@
 package modindex
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync"
@@ -78,9 +79,7 @@ type Keeper struct {
 
 // New returns a Keeper without doing any I/O. It panics if the metrics are already registered.
 func New(cfg Config) *Keeper {
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	k := &Keeper{cfg: cfg, log: cfg.Logger, index: newIndex(cfg.Disk, cfg.Ordered), loaded: work.NewLatch(), ready: work.NewLatch(), received: work.NewSignal(), wake: work.NewSignal()}
 	k.peers = peersync.Cluster{Self: cfg.Self, View: cfg.View, Changed: cfg.Changed, Nodes: cfg.Nodes}
 	if cfg.Metrics != nil {
@@ -164,10 +163,7 @@ func (k *Keeper) tickLoop(ctx context.Context) {
 
 func (k *Keeper) saveLoop(ctx context.Context) {
 	for ctx.Err() == nil {
-		select {
-		case <-k.index.saves:
-		case <-ctx.Done():
-		}
+		work.Await(ctx, k.index.saves)
 		for err := k.index.save(); err != nil && ctx.Err() == nil; err = k.index.save() {
 			k.log.WarnContext(ctx, "failed to save module index, retrying", "err", err)
 			_ = work.Sleep(ctx, retryDelay)

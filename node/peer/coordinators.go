@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/ring"
@@ -55,10 +56,7 @@ func (p *Peers) Coordinators(t target.Target) []route.Coordinator {
 	view, partition := p.cfg.View(), ring.OfTarget(t)
 	var all []candidate
 	for _, region := range view.Next().Homes(partition) {
-		var nodes []candidate
-		for _, node := range p.ranked(view, region, partition) {
-			nodes = append(nodes, candidate{node, p.preference(node, t)})
-		}
+		nodes := sliceutil.Map(p.ranked(view, region, partition), func(node ring.Member) candidate { return candidate{node, p.preference(node, t)} })
 		if len(nodes) > 0 && !slices.ContainsFunc(nodes, func(c candidate) bool { return c.preference != routeFailing }) {
 			for _, node := range view.Members() { // none of the ranked nodes can reach upstream, so add the region's nodes that can
 				if node.Region == region && p.mayCoordinate(node) && p.preference(node, t) < routeFailing {

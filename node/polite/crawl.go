@@ -59,12 +59,10 @@ func (h *Host) Crawl(ctx context.Context, path string) error {
 		return nil
 	}
 	c := &h.robots
-	select {
-	case c.lock <- struct{}{}:
-		defer func() { <-c.lock }()
-	case <-ctx.Done():
+	if !work.Send(ctx, c.lock, struct{}{}) {
 		return ctx.Err()
 	}
+	defer func() { <-c.lock }()
 	if time.Now().After(c.expires) {
 		h.readRobots(ctx)
 	}

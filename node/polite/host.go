@@ -107,9 +107,7 @@ func (h *Host) limit() int {
 // the request; a prefetch fails during any backoff. The caller must call leave
 // when it has finished with the response body. Calling leave again has no effect.
 func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave func(), err error) {
-	select {
-	case <-h.set.ready:
-	case <-ctx.Done():
+	if !work.Await(ctx, h.set.ready) {
 		return nil, ctx.Err()
 	}
 	h.mu.Lock()

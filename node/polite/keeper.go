@@ -83,12 +83,10 @@ func (k *Keeper) Run(ctx context.Context) error {
 		return nil
 	})
 	for {
-		select {
-		case <-ctx.Done():
+		if !work.Await(ctx, k.cfg.Hosts.wake) {
 			return group.Wait()
-		case <-k.cfg.Hosts.wake:
-			k.broadcast(ctx, &group)
 		}
+		k.broadcast(ctx, &group)
 	}
 }
 

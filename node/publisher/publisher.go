@@ -203,10 +203,7 @@ func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.Reader
 	if err != nil {
 		return nil, err
 	}
-	select {
-	case p.prefetches <- v.zip:
-	default: // the queue is full; the first download will cache the version
-	}
+	work.TrySend(p.prefetches, v.zip) // the queue is full; the first download will cache the version
 	resp.Omitted, resp.Included, resp.Unlisted = v.report.GetOmitted(), v.report.GetIncluded(), v.report.GetUnlisted()
 	return resp, nil
 }

@@ -121,17 +121,7 @@ func New(cfg Config) *Keeper {
 }
 
 // Wait blocks until the node may serve requests (see Run). If ctx ends first, it returns the cause.
-func (k *Keeper) Wait(ctx context.Context) error {
-	if k.ready.IsOpen() {
-		return nil
-	}
-	select {
-	case <-k.ready.Opened():
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
+func (k *Keeper) Wait(ctx context.Context) error { return k.ready.Wait(ctx) }
 
 func (k *Keeper) learn(ctx context.Context, all []Tombstone) (added []Tombstone, err error) {
 	added, err = k.cfg.Set.learn(k.cfg.Told, all)
@@ -206,9 +196,7 @@ func (k *Keeper) queue(added []Tombstone) {
 
 // flush saves the tombstone file if necessary and performs the pending deletions.
 func (k *Keeper) flush(ctx context.Context) error {
-	select {
-	case k.diskLock <- struct{}{}:
-	case <-ctx.Done():
+	if !work.Send(ctx, k.diskLock, struct{}{}) {
 		return context.Cause(ctx)
 	}
 	defer func() { <-k.diskLock }()

@@ -197,9 +197,7 @@ func (s *Set) WatchLifted(ctx context.Context, lifted func()) error {
 		if added, seq = s.Since(seq); slices.ContainsFunc(added, func(t Tombstone) bool { return t.Lifted }) {
 			lifted()
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if !work.Await(ctx, changed) {
 			return nil
 		}
 	}

@@ -185,10 +185,7 @@ func (p *pass) saveCheckTimes() {
 
 // Suspect queues a check of an object after a read of it has failed. It never blocks.
 func (s *Scrubber) Suspect(name string) {
-	select {
-	case s.suspects <- name:
-	default: // the queue is full; the background scrub will reach the object
-	}
+	work.TrySend(s.suspects, name) // the queue is full; the background scrub will reach the object
 }
 
 func (s *Scrubber) checkSuspect(ctx context.Context, name string) {

@@ -12,6 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/modbody"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -46,7 +47,7 @@ type conflict struct {
 // Conflict queues a check of which copy of t to keep: the local one, or the one on the node whose
 // ID is holder. It never blocks: if the queue is full, anti-entropy will find the conflict again.
 func (s *Scrubber) Conflict(t target.Target, holder string, theirs *ringmodv1.Copy) {
-	if len(theirs.GetSha256()) != sha256.Size || !t.Kind.Immutable() || !hasFixedContent(t) {
+	if len(theirs.GetSha256()) != sha256.Size || !t.Kind.HasFixedContent() {
 		return
 	}
 	c := conflict{target: t, holder: holder, sum: [32]byte(theirs.GetSha256())}
@@ -57,10 +58,8 @@ func (s *Scrubber) Conflict(t target.Target, holder string, theirs *ringmodv1.Co
 	}
 	queued := c
 	queued.h1, queued.stored = theirs.GetH1(), time.Now().Add(-theirs.GetStoredAge().AsDuration()).UnixMilli()
-	select {
-	case s.conflicts <- queued:
+	if work.TrySend(s.conflicts, queued) {
 		s.lastQueued.Add(c, time.Now())
-	default:
 	}
 }
 

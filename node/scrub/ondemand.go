@@ -40,12 +40,10 @@ var ErrBusy = errors.New("a scrub is already running on this node")
 // ScrubNow calls report about once a second and at the end. It stops if report returns an error or
 // ctx is done. Repairs require Run to be running.
 func (s *Scrubber) ScrubNow(ctx context.Context, rate int64, all bool, report func(Progress) error) error {
-	select {
-	case s.busy <- struct{}{}:
-		defer func() { <-s.busy }()
-	default:
+	if !work.TrySend(s.busy, struct{}{}) {
 		return ErrBusy
 	}
+	defer func() { <-s.busy }()
 	if rate <= 0 {
 		rate = s.cfg.Rate
 	}
@@ -184,9 +182,7 @@ func (f *finding) finalize() bool {
 	if f.repair == nil {
 		return true
 	}
-	select {
-	case <-f.repair.done:
-	default:
+	if !work.IsClosed(f.repair.done) {
 		return false
 	}
 	switch err := f.repair.err; {

@@ -58,8 +58,7 @@ func (s *Scrubber) enqueueRepair(l store.Loss) *repair {
 
 // watchLosses queues the due repairs periodically and whenever a corrupt object is found.
 func (s *Scrubber) watchLosses(ctx context.Context) {
-	tick := time.NewTicker(lossPollInterval)
-	defer tick.Stop()
+	tick := time.Tick(lossPollInterval)
 	for work.Sleep(ctx, repairDelay) == nil {
 		if err := s.enqueueDueRepairs(ctx); err != nil && ctx.Err() == nil {
 			s.log.WarnContext(ctx, "failed to list objects awaiting repair", "err", err)
@@ -68,7 +67,7 @@ func (s *Scrubber) watchLosses(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-s.cfg.Disk.LossNews():
-		case <-tick.C:
+		case <-tick:
 		}
 	}
 }
@@ -170,15 +169,11 @@ func (s *Scrubber) restore(ctx context.Context, l store.Loss) (origin string, er
 	return fromUpstream, s.fetch(ctx, t, l)
 }
 
-// hasFixedContent reports whether all copies of t must be identical. A checksum database lookup is
-// the exception, because it includes the tree head at the time of the request.
-func hasFixedContent(t target.Target) bool { return t.Kind != target.SumdbLookup }
-
 // restoreFromPeer stores a peer's copy, which must match l's hash if t has fixed content.
 func (s *Scrubber) restoreFromPeer(ctx context.Context, t target.Target, l store.Loss) bool {
 	var obj *cache.Object
 	var err error
-	if hasFixedContent(t) {
+	if t.Kind.HasFixedContent() {
 		obj, err = s.cfg.Copies.PeekSame(ctx, t, l.SHA256)
 	} else {
 		obj, err = s.cfg.Copies.Peek(ctx, t)
@@ -198,7 +193,7 @@ func (s *Scrubber) restoreFromPeer(ctx context.Context, t target.Target, l store
 // adoptDifferentCopy stores a peer's copy that differs from the recorded content, unless the
 // checksum database contradicts it or is unavailable. It reports whether it succeeded.
 func (s *Scrubber) adoptDifferentCopy(ctx context.Context, t target.Target, l store.Loss) bool {
-	if !hasFixedContent(t) {
+	if !t.Kind.HasFixedContent() {
 		return false
 	}
 	obj, err := s.cfg.Copies.Peek(ctx, t)
@@ -241,7 +236,7 @@ func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) err
 	if err != nil {
 		return err
 	}
-	if hasFixedContent(t) && sum != l.SHA256 {
+	if t.Kind.HasFixedContent() && sum != l.SHA256 {
 		s.metrics.conflicts.WithLabelValues(refused).Inc()
 		return fmt.Errorf("no node has a copy, and upstream's %w", store.ErrDiffers)
 	}

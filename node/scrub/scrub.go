@@ -32,6 +32,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/checktimes"
 	"github.com/ringmod/ringmod/node/store"
 )
@@ -147,24 +148,13 @@ func (s *Scrubber) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	running.Go(func() { s.scrubLoop(ctx) })
 	running.Go(func() { s.watchLosses(ctx) })
-	running.Go(func() { consume(ctx, s.conflicts, s.resolve) })
-	running.Go(func() { consume(ctx, s.suspects, s.checkSuspect) })
+	running.Go(func() { work.Consume(ctx, s.conflicts, s.resolve) })
+	running.Go(func() { work.Consume(ctx, s.suspects, s.checkSuspect) })
 	for range repairWorkers {
-		running.Go(func() { consume(ctx, s.queue, s.repair) })
+		running.Go(func() { work.Consume(ctx, s.queue, s.repair) })
 	}
 	running.Wait()
 	return nil
-}
-
-func consume[T any](ctx context.Context, queue <-chan T, do func(context.Context, T)) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case item := <-queue:
-			do(ctx, item)
-		}
-	}
 }
 
 type metrics struct {

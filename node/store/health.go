@@ -87,10 +87,7 @@ func (d *Disk) WatchHealth(ctx context.Context, notify func(readOnly, dead error
 	for ctx.Err() == nil {
 		changed := d.health.changed.Wait()
 		notify(d.ReadOnly(), d.Dead())
-		select {
-		case <-changed:
-		case <-ctx.Done():
-		}
+		work.Await(ctx, changed)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -39,11 +40,7 @@ func (d *Disk) dropOrphans(ctx context.Context) {
 			return d.dropAllMissing(ctx)
 		}
 		recent, err := d.recentEntries(ctx)
-		names := make([]string, len(recent))
-		for i, e := range recent {
-			names[i] = e.Name
-		}
-		return errors.Join(err, drop(names))
+		return errors.Join(err, drop(sliceutil.Map(recent, func(e Entry) string { return e.Name })))
 	}
 	for ctx.Err() == nil {
 		if d.ReadOnly() == nil {

@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
-	"github.com/ringmod/ringmod/node/internal/findings"
 )
 
 // ErrPurged means that an object or document was not stored because DiskConfig.Purged matches it.
@@ -42,7 +41,7 @@ func (d *Disk) Purge(ctx context.Context, prefix string, match func(name string)
 	if err != nil {
 		return Purged{}, err
 	}
-	for _, bucket := range []string{bucketObjects, bucketDocuments, bucketLost, findings.Table} {
+	for _, bucket := range []string{bucketObjects, bucketDocuments, bucketLost, findingsTable} {
 		for page, err := range scan(ctx, d.index, bucket, prefix, func(_ *snapshot, name string, _ []byte) (string, error) { return name, nil }) {
 			if err != nil {
 				return Purged{}, fmt.Errorf("reading the index: %w", err)
@@ -71,7 +70,7 @@ func (d *Disk) PurgeObject(ctx context.Context, name string) (removed Purged, er
 func (d *Disk) purge(ctx context.Context, names []string, match func(name string) bool) error {
 	d.hot.purge(match)
 	for batch := range slices.Chunk(names, purgeBatch) {
-		err := d.removeAll(ctx, batch, bucketObjects, bucketDocuments, bucketUses, bucketLost, findings.Table, bucketChecks, bucketAudits, bucketArchived)
+		err := d.removeAll(ctx, batch, bucketObjects, bucketDocuments, bucketUses, bucketLost, findingsTable, bucketChecks, bucketAudits, bucketArchived)
 		if err != nil {
 			return err
 		}

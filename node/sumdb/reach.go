@@ -31,14 +31,13 @@ func (d *DB) Unreachable() (since time.Time, why string) {
 // Run probes the database until ctx is done, to keep the result of Unreachable current. It requests
 // the head after a lookup fails with cache.Broken or cache.Slow, and periodically during an outage.
 func (d *DB) Run(ctx context.Context) error {
-	tick := time.NewTicker(probeInterval)
-	defer tick.Stop()
+	tick := time.Tick(probeInterval)
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-d.probe:
-		case <-tick.C:
+		case <-tick:
 			if since, _ := d.Unreachable(); since.IsZero() {
 				continue
 			}

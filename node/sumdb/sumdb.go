@@ -179,10 +179,7 @@ func New(cfg Config) (*DB, error) {
 }
 
 func newLRU[K comparable, V any](size int) *lru.Cache[K, V] {
-	c, err := lru.New[K, V](size)
-	if err != nil {
-		panic(err) // only fails for a non-positive size
-	}
+	c, _ := lru.New[K, V](size) // the size is positive
 	return c
 }
 

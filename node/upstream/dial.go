@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
 const (
@@ -161,10 +163,7 @@ func (d *dialer) resolve(ctx context.Context, addr string) ([]string, error) {
 	ctx, cancel := withTimeout(ctx, d.timeouts.Connect, false, "no response from DNS")
 	defer cancel()
 	ips, err := d.lookup(ctx, host)
-	all := make([]string, len(ips))
-	for i, ip := range ips {
-		all[i] = net.JoinHostPort(ip, port)
-	}
+	all := sliceutil.Map(ips, func(ip string) string { return net.JoinHostPort(ip, port) })
 	return all, causeOf(ctx, err)
 }
 

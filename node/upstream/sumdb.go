@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // decisionTTL is how long FetchSumdb caches its choice of source for a checksum database.
@@ -103,12 +104,10 @@ func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL) (route
 		c.dbs[db] = d
 	}
 	c.mu.Unlock()
-	select {
-	case d.lock <- struct{}{}:
-		defer func() { <-d.lock }()
-	case <-ctx.Done():
+	if !work.Send(ctx, d.lock, struct{}{}) {
 		return route, contextError(ctx, db)
 	}
+	defer func() { <-d.lock }()
 	if d.failed.Load() && time.Until(d.expires) < decisionTTL-failedDecisionTTL {
 		d.expires = time.Time{}
 	}

@@ -38,9 +38,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/work"
+
 	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/config/reload"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/polite"
 )
@@ -195,11 +198,7 @@ func (c *Client) Offline() bool { return len(c.entries) == 0 || c.entries[0].kin
 
 // Entries returns Config.List for display. Proxy URLs omit credentials and possibly secret paths.
 func (c *Client) Entries() []string {
-	names := make([]string, len(c.entries))
-	for i, e := range c.entries {
-		names[i] = e.name
-	}
-	return names
+	return sliceutil.Map(c.entries, func(e entry) string { return e.name })
 }
 
 // Hosts returns the host names of the proxies in Config.List and Config.PrivateList.
@@ -229,4 +228,23 @@ type Response struct {
 	Validators
 	// NotModified reports that the request's validators still match. Body is then empty.
 	NotModified bool
+}
+
+// recheckInterval is how often proxies that are down are probed, subject to their backoff.
+const recheckInterval = 5 * time.Second
+
+// Run probes unreachable proxies until ctx is done, to detect recovery without client requests.
+func (c *Client) Run(ctx context.Context) error {
+	probe := target.MustParse("sumdb/sum.golang.org/supported") // small, and any proxy can respond to it
+	for work.Sleep(ctx, recheckInterval) == nil {
+		for _, e := range slices.Concat(c.entries, c.private) {
+			if e.kind != proxyEntry || !e.source.host.IsDown() {
+				continue
+			}
+			if resp, err := c.get(ctx, request{e.source, probe.Kind, probe.String()}, Validators{}); err == nil {
+				_ = resp.Body.Close()
+			}
+		}
+	}
+	return nil
 }

@@ -17,6 +17,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ringmod/ringmod/internal/modules/modhash"
+	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // item is a file from the central directory, with its hash once that is computed.
@@ -30,9 +32,7 @@ type item struct {
 // hash stops streaming, hashes the remaining files and returns the zip's h1: hash.
 func (d *Download) hash(ctx context.Context, src *source, files []*zip.File) (string, error) {
 	d.stopStreaming.Store(true)
-	select {
-	case <-d.done:
-	case <-ctx.Done():
+	if !work.Await(ctx, d.done) {
 		return "", ctx.Err()
 	}
 	if d.panicValue != nil {
@@ -49,10 +49,7 @@ func (d *Download) hash(ctx context.Context, src *source, files []*zip.File) (st
 	if err := d.v.hashAll(ctx, src, slices.DeleteFunc(slices.Clone(items), d.reuseHash)); err != nil {
 		return "", err
 	}
-	sums := make([]modhash.File, len(items))
-	for i, it := range items {
-		sums[i] = modhash.File{Name: it.Name, Sum: it.sum}
-	}
+	sums := sliceutil.Map(items, func(it *item) modhash.File { return modhash.File{Name: it.Name, Sum: it.sum} })
 	return modhash.Files(sums), nil
 }
 

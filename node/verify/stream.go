@@ -9,6 +9,8 @@ import (
 	"math"
 
 	"github.com/klauspost/compress/flate"
+
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // errStopStreaming ends streaming; the remaining entries are hashed after the download.
@@ -50,9 +52,7 @@ func (s *streamReader) pause(c <-chan struct{}) error {
 	s.release()
 	s.release = nil
 	if c != nil {
-		select {
-		case <-c:
-		case <-s.d.ctx.Done():
+		if !work.Await(s.d.ctx, c) {
 			return s.d.ctx.Err()
 		}
 	}

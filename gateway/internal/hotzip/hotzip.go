@@ -205,10 +205,8 @@ func (c *Cache) enqueue(e *entry) {
 	if e.queued {
 		return
 	}
-	select {
-	case c.queue <- e:
+	if work.TrySend(c.queue, e) { // or else a later request tries again
 		e.queued = true
-	default: // a later request tries again
 	}
 }
 
@@ -261,13 +259,12 @@ func footprint(size int64) int64 {
 
 // run loads and rechecks zips one at a time, which limits the CPU time taken from requests.
 func (c *Cache) run(ctx context.Context) {
-	decay := time.NewTicker(halfLife)
-	defer decay.Stop()
+	decay := time.Tick(halfLife)
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-decay.C:
+		case <-decay:
 			c.mu.Lock()
 			c.dropIf(func(e *entry) bool {
 				e.count /= 2

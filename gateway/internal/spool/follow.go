@@ -10,6 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cache/verified"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // spool is one download of a zip and its clients. Its fields are guarded by Spools.mu.
@@ -66,9 +67,7 @@ func (ss *Spools) await(ctx context.Context, s *spool, ready func(state) bool) (
 		if st.done || ready(st) {
 			return st, st.err
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if !work.Await(ctx, changed) {
 			return st, ctx.Err()
 		}
 	}

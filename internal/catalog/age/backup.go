@@ -12,7 +12,7 @@ import (
 // another node's Backup, it omits most of what that node has sent.
 func (k *Service) Backup(ctx context.Context, have []uint64, send func(*ringmodv1.AgeEvidence) error) (sent []uint64, err error) {
 	k.active.Open()
-	if err := wait(ctx, k.scanned); err != nil {
+	if err := k.scanned.Wait(ctx); err != nil {
 		return nil, err
 	}
 	k.arrivalsMu.Lock()

@@ -35,7 +35,7 @@ func (k *Service) ExportAges(ctx context.Context, req *ringmodv1.ExportAgesReque
 		byPath[path] = append(byPath[path], version)
 	}
 	k.active.Open()
-	if err := wait(ctx, k.ready); err != nil {
+	if err := k.ready.Wait(ctx); err != nil {
 		return nil, wire.Status(err)
 	}
 	paths := slices.Sorted(maps.Keys(byPath))
@@ -69,7 +69,7 @@ func (k *Service) ExportAges(ctx context.Context, req *ringmodv1.ExportAgesReque
 // the first invalid one.
 func (k *Service) ImportAges(ctx context.Context, req *ringmodv1.ImportAgesRequest) (*ringmodv1.ImportAgesResponse, error) {
 	k.active.Open()
-	if err := wait(ctx, k.ready); err != nil {
+	if err := k.ready.Wait(ctx); err != nil {
 		return nil, wire.Status(err)
 	}
 	e, invalid := evidenceOf(req.GetEvidence(), k.clock.now())

@@ -68,7 +68,7 @@ func (k *Service) arrive(change func(*arrivals)) {
 
 // collect adds the evidence of the stored zips, and then that of arrivals, until ctx ends.
 func (k *Service) collect(ctx context.Context) {
-	if wait(ctx, k.ready) != nil {
+	if k.ready.Wait(ctx) != nil {
 		return
 	}
 	log := changes.Reader{DB: k.cfg.Tables, Name: sightingsTable}
@@ -76,15 +76,14 @@ func (k *Service) collect(ctx context.Context) {
 		_ = log.Reset() // the disk reports its own failures
 	}
 	k.scanZips(ctx, log)
-	scans := time.NewTicker(scanInterval)
-	defer scans.Stop()
+	scans := time.Tick(scanInterval)
 	heads := rate.NewLimiter(rate.Every(idleHeadInterval), idleHeadBurst)
 	var postponed <-chan time.Time
 	for {
 		select {
 		case <-k.arrived:
 		case <-postponed:
-		case <-scans.C:
+		case <-scans:
 			k.scanZips(ctx, log)
 			continue
 		case <-ctx.Done():

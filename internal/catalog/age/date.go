@@ -62,7 +62,7 @@ func (k *Service) Ages(ctx context.Context, req *ringmodv1.AgesRequest) (*ringmo
 
 // date collects the evidence for req and returns the ages.
 func (k *Service) date(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringmodv1.VersionAge, error) {
-	if err := wait(ctx, k.ready); err != nil {
+	if err := k.ready.Wait(ctx); err != nil {
 		return nil, err
 	}
 	versions := versionsOf(req.GetModule(), req.GetVersions())
@@ -108,12 +108,10 @@ func (k *Service) each(ctx context.Context, n int, do func(i int) error) error {
 	defer stop()
 	for i := 0; i < n && more.Err() == nil; i++ {
 		calls.Go(func() (err error) {
-			select {
-			case k.slots <- struct{}{}:
-				defer func() { <-k.slots }()
-			case <-more.Done():
+			if !work.Send(more, k.slots, struct{}{}) {
 				return nil
 			}
+			defer func() { <-k.slots }()
 			defer func() {
 				if err != nil && failures.Add(1) >= maxFailures {
 					stop()

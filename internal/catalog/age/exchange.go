@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -43,18 +44,18 @@ func (k *Service) SyncAges(ctx context.Context, req *ringmodv1.SyncAgesRequest) 
 		return nil, status.Error(codes.InvalidArgument, "invalid digests, or too many versions")
 	}
 	k.active.Open()
-	if err := wait(ctx, k.loaded); err != nil {
+	if err := k.loaded.Wait(ctx); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}
 	k.receive(req.GetEvidence(), req.GetUsed())
 	if pull {
 		scan, cancel := context.WithTimeout(ctx, scanWait)
 		defer cancel()
-		_ = wait(scan, k.scanned) // a slower scan is pushed when it ends
+		_ = k.scanned.Wait(scan) // a slower scan is pushed when it ends
 	}
 	versions := versionsOf(req.GetModule(), req.GetVersions())
 	if len(versions) > 0 {
-		if err := wait(ctx, k.greeted); err != nil { // storage times need the correction of the clock
+		if err := k.greeted.Wait(ctx); err != nil { // storage times need the correction of the clock
 			return nil, status.FromContextError(err).Err()
 		}
 	}
@@ -105,11 +106,7 @@ func (k *Service) exchange(ctx context.Context, ids []string, timeout time.Durat
 }
 
 func idsOf(results []syncResult) []string {
-	ids := make([]string, len(results))
-	for i, r := range results {
-		ids[i] = r.ID
-	}
-	return ids
+	return sliceutil.Map(results, func(r syncResult) string { return r.ID })
 }
 
 // push sends e to all nodes. A node that misses it finds it in a later comparison.

@@ -140,7 +140,7 @@ func NewService(cfg Config) *Service {
 func (k *Service) Run(ctx context.Context) error {
 	defer k.flights.stop()
 	defer time.AfterFunc(startDelay, k.active.Open).Stop()
-	if wait(ctx, k.active) != nil {
+	if k.active.Wait(ctx) != nil {
 		return nil // the node has stopped
 	}
 	if err := k.load(ctx); err != nil && ctx.Err() == nil {
@@ -151,7 +151,7 @@ func (k *Service) Run(ctx context.Context) error {
 	defer tasks.Wait()
 	tasks.Go(func() { k.replicate(ctx) })
 	tasks.Go(func() { k.watchHead(ctx) })
-	if wait(ctx, k.scanned) != nil {
+	if k.scanned.Wait(ctx) != nil {
 		return nil // without a file, the next start repeats the scan
 	}
 	defer k.save(ctx) //nolint:errcheck // it logs its errors
@@ -166,15 +166,6 @@ func (k *Service) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-	}
-}
-
-func wait(ctx context.Context, l *work.Latch) error {
-	select {
-	case <-l.Opened():
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }
 
@@ -286,9 +277,7 @@ func (k *Service) awaitFlush(ctx context.Context) {
 		if done {
 			return
 		}
-		select {
-		case <-next:
-		case <-ctx.Done():
+		if !work.Await(ctx, next) {
 			return
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/table"
 )
 
@@ -171,10 +172,7 @@ func (s *sightingSet) readLocked(versions []module.Version) ([]row, error) {
 	if !s.hasRows {
 		return rows, nil
 	}
-	keys := make([]string, len(versions))
-	for i, m := range versions {
-		keys[i] = m.String()
-	}
+	keys := sliceutil.Map(versions, module.Version.String)
 	values, err := s.db.Get(sightingsTable, keys...)
 	if err != nil {
 		return nil, &cache.Error{Reason: cache.Busy, Text: "the node cannot read the ages of versions; check its disk", Err: err}
@@ -217,10 +215,7 @@ func (s *sightingSet) replay(all []sighting) error {
 }
 
 func (s *sightingSet) mergeLocked(all []sighting) (added []sighting, err error) {
-	versions := make([]module.Version, len(all))
-	for i, each := range all {
-		versions[i] = each.Version
-	}
+	versions := sliceutil.Map(all, func(each sighting) module.Version { return each.Version })
 	rows, err := s.readLocked(versions)
 	for i, old := range rows {
 		each := all[i]

@@ -23,10 +23,8 @@ func (c *Client) StartAging(m module.Version) {
 	if at, ok := c.started.Get(m); ok && time.Since(at) < startRetry {
 		return
 	}
-	select {
-	case c.starting <- m:
+	if work.TrySend(c.starting, m) {
 		c.started.Add(m, time.Now())
-	default:
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -97,11 +98,7 @@ func (k *Service) clusterZips(ctx context.Context, path string, versions []strin
 }
 
 func versionsOf(path string, versions []string) []module.Version {
-	all := make([]module.Version, len(versions))
-	for i, v := range versions {
-		all[i] = module.Version{Path: path, Version: v}
-	}
-	return all
+	return sliceutil.Map(versions, func(v string) module.Version { return module.Version{Path: path, Version: v} })
 }
 
 // Sighted returns the hashes of m's unverified zips that any node first stored after a time.
@@ -109,7 +106,7 @@ func (k *Service) Sighted(ctx context.Context, m module.Version, after time.Time
 	k.active.Open()
 	ctx, cancel := context.WithTimeout(ctx, flushWait)
 	defer cancel()
-	_ = wait(ctx, k.ready) // an emptied node learns them from the others
+	_ = k.ready.Wait(ctx) // an emptied node learns them from the others
 	rows, err := k.sightings.get([]module.Version{m})
 	for _, s := range slices.Concat(rows...) {
 		if after.IsZero() || s.time > instantOf(after.Add(k.clock.offset())) {

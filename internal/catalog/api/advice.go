@@ -10,7 +10,6 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
-	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/gomod"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/policy/engine"
@@ -87,7 +86,7 @@ func (c *ruleCheck) hiddenRetractions(ctx context.Context, path string) (found [
 	if err != nil {
 		return nil
 	}
-	latest := latestOf(strings.Fields(string(c.read(ctx, t))))
+	latest := latestOf(strings.Fields(string(engine.ReadText(ctx, c.Get, t, c.withholds(t.Path)))))
 	if semver.Compare(latest, c.versions[path][0]) <= 0 {
 		return nil
 	}
@@ -126,23 +125,5 @@ func (c *ruleCheck) goMod(ctx context.Context, m module.Version) []byte {
 	if err != nil {
 		return nil
 	}
-	return c.read(ctx, t)
-}
-
-// read returns a list or go.mod, or nil if it is unavailable.
-func (c *ruleCheck) read(ctx context.Context, t target.Target) []byte {
-	req := cache.Request{Target: t}
-	if c.withholds(t.Path) {
-		req.Mode = cache.OnlyIfCached
-	}
-	object, err := c.Get(ctx, req)
-	if err != nil {
-		return nil
-	}
-	defer object.Body.Close()
-	data, err := object.ReadAll(cache.MaxText)
-	if err != nil {
-		return nil
-	}
-	return data
+	return engine.ReadText(ctx, c.Get, t, c.withholds(t.Path))
 }

@@ -12,6 +12,8 @@ import (
 
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // These limits keep queries from competing with downloads for memory and CPU.
@@ -40,13 +42,11 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout))
 	}
 	r.Body = http.MaxBytesReader(w, r.Body, maxBody)
-	select {
-	case h.requests <- struct{}{}:
-		defer func() { <-h.requests }()
-	default:
+	if !work.TrySend(h.requests, struct{}{}) {
 		writeError(w, r, errBusy)
 		return
 	}
+	defer func() { <-h.requests }()
 	op, err := h.parse(w.Header(), r)
 	var body []byte
 	if err == nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/query/viewer"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
@@ -130,10 +131,7 @@ func (s *Service) report(ctx context.Context, q vulnQuery, inUse []module.Versio
 	for _, m := range inUse {
 		for _, match := range q.matches(m) {
 			// The ID of a finding changes when the Go database adds its record of a known advisory.
-			var keys []uint64
-			for _, id := range slices.Concat([]string{match.ID}, match.Aliases) {
-				keys = append(keys, xxhash.Sum64String(id+" "+m.String()))
-			}
+			keys := sliceutil.Map(slices.Concat([]string{match.ID}, match.Aliases), func(id string) uint64 { return xxhash.Sum64String(id + " " + m.String()) })
 			if isNew, ok := s.history.observe(keys, now); !ok {
 				untracked++
 			} else if isNew {

@@ -17,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/query/viewer"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/node/store"
@@ -139,10 +140,7 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 // prefixesFor returns the sorted prefixes of the objects that a scan has to examine. With
 // changes.ErrBehind, some are missing.
 func (s *Service) prefixesFor(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, progress func()) (prefixes []string, err error) {
-	var paths []string
-	for _, m := range req.GetModules() {
-		paths = append(paths, m.GetPath())
-	}
+	paths := sliceutil.Map(req.GetModules(), (*ringmodv1.ModuleVersion).GetPath)
 	switch {
 	case len(req.GetDependents()) > 0:
 		for _, path := range req.GetDependents() {

@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/query/viewer"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -136,11 +137,8 @@ func distinct(all []*ringmodv1.Requirement) []*ringmodv1.Requirement {
 }
 
 // dependentsOf returns the paths of the modules that have the sorted requirements.
-func dependentsOf(all []*ringmodv1.Requirement) (paths []string) {
-	for _, r := range all {
-		paths = append(paths, r.GetBy().GetPath())
-	}
-	return slices.Compact(paths)
+func dependentsOf(all []*ringmodv1.Requirement) []string {
+	return slices.Compact(sliceutil.Map(all, func(r *ringmodv1.Requirement) string { return r.GetBy().GetPath() }))
 }
 
 // dropOutdated repeats a request for the modules that matched, because a node without a match may

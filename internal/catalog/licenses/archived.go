@@ -9,6 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -35,10 +36,8 @@ func (k *Detector) ArchivedSummary(m module.Version) *ringmodv1.Licenses {
 // detectArchived reads the queued zips from the archive, without caching them, until ctx ends.
 func (k *Detector) detectArchived(ctx context.Context) {
 	for {
-		select {
-		case <-ctx.Done():
+		if !work.Await(ctx, k.archived.urgent) {
 			return
-		case <-k.archived.urgent:
 		}
 		for _, name := range k.archived.take() {
 			t, key := target.MustParse(name), archivedKey(name)

@@ -82,12 +82,11 @@ func (k *Detector) Run(ctx context.Context) error {
 			}
 		}
 	})
-	ticker := time.NewTicker(queueInterval)
-	defer ticker.Stop()
+	ticker := time.Tick(queueInterval)
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
-		case <-ticker.C:
+		case <-ticker:
 		case <-k.queue.urgent:
 		}
 		for _, name := range k.queue.take() {

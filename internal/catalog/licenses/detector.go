@@ -209,14 +209,11 @@ func (k *Detector) read(ctx context.Context, t target.Target, body io.Reader, si
 		}
 		return license.Detect(ctx, bytes.NewReader(data), size, t.Module(), k.cfg.Scan)
 	}
-	file, err := sysfile.NewTemp()
+	file, size, err := sysfile.CopyToTemp(body)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = file.Close() }()
-	if size, err = io.Copy(file, body); err != nil {
-		return nil, err
-	}
 	return license.Detect(ctx, file, size, t.Module(), k.cfg.Scan)
 }
 

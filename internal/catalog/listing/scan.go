@@ -16,6 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/store"
@@ -158,10 +159,7 @@ func (s *scanner) scan(ctx context.Context, resp *ringmodv1.ScanInventoryRespons
 				batch = append(batch, last)
 			}
 		}
-		escaped := make([]string, len(batch))
-		for i, m := range batch {
-			escaped[i] = strings.TrimSuffix(m.dir, separator)
-		}
+		escaped := sliceutil.Map(batch, func(m position) string { return strings.TrimSuffix(m.dir, separator) })
 		stored, err := s.cfg.Disk.Versions(escaped...)
 		if err != nil {
 			return position{}, err
@@ -319,10 +317,7 @@ func (s *scanner) addArchived(m position, found versionSet) error {
 
 // setFirstSeen replaces the times of files by those of the module index, where it has them.
 func (s *Service) setFirstSeen(versions []*ringmodv1.InventoryVersion) error {
-	names := make([]string, len(versions))
-	for i, v := range versions {
-		names[i] = nameOf(v)
-	}
+	names := sliceutil.Map(versions, nameOf)
 	times, err := s.cfg.Disk.FirstTimes(names...)
 	for i, t := range times {
 		if t != 0 {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
@@ -179,10 +180,7 @@ func (r *Recorder) flush(ctx context.Context) bool {
 	}
 	s := r.newSender()
 	for batch := range slices.Chunk(pending, flushRecords) {
-		deliveries := make([]*delivery, len(batch))
-		for i, d := range batch {
-			deliveries[i] = r.deliveryOf(view, d)
-		}
+		deliveries := sliceutil.Map(batch, func(d download) *delivery { return r.deliveryOf(view, d) })
 		s.send(ctx, deliveries)
 		complete := true
 		r.mu.Lock()

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -55,10 +56,7 @@ func (c Cluster) choose(all bool) []string {
 // poll exchanges status with nodes. If enough is set and accepts a status, the poll ends early, so
 // that a frozen node does not delay it.
 func (c Cluster) poll(ctx context.Context, ids []string, req *ringmodv1.GetVulnDBRequest, enough func(peer) bool) []peer {
-	peers := make([]peer, len(ids))
-	for i, id := range ids {
-		peers[i] = peer{ID: id, Err: errNotAwaited}
-	}
+	peers := sliceutil.Map(ids, func(id string) peer { return peer{ID: id, Err: errNotAwaited} })
 	req.StatusOnly = true
 	for p := range fanout.Stream(ctx, ids, fanout.Call[*ringmodv1.VulnDBStatus]{
 		Conns: c.Conns, Timeout: statusTimeout, Logger: c.Logger,

@@ -58,10 +58,7 @@ func (f *Follower) Notice(ctx context.Context, id string) error {
 // Run follows the nodes until ctx ends.
 func (f *Follower) Run(ctx context.Context) error {
 	if f.caughtUp.IsOpen() {
-		select {
-		case <-f.wake:
-		case <-ctx.Done():
-		}
+		work.Await(ctx, f.wake)
 	}
 	defer time.AfterFunc(catchUpWait, f.caughtUp.Open).Stop()
 	for polls := 0; ctx.Err() == nil; polls++ {

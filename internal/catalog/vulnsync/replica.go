@@ -114,9 +114,7 @@ func (r *replica) Snapshot(ctx context.Context) (*vulndb.Snapshot, error) {
 		if err != nil {
 			return nil, err
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if !work.Await(ctx, changed) {
 			return nil, errLoading
 		}
 	}

@@ -51,9 +51,7 @@ func (f *Follower) Current() *vulndb.Snapshot {
 // Errors wrap [vulndb.ErrUnavailable] or [vulndb.ErrDisabled].
 func (f *Follower) Snapshot(ctx context.Context) (*vulndb.Snapshot, error) {
 	if !f.caughtUp.IsOpen() {
-		select {
-		case <-f.caughtUp.Opened():
-		case <-ctx.Done():
+		if !work.Await(ctx, f.caughtUp.Opened()) {
 			return nil, errLoading
 		}
 	}

@@ -19,6 +19,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cache"
+
 	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/table"
@@ -208,3 +210,20 @@ func (m *Monitor) route(source Source) *route {
 	m.routes[source] = r
 	return r
 }
+
+// IsOffline reports whether the cluster behind get is known to have no upstream. Nodes do not report
+// that setting, so it requests a module that cannot exist.
+func IsOffline(ctx context.Context, get func(context.Context, cache.Request) (*cache.Object, error)) bool {
+	probe, _ := target.ForModule(PublicProbe, target.List)
+	obj, err := get(ctx, cache.Request{Target: probe, Mode: cache.AllowFill})
+	if err == nil {
+		_ = obj.Body.Close()
+	}
+	return cache.ReasonOf(err) == cache.NotCached
+}
+
+// Modules that probes request from the proxies. They cannot exist, so the expected response is 404.
+const (
+	PublicProbe  = "ringmod.invalid/probe"
+	PrivateProbe = "ringmod.invalid/private-probe"
+)

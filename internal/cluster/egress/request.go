@@ -9,6 +9,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 const (
@@ -170,10 +171,7 @@ func (m *Monitor) await(ctx context.Context, deadline time.Time, done func() boo
 	for !done() && ctx.Err() == nil {
 		changed := m.changed.Wait()
 		m.mu.Unlock()
-		select {
-		case <-changed:
-		case <-ctx.Done():
-		}
+		work.Await(ctx, changed)
 		m.mu.Lock()
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -121,10 +122,7 @@ func viewDiffers(c *cluster) []finding {
 // purgesDiffer finds the nodes that do not have the most common set of purges.
 func purgesDiffer(c *cluster) []finding {
 	reports := func(m *ringmodv1.MemberStatus) bool { return m.GetReport() != nil && m.GetReport().PurgeDigest != nil }
-	var digests []uint64
-	for _, m := range c.members(reports) {
-		digests = append(digests, m.GetReport().GetPurgeDigest())
-	}
+	digests := sliceutil.Map(c.members(reports), func(m *ringmodv1.MemberStatus) uint64 { return m.GetReport().GetPurgeDigest() })
 	common := mostCommon(digests)
 	return c.findingFor(c.members(reports, func(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetPurgeDigest() != common }), nil)
 }

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -110,21 +111,13 @@ func inRegion(name string) predicate {
 
 // members returns the current members that satisfy all filters.
 func (c *cluster) members(filters ...predicate) []*ringmodv1.MemberStatus {
-	var found []*ringmodv1.MemberStatus
-	for _, m := range c.current {
-		if !slices.ContainsFunc(filters, func(match predicate) bool { return !match(m) }) {
-			found = append(found, m)
-		}
-	}
-	return found
+	return sliceutil.Filter(c.current, func(m *ringmodv1.MemberStatus) bool {
+		return !slices.ContainsFunc(filters, func(match predicate) bool { return !match(m) })
+	})
 }
 
 func ids(members []*ringmodv1.MemberStatus) []string {
-	all := make([]string, len(members))
-	for i, m := range members {
-		all[i] = m.GetMember().GetId()
-	}
-	return all
+	return sliceutil.Map(members, func(m *ringmodv1.MemberStatus) string { return m.GetMember().GetId() })
 }
 
 // group returns ids as a group of kind "node" or "gateway", or "member" if it contains both.
@@ -155,10 +148,7 @@ func (c *cluster) findingFor(members []*ringmodv1.MemberStatus, w placeholders) 
 
 // regions returns the sorted names of the regions that have current nodes, whether up or down.
 func (c *cluster) regions() []string {
-	var names []string
-	for _, m := range c.members(isNode) {
-		names = append(names, m.GetMember().GetRegion())
-	}
+	names := sliceutil.Map(c.members(isNode), func(m *ringmodv1.MemberStatus) string { return m.GetMember().GetRegion() })
 	return unique(names)
 }
 

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -70,9 +71,5 @@ func judge(r *ringmodv1.StatusResponse, now time.Time, aud audience) *ringmodv1.
 
 // Codes returns the codes of all reasons, in the order in which they are checked.
 func Codes() []string {
-	var all []string
-	for _, kind := range reasons() {
-		all = append(all, kind.code)
-	}
-	return all
+	return sliceutil.Map(reasons(), func(kind reason) string { return kind.code })
 }

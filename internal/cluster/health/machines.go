@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -102,12 +103,9 @@ func (h memberCert) expiresSoon(left time.Duration) bool {
 }
 
 func (c *cluster) certificates(match func(h memberCert, left time.Duration) bool) []finding {
-	var expiring []memberCert
-	for _, h := range c.allCerts() {
-		if !isClusterKey(h.CertificateStatus) && match(h, h.GetNotAfter().AsTime().Sub(c.now)) {
-			expiring = append(expiring, h)
-		}
-	}
+	expiring := sliceutil.Filter(c.allCerts(), func(h memberCert) bool {
+		return !isClusterKey(h.CertificateStatus) && match(h, h.GetNotAfter().AsTime().Sub(c.now))
+	})
 	if len(expiring) == 0 {
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -56,11 +57,7 @@ func Nearest(view *ring.View, region string, include func(id string) bool) []rin
 
 // IDs returns the IDs of members.
 func IDs(members []ring.Member) []string {
-	ids := make([]string, len(members))
-	for i, m := range members {
-		ids[i] = m.ID
-	}
-	return ids
+	return sliceutil.Map(members, func(m ring.Member) string { return m.ID })
 }
 
 // Tracker detects peers that may have missed updates. The zero value is ready for use.

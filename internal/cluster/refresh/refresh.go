@@ -26,6 +26,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -105,10 +106,7 @@ func (o *Orders) Give(subjects ...Subject) ([]Order, error) {
 	o.mu.RLock()
 	number := max(Number(), o.highest+1)
 	o.mu.RUnlock()
-	orders := make([]Order, len(subjects))
-	for i, s := range subjects {
-		orders[i] = Order{s, number, time.Now()}
-	}
+	orders := sliceutil.Map(subjects, func(s Subject) Order { return Order{s, number, time.Now()} })
 	_, err := o.Take(orders...)
 	return orders, err
 }

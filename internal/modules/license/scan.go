@@ -2,6 +2,7 @@ package license
 
 import (
 	"context"
+	"maps"
 	"regexp"
 	"runtime/debug"
 	"slices"
@@ -107,10 +108,7 @@ var IDs = sync.OnceValue(func() (ids []string) {
 	for _, l := range licensecheck.BuiltinLicenses() {
 		ids = append(ids, l.ID)
 	}
-	for id := range sourceAvailable {
-		ids = append(ids, id)
-	}
-	return sortedSet(ids)
+	return sortedSet(slices.AppendSeq(ids, maps.Keys(sourceAvailable)))
 })
 
 // Family returns an identifier without "-only" or "-or-later". Projects state that choice in their

@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
+
+	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
 // similarity is how two names resemble each other. Lower values are better suggestions.
@@ -39,11 +41,7 @@ func Nearest(n Name, known iter.Seq[Name], limit int) []Name {
 			all = slices.Insert(all[:min(len(all), limit-1)], i, c)
 		}
 	}
-	names := make([]Name, len(all))
-	for i, c := range all {
-		names[i] = c.Name
-	}
-	return names
+	return sliceutil.Map(all, func(c candidate) Name { return c.Name })
 }
 
 type candidate struct {

@@ -3,6 +3,8 @@ package modname
 import (
 	"slices"
 	"strings"
+
+	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
 // Prefixes selects ranges of escaped names. It is sorted, and no element starts with another.
@@ -10,10 +12,7 @@ type Prefixes []string
 
 // NewPrefixes returns the ranges of the names that start with one of the unescaped prefixes.
 func NewPrefixes(unescaped ...string) (p Prefixes) {
-	escaped := make([]string, len(unescaped))
-	for i, prefix := range unescaped {
-		escaped[i] = Name{Path: prefix}.Escaped()
-	}
+	escaped := sliceutil.Map(unescaped, func(prefix string) string { return Name{Path: prefix}.Escaped() })
 	slices.Sort(escaped)
 	for _, prefix := range escaped {
 		if len(p) == 0 || !strings.HasPrefix(prefix, p[len(p)-1]) {

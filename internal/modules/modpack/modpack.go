@@ -18,6 +18,7 @@ import (
 	modzip "golang.org/x/mod/zip"
 
 	"github.com/ringmod/ringmod/internal/modules/gomod"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
 // Reasons for omitting a file, in addition to those of golang.org/x/mod/zip.
@@ -98,11 +99,7 @@ func (c *Contents) Close() error {
 
 // Paths returns the published files, relative to the module root.
 func (c *Contents) Paths() []string {
-	paths := make([]string, len(c.files))
-	for i, f := range c.files {
-		paths[i] = f.path
-	}
-	return paths
+	return sliceutil.Map(c.files, func(f file) string { return f.path })
 }
 
 // CheckVersion rejects a canonical version that no module with a go.mod can have.

@@ -113,14 +113,4 @@ func (m *Modules) Changed() <-chan struct{} { return m.changed.Wait() }
 func (m *Modules) SetReady() { m.ready.Open() }
 
 // Wait blocks until SetReady has been called or ctx ends.
-func (m *Modules) Wait(ctx context.Context) error {
-	if m.ready.IsOpen() {
-		return nil
-	}
-	select {
-	case <-m.ready.Opened():
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
+func (m *Modules) Wait(ctx context.Context) error { return m.ready.Wait(ctx) }

@@ -82,7 +82,7 @@ func (e *Engine) checkUpgrade(ctx context.Context, q Query, to string, ignored f
 // releasesAfter returns the next releases after a version, and the latest.
 func (e *Engine) releasesAfter(ctx context.Context, q Query, version string) []string {
 	t, _ := target.ForModule(q.Path, target.List) // Advise has checked the path
-	later := slices.DeleteFunc(slices.Collect(target.Versions(e.read(ctx, t, q.CachedOnly))), func(v string) bool {
+	later := slices.DeleteFunc(slices.Collect(target.Versions(ReadText(ctx, e.cfg.Get, t, q.CachedOnly))), func(v string) bool {
 		return semver.Compare(v, version) <= 0 || semver.Prerelease(v) != "" || semver.Build(v) != semver.Build(version)
 	})
 	if semver.Sort(later); len(later) > maxAlternatives {

@@ -122,12 +122,10 @@ func (e *Engine) listFixes(ctx context.Context, s *state, since time.Time) []mod
 
 // tryListFixes is like listFixes, but returns the rest of a pause instead of waiting for it.
 func (e *Engine) tryListFixes(ctx context.Context, s *state, since time.Time) (_ []module.Version, pause time.Duration) {
-	select {
-	case e.listing <- struct{}{}:
-		defer func() { <-e.listing }()
-	case <-ctx.Done():
+	if !work.Send(ctx, e.listing, struct{}{}) {
 		return nil, 0
 	}
+	defer func() { <-e.listing }()
 	if e.fixes.database != s.database || !e.fixes.listed.After(since) {
 		if pause = time.Until(e.fixes.next); pause > 0 {
 			return nil, pause

@@ -81,7 +81,7 @@ func (e *Engine) requirements(ctx context.Context, m module.Version, cachedOnly 
 	if err != nil {
 		return nil
 	}
-	data := e.read(ctx, t, cachedOnly)
+	data := ReadText(ctx, e.cfg.Get, t, cachedOnly)
 	if data == nil {
 		return nil
 	}
@@ -96,16 +96,16 @@ func (e *Engine) requirements(ctx context.Context, m module.Version, cachedOnly 
 	return required
 }
 
-// read returns a list or go.mod, or nil if it is unavailable.
-func (e *Engine) read(ctx context.Context, t target.Target, cachedOnly bool) []byte {
-	if e.cfg.Get == nil {
+// ReadText returns a list or go.mod, or nil if it is unavailable.
+func ReadText(ctx context.Context, get func(context.Context, cache.Request) (*cache.Object, error), t target.Target, cachedOnly bool) []byte {
+	if get == nil {
 		return nil
 	}
 	req := cache.Request{Target: t}
 	if cachedOnly {
 		req.Mode = cache.OnlyIfCached
 	}
-	obj, err := e.cfg.Get(ctx, req)
+	obj, err := get(ctx, req)
 	if err != nil {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -57,10 +58,7 @@ func ForViewer(admin bool, gaps ...*ringmodv1.Gap) *ringmodv1.Coverage {
 	if admin {
 		return New(gaps...)
 	}
-	redacted := make([]*ringmodv1.Gap, len(gaps))
-	for i, g := range gaps {
-		redacted[i] = &ringmodv1.Gap{Reason: g.GetReason()}
-	}
+	redacted := sliceutil.Map(gaps, func(g *ringmodv1.Gap) *ringmodv1.Gap { return &ringmodv1.Gap{Reason: g.GetReason()} })
 	return New(redacted...)
 }
 

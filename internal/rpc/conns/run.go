@@ -32,14 +32,13 @@ func (s *Set) Run(ctx context.Context) error {
 	var watchers sync.WaitGroup
 	defer s.shutdown()
 	defer watchers.Wait()
-	tick := time.NewTicker(sweepInterval)
-	defer tick.Stop()
+	tick := time.Tick(sweepInterval)
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-s.wake:
-		case <-tick.C:
+		case <-tick:
 			s.sweep()
 		}
 		s.watchAll(ctx, &watchers)

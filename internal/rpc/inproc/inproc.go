@@ -62,10 +62,8 @@ func (c *Conn) Invoke(ctx context.Context, method string, req, reply any, _ ...g
 		defer work.Recover(ctx, c.log, "calling the local node", &err, "method", method)
 		resp, err = handle(ctx, func(dst any) error { return merge(dst, req) })
 	}()
-	select {
-	case <-ctx.Done():
+	if !work.Await(ctx, done) {
 		return status.FromContextError(ctx.Err()).Err()
-	case <-done:
 	}
 	if err != nil {
 		return err

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -67,12 +68,8 @@ type Resume struct {
 //
 // The error is a *cache.Error, a *PeerError or ctx.Err(). Canceling ctx also aborts the body.
 func Get(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o Options) (*cache.Object, error) {
-	if o.Silence == 0 {
-		o.Silence = Silence
-	}
-	if o.First == 0 {
-		o.First = o.Silence
-	}
+	o.Silence = cmp.Or(o.Silence, Silence)
+	o.First = cmp.Or(o.First, o.Silence)
 	if o.Pool == nil {
 		o.Pool = new(Pool)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -147,13 +148,11 @@ func (l *Lane) Send(req cache.Request, o Options) *LaneRequest {
 	}
 	l.lastID++
 	r.msg.Id = l.lastID
-	select {
-	case l.out <- &r.msg:
-		l.pending[l.lastID] = r
-		return r
-	default:
+	if !work.TrySend(l.out, &r.msg) {
 		return nil
 	}
+	l.pending[l.lastID] = r
+	return r
 }
 
 // Wait waits for at most limit, and never beyond the lane's timeout. It returns the object and its

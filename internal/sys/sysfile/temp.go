@@ -2,6 +2,7 @@ package sysfile
 
 import (
 	"fmt"
+	"io"
 	"os"
 )
 
@@ -36,4 +37,28 @@ func (f *Temp) Close() error {
 		_ = os.Remove(f.name)
 	}
 	return err
+}
+
+// CopyToTemp returns a temporary file with the content of r, and its size.
+func CopyToTemp(r io.Reader) (file *Temp, size int64, err error) {
+	if file, err = NewTemp(); err == nil {
+		if size, err = io.Copy(file, r); err != nil {
+			_ = file.Close()
+		}
+	}
+	return file, size, err
+}
+
+// CreateUnlinked is like CreateTemp, but removes the file's directory entry, so that its space is
+// freed however the process ends. Use NewTemp for a file that must be opened again by name.
+func CreateUnlinked(dir, pattern string) (*os.File, error) {
+	file, err := CreateTemp(dir, pattern)
+	if err != nil {
+		return nil, err
+	}
+	if err := Remove(file.Name()); err != nil {
+		_ = file.Close()
+		return nil, err
+	}
+	return file, nil
 }

@@ -97,13 +97,11 @@ func (p *Pool) admit() error {
 	if p.closed.IsOpen() {
 		return ErrClosed
 	}
-	select {
-	case p.admitted <- struct{}{}:
-		p.jobs.Add(1)
-		return nil
-	default:
+	if !work.TrySend(p.admitted, struct{}{}) {
 		return ErrBusy
 	}
+	p.jobs.Add(1)
+	return nil
 }
 
 // Run passes a request and a file to the handler given to Main, in a new process, and
@@ -119,10 +117,8 @@ func Run[Result, Request any](ctx context.Context, p *Pool, file *os.File, reque
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
-		select {
-		case <-p.closed.Opened():
+		if work.Await(ctx, p.closed.Opened()) {
 			cancel(ErrClosed)
-		case <-ctx.Done():
 		}
 	}()
 	select {

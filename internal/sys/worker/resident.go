@@ -9,6 +9,8 @@ import (
 	"os"
 	"os/exec"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // Serve returns immediately unless a [Resident] with the same argument started this process. In that
@@ -59,12 +61,10 @@ func NewResident[Request, Result any](argument string, limits ResidentLimits) *R
 // Call returns the result of a request. If ctx ends while the request runs, the process is killed.
 // An error may match ErrTimeout, ErrLimit or ErrLowMemory.
 func (r *Resident[Request, Result]) Call(ctx context.Context, request Request) (result Result, err error) {
-	select {
-	case r.turn <- struct{}{}:
-		defer func() { <-r.turn }()
-	case <-ctx.Done():
+	if !work.Send(ctx, r.turn, struct{}{}) {
 		return result, context.Cause(ctx)
 	}
+	defer func() { <-r.turn }()
 	if r.process != nil { // it may have been killed or stopped while it was idle
 		if result, err = r.call(ctx, request, r.limits.Timeout); err == nil || ctx.Err() != nil {
 			return result, err

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/webui/chart"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -146,10 +147,7 @@ func newRegion(name string, nodes []node, view *ring.View) region {
 	})
 	r := region{Name: name, Nodes: nodes, Replicas: view.Current().ReplicaCount(name)}
 	current, next := ownership(view.Current(), name), ownership(view.Next(), name)
-	shares := make([]float64, len(nodes))
-	for i, n := range nodes {
-		shares[i] = current[n.ID]
-	}
+	shares := sliceutil.Map(nodes, func(n node) float64 { return current[n.ID] })
 	severalZones := nodes[0].Zone != nodes[len(nodes)-1].Zone
 	for i, segment := range chart.Donut(shares) {
 		n := nodes[i]

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 const (
@@ -33,15 +35,12 @@ func New(metrics prometheus.Gatherer) *History { return &History{metrics: metric
 
 // Run samples the metrics until ctx ends.
 func (h *History) Run(ctx context.Context) error {
-	ticker := time.NewTicker(Interval)
-	defer ticker.Stop()
+	ticker := time.Tick(Interval)
 	for {
 		if s, ok := read(h.metrics); ok {
 			h.add(s)
 		}
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
+		if !work.Await(ctx, ticker) {
 			return nil
 		}
 	}

@@ -100,12 +100,10 @@ func (c *zipCache) acquire(ctx context.Context, key string, size int64, open fun
 	if z := c.lookup(key); z != nil {
 		return z, nil
 	}
-	select {
-	case c.slots <- struct{}{}:
-		defer func() { <-c.slots }()
-	case <-ctx.Done():
+	if !work.Send(ctx, c.slots, struct{}{}) {
 		return nil, ctx.Err()
 	}
+	defer func() { <-c.slots }()
 	z := &zipFile{key: key, size: size, users: 1}
 	if !c.reserve(z) {
 		return nil, render.ErrBusy

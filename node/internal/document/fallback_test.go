@@ -12,6 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/internal/fill"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/store/storetest"
@@ -187,9 +188,9 @@ func (c fallbackCase) run(t *testing.T, d *Documents) fallbackResult {
 	switch cluster := (fallbackCluster{c: c}); c.cluster {
 	case "none":
 	case "no inventories":
-		d.Routes.Peers = route.AdaptPeers(cluster)
+		d.Routes.Peers = route.AdaptPeers(emptyPeers{})
 	default:
-		d.Routes.Peers, d.Regions, d.Inventories = route.AdaptPeers(cluster), cluster, cluster.inventory
+		d.Routes.Peers, d.Regions, d.Inventories = route.AdaptPeers(emptyPeers{}), cluster, cluster.inventory
 	}
 	req := map[string]cache.Request{
 		"fill": {Mode: cache.AllowFill}, "coordinate": {Mode: cache.Coordinate},
@@ -244,13 +245,14 @@ func (a fallbackArchive) Presence(context.Context, target.Target) ringmodv1.Arch
 
 // fallbackCluster has files only in another region.
 type fallbackCluster struct {
-	Regions
-	route.Peers
+	fill.Cluster
 
 	c fallbackCase
 }
 
-func (fallbackCluster) Peek(context.Context, target.Target) (*cache.Object, error) {
+type emptyPeers struct{ route.Peers }
+
+func (emptyPeers) Peek(context.Context, target.Target) (*cache.Object, error) {
 	return nil, fs.ErrNotExist
 }
 

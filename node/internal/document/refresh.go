@@ -8,6 +8,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/jobs"
 	"github.com/ringmod/ringmod/node/internal/route"
@@ -119,12 +120,7 @@ func (r *flight) wait(ctx context.Context, limit time.Duration) bool {
 	case <-timer.C:
 	case <-ctx.Done():
 	}
-	select {
-	case <-r.done:
-		return true
-	default:
-		return false
-	}
+	return work.IsClosed(r.done)
 }
 
 // backoffState reports whether the last refresh of t failed, and whether it is still too early to

@@ -48,9 +48,7 @@ func (f *Fills) follow(ctx context.Context, fl *flight, req cache.Request, start
 				return obj, nil
 			}
 		}
-		select {
-		case <-s.changed:
-		case <-ctx.Done():
+		if !work.Await(ctx, s.changed) {
 			return nil, ctx.Err()
 		}
 	}
@@ -147,9 +145,7 @@ func (r *fillReader) wait() (int64, error) {
 		case !current && s.done: // the new file was evicted before it could be opened
 			return 0, contentChanged()
 		}
-		select {
-		case <-s.changed:
-		case <-r.ctx.Done():
+		if !work.Await(r.ctx, s.changed) {
 			return 0, context.Canceled
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/table"
 )
 
@@ -58,11 +59,7 @@ func Times(db table.DB, versions ...string) ([]int64, error) {
 }
 
 func storedTimes(db table.DB, entries []Entry) ([]int64, error) {
-	versions := make([]string, len(entries))
-	for i, e := range entries {
-		versions[i] = e.Version
-	}
-	return Times(db, versions...)
+	return Times(db, sliceutil.Map(entries, func(e Entry) string { return e.Version })...)
 }
 
 // Scan returns up to limit entries in time order, starting at the given time. next is the time at
@@ -129,4 +126,24 @@ func putBatch(db table.DB, entries []Entry) error {
 		return err
 	}
 	return db.Apply(append(changes, totals...)...)
+}
+
+// versionsPage is the number of rows that Versions reads per scan, enough for most modules.
+const versionsPage = 32
+
+// Versions returns the indexed versions of the module path, without the "path@" prefix.
+func Versions(db table.DB, path string) (versions []string, err error) {
+	prefix := path + "@"
+	for from := prefix; strings.HasPrefix(from, prefix); {
+		var rows []table.Row
+		if rows, from, err = db.Scan(timesTable, from, versionsPage); err != nil {
+			return nil, err
+		}
+		for _, row := range rows {
+			if version, ok := strings.CutPrefix(row.Key, prefix); ok {
+				versions = append(versions, version)
+			}
+		}
+	}
+	return versions, nil
 }

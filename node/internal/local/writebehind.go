@@ -147,13 +147,12 @@ func (w *WriteBehind) flush(journal *store.Journal, journaled int) {
 
 // collectBatch journals objects as they arrive, and returns them when the batch is complete.
 func (w *WriteBehind) collectBatch(journal *store.Journal, journaled int) (queue []write) {
-	quiet := time.NewTicker(writeBehindQuiet)
-	defer quiet.Stop()
+	quiet := time.Tick(writeBehindQuiet)
 	deadline := time.After(writeBehindDelay)
 	for seen, complete := w.events(), false; !complete; {
 		select {
 		case <-w.arrived:
-		case <-quiet.C:
+		case <-quiet:
 			now := w.events()
 			complete, seen = now == seen, now
 		case <-w.dropped:

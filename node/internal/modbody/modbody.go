@@ -25,14 +25,10 @@ func GoMod(t target.Target, body io.ReadCloser) ([]byte, error) {
 
 // WithZip calls read with a temporary copy of a zip.
 func WithZip[T any](body io.Reader, read func(r io.ReaderAt, size int64) (T, error)) (result T, err error) {
-	file, err := sysfile.NewTemp()
+	file, size, err := sysfile.CopyToTemp(io.LimitReader(body, upstream.Limit(target.Zip)))
 	if err != nil {
 		return result, err
 	}
 	defer func() { _ = file.Close() }()
-	size, err := io.Copy(file, io.LimitReader(body, upstream.Limit(target.Zip)))
-	if err != nil {
-		return result, err
-	}
 	return read(file, size)
 }

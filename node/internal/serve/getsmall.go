@@ -48,10 +48,8 @@ func (s *service) GetSmall(stream grpc.BidiStreamingServer[ringmodv1.GetSmallReq
 		if err != nil {
 			return err
 		}
-		select {
-		case l.work <- req:
+		if work.TrySend(l.work, req) {
 			continue
-		default:
 		}
 		if workers < maxSmallWorkers {
 			workers++

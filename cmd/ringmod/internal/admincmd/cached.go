@@ -8,6 +8,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -18,7 +19,7 @@ const maxShown = 5
 // describeMatches describes the cached versions that match n. h is nil if the queried member runs
 // an older release that cannot list them.
 func describeMatches(n modname.Name, h *ringmodv1.HeldResponse) string {
-	versions := sanitizeAll(h.GetVersions())
+	versions := sliceutil.Map(h.GetVersions(), Sanitize)
 	switch {
 	case h == nil:
 		return fmt.Sprintf("Cannot list the cached versions that match %s: the queried member runs an older ringmod version.", n)
@@ -36,14 +37,14 @@ func describeMatches(n modname.Name, h *ringmodv1.HeldResponse) string {
 		count += ": " + textfmt.List(versions)
 	}
 	if len(h.GetUnknown()) > 0 {
-		count += "; no information from " + textfmt.List(sanitizeAll(h.GetUnknown()))
+		count += "; no information from " + textfmt.List(sliceutil.Map(h.GetUnknown(), Sanitize))
 	}
 	return fmt.Sprintf("%s matches %s.", n, count)
 }
 
 func describeNotCached(n modname.Name, h *ringmodv1.HeldResponse) string {
 	if len(h.GetUnknown()) > 0 {
-		return fmt.Sprintf("No information about %s from %s; no other node has it cached.", n, textfmt.List(sanitizeAll(h.GetUnknown()))) + describeSimilar(h.GetNear())
+		return fmt.Sprintf("No information about %s from %s; no other node has it cached.", n, textfmt.List(sliceutil.Map(h.GetUnknown(), Sanitize))) + describeSimilar(h.GetNear())
 	}
 	if n.Version != "" {
 		return fmt.Sprintf("%s is not cached.", n) + describeSimilar(h.GetNear())
@@ -56,7 +57,7 @@ func describeSimilar(near []string) string {
 	if len(near) == 0 {
 		return ""
 	}
-	text := " Similar cached entries: " + strings.Join(sanitizeAll(near), ", ")
+	text := " Similar cached entries: " + strings.Join(sliceutil.Map(near, Sanitize), ", ")
 	if !strings.HasSuffix(text, "...") {
 		text += "."
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/query/coverage"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -65,7 +66,7 @@ func printExplain(out io.Writer, n modname.Name, r *ringmodv1.ExplainResponse) {
 	if len(r.GetNear()) > 0 && r.GetHeld() == nil {
 		fmt.Fprintln(out, strings.TrimSpace(describeSimilar(r.GetNear())))
 	}
-	if archived := sanitizeAll(r.GetArchived()); len(archived) > 0 {
+	if archived := sliceutil.Map(r.GetArchived(), Sanitize); len(archived) > 0 {
 		if more := len(archived) - maxShown; more > 0 {
 			archived = append(archived[:maxShown], textfmt.Number(more, "other", "others"))
 		}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/term"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -64,14 +65,6 @@ func (t *Table) Print(out io.Writer, indent string) {
 // Sanitize makes untrusted text safe to print on one terminal line.
 func Sanitize(text string) string { return textfmt.Line(text, math.MaxInt) }
 
-func sanitizeAll(texts []string) []string {
-	clean := make([]string, len(texts))
-	for i, text := range texts {
-		clean[i] = Sanitize(text)
-	}
-	return clean
-}
-
 // Age formats a duration in at most two units, such as 3h12m. It returns "-" for nil.
 func Age(d *durationpb.Duration) string {
 	if d == nil {
@@ -116,7 +109,7 @@ func enumName(name, prefix string) string {
 }
 
 // JoinSanitized formats untrusted names as "a, b and c", abbreviating a long list.
-func JoinSanitized(names []string) string { return textfmt.List(sanitizeAll(names)) }
+func JoinSanitized(names []string) string { return textfmt.List(sliceutil.Map(names, Sanitize)) }
 
 // Progress is a terminal line that is redrawn in place. The zero value prints nothing.
 type Progress struct {

@@ -20,6 +20,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -131,10 +132,7 @@ func hashZip(r io.ReaderAt, size int64) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	names := make([]string, len(z.File))
-	for i, f := range z.File {
-		names[i] = f.Name
-	}
+	names := sliceutil.Map(z.File, func(f *zip.File) string { return f.Name })
 	return dirhash.Hash1(names, func(name string) (io.ReadCloser, error) { return z.Open(name) })
 }
 

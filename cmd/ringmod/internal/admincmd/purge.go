@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/query/coverage"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -52,7 +53,7 @@ func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) erro
 	if err := c.Print(r, func() { printPurge(c.Out, n, o.Lift, r) }); err != nil || len(unconfirmed) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w %s", errUnconfirmed, textfmt.List(sanitizeAll(unconfirmed)))
+	return fmt.Errorf("%w %s", errUnconfirmed, textfmt.List(sliceutil.Map(unconfirmed, Sanitize)))
 }
 
 // preview prints the result of a dry run. Outside a dry run, it prompts for confirmation if
@@ -92,7 +93,7 @@ func (c *Client) preview(ctx context.Context, n modname.Name, o PurgeOptions) er
 }
 
 func publishedVersions(cached *ringmodv1.HeldResponse) string {
-	versions := sanitizeAll(cached.GetPublished())
+	versions := sliceutil.Map(cached.GetPublished(), Sanitize)
 	count := textfmt.Number(len(versions), "published version", "published versions")
 	if more := len(versions) - maxShown; more > 0 {
 		versions = append(versions[:maxShown], textfmt.Number(more, "other", "others"))
@@ -154,14 +155,14 @@ func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResp
 		fmt.Fprintf(out, "  %s\n", name)
 	}
 	confirmed := "no node"
-	if ids := sanitizeAll(r.GetConfirmed()); len(ids) > 0 {
+	if ids := sliceutil.Map(r.GetConfirmed(), Sanitize); len(ids) > 0 {
 		confirmed = textfmt.List(ids)
 	}
 	fmt.Fprintf(out, "Confirmed by %s.\n", confirmed)
-	if ids := sanitizeAll(r.GetConfirmedGateways()); len(ids) > 0 {
+	if ids := sliceutil.Map(r.GetConfirmedGateways(), Sanitize); len(ids) > 0 {
 		fmt.Fprintf(out, "Confirmed by %s: %s.\n", textfmt.Number(len(ids), "gateway", "gateways"), textfmt.List(ids))
 	}
-	if ids := sanitizeAll(r.GetUnconfirmedGateways()); len(ids) > 0 {
+	if ids := sliceutil.Map(r.GetUnconfirmedGateways(), Sanitize); len(ids) > 0 {
 		fmt.Fprintf(out, "NOT CONFIRMED by %s: %s. Gateways apply the change when they reach a node.\n", textfmt.Number(len(ids), "gateway", "gateways"), textfmt.List(ids))
 		fmt.Fprintln(out, "Run 'ringmod status' to see which are down or locked out. Older releases apply it without confirming.")
 		fmt.Fprintln(out, "A stopped edge still has its files. If it will not return, run 'ringmod forget ID'.")
@@ -171,7 +172,7 @@ func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResp
 		unconfirmed = unconfirmed[:len(unconfirmed)-1]
 		fmt.Fprintf(out, "NOT DELETED from the archive: %s\nThe files are not served. Run the purge again to confirm their deletion.\n", Sanitize(r.GetArchiveError()))
 	}
-	if ids := sanitizeAll(unconfirmed); len(ids) > 0 {
+	if ids := sliceutil.Map(unconfirmed, Sanitize); len(ids) > 0 {
 		consequence := "These nodes can serve the files until they reconnect to another node.\nRun 'ringmod explain' to see which nodes still have a copy."
 		if lift {
 			consequence = "These nodes keep blocking it until they reconnect to another node."

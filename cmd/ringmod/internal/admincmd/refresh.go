@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -50,7 +51,7 @@ func (c *Client) Refresh(ctx context.Context, names []modname.Name) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", n, err)
 		}
-		notNotified = append(notNotified, sanitizeAll(r.GetUnconfirmed())...)
+		notNotified = append(notNotified, sliceutil.Map(r.GetUnconfirmed(), Sanitize)...)
 		upstreamFailed = upstreamFailed || slices.ContainsFunc(r.GetObjects(), func(o *ringmodv1.Refreshed) bool { return o.GetError() != nil })
 	}
 	switch {
@@ -83,8 +84,8 @@ func printRefresh(out io.Writer, subject string, resp *ringmodv1.RefreshResponse
 		t.Row(o.GetTarget(), describeRefreshed(o))
 	}
 	t.Print(out, "")
-	fmt.Fprintf(out, "Notified: %s.\n", textfmt.List(sanitizeAll(resp.GetConfirmed())))
-	if ids := sanitizeAll(resp.GetUnconfirmed()); len(ids) > 0 {
+	fmt.Fprintf(out, "Notified: %s.\n", textfmt.List(sliceutil.Map(resp.GetConfirmed(), Sanitize)))
+	if ids := sliceutil.Map(resp.GetUnconfirmed(), Sanitize); len(ids) > 0 {
 		fmt.Fprintf(out, "NOT NOTIFIED: %s. Their cached responses expire within 60s.\n", textfmt.List(ids))
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -52,10 +53,7 @@ func isRotating(r *ringmodv1.Rotation) bool {
 
 // keySummary describes the only known key of a kind.
 func keySummary(status *ringmodv1.StatusResponse, r *ringmodv1.Rotation) string {
-	var parts []string
-	for _, g := range r.GetGroups() {
-		parts = append(parts, keyName(g.GetUses())+expiryNote(status, g.GetUses()))
-	}
+	parts := sliceutil.Map(r.GetGroups(), func(g *ringmodv1.RotationGroup) string { return keyName(g.GetUses()) + expiryNote(status, g.GetUses()) })
 	if unknown := r.GetUnknown(); len(unknown) > 0 {
 		parts = append(parts, "unknown for "+textfmt.List(unknown))
 	}
@@ -83,10 +81,7 @@ func rotationTable(r *ringmodv1.Rotation) *Table {
 	}
 	var rows []row
 	for _, g := range r.GetGroups() {
-		var trusted []string
-		for _, key := range g.GetTrusts() {
-			trusted = append(trusted, strings.TrimPrefix(keyName(key), generationPrefix))
-		}
+		trusted := sliceutil.Map(g.GetTrusts(), func(key *ringmodv1.RotationKey) string { return strings.TrimPrefix(keyName(key), generationPrefix) })
 		rows = append(rows, row{keyName(g.GetUses()), strings.Join(trusted, ", "), g.GetMembers()})
 	}
 	if len(r.GetUnknown()) > 0 {

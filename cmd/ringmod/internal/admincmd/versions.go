@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -37,7 +38,7 @@ func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
 		if v.GetUsedAge() != nil {
 			used = Age(v.GetUsedAge()) + " ago"
 		}
-		t.Row(v.GetVersion(), files, size, used, textfmt.List(sanitizeAll(v.GetNodeIds())))
+		t.Row(v.GetVersion(), files, size, used, textfmt.List(sliceutil.Map(v.GetNodeIds(), Sanitize)))
 	}
 	fmt.Fprintln(out)
 	t.Print(out, "")
@@ -47,7 +48,7 @@ func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
 	if h.GetMore() {
 		fmt.Fprintln(out, "The list is incomplete: a node runs an older ringmod version.")
 	}
-	if ids := sanitizeAll(h.GetUnknown()); len(ids) > 0 {
+	if ids := sliceutil.Map(h.GetUnknown(), Sanitize); len(ids) > 0 {
 		fmt.Fprintf(out, "Versions cached on %s are unknown (no response, or an older ringmod version).\n", textfmt.List(ids))
 	}
 	fmt.Fprintf(out, "For details of a version, run 'ringmod explain %s@%s'.\n", path, Sanitize(all[0].GetVersion()))

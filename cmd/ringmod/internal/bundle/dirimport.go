@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"sync"
 
 	"golang.org/x/sync/semaphore"
@@ -161,9 +160,7 @@ func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue ch
 			continue
 		}
 		v.holdings = holdings
-		select {
-		case queue <- v:
-		case <-ctx.Done():
+		if !work.Send(ctx, queue, v) {
 			return ctx.Err()
 		}
 	}
@@ -300,17 +297,10 @@ func (i *dirImporter) send(req *ringmodv1.ImportRequest) error {
 
 // receive delivers responses to the waiting uploads, and serves the node's requests for proofs.
 func (i *dirImporter) receive() error {
-	for {
-		resp, err := i.stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
+	return work.Receive(i.stream.Recv, func(resp *ringmodv1.ImportResponse) error {
 		if resp.GetWanted() {
 			i.sendProof(resp.GetTarget())
-			continue
+			return nil
 		}
 		i.mu.Lock()
 		if result := i.waiting[resp.GetTarget()]; result != nil {
@@ -318,7 +308,8 @@ func (i *dirImporter) receive() error {
 			result <- resp
 		}
 		i.mu.Unlock()
-	}
+		return nil
+	})
 }
 
 func (i *dirImporter) sendProof(name string) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb"
@@ -166,10 +167,7 @@ func (b *bundler) writeHeader(name string, size int64, modified time.Time, ages 
 		}
 	}
 	if len(b.since) > 0 { // only the first header names the earlier bundles
-		names := make([]string, len(b.since))
-		for i, name := range b.since {
-			names[i] = filepath.Base(name)
-		}
+		names := sliceutil.Map(b.since, filepath.Base)
 		h.PAXRecords[sinceRecord], b.since = strings.Join(names, "/"), nil
 	}
 	return b.tar.WriteHeader(h)

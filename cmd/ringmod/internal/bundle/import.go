@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -249,14 +250,7 @@ func sendChunks(req *ringmodv1.ImportRequest, size int64, r io.Reader, send func
 }
 
 func (i *importer) receive() error {
-	for {
-		resp, err := i.stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
+	return work.Receive(i.stream.Recv, func(resp *ringmodv1.ImportResponse) error {
 		t, err := target.Parse(resp.GetTarget())
 		if err != nil {
 			return fmt.Errorf("unexpected response for %q from the node", resp.GetTarget())
@@ -269,7 +263,8 @@ func (i *importer) receive() error {
 			fileErr = &deferredError{fileErr}
 		}
 		i.report.done(t, resp.GetHeld(), 0, fileErr)
-	}
+		return nil
+	})
 }
 
 // ImportAll imports the bundles among names with [Import], then each directory and bucket.

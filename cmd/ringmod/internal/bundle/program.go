@@ -52,10 +52,10 @@ func (a *argument) locate(ctx context.Context, nodes objectGetter) {
 		}
 		candidate := argument{name: a.name}
 		candidate.err = candidate.inspect(ctx, nodes, prefix)
-		if first || candidate.kind != noPackages || isTemporary(candidate.err) {
+		if first || candidate.kind != noPackages || cache.IsOutage(candidate.err) {
 			*a = candidate
 		}
-		if candidate.kind != noPackages || isTemporary(candidate.err) {
+		if candidate.kind != noPackages || cache.IsOutage(candidate.err) {
 			return
 		}
 		first = false
@@ -104,7 +104,7 @@ func (a *argument) addTo(todo *modlist.List, report *reporter) error {
 	switch {
 	case a.err != nil && a.module.Version == "":
 		return fmt.Errorf("%s: %w", a.name, a.err)
-	case isTemporary(a.err):
+	case cache.IsOutage(a.err):
 		report.fail(a.name.String(), a.err)
 		return nil
 	}
@@ -128,15 +128,11 @@ func classify(ctx context.Context, nodes objectGetter, m module.Version, dir str
 		return noPackages, fmt.Errorf("%s: %w", t, err)
 	}
 	defer obj.Body.Close()
-	spool, err := sysfile.NewTemp()
-	if err != nil {
-		return noPackages, err
-	}
-	defer func() { _ = spool.Close() }()
-	size, err := io.Copy(spool, io.LimitReader(obj.Body, modzip.MaxZipFile))
+	spool, size, err := sysfile.CopyToTemp(io.LimitReader(obj.Body, modzip.MaxZipFile))
 	if err != nil {
 		return noPackages, fmt.Errorf("%s: %w", t, err)
 	}
+	defer func() { _ = spool.Close() }()
 	archive, err := zip.NewReader(spool, size)
 	if err != nil {
 		return noPackages, fmt.Errorf("%s: %w", t, err)

@@ -112,7 +112,7 @@ func (r *reporter) setRequired(targets []target.Target, modules []module.Version
 // for the .info of a required version is fatal even if that file is optional.
 func (r *reporter) isRequired(t target.Target, err error) bool {
 	return r.required == nil || r.required[t.String()] ||
-		(t.Kind.Sumdb() || t.Kind == target.Info && isTemporary(err)) && r.required[t.Module().String()]
+		(t.Kind.Sumdb() || t.Kind == target.Info && cache.IsOutage(err)) && r.required[t.Module().String()]
 }
 
 // expect adds a bundle file to the totals. Proofs are counted separately, because the node may

@@ -30,6 +30,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member"
@@ -147,10 +148,7 @@ func (w *Warmer) expand(ctx context.Context, nodes objectGetter, todo *modlist.L
 		}
 		todo.Want(m, true)
 	}
-	arguments := make([]*argument, len(names))
-	for i, n := range names {
-		arguments[i] = &argument{name: n}
-	}
+	arguments := sliceutil.Map(names, func(n modname.Name) *argument { return &argument{name: n} })
 	work.Each(ctx, w.Parallel, arguments, func(a *argument) { a.locate(ctx, nodes) })
 	for _, a := range arguments {
 		if err := cmp.Or(ctx.Err(), a.addTo(todo, report)); err != nil {
@@ -360,11 +358,6 @@ func parseNames(words []string) ([]modname.Name, error) {
 		return nil, settings.Usagef("%w", err)
 	}
 	return names, nil
-}
-
-// isTemporary reports whether err is transient, not a definitive response such as "not found".
-func isTemporary(err error) bool {
-	return err != nil && slices.Contains([]cache.Reason{cache.Internal, cache.Busy, cache.Broken, cache.Slow}, cache.ReasonOf(err))
 }
 
 func readVersion(ctx context.Context, nodes objectGetter, m module.Version, kind target.Kind) ([]byte, error) {

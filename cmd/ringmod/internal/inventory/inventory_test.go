@@ -22,6 +22,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/query/coverage"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -46,7 +47,7 @@ func (f *fakeNode) Vulns(_ context.Context, req *ringmodv1.VulnsRequest) (*ringm
 		Coverage:  &ringmodv1.Coverage{Partial: f.partial && i == 0},
 		Database:  &ringmodv1.VulnDBInfo{Sources: []string{"module"}, Age: durationpb.New(48 * time.Hour)},
 	}
-	if f.affected != "" && !slices.Contains(names(req.GetVersions(), (*ringmodv1.ModuleVersion).GetPath), f.affected) {
+	if f.affected != "" && !slices.Contains(sliceutil.Map(req.GetVersions(), (*ringmodv1.ModuleVersion).GetPath), f.affected) {
 		resp.Findings = nil
 	}
 	if i+1 < len(f.findings) {
@@ -145,7 +146,7 @@ func TestVulnMergesPagesAndOrdersByFixAndUse(t *testing.T) {
 	if !errors.Is(err, ErrFindings) || protojson.Unmarshal(out.Bytes(), got) != nil {
 		t.Fatalf("got %v, %s", err, out)
 	}
-	if ids := strings.Join(names(got.GetFindings(), (*ringmodv1.VulnFinding).GetId), ""); ids != "abc" || !got.GetCoverage().GetPartial() || got.GetNextPageToken() != "" || len(got.GetDatabase().GetSources()) != 1 {
+	if ids := strings.Join(sliceutil.Map(got.GetFindings(), (*ringmodv1.VulnFinding).GetId), ""); ids != "abc" || !got.GetCoverage().GetPartial() || got.GetNextPageToken() != "" || len(got.GetDatabase().GetSources()) != 1 {
 		t.Errorf("got %v", got)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/query/coverage"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -89,7 +90,7 @@ func versionRows(versions []*ringmodv1.InventoryVersion) [][]string {
 	for _, v := range versions {
 		rows = append(rows, slices.Concat([]string{
 			v.GetModule(), v.GetVersion(), strconv.FormatUint(uint64(v.GetSize()), 10), instant(v.GetFirstSeen()), instant(v.GetLastUsed()), strconv.Itoa(int(v.GetReplicas())),
-		}, names([]bool{v.GetCached(), v.GetArchived(), v.GetPublished(), v.GetPrivate(), v.GetInUse()}, strconv.FormatBool),
+		}, sliceutil.Map([]bool{v.GetCached(), v.GetArchived(), v.GetPublished(), v.GetPrivate(), v.GetInUse()}, strconv.FormatBool),
 			[]string{strings.Join(license.Summary(v.GetLicenses()), " ")}))
 	}
 	return rows

@@ -79,11 +79,3 @@ func readerName(r *ringmodv1.Reader) string {
 func versionName(m *ringmodv1.ModuleVersion) string {
 	return module.Version{Path: m.GetPath(), Version: m.GetVersion()}.String()
 }
-
-func names[T any](items []T, name func(T) string) []string {
-	all := make([]string, len(items))
-	for i, item := range items {
-		all[i] = name(item)
-	}
-	return all
-}

@@ -17,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/query/coverage"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -145,7 +146,7 @@ func findingRows(r *ringmodv1.VulnsResponse) [][]string {
 	for _, f := range r.GetFindings() {
 		rows = append(rows, []string{
 			f.GetModule(), f.GetVersion(), f.GetId(), strings.Join(f.GetAliases(), " "), f.GetFixed(), strconv.FormatBool(f.GetReviewed()), strconv.FormatBool(f.GetMalware()),
-			instant(f.GetLastUsed()), strings.Join(names(f.GetReaders(), readerName), " "), strings.Join(names(f.GetRequiredBy(), versionName), " "),
+			instant(f.GetLastUsed()), strings.Join(sliceutil.Map(f.GetReaders(), readerName), " "), strings.Join(sliceutil.Map(f.GetRequiredBy(), versionName), " "),
 			strings.Join(f.GetPackages(), " "), f.GetSummary(), strings.Join(r.GetDatabase().GetSources(), " "), instant(r.GetDatabase().GetModified()),
 			strconv.FormatBool(f.GetAccepted()), f.GetExceptionReason(), instant(f.GetExceptionExpires()), strconv.FormatBool(f.GetPurged()), strconv.FormatBool(f.GetUncertain()),
 		})
@@ -168,7 +169,7 @@ func (c *Client) showFindings(r *ringmodv1.VulnsResponse, sub *subject) {
 		}
 		var lastUsed, users, packages string
 		if sub.name == "" {
-			lastUsed, users = day(f.GetLastUsed()), textfmt.List(append(names(f.GetReaders(), readerName), names(f.GetRequiredBy(), versionName)...))
+			lastUsed, users = day(f.GetLastUsed()), textfmt.List(append(sliceutil.Map(f.GetReaders(), readerName), sliceutil.Map(f.GetRequiredBy(), versionName)...))
 		}
 		if sub.id != "" || f.GetUncertain() {
 			packages = textfmt.List(f.GetPackages())

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ringmod/ringmod/internal/modules/modhash"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/verify"
 )
@@ -84,10 +85,7 @@ func (c *Cache) extract(ctx context.Context, m module.Version, zipFile, dir stri
 			return "", err
 		}
 	}
-	sums := make([]modhash.File, len(entries))
-	for i, e := range entries {
-		sums[i] = modhash.File{Name: e.Name, Sum: e.sum}
-	}
+	sums := sliceutil.Map(entries, func(e entry) modhash.File { return modhash.File{Name: e.Name, Sum: e.sum} })
 	return modhash.Files(sums), nil
 }
 

@@ -4,6 +4,8 @@ package shell
 import (
 	"runtime"
 	"strings"
+
+	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
 // Shell formats commands for sh or, if the PowerShell field is set, for PowerShell.
@@ -45,11 +47,7 @@ func (s Shell) Export(settings ...string) string {
 func (s Shell) GoEnv(settings ...string) string { return "go env -w " + s.quoteAll(settings) }
 
 func (s Shell) quoteAll(all []string) string {
-	quoted := make([]string, len(all))
-	for i, word := range all {
-		quoted[i] = s.Quote(word)
-	}
-	return strings.Join(quoted, " ")
+	return strings.Join(sliceutil.Map(all, s.Quote), " ")
 }
 
 // Unset returns a command that removes an environment variable.

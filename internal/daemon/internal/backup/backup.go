@@ -7,8 +7,6 @@ package backup
 import (
 	"cmp"
 	"context"
-	"errors"
-	"io"
 	"log/slog"
 	"slices"
 	"time"
@@ -108,7 +106,7 @@ func (s *Service) relay(ctx context.Context, id string, ages []uint64, send func
 	if err != nil {
 		return err
 	}
-	return each(stream, func(part *ringmodv1.BackupResponse) error {
+	return work.Receive(stream.Recv, func(part *ringmodv1.BackupResponse) error {
 		idle.Stop()
 		defer idle.Reset(nodeTimeout)
 		return send(part)
@@ -140,25 +138,9 @@ func (s *Service) sendFindings(ctx context.Context, send func(*ringmodv1.BackupR
 	if err != nil {
 		return err
 	}
-	return each(stream, func(r *ringmodv1.AuditResponse) error {
+	return work.Receive(stream.Recv, func(r *ringmodv1.AuditResponse) error {
 		return send(&ringmodv1.BackupResponse{Findings: r.GetFindings()})
 	})
-}
-
-// each visits the messages of a stream.
-func each[R any](stream grpc.ServerStreamingClient[R], visit func(*R) error) error {
-	for {
-		r, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err == nil {
-			err = visit(r)
-		}
-		if err != nil {
-			return err
-		}
-	}
 }
 
 func gapOf(id string, err error) *ringmodv1.Gap {

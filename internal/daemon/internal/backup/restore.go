@@ -117,7 +117,7 @@ func SendTombstones(ctx context.Context, conns fanout.Conns, ids []string, tombs
 		if err != nil {
 			return err
 		}
-		return each(stream, func(*ringmodv1.TombstonesResponse) error { return nil })
+		return work.Receive(stream.Recv, func(*ringmodv1.TombstonesResponse) error { return nil })
 	})
 }
 

@@ -133,10 +133,8 @@ func (r *Registry) AddTo(report *ringmodv1.MemberReport) {
 		g := proto.CloneOf(known.record)
 		g.Age, g.Forgotten = durationpb.New(time.Since(known.seen)), g.GetForgotten() || missed >= health.ForgetAfter(g)
 		g.ExtraPurges, g.HasPurges = uint32(len(known.extra)), known.behind != nil
-		select {
-		case <-known.behind:
+		if work.IsClosed(known.behind) {
 			g.HasPurges = false
-		default:
 		}
 		report.GatewayRuns = append(report.GatewayRuns, g)
 	}

@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -197,9 +196,4 @@ func whileConnected[T any](ctx context.Context, c *Cache, ask func(context.Conte
 		err = errDisconnected
 	}
 	return result, err
-}
-
-// isOutage reports whether err says nothing about the requested object.
-func isOutage(err error) bool {
-	return err != nil && slices.Contains([]cache.Reason{cache.Internal, cache.Busy, cache.Broken, cache.Slow}, cache.ReasonOf(err))
 }

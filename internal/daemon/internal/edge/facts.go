@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/target"
@@ -70,7 +71,7 @@ func (s savedAges) Ages(ctx context.Context, q policy.AgeQuery) (ages []policy.A
 	f, ask := s.cache.factsOf(ctx, q.Path), func(ctx context.Context) ([]policy.Age, error) { return s.nodes.Ages(ctx, q) }
 	if saved := s.find(ctx, f, q); saved == nil {
 		ages, err = ask(ctx)
-	} else if ages, err = whileConnected(ctx, s.cache, ask); isOutage(err) {
+	} else if ages, err = whileConnected(ctx, s.cache, ask); cache.IsOutage(err) {
 		return saved, nil
 	}
 	f.mu.Lock()
@@ -127,7 +128,7 @@ func (c *Cache) Licenses(nodes LicenseFunc) LicenseFunc {
 		saved := &ringmodv1.GetLicensesResponse{}
 		if !ok || proto.Unmarshal(data, saved) != nil {
 			resp, err = ask(ctx)
-		} else if resp, err = whileConnected(ctx, c, ask); isOutage(err) {
+		} else if resp, err = whileConnected(ctx, c, ask); cache.IsOutage(err) {
 			return saved, nil
 		}
 		if err != nil || !license.IsFinal(resp.GetLicenses().GetStatus()) || proto.Equal(resp, saved) {

@@ -105,7 +105,7 @@ func (c *Cache) fetchSmall(ctx context.Context, req cache.Request) (_ *cache.Obj
 	ask := func(ctx context.Context) (buffered, error) { return c.getBuffered(ctx, req) }
 	if !c.canReplay(ctx, t, saved) {
 		got, err = ask(ctx)
-	} else if got, err = whileConnected(ctx, c, ask); isOutage(err) || err == nil && !got.isFromNode() {
+	} else if got, err = whileConnected(ctx, c, ask); cache.IsOutage(err) || err == nil && !got.isFromNode() {
 		return replay(saved, err)
 	}
 

@@ -39,13 +39,11 @@ func (c *Cache) stateFor(name string) *diskState {
 
 // missesPurge reports whether a purge or lift of name is later than s.
 func (s *diskState) missesPurge(name string) bool {
-	select {
-	case <-s.changed:
-		later, _ := s.purges.Since(s.seq)
-		return slices.ContainsFunc(later, func(t purge.Tombstone) bool { return covers(t, name) })
-	default:
+	if !work.IsClosed(s.changed) {
 		return false
 	}
+	later, _ := s.purges.Since(s.seq)
+	return slices.ContainsFunc(later, func(t purge.Tombstone) bool { return covers(t, name) })
 }
 
 func covers(t purge.Tombstone, name string) bool {
@@ -112,10 +110,7 @@ func (c *Cache) followPurges(ctx context.Context, disk *store.Disk) {
 		c.state.Store(new(done))
 		c.facts.Purge()
 		c.setFailure(ctx, nil)
-		select {
-		case <-changed:
-		case <-ctx.Done():
-		}
+		work.Await(ctx, changed)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -37,10 +38,8 @@ func (c *Cache) queueRecheck(t target.Target, obj *cache.Object) {
 	if t.Kind != target.Zip && t.Kind != target.Mod || min(time.Since(last), time.Since(obj.ModTime).Abs()) < interval || !c.cfg.Connected() {
 		return
 	}
-	select {
-	case c.rechecks <- store.Entry{Name: t.String(), Size: obj.Size, SHA256: obj.SHA256}:
+	if work.TrySend(c.rechecks, store.Entry{Name: t.String(), Size: obj.Size, SHA256: obj.SHA256}) {
 		c.rechecked.Add(t.String(), time.Now())
-	default:
 	}
 }
 

@@ -45,10 +45,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 			_ = work.Sleep(ctx, sampleInterval)
 			continue
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-		}
+		work.Await(ctx, changed)
 	}
 	return nil
 }

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // firstFD is the first file descriptor that the service manager passes. See sd_listen_fds(3).
@@ -49,10 +51,7 @@ const firstRequestWait = 250 * time.Millisecond
 // after it is called.
 func (l *sharedListener) Leave(ctx context.Context) {
 	_ = l.SetDeadline(time.Unix(1, 0))
-	select {
-	case <-time.After(firstRequestWait):
-	case <-ctx.Done():
-	}
+	work.Await(ctx, time.After(firstRequestWait))
 }
 
 // Accept implements net.Listener. After Leave, it blocks until Close is called.

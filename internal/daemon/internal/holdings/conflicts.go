@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -33,24 +34,20 @@ func NewSuspects() Suspects { return make(Suspects, maxSuspects) }
 
 // Add queues m, unless the queue is full.
 func (s Suspects) Add(m module.Version) {
-	select {
-	case s <- m:
-	default:
-	}
+	work.TrySend(s, m)
 }
 
 // Run compares each suspect with all nodes until they agree.
 func (c Conflicts) Run(ctx context.Context) error {
 	open := map[module.Version]bool{}
-	tick := time.NewTicker(recheckInterval)
-	defer tick.Stop()
+	tick := time.Tick(recheckInterval)
 	for {
 		select {
 		case m := <-c.Suspects:
 			if !c.Cluster.Archives && !c.compare(ctx, m) { // or else the archived content prevails
 				open[m] = true
 			}
-		case <-tick.C:
+		case <-tick:
 			maps.DeleteFunc(open, func(m module.Version, _ bool) bool { return c.compare(ctx, m) })
 		case <-ctx.Done():
 			return nil

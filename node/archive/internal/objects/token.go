@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/singleflight"
+
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 const (
@@ -45,9 +47,7 @@ func (b *Bearer) Authorize(req *http.Request) error {
 	if ctx := req.Context(); due {
 		renewed := b.flight.DoChan("", func() (any, error) { b.renew(ctx); return nil, nil })
 		if !valid {
-			select {
-			case <-renewed:
-			case <-ctx.Done():
+			if !work.Await(ctx, renewed) {
 				return fmt.Errorf("waiting for credentials: %w", ctx.Err())
 			}
 		}
