@@ -162,7 +162,7 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 			return errors.New("the store returned " + name + " without its version: check any proxy in front of it")
 		}
 		switch err := b.put(ctx, b.prefix+name, Bytes(updated), opts); {
-		case err == nil && c.enabled:
+		case err == nil && c.enabled && (absent || version != ""): // any other write is read back
 			b.unquoted.Store(c.unquoted)
 			return nil
 		case err != nil && !c.retryAfter(ctx, retry, version, err):

@@ -105,9 +105,10 @@ func TestUpdateRetriesRacesIndefinitelyAndServerErrorsThreeTimes(t *testing.T) {
 
 func TestUpdateRepeatsAnUnconditionalWriteThatWasOverwritten(t *testing.T) {
 	t.Parallel()
-	c := updateCase{server: "conforming", changes: true, unconditional: true}
-	if got := c.run(t, &oneObject{lostWrites: 1}); got != (updateResult{writes: "none none"}) {
-		t.Errorf("got %+v, want two writes", got)
+	for _, c := range []updateCase{{server: "conforming", changes: true, unconditional: true}, {server: "no versions", exists: true, changes: true, lenient: true}} {
+		if got := c.run(t, &oneObject{lostWrites: 1}); got != (updateResult{writes: "none none"}) {
+			t.Errorf("got %+v, want two writes", got)
+		}
 	}
 }
 
