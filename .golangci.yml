@@ -266,6 +266,9 @@ linters:
       - path: (_test\.go|/archivetest/.*)$
         linters: [staticcheck]
         text: "SA1019: .*ringmod no longer uses it"
+      # Package call reaches an embedded Scope through an unexported method.
+      - linters: [unused]
+        text: (field|type) scope is unused
       # The strings that tests build are short.
       - path: _test\.go
         linters: [modernize]

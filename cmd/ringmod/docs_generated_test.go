@@ -160,7 +160,3 @@ func TestMetricTableIncludesEveryRingmodMetricThatAServerExports(t *testing.T) {
 		t.Errorf("/metrics has only %d ringmod metrics: %s", len(found), text)
 	}
 }
-
-func capitalize(text string) string {
-	return regexp.MustCompile(`^\pL`).ReplaceAllStringFunc(text, strings.ToUpper)
-}

@@ -40,8 +40,8 @@ func privateContent(m module.Version, variant int) map[target.Kind][]byte {
 }
 
 // importVariant imports files of a private version, whose content depends on variant. It returns those that the node acknowledged.
-func (w *World) importVariant(node ringmodv1.AdminServiceClient, m module.Version, variant int, kinds []target.Kind) (stored int) {
-	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Minute)
+func (w *World) importVariant(ctx context.Context, node ringmodv1.AdminServiceClient, m module.Version, variant int, kinds []target.Kind) (stored int) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	stream, err := node.Import(ctx)
 	if err != nil {
@@ -85,7 +85,7 @@ func (w *statusWorld) importTwice(m module.Version) {
 	start := func(variant int, at *machine) {
 		node, kinds := w.admin(at), [][]target.Kind{{target.Mod}, {target.Zip}, {target.Mod, target.Zip}}[w.rand.IntN(3)]
 		w.logEvent("%s imports %v of %s, variant %d", at.id, kinds, m, variant)
-		running.Go(func() { stored[variant] = w.importVariant(node, m, variant, kinds) })
+		running.Go(func() { stored[variant] = w.importVariant(w.t.Context(), node, m, variant, kinds) })
 	}
 	start(0, w.anyOf(w.members(ring.Node)))
 	second := w.anyOf(w.members(ring.Node))
@@ -172,7 +172,7 @@ func TestSeedsKeepOneContentAcrossRegions(t *testing.T) {
 			kept := module.Version{Path: fmt.Sprint("corp.test/m", w.rand.Uint32()), Version: "v1.0.0"}
 			moved := module.Version{Path: kept.Path, Version: "v1.1.0"}
 			for _, m := range []module.Version{kept, moved} {
-				w.importVariant(w.admin(far), m, 0, []target.Kind{target.Mod, target.Zip})
+				w.importVariant(w.t.Context(), w.admin(far), m, 0, []target.Kind{target.Mod, target.Zip})
 			}
 			if told {
 				time.Sleep(5 * time.Second)
@@ -222,8 +222,8 @@ func TestSeedsAcknowledgeOnlyOneOfAnImportAndAPublication(t *testing.T) {
 				imported := 0
 				importing.Go(func() {
 					time.Sleep(time.Duration(i*i) * time.Millisecond)
-					_ = w.admin(nodes[i%2], func(_ context.Context, node ringmodv1.AdminServiceClient) error {
-						imported = w.importVariant(node, m, 0, []target.Kind{target.Mod, target.Zip})
+					_ = w.admin(nodes[i%2], func(ctx context.Context, node ringmodv1.AdminServiceClient) error {
+						imported = w.importVariant(ctx, node, m, 0, []target.Kind{target.Mod, target.Zip})
 						return nil
 					})
 				})
