@@ -18,7 +18,7 @@ contains no modules or keys, but it names private modules and their users.
 Exit status: 1 if a node did not contribute or FILE could not be written, 0 otherwise.
 After a failure, an existing FILE is unchanged.`,
 		Example: "  ringmod backup state.backup",
-		Args:    requireOne("file"),
+		Args:    requireOne("file; see '%s --help'"),
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.Backup(cmd.Context(), args[0], partial) },
 	}, c)
 	cmd.Flags().BoolVar(&partial, "partial", false, "succeed even if some nodes are down or run an older release")
@@ -38,7 +38,7 @@ that they cover.
 Exit status: 1 if the file is damaged or of another cluster, or if a node did not store
 its share, 0 otherwise.`,
 		Example: "  ringmod restore state.backup",
-		Args:    requireOne("file"),
+		Args:    requireOne("file; see '%s --help'"),
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.Restore(cmd.Context(), args[0], force) },
 	}, c)
 	cmd.Flags().BoolVar(&force, "force", false, "accept the backup of another cluster, or of one with other keys")

@@ -54,7 +54,7 @@ Directories that already exist are updated even without --folders.`,
 			"  ringmod certs certs --node n4\n" +
 			"  ringmod certs certs --node n1 --renew\n" +
 			"  ringmod certs certs --node n1 --node n2 --folders && scp certs/n1/* root@n1.example.com:/etc/ringmod/",
-		Args: requireOne("directory"),
+		Args: requireOne("directory: %s DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c.dir = args[0]
 			return c.generate(cmd.OutOrStdout())

@@ -25,7 +25,7 @@ func filesCommand() *cobra.Command {
 		Long: `Write a sample configuration file (config.yaml), man pages (man) and shell completions
 (completions) to DIR.`,
 		Hidden: true,
-		Args:   requireOne("directory"),
+		Args:   requireOne("directory: %s DIR"),
 		RunE:   func(cmd *cobra.Command, args []string) error { return writeFiles(cmd.Root(), args[0]) },
 	}
 }

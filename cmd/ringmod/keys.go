@@ -34,7 +34,7 @@ already has keys, they are kept.
 With --addr, the command also saves that address and the path of operator.key in your
 profile, so that admin commands need no flags.`,
 		Example: "  ringmod init keys --addr n1.example.com,n2.example.com\n  ringmod init keys --from-certs",
-		Args:    requireOne("directory"),
+		Args:    requireOne("directory: %s DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c.dir, c.clusterSet = args[0], cmd.Flags().Changed("cluster")
 			return c.run(cmd.OutOrStdout())
@@ -155,7 +155,7 @@ Members reload them within 5 seconds, and 'ringmod status' shows which have done
 The command connects with DIR/operator.key, and changes nothing unless every member has
 the files that are in DIR now.`,
 		Example: "  ringmod rotate keys\n  ringmod rotate keys --addr n1.example.com",
-		Args:    requireOne("directory"),
+		Args:    requireOne("directory: %s DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			dir := args[0]
 			keys, err := readKeyDir(dir)

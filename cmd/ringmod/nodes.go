@@ -65,7 +65,7 @@ Exit status: 1 if the node did not leave or other nodes declined some of its dat
 otherwise. For a node that has already left, the status is 0 however its drain ended, so
 a script must not retry a failed drain and then delete the data directory.`,
 		Example: "  ringmod drain n3\n  ringmod drain n3 --addr n1.example.com:8082 --stream-timeout 5m",
-		Args:    requireOne("node ID, as shown by 'ringmod status'"),
+		Args:    requireOne("node ID, as shown by 'ringmod status'; see '%s --help'"),
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.Drain(cmd.Context(), args[0], streamTimeout) },
 	}
 	bindClient(cmd, c)

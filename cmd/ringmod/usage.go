@@ -125,10 +125,11 @@ func noArgumentsWithBoolHint(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
+// requireOne accepts one argument. In what, %s stands for the command.
 func requireOne(what string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != 1 || args[0] == "" {
-			return settings.Usagef("specify one %s; see '%s --help'", what, cmd.CommandPath())
+			return settings.Usagef("specify one "+what, cmd.CommandPath())
 		}
 		return nil
 	}
