@@ -82,10 +82,10 @@ func newMemoryZip(ctx context.Context, m *memoryBudget, size int64) (*memoryZip,
 
 // memoryFile returns a file that is backed by memory. If that fails, it returns a temporary file.
 func memoryFile() (f *os.File, remove func(), err error) {
-	if f, err = sysfile.CreateMemory("ringmod-memoryZip"); err == nil {
+	if f, err = sysfile.CreateMemory("ringmod-spool"); err == nil {
 		return f, func() {}, nil
 	}
-	f, err = sysfile.CreateTemp("", "ringmod-memoryZip-*.zip")
+	f, err = sysfile.CreateTemp("", "ringmod-spool-*.zip")
 	if err != nil {
 		return nil, nil, err
 	}
