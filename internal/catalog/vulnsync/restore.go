@@ -50,10 +50,8 @@ func (f *Follower) Current() *vulndb.Snapshot {
 // Snapshot returns the snapshot. The first call starts loading it, and calls wait up to 30 s for that.
 // Errors wrap [vulndb.ErrUnavailable] or [vulndb.ErrDisabled].
 func (f *Follower) Snapshot(ctx context.Context) (*vulndb.Snapshot, error) {
-	if !f.caughtUp.IsOpen() {
-		if !work.Await(ctx, f.caughtUp.Opened()) {
-			return nil, errLoading
-		}
+	if f.caughtUp.Wait(ctx) != nil {
+		return nil, errLoading
 	}
 	return f.replica.Snapshot(ctx)
 }

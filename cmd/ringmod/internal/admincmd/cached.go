@@ -37,14 +37,14 @@ func describeMatches(n modname.Name, h *ringmodv1.HeldResponse) string {
 		count += ": " + textfmt.List(versions)
 	}
 	if len(h.GetUnknown()) > 0 {
-		count += "; no information from " + textfmt.List(sliceutil.Map(h.GetUnknown(), Sanitize))
+		count += "; no information from " + JoinSanitized(h.GetUnknown())
 	}
 	return fmt.Sprintf("%s matches %s.", n, count)
 }
 
 func describeNotCached(n modname.Name, h *ringmodv1.HeldResponse) string {
 	if len(h.GetUnknown()) > 0 {
-		return fmt.Sprintf("No information about %s from %s; no other node has it cached.", n, textfmt.List(sliceutil.Map(h.GetUnknown(), Sanitize))) + describeSimilar(h.GetNear())
+		return fmt.Sprintf("No information about %s from %s; no other node has it cached.", n, JoinSanitized(h.GetUnknown())) + describeSimilar(h.GetNear())
 	}
 	if n.Version != "" {
 		return fmt.Sprintf("%s is not cached.", n) + describeSimilar(h.GetNear())

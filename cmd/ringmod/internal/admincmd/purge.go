@@ -53,7 +53,7 @@ func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) erro
 	if err := c.Print(r, func() { printPurge(c.Out, n, o.Lift, r) }); err != nil || len(unconfirmed) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w %s", errUnconfirmed, textfmt.List(sliceutil.Map(unconfirmed, Sanitize)))
+	return fmt.Errorf("%w %s", errUnconfirmed, JoinSanitized(unconfirmed))
 }
 
 // preview prints the result of a dry run. Outside a dry run, it prompts for confirmation if

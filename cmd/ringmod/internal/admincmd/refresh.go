@@ -84,7 +84,7 @@ func printRefresh(out io.Writer, subject string, resp *ringmodv1.RefreshResponse
 		t.Row(o.GetTarget(), describeRefreshed(o))
 	}
 	t.Print(out, "")
-	fmt.Fprintf(out, "Notified: %s.\n", textfmt.List(sliceutil.Map(resp.GetConfirmed(), Sanitize)))
+	fmt.Fprintf(out, "Notified: %s.\n", JoinSanitized(resp.GetConfirmed()))
 	if ids := sliceutil.Map(resp.GetUnconfirmed(), Sanitize); len(ids) > 0 {
 		fmt.Fprintf(out, "NOT NOTIFIED: %s. Their cached responses expire within 60s.\n", textfmt.List(ids))
 	}

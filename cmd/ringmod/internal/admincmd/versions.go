@@ -38,7 +38,7 @@ func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
 		if v.GetUsedAge() != nil {
 			used = Age(v.GetUsedAge()) + " ago"
 		}
-		t.Row(v.GetVersion(), files, size, used, textfmt.List(sliceutil.Map(v.GetNodeIds(), Sanitize)))
+		t.Row(v.GetVersion(), files, size, used, JoinSanitized(v.GetNodeIds()))
 	}
 	fmt.Fprintln(out)
 	t.Print(out, "")
