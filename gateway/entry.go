@@ -19,7 +19,7 @@ import (
 const staleTTL = time.Second
 
 // entry is an object in memory with its precomputed headers. Once another goroutine can see an
-// entry e, only *e.unclaimed and *e.filtered may change.
+// entry e, only *e.unclaimed, *e.filtered and *e.recheckAt may change.
 type entry struct {
 	target target.Target
 	header header
@@ -43,6 +43,7 @@ type entry struct {
 	// unclaimed is non-nil only for a prefetched entry. Its value is true if the prefetch had to
 	// fetch the object from upstream or the archive and the entry has had no hit yet.
 	unclaimed *atomic.Bool
+	recheckAt *atomic.Pointer[time.Time] // when the next recheck is due; nil if the content cannot change
 }
 
 // claim reports whether this is the first hit on an entry that readahead had to fetch.
@@ -72,6 +73,10 @@ func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*
 	private = private || obj.Private
 	e := &entry{target: t, header: newHeader(t.Kind, &complete, private), sha256: digest, h1: obj.H1, body: body, private: private, unverified: obj.Unverified}
 	e.header.ranges = true
+	if obj.H1 != "" && !obj.Verified {
+		e.recheckAt = new(atomic.Pointer[time.Time])
+		e.recheckAt.Store(new(now.Add(recheckInterval)))
+	}
 	if !t.Kind.Immutable() {
 		e.fetched, e.freshUntil, e.stale = now.Add(-obj.Age), now.Add(freshFor(obj)), obj.Stale
 		// A stale response without an age was assembled from cached versions.

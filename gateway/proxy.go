@@ -49,7 +49,7 @@ func (g *Gateway) serveProxy(x *exchange, res resource) {
 		return
 	}
 	// A hit needs no validation, because only names that target.Parse accepted are in memory.
-	if e := g.freshEntry(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cache.AllVersions && !g.filters(e.target, res) {
+	if e := g.freshEntry(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cache.AllVersions && !g.filters(e.target, res) && g.recheck(x, e) {
 		x.setTarget(e.target)
 		g.trackRequest(x, res.mode, e).Answer(e.body, 0, false)
 		e.serve(x, e.origin())
