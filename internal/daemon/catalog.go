@@ -105,6 +105,7 @@ func (b *base) serveAges(services grpc.ServiceRegistrar, disk Disk, c nodeCache,
 	conflicts := holdings.Conflicts{Cluster: b.holdings, Own: c.node.Holding, Resolve: scrubber.Conflict, Suspects: holdings.NewSuspects()}
 	b.run(conflicts.Run)
 	cfg := age.Config{
+		Purges:  b.Purges,
 		Changed: conflicts.Suspects.Add,
 		File:    filepath.Join(b.DataDir, agesFile),
 		Peers:   b.peers,

@@ -2,11 +2,9 @@ package daemon
 
 import (
 	"context"
-	"time"
-
-	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/daemon/internal/holdings"
+	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/copies"
@@ -30,9 +28,7 @@ func (b *base) openCache(
 	b.holdings = &holdings.Cluster{
 		Peers: b.peers, Conns: usableConns{b.conns}, JoinError: b.Membership.JoinError, Index: modules.Versions,
 		LastPurge: b.Purges.Ordered, Archives: a.keeper != nil && !b.ArchiveReadOnly, Logger: b.log,
-		Sighted: func(ctx context.Context, m module.Version, after time.Time) ([]string, error) {
-			return later.ages.Get().Sighted(ctx, m, after)
-		},
+		Sighted: func(ctx context.Context, t target.Target) ([]string, error) { return later.ages.Get().Hashes(ctx, t) },
 	}
 	cfg := node.Config{
 		Store:       store.Watch(copier.Store(), later.stored),

@@ -126,7 +126,7 @@ func (s *Scrubber) peerWins(ctx context.Context, t target.Target, ours store.Ent
 		}
 	}
 	if t.Kind == target.Mod && confirmed == [2]bool{} { // deciding each file on its own could mix two contents
-		h1 := s.modHashInZip(ctx, t)
+		h1 := s.modHashInZip(ctx, t, c.holder)
 		confirmed = [2]bool{h1 != "" && h1 == ours.H1, h1 != "" && h1 == c.h1}
 	}
 	if confirmed[0] != confirmed[1] {
@@ -151,10 +151,14 @@ func (s *Scrubber) replaceWithPeerCopy(ctx context.Context, t target.Target, c c
 	return s.cfg.Node.Replace(ctx, t, obj)
 }
 
-// modHashInZip returns the hash of the go.mod in the local zip of mod's version, or "".
-func (s *Scrubber) modHashInZip(ctx context.Context, mod target.Target) string {
+// modHashInZip returns the hash of the go.mod in this node's zip of mod's version, or else in that of holder, or "".
+func (s *Scrubber) modHashInZip(ctx context.Context, mod target.Target, holder string) string {
 	zip, _ := mod.Sibling(target.Zip) // mod is valid
-	obj, err := s.cfg.Node.Get(store.Unused(ctx), cache.Request{Target: zip, Mode: cache.Peek, Hops: 1})
+	req := cache.Request{Target: zip, Mode: cache.Peek, Hops: 1}
+	obj, err := s.cfg.Node.Get(store.Unused(ctx), req)
+	if err != nil {
+		obj, err = s.cfg.Nodes.Get(ctx, holder, req, wire.Options{})
+	}
 	if err != nil {
 		return ""
 	}

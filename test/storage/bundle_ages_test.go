@@ -115,3 +115,25 @@ func TestImportTakesVersionAgesFromTheBundleAndIgnoresFileTimes(t *testing.T) {
 		})
 	}
 }
+
+func TestBundleWithOtherContentForALostVersionIsRefusedEveryTime(t *testing.T) {
+	t.Parallel()
+	const version = "example.com/a@v1.0.0"
+	in := t.TempDir()
+	for _, name := range []string{"original", "changed"} {
+		fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0", Files: map[string]string{"a.go": "package " + name}})
+		p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error")
+		wantCommand(t, p, 0, " 0 failed", "export", "-o", filepath.Join(in, name+".tar"), version)
+	}
+	offline := func() *harness.Process {
+		return harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", "off", "--offline", "--sumdb", "off", "--log-level", "error")
+	}
+	lost, p := offline(), offline()
+	wantCommand(t, lost, 0, " 0 failed", "import", filepath.Join(in, "original.tar"))
+	wantCommand(t, lost, 0, "", "backup", filepath.Join(in, "state"))
+	wantCommand(t, p, 0, "", "restore", filepath.Join(in, "state"))
+	for range 2 { // the ages in the bundle must not make its content known
+		wantCommand(t, p, 1, " 1 failed", "import", filepath.Join(in, "changed.tar"))
+	}
+	wantCommand(t, p, 0, " 0 failed", "import", filepath.Join(in, "original.tar"))
+}

@@ -16,9 +16,9 @@ func (k *Service) Backup(ctx context.Context, have []uint64, send func(*ringmodv
 		return nil, err
 	}
 	k.arrivalsMu.Lock()
-	zips, head := slices.Clone(k.arrivals.zips), k.arrivals.head
+	files, head := slices.Clone(k.arrivals.files), k.arrivals.head
 	k.arrivalsMu.Unlock()
-	e := k.sightingsOf(zips)
+	e := k.sightingsOf(files)
 	if head.time += instant(k.clock.offset()); k.plausible(head) {
 		e.trees = []observation{{head, k.key}}
 	}

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -22,9 +22,9 @@ import (
 const (
 	// startDelay lets a starting node find the other nodes, whose clocks correct its own.
 	startDelay = 10 * time.Second
-	// batchInterval is how long new zips and tree heads are gathered for one write.
+	// batchInterval is how long new files and tree heads are gathered for one write.
 	batchInterval = 500 * time.Millisecond
-	// scanInterval is how often the changed zips are examined, which bounds the work after a restart.
+	// scanInterval is how often the changed files are examined, which bounds the work after a restart.
 	scanInterval = 10 * time.Minute
 	maxArrivals  = 10_000
 	// Until ages are used, a node keeps one tree head per idleHeadInterval, after idleHeadBurst.
@@ -34,15 +34,13 @@ const (
 
 // arrivals is what has not been turned into evidence yet. Its times are those of the local clock.
 type arrivals struct {
-	zips   []store.Entry
-	rescan bool  // zips were dropped, so the disk must be scanned
+	files  []store.Entry
+	rescan bool  // files were dropped, so the disk must be scanned
 	head   point // the largest tree, or zero
 }
 
-// needsSighting reports whether e is a zip that no checksum record can date.
-func needsSighting(e *store.Entry) bool {
-	return !e.Verified && e.H1 != "" && strings.HasSuffix(e.Name, ".zip")
-}
+// needsSighting reports whether e is a .mod or zip that no checksum record covers.
+func needsSighting(e *store.Entry) bool { return !e.Verified && e.H1 != "" }
 
 // Stored notes that the node has committed an object. It does not wait for I/O, and a nil Service ignores it.
 func (k *Service) Stored(e store.Entry) {
@@ -50,8 +48,8 @@ func (k *Service) Stored(e store.Entry) {
 		return
 	}
 	k.arrive(func(a *arrivals) {
-		if len(a.zips) < maxArrivals {
-			a.zips = append(a.zips, e)
+		if len(a.files) < maxArrivals {
+			a.files = append(a.files, e)
 		} else {
 			a.rescan = true
 		}
@@ -66,16 +64,16 @@ func (k *Service) arrive(change func(*arrivals)) {
 	k.arrived.Notify()
 }
 
-// collect adds the evidence of the stored zips, and then that of arrivals, until ctx ends.
+// collect adds the evidence of the stored files, and then that of arrivals, until ctx ends.
 func (k *Service) collect(ctx context.Context) {
 	if k.ready.Wait(ctx) != nil {
 		return
 	}
-	log := changes.Reader{DB: k.cfg.Tables, Name: sightingsTable}
+	log := changes.Reader{DB: k.cfg.Tables, Name: sightingsTable, Revision: "with .mod files"}
 	if !k.restored {
 		_ = log.Reset() // the disk reports its own failures
 	}
-	k.scanZips(ctx, log)
+	k.scanFiles(ctx, log)
 	scans := time.Tick(scanInterval)
 	heads := rate.NewLimiter(rate.Every(idleHeadInterval), idleHeadBurst)
 	var postponed <-chan time.Time
@@ -84,7 +82,7 @@ func (k *Service) collect(ctx context.Context) {
 		case <-k.arrived:
 		case <-postponed:
 		case <-scans:
-			k.scanZips(ctx, log)
+			k.scanFiles(ctx, log)
 			continue
 		case <-ctx.Done():
 			return
@@ -99,45 +97,45 @@ func (k *Service) collect(ctx context.Context) {
 		}
 		k.arrivalsMu.Unlock()
 
-		e := k.sightingsOf(a.zips)
+		e := k.sightingsOf(a.files)
 		if p := (point{a.head.size, a.head.time + instant(k.clock.offset())}); k.plausible(p) {
 			e.trees = []observation{{p, k.key}}
 		}
-		if k.add(e) == nil && a.rescan { // after an error, the next scan adds the zips
-			k.scanZips(ctx, log)
+		if k.add(e) == nil && a.rescan { // after an error, the next scan adds the files
+			k.scanFiles(ctx, log)
 		}
 	}
 }
 
-// scanZips adds the sightings that are missing after an upgrade, a crash or the adoption of files.
-func (k *Service) scanZips(ctx context.Context, log changes.Reader) {
+// scanFiles adds the sightings that are missing after an upgrade, a crash or the adoption of files.
+func (k *Service) scanFiles(ctx context.Context, log changes.Reader) {
 	err := log.CatchUp(ctx, func(names []string) error {
-		return k.addStored(ctx, slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".zip") }))
+		return k.addStored(ctx, slices.DeleteFunc(names, func(name string) bool { return path.Ext(name) != ".zip" && path.Ext(name) != ".mod" }))
 	}, func() error { return k.addStored(ctx, []string{""}) })
 	if err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrReadOnly) {
-		k.cfg.Logger.WarnContext(ctx, "cannot list all stored zips, so some versions may count as younger", "err", err)
+		k.cfg.Logger.WarnContext(ctx, "cannot list all stored files, so some versions may count as younger", "err", err)
 	}
 }
 
-// addStored durably adds the sightings of the zips whose names have one of the prefixes.
+// addStored durably adds the sightings of the files whose names have one of the prefixes.
 func (k *Service) addStored(ctx context.Context, prefixes []string) error {
 	var (
-		zips    []store.Entry
+		files   []store.Entry
 		pacer   work.Pacer
 		failure error
 	)
 	flush := func() error {
-		err := k.add(k.sightingsOf(zips))
-		zips = zips[:0]
+		err := k.add(k.sightingsOf(files))
+		files = files[:0]
 		k.awaitFlush(ctx) // bounds what waits to be sent
 		return cmp.Or(err, k.save(ctx))
 	}
 	for _, prefix := range prefixes {
 		err := k.cfg.Disk.Walk(ctx, prefix, func(e store.Entry) bool {
 			if needsSighting(&e) {
-				zips = append(zips, e)
+				files = append(files, e)
 			}
-			if failure = pacer.Pause(ctx); len(zips) == maxStatements {
+			if failure = pacer.Pause(ctx); len(files) == maxStatements {
 				failure = cmp.Or(failure, flush())
 			}
 			return failure == nil
@@ -149,12 +147,20 @@ func (k *Service) addStored(ctx context.Context, prefixes []string) error {
 	return flush()
 }
 
-// sightingsOf returns the hashes and storage times of zips.
-func (k *Service) sightingsOf(zips []store.Entry) (e evidence) {
+// sightingsOf returns the hashes and storage times of files.
+func (k *Service) sightingsOf(files []store.Entry) (e evidence) {
 	offset, now := max(0, k.clock.offset()), instantOf(k.clock.now())
-	for _, zip := range zips {
-		if t, err := target.Parse(zip.Name); err == nil && zip.H1 != "" && zip.Stored.After(earliestTime) {
-			e.sightings = append(e.sightings, sighting{content{t.Module(), zip.H1}, min(now, instantOf(zip.Stored.Add(offset)))})
+	for _, file := range files {
+		t, err := target.Parse(file.Name)
+		if err != nil || file.H1 == "" || !file.Stored.After(earliestTime) {
+			continue
+		}
+		at := min(now, instantOf(file.Stored.Add(offset)))
+		if t.Kind == target.Zip {
+			e.sightings = append(e.sightings, sighting{content{t.Module(), file.H1}, at})
+		}
+		if key, since := k.hashKey(t); key != t.Module() && file.Stored.After(since) {
+			e.sightings = append(e.sightings, sighting{content{key, file.H1}, at})
 		}
 	}
 	return e

@@ -46,7 +46,7 @@ type observation struct {
 	key string
 }
 
-// content is a version with the hash of its zip.
+// content is a version with the hash of its zip, or a hashKey with the hash of its file.
 type content struct {
 	module.Version
 
@@ -136,7 +136,7 @@ func checkKey(key string) error {
 }
 
 func (c content) check() error {
-	if len(c.Path)+len(c.Version.Version) > maxName || module.Check(c.Path, c.Version.Version) != nil || module.CanonicalVersion(c.Version.Version) != c.Version.Version {
+	if m := withoutSuffixes(c.Version); len(c.Path)+len(c.Version.Version) > maxName || module.Check(m.Path, m.Version) != nil || module.CanonicalVersion(m.Version) != m.Version {
 		return errors.New("invalid module path or version")
 	}
 	encoded, ok := strings.CutPrefix(c.h1, "h1:")

@@ -137,6 +137,7 @@ func (k *Service) replicate(ctx context.Context) {
 	k.scanned.Open()
 	if len(sources) == 0 {
 		k.ready.Open()
+		k.caughtUp.Open()
 	}
 	// The loop skips a source that has gone down since.
 	defer time.AfterFunc(time.Duration(len(sources))*pullTimeout, k.ready.Open).Stop()
@@ -151,6 +152,7 @@ func (k *Service) replicate(ctx context.Context) {
 		}
 		if sources = slices.DeleteFunc(sources, func(id string) bool { return id == peer.ID || !k.cfg.Peers.Nodes.Usable(id) }); len(sources) == 0 {
 			k.ready.Open()
+			k.caughtUp.Open()
 		}
 		return nil // a later sample makes up for a failure
 	}})

@@ -24,6 +24,7 @@ import (
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -58,6 +59,7 @@ type Config struct {
 	Database Database        // nil without a checksum database
 	Shipped  []observed.Pair // of Database
 	Private  *privacy.Modules
+	Purges   *purge.Set
 	Offline  bool
 	Disk     Disk
 	Tables   table.DB // of Disk
@@ -85,13 +87,14 @@ type Service struct {
 	slots     chan struct{} // for the lookups of lists
 	flights   *flights[[]*ringmodv1.VersionAge]
 
-	active  *work.Latch // the node collects evidence
-	loaded  *work.Latch // the stored evidence has been read
-	greeted *work.Latch // the clocks of other nodes have been read
-	scanned *work.Latch // stored lookups have been read
-	ready   *work.Latch // the first exchange with other nodes is over
-	dirty   work.Signal
-	flushes work.Broadcast
+	active   *work.Latch // the node collects evidence
+	loaded   *work.Latch // the stored evidence has been read
+	greeted  *work.Latch // the clocks of other nodes have been read
+	scanned  *work.Latch // stored lookups have been read
+	ready    *work.Latch // the first exchange with other nodes is over, or has timed out
+	caughtUp *work.Latch // that exchange is over
+	dirty    work.Signal
+	flushes  work.Broadcast
 
 	arrivalsMu sync.Mutex
 	arrivals   arrivals
@@ -109,6 +112,7 @@ type Service struct {
 // NewService returns a Service, which reads the stored evidence in Run.
 func NewService(cfg Config) *Service {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	cfg.Purges = cmp.Or(cfg.Purges, purge.NewSet())
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
@@ -116,7 +120,7 @@ func NewService(cfg Config) *Service {
 		cfg: cfg, clock: clock{local: cfg.Now, readings: make(map[string]reading)}, file: logFile{name: cfg.File}, set: newSet(),
 		records: newLRU[module.Version, record](), slots: make(chan struct{}, nodeLookups), flights: newFlights[[]*ringmodv1.VersionAge](cfg.Logger),
 		active: work.NewLatch(), greeted: work.NewLatch(), scanned: work.NewLatch(), ready: work.NewLatch(), dirty: work.NewSignal(),
-		arrived: work.NewSignal(), loaded: work.NewLatch(), sightings: sightingSet{db: cfg.Tables},
+		arrived: work.NewSignal(), loaded: work.NewLatch(), caughtUp: work.NewLatch(), sightings: sightingSet{db: cfg.Tables},
 	}
 	k.sightings.onDamage, k.sightings.onChange = k.dirty.Notify, cfg.Changed
 	if cfg.Database != nil {

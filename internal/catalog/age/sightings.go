@@ -227,7 +227,7 @@ func (s *sightingSet) mergeLocked(all []sighting) (added []sighting, err error) 
 			s.total.replace(old, r)
 			s.recent[each.Version], added = r, append(added, each)
 			if len(r) > 1 && s.onChange != nil {
-				s.onChange(each.Version)
+				s.onChange(withoutSuffixes(each.Version))
 			}
 		}
 	}

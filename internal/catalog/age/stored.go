@@ -5,7 +5,6 @@ import (
 	"context"
 	"io"
 	"slices"
-	"time"
 
 	"golang.org/x/mod/module"
 
@@ -99,19 +98,4 @@ func (k *Service) clusterZips(ctx context.Context, path string, versions []strin
 
 func versionsOf(path string, versions []string) []module.Version {
 	return sliceutil.Map(versions, func(v string) module.Version { return module.Version{Path: path, Version: v} })
-}
-
-// Sighted returns the hashes of m's unverified zips that any node first stored after a time.
-func (k *Service) Sighted(ctx context.Context, m module.Version, after time.Time) (hashes []string, err error) {
-	k.active.Open()
-	ctx, cancel := context.WithTimeout(ctx, flushWait)
-	defer cancel()
-	_ = k.ready.Wait(ctx) // an emptied node learns them from the others
-	rows, err := k.sightings.get([]module.Version{m})
-	for _, s := range slices.Concat(rows...) {
-		if after.IsZero() || s.time > instantOf(after.Add(k.clock.offset())) {
-			hashes = append(hashes, s.h1)
-		}
-	}
-	return hashes, err
 }

@@ -8,9 +8,6 @@ import (
 	"errors"
 	"io"
 	"io/fs"
-	"slices"
-
-	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
@@ -28,8 +25,8 @@ type Cluster interface {
 	// Holdings returns each node's state of the given files of one version, in their order. If complete is set, it waits longer.
 	// It also returns an error if a node that did not respond may have one of them.
 	Holdings(ctx context.Context, complete bool, files ...target.Target) (map[string][]*ringmodv1.Holding, error)
-	// ZipHashes returns the hashes that m's unverified zip has had on any node since its last purge. It calls no other node.
-	ZipHashes(ctx context.Context, m module.Version) ([]string, error)
+	// Hashes returns the hashes that an unverified .mod or zip has had on any node since its last purge.
+	Hashes(ctx context.Context, t target.Target) ([]string, error)
 	// IsPublishing reports whether this node is publishing the zip t.
 	IsPublishing(t target.Target) bool
 	// Peek opens a node's copy.
@@ -83,14 +80,14 @@ func (f *Fills) checkImported(ctx context.Context, c candidate) error {
 	case err != nil:
 		return &cache.Error{Reason: cache.Busy, Text: "cannot compare it with " + c.sibling.String() + ": " + err.Error(), Err: err}
 	case modhash.ModsAgree(c.goMod, stored):
-		return nil
+		return f.checkRecorded(ctx, c, stored != nil || f.hasCopy(ctx, c.sibling, holdings, 1), nil)
 	}
 	return c.changedError()
 }
 
 // checkFetched compares a file from upstream or the archive with the copies that it can reach, and with the recorded hashes of the others.
 func (f *Fills) checkFetched(ctx context.Context, c candidate) error {
-	hashes, everywhere := f.mayBeElsewhere(ctx, c.target)
+	everywhere := f.mayBeElsewhere(ctx, c.target)
 	var holdings map[string][]*ringmodv1.Holding
 	var unreachable error
 	if everywhere {
@@ -106,16 +103,7 @@ func (f *Fills) checkFetched(ctx context.Context, c candidate) error {
 	if _, conflict := compareHoldings(holdings, c.hash); cache.ReasonOf(conflict) == cache.Mismatch {
 		return &cache.Error{Reason: cache.Busy, Text: "the version has changed upstream, and its cached copy cannot be read: try again", Err: conflict}
 	}
-	if unreachable = cmp.Or(unreachable, err); unreachable == nil || len(hashes) == 0 || c.target.Kind == target.Mod && stored != nil {
-		return nil
-	}
-	if h1, err := f.upstreamZipHash(ctx, c); err != nil {
-		return &cache.Error{Reason: cache.Busy, Text: "cannot compare it with " + c.sibling.String() + ": " + err.Error()}
-	} else if !slices.Contains(hashes, h1) {
-		return &cache.Error{Reason: cache.Busy, Err: unreachable, Text: "the version has changed upstream, and the node with its original content (" + hashes[0] +
-			") is unavailable: run 'ringmod status' and start that node, or purge the version and lift the purge"}
-	}
-	return nil
+	return f.checkRecorded(ctx, c, stored != nil || f.hasCopy(ctx, c.sibling, holdings, 1), cmp.Or(unreachable, err))
 }
 
 // checkForwarded compares a file that another region or coordinator has fetched with this node's sibling.
@@ -156,29 +144,17 @@ func (f *Fills) holdings(ctx context.Context, complete bool, c candidate) (map[s
 	return f.Cluster.Holdings(ctx, complete, c.target, c.sibling)
 }
 
-// mayBeElsewhere reports whether another region may have other content for t than upstream, and returns the known hashes of its zip.
+// mayBeElsewhere reports whether another region may have other content for t than upstream.
 // The tags of private modules move. A public proxy's content does not, but an import can differ from it.
-func (f *Fills) mayBeElsewhere(ctx context.Context, t target.Target) (hashes []string, _ bool) {
-	if f.Cluster == nil || f.database(t) != nil {
-		return nil, f.Files.IsPrivate(t)
+func (f *Fills) mayBeElsewhere(ctx context.Context, t target.Target) bool {
+	if f.Files.IsPrivate(t) || f.Cluster == nil || f.database(t) != nil {
+		return f.Files.IsPrivate(t)
 	}
-	hashes, err := f.Cluster.ZipHashes(ctx, t.Module())
-	return hashes, f.Files.IsPrivate(t) || len(hashes) > 0 || err != nil
-}
-
-// upstreamZipHash returns the hash of the zip that is or belongs to c.
-func (f *Fills) upstreamZipHash(ctx context.Context, c candidate) (string, error) {
-	if c.target.Kind == target.Zip {
-		return c.hash, nil
+	hashes, err := f.Cluster.Hashes(ctx, t)
+	if zip, _ := t.Sibling(target.Zip); err == nil && len(hashes) == 0 && t.Kind != target.Zip { // 0.4.0 records only zips
+		hashes, err = f.Cluster.Hashes(ctx, zip)
 	}
-	body, err := f.fetchSibling(ctx, c.Supply, c.sibling)
-	if err != nil {
-		return "", err
-	}
-	defer body.Close()
-	return modbody.WithZip(body, func(r io.ReaderAt, size int64) (string, error) {
-		return f.Verifier.Zip(ctx, c.target.Module(), r, size)
-	})
+	return len(hashes) > 0 || err != nil
 }
 
 func (f *Fills) fetchSibling(ctx context.Context, s *route.Supply, sibling target.Target) (io.ReadCloser, error) {
@@ -197,12 +173,20 @@ func (f *Fills) checkInfo(ctx context.Context, info target.Target) error {
 		return err
 	}
 	holdings, err := f.Cluster.Holdings(ctx, true, t)
-	for _, files := range holdings {
-		if files[0].GetCopy() != nil {
-			return nil
-		}
+	if f.hasCopy(ctx, t, holdings, 0) {
+		return nil
 	}
 	return err
+}
+
+// hasCopy reports whether any node has t, which is file i of holdings.
+func (f *Fills) hasCopy(ctx context.Context, t target.Target, holdings map[string][]*ringmodv1.Holding, i int) bool {
+	for _, files := range holdings {
+		if files[i].GetCopy() != nil {
+			return true
+		}
+	}
+	return f.Files.Has(ctx, t)
 }
 
 // IsPublishing is Cluster.IsPublishing, or false without a cluster.
@@ -217,10 +201,7 @@ func concurrentError() error {
 // useAnyCopy passes an unverified file from a node of any region to use, and reports whether that succeeded.
 // An imported file is not in its home region, and upstream may have other content.
 func (f *Fills) useAnyCopy(ctx context.Context, t target.Target, use func(*route.Supply) error) bool {
-	if f.Cluster == nil || t.Kind == target.Info {
-		return false
-	}
-	if _, may := f.mayBeElsewhere(ctx, t); !may {
+	if f.Cluster == nil || t.Kind == target.Info || !f.mayBeElsewhere(ctx, t) {
 		return false
 	}
 	holdings, _ := f.Cluster.Holdings(ctx, false, t)

@@ -538,9 +538,10 @@ type Sighting struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The module path, unescaped.
 	Module string `protobuf:"bytes,1,opt,name=module,proto3" json:"module,omitempty"`
-	// The version, unescaped.
+	// The version, unescaped. It may be followed by "/go.mod" for the .mod file, and by
+	// "/EPOCH" for a file stored after that purge. Such a sighting dates nothing.
 	Version string `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
-	// The go.sum hash of its zip.
+	// The go.sum hash of the file.
 	H1 string `protobuf:"bytes,3,opt,name=h1,proto3" json:"h1,omitempty"`
 	// When the content was first seen.
 	Time          *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`

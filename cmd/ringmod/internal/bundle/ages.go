@@ -151,6 +151,7 @@ func (a *exportedAges) take(t target.Target) *ringmodv1.AgeEvidence {
 type importedAges struct {
 	trees     [][]*ringmodv1.TreeObservation // one slice per bundle
 	sightings []*ringmodv1.Sighting
+	refused   map[module.Version]bool // whether the node has refused the zip
 	err       error
 }
 
@@ -177,6 +178,9 @@ func (a *importedAges) upload(ctx context.Context, conn *admincmd.Conn, warnings
 	for _, trees := range a.trees {
 		parts = append(parts, &ringmodv1.AgeEvidence{Trees: trees})
 	}
+	a.sightings = slices.DeleteFunc(a.sightings, func(s *ringmodv1.Sighting) bool { // the cluster accepts a content that it has sighted
+		return a.refused[module.Version{Path: s.GetModule(), Version: s.GetVersion()}]
+	})
 	for batch := range slices.Chunk(a.sightings, maxSightings) {
 		parts = append(parts, &ringmodv1.AgeEvidence{Sightings: batch})
 	}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
@@ -30,6 +31,7 @@ import (
 // pipe cannot be read twice, so it is sent in full, after those proofs.
 func Import(ctx context.Context, c *admincmd.Client, names []string, stdin io.Reader) error {
 	i := &importer{report: newReporter(c, "stored"), unverified: newUnverifiedSet(names, ""), guard: c.PrivateGuard(ctx), public: map[string]bool{}}
+	i.ages.refused = map[module.Version]bool{}
 	defer i.close()
 	if err := i.open(names, stdin); err != nil {
 		return err
@@ -257,6 +259,7 @@ func (i *importer) receive() error {
 		}
 		var fileErr error
 		if resp.GetError() != nil {
+			i.ages.refused[t.Module()] = i.ages.refused[t.Module()] || t.Kind == target.Zip
 			fileErr = errors.New(admincmd.FormatError(resp.GetError()))
 		}
 		if i.unverified.add(t, resp.GetError()) {

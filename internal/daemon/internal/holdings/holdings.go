@@ -34,9 +34,8 @@ type Cluster struct {
 	Peers     peersync.Cluster
 	Conns     Conns
 	JoinError func() error
-	Index     func(path string) (versions []string, ok bool) // reads the module index
-	// Sighted returns the hashes of m's zips that any node first stored after a time.
-	Sighted   func(ctx context.Context, m module.Version, after time.Time) ([]string, error)
+	Index     func(path string) (versions []string, ok bool)         // reads the module index
+	Sighted   func(context.Context, target.Target) ([]string, error) // implements Hashes
 	LastPurge func(module.Version) time.Time
 	Archives  bool // the node writes to an archive
 	Logger    *slog.Logger
@@ -44,9 +43,9 @@ type Cluster struct {
 	publishing sync.Map // the name of the zip of each running publication
 }
 
-// ZipHashes returns the hashes that m's zip has had on any node since its last purge.
-func (c *Cluster) ZipHashes(ctx context.Context, m module.Version) ([]string, error) {
-	return c.Sighted(ctx, m, c.LastPurge(m))
+// Hashes returns the hashes that t has had on any node since its last purge.
+func (c *Cluster) Hashes(ctx context.Context, t target.Target) ([]string, error) {
+	return c.Sighted(ctx, t)
 }
 
 // Holdings implements the interface Cluster of node/internal/fill.

@@ -1,0 +1,128 @@
+package sim
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/member/membertest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// loseRegion kills the nodes of r2 and, if emptied is set, starts them without their data.
+func (w *statusWorld) loseRegion(emptied bool) {
+	time.Sleep(5 * time.Second)
+	for _, n := range w.members(ring.Node) {
+		if n.region != "r2" {
+			continue
+		}
+		if w.kill(n); emptied {
+			w.wipe(n)
+			w.restart(n)
+		}
+	}
+	time.Sleep(detectionTime)
+}
+
+func (w *statusWorld) purgeAndLift(at *machine, m module.Version) {
+	for _, lift := range []bool{false, true} {
+		time.Sleep(5 * time.Second)
+		subject := &ringmodv1.PurgeRequest_Module{Module: &ringmodv1.ModuleVersion{Path: m.Path, Version: m.Version}}
+		_, err := w.admin(at).Purge(w.t.Context(), &ringmodv1.PurgeRequest{Subject: subject, Lift: lift})
+		w.must(err)
+	}
+	time.Sleep(5 * time.Second)
+}
+
+func TestSeedsRefuseOtherContentForAVersionWithoutCopies(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 6, func(t *testing.T, seed uint64) {
+		t.Helper()
+		runStatusWorld(t, seed, func(w *statusWorld) {
+			var tagged atomic.Int32
+			w.allowImports(&tagged)
+			size := 1 + w.rand.IntN(2)
+			w.startCluster(size, size)
+			nodes, emptied := w.members(ring.Node), seed%2 == 0
+			near, far := nodes[0], nodes[len(nodes)-1]
+			kinds := [][]target.Kind{{target.Mod}, {target.Zip}, {target.Mod, target.Zip}}[seed%3]
+			m := module.Version{Path: fmt.Sprint("corp.test/m", w.rand.Uint32()), Version: "v1.0.0"}
+			for range w.rand.IntN(3) {
+				w.importVariant(w.t.Context(), w.admin(far), m, w.rand.IntN(2), kinds)
+				w.purgeAndLift(far, m)
+			}
+			w.importVariant(w.t.Context(), w.admin(far), m, 0, kinds)
+			w.loseRegion(emptied)
+			w.kill(near)
+			w.restart(near)
+			time.Sleep(detectionTime)
+			want := func(upstream int32, variant int) {
+				tagged.Store(upstream)
+				if got := w.variantsAt(near, m); got != [2]int{variant, variant} {
+					w.t.Fatalf("with variant %d upstream, got variants %v, want %d", upstream, got, variant)
+				}
+				time.Sleep(detectionTime)
+			}
+			want(1, -1)
+			if n := w.importVariant(w.t.Context(), w.admin(near), m, 1, []target.Kind{target.Mod, target.Zip}); n > 0 {
+				w.t.Fatalf("%d files of the other variant were imported", n)
+			}
+			want(0, 0)
+			w.purgeAndLift(near, m)
+			want(1, 1)
+		})
+	})
+}
+
+// One side of a partition fetches only the .mod, and the other side another content.
+func TestSeedsResolveAConflictOfModFiles(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 4, func(t *testing.T, seed uint64) {
+		t.Helper()
+		runStatusWorld(t, seed, func(w *statusWorld) {
+			var tagged atomic.Int32
+			w.allowImports(&tagged)
+			w.startCluster(1, 1)
+			nodes, gateways := w.members(ring.Node), w.members(ring.Gateway)
+			m := module.Version{Path: fmt.Sprint("corp.test/m", w.rand.Uint32()), Version: "v1.0.0"}
+			modAt := func(gw *machine) string {
+				defer w.clients.client(gw).CloseIdleConnections()
+				req, _ := http.NewRequestWithContext(w.t.Context(), http.MethodGet, "http://"+netip.AddrPortFrom(gw.host, httpPort).String()+"/"+m.Path+"/@v/v1.0.0.mod", nil)
+				resp, err := w.clients.client(gw).Do(req)
+				w.must(err)
+				defer resp.Body.Close()
+				data, err := io.ReadAll(resp.Body)
+				w.must(err)
+				return string(data)
+			}
+			w.addCut(cut{from: []*machine{nodes[0], gateways[0]}, to: []*machine{nodes[1], gateways[1]}, both: true, kind: membertest.All})
+			for variant, gw := range gateways {
+				time.Sleep(detectionTime + time.Minute)
+				tagged.Store(int32(variant))
+				if got := modAt(gw); got != string(privateContent(m, variant)[target.Mod]) {
+					w.t.Fatalf("%s served %q during the partition", gw.id, got)
+				}
+			}
+			winner := int(seed % 2) // the older one, unless the other has a zip
+			if winner == 1 {
+				w.variantsAt(nodes[1], m)
+			}
+			w.cuts = nil
+			w.applyCuts()
+			time.Sleep(3 * time.Minute)
+			for _, gw := range gateways {
+				if got := modAt(gw); got != string(privateContent(m, winner)[target.Mod]) {
+					w.t.Errorf("%s serves %q, want variant %d", gw.id, got, winner)
+				}
+			}
+		})
+	})
+}
