@@ -128,9 +128,11 @@ func TestBundleWithOtherContentForALostVersionIsRefusedEveryTime(t *testing.T) {
 	offline := func() *harness.Process {
 		return harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", "off", "--offline", "--sumdb", "off", "--log-level", "error")
 	}
-	lost, p := offline(), offline()
+	lost := offline()
 	wantCommand(t, lost, 0, " 0 failed", "import", filepath.Join(in, "original.tar"))
 	wantCommand(t, lost, 0, "", "backup", filepath.Join(in, "state"))
+	lost.Stop()
+	p := offline()
 	wantCommand(t, p, 0, "", "restore", filepath.Join(in, "state"))
 	for range 2 { // the ages in the bundle must not make its content known
 		wantCommand(t, p, 1, " 1 failed", "import", filepath.Join(in, "changed.tar"))
