@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -58,9 +59,7 @@ type exchange struct {
 
 func (x *exchange) setTarget(t target.Target) {
 	x.target = t
-	if x.kind == 0 {
-		x.kind = uint8(t.Kind)
-	}
+	x.kind = cmp.Or(x.kind, uint8(t.Kind))
 }
 
 func (x *exchange) remote() string {

@@ -101,12 +101,10 @@ func (c *Cluster) fetchExact(ctx context.Context, q query, digest [sha256.Size]b
 
 // acquirePermit waits for a slot, so that gateways do not flood upstream during an outage.
 func (c *Cluster) acquirePermit(ctx context.Context, cause error) error {
-	timer := time.NewTimer(permitWait)
-	defer timer.Stop()
 	select {
 	case c.permits <- struct{}{}:
 		return nil
-	case <-timer.C:
+	case <-time.After(permitWait):
 	case <-ctx.Done():
 		return ctx.Err()
 	}

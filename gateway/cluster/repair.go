@@ -101,19 +101,14 @@ func (p *repairs) due(key repairKey) bool {
 }
 
 func (p *repairs) run(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
+	work.Consume(ctx, p.queue, func(ctx context.Context, first repair) {
+		if work.Sleep(ctx, repairBatchDelay) != nil {
 			return
-		case first := <-p.queue:
-			if work.Sleep(ctx, repairBatchDelay) != nil {
-				return
-			}
-			for to, copies := range p.gather(first) {
-				p.announce(ctx, to, copies)
-			}
 		}
-	}
+		for to, copies := range p.gather(first) {
+			p.announce(ctx, to, copies)
+		}
+	})
 }
 
 // gather batches the given repair with those in the queue, up to maxRepairs in total, and groups

@@ -370,8 +370,7 @@ func (s *search) searchReplicas(ctx context.Context, view *ring.View, p ring.Par
 // anyOf requests a cached copy from the given nodes concurrently and waits for at most limit. It
 // returns the first copy of an immutable object, or the freshest copy of a mutable one.
 func (s *search) anyOf(ctx context.Context, nodes []candidate, limit time.Duration) (reply, bool) {
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
+	timeout := time.After(limit)
 	race := s.race(len(nodes))
 	for _, n := range nodes {
 		race.start(ctx, s.query, n, cache.OnlyIfCached)
@@ -393,7 +392,7 @@ func (s *search) anyOf(ctx context.Context, nodes []candidate, limit time.Durati
 			default:
 				o.close()
 			}
-		case <-timer.C:
+		case <-timeout:
 			expired = true
 		}
 	}

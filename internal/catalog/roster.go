@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -88,11 +89,7 @@ func (r *Roster) Run(ctx context.Context) error {
 		if ids := strings.Join(slices.Concat(present, missing), "\n"); ids != stored && r.db.Apply(table.Put(rosterTable, rosterKey, []byte(ids))) == nil {
 			stored = ids
 		}
-		select {
-		case <-ctx.Done():
-		case <-changed:
-		case <-time.After(time.Minute): // retries a failed write, and notices the end of rosterWait
-		}
+		work.AwaitFor(ctx, changed, time.Minute) // retries a failed write, and notices the end of rosterWait
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"path/filepath"
@@ -24,9 +25,7 @@ func (o *Options) resolveKey() error {
 	if err != nil {
 		return settings.Usagef("--cluster-key-file: %w", err)
 	}
-	if o.Cluster == "" {
-		o.Cluster = key.Cluster
-	}
+	o.Cluster = cmp.Or(o.Cluster, key.Cluster)
 	o.Join, o.ViewFrom = settings.WithPort(o.Join, settings.GossipPort), settings.WithPort(o.ViewFrom, settings.GRPCPort)
 	if o.Node || len(o.ViewFrom) > 0 {
 		return nil

@@ -24,9 +24,11 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon/internal/checkin"
 	"github.com/ringmod/ringmod/internal/daemon/internal/pagestatus"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/admin"
+	"github.com/ringmod/ringmod/node/sumdb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -108,10 +110,7 @@ func (b *base) apiHandlers(nodes *nodeClient, inventory *api.Client, hooks http.
 func (g *gatewayRole) newFrontend(
 	tokens *access.List, inventory *api.Client, status *pagestatus.Source, handlers map[string]http.Handler,
 ) (*gateway.Gateway, error) {
-	var sumdbs []string
-	for _, spec := range g.specs() {
-		sumdbs = append(sumdbs, spec.Name)
-	}
+	sumdbs := sliceutil.Map(g.specs(), func(spec sumdb.Spec) string { return spec.Name })
 	front, err := gateway.New(gateway.Config{
 		Index:       g.nodes.index,
 		VanityHosts: g.VanityHosts,

@@ -186,14 +186,8 @@ func (b *Builder) continues(name string) bool {
 	})
 }
 
-// Merge returns a snapshot of a main database and extra ones. Of several records with the same ID, the
-// one that was modified last is used, or the first if they are undated.
-func Merge(checked time.Time, main *Database, extra ...*Database) (*Snapshot, error) {
-	return Supersede(Meta{}, checked, append([]*Database{main}, extra...))
-}
-
-// Supersede is like [Merge], but the result is newer than previous even if its main database, which
-// is the first, is older.
+// Supersede returns a snapshot that is newer than previous, even if its main database, which is the first, is older.
+// Of several records with the same ID, the one that was modified last is used, or the first if they are undated.
 func Supersede(previous Meta, checked time.Time, databases []*Database) (*Snapshot, error) {
 	s := &Snapshot{meta: Meta{Checked: checked.UTC()}}
 	modified := databases[0].source.Modified

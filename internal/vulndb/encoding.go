@@ -14,6 +14,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
@@ -45,10 +46,7 @@ type sourceHeader struct {
 }
 
 func (s *Snapshot) encode(total usage) error {
-	var sources []sourceHeader
-	for _, d := range s.databases {
-		sources = append(sources, sourceHeader{Source: d.source, Records: len(d.entries)})
-	}
+	sources := sliceutil.Map(s.databases, func(d *Database) sourceHeader { return sourceHeader{Source: d.source, Records: len(d.entries)} })
 	if main := &sources[0]; !s.meta.Floor.IsZero() {
 		main.Modified, main.Actual = s.meta.Floor, main.Modified
 	}

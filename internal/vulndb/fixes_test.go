@@ -27,7 +27,7 @@ func TestOnlyReviewedRecordsNameFixes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := Merge(now, db)
+	s, err := Supersede(Meta{}, now, []*Database{db})
 	if err != nil {
 		t.Fatal(err)
 	}

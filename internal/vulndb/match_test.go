@@ -188,7 +188,7 @@ func TestMatchesDoNotDependOnTheOrderOfSources(t *testing.T) {
 	b := source(rec{ID: "GHSA-a", Module: mod, Fixed: "1.2.0", GitHub: true})
 	var matches [][]vulndb.Match
 	for _, order := range [][]*vulndb.Database{{a, b}, {b, a}} {
-		s, err := vulndb.Merge(day1, order[0], order[1])
+		s, err := vulndb.Supersede(vulndb.Meta{}, day1, []*vulndb.Database{order[0], order[1]})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -204,7 +204,7 @@ func TestNewestCopyOfARecordIsUsedInAnyOrderOfSources(t *testing.T) {
 	stale := vulndbtest.Snapshot(t, day1, rec{ID: "GHSA-a", Module: mod, Fixed: "1.0.0", Modified: day1}).Databases()[0]
 	current := vulndbtest.Snapshot(t, day2, rec{ID: "GHSA-a", Module: mod, Fixed: "1.2.0", Modified: day2}).Databases()[0]
 	for _, order := range [][]*vulndb.Database{{stale, current}, {current, stale}} {
-		if s, err := vulndb.Merge(day2, order[0], order[1]); err != nil || ids(s, mod, "v1.1.0") != "GHSA-a" {
+		if s, err := vulndb.Supersede(vulndb.Meta{}, day2, []*vulndb.Database{order[0], order[1]}); err != nil || ids(s, mod, "v1.1.0") != "GHSA-a" {
 			t.Errorf("no match, error %v", err)
 		}
 	}
@@ -312,7 +312,7 @@ func TestUndatedRecordIsNewOnlyIfItsSourceLackedItBefore(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := vulndb.Merge(day2, d)
+		s, err := vulndb.Supersede(vulndb.Meta{}, day2, []*vulndb.Database{d})
 		if err == nil {
 			s, err = vulndb.Decode(s.Bytes())
 		}

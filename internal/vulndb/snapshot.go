@@ -130,7 +130,7 @@ func (s *Snapshot) LacksInitialSource() bool {
 	return s != nil && slices.ContainsFunc(s.databases, func(d *Database) bool { return d.source.Initial && len(d.entries) == 0 })
 }
 
-// Databases returns the snapshot's records by source, for reuse in [Merge]. It returns nil for nil.
+// Databases returns the snapshot's records by source, for reuse in [Supersede]. It returns nil for nil.
 func (s *Snapshot) Databases() []*Database {
 	if s == nil {
 		return nil

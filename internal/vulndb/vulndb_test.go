@@ -47,7 +47,7 @@ func build(data []byte) (*vulndb.Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	return vulndb.Merge(day1, d)
+	return vulndb.Supersede(vulndb.Meta{}, day1, []*vulndb.Database{d})
 }
 
 var rangeTests = []struct {

@@ -3,6 +3,7 @@ package work
 import (
 	"context"
 	"sync"
+	"time"
 )
 
 // Signal wakes a single goroutine, typically a loop that receives from it.
@@ -67,6 +68,13 @@ func Await[T any](ctx context.Context, ch <-chan T) bool {
 	case <-ctx.Done():
 		return false
 	}
+}
+
+// AwaitFor is like Await, but also reports false after d.
+func AwaitFor[T any](ctx context.Context, ch <-chan T, d time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	return Await(ctx, ch)
 }
 
 // Send reports false if ctx ends before ch accepts v.

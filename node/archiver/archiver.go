@@ -174,7 +174,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			k.queue.expedite()
 			_ = work.Sleep(ctx, urgentSweepInterval)
 		}
-		urgent = wait(ctx, k.urgent, delay)
+		urgent = work.AwaitFor(ctx, k.urgent, delay)
 		for k.queue.isHalfFull() && ctx.Err() == nil {
 			_ = work.Sleep(ctx, batchDelay)
 		}

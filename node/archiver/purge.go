@@ -125,7 +125,7 @@ func (k *Keeper) watchPurges(ctx context.Context) {
 				k.deletions.add(deletion{tombstone: t, due: time.Now().Add(purgeCheckDelay)})
 			}
 		}
-		wait(ctx, changed, time.Hour)
+		work.AwaitFor(ctx, changed, time.Hour)
 	}
 }
 
@@ -149,7 +149,7 @@ func (k *Keeper) deletePurged(ctx context.Context) {
 		if len(failing) == 0 {
 			k.deleting.succeeded(ctx)
 		}
-		wait(ctx, k.deletions.wake, delay)
+		work.AwaitFor(ctx, k.deletions.wake, delay)
 	}
 }
 

@@ -204,7 +204,7 @@ func (k *Keeper) probe(ctx context.Context) {
 			delay = min(delay, k.reading.pause())
 		}
 		_ = work.Sleep(ctx, minBackoff)
-		wait(ctx, k.recheck, delay-minBackoff)
+		work.AwaitFor(ctx, k.recheck, delay-minBackoff)
 	}
 }
 
@@ -218,17 +218,4 @@ func (k *Keeper) createMarker(ctx context.Context) {
 	} else {
 		k.writing.succeeded(ctx)
 	}
-}
-
-// wait returns true on a signal, and false after the delay or when ctx is done.
-func wait(ctx context.Context, signal <-chan struct{}, delay time.Duration) bool {
-	timer := time.NewTimer(delay)
-	defer timer.Stop()
-	select {
-	case <-signal:
-		return true
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-	return false
 }

@@ -38,7 +38,7 @@ func (k *Keeper) writeLoop(ctx context.Context) {
 		}
 		j, delay := k.queue.take()
 		if j == nil {
-			wait(ctx, k.queue.wake, delay)
+			work.AwaitFor(ctx, k.queue.wake, delay)
 			continue
 		}
 		k.queue.wake.Notify() // wake another writer for the next job

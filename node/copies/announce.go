@@ -43,11 +43,7 @@ func (k *Keeper) deliver(ctx context.Context, b *backlog) {
 			case empty:
 				return
 			case len(batch) == 0:
-				select {
-				case <-ctx.Done():
-				case <-time.After(pause):
-				case <-b.wake:
-				}
+				work.AwaitFor(ctx, b.wake, pause)
 			case !k.inView(b.id) || !k.cfg.Nodes.Usable(b.id):
 				b.persistThrottled()
 				_ = work.Sleep(ctx, downPollInterval)

@@ -189,14 +189,12 @@ func (l *Life) Run(ctx context.Context) error {
 		if delay == 0 {
 			return nil
 		}
-		timer := time.NewTimer(delay)
 		select {
 		case <-ctx.Done():
 		case <-changed:
 		case <-l.wake:
-		case <-timer.C:
+		case <-time.After(delay):
 		}
-		timer.Stop()
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -135,10 +136,7 @@ func (p *persister) replicasChanged(saved *Saved, own ring.Member) bool {
 }
 
 func (p *persister) saveSeeds(ctx context.Context, live []netip.AddrPort) {
-	var seeds []string
-	for _, a := range live[:min(len(live), maxSaved)] {
-		seeds = append(seeds, a.String())
-	}
+	seeds := sliceutil.Map(live[:min(len(live), maxSaved)], netip.AddrPort.String)
 	p.update(ctx, func(next *Saved) bool {
 		changed := len(seeds) > 0 && !slices.Equal(seeds, next.Seeds)
 		if changed {

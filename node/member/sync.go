@@ -110,11 +110,7 @@ func (s *Syncer) Run(ctx context.Context) error {
 				s.wake.Notify()
 			})
 		}
-		select {
-		case <-ctx.Done():
-		case <-s.wake:
-		case <-time.After(wait):
-		}
+		work.AwaitFor(ctx, s.wake, wait)
 	}
 	return nil
 }

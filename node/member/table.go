@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -415,10 +416,7 @@ func (t *table) others() []instance {
 }
 
 func (t *table) liveAddrs() []netip.AddrPort {
-	var addrs []netip.AddrPort
-	for _, in := range t.others() {
-		addrs = append(addrs, in.gossip)
-	}
+	addrs := sliceutil.Map(t.others(), func(in instance) netip.AddrPort { return in.gossip })
 	slices.SortFunc(addrs, netip.AddrPort.Compare)
 	return addrs
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/indexorder"
@@ -29,12 +30,8 @@ func (k *Keeper) followAll(ctx context.Context) {
 	k.peers.Run(ctx, peersync.Loop{Retry: reconnectDelay, Interval: reconnectDelay, Exchange: func(ctx context.Context, peer ring.Member) error {
 		// At startup, sync with the first node before the others, so that they need to send only
 		// differences.
-		if !k.ready.IsOpen() && slices.Index(k.peers.UsableIDs(), peer.ID) > 0 {
-			select {
-			case <-k.ready.Opened():
-			case <-time.After(reconnectDelay / 2):
-				return nil
-			}
+		if !k.ready.IsOpen() && slices.Index(k.peers.UsableIDs(), peer.ID) > 0 && !work.AwaitFor(ctx, k.ready.Opened(), reconnectDelay/2) {
+			return nil
 		}
 		err := k.follow(ctx, peer.ID)
 		k.log.DebugContext(ctx, "module index stream ended", "peer", peer.ID, "err", err)
@@ -85,11 +82,9 @@ func decode(all []*ringmodv1.IndexedVersion) (entries []store.First) {
 }
 
 func encode(all []store.First) []*ringmodv1.IndexedVersion {
-	encoded := make([]*ringmodv1.IndexedVersion, len(all))
-	for i, f := range all {
-		encoded[i] = &ringmodv1.IndexedVersion{Version: f.Version, Time: f.Time}
-	}
-	return encoded
+	return sliceutil.Map(all, func(f store.First) *ringmodv1.IndexedVersion {
+		return &ringmodv1.IndexedVersion{Version: f.Version, Time: f.Time}
+	})
 }
 
 var errBehind = status.Error(codes.Aborted, "the follower is too far behind: resynchronize")

@@ -115,13 +115,11 @@ func (x *index) isCurrent(version string, known int64) bool {
 
 // tryAdd is like add, but gives up and returns false on an error or after waiting addTimeout.
 func (x *index) tryAdd(f store.First) bool {
-	timer := time.NewTimer(addTimeout)
-	defer timer.Stop()
 	select {
 	case x.writing <- struct{}{}:
 		defer func() { <-x.writing }()
 		return x.putLocked([]store.First{f}, x.localTime) == nil
-	case <-timer.C:
+	case <-time.After(addTimeout):
 		return false
 	}
 }

@@ -1,7 +1,6 @@
 package publisher
 
 import (
-	"archive/zip"
 	"context"
 	"errors"
 	"fmt"
@@ -64,7 +63,9 @@ func (p *Publisher) prepare(ctx context.Context, m module.Version, content io.Re
 		err = malformed("%v", err)
 	}
 	if err == nil {
-		v.mod, err = goMod(m, content, size)
+		if v.mod, err = modpack.GoMod(m, content, size); err != nil {
+			err = malformed("%v", err)
+		}
 	}
 	if err == nil {
 		err = p.checkSumDB(ctx, v)
@@ -88,17 +89,4 @@ func (p *Publisher) checkSumDB(ctx context.Context, v *version) error {
 	}
 	return &cache.Error{Reason: reason, Err: err, Text: textfmt.Line(fmt.Sprintf(
 		"the module is not private, and the checksum database %s: add %s to --private on all nodes and gateways (%v)", problem, v.Path, err), maxLine)}
-}
-
-// goMod returns the go.mod file in a module zip. That file must declare m's path.
-func goMod(m module.Version, file io.ReaderAt, size int64) ([]byte, error) {
-	z, err := zip.NewReader(file, size)
-	if err != nil {
-		return nil, malformed("%v", err)
-	}
-	data, err := modpack.GoMod(m, z)
-	if err != nil {
-		return nil, malformed("%v", err)
-	}
-	return data, nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
+	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
@@ -210,7 +211,7 @@ func (a *attempt) goModOf(ctx context.Context, h1 string) []byte {
 	if !ok {
 		return nil
 	}
-	mod, _ := goMod(a.Version, content, theirs.Size)
+	mod, _ := modpack.GoMod(a.Version, content, theirs.Size)
 	return mod
 }
 

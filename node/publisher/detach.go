@@ -19,8 +19,7 @@ func runDetached[T any](ctx context.Context, p *Publisher, limit time.Duration, 
 		err   error
 	}
 	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
+	timeout := time.After(limit)
 	done := make(chan result, 1)
 	go func() {
 		defer cancel()
@@ -36,7 +35,7 @@ func runDetached[T any](ctx context.Context, p *Publisher, limit time.Duration, 
 		return r.value, r.err
 	case <-ctx.Done():
 		return *new(T), ctx.Err()
-	case <-timer.C:
+	case <-timeout:
 		return *new(T), errTimeout
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/archive/archivetest"
@@ -175,7 +176,7 @@ func (w *fixture) wantArchived(contents map[string][]byte) {
 	for version, content := range contents {
 		want = append(want, files+version+".info", files+version+".mod", files+version+".zip")
 		m := module.Version{Path: lib.Path, Version: version}
-		mod, err := goMod(m, bytes.NewReader(content), int64(len(content)))
+		mod, err := modpack.GoMod(m, bytes.NewReader(content), int64(len(content)))
 		if err != nil {
 			w.t.Fatal(err)
 		}

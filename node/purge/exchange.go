@@ -11,6 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -43,11 +44,7 @@ func (k *Keeper) cleanupLoop(ctx context.Context) error {
 	for ctx.Err() == nil {
 		k.cfg.Set.expire()
 		_ = k.flush(ctx) // flush logs its errors
-		select {
-		case <-ctx.Done():
-		case <-time.After(cleanupInterval):
-		case <-k.wake:
-		}
+		work.AwaitFor(ctx, k.wake, cleanupInterval)
 	}
 	_ = k.flush(context.WithoutCancel(ctx))
 	return nil

@@ -57,11 +57,7 @@ func (f *Follower) Run(ctx context.Context) error {
 			f.Logger.DebugContext(ctx, "stopped following node", "peer", id, "err", err)
 			changed = nil // wait the full delay before reconnecting, because view changes can come in bursts
 		}
-		select {
-		case <-ctx.Done():
-		case <-changed:
-		case <-time.After(work.Jitter(reconnectDelay, 0.5)):
-		}
+		work.AwaitFor(ctx, changed, work.Jitter(reconnectDelay, 0.5))
 	}
 	return nil
 }

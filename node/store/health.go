@@ -215,10 +215,7 @@ func runProbe(ctx context.Context, probe func() error, report func(error)) {
 		report(errProbeTimeout)
 	case <-ctx.Done():
 	}
-	select {
-	case <-done: // the timeout was already reported
-	case <-ctx.Done():
-	}
+	work.Await(ctx, done) // the timeout was already reported
 }
 
 // probeRead reads a small file, bypassing the page cache if possible. It returns only disk errors.

@@ -48,11 +48,7 @@ func (d *Disk) dropOrphans(ctx context.Context) {
 				d.logger.WarnContext(ctx, "failed to check for index entries without a file", "err", err)
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-d.recovered:
-		case <-time.After(orphanInterval):
-		}
+		work.AwaitFor(ctx, d.recovered, orphanInterval)
 	}
 }
 

@@ -1,6 +1,7 @@
 package upstream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -195,15 +196,10 @@ func (m machine) pointsTo(text string, self []netip.AddrPort) bool {
 		return false
 	}
 	port := u.Port()
-	if port == "" {
-		port = map[string]string{"http": "80", "https": "443"}[u.Scheme]
-	}
-	for _, addr := range self {
-		if fmt.Sprint(addr.Port()) == strings.TrimLeft(port, "0") && m.reaches(u.Hostname(), addr.Addr().Unmap()) {
-			return true
-		}
-	}
-	return false
+	port = cmp.Or(port, map[string]string{"http": "80", "https": "443"}[u.Scheme])
+	return slices.ContainsFunc(self, func(addr netip.AddrPort) bool {
+		return fmt.Sprint(addr.Port()) == strings.TrimLeft(port, "0") && m.reaches(u.Hostname(), addr.Addr().Unmap())
+	})
 }
 
 // reaches reports whether a connection to hostname arrives at a listener on ip.

@@ -25,7 +25,7 @@ func TestRealVulnerabilityRecordsAreAllInterpreted(t *testing.T) {
 	root, _ := checkOut(t, realUpstream(t), []string{pinnedVulnDB})
 	goRecords, goProbes := readRecords(t, filepath.Join(root, "data", "osv"))
 	advisories, probes := readRecords(t, filepath.Join(root, "internal", "genericosv", "testdata", "osv"))
-	s, err := vulndb.Merge(time.Now(), goRecords, advisories)
+	s, err := vulndb.Supersede(vulndb.Meta{}, time.Now(), []*vulndb.Database{goRecords, advisories})
 	if err == nil {
 		s, err = vulndb.Decode(s.Bytes())
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -49,9 +50,7 @@ func (k *Service) SyncAges(ctx context.Context, req *ringmodv1.SyncAgesRequest) 
 	}
 	k.receive(req.GetEvidence(), req.GetUsed())
 	if pull {
-		scan, cancel := context.WithTimeout(ctx, scanWait)
-		defer cancel()
-		_ = k.scanned.Wait(scan) // a slower scan is pushed when it ends
+		work.AwaitFor(ctx, k.scanned.Opened(), scanWait) // a slower scan is pushed when it ends
 	}
 	versions := versionsOf(req.GetModule(), req.GetVersions())
 	if len(versions) > 0 {

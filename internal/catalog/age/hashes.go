@@ -11,6 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/purge"
 )
 
@@ -51,10 +52,8 @@ func withoutSuffixes(key module.Version) module.Version {
 // Hashes returns the hashes that an unverified .mod or zip has had on any node since its last purge.
 func (k *Service) Hashes(ctx context.Context, t target.Target) ([]string, error) {
 	k.active.Open()
-	loading, cancel := context.WithTimeout(ctx, loadWait)
-	defer cancel()
 	key, _ := k.hashKey(t)
-	if k.loaded.Wait(loading) == nil && !k.caughtUp.IsOpen() {
+	if !k.caughtUp.IsOpen() && work.AwaitFor(ctx, k.loaded.Opened(), loadWait) {
 		k.clusterZips(ctx, key.Path, []string{key.Version})
 	}
 	rows, err := k.sightings.get([]module.Version{key})

@@ -164,10 +164,7 @@ func (k *Service) Run(ctx context.Context) error {
 	collector.Go(func() { k.collect(ctx) })
 	for {
 		k.flush(ctx)
-		select {
-		case <-k.dirty:
-		case <-time.After(compareInterval): // repeats a failed write
-		case <-ctx.Done():
+		if work.AwaitFor(ctx, k.dirty, compareInterval); ctx.Err() != nil { // the timeout repeats a failed write
 			return nil
 		}
 	}
@@ -278,10 +275,7 @@ func (k *Service) awaitFlush(ctx context.Context) {
 		k.mu.Lock()
 		done := k.flushed >= changes
 		k.mu.Unlock()
-		if done {
-			return
-		}
-		if !work.Await(ctx, next) {
+		if done || !work.Await(ctx, next) {
 			return
 		}
 	}

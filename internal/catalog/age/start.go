@@ -31,14 +31,9 @@ func (c *Client) StartAging(m module.Version) {
 // fetchStarted serves StartAging until ctx ends.
 func (c *Client) fetchStarted(ctx context.Context) {
 	defer work.Recover(ctx, c.cfg.Logger, "starting the age of a version", nil)
-	for {
-		select {
-		case m := <-c.starting:
-			if _, err := c.Ages(ctx, policy.AgeQuery{Path: m.Path, Versions: []string{m.Version}, Download: true}); err != nil {
-				c.cfg.Logger.DebugContext(ctx, "cannot start the age of a version", "module", m.Path, "version", m.Version, "err", err)
-			}
-		case <-ctx.Done():
-			return
+	work.Consume(ctx, c.starting, func(ctx context.Context, m module.Version) {
+		if _, err := c.Ages(ctx, policy.AgeQuery{Path: m.Path, Versions: []string{m.Version}, Download: true}); err != nil {
+			c.cfg.Logger.DebugContext(ctx, "cannot start the age of a version", "module", m.Path, "version", m.Version, "err", err)
 		}
-	}
+	})
 }

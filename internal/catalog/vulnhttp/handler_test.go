@@ -116,7 +116,7 @@ func TestResponsesThatDependOnAGapAreUnavailable(t *testing.T) {
 	t.Parallel()
 	main := vulndbtest.Snapshot(t, modified, public).Databases()[0]
 	for _, source := range []vulndb.Source{{Name: "file:///secret", Unread: true}, {Name: "file:///secret", Skipped: 1}} {
-		s, err := vulndb.Merge(modified, main, new(vulndb.Database).WithSource(source))
+		s, err := vulndb.Supersede(vulndb.Meta{}, modified, []*vulndb.Database{main, new(vulndb.Database).WithSource(source)})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -72,7 +72,7 @@ func (f *Follower) Run(ctx context.Context) error {
 			delay, polls = work.Jitter(followInterval, 0.2), -1
 		}
 		f.save(ctx)
-		f.sleep(ctx, delay)
+		work.AwaitFor(ctx, f.wake, delay)
 	}
 	return nil
 }

@@ -171,14 +171,3 @@ func inFuture(m vulndb.Meta) bool {
 	limit := time.Now().Add(maxSkew)
 	return m.Modified.After(limit) || m.Checked.After(limit)
 }
-
-// sleep waits for d or a wake-up. It reports which of them came first.
-func (r *replica) sleep(ctx context.Context, d time.Duration) (woken bool) {
-	select {
-	case <-r.wake:
-		return true
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return false
-}

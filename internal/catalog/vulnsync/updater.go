@@ -170,7 +170,7 @@ func (k *Updater) Run(ctx context.Context) error {
 	}
 	// The first delay lets a restarted node find its peers, which may have refreshed already.
 	for delay := takeoverInterval; ; {
-		woken := k.sleep(ctx, delay)
+		woken := work.AwaitFor(ctx, k.wake, delay)
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // the node has stopped
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -58,11 +59,7 @@ func weightsByDisk(nodes []*ringmodv1.MemberStatus) []int {
 	}
 	heaviest := max(1, min(ring.MaxWeight, maxRegionWeight/len(nodes)))
 	unit := max(slices.Min(limits), slices.Max(limits)/float64(heaviest))
-	weights := make([]int, len(nodes))
-	for i, limit := range limits {
-		weights[i] = max(1, int(math.Round(limit/unit)))
-	}
-	return weights
+	return sliceutil.Map(limits, func(limit float64) int { return max(1, int(math.Round(limit/unit))) })
 }
 
 func share(weights []int, i int) float64 {

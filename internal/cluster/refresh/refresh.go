@@ -220,9 +220,7 @@ func Encode(o Order) *ringmodv1.RefreshOrder {
 
 // Decode converts orders from their wire form without validating them; Take does that.
 func Decode(all []*ringmodv1.RefreshOrder) []Order {
-	orders := make([]Order, len(all))
-	for i, p := range all {
-		orders[i] = Order{Subject{p.GetPath(), p.GetBelow()}, p.GetNumber(), time.Now().Add(-max(0, p.GetAge().AsDuration()))}
-	}
-	return orders
+	return sliceutil.Map(all, func(p *ringmodv1.RefreshOrder) Order {
+		return Order{Subject{p.GetPath(), p.GetBelow()}, p.GetNumber(), time.Now().Add(-max(0, p.GetAge().AsDuration()))}
+	})
 }

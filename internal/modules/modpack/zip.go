@@ -2,8 +2,10 @@ package modpack
 
 import (
 	"archive/zip"
+	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"path"
 	"regexp"
 	"slices"
@@ -14,6 +16,8 @@ import (
 	"golang.org/x/mod/semver"
 	modzip "golang.org/x/mod/zip"
 	"golang.org/x/text/unicode/norm"
+
+	"github.com/ringmod/ringmod/internal/modules/modhash"
 )
 
 // maxName is PATH_MAX on Linux. The go command could not extract a file with a longer name.
@@ -96,17 +100,13 @@ func (c *Contents) Matches(z *zip.Reader) bool {
 	})
 }
 
-// GoMod returns the go.mod of the module zip z, and verifies that it declares m.
-func GoMod(m module.Version, z *zip.Reader) ([]byte, error) {
-	name := m.String() + "/go.mod"
-	i := slices.IndexFunc(z.File, func(f *zip.File) bool { return f.Name == name })
-	if i < 0 {
-		return nil, errNoGoMod(m)
+// GoMod returns the go.mod of a module zip, and verifies that it declares m.
+func GoMod(m module.Version, r io.ReaderAt, size int64) ([]byte, error) {
+	data, err := modhash.ModInZip(m, r, size)
+	if data == nil || err != nil {
+		return nil, cmp.Or(err, errNoGoMod(m))
 	}
-	data, err := file{path: "go.mod", info: z.File[i].FileInfo(), open: z.File[i].Open}.read(modzip.MaxGoMod)
-	if err == nil {
-		_, err = checkGoMod(m, data)
-	}
+	_, err = checkGoMod(m, data)
 	return data, err
 }
 

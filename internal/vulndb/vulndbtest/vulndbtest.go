@@ -96,7 +96,7 @@ func Next(t testing.TB, previous *vulndb.Snapshot, modified, checked time.Time, 
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := vulndb.Merge(checked, d)
+	s, err := vulndb.Supersede(vulndb.Meta{}, checked, []*vulndb.Database{d})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -112,12 +112,10 @@ func (d *Documents) finish(r *flight, err error, haveOld bool) {
 
 // wait waits for r until limit has passed since r began, and reports whether r is done.
 func (r *flight) wait(ctx context.Context, limit time.Duration) bool {
-	timer := time.NewTimer(limit - time.Since(r.began))
-	defer timer.Stop()
 	select {
 	case <-r.done:
 	case <-r.abandoned:
-	case <-timer.C:
+	case <-time.After(limit - time.Since(r.began)):
 	case <-ctx.Done():
 	}
 	return work.IsClosed(r.done)

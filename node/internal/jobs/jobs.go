@@ -66,22 +66,13 @@ func (j *Jobs) Run(ctx context.Context, grace time.Duration) {
 	j.closed = true // starting a job during j.running.Wait could panic
 	j.mu.Unlock()
 	j.beginShutdown()
-	done := make(chan struct{})
-	go func() {
-		j.running.Wait()
-		close(done)
-	}()
-	timer := time.NewTimer(grace)
-	defer timer.Stop()
-	select {
-	case <-done:
-	case <-timer.C:
+	defer time.AfterFunc(grace, func() {
 		if grace > 0 { // without a grace period, cancellation is expected
 			j.log.WarnContext(ctx, "canceling fills that exceeded the shutdown grace period", "grace_ms", grace.Milliseconds())
 		}
 		j.stop(fault.ErrStopping)
-		<-done
-	}
+	}).Stop()
+	j.running.Wait()
 	j.stop(fault.ErrStopping)
 }
 

@@ -21,6 +21,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -174,10 +175,9 @@ func (a *importedAges) read(t target.Target, h *tar.Header) {
 // upload sends the age evidence to a node. If the node runs an older release, or rejects the
 // evidence because its clock is behind, upload only warns: the modules are usable without it.
 func (a *importedAges) upload(ctx context.Context, conn *admincmd.Conn, warnings io.Writer) error {
-	var parts []*ringmodv1.AgeEvidence
-	for _, trees := range a.trees {
-		parts = append(parts, &ringmodv1.AgeEvidence{Trees: trees})
-	}
+	parts := sliceutil.Map(a.trees, func(trees []*ringmodv1.TreeObservation) *ringmodv1.AgeEvidence {
+		return &ringmodv1.AgeEvidence{Trees: trees}
+	})
 	a.sightings = slices.DeleteFunc(a.sightings, func(s *ringmodv1.Sighting) bool { // the cluster accepts a content that it has sighted
 		return a.refused[module.Version{Path: s.GetModule(), Version: s.GetVersion()}]
 	})

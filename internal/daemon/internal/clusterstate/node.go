@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -29,11 +30,7 @@ func (s *State) inform() {
 // AwaitInformed reports whether a node knows the cluster's private patterns. It waits for a node that has just started.
 func (s *State) AwaitInformed(ctx context.Context) bool {
 	if !s.informed.IsOpen() {
-		select {
-		case <-s.informed.Opened():
-		case <-ctx.Done():
-		case <-time.After(max(informedWait-time.Since(s.opened), 2*informedRetry)):
-		}
+		work.AwaitFor(ctx, s.informed.Opened(), max(informedWait-time.Since(s.opened), 2*informedRetry))
 	}
 	return s.informed.IsOpen()
 }

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -61,11 +62,7 @@ func (s *State) Survey(ctx context.Context, members Members, nodes purge.Nodes) 
 		if s.cfg.Membership != nil && !s.informed.IsOpen() {
 			delay = informedRetry
 		}
-		select {
-		case <-ctx.Done():
-		case <-changed:
-		case <-time.After(delay):
-		}
+		work.AwaitFor(ctx, changed, delay)
 	}
 	return nil
 }

@@ -46,13 +46,9 @@ func (c *Cache) queueRecheck(t target.Target, obj *cache.Object) {
 func (c *Cache) runRechecks(ctx context.Context, disk *store.Disk) {
 	var group errgroup.Group
 	group.SetLimit(concurrency / 8)
-	for ctx.Err() == nil {
-		select {
-		case <-ctx.Done():
-		case e := <-c.rechecks:
-			group.Go(func() error { return c.recheck(ctx, disk, e) })
-		}
-	}
+	work.Consume(ctx, c.rechecks, func(ctx context.Context, e store.Entry) {
+		group.Go(func() error { return c.recheck(ctx, disk, e) })
+	})
 	_ = group.Wait() // a file stays in use if its check fails
 }
 

@@ -102,11 +102,7 @@ func (r *recentStatus) get(ctx context.Context, fetch func(context.Context) clus
 	if _, at := r.Last(); time.Since(at) < statusMaxAge-refreshWait {
 		wait = refreshWait
 	}
-	select {
-	case <-r.Refresh(statusTTL, func() cluster.Status { return fetch(context.WithoutCancel(ctx)) }):
-	case <-time.After(wait):
-	case <-ctx.Done():
-	}
+	work.AwaitFor(ctx, r.Refresh(statusTTL, func() cluster.Status { return fetch(context.WithoutCancel(ctx)) }), wait)
 	status, at := r.Last()
 	return status, time.Since(at) <= statusMaxAge
 }

@@ -1,6 +1,7 @@
 package objects
 
 import (
+	"cmp"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -61,9 +62,7 @@ func (c Client) Refused(r Refusal) error {
 		r.Kind = Transient
 	}
 	message, _, _ := strings.Cut(r.Message, "\n") // Azure appends the request ID and the time
-	if message == "" {
-		message = http.StatusText(r.Status)
-	}
+	message = cmp.Or(message, http.StatusText(r.Status))
 	status := strings.TrimSpace(fmt.Sprint(r.Status, " ", textfmt.Line(r.Code, 100)))
 	text := fmt.Sprintf("%s: %s (%s)", c.Location, strings.TrimSuffix(textfmt.Line(message, 400), "."), status)
 	if r.Fix != "" {
