@@ -73,7 +73,7 @@ func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*
 	private = private || obj.Private
 	e := &entry{target: t, header: newHeader(t.Kind, &complete, private), sha256: digest, h1: obj.H1, body: body, private: private, unverified: obj.Unverified}
 	e.header.ranges = true
-	if obj.H1 != "" && !obj.Verified {
+	if _, verified := obj.Proof(); !verified && (t.Kind == target.Mod || t.Kind == target.Zip) {
 		e.recheckAt = new(atomic.Pointer[time.Time])
 		e.recheckAt.Store(new(now.Add(recheckInterval)))
 	}

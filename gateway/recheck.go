@@ -30,7 +30,7 @@ func (g *Gateway) recheck(x *exchange, e *entry) bool {
 		if err != nil {
 			return false, err
 		}
-		if changed = obj.H1 != "" && obj.H1 != e.h1; changed {
+		if changed = obj.SHA256 != [32]byte{} && obj.SHA256 != e.sha256; changed {
 			prefix := strings.TrimSuffix(e.target.String(), path.Ext(e.target.String()))
 			g.Drop(func(name string) bool { return strings.TrimSuffix(name, path.Ext(name)) == prefix })
 		}

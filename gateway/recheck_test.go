@@ -30,7 +30,7 @@ func TestUnverifiedFileInMemoryChangesOnlyIfTheNodesHaveOtherContent(t *testing.
 				t.Errorf("%d requests in %v, want %d", n, time.Since(start), requests)
 			}
 		}
-		f.serve(zipPath, []byte("first"), cache.Object{H1: "h1:first"})
+		f.serve(zipPath, []byte("first"), cache.Object{}) // a fill has no hash yet
 		want("first", 1)
 		want("first", 1)
 		f.fail(zipPath, &cache.Error{Reason: cache.NotCached})

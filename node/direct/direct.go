@@ -178,6 +178,11 @@ func (d *Direct) Fetch(ctx context.Context, t target.Target) (*upstream.Response
 
 func (d *Direct) fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	defer d.maybeSweep(ctx)
+	if call.Of(ctx, d).Revalidate {
+		if err := d.dropMovedTag(ctx, t); err != nil {
+			return nil, asError(err)
+		}
+	}
 	switch t.Kind {
 	case target.List:
 		return d.list(ctx, t)

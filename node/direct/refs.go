@@ -44,6 +44,20 @@ func (d *Direct) Refs(ctx context.Context, path, url string) (map[string]string,
 	return refs, err
 }
 
+// dropMovedTag makes the go command resolve the version of t again if its tag has moved. It would otherwise keep the first result.
+func (d *Direct) dropMovedTag(ctx context.Context, t target.Target) error {
+	f, err := d.goList(ctx, t, t.Path+"@"+t.Version)
+	if err != nil || f.origin().VCS != "git" || !strings.HasPrefix(f.origin().Ref, "refs/tags/") {
+		return err
+	}
+	o := f.origin()
+	if refs, err := d.lsRemote(ctx, t, o.URL); err != nil || refs[o.Ref] == o.Hash {
+		return err
+	}
+	_, _, _ = d.execute(ctx, t, &visit{}, "git", "--git-dir", d.cloneDir(ctx, t.Path, o.URL), "update-ref", "-d", o.Ref) // the clone may be gone
+	return errors.Join(os.RemoveAll(strings.TrimSuffix(f.GoMod, ".mod")+".info"), os.RemoveAll(f.GoMod))
+}
+
 // isDiscovered reports whether the go command has cloned url (see WorkDir in its codehost package).
 // Other URLs are untrusted: a module proxy could name a host on the internal network.
 func (d *Direct) isDiscovered(ctx context.Context, path, url string) bool {

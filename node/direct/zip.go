@@ -56,7 +56,7 @@ func (d *Direct) zip(ctx context.Context, t target.Target) (*upstream.Response, 
 }
 
 // origin is the Origin field of the go command's output.
-type origin struct{ VCS, URL, Subdir, Hash string }
+type origin struct{ VCS, URL, Subdir, Hash, Ref string }
 
 func (f *moduleInfo) origin() (o origin) {
 	_ = json.Unmarshal(f.Origin, &o) // the error is ignored, because older go commands omit Origin

@@ -82,7 +82,7 @@ func TestSeedsRefuseOtherContentForAVersionWithoutCopies(t *testing.T) {
 	})
 }
 
-// One side of a partition fetches only the .mod, and the other side another content.
+// One side of a partition fetches only the .mod, and the other side only one file of another content.
 func TestSeedsResolveAConflictOfModFiles(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 4, func(t *testing.T, seed uint64) {
@@ -93,9 +93,10 @@ func TestSeedsResolveAConflictOfModFiles(t *testing.T) {
 			w.startCluster(1, 1)
 			nodes, gateways := w.members(ring.Node), w.members(ring.Gateway)
 			m := module.Version{Path: fmt.Sprint("corp.test/m", w.rand.Uint32()), Version: "v1.0.0"}
-			modAt := func(gw *machine) string {
+			get := func(gw *machine, kind target.Kind) string {
+				name, _ := target.ForVersion(m, kind)
 				defer w.clients.client(gw).CloseIdleConnections()
-				req, _ := http.NewRequestWithContext(w.t.Context(), http.MethodGet, "http://"+netip.AddrPortFrom(gw.host, httpPort).String()+"/"+m.Path+"/@v/v1.0.0.mod", nil)
+				req, _ := http.NewRequestWithContext(w.t.Context(), http.MethodGet, "http://"+netip.AddrPortFrom(gw.host, httpPort).String()+"/"+name.String(), nil)
 				resp, err := w.clients.client(gw).Do(req)
 				w.must(err)
 				defer resp.Body.Close()
@@ -103,25 +104,35 @@ func TestSeedsResolveAConflictOfModFiles(t *testing.T) {
 				w.must(err)
 				return string(data)
 			}
+			winner := int(seed % 2) // the older one, unless the other has a zip
+			kinds := []target.Kind{target.Mod, []target.Kind{target.Mod, target.Zip}[winner]}
 			w.addCut(cut{from: []*machine{nodes[0], gateways[0]}, to: []*machine{nodes[1], gateways[1]}, both: true, kind: membertest.All})
 			for variant, gw := range gateways {
 				time.Sleep(detectionTime + time.Minute)
 				tagged.Store(int32(variant))
-				if got := modAt(gw); got != string(privateContent(m, variant)[target.Mod]) {
+				if got := get(gw, kinds[variant]); got != string(privateContent(m, variant)[kinds[variant]]) {
 					w.t.Fatalf("%s served %q during the partition", gw.id, got)
 				}
 			}
-			winner := int(seed % 2) // the older one, unless the other has a zip
-			if winner == 1 {
-				w.variantsAt(nodes[1], m)
-			}
+			time.Sleep(10 * time.Second)
 			w.cuts = nil
 			w.applyCuts()
 			time.Sleep(3 * time.Minute)
 			for _, gw := range gateways {
-				if got := modAt(gw); got != string(privateContent(m, winner)[target.Mod]) {
+				if got := get(gw, target.Mod); got != string(privateContent(m, winner)[target.Mod]) {
 					w.t.Errorf("%s serves %q, want variant %d", gw.id, got, winner)
 				}
+			}
+			late := w.addMember("r3", ring.Node)
+			w.repair()
+			time.Sleep(detectionTime)
+			for _, n := range nodes {
+				w.kill(n)
+			}
+			time.Sleep(detectionTime)
+			tagged.Store(int32(1 - winner))
+			if got := w.variantsAt(late, m); got != [2]int{-1, -1} {
+				w.t.Errorf("without the winner's copies, got variants %v", got)
 			}
 		})
 	})

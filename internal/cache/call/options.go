@@ -22,6 +22,7 @@ type Options struct {
 	Background bool            // obey robots.txt
 	Relay      bool            // another node has requested this checksum database file, so do not forward it again
 	Force      bool            // lift a purge even if the archive may still have its files
+	Revalidate bool            // do not trust the tags in a clone
 	// Lookup is the forwarded lookup that is being verified. Its coordinator has the tiles of the proof.
 	Lookup   target.Target
 	Searched string // see cache.Request.Searched

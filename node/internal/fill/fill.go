@@ -137,7 +137,7 @@ func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, s
 	}
 	running, started, err = f.flights.start(ctx, req, f.Routes.First(req))
 	if started {
-		options := call.Options{Import: req.Import, Demand: running.demand, Searched: req.Searched}
+		options := call.Options{Import: req.Import, Demand: running.demand, Searched: req.Searched, Revalidate: f.Cluster != nil && f.Cluster.WasPurged(t)}
 		if err := f.Jobs.Go(func() { f.with(options).run(t, running) }); err != nil { //nolint:contextcheck // the fill has its own context
 			f.flights.remove(running)
 			running.finish(local.Small{}, err) // other requests may already have joined
@@ -321,6 +321,20 @@ func (f *Fills) fetchUpstream(ctx context.Context, t target.Target, h1 string, u
 	err = use(&route.Supply{Source: cache.Upstream, Name: resp.Source, Size: resp.Size, Body: resp.Body, Close: resp.Body.Close, H1: h1})
 	if err == nil {
 		f.Jobs.Metrics.Supplied(t.Kind, route.FromUpstream)
+	}
+	if retry := f.options; cache.ReasonOf(err) == cache.Mismatch && resp.Source == "direct" && !retry.Revalidate { // the tag may have been restored
+		_, retry.Revalidate = resp.Body.Close(), true
+		return f.with(retry).fetchUpstream(ctx, t, h1, use)
+	}
+	// Conflicts are found between copies of one file, so a zip must not be the only file of its version.
+	if mod, _ := t.Sibling(target.Mod); err == nil && t.Kind == target.Zip && f.options.Import == nil && f.Cluster != nil && f.Files.IsPrivate(t) && !f.Files.Has(ctx, mod) {
+		f.Jobs.GoSubtask(ctx, mod, func() error {
+			obj, err := f.Get(context.WithoutCancel(ctx), cache.Request{Target: mod})
+			if err != nil {
+				return err
+			}
+			return obj.Body.Close()
+		})
 	}
 	return err
 }

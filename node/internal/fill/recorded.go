@@ -11,6 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/internal/modbody"
 )
 
@@ -31,15 +32,16 @@ func (f *Fills) checkRecorded(ctx context.Context, c candidate, compared bool, u
 	if err != nil {
 		return &cache.Error{Reason: cache.Busy, Text: "cannot compare it with the recorded hash of " + t.String() + ": " + err.Error()}
 	}
-	if len(recorded) == 0 || slices.Contains(recorded, h1) {
+	// The hashes do not show which content won a conflict, so only an operator or the zip may choose among them.
+	if len(recorded) == 0 || slices.Contains(recorded, h1) && (len(recorded) == 1 || f.options.Import != nil || compared && t.Kind == target.Mod) {
 		return nil
 	}
-	reason, fix := cache.Mismatch, "restore or import the original"
+	reason, source, fix := cache.Mismatch, c.Name, "restore or import the original"
 	if unreachable != nil {
-		reason, fix = cache.Busy, "start the nodes that 'ringmod status' reports as down"
+		reason, source, fix = cache.Busy, "", "start the nodes that 'ringmod status' reports as down"
 	}
-	return &cache.Error{Reason: reason, Source: c.Name, Err: unreachable, Text: "the version has changed: its " + path.Ext(t.String()) + " file has hash " + h1 +
-		", but the cluster had " + recorded[0] + "; " + fix + ", or purge the version and lift the purge"}
+	return &cache.Error{Reason: reason, Source: source, Err: unreachable, Text: "the version has changed: its " + path.Ext(t.String()) + " file has hash " + h1 +
+		", but the cluster had " + textfmt.List(recorded) + "; " + fix + ", or purge the version and lift the purge"}
 }
 
 // siblingHash returns the hash of the sibling that belongs to c.

@@ -27,6 +27,7 @@ type Cluster interface {
 	Holdings(ctx context.Context, complete bool, files ...target.Target) (map[string][]*ringmodv1.Holding, error)
 	// Hashes returns the hashes that an unverified .mod or zip has had on any node since its last purge.
 	Hashes(ctx context.Context, t target.Target) ([]string, error)
+	WasPurged(t target.Target) bool
 	// IsPublishing reports whether this node is publishing the zip t.
 	IsPublishing(t target.Target) bool
 	// Peek opens a node's copy.

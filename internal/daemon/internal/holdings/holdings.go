@@ -48,6 +48,9 @@ func (c *Cluster) Hashes(ctx context.Context, t target.Target) ([]string, error)
 	return c.Sighted(ctx, t)
 }
 
+// WasPurged reports whether the version of t has ever been purged.
+func (c *Cluster) WasPurged(t target.Target) bool { return !c.LastPurge(t.Module()).IsZero() }
+
 // Holdings implements the interface Cluster of node/internal/fill.
 func (c *Cluster) Holdings(ctx context.Context, complete bool, files ...target.Target) (map[string][]*ringmodv1.Holding, error) {
 	req, timeout := &ringmodv1.StatRequest{}, regionInventoryTimeout
