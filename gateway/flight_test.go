@@ -248,14 +248,14 @@ func TestExpiredListIsNotServedAfterANonTransientError(t *testing.T) {
 	}
 }
 
-func TestImmutableObjectsAreStillInMemoryAfter1000Hours(t *testing.T) {
+func TestVerifiedImmutableObjectsAreStillInMemoryAfter1000Hours(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCache(t)
 		g := newGateway(t, gateway.Config{Cache: c, Sumdbs: []string{"sum.golang.org"}})
 		names := []string{modName, infoName, zipName, "sumdb/sum.golang.org/tile/8/0/001", "sumdb/sum.golang.org/lookup/golang.org/x/mod@v0.20.0"}
 		for _, name := range names {
-			c.serve(name, []byte(name), cache.Object{})
+			c.serve(name, []byte(name), cache.Object{Verified: true})
 			do(g, "GET", "/"+name)
 		}
 		<-time.After(1000 * time.Hour)

@@ -3,10 +3,12 @@ package gateway
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -121,12 +123,5 @@ func viaName(element string) string {
 }
 
 func viaContains(values []string, name string) bool {
-	for _, value := range values {
-		for element := range strings.SplitSeq(value, ",") {
-			if viaName(element) == name {
-				return true
-			}
-		}
-	}
-	return false
+	return len(values) > 0 && slices.Contains(sliceutil.Map(strings.Split(strings.Join(values, ","), ","), viaName), name)
 }

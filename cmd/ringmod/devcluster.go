@@ -90,10 +90,7 @@ func (m *devMember) kill() {
 }
 
 func (m *devMember) running() bool {
-	if m.done == nil {
-		return false
-	}
-	return !work.IsClosed(m.done)
+	return m.done != nil && !work.IsClosed(m.done)
 }
 
 func (c *devCluster) member(id string) *devMember {

@@ -111,12 +111,7 @@ type affected struct {
 func (e *entry) isWithdrawn() bool { return e.withdrawn != nil && e.withdrawn.Before(time.Now()) }
 
 func (l link) affects(version string) bool {
-	for _, a := range l.affected {
-		if slices.Contains(l.names, a.path) && contains(a.intervals, version) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(l.affected, func(a affected) bool { return slices.Contains(l.names, a.path) && contains(a.intervals, version) })
 }
 
 // match returns the match of a record that affects a version, without its fix.

@@ -1,6 +1,7 @@
 package purge
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -95,9 +96,7 @@ func (k *Keeper) callPeer(ctx context.Context, conn grpc.ClientConnInterface, id
 		if err != nil {
 			return peerReply{}, err
 		}
-		if page.GetHeld() != nil {
-			reply.held = page.GetHeld()
-		}
+		reply.held = cmp.Or(page.GetHeld(), reply.held)
 		reply.known = append(reply.known, decodeAll(ctx, k.log.With("peer", id), page.GetTombstones())...)
 		if len(reply.known) > MaxTombstones {
 			return peerReply{}, ErrFull

@@ -51,10 +51,8 @@ func (s *streamReader) Read(p []byte) (int, error) {
 func (s *streamReader) pause(c <-chan struct{}) error {
 	s.release()
 	s.release = nil
-	if c != nil {
-		if !work.Await(s.d.ctx, c) {
-			return s.d.ctx.Err()
-		}
+	if c != nil && !work.Await(s.d.ctx, c) {
+		return s.d.ctx.Err()
 	}
 	release, err := s.d.v.acquire(s.d.ctx)
 	s.release = release

@@ -53,10 +53,8 @@ func (k *Service) SyncAges(ctx context.Context, req *ringmodv1.SyncAgesRequest) 
 		work.AwaitFor(ctx, k.scanned.Opened(), scanWait) // a slower scan is pushed when it ends
 	}
 	versions := versionsOf(req.GetModule(), req.GetVersions())
-	if len(versions) > 0 {
-		if err := k.greeted.Wait(ctx); err != nil { // storage times need the correction of the clock
-			return nil, status.FromContextError(err).Err()
-		}
+	if len(versions) > 0 && k.greeted.Wait(ctx) != nil { // storage times need the correction of the clock
+		return nil, status.FromContextError(ctx.Err()).Err()
 	}
 	stored := k.storedZips(versions)
 

@@ -6,6 +6,7 @@
 package listing
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -98,11 +99,8 @@ func recordingSince(db table.DB) time.Time {
 // ListVersions implements ringmodv1.InventoryServiceServer.
 func (s *Service) ListVersions(ctx context.Context, req *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error) {
 	after, err := parseToken(req.GetPageToken(), versionsToken)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := catalog.Pattern(req.GetPattern()); err != nil {
-		return nil, err
+	if _, invalid := catalog.Pattern(req.GetPattern()); err != nil || invalid != nil {
+		return nil, cmp.Or(err, invalid)
 	}
 	limit, query := catalog.PageSize(req.GetPageSize()), proto.CloneOf(req)
 	query.PageSize, query.PageToken = uint32(limit+1), ""
@@ -156,11 +154,8 @@ func (s *Service) complete(ctx context.Context, req *ringmodv1.ListVersionsReque
 // ListModules implements ringmodv1.InventoryServiceServer.
 func (s *Service) ListModules(ctx context.Context, req *ringmodv1.ListModulesRequest) (*ringmodv1.ListModulesResponse, error) {
 	after, err := parseToken(req.GetPageToken(), modulesToken)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := catalog.Pattern(req.GetPattern()); err != nil {
-		return nil, err
+	if _, invalid := catalog.Pattern(req.GetPattern()); err != nil || invalid != nil {
+		return nil, cmp.Or(err, invalid)
 	}
 	const versionsPerModule = 50 // few modules have more, so one round usually fills the page
 	batch := min(catalog.MaxPageSize, versionsPerModule*catalog.PageSize(req.GetPageSize()))

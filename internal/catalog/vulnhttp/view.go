@@ -17,6 +17,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/query/viewer"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
@@ -163,10 +164,9 @@ func (v *view) index(s *vulndb.Snapshot, name string) any {
 	case "index/db.json":
 		return indexEntry{Modified: s.Meta().Modified}
 	case "index/vulns.json":
-		vulns := make([]indexEntry, len(v.records))
-		for i, r := range v.records {
-			vulns[i] = indexEntry{ID: r.ID, Modified: r.Modified, Aliases: r.Aliases}
-		}
+		vulns := sliceutil.Map(v.records, func(r *vulndb.Record) indexEntry {
+			return indexEntry{ID: r.ID, Modified: r.Modified, Aliases: r.Aliases}
+		})
 		return vulns
 	}
 	byPath := map[string][]indexEntry{}
@@ -177,10 +177,7 @@ func (v *view) index(s *vulndb.Snapshot, name string) any {
 			byPath[path] = append(byPath[path], indexEntry{ID: r.ID, Modified: r.Modified, Fixed: fixed})
 		}
 	}
-	var modules []moduleEntry
-	for _, path := range slices.Sorted(maps.Keys(byPath)) {
-		modules = append(modules, moduleEntry{path, byPath[path]})
-	}
+	modules := sliceutil.Map(slices.Sorted(maps.Keys(byPath)), func(path string) moduleEntry { return moduleEntry{path, byPath[path]} })
 	return modules
 }
 

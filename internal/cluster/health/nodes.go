@@ -40,12 +40,8 @@ func copiesUnreachable(c *cluster) (found []finding) {
 }
 
 func (c *cluster) isWithoutCopies(name string) bool {
-	for _, g := range c.GetRegions() {
-		if g.GetNodesUp() > 0 && g.GetPartitionsUnavailable() == 0 {
-			return false
-		}
-	}
-	return c.region(name).GetNodesUp() > 0
+	return !slices.ContainsFunc(c.GetRegions(), func(g *ringmodv1.RegionStatus) bool { return g.GetNodesUp() > 0 && g.GetPartitionsUnavailable() == 0 }) &&
+		c.region(name).GetNodesUp() > 0
 }
 
 func regionDown(c *cluster) (found []finding) {

@@ -33,7 +33,7 @@ func TestFirstRequestOfADryRunWaitsBrieflyForTheDatabase(t *testing.T) {
 func TestDatabaseWithAGapIsEnforcedAndReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, err := vulndb.Merge(time.Now(), malware(t).Databases()[0], new(vulndb.Database).WithSource(vulndb.Source{Name: "file:///feed", Unread: true}))
+		s, err := vulndb.Supersede(vulndb.Meta{}, time.Now(), []*vulndb.Database{malware(t).Databases()[0], new(vulndb.Database).WithSource(vulndb.Source{Name: "file:///feed", Unread: true})})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -105,12 +105,8 @@ func (p *peer) close() {
 }
 
 func (p *peer) idle() bool {
-	for _, l := range p.all() {
-		if l.calls.Load() > 0 {
-			return false
-		}
-	}
-	return p.laneCalls.Load() == 0
+	return !slices.ContainsFunc(p.all(), func(l *link) bool { return l.calls.Load() > 0 }) &&
+		p.laneCalls.Load() == 0
 }
 
 // all returns all links, possibly with duplicates.

@@ -436,7 +436,7 @@ func TestIncompleteDatabaseDoesNotClearAVersion(t *testing.T) {
 	w.want(t, lib+"?tab=vulnerabilities", 200, "No known vulnerability")
 	unread := new(vulndb.Database).WithSource(vulndb.Source{Name: "file:///feed", Unread: true})
 	var err error
-	if w.database, err = vulndb.Merge(time.Now(), w.database.Databases()[0], unread); err != nil {
+	if w.database, err = vulndb.Supersede(vulndb.Meta{}, time.Now(), []*vulndb.Database{w.database.Databases()[0], unread}); err != nil {
 		t.Fatal(err)
 	}
 	w.want(t, lib+"?tab=vulnerabilities", 200, "!No known vulnerability")

@@ -8,6 +8,8 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
+	"slices"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
@@ -158,15 +160,6 @@ func (f *Fills) mayBeElsewhere(ctx context.Context, t target.Target) bool {
 	return len(hashes) > 0 || err != nil
 }
 
-func (f *Fills) fetchSibling(ctx context.Context, s *route.Supply, sibling target.Target) (io.ReadCloser, error) {
-	_ = s.Close() // it holds one of the host's slots
-	resp, err := f.Routes.Fetch(ctx, sibling)
-	if err != nil {
-		return nil, err
-	}
-	return resp.Body, nil
-}
-
 // checkInfo refuses an imported .info whose zip would be refused for lack of a node, since lists would name the version.
 func (f *Fills) checkInfo(ctx context.Context, info target.Target) error {
 	t, err := info.Sibling(target.Zip)
@@ -182,12 +175,7 @@ func (f *Fills) checkInfo(ctx context.Context, info target.Target) error {
 
 // hasCopy reports whether any node has t, which is file i of holdings.
 func (f *Fills) hasCopy(ctx context.Context, t target.Target, holdings map[string][]*ringmodv1.Holding, i int) bool {
-	for _, files := range holdings {
-		if files[i].GetCopy() != nil {
-			return true
-		}
-	}
-	return f.Files.Has(ctx, t)
+	return f.Files.Has(ctx, t) || slices.ContainsFunc(slices.Collect(maps.Values(holdings)), func(files []*ringmodv1.Holding) bool { return files[i].GetCopy() != nil })
 }
 
 // IsPublishing is Cluster.IsPublishing, or false without a cluster.
@@ -288,4 +276,13 @@ func (f *Fills) servesBoth(ctx context.Context, s *route.Supply, sibling target.
 	}
 	data, err := modbody.GoMod(sibling, body)
 	return err == nil && bytes.Equal(data, stored)
+}
+
+func (f *Fills) fetchSibling(ctx context.Context, s *route.Supply, sibling target.Target) (io.ReadCloser, error) {
+	_ = s.Close() // it holds one of the host's slots
+	resp, err := f.Routes.Fetch(ctx, sibling)
+	if err != nil {
+		return nil, err
+	}
+	return resp.Body, nil
 }

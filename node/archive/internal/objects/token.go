@@ -46,10 +46,8 @@ func (b *Bearer) Authorize(req *http.Request) error {
 	b.mu.Unlock()
 	if ctx := req.Context(); due {
 		renewed := b.flight.DoChan("", func() (any, error) { b.renew(ctx); return nil, nil })
-		if !valid {
-			if !work.Await(ctx, renewed) {
-				return fmt.Errorf("waiting for credentials: %w", ctx.Err())
-			}
+		if !valid && !work.Await(ctx, renewed) {
+			return fmt.Errorf("waiting for credentials: %w", ctx.Err())
 		}
 	}
 	b.mu.Lock()
