@@ -227,16 +227,16 @@ func (s *Scrubber) adoptDifferentCopy(ctx context.Context, t target.Target, l st
 // fetch restores an object from upstream. It goes through the coordinators, because other nodes may
 // be repairing the object too. The store rejects content that differs from the recorded hash.
 func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) error {
+	var sum [32]byte
 	obj, err := s.cfg.Node.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
-	if err != nil {
+	if err == nil {
+		defer obj.Body.Close()
+		sum, err = verified.SHA256(obj.Body)
+	}
+	if err != nil && cache.ReasonOf(err) != cache.Mismatch {
 		return err
 	}
-	defer obj.Body.Close()
-	sum, err := verified.SHA256(obj.Body)
-	if err != nil {
-		return err
-	}
-	if t.Kind.HasFixedContent() && sum != l.SHA256 {
+	if err != nil || t.Kind.HasFixedContent() && sum != l.SHA256 {
 		s.metrics.conflicts.WithLabelValues(refused).Inc()
 		return fmt.Errorf("no node has a copy, and upstream's %w", store.ErrDiffers)
 	}

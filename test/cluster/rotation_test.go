@@ -240,6 +240,7 @@ func (r *rotationTest) startWarm() (keys keyDir, finish func()) {
 	if err := cmd.Start(); err != nil {
 		r.t.Fatal(err)
 	}
+	systest.Eventually(r.t, "warm to read its key", func() bool { return r.fake.Count("/example.com/warmed0/@v/v1.0.0.zip") > 0 })
 	ctx, hurry := context.WithCancel(r.t.Context())
 	go func() {
 		defer close(release)

@@ -106,6 +106,10 @@ func TestCorruptCopyIsReportedAndReplacedOnlyByTheOriginalContent(t *testing.T) 
 	if got, err := systest.Fetch(t, p.URL()+"/"+name); err != nil || got.Status != http.StatusOK {
 		t.Fatalf("filling: %d, %v", got.Status, err)
 	}
+	systest.Eventually(t, "the hash to be recorded", func() bool {
+		ages, _ := os.ReadFile(filepath.Join(dir, "ages"))
+		return bytes.Contains(ages, []byte("example.com/m"))
+	})
 	p.Stop()
 	file := filepath.Join(dir, "objects", filepath.FromSlash(name))
 	good, err := os.ReadFile(file)
@@ -130,8 +134,8 @@ func TestCorruptCopyIsReportedAndReplacedOnlyByTheOriginalContent(t *testing.T) 
 	systest.Eventually(t, "the upstream response to be rejected", func() bool {
 		return strings.Contains(p.Log(), "differs from the recorded hash of the quarantined copy")
 	})
-	if got, err := systest.Fetch(t, p.URL()+"/"+name); err != nil || got.Status != http.StatusOK {
-		t.Errorf("download before the repair: %d, %v", got.Status, err)
+	if got, err := systest.Fetch(t, p.URL()+"/"+name); err == nil && got.Status != http.StatusBadGateway {
+		t.Errorf("the different content was not refused: status %d", got.Status)
 	}
 	if _, err := os.Stat(file); err == nil {
 		t.Error("different content replaced the corrupt copy")
