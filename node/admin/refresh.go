@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -163,10 +164,7 @@ func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]
 // at most maxInvalidations orders.
 func (s *service) invalidate(ctx context.Context, orders ...refresh.Order) (confirmed, unconfirmed []string) {
 	notified := map[string]bool{}
-	req := &ringmodv1.OutdateRequest{}
-	for _, order := range orders {
-		req.Orders = append(req.Orders, refresh.Encode(order))
-	}
+	req := &ringmodv1.OutdateRequest{Orders: sliceutil.Map(orders, refresh.Encode)}
 	responses := collect(ctx, s, append(s.otherNodeIDs(), s.cfg.Self), fanout.Call[[]string]{
 		Local: func(context.Context) ([]string, error) { return s.cfg.Refreshes.followers(), nil },
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) ([]string, error) {

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -105,11 +106,7 @@ func gossipName(id, boot string) string { return id + "~" + boot }
 // encodeView converts a member table to its wire format. It leaves the digest unset, because that
 // requires a built view.
 func encodeView(cluster string, spec ring.Spec, members *ring.Members) *ringmodv1.View {
-	v := &ringmodv1.View{Cluster: cluster, Spec: encodeSpec(spec.Agree(members)), ViewSeq: members.Seq()}
-	for _, m := range members.All() {
-		v.Members = append(v.Members, encodeMember(m))
-	}
-	return v
+	return &ringmodv1.View{Cluster: cluster, Spec: encodeSpec(spec.Agree(members)), ViewSeq: members.Seq(), Members: sliceutil.Map(members.All(), encodeMember)}
 }
 
 func encodeSpec(s ring.Spec) *ringmodv1.RingSpec {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -80,10 +81,7 @@ type peerReply struct {
 }
 
 func (k *Keeper) callPeer(ctx context.Context, conn grpc.ClientConnInterface, id string, send []Tombstone) (reply peerReply, err error) {
-	req := &ringmodv1.TombstonesRequest{Digest: k.cfg.Set.Digest()}
-	for _, t := range send {
-		req.Tombstones = append(req.Tombstones, Encode(t))
-	}
+	req := &ringmodv1.TombstonesRequest{Digest: k.cfg.Set.Digest(), Tombstones: sliceutil.Map(send, Encode)}
 	stream, err := ringmodv1.NewPeerServiceClient(conn).Tombstones(ctx, req)
 	if err != nil {
 		return reply, err

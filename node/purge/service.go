@@ -17,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/inventory"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -218,10 +219,7 @@ func (k *Keeper) isSuperseded(t Tombstone) bool {
 }
 
 func (k *Keeper) report(ctx context.Context, all []Tombstone, outcomes map[string]outcome, lift bool) *ringmodv1.PurgeResponse {
-	resp := &ringmodv1.PurgeResponse{}
-	for _, t := range all {
-		resp.Tombstones = append(resp.Tombstones, Encode(t))
-	}
+	resp := &ringmodv1.PurgeResponse{Tombstones: sliceutil.Map(all, Encode)}
 	sum, unknown := &ringmodv1.HeldVersions{}, []string(nil)
 	for _, id := range slices.Sorted(maps.Keys(outcomes)) {
 		t := outcomes[id]

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/internal/work"
@@ -50,10 +51,7 @@ func (c *Client) newSource(base *url.URL) *source {
 // url returns base/name, escaped as the go command does it for module paths.
 func (s *source) url(name string) string {
 	u := *s.base
-	elements := strings.Split(name, "/")
-	for i, e := range elements {
-		elements[i] = url.PathEscape(e)
-	}
+	elements := sliceutil.Map(strings.Split(name, "/"), url.PathEscape)
 	u.RawPath = strings.TrimSuffix(s.base.EscapedPath(), "/") + "/" + strings.Join(elements, "/")
 	u.Path = strings.TrimSuffix(s.base.Path, "/") + "/" + name
 	return u.String()
