@@ -42,6 +42,47 @@ func (w *statusWorld) purgeAndLift(at *machine, m module.Version) {
 	time.Sleep(5 * time.Second)
 }
 
+func (w *statusWorld) getFile(gw *machine, m module.Version, kind target.Kind) (status int, body string) {
+	name, _ := target.ForVersion(m, kind)
+	defer w.clients.client(gw).CloseIdleConnections()
+	req, _ := http.NewRequestWithContext(w.t.Context(), http.MethodGet, "http://"+netip.AddrPortFrom(gw.host, httpPort).String()+"/"+name.String(), nil)
+	resp, err := w.clients.client(gw).Do(req)
+	w.must(err)
+	defer resp.Body.Close()
+	data, err := io.ReadAll(resp.Body)
+	w.must(err)
+	return resp.StatusCode, string(data)
+}
+
+func TestSeedsReportAStoredVersionAsMissingOnlyIfAllNodesRespond(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 4, func(t *testing.T, seed uint64) {
+		t.Helper()
+		runStatusWorld(t, seed, func(w *statusWorld) {
+			w.allowImports(nil) // upstream has no private modules
+			size := 1 + w.rand.IntN(2)
+			w.startCluster(size, size)
+			nodes, gw, emptied := w.members(ring.Node), w.members(ring.Gateway)[0], seed%2 == 0
+			m := module.Version{Path: fmt.Sprint("corp.test/m", w.rand.Uint32()), Version: "v1.0.0"}
+			w.importVariant(w.t.Context(), w.admin(nodes[len(nodes)-1]), m, 0, []target.Kind{target.Mod, target.Zip})
+			time.Sleep(time.Minute)
+			w.loseRegion(emptied)
+			want := http.StatusServiceUnavailable
+			if emptied {
+				want = http.StatusNotFound
+			}
+			for _, kind := range []target.Kind{target.Info, target.Mod, target.Zip} {
+				if got, body := w.getFile(gw, m, kind); got != want {
+					w.t.Errorf("%s of the imported version: got %d %s, want %d", kind, got, body, want)
+				}
+				if got, body := w.getFile(gw, module.Version{Path: m.Path, Version: "v1.1.0"}, kind); got != http.StatusNotFound {
+					w.t.Errorf("%s of an unknown version: got %d %s, want 404", kind, got, body)
+				}
+			}
+		})
+	})
+}
+
 func TestSeedsRefuseOtherContentForAVersionWithoutCopies(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 6, func(t *testing.T, seed uint64) {
@@ -94,15 +135,8 @@ func TestSeedsResolveAConflictOfModFiles(t *testing.T) {
 			nodes, gateways := w.members(ring.Node), w.members(ring.Gateway)
 			m := module.Version{Path: fmt.Sprint("corp.test/m", w.rand.Uint32()), Version: "v1.0.0"}
 			get := func(gw *machine, kind target.Kind) string {
-				name, _ := target.ForVersion(m, kind)
-				defer w.clients.client(gw).CloseIdleConnections()
-				req, _ := http.NewRequestWithContext(w.t.Context(), http.MethodGet, "http://"+netip.AddrPortFrom(gw.host, httpPort).String()+"/"+name.String(), nil)
-				resp, err := w.clients.client(gw).Do(req)
-				w.must(err)
-				defer resp.Body.Close()
-				data, err := io.ReadAll(resp.Body)
-				w.must(err)
-				return string(data)
+				_, body := w.getFile(gw, m, kind)
+				return body
 			}
 			winner := int(seed % 2) // the older one, unless the other has a zip
 			kinds := []target.Kind{target.Mod, []target.Kind{target.Mod, target.Zip}[winner]}

@@ -30,6 +30,7 @@ type Cluster interface {
 	// Hashes returns the hashes that an unverified .mod or zip has had on any node since its last purge.
 	Hashes(ctx context.Context, t target.Target) ([]string, error)
 	WasPurged(t target.Target) bool
+	MayHaveUnreachableCopy(ctx context.Context, t target.Target) bool
 	// IsPublishing reports whether this node is publishing the zip t.
 	IsPublishing(t target.Target) bool
 	// Peek opens a node's copy.

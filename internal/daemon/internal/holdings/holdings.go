@@ -15,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -53,10 +54,7 @@ func (c *Cluster) WasPurged(t target.Target) bool { return !c.LastPurge(t.Module
 
 // Holdings implements the interface Cluster of node/internal/fill.
 func (c *Cluster) Holdings(ctx context.Context, complete bool, files ...target.Target) (map[string][]*ringmodv1.Holding, error) {
-	req, timeout := &ringmodv1.StatRequest{}, regionInventoryTimeout
-	for _, t := range files {
-		req.Targets = append(req.Targets, t.String())
-	}
+	req, timeout := &ringmodv1.StatRequest{Targets: sliceutil.Map(files, target.Target.String)}, regionInventoryTimeout
 	if complete {
 		timeout = completeHoldingsTimeout
 	}
@@ -86,6 +84,15 @@ func (c *Cluster) Holdings(ctx context.Context, complete bool, files ...target.T
 	slices.Sort(silent)
 	return all, &cache.Error{Reason: cache.Busy, Text: "cannot check that the cluster has no other content for this version: no response from " +
 		textfmt.List(silent) + "; try again when all nodes are up, or remove lost ones with 'ringmod forget'"}
+}
+
+// MayHaveUnreachableCopy reports whether t's version is known to have been stored, and some node does not respond.
+func (c *Cluster) MayHaveUnreachableCopy(ctx context.Context, t target.Target) bool {
+	if versions, _ := c.Indexed(t.Path); t.Kind.Sumdb() || !slices.Contains(versions, t.Version) {
+		return false
+	}
+	_, err := c.Holdings(ctx, false, t)
+	return err != nil
 }
 
 // archiveDecides reports whether an archive settles conflicts, and no node is known to have stored t's version.
