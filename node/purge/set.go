@@ -12,6 +12,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -206,10 +207,7 @@ func (s *Set) WatchLifted(ctx context.Context, lifted func()) error {
 // News is like Since, but returns the tombstones in wire form.
 func (s *Set) News(seq uint64) (all []*ringmodv1.Tombstone, current uint64) {
 	since, current := s.Since(seq)
-	for _, t := range since {
-		all = append(all, Encode(t))
-	}
-	return all, current
+	return sliceutil.Map(since, Encode), current
 }
 
 // Get returns the tombstone for exactly n, even if it is lifted or has expired.

@@ -24,17 +24,22 @@ import (
 
 // Cluster finds files on the other nodes of all regions.
 type Cluster interface {
+	History
 	// Holdings returns each node's state of the given files of one version, in their order. If complete is set, it waits longer.
 	// It also returns an error if a node that did not respond may have one of them.
 	Holdings(ctx context.Context, complete bool, files ...target.Target) (map[string][]*ringmodv1.Holding, error)
-	// Hashes returns the hashes that an unverified .mod or zip has had on any node since its last purge.
-	Hashes(ctx context.Context, t target.Target) ([]string, error)
-	WasPurged(t target.Target) bool
 	MayHaveUnreachableCopy(ctx context.Context, t target.Target) bool
 	// IsPublishing reports whether this node is publishing the zip t.
 	IsPublishing(t target.Target) bool
 	// Peek opens a node's copy.
 	Peek(ctx context.Context, node string, t target.Target) (*cache.Object, error)
+}
+
+// History is the state of a version that outlives its copies.
+type History interface {
+	// Hashes returns the hashes that an unverified .mod or zip has had on any node since its last purge.
+	Hashes(ctx context.Context, t target.Target) ([]string, error)
+	WasPurged(t target.Target) bool
 }
 
 // candidate is a .mod or zip that is about to be stored.
