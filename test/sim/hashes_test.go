@@ -2,9 +2,7 @@ package sim
 
 import (
 	"fmt"
-	"io"
 	"net/http"
-	"net/netip"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -45,13 +43,11 @@ func (w *statusWorld) purgeAndLift(at *machine, m module.Version) {
 func (w *statusWorld) getFile(gw *machine, m module.Version, kind target.Kind) (status int, body string) {
 	name, _ := target.ForVersion(m, kind)
 	defer w.clients.client(gw).CloseIdleConnections()
-	req, _ := http.NewRequestWithContext(w.t.Context(), http.MethodGet, "http://"+netip.AddrPortFrom(gw.host, httpPort).String()+"/"+name.String(), nil)
-	resp, err := w.clients.client(gw).Do(req)
-	w.must(err)
-	defer resp.Body.Close()
-	data, err := io.ReadAll(resp.Body)
-	w.must(err)
-	return resp.StatusCode, string(data)
+	status, data, detail := w.requestAs("", gw.host, w.clients.client(gw), http.MethodGet, name.String(), nil)
+	if status == 0 {
+		w.t.Fatalf("%s: %s", name, detail)
+	}
+	return status, string(data)
 }
 
 func TestSeedsReportAStoredVersionAsMissingOnlyIfAllNodesRespond(t *testing.T) {

@@ -143,7 +143,7 @@ func (s *Service) prefixesFor(ctx context.Context, req *ringmodv1.ScanRequiremen
 	paths := sliceutil.Map(req.GetModules(), (*ringmodv1.ModuleVersion).GetPath)
 	switch {
 	case len(req.GetDependents()) > 0:
-		prefixes = append(prefixes, sliceutil.Map(req.GetDependents(), indexPrefix)...)
+		prefixes = sliceutil.Map(req.GetDependents(), indexPrefix)
 		slices.Sort(prefixes)
 		return slices.Compact(prefixes), nil
 	case !req.GetAllVersions() && !req.GetPartialNewest():

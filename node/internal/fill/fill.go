@@ -283,7 +283,7 @@ func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*ro
 		return archive.Err
 	case reason.Absent() && !archive.Absent(ctx, hasUpstream):
 		return archive.Failure()
-	case reason.Missing() && f.Cluster != nil && f.Cluster.MayHaveUnreachableCopy(ctx, t):
+	case reason.Missing() && !t.Kind.Sumdb() && f.Cluster != nil && f.Cluster.MayHaveUnreachableCopy(ctx, t):
 		return &cache.Error{Reason: cache.Busy, Text: "upstream does not have it, but a node that did not respond may: " +
 			"start the nodes that 'ringmod status' reports as down, or remove lost ones with 'ringmod forget'"}
 	}

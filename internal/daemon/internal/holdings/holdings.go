@@ -88,7 +88,7 @@ func (c *Cluster) Holdings(ctx context.Context, complete bool, files ...target.T
 
 // MayHaveUnreachableCopy reports whether t's version is known to have been stored, and some node does not respond.
 func (c *Cluster) MayHaveUnreachableCopy(ctx context.Context, t target.Target) bool {
-	if versions, _ := c.Indexed(t.Path); t.Kind.Sumdb() || !slices.Contains(versions, t.Version) {
+	if versions, _ := c.Indexed(t.Path); !slices.Contains(versions, t.Version) {
 		return false
 	}
 	_, err := c.Holdings(ctx, false, t)
