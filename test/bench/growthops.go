@@ -33,6 +33,9 @@ const (
 	vulnerable = 3
 )
 
+// queried is the vulnerable version that the questions are about.
+var queried = growthVersion{growthModule{number: 44}, 0}.module()
+
 func (g *growthBench) measureAll(ctx context.Context) error {
 	debug.FreeOSMemory() // so that the loader's garbage does not compete with the node
 	if err := g.start(ctx, g.data); err != nil {
@@ -40,19 +43,11 @@ func (g *growthBench) measureAll(ctx context.Context) error {
 	}
 	defer func() { g.node.stop() }()
 	g.measure("first start", func() (int, error) { return 1, errors.Join(work.Sleep(ctx, licenseDelay), g.awaitIdle(ctx)) })
-	var startCost time.Duration
+	_ = g.node.cmd.Process.Kill() // the next start fails if it is still running
 	for _, name := range []string{"start after a kill", "clean start"} {
-		if name != "clean start" {
-			_ = g.node.cmd.Process.Kill() // the next start fails if it is still running
-		}
-		g.node.stop()
-		start := time.Now()
-		if err := g.start(ctx, g.data); err != nil {
+		if _, err := g.measureRestart(ctx, name); err != nil {
 			return err
 		}
-		ready, err := time.Since(start), g.awaitIdle(ctx)
-		startCost = g.cpu()
-		g.record(name, 1, startCost, ready, err)
 	}
 	g.measure("idle minute", func() (int, error) { return 1, work.Sleep(ctx, time.Minute) })
 	if err := g.measureTransfers(ctx); err != nil {
@@ -63,7 +58,31 @@ func (g *growthBench) measureAll(ctx context.Context) error {
 		_, err := g.command(ctx, 0, "scrub", "--all")
 		return len(fileKinds) * g.size, err
 	})
+	// The first vuln command stores the database, which makes each later start more expensive.
+	if _, err := g.command(ctx, vulnerable, "vuln", queried.String()); err != nil {
+		return fmt.Errorf("loading the vulnerability database: %w", err)
+	}
+	if err := g.awaitIdle(ctx); err != nil {
+		return err
+	}
+	startCost, err := g.measureRestart(ctx, "start with a vulnerability database")
+	if err != nil {
+		return err
+	}
 	return g.measureBackground(ctx, startCost)
+}
+
+// measureRestart records and returns the CPU time of a new process until it is idle.
+func (g *growthBench) measureRestart(ctx context.Context, name string) (time.Duration, error) {
+	g.node.stop()
+	start := time.Now()
+	if err := g.start(ctx, g.data); err != nil {
+		return 0, err
+	}
+	ready, err := time.Since(start), g.awaitIdle(ctx)
+	cpu := g.cpu()
+	g.record(name, 1, cpu, ready, err)
+	return cpu, nil
 }
 
 func (g *growthBench) measureTransfers(ctx context.Context) error {
@@ -87,8 +106,7 @@ func (g *growthBench) measureTransfers(ctx context.Context) error {
 }
 
 func (g *growthBench) measureQuestions(ctx context.Context) {
-	m := growthVersion{growthModule{number: 44}, 0}.module()
-	expand := strings.NewReplacer("MODULE", m.Path, "VERSION", m.Version, "TYPO", m.Path+"x").Replace
+	expand := strings.NewReplacer("MODULE", queried.Path, "VERSION", queried.Version, "TYPO", queried.Path+"x").Replace
 	ask := func(question string) (out []byte, err error) {
 		switch {
 		case strings.HasPrefix(question, "/"):
@@ -153,7 +171,8 @@ func (browser) RoundTrip(req *http.Request) (*http.Response, error) {
 // partialResult matches the marks of a gap in JSON and in pages. Commands also fail with one.
 var partialResult = regexp.MustCompile(`GAP_REASON_\w+|did not respond|is rebuilding|may be missing|id="problem"`)
 
-// measureBackground measures hits during each kind of long work, and then the cost of eviction.
+// measureBackground measures hits during each kind of long work, and then the cost of eviction,
+// from which it subtracts startCost.
 func (g *growthBench) measureBackground(ctx context.Context, startCost time.Duration) error {
 	for _, args := range [][]string{nil, {"scrub", "--all"}, {"list", "--csv"}} {
 		if name := "hits during " + cmp.Or(strings.Join(args, " "), "no other work"); g.only.MatchString(name) {
