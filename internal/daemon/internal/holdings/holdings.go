@@ -86,9 +86,9 @@ func (c *Cluster) Holdings(ctx context.Context, complete bool, files ...target.T
 		textfmt.List(silent) + "; try again when all nodes are up, or remove lost ones with 'ringmod forget'"}
 }
 
-// MayHaveUnreachableCopy reports whether t's version is known to have been stored, and some node does not respond.
+// MayHaveUnreachableCopy reports whether some node does not respond, unless the index shows that t's version was never stored.
 func (c *Cluster) MayHaveUnreachableCopy(ctx context.Context, t target.Target) bool {
-	if versions, _ := c.Indexed(t.Path); !slices.Contains(versions, t.Version) {
+	if versions, ok := c.Indexed(t.Path); ok && !slices.Contains(versions, t.Version) {
 		return false
 	}
 	_, err := c.Holdings(ctx, false, t)
