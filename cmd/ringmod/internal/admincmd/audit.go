@@ -118,9 +118,6 @@ func (v *auditView) totals() (checked, total int) {
 // finish prints the report, except in JSON mode. It fails unless every node completed its checks.
 func (v *auditView) finish() error {
 	v.progress.Clear()
-	if !v.json {
-		v.print()
-	}
 	var problems []string
 	for _, id := range slices.Sorted(maps.Keys(v.nodes)) {
 		r := v.nodes[id]
@@ -139,13 +136,16 @@ func (v *auditView) finish() error {
 	if len(v.nodes) == 0 {
 		problems = append(problems, "the cluster has no nodes")
 	}
+	if !v.json {
+		v.print(len(problems) == 0)
+	}
 	if len(problems) > 0 {
 		return errors.New(strings.Join(problems, "; "))
 	}
 	return nil
 }
 
-func (v *auditView) print() {
+func (v *auditView) print(complete bool) {
 	t := newTable("MODULE", "VERSION", "CHANGE", "CACHED COMMIT", "UPSTREAM COMMIT", "FIRST SEEN", "LAST REQUEST", "REQUESTS", "SOURCE")
 	var closed, repoChanges []string
 	for _, f := range admin.MergeFindings(v.findings) {
@@ -179,13 +179,13 @@ func (v *auditView) print() {
 	}
 	if v.now {
 		checked, _ := v.totals()
-		fmt.Fprintf(v.out, "Checked %s upstream. ", textfmt.Number(checked, "version", "versions"))
+		fmt.Fprintf(v.out, "Checked %s upstream.\n", textfmt.Number(checked, "version", "versions"))
 	}
-	if len(*t) == 1 {
+	if len(*t) > 1 {
+		fmt.Fprintf(v.out, "%s upstream. The cached versions are still served.\n", textfmt.Number(len(*t)-1, "version has changed", "versions have changed"))
+	} else if complete {
 		fmt.Fprintln(v.out, "No upstream changes found for cached versions.")
-		return
 	}
-	fmt.Fprintf(v.out, "%s upstream. The cached versions are still served.\n", textfmt.Number(len(*t)-1, "version has changed", "versions have changed"))
 }
 
 func changeOf(f *ringmodv1.AuditFinding) string {

@@ -84,6 +84,9 @@ func TestAuditPrintsFindingsAndNodeFailures(t *testing.T) {
 					wantJSON(t, out.String())
 					continue
 				}
+				if tt.err != "" && out.Len() > 0 {
+					t.Errorf("an incomplete audit without findings printed %q", &out)
+				}
 				for _, want := range tt.out {
 					if !strings.Contains(out.String(), want) || strings.Contains(out.String(), "\x1b") {
 						t.Errorf("printed %q, want %q", &out, want)
