@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
@@ -61,12 +60,12 @@ func responseFor(t target.Target, err error) errorResponse {
 		return errorResponse{http.StatusForbidden, "", name + ": denied: " + msg, 0}
 	case cache.Busy:
 		retryHint := "; try again in " + inSeconds(retry) + " s"
-		if e.Source == "" || errors.Is(e.Err, privacy.ErrOtherNode) { // not an upstream failure; the message explains the cause
+		if e.Source == "" || e.SourceIsNode { // not an upstream failure; the message explains the cause
 			return errorResponse{http.StatusServiceUnavailable, "", name + ": " + msg + retryHint, retry}
 		}
 		return errorResponse{http.StatusServiceUnavailable, "", name + ": " + source + " is overloaded" + retryHint + ": " + detail, retry}
 	case cache.Broken:
-		if e.Source == "" { // not an upstream failure; the message explains the cause
+		if e.Source == "" || e.SourceIsNode { // not an upstream failure; the message explains the cause
 			return errorResponse{http.StatusBadGateway, "", name + ": " + msg, retry}
 		}
 		return errorResponse{http.StatusBadGateway, "", name + ": " + source + " failed (upstream error); try again later: " + detail, retry}

@@ -393,3 +393,23 @@ func TestNodeThatLacksAPrivatePatternIsNotCalledOverloaded(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestErrorOfANodeIsNotReportedAsAnUpstreamFailure(t *testing.T) {
+	t.Parallel()
+	for reason, status := range map[cache.Reason]int{cache.Busy: http.StatusServiceUnavailable, cache.Broken: http.StatusBadGateway} {
+		get := func(err error) string {
+			c := newFakeCache(t)
+			c.fail(modName, err)
+			resp := do(newGateway(t, gateway.Config{Cache: c}), "GET", "/"+modName)
+			if resp.StatusCode != status {
+				t.Errorf("%v: got status %d, want %d", reason, resp.StatusCode, status)
+			}
+			return body(t, resp)
+		}
+		own := &cache.Error{Reason: reason, Text: "a cause"}
+		want := strings.Replace(get(own), own.Text, "n2: "+own.Text, 1)
+		if got := get(wire.FromStatus(wire.Status(own), "n2")); got != want {
+			t.Errorf("%v: got %q, want %q", reason, got, want)
+		}
+	}
+}

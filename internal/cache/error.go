@@ -57,7 +57,8 @@ type Error struct {
 	Reason Reason
 	// Source is the upstream host, checksum database or node that failed, or empty for this
 	// process. It never contains credentials.
-	Source string
+	Source       string
+	SourceIsNode bool // the node itself failed, not its upstream
 	// Text describes the failure for a terminal, in one line without control characters.
 	Text string
 	// RetryAfter is how long to wait before retrying, or 0 if unknown.

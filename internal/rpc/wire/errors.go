@@ -149,10 +149,10 @@ func FromStatus(err error, node string) error {
 
 // fromDetail converts d to a *cache.Error, or returns nil if its reason contradicts the gRPC code.
 func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
-	e := &cache.Error{Reason: cache.Internal, Source: Line(d.GetSource()), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
-	e.Source, e.MissingProof, e.Unreachable = cmp.Or(e.Source, node), MissingProof(d), d.GetUnreachable()
+	e := &cache.Error{Reason: cache.Internal, Source: cmp.Or(Line(d.GetSource()), node), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
+	e.SourceIsNode, e.MissingProof, e.Unreachable = e.Source == node, MissingProof(d), d.GetUnreachable()
 	if d.GetPrivateOnOtherNode() {
-		e.Err = privacy.ErrOtherNode
+		e.Err, e.SourceIsNode = privacy.ErrOtherNode, true // also if another node relayed it
 	}
 	for reason, row := range reasons {
 		if row.wire == d.GetReason() {
