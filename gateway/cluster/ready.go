@@ -107,7 +107,7 @@ func (c *Cluster) nodes() (known int, usable []string) {
 func errNoNode() error {
 	return &cache.Error{
 		Reason: cache.Busy, RetryAfter: unreachableRetryAfter,
-		Text: "this gateway has not discovered any node yet; if this persists, check its --join or --view-from addresses and that the nodes are running",
+		Text: "this gateway has not discovered any node yet; if this persists, check that the nodes are running, the network link to them, and its --join or --view-from addresses",
 	}
 }
 
