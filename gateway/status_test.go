@@ -408,8 +408,12 @@ func TestErrorOfANodeIsNotReportedAsAnUpstreamFailure(t *testing.T) {
 		}
 		own := &cache.Error{Reason: reason, Text: "a cause"}
 		want := strings.Replace(get(own), own.Text, "n2: "+own.Text, 1)
-		if got := get(wire.FromStatus(wire.Status(own), "n2")); got != want {
+		received := wire.FromStatus(wire.Status(own), "n2")
+		if got := get(received); got != want {
 			t.Errorf("%v: got %q, want %q", reason, got, want)
+		}
+		if got := get(wire.FromStatus(wire.Status(received), "n1")); got != want {
+			t.Errorf("%v, relayed by another node: got %q, want %q", reason, got, want)
 		}
 	}
 }

@@ -217,8 +217,11 @@ type ErrorDetail struct {
 	// With REASON_BUSY: the node is not overloaded, but lacks another node's private pattern for
 	// the module.
 	PrivateOnOtherNode bool `protobuf:"varint,11,opt,name=private_on_other_node,json=privateOnOtherNode,proto3" json:"private_on_other_node,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Whether source is the ID of another node, whose own failure the responder relays.
+	// Older nodes leave it unset.
+	SourceIsNode  bool `protobuf:"varint,12,opt,name=source_is_node,json=sourceIsNode,proto3" json:"source_is_node,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ErrorDetail) Reset() {
@@ -328,12 +331,19 @@ func (x *ErrorDetail) GetPrivateOnOtherNode() bool {
 	return false
 }
 
+func (x *ErrorDetail) GetSourceIsNode() bool {
+	if x != nil {
+		return x.SourceIsNode
+	}
+	return false
+}
+
 var File_ringmod_v1_error_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/error.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\xcd\x03\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\xf3\x03\n" +
 	"\vErrorDetail\x12*\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x12.ringmod.v1.ReasonR\x06reason\x12:\n" +
 	"\vretry_after\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -348,7 +358,8 @@ const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\x16missing_proof_database\x18\t \x01(\tR\x14missingProofDatabase\x12 \n" +
 	"\vunreachable\x18\n" +
 	" \x01(\bR\vunreachable\x121\n" +
-	"\x15private_on_other_node\x18\v \x01(\bR\x12privateOnOtherNode*\x94\x02\n" +
+	"\x15private_on_other_node\x18\v \x01(\bR\x12privateOnOtherNode\x12$\n" +
+	"\x0esource_is_node\x18\f \x01(\bR\fsourceIsNode*\x94\x02\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fREASON_INTERNAL\x10\x01\x12\x14\n" +
