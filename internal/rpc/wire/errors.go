@@ -152,7 +152,7 @@ func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	e := &cache.Error{Reason: cache.Internal, Source: cmp.Or(Line(d.GetSource()), node), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
 	e.SourceIsNode, e.MissingProof, e.Unreachable = e.Source == node || d.GetSourceIsNode(), MissingProof(d), d.GetUnreachable()
 	if d.GetPrivateOnOtherNode() {
-		e.Err = privacy.ErrOtherNode
+		e.Err, e.SourceIsNode = privacy.ErrOtherNode, true // an older node relays it without source_is_node
 	}
 	for reason, row := range reasons {
 		if row.wire == d.GetReason() {

@@ -113,6 +113,20 @@ func TestUnknownErrorReasonBecomesAnInternalError(t *testing.T) {
 	}
 }
 
+func TestPrivatePatternErrorRelayedByAnOlderNodeIsANodesOwn(t *testing.T) {
+	t.Parallel()
+	detail := wire.Detail(&cache.Error{Reason: cache.Busy, Source: "n2"})
+	detail.PrivateOnOtherNode = true
+	st, err := status.New(status.Code(wire.Status(&cache.Error{Reason: cache.Busy})), "").WithDetails(detail)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := wire.FromStatus(st.Err(), "n1")
+	if e, ok := errors.AsType[*cache.Error](got); !ok || e.Source != "n2" || !e.SourceIsNode {
+		t.Errorf("got %#v, want an error of node n2 itself", got)
+	}
+}
+
 func TestErrorTextIsReducedToOnePrintableLine(t *testing.T) {
 	t.Parallel()
 	nasty := "a\x1b[31m\r\nb\u202e\xff" + strings.Repeat("é", 1000)
