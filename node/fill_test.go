@@ -3,6 +3,7 @@ package node_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -187,6 +188,18 @@ func TestInvalidContentFailsTheReadAndIsNotStored(t *testing.T) {
 				t.Error("bad content is stored")
 			}
 		})
+	}
+}
+
+func TestInvalidContentIsAttributedToItsUpstream(t *testing.T) {
+	t.Parallel()
+	for _, file := range []string{"@v/v1.0.0.zip", "@v/v1.0.0.mod", "@v/v1.0.0.info", "@v/list", "@latest"} {
+		name := modPath + "/" + file
+		n, _ := newNode(t, node.Config{Upstream: newScripted(map[string]string{name: "<html>sign in</html>"})})
+		_, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)})
+		if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.Broken || e.Source != "scripted" {
+			t.Errorf("%s: got %v, want a failure of the upstream", file, err)
+		}
 	}
 }
 

@@ -190,7 +190,7 @@ func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old stor
 		return err
 	}
 	if err := verify.Form(t, doc.Body); err != nil {
-		return err
+		return route.WithSource(err, resp.Source)
 	}
 	if t.Kind == target.List {
 		doc.Body = d.withArchived(ctx, t, doc.Body, old.Body)

@@ -323,6 +323,8 @@ func (f *Fills) fetchUpstream(ctx context.Context, t target.Target, h1 string, u
 	err = use(&route.Supply{Source: cache.Upstream, Name: resp.Source, Size: resp.Size, Body: resp.Body, Close: resp.Body.Close, H1: h1})
 	if err == nil {
 		f.Jobs.Metrics.Supplied(t.Kind, route.FromUpstream)
+	} else if f.options.Import == nil {
+		err = route.WithSource(err, resp.Source)
 	}
 	if retry := f.options; cache.ReasonOf(err) == cache.Mismatch && resp.Source == "direct" && !retry.Revalidate { // the tag may have been restored
 		_, retry.Revalidate = resp.Body.Close(), true

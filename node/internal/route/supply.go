@@ -43,6 +43,17 @@ func (s *Supply) Check(t target.Target, h1 string) error {
 	return &cache.Error{Reason: cache.Mismatch, Source: s.Name, Text: fmt.Sprintf("%s has hash %s, but it was archived with hash %s", t.Describe(), h1, s.H1)}
 }
 
+// WithSource names source in err if that describes invalid content. Other processes would attribute it to this node.
+func WithSource(err error, source string) error {
+	e, ok := errors.AsType[*cache.Error](err)
+	if !ok || e.Reason != cache.Broken || e.Source != "" || e.MissingProof.Part != 0 {
+		return err
+	}
+	named := *e
+	named.Source = source
+	return &named
+}
+
 // IsForwarded reports whether a node passes on what it fetched, or what is in another region.
 func (s *Supply) IsForwarded() bool {
 	return s.Object != nil && (s.Source == cache.Region || s.Source == cache.Upstream)
