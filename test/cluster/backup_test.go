@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -108,4 +109,39 @@ func TestBackupRestoresAClusterThatLostEveryDataDirectory(t *testing.T) {
 	node.WaitReady(systest.Timeout)
 	admin(1, "restore", in("state"))
 	admin(0, "restore", in("state"), "--force")
+}
+
+func TestImportAfterARestoreStoresAVersionOfWhichOnlyTheZipWasCached(t *testing.T) {
+	t.Parallel()
+	const zip = "example.com/lone0/@v/v1.0.0.zip"
+	fake, state := upstreamtest.New(t), filepath.Join(t.TempDir(), "state")
+	systest.AddModules(t, fake, "lone", 1, 1<<10)
+	start := func(upstream string) (*harness.Cluster, *harness.Process) {
+		c := harness.NewCluster(t, "--upstream", upstream, "--sumdb", "off", "--cluster", "backup")
+		node := c.StartNode(harness.Spec{Name: "n1"})
+		c.StartGateway(harness.Spec{Name: "g1"})
+		c.WaitConverged()
+		return c, node
+	}
+	admin := func(node *harness.Process, args ...string) {
+		t.Helper()
+		if status, text := node.Command(t.Context(), args...); status != 0 {
+			t.Fatalf("%q: exit status %d: %s", args, status, text)
+		}
+	}
+	download := func(c *harness.Cluster, name string) {
+		t.Helper()
+		if status, text, err := systest.Get(c.Member("g1"), name); status != http.StatusOK {
+			t.Fatalf("%s: status %d, %v: %s", name, status, err, text)
+		}
+	}
+	lost, node := start(fake.URL)
+	download(lost, zip)
+	admin(node, "backup", state)
+
+	restored, node := start("off")
+	admin(node, "restore", state)
+	admin(node, "import", filepath.Join(lost.DataDir("n1"), "objects"))
+	download(restored, zip)
+	download(restored, "example.com/lone0/@v/v1.0.0.mod")
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modfolder"
+	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -170,7 +171,6 @@ func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue ch
 	return nil
 }
 
-// importVersion imports the files of v in order, and uploads no more after a failure.
 func (i *dirImporter) importVersion(ctx context.Context, v *dirVersion) {
 	unlock, err := i.versions.Lock(ctx, v.Module.String())
 	if err != nil {
@@ -178,9 +178,20 @@ func (i *dirImporter) importVersion(ctx context.Context, v *dirVersion) {
 	}
 	defer unlock()
 	defer v.close()
+	i.importFiles(ctx, v)
+}
+
+// importFiles imports the files of v in order, and uploads no more after a failure.
+func (i *dirImporter) importFiles(ctx context.Context, v *dirVersion) {
 	for n, t := range v.files {
 		held, size, err := i.importFile(ctx, v, t)
 		if ctx.Err() != nil {
+			return
+		}
+		// A node that has only the zip's recorded hash, as after a restore, needs the zip to check the .mod.
+		if n == 0 && t.Kind == target.Mod && len(v.files) > 1 && cache.ReasonOf(err) == cache.Busy {
+			v.files[0], v.files[1] = v.files[1], v.files[0]
+			i.importFiles(ctx, v)
 			return
 		}
 		if i.report.done(t, held, size, err); err == nil {
@@ -217,6 +228,9 @@ func (i *dirImporter) importFile(ctx context.Context, v *dirVersion, t target.Ta
 	damaged := err != nil && !isUnavailable(err) || resp.GetError().GetReason() == ringmodv1.Reason_REASON_UPSTREAM_BROKEN
 	if err == nil && resp.GetError() != nil {
 		err = errors.New(admincmd.FormatError(resp.GetError()))
+		if resp.GetError().GetReason() == ringmodv1.Reason_REASON_BUSY {
+			err = &cache.Error{Reason: cache.Busy, Err: err}
+		}
 	}
 	if i.unverified.add(t, resp.GetError()) {
 		return resp.GetHeld(), size, &deferredError{err}
