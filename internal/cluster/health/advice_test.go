@@ -93,3 +93,29 @@ func TestEarlyEvictionAdviceSuggestsWeightsOnlyIfTheyHelp(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyACompleteCopyElsewhereMakesUpForUnreachableReplicas(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		copy *ringmodv1.CopyReport // of the other region
+		want string
+	}{
+		"without --copy all": {nil, "copies-unreachable"},
+		"catching up":        {&ringmodv1.CopyReport{}, "copies-unreachable"},
+		"behind":             {&ringmodv1.CopyReport{CaughtUp: true, MissingBytes: 1}, "copies-unreachable"},
+		"full":               {&ringmodv1.CopyReport{CaughtUp: true, Full: true}, "copies-unreachable"},
+		"complete":           {&ringmodv1.CopyReport{CaughtUp: true}, "node-down"},
+	} {
+		r := healthtest.Healthy()
+		r.Members[1].Up, r.Members[1].Report = false, nil
+		r.Regions[0].NodesUp, r.Regions[0].PartitionsBelowReplicas, r.Regions[0].PartitionsUnavailable = 1, 2000, 2000
+		for _, m := range r.GetMembers()[2:] {
+			m.Report.CopyAll = test.copy
+		}
+		for _, code := range []string{"copies-unreachable", "node-down"} {
+			if got := reasonOf(r, code); (got != nil) != (code == test.want) {
+				t.Errorf("%s: got %v for %s, want only %s", name, got, code, test.want)
+			}
+		}
+	}
+}

@@ -26,7 +26,7 @@ func noNodes(c *cluster) []finding {
 }
 
 // copiesUnreachable finds regions that have running nodes but no reachable replica of some
-// partitions. It finds none if another region has all partitions.
+// partitions. It finds none if another region has caught up with --copy all.
 func copiesUnreachable(c *cluster) (found []finding) {
 	for _, name := range c.regions() {
 		if c.isWithoutCopies(name) {
@@ -40,8 +40,13 @@ func copiesUnreachable(c *cluster) (found []finding) {
 }
 
 func (c *cluster) isWithoutCopies(name string) bool {
-	return !slices.ContainsFunc(c.GetRegions(), func(g *ringmodv1.RegionStatus) bool { return g.GetNodesUp() > 0 && g.GetPartitionsUnavailable() == 0 }) &&
-		c.region(name).GetNodesUp() > 0
+	lacksCopies := func(m *ringmodv1.MemberStatus) bool {
+		r := m.GetReport().GetCopyAll()
+		return !r.GetCaughtUp() || r.GetFull() || r.GetMissingBytes() > 0
+	}
+	return c.region(name).GetNodesUp() > 0 && c.region(name).GetPartitionsUnavailable() > 0 && !slices.ContainsFunc(c.GetRegions(), func(g *ringmodv1.RegionStatus) bool {
+		return g.GetNodesUp() > 0 && g.GetPartitionsUnavailable() == 0 && len(c.members(isNode, isUp, inRegion(g.GetRegion()), lacksCopies)) == 0
+	})
 }
 
 func regionDown(c *cluster) (found []finding) {

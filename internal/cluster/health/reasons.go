@@ -42,12 +42,12 @@ func reasons() []reason {
 		}, {
 			code: "copies-unreachable", verdict: failing, find: copiesUnreachable,
 			text:   "{Who} {is} down, so {lost} of {all} partitions in region {region} have no reachable replica.",
-			effect: "Their modules are fetched again; versions that upstream no longer has fail.",
+			effect: "Their modules fail unless another region, the archive or upstream has them.",
 			cure:   "Restart {them}[, or run `ringmod forget {first}` if the node is permanently lost].",
 		}, {
 			code: "region-down", verdict: degraded, find: regionDown,
 			text:   "No node in region {region} is reachable[ from {self}].",
-			effect: "Its gateways fail over to other regions. In a network partition, the region keeps serving on its own.",
+			effect: "Its gateways fail over, or keep serving on their own in a network partition. Versions that only it stores fail unless the archive or upstream has them.",
 			cure:   "Restart its nodes or restore the network link. Until then, no node is removed and no data is moved.[ If the region is permanently lost, run `ringmod forget` for {nodes}.]",
 		}, {
 			code: "node-down", verdict: degraded, find: nodeDown,
