@@ -29,7 +29,7 @@ upstream. The argument determines what is fetched:
   their directory      'go list -m all' need, and the required Go toolchain for
                        each --platform
   PROGRAM@VERSION      everything that 'go install' needs
-  MODULE@VERSION       that version, without its requirements
+  MODULE@VERSION       a version with no main package, without its requirements
   a list               the listed versions, without their requirements
 
 A list is a go.sum, a vendor/modules.txt, the output of 'go list -m all' or 'go mod

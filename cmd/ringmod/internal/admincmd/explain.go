@@ -136,6 +136,8 @@ func describeCopies(x *ringmodv1.Explanation) []string {
 		regions[i] = strings.Join(ids[region], ", ") + " in region " + region
 	}
 	switch {
+	case len(regions) == 0 && len(describeUnreachable(x)) > 0:
+		return []string{"not cached on any node that responded"}
 	case len(regions) == 0:
 		return []string{"not cached on any node"}
 	case len(sums) > 1 && kind(x).Immutable():
