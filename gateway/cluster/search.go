@@ -188,7 +188,7 @@ func (s *search) awaitReplicas(ctx context.Context, w *waiter, view *ring.View, 
 	if slices.ContainsFunc(replicas, responded) {
 		return reply{}, false
 	}
-	s.failed = nil
+	s.failed, s.down = nil, nil
 	for w.shouldWait(replicas) && w.sleep(ctx) {
 		if r, ok := s.searchReplicas(ctx, view, p); ok {
 			return r, true
@@ -239,7 +239,7 @@ func (s *search) copyOr(ctx context.Context, w *waiter, view *ring.View, p ring.
 	if r, ok := s.awaitReplicas(ctx, w, view, p); ok {
 		return r, nil
 	}
-	return reply{}, err
+	return reply{}, s.confirmMiss(ctx, view, p, err)
 }
 
 // tryGroup tries the nodes of one group in turn. On failure, it returns the step to take, which is
@@ -382,6 +382,8 @@ func (s *search) anyOf(ctx context.Context, nodes []candidate, limit time.Durati
 			race.running--
 			switch {
 			case unresponsive(o.err):
+			case cache.IsOutage(o.err):
+				s.failed = append(s.failed, o.node.id)
 			case o.err != nil:
 				s.missed = append(s.missed, o.node.id)
 			case best.Object == nil:

@@ -1,6 +1,9 @@
 package cache
 
-import "io"
+import (
+	"errors"
+	"io"
+)
 
 // These functions find the optional methods of an Object's Body.
 
@@ -14,6 +17,21 @@ func Seekable(body io.Reader) (io.ReadSeekCloser, bool) {
 func RandomAccess(body io.Reader) (io.ReaderAt, bool) {
 	r, ok := body.(io.ReaderAt)
 	return r, ok
+}
+
+// SeekingReader gives one goroutine random access to a seekable body.
+type SeekingReader struct{ io.ReadSeeker }
+
+// ReadAt implements io.ReaderAt.
+func (r SeekingReader) ReadAt(p []byte, offset int64) (int, error) {
+	if _, err := r.Seek(offset, io.SeekStart); err != nil {
+		return 0, err
+	}
+	n, err := io.ReadFull(r, p)
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		err = io.EOF
+	}
+	return n, err
 }
 
 // Buffered returns a body that needs no buffer to be copied.

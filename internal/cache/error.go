@@ -64,7 +64,8 @@ type Error struct {
 	// RetryAfter is how long to wait before retrying, or 0 if unknown.
 	RetryAfter time.Duration
 	// Unreachable marks a Broken or Slow error that was caused by the node's route to Source, not
-	// by the object. A node with another route may succeed.
+	// by the object. A node with another route may succeed. It also marks a NotCached error for a
+	// version that the cluster has stored, if the node cannot reach one of its replicas.
 	Unreachable bool
 	// MissingProof is set if a file was refused because its checksum could not be verified.
 	MissingProof MissingProof
@@ -133,6 +134,12 @@ func IsUnreachable(err error) bool {
 
 // NoNodeRetryAfter is the Retry-After delay for requests that need a node while none is reachable.
 const NoNodeRetryAfter = 3 * time.Second
+
+// UnreachableCopy returns the error for an object that only unresponsive nodes may have.
+func UnreachableCopy() error {
+	return &Error{Reason: Busy, RetryAfter: NoNodeRetryAfter, Text: "only a node that did not respond may have it: " +
+		"start the nodes that 'ringmod status' reports as down, or remove lost ones with 'ringmod forget'"}
+}
 
 // IsOutage reports whether err says nothing about the requested object.
 func IsOutage(err error) bool {

@@ -75,6 +75,10 @@ func TestSeedsReportAStoredVersionAsMissingOnlyIfAllNodesRespond(t *testing.T) {
 					w.t.Errorf("%s of an unknown version: got %d %s, want 404", kind, got, body)
 				}
 			}
+			defer w.clients.client(gw).CloseIdleConnections()
+			if got, _, detail := w.requestAs("", gw.host, w.clients.client(gw), http.MethodGet, m.Path+"/@latest", nil); got != want {
+				w.t.Errorf("@latest: got %d %s, want %d", got, detail, want)
+			}
 		})
 	})
 }

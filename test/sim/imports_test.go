@@ -41,6 +41,10 @@ func privateContent(m module.Version, variant int) map[target.Kind][]byte {
 
 // importVariant imports files of a private version, whose content depends on variant. It returns those that the node acknowledged.
 func (w *World) importVariant(ctx context.Context, node ringmodv1.AdminServiceClient, m module.Version, variant int, kinds []target.Kind) (stored int) {
+	return importFiles(ctx, node, m, privateContent(m, variant), kinds)
+}
+
+func importFiles(ctx context.Context, node ringmodv1.AdminServiceClient, m module.Version, files map[target.Kind][]byte, kinds []target.Kind) (stored int) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	stream, err := node.Import(ctx)
@@ -49,7 +53,7 @@ func (w *World) importVariant(ctx context.Context, node ringmodv1.AdminServiceCl
 	}
 	for _, kind := range kinds {
 		t, _ := target.ForVersion(m, kind)
-		_ = stream.Send(&ringmodv1.ImportRequest{Target: t.String(), Data: privateContent(m, variant)[kind], Last: true})
+		_ = stream.Send(&ringmodv1.ImportRequest{Target: t.String(), Data: files[kind], Last: true})
 	}
 	_ = stream.CloseSend()
 	for resp, err := stream.Recv(); err == nil; resp, err = stream.Recv() {

@@ -240,3 +240,21 @@ func TestPrivateModuleIsImportedOnlyByClustersThatTreatItAsPrivate(t *testing.T)
 	wantCommand(t, withPrivate, 0, " 0 failed", "import", bundle)
 	wantCommand(t, withoutPrivate, 1, "3 failed", "import", bundle)
 }
+
+func TestExportRefusesAModuleThatIsPrivateOnAnyNode(t *testing.T) {
+	t.Parallel()
+	module := upstreamtest.Module{Path: "example.com/secret", Version: "v1.0.0"}
+	fake := upstreamtest.New(t, module)
+	c := harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error")
+	n1 := c.StartNode(harness.Spec{Name: "n1"})
+	c.WaitConverged()
+	bundle := filepath.Join(t.TempDir(), "private.tar")
+	wantCommand(t, n1, 0, "3 packed", "export", "-o", bundle, "example.com/secret@v1.0.0")
+	c.StartNode(harness.Spec{Name: "n2", Region: "other", Flags: []string{"--private", "example.com/secret"}})
+	c.WaitConverged()
+	systest.Eventually(t, "n1 to learn the pattern", func() bool {
+		_, out, _ := harness.Run(t, nil, "list", "--addr", n1.GRPC, "--json", "example.com/secret")
+		return strings.Contains(strings.ReplaceAll(out, " ", ""), `"private":true`)
+	})
+	wantCommand(t, n1, 1, "3 failed", "export", "-o", bundle, "example.com/secret@v1.0.0")
+}

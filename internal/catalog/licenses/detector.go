@@ -199,7 +199,7 @@ func (k *Detector) read(ctx context.Context, t target.Target, body io.Reader, si
 	}
 	defer k.slots.Release(1)
 	if seeker, ok := cache.Seekable(body); ok {
-		return license.Detect(ctx, seekingReader{seeker}, size, t.Module(), k.cfg.Scan)
+		return license.Detect(ctx, cache.SeekingReader{ReadSeeker: seeker}, size, t.Module(), k.cfg.Scan)
 	}
 	// The zip comes from another node, and this one does not store it.
 	if size >= 0 && size <= cache.MaxText {
@@ -215,20 +215,6 @@ func (k *Detector) read(ctx context.Context, t target.Target, body io.Reader, si
 	}
 	defer func() { _ = file.Close() }()
 	return license.Detect(ctx, file, size, t.Module(), k.cfg.Scan)
-}
-
-// seekingReader implements io.ReaderAt for one goroutine.
-type seekingReader struct{ io.ReadSeeker }
-
-func (r seekingReader) ReadAt(p []byte, offset int64) (int, error) {
-	if _, err := r.Seek(offset, io.SeekStart); err != nil {
-		return 0, err
-	}
-	n, err := io.ReadFull(r, p)
-	if errors.Is(err, io.ErrUnexpectedEOF) {
-		err = io.EOF
-	}
-	return n, err
 }
 
 // failure logs the cause of a failed detection, and returns a result without its details.

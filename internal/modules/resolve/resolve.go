@@ -177,6 +177,7 @@ const (
 	Info Files = 1 << iota
 	Mod
 	Zip
+	Unreachable // not a file: the cluster has stored the zip, and one of its replicas did not respond
 
 	Complete = Info | Mod | Zip
 )

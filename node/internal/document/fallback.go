@@ -3,6 +3,7 @@ package document
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -105,13 +106,17 @@ func (f *fallback) readPeers(ctx context.Context, indexed []string) bool {
 // compute resolves the request from the facts.
 func (f *fallback) compute(ctx context.Context, peersKnown bool) (response, error) {
 	m := f.module(ctx, f.req.Mode, false)
+	unreachable := slices.DeleteFunc(m.Available.With(resolve.Unreachable), func(v string) bool { return m.Available.Has(v, resolve.Zip) || m.Excluded(v) })
+	if f.req.Scope != cache.Downloadable { // keep offering them, so that no client silently gets an older version
+		m.Available.Merge(resolve.CompleteInventory(unreachable...))
+	}
 	if m.Offline = f.final(); !m.Offline { // upstream may be only temporarily down, so list all versions that are known to exist
 		m.Listed = m.Available.With(resolve.Info)
 		if f.isUsable(f.list) {
 			m.Listed = append(m.Listed, f.listed...)
 		}
 	}
-	a := response{source: cache.Disk, stale: !f.final() || !f.archiveKnown || !peersKnown}
+	a := response{source: cache.Disk, stale: !f.final() || !f.archiveKnown || !peersKnown || len(unreachable) > 0}
 	if f.archive.Done {
 		a.source = cache.Archive
 	}
@@ -119,6 +124,8 @@ func (f *fallback) compute(ctx context.Context, peersKnown bool) (response, erro
 	switch a.Body, selected = bodyOf(m, f.req.Target); {
 	case a.Body != nil:
 		return a, nil
+	case len(unreachable) > 0 && !f.outage():
+		return response{}, cache.UnreachableCopy()
 	case m.Available.Has(selected, resolve.Complete):
 		return response{}, &cache.Error{Reason: cache.Busy, RetryAfter: shortTTL, Text: "cannot read the .info file of the selected version of " + f.path}
 	case f.req.Scope == cache.AnyFile && len(m.Available) > 0:

@@ -1,13 +1,12 @@
 package document
 
 import (
-	"archive/zip"
 	"cmp"
 	"context"
 	"path"
-	"slices"
-	"strings"
 	"time"
+
+	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -16,10 +15,7 @@ import (
 	"github.com/ringmod/ringmod/node/internal/archivefile"
 )
 
-const (
-	packageDelay = 2 * time.Second // how long to wait for upstream before checking whether a path is a package
-	maxParents   = 16
-)
+const packageDelay = 2 * time.Second // how long to wait for upstream before checking whether a path is a package
 
 // publishedVersion returns the latest archived version if 'ringmod publish' added it, or else "".
 func (d *Documents) publishedVersion(ctx context.Context, modulePath string) string {
@@ -69,11 +65,10 @@ func (d *Documents) UnlessPackage(ctx context.Context, req cache.Request, get ge
 	return nil, cmp.Or(context.Cause(getting), err)
 }
 
-// publishedParent returns the published module whose zip contains t's path as a directory, or "". A
-// zip never contains another module, so a nested module is not mistaken for a directory.
+// publishedParent returns the published module whose zip contains t's path as a directory, or "".
 func (d *Documents) publishedParent(ctx context.Context, t target.Target) string {
 	parent := t.Path
-	for range maxParents {
+	for range cache.MaxParents {
 		if parent = path.Dir(parent); parent == "." {
 			break
 		}
@@ -88,28 +83,13 @@ func (d *Documents) publishedParent(ctx context.Context, t target.Target) string
 		if list, err := target.ForModule(parent, target.List); err == nil {
 			d.Routes.ReadArchiveVersions(ctx, list, false, versions)
 		}
-		dir := t.Path[len(parent):] + "/"
-		if versions.Has(t.Version, resolve.Zip) && d.hasDirectory(ctx, parent, t.Version, dir) || d.hasDirectory(ctx, parent, latest, dir) {
+		hasPackage := func(version string) bool {
+			m := module.Version{Path: parent, Version: version}
+			return d.Purges.CheckVersion(m) == nil && cache.HasPackage(ctx, d.Object, cache.AllowFill, m, t.Path)
+		}
+		if versions.Has(t.Version, resolve.Zip) && hasPackage(t.Version) || hasPackage(latest) {
 			return parent
 		}
 	}
 	return ""
-}
-
-func (d *Documents) hasDirectory(ctx context.Context, modulePath, version, dir string) bool {
-	t, err := resolve.Zip.Target(modulePath, version)
-	if err != nil || d.Purges.Check(t.String()) != nil {
-		return false
-	}
-	obj, err := d.Object(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Whole: true})
-	if err != nil {
-		return false
-	}
-	defer obj.Body.Close()
-	content, ok := cache.RandomAccess(obj.Body)
-	if !ok {
-		return false
-	}
-	files, err := zip.NewReader(content, obj.Size)
-	return err == nil && slices.ContainsFunc(files.File, func(f *zip.File) bool { return strings.HasPrefix(f.Name, modulePath+"@"+version+dir) })
 }

@@ -42,7 +42,7 @@ func (d *Documents) indexed(ctx context.Context, path string) []string {
 	if !ok {
 		f := d.factsOf(ctx, path, nil)
 		f.addPeerFiles(ctx, true)
-		versions = f.cached.With(resolve.Zip)
+		versions = append(f.cached.With(resolve.Zip), f.cached.With(resolve.Unreachable)...)
 	}
 	return slices.DeleteFunc(versions, func(v string) bool {
 		return d.Purges.CheckVersion(module.Version{Path: path, Version: v}) != nil

@@ -284,8 +284,7 @@ func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*ro
 	case reason.Absent() && !archive.Absent(ctx, hasUpstream):
 		return archive.Failure()
 	case reason.Missing() && !t.Kind.Sumdb() && f.Cluster != nil && f.Cluster.MayHaveUnreachableCopy(ctx, t):
-		return &cache.Error{Reason: cache.Busy, Text: "upstream does not have it, but a node that did not respond may: " +
-			"start the nodes that 'ringmod status' reports as down, or remove lost ones with 'ringmod forget'"}
+		return cache.UnreachableCopy()
 	}
 	return err
 }

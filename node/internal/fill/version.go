@@ -29,6 +29,8 @@ type Cluster interface {
 	// It also returns an error if a node that did not respond may have one of them.
 	Holdings(ctx context.Context, complete bool, files ...target.Target) (map[string][]*ringmodv1.Holding, error)
 	MayHaveUnreachableCopy(ctx context.Context, t target.Target) bool
+	HasDownReplica(t target.Target) bool
+	IsPrivate(path string) bool // on any node
 	// IsPublishing reports whether this node is publishing the zip t.
 	IsPublishing(t target.Target) bool
 	// Peek opens a node's copy.

@@ -30,14 +30,15 @@ func (c *Cluster) Inventories(ctx context.Context, path string, allRegions bool)
 // collectFiles is like Inventories, but it stops early and reports success once enough(files)
 // returns true for the files found so far.
 func (c *Cluster) collectFiles(ctx context.Context, path string, allRegions bool, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
-	if c.Peers.View() == nil {
+	view := c.Peers.View()
+	if view == nil {
 		return nil, false
 	}
 	nodes, timeout := c.Peers.Usable(), clusterInventoryTimeout
 	if !allRegions {
 		nodes, timeout = slices.DeleteFunc(nodes, func(m ring.Member) bool { return m.Region != c.Peers.Region }), regionInventoryTimeout
 	}
-	all, complete := resolve.Inventory{}, true
+	all, complete, responded := resolve.Inventory{}, true, map[string]bool{c.Peers.Self: true}
 	for r := range fanout.Stream(ctx, peersync.IDs(nodes), fanout.Call[*ringmodv1.HeldResponse]{
 		Conns:   c.Conns,
 		Timeout: timeout,
@@ -46,12 +47,27 @@ func (c *Cluster) collectFiles(ctx context.Context, path string, allRegions bool
 			return ringmodv1.NewAdminServiceClient(conn).Held(ctx, &ringmodv1.HeldRequest{Name: path, Local: true, Describe: true})
 		},
 	}) {
-		complete = complete && r.Err == nil
+		complete, responded[r.ID] = complete && r.Err == nil, r.Err == nil
 		for _, v := range r.Value.GetDescribed() {
 			all[v.GetVersion()] |= filesOf(v)
 		}
 		if enough(all) {
 			return all, true
+		}
+	}
+	if allRegions && (!complete || len(responded) < len(view.Members())) {
+		versions, ok := c.Indexed(path)
+		if !ok {
+			all[""] = resolve.Unreachable // stands for any version
+		}
+		for _, v := range versions {
+			zip, err := resolve.Zip.Target(path, v)
+			if err != nil {
+				continue
+			}
+			if some, _ := peersync.SilentReplicas(view, ring.OfTarget(zip), func(id string) bool { return responded[id] }); some {
+				all[v] |= resolve.Unreachable
+			}
 		}
 	}
 	return all, complete

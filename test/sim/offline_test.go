@@ -1,0 +1,197 @@
+package sim
+
+import (
+	"archive/zip"
+	"bytes"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/member/membertest"
+	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// offlineWorld is a cluster without an upstream, seen through its first gateway.
+type offlineWorld struct {
+	*statusWorld
+
+	prefix string // "" or "cached-only/"
+}
+
+// Each module has these versions. The nested module has only the files of a module graph.
+var offlineVersions = []string{"v1.0.0", "v1.1.0"}
+
+const offlineModules = 10
+
+func offlinePath(i int) string { return fmt.Sprint("corp.test/team/m", i) }
+
+func (w offlineWorld) start(nodes ...int) {
+	bundles, err := upstream.New(upstream.Config{})
+	w.must(err)
+	w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+		w.configureMember(p, o, m)
+		o.Private, m.Upstream = "corp.test", importSource{offlineSource{p.source}, bundles, nil}
+	}
+	w.startCluster(nodes...)
+	for i := range offlineModules {
+		for _, version := range offlineVersions {
+			w.importVersion(module.Version{Path: offlinePath(i), Version: version}, target.Mod, target.Zip, target.Info)
+			w.importVersion(module.Version{Path: offlinePath(i) + "/nested", Version: version}, target.Mod, target.Info)
+		}
+	}
+	time.Sleep(3 * time.Minute)
+}
+
+// importVersion imports a version with the package pkg/sub through a random node.
+func (w offlineWorld) importVersion(m module.Version, kinds ...target.Kind) {
+	var zipped bytes.Buffer
+	z := zip.NewWriter(&zipped)
+	_, err := z.Create(m.String() + "/pkg/sub/a.go")
+	w.must(err)
+	w.must(z.Close())
+	files := map[target.Kind][]byte{
+		target.Info: fmt.Appendf(nil, `{"Version":%q}`, m.Version), target.Mod: fmt.Appendf(nil, "module %s\n", m.Path), target.Zip: zipped.Bytes(),
+	}
+	if n := importFiles(w.t.Context(), w.admin(w.anyOf(w.members(ring.Node))), m, files, kinds); n != len(kinds) {
+		w.t.Fatalf("%s: imported %d files, want %d", m, n, len(kinds))
+	}
+}
+
+// want requests a path and checks that its status is one of the given ones.
+func (w offlineWorld) want(path string, statuses ...int) (served bool, body string) {
+	w.t.Helper()
+	gw := w.members(ring.Gateway)[0]
+	defer w.clients.client(gw).CloseIdleConnections()
+	status, data, detail := w.requestAs("", gw.host, w.clients.client(gw), http.MethodGet, w.prefix+path, nil)
+	if !slices.Contains(statuses, status) {
+		w.t.Errorf("%s: got %d %s, want one of %v", w.prefix+path, status, detail, statuses)
+	}
+	return status == http.StatusOK, string(data)
+}
+
+// checkModule checks the responses for a module, and returns how many of its versions can be downloaded.
+func (w offlineWorld) checkModule(path string) int {
+	const ok, missing, unavailable = http.StatusOK, http.StatusNotFound, http.StatusServiceUnavailable
+	var reachable []string
+	for _, v := range offlineVersions {
+		w.want(path+"/nested/@v/"+v+".info", ok, unavailable)
+		w.want(path+"/nested/@v/"+v+".mod", ok, unavailable)
+		want := unavailable
+		if served, _ := w.want(path+"/@v/"+v+".zip", ok, unavailable); served {
+			want, reachable = ok, append(reachable, v)
+			w.want(path+"/pkg/@v/"+v+".info", missing) // the go command gives up on a package after any other error
+			w.want(path+"/pkg/sub/@v/"+v+".info", missing)
+		}
+		w.want(path+"/@v/"+v+".info", want)
+		w.want(path+"/@v/"+v+".mod", want)
+	}
+	for _, file := range []string{"@v/list", "@latest", "@v/v1.info", "@v/main.info"} {
+		w.want(path+"/pkg/"+file, missing)
+	}
+	offered := offlineVersions
+	if w.prefix != "" {
+		offered = reachable
+	}
+	listed, latest := unavailable, unavailable
+	if len(offered) > 0 {
+		if listed = ok; slices.Contains(reachable, offered[len(offered)-1]) {
+			latest = ok
+		}
+	}
+	if served, body := w.want(path+"/@v/list", listed); served && !slices.Equal(strings.Fields(body), offered) {
+		w.t.Errorf("%s lists %q, want %q", w.prefix+path, body, offered)
+	}
+	for _, file := range []string{"/@latest", "/@v/v1.info"} {
+		if served, body := w.want(path+file, latest); served && target.VersionOf([]byte(body)) != offered[len(offered)-1] {
+			w.t.Errorf("%s selects %s among %q", w.prefix+path+file, body, offered)
+		}
+	}
+	return len(reachable)
+}
+
+func TestSeedsReportNoMissWhileAllReplicasAreUnreachable(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 6, func(t *testing.T, seed uint64) {
+		t.Helper()
+		runStatusWorld(t, seed, func(s *statusWorld) {
+			w := offlineWorld{statusWorld: s}
+			w.start([][]int{{4}, {2, 2}}[seed%2]...)
+			nodes := w.members(ring.Node)
+			for _, n := range nodes[2:] {
+				switch seed % 3 {
+				case 0:
+					w.kill(n)
+				case 1:
+					w.freeze(n)
+				default:
+					w.addCut(cut{from: []*machine{n}, to: []*machine{nodes[0], nodes[1], w.members(ring.Gateway)[0]}, both: true, kind: membertest.All})
+				}
+			}
+			for i := range offlineModules { // the first requests precede the detection of the failure
+				for _, w.prefix = range []string{"cached-only/", ""} {
+					w.checkModule(offlinePath(i))
+				}
+			}
+		})
+	})
+}
+
+func TestMissIsConclusiveWhileOneReplicaResponds(t *testing.T) {
+	t.Parallel()
+	runStatusWorld(t, 1, func(s *statusWorld) {
+		w := offlineWorld{statusWorld: s}
+		w.start(3)
+		w.kill(w.members(ring.Node)[0])
+		for i := range offlineModules {
+			for _, w.prefix = range []string{"cached-only/", ""} {
+				if n := w.checkModule(offlinePath(i)); n != len(offlineVersions) {
+					t.Errorf("%d versions of %s are served, want all", n, offlinePath(i))
+				}
+				for _, file := range []string{"v1.2.0.info", "v1.2.0.mod", "v1.2.0.zip", "main.info"} {
+					w.want(offlinePath(i)+"/@v/"+file, http.StatusNotFound)
+				}
+			}
+		}
+	})
+}
+
+func TestEmptiedReplicaDoesNotSpeakForOneThatIsDown(t *testing.T) {
+	t.Parallel()
+	runStatusWorld(t, 1, func(s *statusWorld) {
+		w := offlineWorld{statusWorld: s}
+		w.start(3)
+		nodes := w.members(ring.Node)
+		w.kill(nodes[1])
+		w.kill(nodes[2])
+		w.wipe(nodes[2])
+		w.restart(nodes[2])
+		time.Sleep(detectionTime)
+		for i := range offlineModules {
+			for _, w.prefix = range []string{"cached-only/", ""} {
+				for _, file := range []string{"@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip", "@v/list", "@latest"} {
+					w.want(offlinePath(i)+"/"+file, http.StatusOK, http.StatusServiceUnavailable)
+				}
+			}
+		}
+	})
+}
+
+func TestBranchIsNotMissingWhileItsReplicasAreDown(t *testing.T) {
+	t.Parallel()
+	runStatusWorld(t, 1, func(s *statusWorld) {
+		w := offlineWorld{statusWorld: s}
+		w.start(1, 1)
+		w.loseRegion(false)
+		for _, w.prefix = range []string{"cached-only/", ""} {
+			w.want(offlinePath(0)+"/@v/main.info", http.StatusServiceUnavailable)
+		}
+	})
+}
