@@ -7,18 +7,16 @@ import (
 	"net"
 	"regexp"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/textfmt"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 const (
-	logLineMax        = 400 // maximum bytes per line; memberlist prints metadata as long lists of numbers
-	logBurst          = 20  // maximum lines per logWindow
-	logWindow         = 10 * time.Second
+	logLineMax        = 400       // maximum bytes per line; memberlist prints metadata as long lists of numbers
+	logBurst          = 20        // maximum lines in 10 s
 	logRepeatInterval = time.Hour // minimum time between identical lines
-	maxLogHistory     = 256       // maximum number of lines remembered to detect repeats
 )
 
 // hints maps substrings of memberlist's messages to explanations for operators. memberlist exports
@@ -72,7 +70,7 @@ func joinFailure(err error, addr string) (outcome, string) {
 // logWriter forwards memberlist's log to slog, with a rate limit so that peers cannot flood it.
 type logWriter struct {
 	log   *slog.Logger
-	limit logLimiter
+	limit work.LogLimiter
 }
 
 func newLogWriter(log *slog.Logger) *logWriter { return &logWriter{log: log} }
@@ -93,9 +91,9 @@ func (w *logWriter) Write(b []byte) (int, error) {
 	dropped, ok := 0, true
 	switch {
 	case level >= slog.LevelWarn:
-		dropped, ok = w.limit.allow(withoutPort(text))
+		dropped, ok = w.limit.Allow(withoutPort(text), logBurst, logRepeatInterval)
 	case level == slog.LevelInfo:
-		dropped, ok = w.limit.allow("")
+		dropped, ok = w.limit.Allow("", logBurst, 0)
 	}
 	if ok {
 		w.log.Log(ctx, level, "memberlist", "text", explain(text))
@@ -125,42 +123,6 @@ func withoutPort(text string) string {
 		return text[:max(i, strings.LastIndexByte(text, ':'))]
 	}
 	return text
-}
-
-// logLimiter limits the rate of log lines and suppresses repeats. The zero value is ready for use.
-type logLimiter struct {
-	mu          sync.Mutex
-	lastSeen    map[string]time.Time
-	windowStart time.Time
-	remaining   int
-	dropped     int
-}
-
-// allow reports whether a line may be logged. For the first line of a window, it also returns how
-// many lines the rate limit dropped in the previous window. An empty text never counts as a repeat.
-func (l *logLimiter) allow(text string) (dropped int, ok bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	now := time.Now()
-	if text != "" {
-		if now.Sub(l.lastSeen[text]) < logRepeatInterval {
-			return 0, false
-		}
-		if l.lastSeen == nil || len(l.lastSeen) >= maxLogHistory {
-			l.lastSeen = make(map[string]time.Time)
-		}
-		l.lastSeen[text] = now
-	}
-	if now.Sub(l.windowStart) >= logWindow {
-		l.windowStart, l.remaining = now, logBurst
-		dropped, l.dropped = l.dropped, 0
-	}
-	if l.remaining == 0 {
-		l.dropped++
-		return 0, false
-	}
-	l.remaining--
-	return dropped, true
 }
 
 var logLine = regexp.MustCompile(`^[^\[]*\[(DEBUG|INFO|WARN|ERR)(?:OR)?\] (?:memberlist: )?(.*)$`)

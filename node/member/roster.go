@@ -23,7 +23,7 @@ type roster struct {
 	log     *slog.Logger
 	newView func() (*ring.View, error) // builds a view from the current table
 	refused atomic.Uint64
-	limit   logLimiter
+	limit   work.LogLimiter
 
 	entriesChanged  work.Signal
 	firstMerge      work.Signal // notified once another member's table has been merged and the local entry is up to date
@@ -122,7 +122,7 @@ func (k *roster) reject(msg string, err error) {
 }
 
 func (k *roster) warnLimited(msg string, err error) {
-	if _, ok := k.limit.allow(err.Error()); ok {
+	if _, ok := k.limit.Allow(err.Error(), logBurst, logRepeatInterval); ok {
 		k.log.Warn(msg, "err", err) //nolint:sloglint // all callers pass a constant message
 	}
 }

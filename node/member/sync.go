@@ -41,7 +41,7 @@ type Syncer struct {
 	table Table
 	conn  func(id string) (grpc.ClientConnInterface, error)
 	log   *slog.Logger
-	limit logLimiter
+	limit work.LogLimiter
 	wake  work.Signal
 	rate  *rate.Limiter
 
@@ -181,7 +181,7 @@ func (s *Syncer) fetch(ctx context.Context, id string) {
 		return
 	}
 	if err := s.table.Merge(resp.GetView()); err != nil {
-		if _, ok := s.limit.allow(err.Error()); ok {
+		if _, ok := s.limit.Allow(err.Error(), logBurst, logRepeatInterval); ok {
 			s.log.WarnContext(ctx, msgRejectedTable, "member", id, "err", err)
 		}
 		return

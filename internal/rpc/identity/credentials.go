@@ -11,6 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // DefaultLifetime is the validity period of the certificates that a process issues to itself. Each
@@ -51,8 +52,8 @@ type Credentials struct {
 
 	conns      connections
 	rejections rejections
-	rejectLog  limiter // limits log lines about failed handshakes
-	warned     string  // last expiry warning logged, to avoid repeating it; used only by Run
+	rejectLog  work.LogLimiter // limits log lines about failed handshakes
+	warned     string          // last expiry warning logged, to avoid repeating it; used only by Run
 }
 
 // Open loads and validates the files. Its errors name the file at fault.

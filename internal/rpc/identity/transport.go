@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc/credentials"
@@ -19,12 +18,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-const (
-	rejectLogBurst        = 10 // maximum log lines about rejected handshakes per rejectLogInterval
-	rejectLogInterval     = 10 * time.Second
-	rejectLogHostInterval = time.Minute // minimum time between lines about the same host
-	rejectLogMaxHosts     = 256         // maximum number of hosts whose last log time is kept
-)
+const rejectLogBurst = 10 // maximum log lines about rejected handshakes in 10 s; each host gets one per minute
 
 // ErrRejected is wrapped by the error of a handshake in which this process refused the peer's certificate.
 var ErrRejected = errors.New("peer rejected")
@@ -187,7 +181,8 @@ func (c *Credentials) logRejected(conn net.Conn, err error) {
 		return
 	}
 	remote := conn.RemoteAddr().String()
-	dropped, ok := c.rejectLog.take(remote)
+	host, _, _ := net.SplitHostPort(remote)
+	dropped, ok := c.rejectLog.Allow(host, rejectLogBurst, time.Minute)
 	if dropped > 0 {
 		c.log.Warn("log lines about rejected connections suppressed", "connections", dropped)
 	}
@@ -205,41 +200,4 @@ func explainHandshake(err error) error {
 		return fmt.Errorf("the peer rejected our certificate; see its log for the reason: %w", err)
 	}
 	return err
-}
-
-// limiter allows at most 10 log lines every 10 s, and at most one per minute for each host.
-type limiter struct {
-	mu          sync.Mutex // guards the fields below
-	windowStart time.Time
-	left        int
-	dropped     int
-	hosts       map[string]time.Time
-}
-
-// take reports whether a line about addr may be logged. On the first call of a new interval, it
-// also returns how many lines the overall limit suppressed in the previous one.
-func (l *limiter) take(addr string) (dropped int, ok bool) {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
-		host = addr
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.windowStart.IsZero() || time.Since(l.windowStart) >= rejectLogInterval {
-		l.windowStart, l.left = time.Now(), rejectLogBurst
-		dropped, l.dropped = l.dropped, 0
-	}
-	if last, known := l.hosts[host]; known && time.Since(last) < rejectLogHostInterval {
-		return dropped, false
-	}
-	if l.left == 0 {
-		l.dropped++
-		return dropped, false
-	}
-	if l.hosts == nil || len(l.hosts) >= rejectLogMaxHosts {
-		l.hosts = make(map[string]time.Time)
-	}
-	l.hosts[host] = time.Now()
-	l.left--
-	return dropped, true
 }

@@ -3,13 +3,11 @@ package identity
 import (
 	"context"
 	"crypto/x509"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -282,31 +280,4 @@ func TestNoConnectionFailsDuringCARotationUnderLoad(t *testing.T) {
 		t.Errorf("certificate from the old CA: got %v, want Unavailable", err)
 	}
 	t.Logf("%d connections", calls.Load())
-}
-
-func TestLogLinesAboutRejectedConnectionsAreRateLimited(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		var l limiter
-		logged := func(addr func(i int) string) (n int) {
-			for i := range 1000 {
-				if _, ok := l.take(addr(i)); ok {
-					n++
-				}
-			}
-			return n
-		}
-		one := func(i int) string { return fmt.Sprintf("10.0.0.1:%d", i) }
-		many := func(i int) string { return fmt.Sprintf("10.0.%d.%d:1", 1+i/256, i%256) }
-		if got := logged(one); got != 1 {
-			t.Errorf("%d lines about one host", got)
-		}
-		if got := logged(many); got != rejectLogBurst-1 {
-			t.Errorf("%d lines about many hosts", got)
-		}
-		time.Sleep(rejectLogHostInterval)
-		if dropped, ok := l.take(one(1)); dropped < 900 || !ok {
-			t.Errorf("a minute later: %d were dropped, %v", dropped, ok)
-		}
-	})
 }
