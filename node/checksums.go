@@ -108,7 +108,7 @@ func (c *ChecksumFiles) ReadFile(ctx context.Context, name string) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	return local.ReadAll(&cache.Object{Body: obj.File})
+	return cache.Read(&cache.Object{Size: obj.Size, Body: obj.File}, nil)
 }
 
 // WriteFile stores a verified lookup or tile. The write is asynchronous, except during an import,

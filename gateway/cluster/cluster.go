@@ -186,7 +186,7 @@ func (c *Cluster) getSmall(ctx context.Context, req cache.Request) (*cache.Objec
 		cancel()
 		return obj, nil
 	}
-	obj.Body = &spool.ReleasingBody{ReadCloser: obj.Body, Done: cancel}
+	obj.Body = &cache.ReleasingBody{ReadCloser: obj.Body, Done: cancel}
 	return obj, nil
 }
 

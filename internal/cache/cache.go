@@ -2,6 +2,8 @@
 package cache
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -185,6 +187,40 @@ func (o *Object) ReadAll(limit int64) ([]byte, error) {
 		}
 	}
 	return nil, ErrLength
+}
+
+// Read returns the content of an object other than a zip and closes it, unless err is set. Its Size may be unset.
+func Read(obj *Object, err error) ([]byte, error) {
+	if err != nil {
+		return nil, err
+	}
+	defer obj.Body.Close()
+	return (&Object{Size: cmp.Or(obj.Size, -1), Body: obj.Body}).ReadAll(16 << 20) // the go command's limit for a go.mod
+}
+
+// BytesBody is a seekable body in memory.
+type BytesBody struct{ *bytes.Reader }
+
+// NewBytesBody returns a body that reads data.
+func NewBytesBody(data []byte) BytesBody { return BytesBody{bytes.NewReader(data)} }
+
+// Close implements io.Closer.
+func (BytesBody) Close() error { return nil }
+
+// ReleasingBody is a body that calls Done when it is closed.
+type ReleasingBody struct {
+	io.ReadCloser
+
+	Done func()
+}
+
+// WriteTo implements io.WriterTo.
+func (b *ReleasingBody) WriteTo(w io.Writer) (int64, error) { return io.Copy(w, b.ReadCloser) }
+
+// Close closes the underlying body and calls Done.
+func (b *ReleasingBody) Close() error {
+	defer b.Done()
+	return b.ReadCloser.Close()
 }
 
 // CopyChecker is implemented by a publisher's node if it can compare a hash with the copies in all regions.

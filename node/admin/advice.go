@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"errors"
-	"io"
 	"slices"
 	"sync"
 
@@ -21,8 +20,7 @@ import (
 )
 
 const (
-	maxAdvice = 100      // maximum number of audit findings, and of retractions, in an Explain response
-	maxRead   = 16 << 20 // maximum bytes to read from a document or go.mod; equals the go command's limit for go.mod
+	maxAdvice = 100 // maximum number of audit findings, and of retractions, in an Explain response
 )
 
 // startAdvice starts collecting m's open audit findings, deprecation and retractions, without
@@ -134,12 +132,7 @@ func (s *service) readCached(ctx context.Context, v *ring.View, t target.Target)
 	if newest == nil {
 		return nil, errNotCached
 	}
-	obj, err := s.peek(ctx, holder, t)
-	if err != nil {
-		return nil, err
-	}
-	defer obj.Body.Close()
-	return io.ReadAll(io.LimitReader(obj.Body, maxRead))
+	return cache.Read(s.peek(ctx, holder, t))
 }
 
 func (s *service) peek(ctx context.Context, id string, t target.Target) (*cache.Object, error) {

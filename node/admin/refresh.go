@@ -3,7 +3,6 @@ package admin
 import (
 	"bytes"
 	"context"
-	"io"
 	"maps"
 	"slices"
 	"sync"
@@ -152,12 +151,7 @@ func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]
 	if s.cfg.Filler == nil {
 		return nil, nil
 	}
-	obj, err := s.cfg.Filler.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Refresh: number})
-	if err != nil {
-		return nil, err
-	}
-	defer obj.Body.Close()
-	return io.ReadAll(io.LimitReader(obj.Body, maxRead))
+	return cache.Read(s.cfg.Filler.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Refresh: number}))
 }
 
 // invalidate sends refresh orders to all nodes, which notify their gateways. The caller must pass

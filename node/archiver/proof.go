@@ -79,12 +79,7 @@ func (r *proofOps) ReadRemote(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	obj, err := r.keeper.node.Get().Get(r.ctx, cache.Request{Target: t, Whole: true})
-	if err != nil {
-		return nil, err
-	}
-	defer obj.Body.Close()
-	data, err := obj.ReadAll(maxText)
+	data, err := cache.Read(r.keeper.node.Get().Get(r.ctx, cache.Request{Target: t, Whole: true}))
 	if err != nil {
 		return nil, err
 	}

@@ -348,11 +348,7 @@ func (k *Keeper) putFetched(ctx context.Context, t target.Target) error {
 	fetchCtx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	obj, err := k.node.Get().Get(fetchCtx, cache.Request{Target: t, Whole: true})
-	var data []byte
-	if err == nil {
-		defer obj.Body.Close()
-		data, err = obj.ReadAll(maxText)
-	}
+	data, err := cache.Read(obj, err)
 	if err != nil {
 		k.log.DebugContext(ctx, "version archived with a file missing", "key", t.String(), "err", err)
 		return errNotCached

@@ -41,6 +41,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -117,11 +118,11 @@ type sandbox struct {
 	log   *slog.Logger
 	slots chan struct{} // semaphore that limits concurrent commands
 
+	sweeps   rate.Sometimes
 	sweeping sync.Mutex // held by Direct.sweep; two concurrent calls would deadlock, each holding some of the slots
 
-	mu        sync.Mutex
-	prepared  bool      // the sandbox has been created
-	lastSweep time.Time // when the size of the clones was last checked
+	mu       sync.Mutex
+	prepared bool // the sandbox has been created
 
 	origins   origins
 	confirmed sync.Map // set of (module path, guessed location) pairs accepted by Direct.confirm
@@ -140,7 +141,7 @@ func New(cfg Config) *Direct {
 	if cfg.Hosts == nil {
 		cfg.Hosts = polite.New(polite.Config{Logger: cfg.Logger})
 	}
-	d := &Direct{sandbox: &sandbox{cfg: cfg, log: cfg.Logger, slots: make(chan struct{}, cfg.AtOnce)}}
+	d := &Direct{sandbox: &sandbox{cfg: cfg, log: cfg.Logger, slots: make(chan struct{}, cfg.AtOnce), sweeps: rate.Sometimes{Interval: sweepInterval}}}
 	if cfg.Status == nil {
 		d.cfg.Status = d.status
 	}

@@ -16,15 +16,7 @@ const sweepInterval = 10 * time.Minute
 // maybeSweep runs d.sweep, which deletes old clones, at most once per sweepInterval. It does so in
 // the background, because d.sweep needs every command slot, including the caller's.
 func (d *Direct) maybeSweep(ctx context.Context) {
-	d.mu.Lock()
-	due := time.Since(d.lastSweep) > sweepInterval
-	if due {
-		d.lastSweep = time.Now()
-	}
-	d.mu.Unlock()
-	if due {
-		go d.sweep(context.WithoutCancel(ctx))
-	}
+	d.sweeps.Do(func() { go d.sweep(context.WithoutCancel(ctx)) })
 }
 
 // cacheDir is a directory that Direct.sweep can remove: a clone, or one host's downloaded files.

@@ -2,7 +2,6 @@ package peer
 
 import (
 	"context"
-	"io"
 	"slices"
 	"time"
 
@@ -106,7 +105,7 @@ func (p *Peers) peekAt(ctx context.Context, t target.Target, accept func(*cache.
 	if best == nil {
 		return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node in the region has " + t.Describe()}
 	}
-	best.obj.Body = cancelOnClose{best.obj.Body, best.cancel}
+	best.obj.Body = &cache.ReleasingBody{ReadCloser: best.obj.Body, Done: best.cancel}
 	return best.obj, nil
 }
 
@@ -192,15 +191,4 @@ func (p *Peers) remoteHolders(t target.Target) []string {
 		}
 	}
 	return ids
-}
-
-type cancelOnClose struct {
-	io.ReadCloser
-
-	cancel context.CancelFunc
-}
-
-func (b cancelOnClose) Close() error {
-	defer b.cancel()
-	return b.ReadCloser.Close()
 }

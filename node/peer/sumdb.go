@@ -3,14 +3,12 @@ package peer
 import (
 	"context"
 	"errors"
-	"io"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/sumdb"
-	"github.com/ringmod/ringmod/node/upstream"
 )
 
 // Lookups returns a source of checksum database lookups that uses the region's copies and the
@@ -47,11 +45,7 @@ func (p *Peers) lookUp(ctx context.Context, t target.Target, o call.Options) (da
 // a prefetched lookup, forward resends the lookup so that the coordinator raises its priority.
 func (p *Peers) forward(ctx context.Context, id string, t target.Target, o call.Options) ([]byte, error) {
 	send := func(ctx context.Context, prefetch bool) ([]byte, error) {
-		obj, err := p.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Ahead: prefetch})
-		if err != nil {
-			return nil, err
-		}
-		return readAll(obj, t)
+		return cache.Read(p.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Ahead: prefetch}))
 	}
 	prefetchCtx, cancel := o.UntilClientWaits(ctx)
 	defer cancel()
@@ -95,27 +89,13 @@ func (r copies) fetch(ctx context.Context, t target.Target, o call.Options) (dat
 			data, err = r.direct(ctx, t, o)
 			return err
 		}
-		obj, err := r.peers.Coordinate(ctx, c.ID, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1})
-		if err == nil {
-			data, err = readAll(obj, t)
-		}
+		data, err = cache.Read(r.peers.Coordinate(ctx, c.ID, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1}))
 		return err
 	})
 	return data, err
 }
 
 func (p *Peers) copyOf(ctx context.Context, t target.Target) ([]byte, bool) {
-	obj, err := p.Peek(ctx, t)
-	if err != nil {
-		return nil, false
-	}
-	data, err := readAll(obj, t)
+	data, err := cache.Read(p.Peek(ctx, t))
 	return data, err == nil
-}
-
-// readAll reads and closes the body of obj, truncating it at the size limit for the kind of t.
-// Truncation is safe because the checksum database client verifies the content.
-func readAll(obj *cache.Object, t target.Target) ([]byte, error) {
-	defer obj.Body.Close()
-	return io.ReadAll(io.LimitReader(obj.Body, upstream.Limit(t.Kind)))
 }

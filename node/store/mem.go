@@ -41,22 +41,23 @@ func (m *Mem) Refuse(purged func(name string) bool) {
 	m.purged = purged
 }
 
-func (m *Mem) find(op, name string) (memObject, error) {
+// find returns the entry of m.objects or m.documents.
+func find[V any](m *Mem, entries map[string]V, op, name string) (none V, _ error) {
 	if err := checkName(op, name); err != nil {
-		return memObject{}, err
+		return none, err
 	}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	o, ok := m.objects[name]
+	o, ok := entries[name]
 	if !ok || m.purged(name) {
-		return memObject{}, notExist(name)
+		return none, notExist(name)
 	}
 	return o, nil
 }
 
 // Open implements Store.
 func (m *Mem) Open(ctx context.Context, name string) (*Object, error) {
-	o, err := m.find("open", name)
+	o, err := find(m, m.objects, "open", name)
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
@@ -68,7 +69,7 @@ func (m *Mem) Open(ctx context.Context, name string) (*Object, error) {
 
 // Stat implements Store.
 func (m *Mem) Stat(name string) (Entry, error) {
-	o, err := m.find("stat", name)
+	o, err := find(m, m.objects, "stat", name)
 	return o.entry, err
 }
 
@@ -204,17 +205,9 @@ func (m *Mem) Usage() Usage {
 
 // Document implements Documents.
 func (m *Mem) Document(name string) (Document, error) {
-	if err := checkName("open", name); err != nil {
-		return Document{}, err
-	}
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	doc, ok := m.documents[name]
-	if !ok || m.purged(name) {
-		return Document{}, notExist(name)
-	}
+	doc, err := find(m, m.documents, "open", name)
 	doc.Body = slices.Clone(doc.Body)
-	return doc, nil
+	return doc, err
 }
 
 // PutDocument implements Documents.

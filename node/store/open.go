@@ -1,7 +1,6 @@
 package store
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -13,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -158,12 +158,8 @@ func (d *Disk) openSmall(c checkedFile, path string) *Object {
 		}
 		d.small.add(c.Name, smallFile{c.id, data})
 	}
-	return &Object{Entry: c.Entry, File: smallReader{bytes.NewReader(data)}}
+	return &Object{Entry: c.Entry, File: cache.NewBytesBody(data)}
 }
-
-type smallReader struct{ *bytes.Reader }
-
-func (smallReader) Close() error { return nil }
 
 // openUnchecked opens a file and verifies it against its index entry or, if it has none, inspects
 // and indexes it. The caller must have locked the name.

@@ -190,19 +190,3 @@ func (b *MemoryBody) Close() error {
 	}
 	return nil
 }
-
-// ReleasingBody is a body that calls Done when it is closed.
-type ReleasingBody struct {
-	io.ReadCloser
-
-	Done func()
-}
-
-// WriteTo implements io.WriterTo.
-func (b *ReleasingBody) WriteTo(w io.Writer) (int64, error) { return io.Copy(w, b.ReadCloser) }
-
-// Close closes the underlying body and calls Done.
-func (b *ReleasingBody) Close() error {
-	defer b.Done()
-	return b.ReadCloser.Close()
-}

@@ -130,7 +130,7 @@ func (ss *Spools) newObject(ctx context.Context, s *spool, st state, joined bool
 	leave := sync.OnceFunc(func() { ss.leave(s) })
 	if st.stream != nil {
 		stop := context.AfterFunc(ctx, s.cancel)
-		obj.Body = &ReleasingBody{st.stream, func() { stop(); leave() }}
+		obj.Body = &cache.ReleasingBody{ReadCloser: st.stream, Done: func() { stop(); leave() }}
 		return &obj
 	}
 	switch {

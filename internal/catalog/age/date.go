@@ -146,17 +146,12 @@ func (k *Service) lookup(ctx context.Context, m module.Version, cachedOnly bool)
 func (k *Service) fetchRecord(ctx context.Context, m module.Version, cachedOnly bool) (r record, err error) {
 	t, err := target.ForLookup(k.cfg.Database.Name(), m)
 	if err != nil {
-		return r, nil // an invalid version has no record
+		return r, nil //nolint:nilerr // an invalid version has no record
 	}
-	obj, err := k.get(ctx, t, cachedOnly)
+	data, err := cache.Read(k.get(ctx, t, cachedOnly))
 	if cache.ReasonOf(err).Absent() {
 		return r, nil
 	}
-	if err != nil {
-		return r, err
-	}
-	defer obj.Body.Close()
-	data, err := obj.ReadAll(cache.MaxText)
 	if err == nil {
 		r.id, r.size, r.h1, err = k.cfg.Database.Position(m, data)
 	}

@@ -106,11 +106,7 @@ func ReadText(ctx context.Context, get func(context.Context, cache.Request) (*ca
 		req.Mode = cache.OnlyIfCached
 	}
 	obj, err := get(ctx, req)
-	if err != nil {
-		return nil
-	}
-	defer obj.Body.Close()
-	data, err := obj.ReadAll(cache.MaxText)
+	data, err := cache.Read(obj, err)
 	if err != nil || obj.Unverified {
 		return nil
 	}

@@ -246,11 +246,6 @@ func (b *Body) digest() [32]byte {
 	return [32]byte(h.Sum(nil))
 }
 
-// inlineBody is the seekable body of an object that was sent in the header.
-type inlineBody struct{ *bytes.Reader }
-
-func (inlineBody) Close() error { return nil }
-
 // inline returns a body for data that was sent in the header. It first verifies the data and checks
 // that no other message follows.
 func (s *stream) inline(obj *cache.Object, data []byte, from Resume) (io.ReadCloser, error) {
@@ -281,7 +276,7 @@ func (s *stream) inline(obj *cache.Object, data []byte, from Resume) (io.ReadClo
 	if from.Offset > 0 {
 		return io.NopCloser(bytes.NewReader(data)), nil
 	}
-	return inlineBody{bytes.NewReader(data)}, nil
+	return cache.NewBytesBody(data), nil
 }
 
 // Resumable is a body whose transfer another node can continue.

@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"sync"
@@ -235,6 +234,6 @@ func (l *Lane) object(h *ringmodv1.Header) *cache.Object {
 	if err != nil || obj.Size != int64(len(h.GetInline())) || obj.SHA256 != sha256.Sum256(h.GetInline()) {
 		return nil
 	}
-	obj.Body = inlineBody{bytes.NewReader(h.GetInline())}
+	obj.Body = cache.NewBytesBody(h.GetInline())
 	return obj
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/internal/stored"
 	"github.com/ringmod/ringmod/node/store"
@@ -110,10 +109,7 @@ func (f *facts) read(ctx context.Context, version string, file resolve.Files, mo
 	if err != nil && route.MayFill(mode) && (cached || fetch) {
 		obj, err = f.Object(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Whole: true})
 	}
-	if err != nil {
-		return nil
-	}
-	data, err := local.ReadAll(obj)
+	data, err := cache.Read(obj, err)
 	if err != nil {
 		return nil
 	}

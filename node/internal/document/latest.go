@@ -39,12 +39,7 @@ func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause err
 		if req.Target, err = resolve.Info.Target(m.Path, version); err != nil || req.Target.Kind != target.Info || purgedElsewhere[version] {
 			return response{}, cause
 		}
-		info, err := d.Object(ctx, req)
-		if err == nil {
-			a.Body, err = info.ReadAll(cache.MaxText)
-			_ = info.Body.Close()
-		}
-		if cache.ReasonOf(err) != cache.Purged {
+		if a.Body, err = cache.Read(d.Object(ctx, req)); cache.ReasonOf(err) != cache.Purged {
 			return a, err
 		}
 		purgedElsewhere[version] = true

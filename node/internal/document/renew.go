@@ -6,7 +6,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 )
@@ -60,11 +59,7 @@ func (d *Documents) Renew(ctx context.Context, t target.Target, number uint64, s
 
 // renewAt makes a coordinator fetch t again, and compares its copies from before and after.
 func renewAt(ctx context.Context, t target.Target, number uint64, get getter) (body []byte, changed bool, err error) {
-	var before []byte
-	old, err := get(ctx, cache.Request{Target: t, Mode: cache.Peek, Hops: 1})
-	if err == nil {
-		before, err = local.ReadAll(old)
-	}
+	before, err := cache.Read(get(ctx, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}))
 	had := err == nil
 	if !had && t.Kind == target.Latest {
 		return nil, false, nil // an @latest that the coordinator has not cached needs no refresh
@@ -73,10 +68,7 @@ func renewAt(ctx context.Context, t target.Target, number uint64, get getter) (b
 	if isPurgedLatest(t, err) { // not an error: a replacement for the purged version is chosen when a client requests @latest
 		return nil, false, nil
 	}
-	if err == nil {
-		body, err = local.ReadAll(obj)
-	}
-	switch {
+	switch body, err = cache.Read(obj, err); {
 	case err != nil:
 		return nil, false, err
 	case obj.Stale:

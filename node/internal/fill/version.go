@@ -28,8 +28,6 @@ type Cluster interface {
 	// Holdings returns each node's state of the given files of one version, in their order. If complete is set, it waits longer.
 	// It also returns an error if a node that did not respond may have one of them.
 	Holdings(ctx context.Context, complete bool, files ...target.Target) (map[string][]*ringmodv1.Holding, error)
-	MayHaveUnreachableCopy(ctx context.Context, t target.Target) bool
-	HasDownReplica(t target.Target) bool
 	IsPrivate(path string) bool // on any node
 	// IsPublishing reports whether this node is publishing the zip t.
 	IsPublishing(t target.Target) bool
@@ -42,6 +40,8 @@ type History interface {
 	// Hashes returns the hashes that an unverified .mod or zip has had on any node since its last purge.
 	Hashes(ctx context.Context, t target.Target) ([]string, error)
 	WasPurged(t target.Target) bool
+	MayHaveUnreachableCopy(ctx context.Context, t target.Target) bool
+	HasDownReplica(t target.Target) bool
 }
 
 // candidate is a .mod or zip that is about to be stored.

@@ -2,11 +2,9 @@
 package local
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
-	"io"
 	"io/fs"
 	"log/slog"
 
@@ -85,18 +83,8 @@ func (f *Files) Has(ctx context.Context, t target.Target) bool {
 func (f *Files) Object(t target.Target, o Small, source cache.Source) *cache.Object {
 	return &cache.Object{
 		Size: int64(len(o.Data)), SHA256: sha256.Sum256(o.Data), H1: o.H1, Verified: o.Verified,
-		Private: f.IsPrivate(t), Source: source, Body: body{bytes.NewReader(o.Data)},
+		Private: f.IsPrivate(t), Source: source, Body: cache.NewBytesBody(o.Data),
 	}
-}
-
-type body struct{ *bytes.Reader }
-
-func (body) Close() error { return nil }
-
-// ReadAll returns the bytes of obj, and closes it.
-func ReadAll(obj *cache.Object) ([]byte, error) {
-	defer obj.Body.Close()
-	return io.ReadAll(obj.Body)
 }
 
 // Put stores o under name in the given area.

@@ -253,12 +253,8 @@ func modeOf(m ringmodv1.Mode) cache.Mode {
 }
 
 func scopeOf(s ringmodv1.Scope) cache.Scope {
-	switch s {
-	case ringmodv1.Scope_SCOPE_DOWNLOADABLE:
-		return cache.Downloadable
-	case ringmodv1.Scope_SCOPE_ANY_FILE:
-		return cache.AnyFile
-	default:
+	if s < 0 || s > ringmodv1.Scope_SCOPE_ANY_FILE {
 		return cache.AllVersions
 	}
+	return cache.Scope(s)
 }

@@ -1,14 +1,11 @@
 package bundle
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"io/fs"
 	"slices"
-	"sync"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb"
@@ -74,12 +71,7 @@ type objectGetter interface {
 
 // readSmall reads up to 16 MiB of an object. It must not be used for zips.
 func readSmall(ctx context.Context, nodes objectGetter, t target.Target) ([]byte, error) {
-	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
-	if err != nil {
-		return nil, err
-	}
-	defer obj.Body.Close()
-	return io.ReadAll(io.LimitReader(obj.Body, 16<<20))
+	return cache.Read(nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill}))
 }
 
 func (s *sumdbReader) read(ctx context.Context, t target.Target) ([]byte, error) {
@@ -94,14 +86,11 @@ func (s *sumdbReader) client(ctx context.Context) *sumdb.Client {
 	return sumdb.NewClient(&sumdbOps{sumdbReader: s, ctx: ctx})
 }
 
-// sumdbOps implements sumdb.ClientOps. It starts without a known tree and caches nothing.
+// sumdbOps implements sumdb.ClientOps. It stores nothing: each client keeps its latest tree in memory.
 type sumdbOps struct {
 	*sumdbReader
 
 	ctx context.Context //nolint:containedctx // the methods of sumdb.ClientOps take no context
-
-	mu     sync.Mutex
-	latest []byte
 }
 
 func (c *sumdbOps) ReadRemote(path string) ([]byte, error) {
@@ -113,23 +102,13 @@ func (c *sumdbOps) ReadRemote(path string) ([]byte, error) {
 }
 
 func (c *sumdbOps) ReadConfig(file string) ([]byte, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	if file == "key" {
 		return []byte(c.spec.Key), nil
 	}
-	return c.latest, nil
+	return nil, nil
 }
 
-func (c *sumdbOps) WriteConfig(_ string, old, latest []byte) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !bytes.Equal(old, c.latest) {
-		return sumdb.ErrWriteConflict
-	}
-	c.latest = latest
-	return nil
-}
+func (c *sumdbOps) WriteConfig(string, []byte, []byte) error { return nil }
 
 func (c *sumdbOps) ReadCache(string) ([]byte, error) { return nil, fs.ErrNotExist }
 

@@ -79,7 +79,7 @@ type buffered struct {
 func buffer(obj *cache.Object) ([]byte, error) {
 	defer obj.Body.Close()
 	data, err := obj.ReadAll(maxBuffered)
-	obj.Size, obj.Body = int64(len(data)), memoryBody{bytes.NewReader(data)}
+	obj.Size, obj.Body = int64(len(data)), cache.NewBytesBody(data)
 	return data, err
 }
 

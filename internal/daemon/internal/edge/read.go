@@ -1,7 +1,6 @@
 package edge
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -124,12 +123,8 @@ func (c *Cache) Stores(ctx context.Context, t target.Target) bool {
 }
 
 func inMemory(data []byte) *cache.Object {
-	return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), ModTime: time.Now(), Source: cache.Edge, Body: memoryBody{bytes.NewReader(data)}}
+	return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), ModTime: time.Now(), Source: cache.Edge, Body: cache.NewBytesBody(data)}
 }
-
-type memoryBody struct{ *bytes.Reader }
-
-func (memoryBody) Close() error { return nil }
 
 type fileBody struct {
 	io.ReadSeeker

@@ -5,13 +5,14 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -60,12 +61,10 @@ func (c *Cluster) collectFiles(ctx context.Context, path string, allRegions bool
 		if !ok {
 			all[""] = resolve.Unreachable // stands for any version
 		}
+		escapedPath, _ := module.EscapePath(path) // the index has only valid names
 		for _, v := range versions {
-			zip, err := resolve.Zip.Target(path, v)
-			if err != nil {
-				continue
-			}
-			if some, _ := peersync.SilentReplicas(view, ring.OfTarget(zip), func(id string) bool { return responded[id] }); some {
+			escapedVersion, _ := module.EscapeVersion(v)
+			if some, _ := peersync.SilentReplicas(view, ring.OfVersion(escapedPath, escapedVersion), func(id string) bool { return responded[id] }); some {
 				all[v] |= resolve.Unreachable
 			}
 		}
@@ -87,7 +86,7 @@ func (c *Cluster) Locate(ctx context.Context, path string, enough func(resolve.I
 func (c *Cluster) Read(ctx context.Context, t target.Target) ([]byte, time.Duration, error) {
 	type content struct {
 		data []byte
-		age  time.Duration
+		*cache.Object
 	}
 	err := fanout.ErrNoNode
 	for result := range fanout.Stream(ctx, c.Peers.UsableIDs(), fanout.Call[content]{
@@ -95,16 +94,12 @@ func (c *Cluster) Read(ctx context.Context, t target.Target) ([]byte, time.Durat
 		Logger:  c.Logger,
 		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (content, error) {
 			obj, err := c.Peek(ctx, id, t)
-			if err != nil {
-				return content{}, err
-			}
-			defer obj.Body.Close()
-			data, err := obj.ReadAll(upstream.Limit(t.Kind))
-			return content{data, obj.Age}, err
+			data, err := cache.Read(obj, err)
+			return content{data, obj}, err
 		},
 	}) {
 		if err = result.Err; err == nil {
-			return result.Value.data, result.Value.age, nil
+			return result.Value.data, result.Value.Age, nil
 		}
 	}
 	return nil, 0, err
