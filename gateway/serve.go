@@ -77,12 +77,8 @@ func needsWhole(r *http.Request) bool {
 }
 
 func hasRangeOrCondition(h http.Header) bool {
-	for _, name := range [...]string{"Range", "If-None-Match", "If-Modified-Since", "If-Match", "If-Unmodified-Since"} {
-		if len(h[name]) > 0 {
-			return true
-		}
-	}
-	return false
+	names := []string{"Range", "If-None-Match", "If-Modified-Since", "If-Match", "If-Unmodified-Since"}
+	return slices.ContainsFunc(names, func(name string) bool { return len(h[name]) > 0 })
 }
 
 // serveDirect serves an object without coalescing. It adds the object to the memory cache only if

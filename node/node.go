@@ -186,14 +186,6 @@ func (n *Node) Fills() int { return n.fills.Running() }
 
 // Get serves req. An error is a *cache.Error or comes from ctx. The caller must close the body.
 func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	obj, err := n.get(ctx, req)
-	if err == nil && req.Target.Path != "" && n.fills.Cluster != nil && n.fills.Cluster.IsPrivate(req.Target.Path) {
-		obj.Private = true
-	}
-	return obj, err
-}
-
-func (n *Node) get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	t := req.Target
 	req.Import = adaptImport(ctx, req)
 	n.cfg.Refreshes.Learn(t.Path, req.Refresh)
@@ -244,11 +236,12 @@ func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Obje
 		return nil, fault.NotCached(req.Target)
 	}
 	obj, fillErr := n.documents.UnlessPackage(ctx, req, n.fills.Get)
+	defer local.BeginDiskWait(ctx)()
 	switch miss, ok := errors.AsType[*cache.Error](fillErr); {
 	case !ok || miss.Reason != cache.NotCached:
 	case unreadable:
 		return nil, err
-	case n.fills.Cluster != nil && n.fills.Cluster.HasDownReplica(req.Target):
+	case n.fills.Cluster != nil && n.fills.Cluster.MayBeStored(req.Target):
 		return nil, &cache.Error{Reason: cache.NotCached, Text: miss.Text, Unreachable: true, Err: fillErr}
 	}
 	return obj, fillErr

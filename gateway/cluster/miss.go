@@ -31,7 +31,7 @@ func (s *search) confirmMiss(ctx context.Context, view *ring.View, p ring.Partit
 // for every prefix of a package path, and gives up unless those below the module are not found.
 func (s *search) mayExist(ctx context.Context) bool {
 	switch t := s.req.Target; {
-	case t.Kind == target.Info:
+	case t.Kind == target.Info || t.Kind == target.Mod:
 		for n, parent := 0, path.Dir(t.Path); n < cache.MaxParents && parent != "."; n, parent = n+1, path.Dir(parent) {
 			if cache.HasPackage(ctx, s.Get, s.req.Mode, module.Version{Path: parent, Version: t.Version}, t.Path) {
 				return false
@@ -43,6 +43,6 @@ func (s *search) mayExist(ctx context.Context) bool {
 		_, err := cache.Read(s.Get(ctx, cache.Request{Target: list, Mode: cache.OnlyIfCached, Scope: cache.AnyFile}))
 		return !cache.ReasonOf(err).Absent()
 	default: // nodes check lists and other queries against the module index
-		return t.Kind == target.Mod || t.Kind == target.Zip
+		return t.Kind == target.Zip
 	}
 }

@@ -217,7 +217,7 @@ func (s *search) round(ctx context.Context, w *waiter) (reply, error) {
 			return r, nil
 		case action == stepNext:
 			s.checkAll(ctx, view, p)
-		case action == stepFindCopy && cache.IsUnreachable(err):
+		case action == stepFindCopy && cache.IsUnreachable(err) && cache.IsOutage(err):
 			isolated, isolatedRegion = err, g.region
 		case action == stepFindCopy:
 			return s.copyOr(ctx, w, view, p, err)

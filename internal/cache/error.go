@@ -65,7 +65,7 @@ type Error struct {
 	RetryAfter time.Duration
 	// Unreachable marks a Broken or Slow error that was caused by the node's route to Source, not
 	// by the object. A node with another route may succeed. It also marks a NotCached error for a
-	// version that the cluster has stored, if the node cannot reach one of its replicas.
+	// version that the cluster has stored, which an unreachable node may therefore have.
 	Unreachable bool
 	// MissingProof is set if a file was refused because its checksum could not be verified.
 	MissingProof MissingProof

@@ -27,7 +27,7 @@ func (b *base) openCache(
 ) (nodeCache, error) {
 	b.holdings = &holdings.Cluster{
 		Peers: b.peers, Conns: usableConns{b.conns}, JoinError: b.Membership.JoinError, Index: modules.Versions,
-		LastPurge: b.Purges.Ordered, Private: b.private, Archives: a.keeper != nil && !b.ArchiveReadOnly, Logger: b.log,
+		LastPurge: b.Purges.Ordered, Archives: a.keeper != nil && !b.ArchiveReadOnly, Logger: b.log,
 		Sighted: func(ctx context.Context, t target.Target) ([]string, error) { return later.ages.Get().Hashes(ctx, t) },
 	}
 	cfg := node.Config{

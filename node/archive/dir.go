@@ -306,12 +306,7 @@ func (w *walk) dir(name string) bool {
 		}
 	}
 	slices.Sort(names)
-	for _, child := range names {
-		if !w.visit(child) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(names, func(child string) bool { return !w.visit(child) })
 }
 
 func (w *walk) fail(err error) bool {

@@ -89,6 +89,7 @@ func (w offlineWorld) checkModule(path string) int {
 			want, reachable = ok, append(reachable, v)
 			w.want(path+"/pkg/@v/"+v+".info", missing) // the go command gives up on a package after any other error
 			w.want(path+"/pkg/sub/@v/"+v+".info", missing)
+			w.want(path+"/pkg/sub/@v/"+v+".mod", missing)
 		}
 		w.want(path+"/@v/"+v+".info", want)
 		w.want(path+"/@v/"+v+".mod", want)
@@ -173,8 +174,7 @@ func TestEmptiedReplicaDoesNotSpeakForOneThatIsDown(t *testing.T) {
 		w.kill(nodes[2])
 		w.wipe(nodes[2])
 		w.restart(nodes[2])
-		time.Sleep(detectionTime)
-		for i := range offlineModules {
+		for i := range offlineModules { // the first requests precede the detection of the failure
 			for _, w.prefix = range []string{"cached-only/", ""} {
 				for _, file := range []string{"@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip", "@v/list", "@latest"} {
 					w.want(offlinePath(i)+"/"+file, http.StatusOK, http.StatusServiceUnavailable)

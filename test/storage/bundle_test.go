@@ -258,3 +258,22 @@ func TestExportRefusesAModuleThatIsPrivateOnAnyNode(t *testing.T) {
 	})
 	wantCommand(t, n1, 1, "3 failed", "export", "-o", bundle, "example.com/secret@v1.0.0")
 }
+
+func TestExportFailsIfNoNodeKnowsThePrivatePatterns(t *testing.T) {
+	t.Parallel()
+	module := upstreamtest.Module{Path: "example.com/secret", Version: "v1.0.0"}
+	c := harness.NewCluster(t, "--offline", "--sumdb", "off", "--log-level", "error")
+	n1 := c.StartNode(harness.Spec{Name: "n1", Flags: []string{"--private", "example.com/secret"}})
+	n2 := c.StartNode(harness.Spec{Name: "n2"})
+	c.WaitConverged()
+	c.Place(upstreamtest.New(t, module), module)
+	n1.Kill()
+	n2.Kill()
+	if err := os.Remove(filepath.Join(c.DataDir("n2"), "index.db")); err != nil {
+		t.Fatal(err)
+	}
+	n2 = c.Restart("n2")
+	bundle := filepath.Join(t.TempDir(), "private.tar")
+	wantCommand(t, n2, 1, "--with-private", "export", "-o", bundle, "example.com/secret@v1.0.0")
+	wantCommand(t, n2, 0, "3 packed", "export", "--with-private", "-o", bundle, "example.com/secret@v1.0.0")
+}

@@ -135,6 +135,17 @@ func TestBundleHasToolchainsOfChosenPlatforms(t *testing.T) {
 	wantCommand(t, outside, 2, "--platform", "warm", "--platform", "linux", goMod)
 }
 
+func TestExportOfLatestSkipsRetractedVersions(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t, exampleModule("a", "v1.0.0", ""), exampleModule("a", "v1.1.0", "retract v1.1.0"))
+	_, names := exportFiles(t, systest.ServeVerifying(t, fake, t.TempDir()), "example.com/a@latest")
+	for name, want := range map[string]bool{"a/@v/v1.0.0.zip": true, "a/@v/v1.1.0.mod": true, "a/@v/v1.1.0.zip": false} {
+		if got := slices.Contains(names, "example.com/"+name); got != want {
+			t.Errorf("%s is included: %v, want %v", name, got, want)
+		}
+	}
+}
+
 func TestBundleIncludesLatestGoModOnlyIfItRetractsVersions(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,

@@ -11,8 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -38,20 +36,16 @@ func (r *refresh) readMirror(ctx context.Context, src source, modified time.Time
 	}
 	var mu sync.Mutex
 	c := r.newCollector(src.name)
-	group, groupCtx := errgroup.WithContext(ctx)
-	group.SetLimit(parallelRecords)
-	for _, id := range slices.Sorted(maps.Keys(records)) {
-		group.Go(func() error {
-			data, err := r.mirrorRecord(groupCtx, src, id, records[id], index.suffix)
-			if err != nil {
-				return err
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			return c.add(groupCtx, "ID/"+id+".json", cmp.Or(records[id], modified), func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(data)), nil })
-		})
-	}
-	if err := group.Wait(); err != nil {
+	_, err = work.Map(ctx, parallelRecords, slices.Sorted(maps.Keys(records)), func(ctx context.Context, id string) (none struct{}, _ error) {
+		data, err := r.mirrorRecord(ctx, src, id, records[id], index.suffix)
+		if err != nil {
+			return none, err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		return none, c.add(ctx, "ID/"+id+".json", cmp.Or(records[id], modified), func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(data)), nil })
+	})
+	if err != nil {
 		return nil, err
 	}
 	return c.database(ctx, vulndb.Source{Name: src.name, Modified: modified})

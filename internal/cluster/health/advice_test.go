@@ -119,3 +119,24 @@ func TestOnlyACompleteCopyElsewhereMakesUpForUnreachableReplicas(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeDownWarnsAboutAReplicaThatMayLackItsCopies(t *testing.T) {
+	t.Parallel()
+	effect := func(change func(survivor *ringmodv1.MemberStatus)) string {
+		r := healthtest.Healthy()
+		r.Members[1].Up, r.Members[1].Report, r.Members[1].Since = false, nil, durationpb.New(time.Minute)
+		change(r.GetMembers()[0])
+		return reasonOf(r, "node-down").GetEffect()
+	}
+	if got := effect(func(*ringmodv1.MemberStatus) {}); strings.Contains(got, "eu-1") {
+		t.Errorf("a complete replica is named: %s", got)
+	}
+	for name, change := range map[string]func(*ringmodv1.MemberStatus){
+		"restarted since": func(m *ringmodv1.MemberStatus) { m.Since = durationpb.New(time.Second) },
+		"still copying":   func(m *ringmodv1.MemberStatus) { m.Report.PartitionsLacking = 1 },
+	} {
+		if got := effect(change); !strings.Contains(got, "eu-1") {
+			t.Errorf("%s: the replica is not named: %s", name, got)
+		}
+	}
+}

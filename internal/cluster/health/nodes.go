@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -69,6 +70,12 @@ func nodeDown(c *cluster) (found []finding) {
 		f := finding{who: c.group(ids(down)...), values: placeholders{
 			"age": textfmt.Duration(longestSince(down)), "copies": c.fewerCopies(name), "when": formatETA(forgetAfter - longestSince(down)), "region": name,
 		}}
+		if unsure := sliceutil.Filter(up, func(m *ringmodv1.MemberStatus) bool {
+			return m.GetReport().GetPartitionsLacking() > 0 || m.GetSince().AsDuration() < longestSince(down)+maxReplicationLag
+		}); len(unsure) > 0 {
+			f.effect = "Other nodes serve downloads. Some modules may be unreachable if a node[ ({unsure})] started without its data."
+			f.values["unsure"] = textfmt.List(ids(unsure))
+		}
 		switch want := int(c.GetView().GetSpec().GetReplicas()); {
 		case !slices.ContainsFunc(ids(down), func(id string) bool { return !c.isRejected(id) }):
 			f.cure = "Correct {its} key or clock: {it} {is} running, but locked out."

@@ -307,3 +307,12 @@ func sourceOf(s ringmodv1.Source) cache.Source {
 	}
 	return cache.Source(s)
 }
+
+// GetView returns a node's settings and view, without purges. The caller must cancel ctx afterward.
+func GetView(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.WatchViewResponse, error) {
+	stream, err := ringmodv1.NewClusterServiceClient(conn).WatchView(ctx, &ringmodv1.WatchViewRequest{TombstoneEpoch: math.MaxUint64})
+	if err != nil {
+		return nil, err
+	}
+	return stream.Recv()
+}

@@ -28,7 +28,6 @@ type Cluster interface {
 	// Holdings returns each node's state of the given files of one version, in their order. If complete is set, it waits longer.
 	// It also returns an error if a node that did not respond may have one of them.
 	Holdings(ctx context.Context, complete bool, files ...target.Target) (map[string][]*ringmodv1.Holding, error)
-	IsPrivate(path string) bool // on any node
 	// IsPublishing reports whether this node is publishing the zip t.
 	IsPublishing(t target.Target) bool
 	// Peek opens a node's copy.
@@ -41,7 +40,7 @@ type History interface {
 	Hashes(ctx context.Context, t target.Target) ([]string, error)
 	WasPurged(t target.Target) bool
 	MayHaveUnreachableCopy(ctx context.Context, t target.Target) bool
-	HasDownReplica(t target.Target) bool
+	MayBeStored(t target.Target) bool
 }
 
 // candidate is a .mod or zip that is about to be stored.

@@ -2,7 +2,6 @@ package admincmd
 
 import (
 	"context"
-	"math"
 	"sync"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -38,11 +37,7 @@ func (c *Client) PrivateGuard(ctx context.Context) PrivateGuard {
 // nodePatterns returns the --private setting of the node at c.Addr.
 func (c *Client) nodePatterns(ctx context.Context) (privacy.Patterns, error) {
 	msg, err := Call(ctx, c, func(ctx context.Context, conn *Conn) (*ringmodv1.WatchViewResponse, error) {
-		stream, err := ringmodv1.NewClusterServiceClient(conn).WatchView(ctx, &ringmodv1.WatchViewRequest{TombstoneEpoch: math.MaxUint64})
-		if err != nil {
-			return nil, err
-		}
-		return stream.Recv()
+		return wire.GetView(ctx, conn)
 	})
 	return privacy.Patterns(msg.GetPrivate()), err
 }

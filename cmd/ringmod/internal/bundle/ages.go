@@ -24,7 +24,6 @@ import (
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
-	"github.com/ringmod/ringmod/ring"
 )
 
 // Age evidence is stored in PAX comments, which tar and older releases ignore. Each comment is
@@ -83,12 +82,7 @@ type exportedAges struct {
 // ages fetches the age evidence for the zips among targets. A failure is only a warning, because
 // missing evidence makes versions count as younger, never as older.
 func (x *Exporter) ages(ctx context.Context, targets []target.Target) exportedAges {
-	var nodes, versions []string
-	for _, m := range x.members.Members() {
-		if m.Up && m.Entry.Role == ring.Node {
-			nodes = append(nodes, m.Entry.ID)
-		}
-	}
+	var versions []string
 	for _, t := range targets {
 		if t.Kind == target.Zip {
 			versions = append(versions, t.Module().String())
@@ -103,7 +97,7 @@ func (x *Exporter) ages(ctx context.Context, targets []target.Target) exportedAg
 	}
 	all := exportedAges{sightings: map[module.Version][]*ringmodv1.Sighting{}}
 	for _, req := range requests {
-		resp, err := fanout.Any(ctx, nodes, fanout.Call[*ringmodv1.ExportAgesResponse]{
+		resp, err := fanout.Any(ctx, x.nodesUp(), fanout.Call[*ringmodv1.ExportAgesResponse]{
 			Conns: x.peers, Timeout: agesTimeout,
 			Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.ExportAgesResponse, error) {
 				return ringmodv1.NewAgeServiceClient(conn).ExportAges(ctx, req)

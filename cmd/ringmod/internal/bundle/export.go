@@ -16,6 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
@@ -64,6 +65,10 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 	if report.total == 0 && !x.WithVulnDB {
 		return errors.New("nothing to export: no module versions specified")
 	}
+	private, err := x.privatePatterns(ctx)
+	if err != nil && !x.WithPrivate && report.total > 0 {
+		return err
+	}
 	var vulns *vulndb.Snapshot
 	if x.WithVulnDB {
 		if vulns, err = downloadVulnDB(ctx, x.Client); err != nil {
@@ -71,7 +76,7 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 		}
 	}
 	err = sysfile.FillAtomic(x.Output, 0o644, func(to io.Writer) error {
-		b := &bundler{tar: tar.NewWriter(to), skip: skip, since: x.Since, withPrivate: x.WithPrivate}
+		b := &bundler{tar: tar.NewWriter(to), skip: skip, since: x.Since, withPrivate: x.WithPrivate, private: private}
 		if err := x.fetchProofs(ctx, &sumdbReader{nodes: nodes, spec: x.spec, onRead: b.addProof, has: b.has}, todo.Modules(), report); err != nil {
 			return err
 		}
@@ -132,6 +137,7 @@ type bundler struct {
 	skip        map[string]bool
 	since       []string // paths of the earlier bundles; cleared after the first header
 	withPrivate bool     // whether private modules may be included
+	private     privacy.Patterns
 	ages        exportedAges
 
 	mu  sync.Mutex
@@ -188,7 +194,7 @@ func (b *bundler) addFile(ctx context.Context, nodes objectGetter, t target.Targ
 		return 0, err
 	}
 	defer obj.Body.Close()
-	if obj.Private && !b.withPrivate {
+	if (obj.Private || b.private.Match(t.Path)) && !b.withPrivate {
 		return 0, errPrivate
 	}
 	if err := b.writeHeader(t.String(), obj.Size, obj.ModTime.Truncate(time.Second), b.ages.take(t)); err != nil {

@@ -42,8 +42,8 @@ type argument struct {
 }
 
 // locate finds the module that provides a.name. Like "go install", it picks the longest module path
-// that has packages in or below a.name.Path. It stops at a temporary error. If no module has such
-// packages, it keeps the result for the longest module path that it tried.
+// that has packages in or below a.name.Path. It stops at a temporary error, unless the path is a module.
+// If no module has such packages, it keeps the result for the longest module path that it tried.
 func (a *argument) locate(ctx context.Context, nodes objectGetter) {
 	first := true
 	for prefix := a.name.Path; prefix != path.Dir(prefix); prefix = path.Dir(prefix) {
@@ -52,13 +52,13 @@ func (a *argument) locate(ctx context.Context, nodes objectGetter) {
 		}
 		candidate := argument{name: a.name}
 		candidate.err = candidate.inspect(ctx, nodes, prefix)
-		if first || candidate.kind != noPackages || cache.IsOutage(candidate.err) {
+		if candidate.kind != noPackages || cache.IsOutage(candidate.err) && (first || a.err != nil) {
 			*a = candidate
-		}
-		if candidate.kind != noPackages || cache.IsOutage(candidate.err) {
 			return
 		}
-		first = false
+		if first {
+			*a, first = candidate, false
+		}
 	}
 }
 

@@ -45,20 +45,25 @@ func addRetractions(ctx context.Context, nodes objectGetter, todo *modlist.List,
 	}
 }
 
-// latestGoMod returns a module's latest version and its go.mod, which declares the retractions.
-func latestGoMod(ctx context.Context, nodes objectGetter, path string) (module.Version, []byte, error) {
+// listedVersions reads a module's version list.
+func listedVersions(ctx context.Context, nodes objectGetter, path string) (*resolve.Module, error) {
 	t, err := target.ForModule(path, target.List)
 	if err != nil {
-		return module.Version{}, nil, err
+		return nil, err
 	}
 	list, err := readSmall(ctx, nodes, t)
+	return &resolve.Module{Path: path, Listed: strings.Fields(string(list)), Read: func(version string, _ resolve.Files) []byte {
+		data, _ := readVersion(ctx, nodes, module.Version{Path: path, Version: version}, target.Mod)
+		return data
+	}}, err
+}
+
+// latestGoMod returns a module's latest version and its go.mod, which declares the retractions.
+func latestGoMod(ctx context.Context, nodes objectGetter, path string) (module.Version, []byte, error) {
+	versions, err := listedVersions(ctx, nodes, path)
 	if err != nil {
 		return module.Version{}, nil, err
 	}
-	versions := resolve.Module{Path: path, Listed: strings.Fields(string(list)), Read: func(version string, _ resolve.Files) []byte {
-		data, _ := readVersion(ctx, nodes, module.Version{Path: path, Version: version}, target.Mod)
-		return data
-	}}
 	latest := module.Version{Path: path, Version: versions.Authority()}
 	if latest.Version == "" { // no tagged version is listed
 		if latest, err = query(ctx, nodes, modname.Name{Path: path, Version: "latest"}); err != nil {

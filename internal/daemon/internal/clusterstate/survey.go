@@ -4,16 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/purge"
-	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 const (
@@ -75,23 +72,17 @@ func (s *State) survey(ctx context.Context, members []member.Status, nodes purge
 			current = append(current, process{m.Entry.ID, m.Entry.Boot})
 		}
 	}
-	found := make([]*settings, len(current))
-	var calls errgroup.Group
-	calls.SetLimit(surveyCalls)
-	for i, p := range current {
-		if found[i] = earlier[p]; found[i] == nil && nodes.Usable(p.id) {
-			calls.Go(func() error {
-				got, err := s.request(ctx, nodes, p.id)
-				if err != nil {
-					s.cfg.Logger.DebugContext(ctx, "failed to get a node's settings", "peer", p.id, "err", err)
-					return nil
-				}
-				found[i] = &got
-				return nil
-			})
+	found, _ := work.Map(ctx, surveyCalls, current, func(ctx context.Context, p process) (*settings, error) {
+		if earlier[p] != nil || !nodes.Usable(p.id) {
+			return earlier[p], nil
 		}
-	}
-	_ = calls.Wait()
+		got, err := s.request(ctx, nodes, p.id)
+		if err != nil {
+			s.cfg.Logger.DebugContext(ctx, "failed to get a node's settings", "peer", p.id, "err", err)
+			return nil, nil // an error would cancel the other calls
+		}
+		return &got, nil
+	})
 
 	responses := make(map[process]*settings)
 	var all settings
@@ -134,11 +125,7 @@ func (s *State) request(ctx context.Context, nodes purge.Nodes, id string) (sett
 	}
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	stream, err := ringmodv1.NewClusterServiceClient(conn).WatchView(ctx, &ringmodv1.WatchViewRequest{TombstoneEpoch: math.MaxUint64})
-	if err != nil {
-		return settings{}, err
-	}
-	msg, err := stream.Recv()
+	msg, err := wire.GetView(ctx, conn)
 	if err != nil {
 		return settings{}, err
 	}

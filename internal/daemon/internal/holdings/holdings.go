@@ -14,13 +14,11 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
-	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
-	"github.com/ringmod/ringmod/ring"
 )
 
 // completeHoldingsTimeout limits the wait for a node without which an import would fail.
@@ -40,7 +38,6 @@ type Cluster struct {
 	Index     func(path string) (versions []string, ok bool)         // reads the module index
 	Sighted   func(context.Context, target.Target) ([]string, error) // implements Hashes
 	LastPurge func(module.Version) time.Time
-	Private   *privacy.Modules
 	Archives  bool // the node writes to an archive
 	Logger    *slog.Logger
 
@@ -51,9 +48,6 @@ type Cluster struct {
 func (c *Cluster) Hashes(ctx context.Context, t target.Target) ([]string, error) {
 	return c.Sighted(ctx, t)
 }
-
-// IsPrivate reports whether a module is private on any node.
-func (c *Cluster) IsPrivate(path string) bool { return c.Private.Contains(path) }
 
 // WasPurged reports whether the version of t has ever been purged.
 func (c *Cluster) WasPurged(t target.Target) bool { return !c.LastPurge(t.Module()).IsZero() }
@@ -94,25 +88,20 @@ func (c *Cluster) Holdings(ctx context.Context, complete bool, files ...target.T
 
 // MayHaveUnreachableCopy reports whether some node does not respond, unless the index shows that t's version was never stored.
 func (c *Cluster) MayHaveUnreachableCopy(ctx context.Context, t target.Target) bool {
-	if c.neverStored(t) {
+	if !c.MayBeStored(t) {
 		return false
 	}
 	_, err := c.Holdings(ctx, false, t)
 	return err != nil
 }
 
-// HasDownReplica is like MayHaveUnreachableCopy, but considers only t's replicas and contacts no node.
-func (c *Cluster) HasDownReplica(t target.Target) bool {
-	some, _ := peersync.SilentReplicas(c.Peers.View(), ring.OfTarget(t), func(id string) bool { return id == c.Peers.Self || c.Peers.Nodes.Usable(id) })
-	return some && !c.neverStored(t)
-}
-
 // archiveDecides reports whether an archive settles conflicts, and no node is known to have stored t's version.
-func (c *Cluster) archiveDecides(t target.Target) bool { return c.Archives && c.neverStored(t) }
+func (c *Cluster) archiveDecides(t target.Target) bool { return c.Archives && !c.MayBeStored(t) }
 
-func (c *Cluster) neverStored(t target.Target) bool {
+// MayBeStored reports whether the module index names t's version, or is unavailable.
+func (c *Cluster) MayBeStored(t target.Target) bool {
 	versions, ok := c.Indexed(t.Path)
-	return ok && !slices.Contains(versions, t.Version)
+	return !ok || slices.Contains(versions, t.Version)
 }
 
 // Peek opens another node's copy of t.
