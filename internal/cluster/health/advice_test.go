@@ -132,7 +132,7 @@ func TestNodeDownWarnsAboutAReplicaThatMayLackItsCopies(t *testing.T) {
 		t.Errorf("a complete replica is named: %s", got)
 	}
 	for name, change := range map[string]func(*ringmodv1.MemberStatus){
-		"restarted since": func(m *ringmodv1.MemberStatus) { m.Since = durationpb.New(time.Second) },
+		"restarted since": func(m *ringmodv1.MemberStatus) { m.Report.Uptime = durationpb.New(time.Second) },
 		"still copying":   func(m *ringmodv1.MemberStatus) { m.Report.PartitionsLacking = 1 },
 	} {
 		if got := effect(change); !strings.Contains(got, "eu-1") {

@@ -71,7 +71,8 @@ func nodeDown(c *cluster) (found []finding) {
 			"age": textfmt.Duration(longestSince(down)), "copies": c.fewerCopies(name), "when": formatETA(forgetAfter - longestSince(down)), "region": name,
 		}}
 		if unsure := sliceutil.Filter(up, func(m *ringmodv1.MemberStatus) bool {
-			return m.GetReport().GetPartitionsLacking() > 0 || m.GetSince().AsDuration() < longestSince(down)+maxReplicationLag
+			r := m.GetReport() // a failure is detected within a minute
+			return r.GetPartitionsLacking() > 0 || r.GetUptime() != nil && r.GetUptime().AsDuration() < longestSince(down)+time.Minute
 		}); len(unsure) > 0 {
 			f.effect = "Other nodes serve downloads. Some modules may be unreachable if a node[ ({unsure})] started without its data."
 			f.values["unsure"] = textfmt.List(ids(unsure))
