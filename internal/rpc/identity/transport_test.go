@@ -43,7 +43,8 @@ func TestHandshakeRequiresAValidCertificateAndExpectedIdentity(t *testing.T) {
 		return c
 	}
 	strict := func(uri string) *Credentials { return ours.member(t, uri) }
-	const refused = "connection error" // only the server's log has the reason
+	// Only the server's log has the reason. gRPC's message depends on which of its reads or writes fails first.
+	const refused = "Unavailable"
 	const n1, n2 = "spiffe://ringmod/node/n1", "spiffe://ringmod/node/n2"
 	for _, tt := range []struct {
 		name           string
