@@ -23,10 +23,9 @@ func (b *base) openPolicy(ages *age.Client, detected *licenses.Client, nodes *no
 		Stored: func(ctx context.Context, paths []string) ([]module.Version, error) {
 			return b.storedVersions(ctx, nodes, inventory, paths)
 		},
-		Private:        b.private.Contains,
-		PrivateOnNodes: b.private.OnNodes,
-		Metrics:        b.Metrics,
-		Logger:         b.log,
+		Private: b.private,
+		Metrics: b.Metrics,
+		Logger:  b.log,
 	}
 	if nodes.edge != nil {
 		cfg.Ages, cfg.Licenses = nodes.edge.Ages(ages), nodes.edge.Licenses(detected.Get)

@@ -3,6 +3,7 @@ package usage
 import (
 	"cmp"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -28,9 +29,7 @@ func (r *Replicator) Backup(send func(*ringmodv1.RecordUsageRequest) error) (err
 }
 
 func (r row) downloads() []*ringmodv1.Download {
-	all := make([]*ringmodv1.Download, len(r.readers))
-	for i, reader := range r.readers {
-		all[i] = &ringmodv1.Download{Module: r.version.Path, Version: r.version.Version, Reader: reader.proto()}
-	}
-	return all
+	return sliceutil.Map(r.readers, func(reader reader) *ringmodv1.Download {
+		return &ringmodv1.Download{Module: r.version.Path, Version: r.version.Version, Reader: reader.proto()}
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -46,10 +47,8 @@ func archiveOf(m *ringmodv1.MemberStatus) *ringmodv1.ArchiveReport { return m.Ge
 // archiveDiffers finds the nodes that lack the archive that most nodes use, if any node has one. It
 // compares archive IDs, not URLs, because the same archive may be mounted at different paths.
 func archiveDiffers(c *cluster) []finding {
-	var ids []string
-	for _, m := range c.members(isNode, func(m *ringmodv1.MemberStatus) bool { return archiveOf(m) != nil }) {
-		ids = append(ids, archiveOf(m).GetId())
-	}
+	archiving := c.members(isNode, func(m *ringmodv1.MemberStatus) bool { return archiveOf(m) != nil })
+	ids := sliceutil.Map(archiving, func(m *ringmodv1.MemberStatus) string { return archiveOf(m).GetId() })
 	if len(ids) == 0 {
 		return nil
 	}

@@ -41,11 +41,9 @@ func (c *cluster) weightAdvice(evicting []*ringmodv1.MemberStatus) string {
 			}
 		}
 	}
-	var advice []string
-	for _, weight := range slices.Sorted(maps.Keys(changes)) {
-		advice = append(advice, fmt.Sprintf("--weight %d on %s", weight, strings.Join(changes[weight], ", ")))
-	}
-	return textfmt.List(advice)
+	return textfmt.List(sliceutil.Map(slices.Sorted(maps.Keys(changes)), func(weight int) string {
+		return fmt.Sprintf("--weight %d on %s", weight, strings.Join(changes[weight], ", "))
+	}))
 }
 
 // weightsByDisk returns small weights that are roughly proportional to the disk limits, as far as

@@ -71,7 +71,7 @@ func (e *Engine) newEvaluation(ctx context.Context, q Query) *evaluation {
 func (e *Engine) evaluationIn(s *state, q Query) *evaluation {
 	return &evaluation{
 		Query: q, state: s, rules: s.rules.For(q.Path), decisions: make([]policy.Decision, len(q.Versions)),
-		base: policy.Facts{Now: time.Now(), Private: q.Private || e.cfg.Private(q.Path), MinAge: q.MinAge},
+		base: policy.Facts{Now: time.Now(), Private: q.Private || e.cfg.Private.Contains(q.Path), MinAge: q.MinAge},
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/reload"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/vulndb"
@@ -48,12 +49,10 @@ type Config struct {
 	Stored func(ctx context.Context, paths []string) ([]module.Version, error)
 	// VulnDB provides the vulnerability database. If nil, there is none.
 	VulnDB VulnDB
-	// Private reports whether a module is private. After a change, call Engine.Drop.
-	Private func(path string) bool
-	// PrivateOnNodes reports whether the nodes keep a module's name from public hosts.
-	PrivateOnNodes func(path string) bool
-	Metrics        prometheus.Registerer
-	Logger         *slog.Logger
+	// Private is the set of private modules, or nil. After a change, call Engine.Drop.
+	Private *privacy.Modules
+	Metrics prometheus.Registerer
+	Logger  *slog.Logger
 }
 
 // Engine evaluates the current rules. It is safe for concurrent use.
@@ -99,12 +98,6 @@ func newState(rules *policy.Rules, database *vulndb.Snapshot, generation uint64)
 // New returns an Engine. It fails if the rules file is unreadable or invalid.
 func New(cfg Config) (*Engine, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	if cfg.Private == nil {
-		cfg.Private = func(string) bool { return false }
-	}
-	if cfg.PrivateOnNodes == nil {
-		cfg.PrivateOnNodes = func(string) bool { return false }
-	}
 	if cfg.Licenses == nil {
 		cfg.Licenses = func(context.Context, policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error) {
 			return nil, &cache.Error{Reason: cache.Busy, Text: "license detection is unavailable"}

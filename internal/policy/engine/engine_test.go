@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/vulndb"
@@ -209,7 +210,7 @@ func TestFailedAgeLookupFailsOnlyRequestsThatDependOnIt(t *testing.T) {
 		e, _ := open(t, rules, engine.Config{Ages: &ages{err: &cache.Error{Reason: cache.Busy}}})
 		want(t, e, result)
 	}
-	e, _ := open(t, minAge, engine.Config{Ages: &ages{err: os.ErrClosed}, Private: func(string) bool { return true }})
+	e, _ := open(t, minAge, engine.Config{Ages: &ages{err: os.ErrClosed}, Private: privacy.New(path)})
 	want(t, e, "allowed")
 }
 

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
@@ -75,11 +76,12 @@ func (c *cluster) gateway(t *testing.T, rules string) *engine.Engine {
 	d := &database{}
 	d.current.Store(vulndbtest.Snapshot(t, time.Now(),
 		vulndbtest.Record{ID: "GO-2000-1", Module: "example.com/lib", Fixed: "v1.0.1"}, vulndbtest.Record{ID: "MAL-2000-1", Module: "example.com/evil"}))
+	private := privacy.New("example.com/private*")
+	private.Learn("example.com/private,example.com/private2")
 	e, _ := open(t, rules, engine.Config{
 		Ages: c, VulnDB: d, Get: c.get,
-		Private:        func(path string) bool { return strings.HasPrefix(path, "example.com/private") },
-		PrivateOnNodes: func(path string) bool { return path == "example.com/private" || path == "example.com/private2" },
-		StartAging:     func(m module.Version) { c.started = append(c.started, nameOf(m)) },
+		Private:    private,
+		StartAging: func(m module.Version) { c.started = append(c.started, nameOf(m)) },
 		Stored: func(context.Context, []string) (versions []module.Version, _ error) {
 			c.calls++
 			time.Sleep(c.listTime)

@@ -55,9 +55,9 @@ func (e *Engine) walk(ctx context.Context, ev *evaluation, root module.Version, 
 
 // requiredBy returns the undecided requirements of parent.
 func (e *Engine) requiredBy(ctx context.Context, ev *evaluation, parent requirement) (all []requirement) {
-	private := parent.withheld || e.cfg.Private(parent.module.Path)
+	private := parent.withheld || e.cfg.Private.Contains(parent.module.Path)
 	for _, m := range e.requirements(ctx, parent.module, ev.CachedOnly || parent.withheld) {
-		all = append(all, requirement{module: m, withheld: private && !e.cfg.PrivateOnNodes(m.Path)})
+		all = append(all, requirement{module: m, withheld: private && !e.cfg.Private.OnNodes(m.Path)})
 	}
 	return all
 }

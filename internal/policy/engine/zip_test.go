@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 )
@@ -41,10 +42,11 @@ func TestCachedDecisionLastsAsLongAsItsContentIsInMemory(t *testing.T) {
 
 func TestCachedDecisionEndsWhenTheModuleIsNoLongerPrivate(t *testing.T) {
 	t.Parallel()
-	private := true
-	e, _ := open(t, minAge, engine.Config{Ages: &ages{since: time.Now()}, Private: func(string) bool { return private }})
+	private := privacy.New("")
+	private.Learn(path)
+	e, _ := open(t, minAge, engine.Config{Ages: &ages{since: time.Now()}, Private: private})
 	want(t, e, "allowed")
-	private = false
+	private.Learn("")
 	e.Drop(func(string) bool { return true })
 	want(t, e, "denied")
 }

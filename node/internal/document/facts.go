@@ -109,11 +109,10 @@ func (f *facts) read(ctx context.Context, version string, file resolve.Files, mo
 	if err != nil && route.MayFill(mode) && (cached || fetch) {
 		obj, err = f.Object(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Whole: true})
 	}
-	data, err := cache.Read(obj, err)
-	if err != nil {
-		return nil
+	if data, err := cache.Read(obj, err); err == nil {
+		return data
 	}
-	return data
+	return nil
 }
 
 // infoOf returns the .info file of version if that file is cached or archived, or else nil.

@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -120,19 +120,12 @@ func (d *Documents) stillCached(ctx context.Context, path string, versions []str
 	if len(versions) == 0 {
 		return nil
 	}
-	var lookups errgroup.Group
-	lookups.SetLimit(vanishedConcurrency)
-	for i := range min(len(versions), maxVanished) {
-		lookups.Go(func() error {
-			defer work.Recover(ctx, d.Log, "checking whether a version is cached", nil, "module", path)
-			if !d.hasZip(ctx, module.Version{Path: path, Version: versions[i]}) {
-				versions[i] = ""
-			}
-			return nil
-		})
-	}
-	_ = lookups.Wait() // the lookups return no errors
-	kept := slices.DeleteFunc(versions, func(version string) bool { return version == "" })
+	var absent sync.Map
+	work.Each(ctx, vanishedConcurrency, versions[:min(len(versions), maxVanished)], func(version string) {
+		defer work.Recover(ctx, d.Log, "checking whether a version is cached", nil, "module", path)
+		absent.Store(version, !d.hasZip(ctx, module.Version{Path: path, Version: version}))
+	})
+	kept := slices.DeleteFunc(versions, func(version string) bool { return absent.CompareAndDelete(version, true) })
 	d.Log.InfoContext(ctx, "versions disappeared from the upstream list", "module", path, "versions", len(versions), "held", len(kept))
 	return kept
 }
@@ -150,9 +143,8 @@ func (d *Documents) hasZip(ctx context.Context, m module.Version) bool {
 		return false
 	}
 	obj, err := d.Routes.Peers.Peek(ctx, zip)
-	if err != nil {
-		return false
+	if err == nil {
+		_ = obj.Body.Close()
 	}
-	_ = obj.Body.Close()
-	return true
+	return err == nil
 }

@@ -3,6 +3,7 @@ package document
 import (
 	"context"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -269,12 +270,7 @@ func mentions(t target.Target, body []byte, version string) bool {
 	if t.Kind != target.List {
 		return target.VersionOf(body) == version
 	}
-	for listed := range target.Versions(body) {
-		if listed == version {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(versionsOf(body), version)
 }
 
 // Abandon releases the requests that wait for refreshes. Call it when the disk is unreadable,

@@ -44,7 +44,7 @@ func (c emptyCluster) get(_ context.Context, req cache.Request) (*cache.Object, 
 func emptyGateway(t *testing.T, text string, old bool) string {
 	t.Helper()
 	private := privacy.New("a.example/own")
-	e, err := engine.New(engine.Config{File: writeRules(t, text), Ages: emptyCluster{t}, Private: private.Contains})
+	e, err := engine.New(engine.Config{File: writeRules(t, text), Ages: emptyCluster{t}, Private: private})
 	if err != nil {
 		t.Fatal(err)
 	}
