@@ -241,7 +241,7 @@ func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Obje
 	case !ok || miss.Reason != cache.NotCached:
 	case unreadable:
 		return nil, err
-	case n.fills.Cluster != nil && n.fills.Cluster.MayBeStored(req.Target):
+	case n.fills.Cluster != nil && n.fills.Cluster.IsMissUncertain(req.Target):
 		return nil, &cache.Error{Reason: cache.NotCached, Text: miss.Text, Unreachable: true, Err: fillErr}
 	}
 	return obj, fillErr

@@ -137,12 +137,10 @@ func (c *Cluster) Drop(purged func(name string) bool) {
 }
 
 // Get returns an object, a *cache.Error or ctx's error. Canceling ctx aborts a streamed body.
-func (c *Cluster) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (c *Cluster) Get(ctx context.Context, req cache.Request) (obj *cache.Object, err error) {
 	if req.Confirm != nil {
 		return c.confirm(ctx, req)
 	}
-	var obj *cache.Object
-	var err error
 	if req.Target.Kind == target.Zip {
 		obj, err = c.getZip(ctx, req)
 	} else {

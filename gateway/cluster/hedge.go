@@ -67,7 +67,7 @@ func (s *search) hedged(ctx context.Context, first, second candidate, mode cache
 func (s *search) recordHedge(ctx context.Context, o outcome) {
 	switch stepAfter(o.err, cache.OnlyIfCached, s.immutable) {
 	case stepFill:
-		s.missed = append(s.missed, o.node.id)
+		s.recordMiss(o.node, o.err)
 	case stepNext, stepRetry:
 		if ctx.Err() != nil {
 			return

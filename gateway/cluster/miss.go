@@ -14,14 +14,18 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
+func (s *search) recordMiss(n candidate, err error) {
+	s.missed, s.uncertain = append(s.missed, n.id), s.uncertain || cache.IsUnreachable(err)
+}
+
 // confirmMiss returns err, or Busy if err is a cache miss and only an unresponsive replica may have the object.
-// One replica speaks for its region, unless the cluster is known to have stored the version.
+// One replica speaks for its region, unless it is uncertain.
 func (s *search) confirmMiss(ctx context.Context, view *ring.View, p ring.Partition, err error) error {
 	if cache.ReasonOf(err) != cache.NotCached || s.req.Ahead || s.resume != nil {
 		return err
 	}
 	some, all := peersync.SilentReplicas(view, p, func(id string) bool { return slices.Contains(s.missed, id) })
-	if (all || some && cache.IsUnreachable(err)) && s.mayExist(ctx) {
+	if (all || some && s.uncertain) && s.mayExist(ctx) {
 		return cache.UnreachableCopy()
 	}
 	return err

@@ -51,6 +51,7 @@ type search struct {
 	failed      []string               // nodes that failed
 	down        []string               // the failed nodes that did not respond at all
 	missed      []string               // nodes that responded without the object
+	uncertain   bool                   // a replica could not rule out that another one has the object
 	lastErr     error                  // most recent node failure
 	busyErr     error                  // most recent overload error, if any
 	needsBudget bool                   // the next call follows an overload and needs retry budget
@@ -276,7 +277,7 @@ func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 		}
 		switch action {
 		case stepFill:
-			s.missed = append(s.missed, first.id)
+			s.recordMiss(first, err)
 			if s.spread > first.rank && !first.replica { // this non-replica will now make a hot copy; use the replicas for this request
 				s.spread = 0
 				continue
@@ -290,7 +291,7 @@ func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 			}
 			filling = filling || mayFill && len(s.missed) > missedBefore // also fill if a hedged request has already reported a miss
 		default:
-			s.missed = append(s.missed, first.id)
+			s.recordMiss(first, err)
 			return reply{}, action, err
 		}
 	}
@@ -385,7 +386,7 @@ func (s *search) anyOf(ctx context.Context, nodes []candidate, limit time.Durati
 			case cache.IsOutage(o.err):
 				s.failed = append(s.failed, o.node.id)
 			case o.err != nil:
-				s.missed = append(s.missed, o.node.id)
+				s.recordMiss(o.node, o.err)
 			case best.Object == nil:
 				best = o
 			case fresher(o.Object, best.Object):

@@ -64,8 +64,8 @@ type Error struct {
 	// RetryAfter is how long to wait before retrying, or 0 if unknown.
 	RetryAfter time.Duration
 	// Unreachable marks a Broken or Slow error that was caused by the node's route to Source, not
-	// by the object. A node with another route may succeed. It also marks a NotCached error for a
-	// version that the cluster has stored, which an unreachable node may therefore have.
+	// by the object. A node with another route may succeed. It also marks a NotCached error if
+	// the cluster has stored the version or the node is catching up, so that another replica may have it.
 	Unreachable bool
 	// MissingProof is set if a file was refused because its checksum could not be verified.
 	MissingProof MissingProof

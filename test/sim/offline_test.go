@@ -176,7 +176,7 @@ func TestEmptiedReplicaDoesNotSpeakForOneThatIsDown(t *testing.T) {
 		w.restart(nodes[2])
 		for i := range offlineModules { // the first requests precede the detection of the failure
 			for _, w.prefix = range []string{"cached-only/", ""} {
-				for _, file := range []string{"@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip", "@v/list", "@latest"} {
+				for _, file := range []string{"@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip", "@v/list", "@latest", "nested/@v/v1.0.0.info", "nested/@v/v1.0.0.mod"} {
 					w.want(offlinePath(i)+"/"+file, http.StatusOK, http.StatusServiceUnavailable)
 				}
 			}

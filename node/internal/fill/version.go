@@ -40,7 +40,7 @@ type History interface {
 	Hashes(ctx context.Context, t target.Target) ([]string, error)
 	WasPurged(t target.Target) bool
 	MayHaveUnreachableCopy(ctx context.Context, t target.Target) bool
-	MayBeStored(t target.Target) bool
+	IsMissUncertain(t target.Target) bool
 }
 
 // candidate is a .mod or zip that is about to be stored.

@@ -212,8 +212,8 @@ type ErrorDetail struct {
 	// The name of the checksum database that missing_proof refers to.
 	MissingProofDatabase string `protobuf:"bytes,9,opt,name=missing_proof_database,json=missingProofDatabase,proto3" json:"missing_proof_database,omitempty"`
 	// Whether the responder cannot reach the source at all, so that a node with another
-	// route may succeed. With REASON_NOT_CACHED: the cluster has stored the version, so
-	// an unreachable node may have it. Older nodes leave it unset.
+	// route may succeed. With REASON_NOT_CACHED: the cluster has stored the version or the
+	// responder is catching up, so another replica may have it. Older nodes leave it unset.
 	Unreachable bool `protobuf:"varint,10,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
 	// With REASON_BUSY: the node is not overloaded, but lacks another node's private pattern for
 	// the module.

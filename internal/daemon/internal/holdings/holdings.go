@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -18,7 +19,10 @@ import (
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/antientropy"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // completeHoldingsTimeout limits the wait for a node without which an import would fail.
@@ -41,7 +45,8 @@ type Cluster struct {
 	Archives  bool // the node writes to an archive
 	Logger    *slog.Logger
 
-	publishing sync.Map // the name of the zip of each running publication
+	caughtUp   atomic.Uint64 // the digest of a view; see WatchProgress
+	publishing sync.Map      // the name of the zip of each running publication
 }
 
 // Hashes returns the hashes that t has had on any node since its last purge.
@@ -102,6 +107,23 @@ func (c *Cluster) archiveDecides(t target.Target) bool { return c.Archives && !c
 func (c *Cluster) MayBeStored(t target.Target) bool {
 	versions, ok := c.Indexed(t.Path)
 	return !ok || slices.Contains(versions, t.Version)
+}
+
+// IsMissUncertain reports whether another replica may have t although this node lacks it. The index names only zips.
+func (c *Cluster) IsMissUncertain(t target.Target) bool {
+	return c.caughtUp.Load() != c.Peers.View().Digest() || c.MayBeStored(t)
+}
+
+// WatchProgress notes each placement in which this node has all that the other replicas have.
+func (c *Cluster) WatchProgress(ctx context.Context, progress func() (antientropy.Progress, bool)) error {
+	isDown := func(m ring.Member) bool { return m.Region == c.Peers.Region && !c.Peers.Nodes.Usable(m.ID) }
+	for work.Sleep(ctx, time.Second) == nil {
+		digest, allUp := c.Peers.View().Digest(), !slices.ContainsFunc(c.Peers.Others(), isDown)
+		if p, known := progress(); allUp && known && p.Partitions == 0 {
+			c.caughtUp.Store(digest)
+		}
+	}
+	return nil
 }
 
 // Peek opens another node's copy of t.
