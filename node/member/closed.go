@@ -28,7 +28,7 @@ const (
 	portProbeSpacing    = 2 * time.Second  // in a large cluster, the probe interval is this duration multiplied by the number of other members
 	maxConcurrentProbes = 16
 	closedMinFailures   = 4                // consecutive failures before a port counts as closed
-	closedAfter         = 20 * time.Second // how long a port must fail to count as closed; a dead member is detected sooner
+	closedAfter         = 20 * time.Second // how long a port must fail to count as closed; a dead member is detected sooner, unless most fail at once
 )
 
 // ClosedPort is a gossip port that is unreachable although its member is up.

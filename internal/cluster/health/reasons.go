@@ -189,17 +189,17 @@ func reasons() []reason {
 			code: "grpc-port-closed", verdict: degraded, find: portClosed("grpc"),
 			text:   "{Who} cannot reach {others} over TCP[ at {addresses}][: {error}].",
 			effect: "Replication between them fails; downloads use other nodes.",
-			cure:   "Open the --grpc-addr port in the firewalls between them. If the address is wrong, set --advertise-addr on the node that cannot be reached.",
+			cure:   "If the unreachable node is running, open the --grpc-addr port in the firewalls between them. If the address is wrong, set --advertise-addr on it.",
 		}, {
 			code: "gossip-tcp-closed", verdict: degraded, find: portClosed("gossip-tcp"),
 			text:   "{Who} cannot reach the gossip port of {others} over TCP[ at {addresses}][: {error}].",
 			effect: "Membership changes spread slowly, and nodes may disagree on where modules are stored.",
-			cure:   "Open the --gossip-addr port for TCP in the firewalls between them. If the address is wrong, set --advertise-addr on the node that cannot be reached.",
+			cure:   "If the unreachable node is running, open the --gossip-addr port for TCP in the firewalls between them. If the address is wrong, set --advertise-addr on it.",
 		}, {
 			code: "gossip-udp-closed", verdict: degraded, find: portClosed("gossip-udp"),
 			text:   "{Who} cannot reach the gossip port of {others} over UDP[ at {addresses}][: {error}].",
 			effect: "Node failures are detected late, which delays downloads.",
-			cure:   "Open the --gossip-addr port for UDP in the firewalls between them. If the address is wrong, set --advertise-addr on the node that cannot be reached.",
+			cure:   "If the unreachable node is running, open the --gossip-addr port for UDP in the firewalls between them. If the address is wrong, set --advertise-addr on it.",
 		}, {
 			code: "large-packets-dropped", verdict: degraded, find: portClosed("large-packets"),
 			text:   "Small packets from {who} reach {others}[ at {addresses}], but large ones do not.",

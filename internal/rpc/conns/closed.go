@@ -13,7 +13,7 @@ import (
 )
 
 // closedAfter is how long dials must fail before a port is reported as closed. It gives gossip time
-// to mark a crashed member as down first.
+// to mark a crashed member as down first, unless most members fail at once.
 const closedAfter = 20 * time.Second
 
 // Closed describes a member that is up but whose gRPC port is unreachable.
