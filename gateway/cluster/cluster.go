@@ -212,8 +212,7 @@ func (c *Cluster) getBuffered(ctx context.Context, q query, limit int64) (obj *c
 	if _, inMemory := obj.Body.(*spool.MemoryBody); inMemory || obj.Size < 0 || obj.Size > limit {
 		return obj, r, nil
 	}
-	defer obj.Body.Close()
-	data, err := obj.ReadAll(limit)
+	data, err := cache.ReadAtMost(obj, nil, limit)
 	if err != nil {
 		return nil, r, err
 	}

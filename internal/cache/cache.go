@@ -189,13 +189,21 @@ func (o *Object) ReadAll(limit int64) ([]byte, error) {
 	return nil, ErrLength
 }
 
-// Read returns the content of an object other than a zip and closes it, unless err is set. Its Size may be unset.
-func Read(obj *Object, err error) ([]byte, error) {
+// ReadAtMost returns obj.ReadAll(limit) and closes the body, unless err is set.
+func ReadAtMost(obj *Object, err error, limit int64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
 	defer obj.Body.Close()
-	return (&Object{Size: cmp.Or(obj.Size, -1), Body: obj.Body}).ReadAll(16 << 20) // the go command's limit for a go.mod
+	return obj.ReadAll(limit)
+}
+
+// Read is ReadAtMost with the go command's limit for a go.mod. The object's Size may be unset.
+func Read(obj *Object, err error) ([]byte, error) {
+	if err == nil {
+		obj = &Object{Size: cmp.Or(obj.Size, -1), Body: obj.Body}
+	}
+	return ReadAtMost(obj, err, 16<<20)
 }
 
 // BytesBody is a seekable body in memory.

@@ -79,7 +79,8 @@ func (r *proofOps) ReadRemote(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	data, err := cache.Read(r.keeper.node.Get().Get(r.ctx, cache.Request{Target: t, Whole: true}))
+	obj, err := r.keeper.node.Get().Get(r.ctx, cache.Request{Target: t, Whole: true})
+	data, err := cache.ReadAtMost(obj, err, maxText)
 	if err != nil {
 		return nil, err
 	}

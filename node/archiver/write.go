@@ -348,7 +348,7 @@ func (k *Keeper) putFetched(ctx context.Context, t target.Target) error {
 	fetchCtx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	obj, err := k.node.Get().Get(fetchCtx, cache.Request{Target: t, Whole: true})
-	data, err := cache.Read(obj, err)
+	data, err := cache.ReadAtMost(obj, err, maxText)
 	if err != nil {
 		k.log.DebugContext(ctx, "version archived with a file missing", "key", t.String(), "err", err)
 		return errNotCached

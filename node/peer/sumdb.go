@@ -9,6 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/sumdb"
+	"github.com/ringmod/ringmod/node/upstream"
 )
 
 // Lookups returns a source of checksum database lookups that uses the region's copies and the
@@ -45,7 +46,8 @@ func (p *Peers) lookUp(ctx context.Context, t target.Target, o call.Options) (da
 // a prefetched lookup, forward resends the lookup so that the coordinator raises its priority.
 func (p *Peers) forward(ctx context.Context, id string, t target.Target, o call.Options) ([]byte, error) {
 	send := func(ctx context.Context, prefetch bool) ([]byte, error) {
-		return cache.Read(p.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Ahead: prefetch}))
+		obj, err := p.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Ahead: prefetch})
+		return cache.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 	}
 	prefetchCtx, cancel := o.UntilClientWaits(ctx)
 	defer cancel()
@@ -89,13 +91,15 @@ func (r copies) fetch(ctx context.Context, t target.Target, o call.Options) (dat
 			data, err = r.direct(ctx, t, o)
 			return err
 		}
-		data, err = cache.Read(r.peers.Coordinate(ctx, c.ID, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1}))
+		obj, err := r.peers.Coordinate(ctx, c.ID, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1})
+		data, err = cache.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 		return err
 	})
 	return data, err
 }
 
 func (p *Peers) copyOf(ctx context.Context, t target.Target) ([]byte, bool) {
-	data, err := cache.Read(p.Peek(ctx, t))
+	obj, err := p.Peek(ctx, t)
+	data, err := cache.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 	return data, err == nil
 }

@@ -138,5 +138,5 @@ func (olderNodes) Get(_ context.Context, id string, req cache.Request, _ wire.Op
 	case req.Ahead:
 		return nil, fault.NotPrefetchable(req.Target)
 	}
-	return &cache.Object{Body: io.NopCloser(strings.NewReader(id))}, nil
+	return &cache.Object{Size: int64(len(id)), Body: io.NopCloser(strings.NewReader(id))}, nil
 }

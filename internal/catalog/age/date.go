@@ -148,7 +148,8 @@ func (k *Service) fetchRecord(ctx context.Context, m module.Version, cachedOnly 
 	if err != nil {
 		return r, nil //nolint:nilerr // an invalid version has no record
 	}
-	data, err := cache.Read(k.get(ctx, t, cachedOnly))
+	obj, err := k.get(ctx, t, cachedOnly)
+	data, err := cache.ReadAtMost(obj, err, cache.MaxText)
 	if cache.ReasonOf(err).Absent() {
 		return r, nil
 	}

@@ -106,7 +106,7 @@ func ReadText(ctx context.Context, get func(context.Context, cache.Request) (*ca
 		req.Mode = cache.OnlyIfCached
 	}
 	obj, err := get(ctx, req)
-	data, err := cache.Read(obj, err)
+	data, err := cache.ReadAtMost(obj, err, cache.MaxText)
 	if err != nil || obj.Unverified {
 		return nil
 	}

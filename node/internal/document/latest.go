@@ -39,7 +39,8 @@ func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause err
 		if req.Target, err = resolve.Info.Target(m.Path, version); err != nil || req.Target.Kind != target.Info || purgedElsewhere[version] {
 			return response{}, cause
 		}
-		if a.Body, err = cache.Read(d.Object(ctx, req)); cache.ReasonOf(err) != cache.Purged {
+		info, err := d.Object(ctx, req)
+		if a.Body, err = cache.ReadAtMost(info, err, cache.MaxText); cache.ReasonOf(err) != cache.Purged {
 			return a, err
 		}
 		purgedElsewhere[version] = true

@@ -77,8 +77,7 @@ type buffered struct {
 
 // buffer reads and closes obj.Body, and replaces it with the bytes that it returns.
 func buffer(obj *cache.Object) ([]byte, error) {
-	defer obj.Body.Close()
-	data, err := obj.ReadAll(maxBuffered)
+	data, err := cache.ReadAtMost(obj, nil, maxBuffered)
 	obj.Size, obj.Body = int64(len(data)), cache.NewBytesBody(data)
 	return data, err
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -94,7 +95,7 @@ func (c *Cluster) Read(ctx context.Context, t target.Target) ([]byte, time.Durat
 		Logger:  c.Logger,
 		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (content, error) {
 			obj, err := c.Peek(ctx, id, t)
-			data, err := cache.Read(obj, err)
+			data, err := cache.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 			return content{data, obj}, err
 		},
 	}) {
