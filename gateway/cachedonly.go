@@ -22,14 +22,9 @@ func scopeOf(t target.Target, mode cache.Mode) cache.Scope {
 func (g *Gateway) isDownloadable(ctx context.Context, m module.Version) bool {
 	for _, kind := range [...]target.Kind{target.Zip, target.Info, target.Mod} {
 		t, err := target.ForVersion(m, kind)
-		if err != nil {
+		if err != nil || cache.Discard(g.cfg.Cache.Get(ctx, cache.Request{Target: t, Mode: cache.OnlyIfCached})) != nil {
 			return false
 		}
-		obj, err := g.cfg.Cache.Get(ctx, cache.Request{Target: t, Mode: cache.OnlyIfCached})
-		if err != nil {
-			return false
-		}
-		_ = obj.Body.Close()
 	}
 	return true
 }

@@ -44,7 +44,7 @@ func (s *search) mayExist(ctx context.Context) bool {
 		return true
 	case t.Kind == target.Query && !resolve.CanQuery(t.Version): // only the replicas remember a branch
 		list, _ := target.ForModule(t.Path, target.List)
-		_, err := cache.Read(s.Get(ctx, cache.Request{Target: list, Mode: cache.OnlyIfCached, Scope: cache.AnyFile}))
+		err := cache.Discard(s.Get(ctx, cache.Request{Target: list, Mode: cache.OnlyIfCached, Scope: cache.AnyFile}))
 		return !cache.ReasonOf(err).Absent()
 	default: // nodes check lists and other queries against the module index
 		return t.Kind == target.Zip

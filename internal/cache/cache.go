@@ -206,6 +206,14 @@ func Read(obj *Object, err error) ([]byte, error) {
 	return ReadAtMost(obj, err, 16<<20)
 }
 
+// Discard closes the body of obj without reading it. It returns err, and does nothing if that is set.
+func Discard(obj *Object, err error) error {
+	if err == nil {
+		_ = obj.Body.Close()
+	}
+	return err
+}
+
 // BytesBody is a seekable body in memory.
 type BytesBody struct{ *bytes.Reader }
 

@@ -137,12 +137,10 @@ func (p *Publisher) prefetch(ctx context.Context, zip target.Target) {
 		if err != nil {
 			return
 		}
-		obj, err := p.cfg.Node.Get(ctx, cache.Request{Target: t, Whole: true, Refresh: refresh.Number()})
-		if err != nil {
+		if err := cache.Discard(p.cfg.Node.Get(ctx, cache.Request{Target: t, Whole: true, Refresh: refresh.Number()})); err != nil {
 			p.cfg.Logger.DebugContext(ctx, "failed to cache published version", "key", t.String(), "err", err)
 			return
 		}
-		_ = obj.Body.Close()
 	}
 }
 

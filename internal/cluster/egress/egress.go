@@ -215,7 +215,7 @@ func (m *Monitor) route(source Source) *route {
 // that setting, so it requests a module that cannot exist.
 func IsOffline(ctx context.Context, get func(context.Context, cache.Request) (*cache.Object, error)) bool {
 	probe, _ := target.ForModule(PublicProbe, target.List)
-	_, err := cache.Read(get(ctx, cache.Request{Target: probe, Mode: cache.AllowFill}))
+	err := cache.Discard(get(ctx, cache.Request{Target: probe, Mode: cache.AllowFill}))
 	return cache.ReasonOf(err) == cache.NotCached
 }
 

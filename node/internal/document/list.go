@@ -139,12 +139,5 @@ func (d *Documents) hasZip(ctx context.Context, m module.Version) bool {
 	if d.Files.Has(store.Unused(ctx), zip) {
 		return true
 	}
-	if d.Routes.Peers == nil {
-		return false
-	}
-	obj, err := d.Routes.Peers.Peek(ctx, zip)
-	if err == nil {
-		_ = obj.Body.Close()
-	}
-	return err == nil
+	return d.Routes.Peers != nil && cache.Discard(d.Routes.Peers.Peek(ctx, zip)) == nil
 }

@@ -332,8 +332,7 @@ func (f *Fills) fetchUpstream(ctx context.Context, t target.Target, h1 string, u
 	// Conflicts are found between copies of one file, so a zip must not be the only file of its version.
 	if mod, _ := t.Sibling(target.Mod); err == nil && t.Kind == target.Zip && f.options.Import == nil && f.Cluster != nil && f.Files.IsPrivate(t) && !f.Files.Has(ctx, mod) {
 		f.Jobs.GoSubtask(ctx, mod, func() error {
-			_, err := cache.Read(f.Get(context.WithoutCancel(ctx), cache.Request{Target: mod}))
-			return err
+			return cache.Discard(f.Get(context.WithoutCancel(ctx), cache.Request{Target: mod}))
 		})
 	}
 	return err

@@ -274,8 +274,7 @@ func (f *Fills) storedMod(ctx context.Context, t target.Target, holdings map[str
 // their .mod files, and their users have both hashes in go.sum.
 func (f *Fills) servesBoth(ctx context.Context, s *route.Supply, sibling target.Target, stored []byte) bool {
 	if s.Source == cache.Archive { // its copy prevails over that of a node
-		obj, err := f.Routes.Archive.Open(ctx, sibling, true)
-		return err == nil && obj.Body.Close() == nil
+		return cache.Discard(f.Routes.Archive.Open(ctx, sibling, true)) == nil
 	}
 	body, err := f.fetchSibling(ctx, s, sibling)
 	if err != nil {

@@ -182,8 +182,5 @@ func (r *Routes) Prefetch(ctx context.Context, t target.Target, c Coordinator) e
 		Target: t, Mode: cache.Coordinate, Hops: 1, Refresh: r.Jobs.Orders.Latest(t.Path).Number, Whole: true, Ahead: true,
 	})
 	r.Jobs.Metrics.Forwarded(err)
-	if err != nil {
-		return err
-	}
-	return obj.Body.Close()
+	return cache.Discard(obj, err)
 }

@@ -22,10 +22,7 @@ const (
 // confirm returns a node's description of t, without the content. It fails with cache.NotCached if the nodes have other content.
 func (c *Cache) confirm(ctx context.Context, t target.Target, content *cache.Content) (*cache.Object, error) {
 	obj, err := c.cfg.Get(ctx, cache.Request{Target: t, Whole: true, Confirm: content})
-	if err != nil {
-		return nil, err
-	}
-	return obj, obj.Body.Close()
+	return obj, cache.Discard(obj, err)
 }
 
 // queueRecheck schedules the comparison of a hit with the nodes' copy, if one is due.
@@ -62,11 +59,8 @@ func (c *Cache) recheck(ctx context.Context, disk *store.Disk, e store.Entry) er
 		return err
 	}
 	obj, err := c.cfg.Get(ctx, cache.Request{Target: t, Mode: cache.OnlyIfCached, Whole: true})
-	if err != nil {
+	if err := cache.Discard(obj, err); err != nil || obj.SHA256 == e.SHA256 {
 		return err
-	}
-	if _ = obj.Body.Close(); obj.SHA256 == e.SHA256 {
-		return nil
 	}
 	c.cfg.Logger.WarnContext(ctx, "deleting a version from the disk cache, because the nodes have other content", "key", e.Name)
 	inVersion := func(name string) bool {
