@@ -236,7 +236,7 @@ func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Obje
 		return nil, fault.NotCached(req.Target)
 	}
 	obj, fillErr := n.documents.UnlessPackage(ctx, req, n.fills.Get)
-	defer local.BeginDiskWait(ctx)()
+	defer local.BeginDiskWait(ctx)() // IsMissUncertain reads the index
 	switch miss, ok := errors.AsType[*cache.Error](fillErr); {
 	case !ok || miss.Reason != cache.NotCached:
 	case unreadable:

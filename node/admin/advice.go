@@ -19,9 +19,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-const (
-	maxAdvice = 100 // maximum number of audit findings, and of retractions, in an Explain response
-)
+const maxAdvice = 100 // maximum number of audit findings, and of retractions, in an Explain response
 
 // startAdvice starts collecting m's open audit findings, deprecation and retractions, without
 // contacting upstream. The returned function waits for them for up to callTimeout.

@@ -306,7 +306,12 @@ func (w *walk) dir(name string) bool {
 		}
 	}
 	slices.Sort(names)
-	return !slices.ContainsFunc(names, func(child string) bool { return !w.visit(child) })
+	for _, child := range names {
+		if !w.visit(child) {
+			return false
+		}
+	}
+	return true
 }
 
 func (w *walk) fail(err error) bool {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -120,12 +119,14 @@ func (d *Documents) stillCached(ctx context.Context, path string, versions []str
 	if len(versions) == 0 {
 		return nil
 	}
-	var absent sync.Map
-	work.Each(ctx, vanishedConcurrency, versions[:min(len(versions), maxVanished)], func(version string) {
+	absent, _ := work.Map(ctx, vanishedConcurrency, versions[:min(len(versions), maxVanished)], func(ctx context.Context, version string) (string, error) {
 		defer work.Recover(ctx, d.Log, "checking whether a version is cached", nil, "module", path)
-		absent.Store(version, !d.hasZip(ctx, module.Version{Path: path, Version: version}))
+		if d.hasZip(ctx, module.Version{Path: path, Version: version}) {
+			return "", nil
+		}
+		return version, nil
 	})
-	kept := slices.DeleteFunc(versions, func(version string) bool { return absent.CompareAndDelete(version, true) })
+	kept := slices.DeleteFunc(versions, func(version string) bool { return slices.Contains(absent, version) })
 	d.Log.InfoContext(ctx, "versions disappeared from the upstream list", "module", path, "versions", len(versions), "held", len(kept))
 	return kept
 }

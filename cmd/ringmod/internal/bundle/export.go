@@ -65,9 +65,11 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 	if report.total == 0 && !x.WithVulnDB {
 		return errors.New("nothing to export: no module versions specified")
 	}
-	private, err := x.privatePatterns(ctx)
-	if err != nil && !x.WithPrivate && report.total > 0 {
-		return err
+	var private privacy.Patterns
+	if !x.WithPrivate && report.total > 0 {
+		if private, err = x.privatePatterns(ctx); err != nil {
+			return err
+		}
 	}
 	var vulns *vulndb.Snapshot
 	if x.WithVulnDB {

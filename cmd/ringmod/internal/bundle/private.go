@@ -48,7 +48,8 @@ func (x *Exporter) privatePatterns(ctx context.Context) (all privacy.Patterns, e
 			return wire.GetView(ctx, conn)
 		},
 	}) {
-		if all += privacy.Patterns("," + r.Value.GetPrivate() + "," + r.Value.GetLearnedPrivate()); r.Err == nil && (!r.Value.GetUninformed() || r.Value.GetPrivate() != "") {
+		all += privacy.Patterns("," + r.Value.GetPrivate() + "," + r.Value.GetLearnedPrivate())
+		if r.Err == nil && (!r.Value.GetUninformed() || r.Value.GetPrivate() != "") {
 			err = nil
 		}
 	}

@@ -3,7 +3,6 @@ package bundle
 import (
 	"context"
 	"slices"
-	"strings"
 	"sync"
 
 	"golang.org/x/mod/module"
@@ -52,10 +51,10 @@ func listedVersions(ctx context.Context, nodes objectGetter, path string) (*reso
 		return nil, err
 	}
 	list, err := readSmall(ctx, nodes, t)
-	return &resolve.Module{Path: path, Listed: strings.Fields(string(list)), Read: func(version string, _ resolve.Files) []byte {
+	return resolve.FromList(path, list, func(version string, _ resolve.Files) []byte {
 		data, _ := readVersion(ctx, nodes, module.Version{Path: path, Version: version}, target.Mod)
 		return data
-	}}, err
+	}), err
 }
 
 // latestGoMod returns a module's latest version and its go.mod, which declares the retractions.
