@@ -1,13 +1,19 @@
 package identity
 
 import (
+	"bytes"
 	"context"
 	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -281,4 +287,39 @@ func TestNoConnectionFailsDuringCARotationUnderLoad(t *testing.T) {
 		t.Errorf("certificate from the old CA: got %v, want Unavailable", err)
 	}
 	t.Logf("%d connections", calls.Load())
+}
+
+type remoteConn struct {
+	net.Conn
+
+	remote netip.AddrPort
+}
+
+func (c remoteConn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.remote) }
+
+func TestLogLinesAboutRejectedConnectionsAreRateLimited(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var out bytes.Buffer
+		c := &Credentials{log: slog.New(slog.NewTextHandler(&out, nil))}
+		logged := func(addr func(i int) string) int {
+			out.Reset()
+			for i := range 1000 {
+				c.logRejected(remoteConn{remote: netip.MustParseAddrPort(addr(i))}, ErrRejected)
+			}
+			return strings.Count(out.String(), " remote=")
+		}
+		one := func(i int) string { return fmt.Sprintf("10.0.0.1:%d", i) }
+		many := func(i int) string { return fmt.Sprintf("10.0.%d.%d:1", 1+i/256, i%256) }
+		if got := logged(one); got != 1 {
+			t.Errorf("%d lines about one host", got)
+		}
+		if got := logged(many); got != rejectLogBurst-1 {
+			t.Errorf("%d lines about many hosts", got)
+		}
+		time.Sleep(time.Minute)
+		if got := logged(one); got != 1 || !strings.Contains(out.String(), fmt.Sprint(" connections=", 1000-(rejectLogBurst-1))) {
+			t.Errorf("a minute later:\n%s", &out)
+		}
+	})
 }
