@@ -159,3 +159,15 @@ func TestBundleIncludesLatestGoModOnlyIfItRetractsVersions(t *testing.T) {
 		}
 	}
 }
+
+func TestExportOfLatestFailsRatherThanPackARetractedVersion(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t,
+		exampleModule("all", "v1.0.0", "retract v1.0.0"),
+		exampleModule("unlisted", "v1.0.0", ""), exampleModule("unlisted", "v1.1.0", "retract v1.1.0"))
+	fake.Fault("unlisted/@v/list", upstreamtest.Fault{Status: http.StatusInternalServerError})
+	p := systest.ServeVerifying(t, fake, t.TempDir())
+	for _, path := range []string{"example.com/all", "example.com/unlisted"} {
+		wantCommand(t, p, 1, path, "export", "-o", filepath.Join(t.TempDir(), "bundle.tar"), path+"@latest")
+	}
+}

@@ -57,6 +57,20 @@ func listedVersions(ctx context.Context, nodes objectGetter, path string) (*reso
 	}), err
 }
 
+// latestListed returns the latest listed version that is not retracted, or "" if the module has no tags.
+func latestListed(ctx context.Context, nodes objectGetter, path string) (string, error) {
+	versions, err := listedVersions(ctx, nodes, path)
+	switch {
+	case cache.ReasonOf(err).Absent():
+		return "", nil
+	case err != nil:
+		return "", err
+	case versions.Latest() == "" && versions.Authority() != "":
+		return "", &cache.Error{Reason: cache.NotFound, Text: "all listed versions of " + path + " are retracted: specify a version"}
+	}
+	return versions.Latest(), nil
+}
+
 // latestGoMod returns a module's latest version and its go.mod, which declares the retractions.
 func latestGoMod(ctx context.Context, nodes objectGetter, path string) (module.Version, []byte, error) {
 	versions, err := listedVersions(ctx, nodes, path)

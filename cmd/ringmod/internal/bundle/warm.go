@@ -373,8 +373,8 @@ func query(ctx context.Context, nodes objectGetter, n modname.Name) (module.Vers
 	t, err := target.ForModule(n.Path, target.Latest)
 	if n.Version != "latest" {
 		t, err = target.ForVersion(module.Version{Path: n.Path, Version: n.Version}, target.Info)
-	} else if versions, err := listedVersions(ctx, nodes, n.Path); err == nil && versions.Latest() != "" { // a proxy's @latest may be retracted
-		return module.Version{Path: n.Path, Version: versions.Latest()}, nil
+	} else if latest, err := latestListed(ctx, nodes, n.Path); latest != "" || err != nil { // a proxy's @latest may be retracted
+		return module.Version{Path: n.Path, Version: latest}, err
 	}
 	var data []byte
 	if err == nil {
