@@ -26,7 +26,7 @@ func (b *base) openCache(
 	s storage, copier *copies.Keeper, r sources, a nodeArchive, purger *purge.Keeper, modules *modindex.Keeper, later *lateComponents,
 ) (nodeCache, error) {
 	b.holdings = &holdings.Cluster{
-		Peers: b.peers, Conns: usableConns{b.conns}, JoinError: b.Membership.JoinError, Index: modules.Versions,
+		Guard: b.upstream.Guard, Peers: b.peers, Conns: usableConns{b.conns}, JoinError: b.Membership.JoinError, Index: modules.Versions,
 		LastPurge: b.Purges.Ordered, Archives: a.keeper != nil && !b.ArchiveReadOnly, Logger: b.log,
 		Sighted: func(ctx context.Context, t target.Target) ([]string, error) { return later.ages.Get().Hashes(ctx, t) },
 	}

@@ -195,3 +195,35 @@ func TestBranchIsNotMissingWhileItsReplicasAreDown(t *testing.T) {
 		}
 	})
 }
+
+func TestModuleThatIsPrivateOnOneNodeIsNotMissingOnTheOthers(t *testing.T) {
+	t.Parallel()
+	runStatusWorld(t, 1, func(s *statusWorld) {
+		w := offlineWorld{statusWorld: s}
+		bundles, err := upstream.New(upstream.Config{})
+		w.must(err)
+		first := true
+		w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+			w.configureMember(p, o, m)
+			o.Private, m.Upstream = "", importSource{offlineSource{p.source}, bundles, nil}
+			if o.Node && first {
+				first, o.Private = false, "corp.test"
+			}
+		}
+		w.startCluster(3, 2)
+		for i := range offlineModules {
+			m := module.Version{Path: offlinePath(i), Version: "v1.0.0"}
+			kinds := []target.Kind{target.Mod, target.Zip}
+			if n := w.importVariant(w.t.Context(), w.admin(w.members(ring.Node)[0]), m, 0, kinds); n != len(kinds) {
+				w.t.Fatalf("%s: imported %d files, want %d", m, n, len(kinds))
+			}
+		}
+		time.Sleep(time.Minute)
+		for i := range offlineModules {
+			for _, file := range []string{"v1.0.0.mod", "v1.0.0.zip"} {
+				w.want(offlinePath(i)+"/@v/"+file, http.StatusOK)
+			}
+			w.want(offlinePath(i)+"/pkg/@v/v1.0.0.info", http.StatusNotFound)
+		}
+	})
+}

@@ -6,6 +6,7 @@
 package fill
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -249,7 +250,7 @@ func (f *Fills) coordinate(ctx context.Context, t target.Target, fl *flight, use
 // checksum database covers t, upstream's content must match the archived hash, if there is one.
 func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*route.Supply) error) error {
 	if !f.Routes.HasSource() {
-		return fault.Offline(t)
+		return f.offlineError(t)
 	}
 	f.startLookup(ctx, t)
 	archive := f.Routes.ReadArchive(ctx, t, use)
@@ -269,7 +270,7 @@ func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*ro
 	if archive.Err == nil && f.useAnyCopy(ctx, t, use) {
 		return nil
 	}
-	err := fault.Offline(t)
+	err := f.offlineError(t)
 	if !f.Routes.Upstream.Offline() {
 		err = f.fetchUpstream(ctx, t, h1, use)
 	}
@@ -287,6 +288,14 @@ func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*ro
 		return cache.UnreachableCopy()
 	}
 	return err
+}
+
+// offlineError reports a miss, unless only other nodes have t's private pattern: then this one cannot replicate it.
+func (f *Fills) offlineError(t target.Target) error {
+	if f.Cluster == nil {
+		return fault.Offline(t)
+	}
+	return cmp.Or(f.Cluster.CheckPattern(t.Path), fault.Offline(t))
 }
 
 // fetchFromBundle gets t from the bundle being imported. If no checksum database covers t, the

@@ -41,6 +41,7 @@ type History interface {
 	WasPurged(t target.Target) bool
 	MayHaveUnreachableCopy(ctx context.Context, t target.Target) bool
 	IsMissUncertain(t target.Target) bool
+	CheckPattern(path string) error
 }
 
 // candidate is a .mod or zip that is about to be stored.

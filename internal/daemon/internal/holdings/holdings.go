@@ -15,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/daemon/internal/privateguard"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
@@ -36,6 +37,8 @@ type Conns interface {
 
 // Cluster is a node's access to what the others store.
 type Cluster struct {
+	privateguard.Guard
+
 	Peers     peersync.Cluster
 	Conns     Conns
 	JoinError func() error

@@ -29,8 +29,16 @@ func (g Guard) Check(ctx context.Context, path string) error {
 				"ask the proxy operator to start the nodes in --join, or to set --private (or --private none)",
 		}
 	}
-	if err := g.Private.Wait(ctx); err != nil || !g.Private.OnlyElsewhere(path) {
+	if err := g.Private.Wait(ctx); err != nil {
 		return err
+	}
+	return g.CheckPattern(path)
+}
+
+// CheckPattern fails if the module is private only on other nodes.
+func (g Guard) CheckPattern(path string) error {
+	if !g.Private.OnlyElsewhere(path) {
+		return nil
 	}
 	return &cache.Error{
 		Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter, Err: privacy.ErrOtherNode,
