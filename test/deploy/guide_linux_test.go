@@ -226,9 +226,12 @@ func (g *guide) failovers() (n int) {
 	return n
 }
 
+// orFailing lets a status command exit with 1, as it does while the nodes of a region come back one by one.
+const orFailing = " || [ $? = 1 ]"
+
 // checkHealthy returns an error unless "ringmod status" reports the cluster as ok.
 func (g *guide) checkHealthy() error {
-	if out := g.runOn("berlin developer", "ringmod status"); !strings.Contains(out, "\nok ") {
+	if out := g.runOn("berlin developer", "ringmod status"+orFailing); !strings.Contains(out, "\nok ") {
 		return fmt.Errorf("status printed %s", out)
 	}
 	return nil
@@ -240,7 +243,7 @@ func (g *guide) checkComplete() error { return g.checkMembers("ringmod status") 
 // checkMembers runs a status command as the operator. It returns an error unless the cluster is ok,
 // every gateway reports, and every node is active in its region and at its machine's address.
 func (g *guide) checkMembers(command string) error {
-	out := g.runOn("berlin developer", command+" --json")
+	out := g.runOn("berlin developer", command+" --json"+orFailing)
 	var status ringmodv1.StatusResponse
 	if err := protojson.Unmarshal([]byte(out), &status); err != nil {
 		return fmt.Errorf("%w: %s", err, out)
