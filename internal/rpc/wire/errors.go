@@ -122,6 +122,7 @@ func Detail(e *cache.Error) *ringmodv1.ErrorDetail {
 	detail := &ringmodv1.ErrorDetail{Reason: reasons[knownReason(e.Reason)].wire, Source: Line(e.Source), Text: Line(text), Unreachable: e.Unreachable}
 	detail.SourceIsNode, detail.PrivateOnOtherNode = e.SourceIsNode, errors.Is(e.Err, privacy.ErrOtherNode)
 	detail.MissingProof, detail.MissingProofDatabase = ringmodv1.ProofPart(e.MissingProof.Part), Line(e.MissingProof.Database)
+	detail.Conclusive = e.Reason == cache.NotCached && !e.Unreachable
 	if e.RetryAfter > 0 {
 		detail.RetryAfter = durationpb.New(e.RetryAfter)
 	}
@@ -150,7 +151,8 @@ func FromStatus(err error, node string) error {
 // fromDetail converts d to a *cache.Error, or returns nil if its reason contradicts the gRPC code.
 func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	e := &cache.Error{Reason: cache.Internal, Source: cmp.Or(Line(d.GetSource()), node), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
-	e.SourceIsNode, e.MissingProof, e.Unreachable = e.Source == node || d.GetSourceIsNode(), MissingProof(d), d.GetUnreachable()
+	e.SourceIsNode, e.MissingProof = e.Source == node || d.GetSourceIsNode(), MissingProof(d)
+	e.Unreachable = d.GetUnreachable() || d.GetReason() == ringmodv1.Reason_REASON_NOT_CACHED && !d.GetConclusive()
 	if d.GetPrivateOnOtherNode() {
 		e.Err, e.SourceIsNode = privacy.ErrOtherNode, true // an older node relays it without source_is_node
 	}

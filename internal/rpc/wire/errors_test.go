@@ -141,3 +141,16 @@ func TestErrorTextIsReducedToOnePrintableLine(t *testing.T) {
 		}
 	}
 }
+
+func TestMissOfAnOlderNodeDoesNotRuleOutOtherCopies(t *testing.T) {
+	t.Parallel()
+	older, err := status.New(codes.NotFound, "").WithDetails(&ringmodv1.ErrorDetail{Reason: ringmodv1.Reason_REASON_NOT_CACHED})
+	if err != nil || !cache.IsUnreachable(wire.FromStatus(older.Err(), "n1")) {
+		t.Errorf("an older node's miss is conclusive (%v)", err)
+	}
+	for _, want := range []bool{false, true} {
+		if got := cache.IsUnreachable(wire.FromStatus(wire.Status(&cache.Error{Reason: cache.NotCached, Unreachable: want}), "n1")); got != want {
+			t.Errorf("Unreachable = %t, want %t", got, want)
+		}
+	}
+}

@@ -897,7 +897,14 @@ type MemberReport struct {
 	// The IDs of the callers of ClusterService.WatchView. Set along with cluster_uptime.
 	Watchers []string `protobuf:"bytes,51,rep,name=watchers,proto3" json:"watchers,omitempty"`
 	// Set if the node has --copy all.
-	CopyAll       *CopyReport `protobuf:"bytes,52,opt,name=copy_all,json=copyAll,proto3" json:"copy_all,omitempty"`
+	CopyAll *CopyReport `protobuf:"bytes,52,opt,name=copy_all,json=copyAll,proto3" json:"copy_all,omitempty"`
+	// Whether the node is known to have all that the other replicas have, including those
+	// that are down. Unset by older releases.
+	CaughtUp *bool `protobuf:"varint,53,opt,name=caught_up,json=caughtUp,proto3,oneof" json:"caught_up,omitempty"`
+	// Whether the node has neither an upstream nor a writable archive.
+	CannotRefetch bool `protobuf:"varint,54,opt,name=cannot_refetch,json=cannotRefetch,proto3" json:"cannot_refetch,omitempty"`
+	// The IDs of the down nodes that may have a private pattern that no running node has.
+	PrivateOnlyOn []string `protobuf:"bytes,55,rep,name=private_only_on,json=privateOnlyOn,proto3" json:"private_only_on,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1236,6 +1243,27 @@ func (x *MemberReport) GetWatchers() []string {
 func (x *MemberReport) GetCopyAll() *CopyReport {
 	if x != nil {
 		return x.CopyAll
+	}
+	return nil
+}
+
+func (x *MemberReport) GetCaughtUp() bool {
+	if x != nil && x.CaughtUp != nil {
+		return *x.CaughtUp
+	}
+	return false
+}
+
+func (x *MemberReport) GetCannotRefetch() bool {
+	if x != nil {
+		return x.CannotRefetch
+	}
+	return false
+}
+
+func (x *MemberReport) GetPrivateOnlyOn() []string {
+	if x != nil {
+		return x.PrivateOnlyOn
 	}
 	return nil
 }
@@ -5149,7 +5177,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xfa\x0e\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xf9\x0f\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -5200,9 +5228,14 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\tcomparing\x181 \x01(\bR\tcomparing\x12&\n" +
 	"\fpurge_digest\x182 \x01(\x06H\x01R\vpurgeDigest\x88\x01\x01\x12\x1a\n" +
 	"\bwatchers\x183 \x03(\tR\bwatchers\x121\n" +
-	"\bcopy_all\x184 \x01(\v2\x16.ringmod.v1.CopyReportR\acopyAllB\x12\n" +
+	"\bcopy_all\x184 \x01(\v2\x16.ringmod.v1.CopyReportR\acopyAll\x12 \n" +
+	"\tcaught_up\x185 \x01(\bH\x02R\bcaughtUp\x88\x01\x01\x12%\n" +
+	"\x0ecannot_refetch\x186 \x01(\bR\rcannotRefetch\x12&\n" +
+	"\x0fprivate_only_on\x187 \x03(\tR\rprivateOnlyOnB\x12\n" +
 	"\x10_moved_per_milleB\x0f\n" +
-	"\r_purge_digest\"\x99\x01\n" +
+	"\r_purge_digestB\f\n" +
+	"\n" +
+	"_caught_up\"\x99\x01\n" +
 	"\tRejection\x12\x12\n" +
 	"\x04peer\x18\x01 \x01(\tR\x04peer\x12$\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x10.ringmod.v1.RoleR\x04role\x12\x14\n" +

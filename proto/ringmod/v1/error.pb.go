@@ -220,7 +220,10 @@ type ErrorDetail struct {
 	PrivateOnOtherNode bool `protobuf:"varint,11,opt,name=private_on_other_node,json=privateOnOtherNode,proto3" json:"private_on_other_node,omitempty"`
 	// Whether source is the ID of another node, whose own failure the responder relays.
 	// Older nodes leave it unset.
-	SourceIsNode  bool `protobuf:"varint,12,opt,name=source_is_node,json=sourceIsNode,proto3" json:"source_is_node,omitempty"`
+	SourceIsNode bool `protobuf:"varint,12,opt,name=source_is_node,json=sourceIsNode,proto3" json:"source_is_node,omitempty"`
+	// With REASON_NOT_CACHED: the opposite of unreachable. Older nodes leave both unset,
+	// because they cannot tell whether another replica may have the object.
+	Conclusive    bool `protobuf:"varint,13,opt,name=conclusive,proto3" json:"conclusive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -339,12 +342,19 @@ func (x *ErrorDetail) GetSourceIsNode() bool {
 	return false
 }
 
+func (x *ErrorDetail) GetConclusive() bool {
+	if x != nil {
+		return x.Conclusive
+	}
+	return false
+}
+
 var File_ringmod_v1_error_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/error.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\xf3\x03\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\x93\x04\n" +
 	"\vErrorDetail\x12*\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x12.ringmod.v1.ReasonR\x06reason\x12:\n" +
 	"\vretry_after\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -360,7 +370,10 @@ const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\vunreachable\x18\n" +
 	" \x01(\bR\vunreachable\x121\n" +
 	"\x15private_on_other_node\x18\v \x01(\bR\x12privateOnOtherNode\x12$\n" +
-	"\x0esource_is_node\x18\f \x01(\bR\fsourceIsNode*\x94\x02\n" +
+	"\x0esource_is_node\x18\f \x01(\bR\fsourceIsNode\x12\x1e\n" +
+	"\n" +
+	"conclusive\x18\r \x01(\bR\n" +
+	"conclusive*\x94\x02\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fREASON_INTERNAL\x10\x01\x12\x14\n" +
