@@ -85,8 +85,8 @@ immediately take over their partitions and re-replicate their data. To remove a 
 region, name all of its nodes. A node that still appears to be up is probed for 3
 seconds, and removed if it does not respond.
 
-The cluster does this automatically after 10 minutes if at least half of the nodes in
-the region are up. A forgotten node that comes back rejoins the cluster. The command also
+The cluster usually does this automatically after 10 minutes; 'ringmod status' reports
+if it will not. A forgotten node that comes back rejoins the cluster. The command also
 accepts the ID of a gateway that is down.
 
 If download records are lost, 'ringmod vuln', 'uses' and 'list --in-use' report partial

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -18,17 +18,29 @@ func (s *search) recordMiss(n candidate, err error) {
 	s.missed, s.uncertain = append(s.missed, n.id), s.uncertain || cache.IsUnreachable(err)
 }
 
-// confirmMiss returns err, or Busy if err is a cache miss and only an unresponsive replica may have the object.
-// One replica speaks for its region, unless it is uncertain.
+// confirmMiss returns err, or Busy if err is a cache miss and only an unresponsive node may have the object.
 func (s *search) confirmMiss(ctx context.Context, view *ring.View, p ring.Partition, err error) error {
 	if cache.ReasonOf(err) != cache.NotCached || s.req.Ahead || s.resume != nil {
 		return err
 	}
-	some, all := peersync.SilentReplicas(view, p, func(id string) bool { return slices.Contains(s.missed, id) })
-	if (all || some && s.uncertain) && s.mayExist(ctx) {
+	if s.isUnconfirmed(view, p) && s.mayExist(ctx) {
 		return cache.UnreachableCopy()
 	}
 	return err
+}
+
+// isUnconfirmed reports whether a miss needs the response of another node. One replica speaks for its
+// region, unless it is uncertain: any node may then have the object, because an import starts on any.
+func (s *search) isUnconfirmed(view *ring.View, p ring.Partition) bool {
+	for _, region := range view.Current().Regions() {
+		missed := sliceutil.Map(view.Current().Replicas(region, p), func(i ring.Index) bool { return slices.Contains(s.missed, view.Member(i).ID) })
+		if !slices.Contains(missed, true) || s.uncertain && slices.Contains(missed, false) {
+			return true
+		}
+	}
+	return s.uncertain && slices.ContainsFunc(view.Members(), func(m ring.Member) bool {
+		return !s.selector.peers.Usable(m.ID) && !slices.Contains(s.missed, m.ID)
+	})
 }
 
 // mayExist reports whether an unreachable node may have the target. The go command requests a version

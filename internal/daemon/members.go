@@ -5,8 +5,10 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/version"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/ring"
 
 	"google.golang.org/grpc"
 
@@ -113,6 +115,7 @@ func (b *base) followNodes() {
 	if b.Membership == nil {
 		return
 	}
+	call.SettingsOf(b.Membership).MayForget = func(context.Context, ring.Member) bool { return false } // only nodes can tell; see guardRemoval
 	b.follower.View, b.follower.Changed, b.follower.Nodes = b.members.View, b.members.Changed, b.conns
 	b.run(b.follower.Run, func(ctx context.Context) error {
 		b.Membership.JoinAny(ctx, b.state.SavedNodes())

@@ -140,7 +140,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	n.serveBackups(roster, later.ages.Get(), downloads, sources.peers)
 	n.reporter = n.newReporter(replicas, sources, archived, cached.dbs)
 	n.admin = n.serveAdmin(stored, archived, later.auditor.Get(), refreshes)
-	b.run(func(ctx context.Context) error { return b.holdings.WatchProgress(ctx, replicas.comparer.Progress) })
+	n.guardRemoval(replicas)
 	b.run(func(ctx context.Context) error { return n.watchDisk(ctx, replicas.comparer.Wake) })
 	later.check()
 	return n, nil

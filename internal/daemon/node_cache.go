@@ -29,6 +29,9 @@ func (b *base) openCache(
 		Guard: b.upstream.Guard, Peers: b.peers, Conns: usableConns{b.conns}, JoinError: b.Membership.JoinError, Index: modules.Versions,
 		LastPurge: b.Purges.Ordered, Archives: a.keeper != nil && !b.ArchiveReadOnly, Logger: b.log,
 		Sighted: func(ctx context.Context, t target.Target) ([]string, error) { return later.ages.Get().Hashes(ctx, t) },
+		Retracting: func(ctx context.Context, path string) ([]string, error) {
+			return later.ages.Get().Retracting(ctx, path)
+		},
 	}
 	cfg := node.Config{
 		Store:       store.Watch(copier.Store(), later.stored),

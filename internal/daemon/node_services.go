@@ -189,6 +189,7 @@ func (n *NodeRole) withStoredState(report func() *ringmodv1.MemberReport) func()
 		})
 		r.Comparing = outdated || r.GetComparing() && view.Next().Size(n.Region) > 1
 		r.Watchers, r.CopyAll = n.Membership.Watchers(), n.regions.Report()
+		r.CaughtUp, r.CannotRefetch, r.PrivateOnlyOn = new(n.holdings.IsCaughtUp()), n.cannotRefetch(), n.patterns.OnlyOn(n.members.Members())
 		n.registry.AddTo(r)
 		return r
 	}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/antientropy"
@@ -147,6 +148,7 @@ func (b *base) newReplication(s storage, later *lateComponents) replication {
 		Metrics:    b.Metrics,
 		Logger:     b.log,
 	})
+	call.SettingsOf(comparer).PullUnused = b.cannotRefetch()
 	b.run(copier.Run, comparer.Run, func(ctx context.Context) error { return b.Purges.WatchLifted(ctx, comparer.Wake) })
 	return replication{copier, comparer}
 }

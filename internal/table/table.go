@@ -19,6 +19,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 // DB is a set of tables. It is safe for concurrent use, and callers own the values it returns.
@@ -114,6 +115,23 @@ func Missing(db DB, table string, keys map[string]bool) (changes []Change, err e
 		}
 	}
 	return changes, err
+}
+
+// Suffixes returns the rest of each key that starts with prefix, which must not be empty.
+func Suffixes(db DB, table, prefix string) (suffixes []string, err error) {
+	const page = 32 // enough for the versions of most modules
+	for from := prefix; strings.HasPrefix(from, prefix); {
+		var rows []Row
+		if rows, from, err = db.Scan(table, from, page); err != nil {
+			return nil, err
+		}
+		for _, row := range rows {
+			if suffix, ok := strings.CutPrefix(row.Key, prefix); ok {
+				suffixes = append(suffixes, suffix)
+			}
+		}
+	}
+	return suffixes, nil
 }
 
 // Row is a key and its value.

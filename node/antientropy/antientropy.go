@@ -4,7 +4,7 @@
 // A node owns the partitions of which it is a replica in View.Next. In each round, it compares each
 // of them with its partners: the other replicas in View.Next and View.Current. It does not pull:
 //
-//   - objects unused for 7 days;
+//   - objects unused for 7 days, unless they cannot be fetched again;
 //   - anything while the disk is read-only or above the eviction target;
 //   - objects that Config.Declines rejects, such as recently evicted ones;
 //   - objects whose pull failed recently, with a backoff of up to 1 day.
@@ -31,6 +31,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/peersync/regioncopy"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
@@ -123,6 +124,8 @@ type Progress struct {
 
 // Comparer runs anti-entropy for one node. It is safe for concurrent use.
 type Comparer struct {
+	settings
+
 	cfg     Config
 	log     *slog.Logger
 	metrics *metrics
@@ -147,6 +150,10 @@ type Comparer struct {
 	drainKnown bool     // c.drain is valid
 	drain      drainState
 }
+
+type settings = call.Settings[struct {
+	PullUnused bool // all objects count as recently used
+}]
 
 // New returns a Comparer without doing any I/O. It panics if the metrics are already registered.
 func New(cfg Config) *Comparer {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -16,11 +17,14 @@ import (
 func (r *round) compare(ctx context.Context, ch check) error {
 	var mismatched []uint64
 	var cold, missing int64
+	isCold := func(unusedDays uint32) bool {
+		return unusedDays >= recentDays && r.regions == nil && !call.SettingsOf(r).PullUnused
+	}
 	err := r.merge(ctx, ch.key.peer, ch.key.partition, func(ours *store.Key, theirs *ringmodv1.Key) {
 		switch {
-		case ours != nil && unusedDays(ours.Used, r.now) >= recentDays:
+		case ours != nil && isCold(unusedDays(ours.Used, r.now)):
 			cold += ours.Size
-		case ours == nil && (theirs.GetUnusedDays() < recentDays || r.regions != nil) && theirs.GetSize() <= uint64(upstream.Limit(target.Zip)):
+		case ours == nil && !isCold(theirs.GetUnusedDays()) && theirs.GetSize() <= uint64(upstream.Limit(target.Zip)):
 			missing += int64(theirs.GetSize())
 			r.addWant(&want{wantKey{ch.key.partition, theirs.GetHash()}, theirs.GetDigest(), int64(theirs.GetSize()), theirs.GetUnusedDays(), ch.key.peer})
 		}

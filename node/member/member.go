@@ -37,6 +37,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -148,6 +149,7 @@ type Stats struct {
 // that change the local entry may also be called before Run.
 type Membership struct {
 	*table
+	settings
 
 	cfg       Config
 	advertise netip.AddrPort
@@ -169,6 +171,11 @@ type Membership struct {
 	leaving    chanMutex // serializes memberlist's Leave and Shutdown; Leave panics after Shutdown
 	listClosed bool      // memberlist has been shut down; guarded by the leaving mutex
 }
+
+type settings = call.Settings[struct {
+	// MayForget, if set, must approve the automatic removal of a node.
+	MayForget func(ctx context.Context, node ring.Member) bool
+}]
 
 // chanMutex is a mutex that may be held while sleeping. Under testing/synctest, a goroutine that
 // waits for a sync.Mutex would keep the clock from advancing.

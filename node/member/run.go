@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -132,7 +133,11 @@ func (m *Membership) housekeep(ctx context.Context) {
 		// Time during which this process was suspended must not count as others' downtime.
 		dt := min(time.Since(last), 2*sweepInterval)
 		last = time.Now()
-		m.sweep(ctx, dt, m.cfg.OutAfter)
+		for _, e := range m.sweep(dt, m.cfg.OutAfter) {
+			if mayForget := call.SettingsOf(m).MayForget; mayForget == nil || e.Role != ring.Node || mayForget(ctx, e) {
+				m.forgetOverdue(ctx, e)
+			}
+		}
 		if m.keys != nil {
 			m.keys.refresh(ctx)
 		}

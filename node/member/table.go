@@ -21,6 +21,7 @@ const (
 	maxEntries   = 4096
 	maxEpochJump = 1 << 32 // how far an epoch may exceed the highest one seen
 	tombstoneTTL = 24 * time.Hour
+	forgetRetry  = time.Minute // after which sweep returns an overdue member again
 )
 
 var errFull = fmt.Errorf("the member table is full (%d entries)", maxEntries)
@@ -319,10 +320,10 @@ func (t *table) RTT(id string) time.Duration {
 	return 0
 }
 
-// sweep adds dt to each down member's downtime, marks the member Forgotten when the total reaches
+// sweep adds dt to each down member's downtime, returns the members whose total has reached
 // outAfter, and drops expired Left and Forgotten entries. While most nodes of a region are down,
 // its members' downtime is reset, because the cause is probably a network partition.
-func (t *table) sweep(ctx context.Context, dt, outAfter time.Duration) {
+func (t *table) sweep(dt, outAfter time.Duration) (overdue []ring.Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	excessDown := t.downMinusUp()
@@ -334,13 +335,23 @@ func (t *table) sweep(ctx context.Context, dt, outAfter time.Duration) {
 			r.downFor = 0
 		default:
 			if r.downFor += dt; r.downFor >= outAfter {
-				_ = t.forget(ctx, e, "member forgotten after being down too long") // on failure, the next call of t.sweep tries again
+				r.downFor, overdue = max(0, outAfter-forgetRetry), append(overdue, e)
 			}
 		}
 	}
 	maps.DeleteFunc(t.dropped, func(_ string, d droppedTombstone) bool {
 		return time.Since(d.at) >= tombstoneTTL && (!d.node || len(t.dropped) > maxEntries)
 	})
+	return overdue
+}
+
+// forgetOverdue marks a member from sweep as Forgotten, unless it has returned since.
+func (t *table) forgetOverdue(ctx context.Context, e ring.Member) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if current, _ := t.members.Get(e.ID); current == e && !t.records[e.ID].Up {
+		_ = t.forget(ctx, e, "member forgotten after being down too long") // on failure, sweep returns it again
+	}
 }
 
 // forget marks a member as Forgotten and logs msg. The caller must hold mu.

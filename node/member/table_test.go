@@ -52,8 +52,8 @@ func TestEntryOfADepartedMemberExpiresAfterADayAndStaysGone(t *testing.T) {
 		time.Sleep(time.Hour)
 		for hour := range 60 {
 			exchange()
-			a.sweep(t.Context(), 0, defaultOutAfter)
-			b.sweep(t.Context(), 0, defaultOutAfter)
+			a.sweep(0, defaultOutAfter)
+			b.sweep(0, defaultOutAfter)
 			_, inA := a.clone().Get("c")
 			_, inB := b.clone().Get("c")
 			if wantA, wantB := hour < 23, hour < 24; inA != wantA || inB != wantB {

@@ -227,3 +227,49 @@ func TestModuleThatIsPrivateOnOneNodeIsNotMissingOnTheOthers(t *testing.T) {
 		}
 	})
 }
+
+// export packs the version that declares retractions without its zip, so the module index does not name it.
+func TestSeedsSelectNoRetractedVersionWhileItsRetractionIsUnreachable(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 4, func(t *testing.T, seed uint64) {
+		t.Helper()
+		runStatusWorld(t, seed, func(s *statusWorld) {
+			w := offlineWorld{statusWorld: s}
+			w.start([][]int{{3}, {2, 2}}[seed%2]...)
+			nodes := w.members(ring.Node)
+			for i := range offlineModules {
+				m := module.Version{Path: offlinePath(i), Version: fmt.Sprint("v1.2.", w.rand.IntN(100))}
+				files := map[target.Kind][]byte{target.Mod: fmt.Appendf(nil, "module %s\nretract v1.1.0\n", m.Path)}
+				if importFiles(w.t.Context(), w.admin(w.anyOf(nodes)), m, files, []target.Kind{target.Mod}) != 1 {
+					w.t.Fatalf("%s was not imported", m)
+				}
+			}
+			check := func(statuses ...int) {
+				w.t.Helper()
+				for i := range offlineModules {
+					for _, file := range []string{"/@latest", "/@v/list", "/@v/v1.info"} {
+						if served, body := w.want(offlinePath(i)+file, statuses...); served && strings.Contains(body, "v1.1.0") {
+							w.t.Errorf("%s offers a retracted version: %s", offlinePath(i)+file, body)
+						}
+					}
+				}
+			}
+			time.Sleep(time.Minute)
+			last, partner := nodes[len(nodes)-1], nodes[len(nodes)-2]
+			w.kill(last)
+			check(http.StatusOK)
+			w.kill(partner)
+			if seed%4 >= 2 {
+				w.kill(nodes[0])
+				w.wipe(partner)
+				w.restart(nodes[0])
+				w.restart(partner)
+			}
+			for range 2 { // before and after the failure is detected
+				time.Sleep(2 * time.Second)
+				check(http.StatusOK, http.StatusServiceUnavailable)
+				time.Sleep(time.Minute)
+			}
+		})
+	})
+}

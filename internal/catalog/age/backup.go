@@ -18,7 +18,7 @@ func (k *Service) Backup(ctx context.Context, have []uint64, send func(*ringmodv
 	k.arrivalsMu.Lock()
 	files, head := slices.Clone(k.arrivals.files), k.arrivals.head
 	k.arrivalsMu.Unlock()
-	e := k.sightingsOf(files)
+	e := k.sightingsOf(k.withoutPlainMods(ctx, files))
 	if head.time += instant(k.clock.offset()); k.plausible(head) {
 		e.trees = []observation{{head, k.key}}
 	}

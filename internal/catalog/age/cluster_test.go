@@ -50,10 +50,12 @@ func h1Of(content string) string {
 
 // cluster is a set of Keepers with a fake upstream and checksum database, in a synctest bubble.
 type cluster struct {
-	t       *testing.T
-	dir     string
-	shipped []observed.Pair
-	tables  map[string]*tabletest.DB // by node; they survive restarts
+	t        *testing.T
+	dir      string
+	shipped  []observed.Pair
+	offline  bool
+	verified bool                     // of the files that store adds
+	tables   map[string]*tabletest.DB // by node; they survive restarts
 
 	mu              sync.Mutex
 	view            *ring.View
@@ -131,8 +133,8 @@ func (c *cluster) start(id string, skew time.Duration) *testNode {
 	n := &testNode{disk: &datedDisk{store.NewMem(), skew}}
 	c.tables[id] = cmp.Or(c.tables[id], &tabletest.DB{})
 	n.Service = NewService(Config{
-		Tables: c.tables[id],
-		File:   filepath.Join(c.dir, id), Database: c, Shipped: c.shipped, Private: privacy.New("private.example.com"), Disk: n.disk, Get: c.get,
+		Tables: c.tables[id], Offline: c.offline,
+		File: filepath.Join(c.dir, id), Database: c, Shipped: c.shipped, Private: privacy.New("private.example.com"), Disk: n.disk, Get: c.get,
 		Peek: func(context.Context, target.Target) (*cache.Object, error) {
 			return nil, &cache.Error{Reason: cache.NotCached}
 		},
@@ -189,7 +191,7 @@ func (c *cluster) store(n *testNode, t target.Target, data, h1 string) {
 		_, err = p.Write([]byte(data))
 	}
 	if err == nil {
-		_, err = p.Commit(store.Proof{H1: h1})
+		_, err = p.Commit(store.Proof{H1: h1, Verified: c.verified})
 	}
 	if err != nil {
 		c.t.Fatal(err)

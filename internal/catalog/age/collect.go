@@ -39,12 +39,14 @@ type arrivals struct {
 	head   point // the largest tree, or zero
 }
 
-// needsSighting reports whether e is a .mod or zip that no checksum record covers.
-func needsSighting(e *store.Entry) bool { return !e.Verified && e.H1 != "" }
+// needsSighting reports whether e is a .mod or zip that no checksum record covers, or is a candidate for Retracting.
+func (k *Service) needsSighting(e *store.Entry) bool {
+	return e.H1 != "" && (!e.Verified || k.cfg.Offline && path.Ext(e.Name) == ".mod")
+}
 
 // Stored notes that the node has committed an object. It does not wait for I/O, and a nil Service ignores it.
 func (k *Service) Stored(e store.Entry) {
-	if k == nil || !needsSighting(&e) {
+	if k == nil || !k.needsSighting(&e) {
 		return
 	}
 	k.arrive(func(a *arrivals) {
@@ -70,6 +72,9 @@ func (k *Service) collect(ctx context.Context) {
 		return
 	}
 	log := changes.Reader{DB: k.cfg.Tables, Name: sightingsTable, Revision: "with .mod files"}
+	if k.cfg.Offline {
+		log.Revision += " and retractions"
+	}
 	if !k.restored {
 		_ = log.Reset() // the disk reports its own failures
 	}
@@ -97,7 +102,7 @@ func (k *Service) collect(ctx context.Context) {
 		}
 		k.arrivalsMu.Unlock()
 
-		e := k.sightingsOf(a.files)
+		e := k.sightingsOf(k.withoutPlainMods(ctx, a.files))
 		if p := (point{a.head.size, a.head.time + instant(k.clock.offset())}); k.plausible(p) {
 			e.trees = []observation{{p, k.key}}
 		}
@@ -125,14 +130,14 @@ func (k *Service) addStored(ctx context.Context, prefixes []string) error {
 		failure error
 	)
 	flush := func() error {
-		err := k.add(k.sightingsOf(files))
+		err := k.add(k.sightingsOf(k.withoutPlainMods(ctx, files)))
 		files = files[:0]
 		k.awaitFlush(ctx) // bounds what waits to be sent
-		return cmp.Or(err, k.save(ctx))
+		return cmp.Or(err, k.save(ctx), ctx.Err())
 	}
 	for _, prefix := range prefixes {
 		err := k.cfg.Disk.Walk(ctx, prefix, func(e store.Entry) bool {
-			if needsSighting(&e) {
+			if k.needsSighting(&e) {
 				files = append(files, e)
 			}
 			if failure = pacer.Pause(ctx); len(files) == maxStatements {

@@ -58,17 +58,22 @@ func (k *Service) storedTreeSize(ctx context.Context, name string) int64 {
 	if err != nil {
 		return 0
 	}
-	obj, err := k.cfg.Disk.Open(store.Unused(ctx), name)
-	if err != nil {
-		return 0
-	}
-	defer func() { _ = obj.File.Close() }()
-	data, err := io.ReadAll(io.LimitReader(obj.File, cache.MaxText))
+	data, err := k.read(ctx, name)
 	if err != nil {
 		return 0
 	}
 	_, size, _, _ := k.cfg.Database.Position(t.Module(), data)
 	return size
+}
+
+// read returns a small stored file, without counting that as a use.
+func (k *Service) read(ctx context.Context, name string) ([]byte, error) {
+	obj, err := k.cfg.Disk.Open(store.Unused(ctx), name)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = obj.File.Close() }()
+	return io.ReadAll(io.LimitReader(obj.File, cache.MaxText))
 }
 
 // storedZips returns the hashes and storage times of this node's zips of versions.

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -70,16 +69,17 @@ func nodeDown(c *cluster) (found []finding) {
 		f := finding{who: c.group(ids(down)...), values: placeholders{
 			"age": textfmt.Duration(longestSince(down)), "copies": c.fewerCopies(name), "when": formatETA(forgetAfter - longestSince(down)), "region": name,
 		}}
-		if unsure := sliceutil.Filter(up, func(m *ringmodv1.MemberStatus) bool {
-			r := m.GetReport() // a failure is detected within a minute
-			return r.GetPartitionsLacking() > 0 || r.GetUptime() != nil && r.GetUptime().AsDuration() < longestSince(down)+time.Minute
-		}); len(unsure) > 0 {
-			f.effect = "Other nodes serve downloads. Some modules may be unreachable if a node[ ({unsure})] started without its data."
+		if unsure := c.notCaughtUp(name); len(unsure) > 0 {
+			f.effect = "Other nodes serve downloads. Some modules may be unreachable, because the remaining replicas[ on {unsure}] are not known to be complete."
 			f.values["unsure"] = textfmt.List(ids(unsure))
 		}
 		switch want := int(c.GetView().GetSpec().GetReplicas()); {
 		case !slices.ContainsFunc(ids(down), func(id string) bool { return !c.isRejected(id) }):
 			f.cure = "Correct {its} key or clock: {it} {is} running, but locked out."
+		case slices.ContainsFunc(ids(down), c.hasOwnPattern):
+			f.cure = "Restart {them}, or give the other nodes {its} --private patterns. The last node with a pattern is not forgotten automatically, because its modules would become public."
+		case c.needsDownNodes(name):
+			f.cure = "Restart {them}: {it} may have the only copy of some modules, and {is} not forgotten automatically.[ To accept their loss and start re-replication, run `ringmod forget {first}`.]"
 		case len(down) > len(up):
 			f.cure = "Restart {them}. While most nodes in region {region} are down, none is forgotten automatically[; to remove one, run `ringmod forget {first}`]."
 		case len(up) < want:

@@ -291,7 +291,7 @@ func reasons() []reason {
 			code: "copies-late", verdict: degraded, find: copiesLate, causes: []string{"region-down", "node-down", "disk-read-only", "grpc-port-closed", "member-silent"},
 			text:   "Modules fetched by {who} have been waiting for replication for {age}.",
 			effect: "No requests fail, but these modules must be fetched again if their only replica is lost.",
-			cure:   "Replication catches up when the load drops. If it does not, check {its} log.",
+			cure:   "Replication catches up when the load drops. If it does not, check {its} log, and that all nodes have the same --private.",
 		}, {
 			code: "archive-down", verdict: degraded, find: archiveDown,
 			text:   "The archive has failed for {age}[ at {who}][: {error}].",

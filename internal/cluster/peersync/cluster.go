@@ -55,15 +55,6 @@ func Nearest(view *ring.View, region string, include func(id string) bool) []rin
 	return nodes
 }
 
-// SilentReplicas reports whether some replica of p has not responded, and whether that is true of all replicas in some region.
-func SilentReplicas(view *ring.View, p ring.Partition, responded func(id string) bool) (some, all bool) {
-	for _, region := range view.Current().Regions() {
-		replicas := sliceutil.Map(view.Current().Replicas(region, p), func(i ring.Index) bool { return responded(view.Member(i).ID) })
-		some, all = some || slices.Contains(replicas, false), all || !slices.Contains(replicas, true)
-	}
-	return some, all
-}
-
 // IDs returns the IDs of members.
 func IDs(members []ring.Member) []string {
 	return sliceutil.Map(members, func(m ring.Member) string { return m.ID })

@@ -31,6 +31,14 @@ func retractions(goMod []byte) (all []modfile.VersionInterval) {
 	return all
 }
 
+// LacksRetractions reports whether the go.mod that declares an offline module's retractions is unreachable.
+// It is false if that version is listed, because the go command then requests the file itself.
+func (m *Module) LacksRetractions() bool {
+	known := slices.Concat(m.Available.With(Mod), m.Available.With(UnreachableMod))
+	authority := m.authorityOf(m.tagged(known), m.pseudo(known))
+	return authority != "" && !m.Available.Has(authority, Complete) && m.goMod(authority) == nil
+}
+
 // retracted returns a function that reports whether a version is known to be retracted.
 func (m *Module) retracted() func(version string) bool { return m.retractedBy(m.Authority()) }
 

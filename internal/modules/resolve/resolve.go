@@ -177,10 +177,14 @@ const (
 	Info Files = 1 << iota
 	Mod
 	Zip
-	Unreachable // not a file: the cluster has stored the zip, and one of its replicas did not respond
+	Unreachable    // not a file: the cluster has stored the zip, and a node did not respond
+	UnreachableMod // likewise for a go.mod that may retract versions
 
 	Complete = Info | Mod | Zip
 )
+
+// AnyVersion is marked as unreachable if the stored versions are unknown.
+const AnyVersion = ""
 
 // Inventory maps versions of one module to their files.
 type Inventory map[string]Files

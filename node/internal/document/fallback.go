@@ -116,12 +116,15 @@ func (f *fallback) compute(ctx context.Context, peersKnown bool) (response, erro
 			m.Listed = append(m.Listed, f.listed...)
 		}
 	}
-	a := response{source: cache.Disk, stale: !f.final() || !f.archiveKnown || !peersKnown || len(unreachable) > 0}
+	uncertain := f.maySelectWrongVersion(m)
+	a := response{source: cache.Disk, stale: !f.final() || !f.archiveKnown || !peersKnown || len(unreachable) > 0 || uncertain}
 	if f.archive.Done {
 		a.source = cache.Archive
 	}
 	var selected string
 	switch a.Body, selected = bodyOf(m, f.req.Target); {
+	case a.Body != nil && uncertain && f.req.Scope == cache.AllVersions:
+		return response{}, cache.UnreachableCopy()
 	case a.Body != nil:
 		return a, nil
 	case len(unreachable) > 0 && !f.outage():
@@ -135,6 +138,14 @@ func (f *fallback) compute(ctx context.Context, peersKnown bool) (response, erro
 		return response{}, f.archive.Failure()
 	}
 	return response{}, f.failure()
+}
+
+// maySelectWrongVersion reports whether unreachable nodes may have retractions or later versions that m does not show.
+func (f *fallback) maySelectWrongVersion(m *resolve.Module) bool {
+	if t := f.req.Target; !f.final() || t.Kind == target.Query && resolve.IsPin(t.Version) {
+		return false
+	}
+	return f.offline() && !f.archive.Done && m.Available[resolve.AnyVersion] != 0 || m.LacksRetractions()
 }
 
 // bodyOf returns m's response body for t (nil if there is none) and any version it selected.

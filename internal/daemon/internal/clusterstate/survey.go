@@ -1,6 +1,7 @@
 package clusterstate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -93,6 +94,7 @@ func (s *State) survey(ctx context.Context, members []member.Status, nodes purge
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.surveyed = responses
 	if len(current) > 0 && len(responses) == len(current) && !s.informed.IsOpen() { // the cluster is new
 		s.inform()
 	}
@@ -101,6 +103,25 @@ func (s *State) survey(ctx context.Context, members []member.Status, nodes purge
 		s.setSettings(all.union(s.followed))
 	}
 	return responses
+}
+
+// OnlyOn returns the down nodes that may have a private pattern that no running node has.
+func (s *State) OnlyOn(members []member.Status) (ids []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	running := s.cfg.Private.Own() + "," + s.fromBackup + ",none"
+	for _, m := range members {
+		if got := s.surveyed[process{m.Entry.ID, m.Entry.Boot}]; m.Up && got != nil {
+			running += "," + got.private
+		}
+	}
+	for _, m := range members {
+		theirs := cmp.Or(s.surveyed[process{m.Entry.ID, m.Entry.Boot}], s.settings.Load()) // a node that has not responded may have any pattern
+		if !m.Up && s.isOtherNode(m) && without(theirs.private, running) != "" {
+			ids = append(ids, m.Entry.ID)
+		}
+	}
+	return ids
 }
 
 func (s *State) isOtherNode(m member.Status) bool { return isNode(m) && m.Entry.ID != s.cfg.Self }

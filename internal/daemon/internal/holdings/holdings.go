@@ -20,10 +20,7 @@ import (
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
-	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/antientropy"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
-	"github.com/ringmod/ringmod/ring"
 )
 
 // completeHoldingsTimeout limits the wait for a node without which an import would fail.
@@ -39,14 +36,15 @@ type Conns interface {
 type Cluster struct {
 	privateguard.Guard
 
-	Peers     peersync.Cluster
-	Conns     Conns
-	JoinError func() error
-	Index     func(path string) (versions []string, ok bool)         // reads the module index
-	Sighted   func(context.Context, target.Target) ([]string, error) // implements Hashes
-	LastPurge func(module.Version) time.Time
-	Archives  bool // the node writes to an archive
-	Logger    *slog.Logger
+	Peers      peersync.Cluster
+	Conns      Conns
+	JoinError  func() error
+	Index      func(path string) (versions []string, ok bool)           // reads the module index
+	Sighted    func(context.Context, target.Target) ([]string, error)   // implements Hashes
+	Retracting func(ctx context.Context, path string) ([]string, error) // see age.Service.Retracting
+	LastPurge  func(module.Version) time.Time
+	Archives   bool // the node writes to an archive
+	Logger     *slog.Logger
 
 	caughtUp   atomic.Uint64 // the digest of a view; see WatchProgress
 	publishing sync.Map      // the name of the zip of each running publication
@@ -114,19 +112,7 @@ func (c *Cluster) MayBeStored(t target.Target) bool {
 
 // IsMissUncertain reports whether another replica may have t although this node lacks it. The index names only zips.
 func (c *Cluster) IsMissUncertain(t target.Target) bool {
-	return c.caughtUp.Load() != c.Peers.View().Digest() || c.MayBeStored(t)
-}
-
-// WatchProgress notes each placement in which this node has all that the other replicas have.
-func (c *Cluster) WatchProgress(ctx context.Context, progress func() (antientropy.Progress, bool)) error {
-	isDown := func(m ring.Member) bool { return m.Region == c.Peers.Region && !c.Peers.Nodes.Usable(m.ID) }
-	for work.Sleep(ctx, time.Second) == nil {
-		digest, allUp := c.Peers.View().Digest(), !slices.ContainsFunc(c.Peers.Others(), isDown)
-		if p, known := progress(); allUp && known && p.Partitions == 0 {
-			c.caughtUp.Store(digest)
-		}
-	}
-	return nil
+	return !c.IsCaughtUp() || c.MayBeStored(t)
 }
 
 // Peek opens another node's copy of t.

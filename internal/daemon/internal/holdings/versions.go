@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -24,23 +23,30 @@ const (
 	clusterInventoryTimeout = 2 * time.Second
 )
 
-// Inventories lists a module's files on other nodes and reports whether all calls succeeded.
+// Inventories lists a module's files on other nodes and reports whether all calls succeeded and,
+// with allRegions, whether every partition has a usable replica.
 func (c *Cluster) Inventories(ctx context.Context, path string, allRegions bool) (resolve.Inventory, bool) {
-	return c.collectFiles(ctx, path, allRegions, func(resolve.Inventory) bool { return false })
+	files, complete := c.collectFiles(ctx, path, allRegions, func(resolve.Inventory) bool { return false })
+	if view := c.Peers.View(); complete && allRegions && len(c.Peers.Usable()) < len(c.Peers.Others()) {
+		complete = !slices.ContainsFunc(view.Current().Regions(), func(region string) bool {
+			_, lost := view.Current().CountMissing(region, func(m ring.Member) bool { return m.ID == c.Peers.Self || c.Peers.Nodes.Usable(m.ID) })
+			return lost > 0
+		})
+	}
+	return files, complete
 }
 
 // collectFiles is like Inventories, but it stops early and reports success once enough(files)
 // returns true for the files found so far.
 func (c *Cluster) collectFiles(ctx context.Context, path string, allRegions bool, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
-	view := c.Peers.View()
-	if view == nil {
+	if c.Peers.View() == nil {
 		return nil, false
 	}
 	nodes, timeout := c.Peers.Usable(), clusterInventoryTimeout
 	if !allRegions {
 		nodes, timeout = slices.DeleteFunc(nodes, func(m ring.Member) bool { return m.Region != c.Peers.Region }), regionInventoryTimeout
 	}
-	all, complete, responded := resolve.Inventory{}, true, map[string]bool{c.Peers.Self: true}
+	all, complete := resolve.Inventory{}, true
 	for r := range fanout.Stream(ctx, peersync.IDs(nodes), fanout.Call[*ringmodv1.HeldResponse]{
 		Conns:   c.Conns,
 		Timeout: timeout,
@@ -49,7 +55,7 @@ func (c *Cluster) collectFiles(ctx context.Context, path string, allRegions bool
 			return ringmodv1.NewAdminServiceClient(conn).Held(ctx, &ringmodv1.HeldRequest{Name: path, Local: true, Describe: true})
 		},
 	}) {
-		complete, responded[r.ID] = complete && r.Err == nil, r.Err == nil
+		complete = complete && r.Err == nil
 		for _, v := range r.Value.GetDescribed() {
 			all[v.GetVersion()] |= filesOf(v)
 		}
@@ -57,20 +63,27 @@ func (c *Cluster) collectFiles(ctx context.Context, path string, allRegions bool
 			return all, true
 		}
 	}
-	if allRegions && (!complete || len(responded) < len(view.Members())) {
-		versions, ok := c.Indexed(path)
-		if !ok {
-			all[""] = resolve.Unreachable // stands for any version
-		}
-		escapedPath, _ := module.EscapePath(path) // the index has only valid names
-		for _, v := range versions {
-			escapedVersion, _ := module.EscapeVersion(v)
-			if some, _ := peersync.SilentReplicas(view, ring.OfVersion(escapedPath, escapedVersion), func(id string) bool { return responded[id] }); some {
-				all[v] |= resolve.Unreachable
-			}
-		}
+	if allRegions && (!complete || len(nodes) < len(c.Peers.Others())) {
+		c.markUnreachable(ctx, all, path)
 	}
 	return all, complete
+}
+
+// markUnreachable marks the versions of a module that an unresponsive node may have. That need not be
+// one of their replicas, because an import starts on any node.
+func (c *Cluster) markUnreachable(ctx context.Context, all resolve.Inventory, path string) {
+	mark := func(as resolve.Files, versions []string, known bool) {
+		if !known {
+			all[resolve.AnyVersion] |= as
+		}
+		for _, v := range versions {
+			all[v] |= as
+		}
+	}
+	zips, ok := c.Indexed(path)
+	mark(resolve.Unreachable, zips, ok)
+	mods, err := c.Retracting(ctx, path)
+	mark(resolve.UnreachableMod, mods, err == nil)
 }
 
 // Indexed returns the versions of a module in this node's module index.

@@ -1,0 +1,40 @@
+package health
+
+import (
+	"slices"
+	"time"
+
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// MayForget reports whether a node that is down may be removed automatically. Afterwards, the cluster
+// would report the modules that only this node has as missing, and drop its private patterns.
+func MayForget(r *ringmodv1.StatusResponse, node ring.Member) bool {
+	c := newCluster(r, time.Now())
+	return !c.hasOwnPattern(node.ID) && !c.needsDownNodes(node.Region)
+}
+
+// hasOwnPattern reports whether a node that is down may have a private pattern that no running node has.
+func (c *cluster) hasOwnPattern(id string) bool {
+	return len(c.members(func(m *ringmodv1.MemberStatus) bool { return slices.Contains(m.GetReport().GetPrivateOnlyOn(), id) })) > 0
+}
+
+// needsDownNodes reports whether a region's down nodes may have the only copy of a module that cannot be fetched again.
+func (c *cluster) needsDownNodes(region string) bool {
+	refetching := c.members(func(m *ringmodv1.MemberStatus) bool { return m.GetReport() != nil && !m.GetReport().GetCannotRefetch() })
+	unresponsive := c.members(isNode, isUnresponsive, inRegion(region))
+	return len(refetching) == 0 && (c.region(region).GetPartitionsUnavailable() > 0 || len(unresponsive)+len(c.notCaughtUp(region)) > 0)
+}
+
+// notCaughtUp returns the running nodes of a region that may lack what its down nodes have.
+func (c *cluster) notCaughtUp(region string) []*ringmodv1.MemberStatus {
+	downtime := longestSince(c.members(isNode, isDown, inRegion(region))) + time.Minute // a failure is detected within a minute
+	return c.members(isNode, isUp, inRegion(region), func(m *ringmodv1.MemberStatus) bool {
+		r := m.GetReport()
+		if r != nil && r.CaughtUp != nil {
+			return !r.GetCaughtUp()
+		}
+		return r.GetPartitionsLacking() > 0 || r.GetUptime() != nil && r.GetUptime().AsDuration() < downtime
+	})
+}
