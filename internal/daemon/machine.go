@@ -11,7 +11,6 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/listing"
 	"github.com/ringmod/ringmod/internal/daemon/internal/source"
 	"github.com/ringmod/ringmod/internal/modules/license"
-	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/archive"
@@ -78,10 +77,8 @@ type Disk interface {
 	DocumentNames(ctx context.Context) ([]string, error)
 	Evicted(name string) time.Time
 	Hot() *store.HotArea
-	Tables() table.DB
 	Room(ctx context.Context) (bytes, perObject int64, err error)
 	Usage() store.Usage
-	Used(name string) (last time.Time, recent float64)
 	Close() error
 }
 

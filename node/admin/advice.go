@@ -36,8 +36,7 @@ func (s *service) startAdvice(ctx context.Context, v *ring.View, m *ringmodv1.Mo
 		func() { advice = s.advice(ctx, v, m) },
 	} {
 		wg.Go(func() {
-			var err error
-			defer work.Recover(ctx, s.cfg.Logger, "serving an admin request", &err, "about", m.GetPath())
+			defer work.Recover(ctx, s.cfg.Logger, "serving an admin request", nil, "about", m.GetPath())
 			task()
 		})
 	}

@@ -73,9 +73,9 @@ func (g *guard) check(ctx context.Context, write bool) error {
 	return g.check(ctx, false)
 }
 
-// checked calls g.check before and after the do function, because the mount may change at any time.
-func (g *guard) checked(ctx context.Context, write bool, do func() error) error {
-	if err := g.check(ctx, write); err != nil {
+// write calls g.check before and after the do function, because the mount may change at any time.
+func (g *guard) write(ctx context.Context, do func() error) error {
+	if err := g.check(ctx, true); err != nil {
 		return err
 	}
 	if err := do(); err != nil {
@@ -100,7 +100,7 @@ func (g *guard) Open(ctx context.Context, name string) (*archive.Object, error) 
 }
 
 func (g *guard) Create(ctx context.Context, name string, content *io.SectionReader) (existing *archive.Info, err error) {
-	err = g.checked(ctx, true, func() (err error) {
+	err = g.write(ctx, func() (err error) {
 		g.catalog.addFile(name)
 		existing, err = g.store.Create(ctx, name, content)
 		return err
@@ -112,11 +112,11 @@ func (g *guard) Create(ctx context.Context, name string, content *io.SectionRead
 }
 
 func (g *guard) Update(ctx context.Context, name string, change func([]byte) []byte) error {
-	return g.checked(ctx, true, func() error { return g.store.Update(ctx, name, change) })
+	return g.write(ctx, func() error { return g.store.Update(ctx, name, change) })
 }
 
 func (g *guard) Remove(ctx context.Context, name string) error {
-	return g.checked(ctx, true, func() error { return g.store.Remove(ctx, name) })
+	return g.write(ctx, func() error { return g.store.Remove(ctx, name) })
 }
 
 func (g *guard) List(ctx context.Context, prefix, after string) iter.Seq2[archive.Info, error] {

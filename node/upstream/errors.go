@@ -207,9 +207,6 @@ func statusError(source string, resp *http.Response) *failure {
 
 // parseRetryAfter parses a delay in seconds or a date (RFC 9110, 10.2.3), capped at maxRetryAfter.
 func parseRetryAfter(value string, now time.Time) (d time.Duration, ok bool) {
-	if value == "" {
-		return 0, false
-	}
 	if seconds, err := strconv.ParseUint(value, 10, 31); err == nil {
 		return min(time.Duration(seconds)*time.Second, maxRetryAfter), true
 	}

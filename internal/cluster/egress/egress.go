@@ -52,13 +52,7 @@ func Repository(module string) Source {
 // Database returns the name of the checksum database, if s is one.
 func (s Source) Database() (name string, ok bool) { return strings.CutPrefix(string(s), "sumdb/") }
 
-// Repository returns the version control host, if s is one.
-func (s Source) Repository() (host string, ok bool) { return strings.CutPrefix(string(s), "vcs/") }
-
-func (s Source) isRepository() bool {
-	_, ok := s.Repository()
-	return ok
-}
+func (s Source) isRepository() bool { return strings.HasPrefix(string(s), "vcs/") }
 
 // ErrUnreachable is wrapped by the error of a version control command that could not connect.
 var ErrUnreachable = errors.New("host is unreachable")

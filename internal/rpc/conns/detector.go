@@ -133,9 +133,7 @@ func graceScale() int {
 
 // probe sends a health check so that a live peer sends data. Success half-opens an open breaker.
 func (p *peer) probe() {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	if p.checkHealth(ctx, wire.Silence) == nil && p.breaker.probeSucceeded() {
+	if p.checkHealth(context.Background(), wire.Silence) == nil && p.breaker.probeSucceeded() {
 		p.onRecover()
 	}
 }

@@ -31,9 +31,6 @@ func Fingerprint(data []byte) string {
 
 // Expires returns when this process's certificate expires.
 func (c *Credentials) Expires() time.Time {
-	if c == nil {
-		return time.Time{}
-	}
 	return c.current.Load().cert.Leaf.NotAfter
 }
 

@@ -77,8 +77,7 @@ func (h *Handler) load(ctx context.Context, v *view) {
 // lookUp runs lookups concurrently, each with a time limit. They must set different fields.
 func (h *Handler) lookUp(ctx context.Context, lookups ...func(context.Context)) {
 	work.Each(ctx, len(lookups), lookups, func(lookup func(context.Context)) {
-		var err error
-		defer work.Recover(ctx, h.cfg.Logger, "loading a module page", &err)
+		defer work.Recover(ctx, h.cfg.Logger, "loading a module page", nil)
 		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 		defer cancel()
 		lookup(ctx)

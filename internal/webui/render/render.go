@@ -33,7 +33,6 @@ type (
 	Decl     = content.Decl
 	Example  = content.Example
 	Source   = content.Source
-	Entry    = content.Entry
 )
 
 // ErrBusy reports that the queue is full or that a job waited in it for too long.

@@ -90,9 +90,8 @@ func (j *Jobs) Go(job func()) error {
 // GoSubtask runs subtask in a new goroutine, ignoring its error. Only a running job may call it.
 func (j *Jobs) GoSubtask(ctx context.Context, t target.Target, subtask func() error) {
 	j.running.Go(func() {
-		var err error
-		defer work.Recover(ctx, j.log, "fetching "+t.Describe(), &err, "key", t.String())
-		err = subtask()
+		defer work.Recover(ctx, j.log, "fetching "+t.Describe(), nil, "key", t.String())
+		_ = subtask()
 	})
 }
 

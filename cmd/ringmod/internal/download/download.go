@@ -10,7 +10,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -40,7 +39,6 @@ type Downloader struct {
 	// Parallel limits the concurrent requests for each of zips, go.mod files and .info files.
 	Parallel  int
 	UserAgent string
-	Transport http.RoundTripper // optional
 
 	// Progress may be read while Run is running.
 	Progress Progress
@@ -109,7 +107,7 @@ func (d *Downloader) Run(ctx context.Context) (Result, error) {
 	d.cache = modcache.New(d.Env.GOMODCACHE, d.Env.writableCache())
 	d.proxies = proxyclient.New(proxyclient.Config{
 		GOPROXY: d.Env.GOPROXY, GONOPROXY: d.Env.GONOPROXY, GOAUTH: d.Env.GOAUTH, Netrc: d.Env.Netrc, Dir: d.Env.Dir,
-		UserAgent: d.UserAgent, Transport: d.Transport, Received: func(n int) { d.Progress.Bytes.Add(int64(n)) },
+		UserAgent: d.UserAgent, Received: func(n int) { d.Progress.Bytes.Add(int64(n)) },
 	})
 	defer d.proxies.Close()
 	ctx, d.abort = context.WithCancelCause(ctx)

@@ -65,7 +65,6 @@ type Decl struct {
 	Code       template.HTML // the highlighted declaration, for use inside <pre>
 	Doc        template.HTML
 	Deprecated bool
-	File       string // relative to the module root
 	Line       int
 	URL        string // the source view at Line
 	Examples   []Example

@@ -119,7 +119,6 @@ func (p *Package) decl(node ast.Decl, text string) content.Decl {
 		Code:       addAttributes(source.Highlight(p.print(node), p.anchors(node, p.imports[pos.Filename]))),
 		Doc:        p.comment(text, false),
 		Deprecated: deprecated(text),
-		File:       source.VisibleName(pos.Filename),
 		Line:       pos.Line,
 		URL:        p.links.Source(pos.Filename) + "#L" + strconv.Itoa(pos.Line),
 	}
