@@ -124,7 +124,7 @@ func newGeneration(cluster string, number int) (map[Role]*Generation, error) {
 	name := fmt.Sprintf(generationName, number)
 	rootTemplate := caTemplate(name, &url.URL{Scheme: "spiffe", Host: cluster})
 	rootTemplate.MaxPathLen = 1
-	root, rootKey, err := createCA(rootTemplate, nil, nil)
+	root, rootKey, err := NewCertificate(rootTemplate, nil, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +139,7 @@ func newGeneration(cluster string, number int) (map[Role]*Generation, error) {
 			g.GossipKey = make([]byte, gossipKeyLen)
 			_, _ = rand.Read(g.GossipKey) // documented to never fail
 		}
-		if g.Issuer, g.Signer, err = createCA(template, root, rootKey); err != nil {
+		if g.Issuer, g.Signer, err = NewCertificate(template, root, rootKey); err != nil {
 			return nil, err
 		}
 		parts[role] = g
@@ -160,8 +160,8 @@ func caTemplate(name string, uri *url.URL) *x509.Certificate {
 	}
 }
 
-// createCA creates a private key and its certificate, which is self-signed if parent is nil.
-func createCA(template, parent *x509.Certificate, parentKey crypto.Signer) (*x509.Certificate, crypto.Signer, error) {
+// NewCertificate creates a private key and its certificate, which is self-signed if parent is nil.
+func NewCertificate(template, parent *x509.Certificate, parentKey crypto.Signer) (*x509.Certificate, crypto.Signer, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, err

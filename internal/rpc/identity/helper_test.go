@@ -21,6 +21,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/reflection"
 
+	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 	"github.com/ringmod/ringmod/internal/testing/memconn"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -81,11 +82,11 @@ func (ca *CA) forge(t testing.TB, edit func(*x509.Certificate), uris ...string) 
 	if edit != nil {
 		edit(template)
 	}
-	der, signer, err := ca.sign(template)
+	leaf, signer, err := clusterkey.NewCertificate(template, ca.cert, ca.key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	cert, key, err := encodePair(der, signer)
+	cert, key, err := encodePair(leaf.Raw, signer)
 	if err != nil {
 		t.Fatal(err)
 	}

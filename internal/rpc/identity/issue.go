@@ -2,9 +2,6 @@ package identity
 
 import (
 	"crypto"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
@@ -13,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/config/pemfile"
+	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 )
 
 const (
@@ -32,12 +30,8 @@ func NewCA(cluster string) (*CA, error) {
 	if err := checkCluster(cluster); err != nil {
 		return nil, err
 	}
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, err
-	}
 	now := time.Now()
-	ca := &CA{key: key, cert: &x509.Certificate{
+	cert, key, err := clusterkey.NewCertificate(&x509.Certificate{
 		Subject:               pkix.Name{CommonName: "ringmod CA", Organization: []string{cluster}},
 		URIs:                  []*url.URL{{Scheme: "spiffe", Host: cluster}},
 		NotBefore:             now.Add(-backdate),
@@ -46,13 +40,11 @@ func NewCA(cluster string) (*CA, error) {
 		BasicConstraintsValid: true,
 		IsCA:                  true,
 		MaxPathLenZero:        true,
-	}}
-	der, err := x509.CreateCertificate(rand.Reader, ca.cert, ca.cert, key.Public(), key)
+	}, nil, nil)
 	if err != nil {
 		return nil, err
 	}
-	ca.cert, err = x509.ParseCertificate(der)
-	return ca, err
+	return &CA{cert: cert, key: key}, nil
 }
 
 // ReadCA parses a CA from a PEM certificate and key, which may come from another tool. The file
@@ -96,14 +88,14 @@ func (ca *CA) Issue(id Identity) (cert, key []byte, err error) {
 	if end.After(ca.cert.NotAfter) {
 		end = ca.cert.NotAfter
 	}
-	der, signer, err := ca.certify(id, now.Add(-backdate), end)
+	leaf, signer, err := ca.certify(id, now.Add(-backdate), end)
 	if err != nil {
 		return nil, nil, err
 	}
-	return encodePair(der, signer)
+	return encodePair(leaf.Raw, signer)
 }
 
-func (ca *CA) certify(id Identity, from, to time.Time) (der []byte, key crypto.Signer, err error) {
+func (ca *CA) certify(id Identity, from, to time.Time) (*x509.Certificate, crypto.Signer, error) {
 	if err := id.Check(); err != nil {
 		return nil, nil, err
 	}
@@ -111,7 +103,7 @@ func (ca *CA) certify(id Identity, from, to time.Time) (der []byte, key crypto.S
 	if err != nil {
 		return nil, nil, err
 	}
-	return ca.sign(&x509.Certificate{
+	return clusterkey.NewCertificate(&x509.Certificate{
 		Subject:               pkix.Name{CommonName: id.String(), Organization: []string{id.Cluster}},
 		URIs:                  []*url.URL{uri},
 		NotBefore:             from,
@@ -119,15 +111,7 @@ func (ca *CA) certify(id Identity, from, to time.Time) (der []byte, key crypto.S
 		KeyUsage:              x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		BasicConstraintsValid: true,
-	})
-}
-
-func (ca *CA) sign(template *x509.Certificate) (der []byte, key crypto.Signer, err error) {
-	if key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
-		return nil, nil, err
-	}
-	der, err = x509.CreateCertificate(rand.Reader, template, ca.cert, key.Public(), ca.key)
-	return der, key, err
+	}, ca.cert, ca.key)
 }
 
 func encodePair(der []byte, signer crypto.Signer) (cert, key []byte, err error) {

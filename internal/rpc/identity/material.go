@@ -47,15 +47,11 @@ func (m *material) needsRenewal() bool {
 // issue gives m a new certificate from the active generation of its key.
 func (m *material) issue(lifetime time.Duration) error {
 	g, from := m.key.Active, time.Now().Add(-lifetime/3)
-	der, signer, err := (&CA{cert: g.Issuer, key: g.Signer}).certify(m.self, from, from.Add(lifetime))
+	leaf, signer, err := (&CA{cert: g.Issuer, key: g.Signer}).certify(m.self, from, from.Add(lifetime))
 	if err != nil {
 		return err
 	}
-	leaf, err := x509.ParseCertificate(der)
-	if err != nil {
-		return err
-	}
-	m.cert = tls.Certificate{Certificate: [][]byte{der, g.Issuer.Raw}, PrivateKey: signer, Leaf: leaf}
+	m.cert = tls.Certificate{Certificate: [][]byte{leaf.Raw, g.Issuer.Raw}, PrivateKey: signer, Leaf: leaf}
 	m.path = []*x509.Certificate{leaf, g.Issuer, g.Root}
 	return nil
 }
