@@ -36,8 +36,8 @@ func reportDisk(u store.Usage, report promutil.Emit) {
 	report("ringmod_disk_reserved_bytes", "Bytes reserved for writes in progress.", float64(u.Reserved))
 	report("ringmod_disk_limit_bytes", "Effective disk limit in bytes, which shrinks as other files fill the file system (0 means unlimited).", float64(u.Limit))
 	report("ringmod_disk_hot_bytes", "Bytes used by hot copies of popular objects that other nodes own, included in ringmod_disk_bytes.", float64(u.Hot))
-	report("ringmod_disk_read_only", "Whether the disk is full or failing and accepts no new objects (1 or 0).", boolToFloat(u.ReadOnly))
-	report("ringmod_disk_dead", "Whether the disk is unreadable and serves no objects (1 or 0).", boolToFloat(u.Dead))
+	report("ringmod_disk_read_only", "Whether the disk is full or failing and accepts no new objects (1 or 0).", promutil.Bool(u.ReadOnly))
+	report("ringmod_disk_dead", "Whether the disk is unreadable and serves no objects (1 or 0).", promutil.Bool(u.Dead))
 	unused := math.Inf(1)
 	if u.EvictedLately() {
 		unused = u.Unused.Seconds()
@@ -50,11 +50,4 @@ func reportDisk(u store.Usage, report promutil.Emit) {
 		report("ringmod_disk_evicted_objects_total", "Objects evicted to free space, by class (orphaned, public, private, lasting).", float64(e.Objects), "class", name)
 		report("ringmod_disk_evicted_bytes_total", "Bytes evicted to free space, by class.", float64(e.Bytes), "class", name)
 	}
-}
-
-func boolToFloat(b bool) float64 {
-	if b {
-		return 1
-	}
-	return 0
 }

@@ -17,10 +17,7 @@ func newMetrics(reg prometheus.Registerer, r *Reader) *metrics {
 	factory.Gauge("ringmod_readahead_paused", "Whether readahead is paused (1) because too much data prefetched in the last hour went unused.", func() float64 {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.ledger.overBudget(time.Now()) {
-			return 1
-		}
-		return 0
+		return promutil.Bool(r.ledger.overBudget(time.Now()))
 	})
 	m := &metrics{
 		objects: factory.CountersBy("ringmod_readahead_objects_total",

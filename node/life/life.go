@@ -163,10 +163,7 @@ func New(cfg Config) *Life {
 func (l *Life) register() {
 	to := promutil.To(l.cfg.Metrics)
 	to.Gauge("ringmod_node_ready", "Whether a rollout may continue with the next node (1) or not (0), as reported by /readyz.", func() float64 {
-		if l.Ready() != nil {
-			return 0
-		}
-		return 1
+		return promutil.Bool(l.Ready() == nil)
 	})
 	to.Gauge("ringmod_node_moved_ratio", "Fraction of bytes transferred while the node is joining or leaving; 1 otherwise.", func() float64 {
 		if moved, ok := l.Moved(); ok {

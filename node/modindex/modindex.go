@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/ring"
@@ -82,11 +83,7 @@ func New(cfg Config) *Keeper {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	k := &Keeper{cfg: cfg, log: cfg.Logger, index: newIndex(cfg.Disk, cfg.Ordered), loaded: work.NewLatch(), ready: work.NewLatch(), received: work.NewSignal(), wake: work.NewSignal()}
 	k.peers = peersync.Cluster{Self: cfg.Self, View: cfg.View, Changed: cfg.Changed, Nodes: cfg.Nodes}
-	if cfg.Metrics != nil {
-		cfg.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "ringmod_module_index_versions", Help: "Versions in this node's module index.",
-		}, func() float64 { return float64(k.index.count()) }))
-	}
+	promutil.To(cfg.Metrics).Gauge("ringmod_module_index_versions", "Versions in this node's module index.", func() float64 { return float64(k.index.count()) })
 	return k
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/query/coverage"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -116,9 +117,7 @@ func New(cfg Config) (*Engine, error) {
 		return nil, err
 	}
 	e.current(context.Background())
-	if cfg.Metrics != nil {
-		e.registerMetrics(cfg.Metrics)
-	}
+	e.registerMetrics(promutil.To(cfg.Metrics))
 	return e, nil
 }
 

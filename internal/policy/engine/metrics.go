@@ -4,6 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
 
 type metrics struct {
@@ -30,21 +31,13 @@ func newMetrics() *metrics {
 	return m
 }
 
-func (e *Engine) registerMetrics(to prometheus.Registerer) {
-	flag := func(name, help string, value func() bool) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
-			if value() {
-				return 1
-			}
-			return 0
-		})
-	}
-	to.MustRegister(e.metrics.decisions, e.metrics.loaded,
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "ringmod_rules_loaded", Help: "Number of rules in use."},
-			func() float64 { return float64(e.Status().GetCount()) }),
-		flag("ringmod_rules_last_reload_successful", "0 if the rules file is unreadable or invalid and the previous rules are in use, else 1.",
-			func() bool { return e.Status().GetError() == "" }),
-		flag("ringmod_rules_vulndb_missing", "1 if rules need the vulnerability database and the gateway could not load it, else 0.",
-			func() bool { return e.Status().GetDatabaseMissing() }),
-	)
+func (e *Engine) registerMetrics(to promutil.Metrics) {
+	to.Add(e.metrics.decisions)
+	to.Add(e.metrics.loaded)
+	to.Gauge("ringmod_rules_loaded", "Number of rules in use.",
+		func() float64 { return float64(e.Status().GetCount()) })
+	to.Gauge("ringmod_rules_last_reload_successful", "0 if the rules file is unreadable or invalid and the previous rules are in use, else 1.",
+		func() float64 { return promutil.Bool(e.Status().GetError() == "") })
+	to.Gauge("ringmod_rules_vulndb_missing", "1 if rules need the vulnerability database and the gateway could not load it, else 0.",
+		func() float64 { return promutil.Bool(e.Status().GetDatabaseMissing()) })
 }

@@ -77,3 +77,11 @@ func (l Live) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, names, nil), kind, value, values...)
 	})
 }
+
+// Bool returns the value of a gauge that reports a condition: 1 or 0.
+func Bool(condition bool) float64 {
+	if condition {
+		return 1
+	}
+	return 0
+}
