@@ -22,7 +22,6 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
@@ -32,6 +31,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/internal/reply"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -123,11 +123,7 @@ func (h *Handler) handleVerified(r *http.Request, body []byte) response {
 	if err != nil {
 		return response{http.StatusBadRequest, err.Error()}
 	}
-	for _, path := range extra {
-		if !slices.Contains(paths, path) {
-			paths = append(paths, path)
-		}
-	}
+	paths = sliceutil.Unique(append(paths, extra...))
 	if len(paths) == 0 {
 		return response{http.StatusOK, "signature verified; the payload names no repository that could contain modules"}
 	}

@@ -1,6 +1,8 @@
 // Package sliceutil complements package slices.
 package sliceutil
 
+import "slices"
+
 // Map returns the results of convert for each element. The result is never nil.
 func Map[In, Out any](list []In, convert func(In) Out) []Out {
 	all := make([]Out, len(list))
@@ -18,4 +20,18 @@ func Filter[T any](list []T, keep func(T) bool) (kept []T) {
 		}
 	}
 	return kept
+}
+
+// Unique removes all but the first occurrence of each element, in place.
+func Unique[T comparable](list []T) []T { return UniqueBy(list, func(item T) T { return item }) }
+
+// UniqueBy is like Unique, but compares the keys of the elements.
+func UniqueBy[T any, K comparable](list []T, key func(T) K) []T {
+	seen := make(map[K]bool, len(list))
+	return slices.DeleteFunc(list, func(item T) bool {
+		k := key(item)
+		duplicate := seen[k]
+		seen[k] = true
+		return duplicate
+	})
 }

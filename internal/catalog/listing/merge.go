@@ -16,6 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/modules/license"
 	"github.com/ringmod/ringmod/internal/query/viewer"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -169,12 +170,7 @@ func latestReaders(readers []*ringmodv1.Reader) []*ringmodv1.Reader {
 	slices.SortFunc(readers, func(a, b *ringmodv1.Reader) int {
 		return cmp.Or(strings.Compare(b.GetLastDay(), a.GetLastDay()), strings.Compare(a.GetName(), b.GetName()))
 	})
-	seen := map[string]bool{}
-	return slices.DeleteFunc(readers, func(r *ringmodv1.Reader) bool {
-		duplicate := seen[r.GetName()]
-		seen[r.GetName()] = true
-		return duplicate
-	})
+	return sliceutil.UniqueBy(readers, (*ringmodv1.Reader).GetName)
 }
 
 // earlier returns the earlier of two times, ignoring nil.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/table"
 )
 
@@ -36,12 +37,8 @@ type reader struct {
 // replicas converge.
 func normalize(readers []reader, today day) []reader {
 	slices.SortFunc(readers, func(a, b reader) int { return cmp.Or(cmp.Compare(b.last, a.last), cmp.Compare(a.name, b.name)) })
-	seen := make(map[string]bool, len(readers))
-	readers = slices.DeleteFunc(readers, func(r reader) bool {
-		drop := seen[r.name] || r.last.expired(today)
-		seen[r.name] = true
-		return drop
-	})
+	readers = sliceutil.UniqueBy(readers, func(r reader) string { return r.name })
+	readers = slices.DeleteFunc(readers, func(r reader) bool { return r.last.expired(today) })
 	return readers[:min(len(readers), MaxReaders)]
 }
 

@@ -11,13 +11,13 @@ import (
 	"fmt"
 	"path"
 	"regexp"
-	"slices"
 	"strings"
 	"unicode"
 
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
 // none is the go command's keyword for a list that matches nothing.
@@ -161,12 +161,7 @@ func gitVariants(pattern string) []string {
 }
 
 func join(list []string) string {
-	seen := make(map[string]bool)
-	return strings.Join(slices.DeleteFunc(list, func(p string) bool {
-		duplicate := seen[p]
-		seen[p] = true
-		return duplicate
-	}), ",")
+	return strings.Join(sliceutil.Unique(list), ",")
 }
 
 func matchable(pattern string) bool { return check(pattern) == nil }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/config/yamlfile"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
 // Origins records the source of each setting that did not come from the command line.
@@ -91,10 +92,8 @@ func (o *Origins) Explain(err error) error {
 		return err
 	}
 	var notes []string
-	seen := make(map[string]bool)
-	for _, name := range flagNames.FindAllString(err.Error(), -1) {
-		if source := o.sources[name[2:]]; source != "" && !seen[name] {
-			seen[name] = true
+	for _, name := range sliceutil.Unique(flagNames.FindAllString(err.Error(), -1)) {
+		if source := o.sources[name[2:]]; source != "" {
 			notes = append(notes, name+" comes from "+source)
 		}
 	}

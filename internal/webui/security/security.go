@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -21,6 +20,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/query/viewer"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/webui/page"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -162,11 +162,9 @@ func Sources(m vulndb.Meta, admin bool) []string {
 		if !admin && strings.HasPrefix(source, "file:") {
 			source = "local files"
 		}
-		if !slices.Contains(sources, source) {
-			sources = append(sources, source)
-		}
+		sources = append(sources, source)
 	}
-	return sources
+	return sliceutil.Unique(sources)
 }
 
 // paginate selects a page of the report. A number out of range selects the nearest page, because

@@ -7,6 +7,8 @@ import (
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
 // ToolchainPath is the module that distributes Go toolchains (go.dev/doc/toolchain#download).
@@ -32,13 +34,8 @@ func (t Toolchain) Module(platform string) module.Version {
 // Toolchains returns the toolchains that main modules, workspaces and programs require. For
 // programs, it returns only the newest, because "go install" accepts any that is new enough.
 func (l *List) Toolchains() []Toolchain {
-	var all []Toolchain
-	for _, t := range append(slices.Clone(l.toolchains), l.programToolchain) {
-		if t.Name != "" && !slices.ContainsFunc(all, func(other Toolchain) bool { return other.Name == t.Name }) {
-			all = append(all, t)
-		}
-	}
-	return all
+	named := sliceutil.Filter(append(slices.Clone(l.toolchains), l.programToolchain), func(t Toolchain) bool { return t.Name != "" })
+	return sliceutil.UniqueBy(named, func(t Toolchain) string { return t.Name })
 }
 
 // toolchainName returns the toolchain that a file's go and toolchain directives require, or "".
