@@ -10,6 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -86,13 +87,8 @@ func (c *devCluster) control(ctx context.Context, verb, id string) error {
 	return nil
 }
 
-func (c *devCluster) runningNodes() (n int) {
-	for _, m := range c.members {
-		if m.Node && m.running() {
-			n++
-		}
-	}
-	return n
+func (c *devCluster) runningNodes() int {
+	return sliceutil.Count(c.members, func(m *devMember) bool { return m.Node && m.running() })
 }
 
 func (d *dev) add(ctx context.Context, cluster *devCluster) error {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/version"
 
 	"github.com/spf13/cobra"
@@ -155,12 +156,7 @@ func summarize(r download.Result, bytes int64) string {
 		err  error
 		text string
 	}{{download.ErrNoSum, "not in go.sum"}, {proxyclient.ErrNoProxy, "not from a proxy"}, {modcache.ErrLocked, "locked by another process"}} {
-		n := 0
-		for _, s := range r.Skipped {
-			if errors.Is(s.Reason, cause.err) {
-				n++
-			}
-		}
+		n := sliceutil.Count(r.Skipped, func(s download.Skipped) bool { return errors.Is(s.Reason, cause.err) })
 		if failed -= n; n > 0 {
 			causes = append(causes, fmt.Sprintf("%d %s", n, cause.text))
 		}

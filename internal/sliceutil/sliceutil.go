@@ -35,3 +35,13 @@ func UniqueBy[T any, K comparable](list []T, key func(T) K) []T {
 		return duplicate
 	})
 }
+
+// Count returns the number of elements for which match is true.
+func Count[T any](list []T, match func(T) bool) (n int) {
+	for _, item := range list {
+		if match(item) {
+			n++
+		}
+	}
+	return n
+}

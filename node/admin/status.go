@@ -15,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/polite"
@@ -132,11 +133,7 @@ func Regions(v *ring.View, up func(id string) bool) []*ringmodv1.RegionStatus {
 	var all []*ringmodv1.RegionStatus
 	for _, name := range regionsOf(v) {
 		r := &ringmodv1.RegionStatus{Region: name, Nodes: uint32(v.Current().Size(name))}
-		for _, m := range v.Members() {
-			if m.Region == name && m.State != ring.Joining && up(m.ID) {
-				r.NodesUp++
-			}
-		}
+		r.NodesUp = uint32(sliceutil.Count(v.Members(), func(m ring.Member) bool { return m.Region == name && m.State != ring.Joining && up(m.ID) }))
 		belowReplicas, unavailable := v.Current().CountMissing(name, func(m ring.Member) bool { return up(m.ID) })
 		r.PartitionsBelowReplicas, r.PartitionsUnavailable = uint32(belowReplicas), uint32(unavailable)
 		all = append(all, r)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -35,11 +36,7 @@ type scrubView struct {
 func (v *scrubView) show(r *ringmodv1.ScrubResponse) error {
 	v.nodes[r.GetNodeId()] = r
 	v.found += len(r.GetFindings())
-	for _, f := range r.GetFindings() {
-		if f.GetRepaired() {
-			v.repaired++
-		}
-	}
+	v.repaired += sliceutil.Count(r.GetFindings(), (*ringmodv1.ScrubFinding).GetRepaired)
 	if v.json {
 		return printJSONLine(v.out, r)
 	}

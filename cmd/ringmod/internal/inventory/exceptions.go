@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -27,13 +28,8 @@ func applyExceptions(findings []*ringmodv1.VulnFinding, rules *policy.Rules, now
 	return open
 }
 
-func countExpired(findings []*ringmodv1.VulnFinding) (n int) {
-	for _, f := range findings {
-		if !f.GetAccepted() && f.GetExceptionExpires() != nil {
-			n++
-		}
-	}
-	return n
+func countExpired(findings []*ringmodv1.VulnFinding) int {
+	return sliceutil.Count(findings, func(f *ringmodv1.VulnFinding) bool { return !f.GetAccepted() && f.GetExceptionExpires() != nil })
 }
 
 // describeException returns the table cell for a finding's exception. An exception that ends at

@@ -27,6 +27,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/query/coverage"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -220,12 +221,7 @@ const maxStalledRounds = 6
 func (c *Checker) awaitLicenses(ctx context.Context, gateway *gatewayclient.Client, req *ringmodv1.CheckRulesRequest) (*ringmodv1.CheckRulesResponse, error) {
 	for fewest, stalled := math.MaxInt, 0; ; {
 		resp, err := c.call(ctx, gateway, req)
-		pending := 0
-		for _, d := range resp.GetDecisions() {
-			if d.GetLicenseStatus() == license.Pending {
-				pending++
-			}
-		}
+		pending := sliceutil.Count(resp.GetDecisions(), func(d *ringmodv1.PolicyDecision) bool { return d.GetLicenseStatus() == license.Pending })
 		if stalled++; pending < fewest {
 			fewest, stalled = pending, 0
 		}
