@@ -22,7 +22,7 @@ const (
 // connections are closed, longest idle first. Only http.Server itself can close an HTTP/2
 // connection cleanly, so Limit also lowers the idle timeout to 5 s if n is below 1024.
 func Limit(s *http.Server, l net.Listener, n int) net.Listener {
-	limited := &limitListener{Listener: l, slots: make(chan struct{}, n), idled: make(chan struct{}, 1), closed: make(chan struct{})}
+	limited := &limitListener{Listener: l, slots: make(chan struct{}, n), idled: make(chan struct{}, 1), closed: work.NewLatch()}
 	if n < shortIdleThreshold {
 		s.IdleTimeout = shortIdleTimeout
 	}
@@ -37,8 +37,7 @@ type limitListener struct {
 	slots   chan struct{}
 	waiting atomic.Bool   // Accept is waiting for a slot
 	idled   chan struct{} // signals a waiting Accept that a connection became idle
-	closed  chan struct{}
-	once    sync.Once
+	closed  *work.Latch
 
 	conns       sync.Map     // maps each net.Conn to an *atomic.Int64 that holds its idle sequence number, connActive or connClosing
 	lastIdleSeq atomic.Int64 // incremented whenever a connection becomes idle, to order idle connections
@@ -63,10 +62,7 @@ func (l *limitListener) Accept() (net.Conn, error) {
 }
 
 func (l *limitListener) acquire() error {
-	for {
-		if work.TrySend(l.slots, struct{}{}) {
-			return nil
-		}
+	for !work.TrySend(l.slots, struct{}{}) {
 		l.waiting.Store(true)
 		l.closeIdle()
 		select {
@@ -74,15 +70,16 @@ func (l *limitListener) acquire() error {
 			l.waiting.Store(false)
 			return nil
 		case <-l.idled:
-		case <-l.closed:
+		case <-l.closed.Opened():
 			return net.ErrClosed
 		}
 	}
+	return nil
 }
 
 // Close implements net.Listener.
 func (l *limitListener) Close() error {
-	l.once.Do(func() { close(l.closed) })
+	l.closed.Open()
 	return l.Listener.Close()
 }
 
@@ -149,11 +146,9 @@ func limitHTTP2(h http.Handler, n int) http.Handler {
 			h.ServeHTTP(w, r)
 			return
 		}
-		select {
-		case slots <- struct{}{}:
+		if work.Send(r.Context(), slots, struct{}{}) {
 			defer func() { <-slots }()
 			h.ServeHTTP(w, r)
-		case <-r.Context().Done():
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/config/setup"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 const (
@@ -53,13 +54,11 @@ func mountUI(h http.Handler, rt route) func(*Gateway, *exchange, resource) {
 }
 
 func (g *Gateway) acquirePage(x *exchange, wait bool) bool {
-	select {
-	case g.pageSlots <- struct{}{}:
+	if work.TrySend(g.pageSlots, struct{}{}) {
 		return true
-	default:
-		if !wait {
-			return false
-		}
+	}
+	if !wait {
+		return false
 	}
 	select {
 	case g.pageSlots <- struct{}{}:

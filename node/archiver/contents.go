@@ -211,10 +211,7 @@ func (c *Contents) found(file archive.Info, seen []uint64) []uint64 {
 }
 
 func (c *Contents) persist(ctx context.Context) {
-	for {
-		if !work.Await(ctx, c.dirty) {
-			return
-		}
+	for work.Await(ctx, c.dirty) {
 		_ = work.Sleep(ctx, saveDelay)
 		if c.save() != nil {
 			c.dirty.Notify()

@@ -54,9 +54,7 @@ func (l *Life) Handover() (Handover, error) {
 		h.Gone = true
 		return h, nil
 	}
-	select {
-	case <-l.ended:
-	default:
+	if !work.IsClosed(l.ended) {
 		return h, nil
 	}
 	if h.Gone = l.cfg.Membership.Entry().State == ring.Left; h.Gone {

@@ -82,12 +82,10 @@ func (k *Keeper) Run(ctx context.Context) error {
 		})
 		return nil
 	})
-	for {
-		if !work.Await(ctx, k.cfg.Hosts.wake) {
-			return group.Wait()
-		}
+	for work.Await(ctx, k.cfg.Hosts.wake) {
 		k.broadcast(ctx, &group)
 	}
+	return group.Wait()
 }
 
 // broadcast sends changed host states to the other nodes. Nodes in other regions receive only the

@@ -117,13 +117,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 			_ = work.Sleep(ctx, backoff.Delay(failures))
 		}
 	}
-	for v := p.verdict.Load(); v != nil && v.err == nil; {
-		select {
-		case zip := <-p.prefetches:
-			p.prefetch(ctx, zip)
-		case <-ctx.Done():
-			return nil
-		}
+	if v := p.verdict.Load(); v != nil && v.err == nil {
+		work.Consume(ctx, p.prefetches, p.prefetch)
 	}
 	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -86,18 +85,13 @@ func (k *Keeper) callPeer(ctx context.Context, conn grpc.ClientConnInterface, id
 	if err != nil {
 		return reply, err
 	}
-	for {
-		page, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return reply, nil
-		}
-		if err != nil {
-			return peerReply{}, err
-		}
+	err = work.Receive(stream.Recv, func(page *ringmodv1.TombstonesResponse) error {
 		reply.held = cmp.Or(page.GetHeld(), reply.held)
 		reply.known = append(reply.known, decodeAll(ctx, k.log.With("peer", id), page.GetTombstones())...)
 		if len(reply.known) > MaxTombstones {
-			return peerReply{}, ErrFull
+			return ErrFull
 		}
-	}
+		return nil
+	})
+	return reply, err
 }

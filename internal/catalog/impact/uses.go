@@ -2,8 +2,6 @@ package impact
 
 import (
 	"context"
-	"errors"
-	"io"
 	"slices"
 
 	"golang.org/x/mod/module"
@@ -19,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -208,16 +207,12 @@ func scanRemote(ctx context.Context, conn grpc.ClientConnInterface, req *ringmod
 		return nil, err
 	}
 	all := &ringmodv1.ScanRequirementsResponse{}
-	for {
-		batch, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return all, nil
-		} else if err != nil {
-			return nil, err
-		}
+	err = work.Receive(stream.Recv, func(batch *ringmodv1.ScanRequirementsResponse) error {
 		fanout.Progress(ctx)()
 		all.Rebuilding = all.GetRebuilding() || batch.GetRebuilding()
 		all.Requirements = append(all.Requirements, batch.GetRequirements()...)
 		all.Newest = append(all.Newest, batch.GetNewest()...)
-	}
+		return nil
+	})
+	return all, err
 }

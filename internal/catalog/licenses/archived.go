@@ -35,10 +35,7 @@ func (k *Detector) ArchivedSummary(m module.Version) *ringmodv1.Licenses {
 
 // detectArchived reads the queued zips from the archive, without caching them, until ctx ends.
 func (k *Detector) detectArchived(ctx context.Context) {
-	for {
-		if !work.Await(ctx, k.archived.urgent) {
-			return
-		}
+	for work.Await(ctx, k.archived.urgent) {
 		for _, name := range k.archived.take() {
 			t, key := target.MustParse(name), archivedKey(name)
 			if ctx.Err() != nil || license.IsFinal(k.results.get(key).GetStatus()) {

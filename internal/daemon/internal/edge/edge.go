@@ -113,10 +113,7 @@ func (c *Cache) Run(ctx context.Context) error {
 			c.openDatabases()
 		}
 	}
-	select {
-	case <-done:
-	case <-time.After(retryDelay):
-	}
+	work.AwaitFor(context.WithoutCancel(ctx), done, retryDelay)
 	return nil
 }
 
