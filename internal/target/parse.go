@@ -3,6 +3,7 @@ package target
 import (
 	"errors"
 	"strings"
+	"unicode"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
@@ -50,19 +51,11 @@ func MustParse(name string) Target {
 // the result is not a valid target.
 func correctCase(name string) string {
 	host, rest, _ := strings.Cut(name, "/")
-	var b strings.Builder
-	b.WriteString(strings.ToLower(host) + "/")
-	for _, c := range []byte(rest) {
-		if 'A' <= c && c <= 'Z' {
-			b.WriteByte('!')
-			c += 'a' - 'A'
-		}
-		b.WriteByte(c)
-	}
-	if _, err := parse(b.String()); err != nil {
+	corrected := strings.ToLower(host) + "/" + Escape(rest)
+	if _, err := parse(corrected); err != nil {
 		return ""
 	}
-	return b.String()
+	return corrected
 }
 
 func parse(name string) (Target, error) {
@@ -214,4 +207,22 @@ func checkTile(path string) error {
 		return errTile
 	}
 	return nil
+}
+
+// Escape returns text in GOPROXY encoding, in which "A" becomes "!a". Unlike module.EscapePath, it
+// accepts any text.
+func Escape(text string) string {
+	if !strings.ContainsFunc(text, unicode.IsUpper) {
+		return text
+	}
+	var b strings.Builder
+	b.Grow(len(text) + 8)
+	for _, c := range []byte(text) {
+		if 'A' <= c && c <= 'Z' {
+			b.WriteByte('!')
+			c += 'a' - 'A'
+		}
+		b.WriteByte(c)
+	}
+	return b.String()
 }

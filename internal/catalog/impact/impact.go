@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -138,19 +139,7 @@ func comparePaths(a, b string) int {
 	return strings.Compare(indexPrefix(a), indexPrefix(b))
 }
 
-func indexPrefix(path string) string {
-	var b strings.Builder
-	b.Grow(len(path) + 8)
-	for _, c := range []byte(path) {
-		if 'A' <= c && c <= 'Z' {
-			b.WriteByte('!')
-			c += 'a' - 'A'
-		}
-		b.WriteByte(c)
-	}
-	b.WriteString(separator)
-	return b.String()
-}
+func indexPrefix(path string) string { return target.Escape(path + separator) }
 
 func toProto(m module.Version) *ringmodv1.ModuleVersion {
 	return &ringmodv1.ModuleVersion{Path: m.Path, Version: m.Version}

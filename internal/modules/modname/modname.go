@@ -40,17 +40,7 @@ func (n Name) String() string {
 }
 
 // Escaped returns n.Path in GOPROXY encoding, in which "A" becomes "!a".
-func (n Name) Escaped() string {
-	var b strings.Builder
-	for _, r := range n.Path {
-		if 'A' <= r && r <= 'Z' {
-			b.WriteByte('!')
-			r += 'a' - 'A'
-		}
-		b.WriteRune(r)
-	}
-	return b.String()
-}
+func (n Name) Escaped() string { return target.Escape(n.Path) }
 
 // IsCanonical reports whether n's version is empty or canonical, rather than a query.
 func (n Name) IsCanonical() bool {
