@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"encoding/base64"
 	"strings"
 
@@ -30,10 +31,7 @@ var ErrToken = status.Error(codes.InvalidArgument, "invalid page_token: pass the
 
 // PageSize returns the size of a page. Requests above MaxPageSize are reduced to it.
 func PageSize(requested uint32) int {
-	if requested == 0 {
-		return DefaultPageSize
-	}
-	return int(min(requested, MaxPageSize))
+	return cmp.Or(int(min(requested, MaxPageSize)), DefaultPageSize)
 }
 
 // Token returns the page token for a position in a kind of query. The fields must not contain NUL,
@@ -69,8 +67,5 @@ func Pattern(text string) (string, error) {
 	if err != nil {
 		return "", status.Errorf(codes.InvalidArgument, "invalid pattern: %v", err)
 	}
-	if list == "" {
-		return "*", nil
-	}
-	return list, nil
+	return cmp.Or(list, "*"), nil
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"net/netip"
 	"slices"
 	"sync/atomic"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon/internal/localaddr"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -48,13 +48,7 @@ func (b *base) findAdvertiseAddr(ctx context.Context, log *slog.Logger) error {
 	return nil
 }
 
-func (b *base) seedHosts() (hosts []string) {
-	for _, seed := range b.Join {
-		host, _, _ := net.SplitHostPort(seed) // checkSeeds has validated it
-		hosts = append(hosts, host)
-	}
-	return hosts
-}
+func (b *base) seedHosts() []string { return sliceutil.Map(b.Join, settings.Host) }
 
 // watchAddress notices when the machine loses the advertised address. It returns ErrAddressChanged if the
 // node can choose another one, because gossip cannot change its address while it runs.

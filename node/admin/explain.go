@@ -13,7 +13,9 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -80,15 +82,9 @@ func (s *service) alternatives(ctx context.Context, t target.Target, holdings ma
 
 // holdings returns each node's cache state for targets, omitting nodes that fail or time out.
 func (s *service) holdings(ctx context.Context, v *ring.View, targets []target.Target) map[string][]*ringmodv1.Holding {
-	var ids, names []string
-	for _, m := range v.Members() {
-		ids = append(ids, m.ID)
-	}
-	for _, t := range targets {
-		names = append(names, t.String())
-	}
+	names := sliceutil.Map(targets, target.Target.String)
 	req := &ringmodv1.StatRequest{Targets: names, ViewDigest: v.Digest(), ViewSeq: v.Seq()}
-	return collect(ctx, s, ids, fanout.Call[[]*ringmodv1.Holding]{
+	return collect(ctx, s, peersync.IDs(v.Members()), fanout.Call[[]*ringmodv1.Holding]{
 		Local: func(ctx context.Context) ([]*ringmodv1.Holding, error) { return s.localHoldings(ctx, targets) },
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) ([]*ringmodv1.Holding, error) {
 			resp, err := ringmodv1.NewCacheServiceClient(conn).Stat(ctx, req)

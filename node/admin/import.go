@@ -77,10 +77,8 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 
 // checkNotLeaving fails if this node is draining, because the drain could miss imported files.
 func (s *service) checkNotLeaving() error {
-	for _, m := range s.cfg.Membership.Members() {
-		if m.Entry.ID == s.cfg.Self && (m.Entry.State == ring.Leaving || m.Entry.State == ring.Left) {
-			return &cache.Error{Reason: cache.Busy, Text: "node " + s.cfg.Self + " is leaving the cluster: run the import with the --addr of another node"}
-		}
+	if m, ok := s.member(s.cfg.Self); ok && (m.Entry.State == ring.Leaving || m.Entry.State == ring.Left) {
+		return &cache.Error{Reason: cache.Busy, Text: "node " + s.cfg.Self + " is leaving the cluster: run the import with the --addr of another node"}
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -218,9 +219,7 @@ func absentReply(err error) upstreamReply {
 	s := upstreamReply{absent: true, source: "upstream", text: err.Error()}
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		s.text = e.Text
-		if e.Source != "" {
-			s.source = e.Source
-		}
+		s.source = cmp.Or(e.Source, s.source)
 	}
 	return s
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -139,13 +140,8 @@ func (k *Keeper) exchange(ctx context.Context, m ring.Member, holds []*ringmodv1
 // are throttled or down. It forwards nothing, because the caller notifies every node itself.
 func (k *Keeper) Exchange(_ context.Context, req *ringmodv1.HostsRequest) (*ringmodv1.HostsResponse, error) {
 	k.cfg.Hosts.Learn(time.Now(), decode(req.GetHolds(), true))
-	resp := &ringmodv1.HostsResponse{}
-	for _, hold := range k.cfg.Hosts.Holds() {
-		if len(resp.GetHolds()) < maxHolds {
-			resp.Holds = append(resp.Holds, encode(hold))
-		}
-	}
-	return resp, nil
+	holds := k.cfg.Hosts.Holds()
+	return &ringmodv1.HostsResponse{Holds: sliceutil.Map(holds[:min(len(holds), maxHolds)], encode)}, nil
 }
 
 var wireStates = map[State]ringmodv1.HostState{

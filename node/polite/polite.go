@@ -34,6 +34,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -190,13 +191,7 @@ func (s *Hosts) takeChanges() (holds []Hold) {
 
 // Holds returns the hosts that are throttled or down, in unspecified order.
 func (s *Hosts) Holds() []Hold {
-	var holds []Hold
-	for _, h := range s.all() {
-		if hold := h.current(); hold.State != OK {
-			holds = append(holds, hold)
-		}
-	}
-	return holds
+	return sliceutil.Filter(sliceutil.Map(s.all(), (*Host).current), func(hold Hold) bool { return hold.State != OK })
 }
 
 // Learn merges the host states that another process reported at the given time.

@@ -15,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -265,10 +266,7 @@ func (k *Keeper) check(names []Name, lift bool) error {
 // broadcast applies tombstones on all nodes and returns the outcomes by node ID. On a retry, the
 // before argument holds the previous outcomes, whose deleted versions are added to the result.
 func (k *Keeper) broadcast(ctx context.Context, all []Tombstone, before map[string]outcome) map[string]outcome {
-	ids := []string{k.cfg.Self}
-	for _, m := range k.peers.Others() {
-		ids = append(ids, m.ID)
-	}
+	ids := append([]string{k.cfg.Self}, peersync.IDs(k.peers.Others())...)
 	outcomes := make(map[string]outcome, len(ids))
 	for _, r := range fanout.All(ctx, ids, fanout.Call[*ringmodv1.HeldVersions]{
 		Conns: k.cfg.Nodes, Self: k.cfg.Self, Timeout: applyTimeout + responseMargin, Logger: k.log,

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"sync"
@@ -67,10 +68,7 @@ func (b *budget) capacity() int64 {
 
 func (b *budget) capacityLocked(used int64) int64 {
 	if b.limit.Percent == 0 {
-		if b.limit.Bytes == 0 {
-			return math.MaxInt64
-		}
-		return b.limit.Bytes
+		return cmp.Or(b.limit.Bytes, math.MaxInt64)
 	}
 	s, err := b.space()
 	if err != nil {

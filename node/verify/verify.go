@@ -12,7 +12,6 @@
 package verify
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"time"
@@ -83,10 +82,9 @@ func Mod(t target.Target, data []byte) (h1 string, err error) {
 // List checks that each non-blank line of a version list starts with a semantic version. Otherwise
 // the go command could take an HTML page for an empty list and see no versions of the module.
 func List(t target.Target, data []byte) error {
-	for line := range bytes.Lines(data) {
-		fields := bytes.Fields(line)
-		if len(fields) > 0 && !semver.IsValid(string(fields[0])) {
-			return broken(nil, "list of %s contains invalid version %q", t.Describe(), textfmt.Line(string(fields[0]), maxText))
+	for version := range target.Versions(data) {
+		if !semver.IsValid(version) {
+			return broken(nil, "list of %s contains invalid version %q", t.Describe(), textfmt.Line(version, maxText))
 		}
 	}
 	return nil

@@ -2,7 +2,6 @@ package module
 
 import (
 	"html/template"
-	"net/url"
 	"path"
 	"slices"
 	"strconv"
@@ -17,6 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/webui/page"
+	"github.com/ringmod/ringmod/internal/webui/render"
 	"github.com/ringmod/ringmod/internal/webui/security"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -87,10 +87,7 @@ func (v *view) URL() string { return page.ModuleURL(v.Base, v.Path, v.Version) }
 func (v *view) URLAt(version string) string { return v.urlOf(version, v.Name, v.Tab) }
 
 func (v *view) urlOf(version, name, tab string) string {
-	u := page.ModuleURL(v.Base, v.Path, version)
-	if name != "" {
-		u += (&url.URL{Path: "/" + name}).EscapedPath()
-	}
+	u := render.Links{Module: page.ModuleURL(v.Base, v.Path, version)}.Package(name)
 	if tab != tabDocs {
 		u += "?tab=" + tab
 	}

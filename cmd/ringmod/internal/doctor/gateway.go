@@ -108,12 +108,7 @@ func (c *checker) get(ctx context.Context, g *gateway, name string) (*response, 
 
 // httpProxy returns the HTTP proxy that the environment selects for u, or nil.
 func (c *checker) httpProxy(u *url.URL) (*url.URL, error) {
-	getenv := func(name string) string {
-		if value := c.Getenv(name); value != "" {
-			return value
-		}
-		return c.Getenv(strings.ToLower(name))
-	}
+	getenv := func(name string) string { return cmp.Or(c.Getenv(name), c.Getenv(strings.ToLower(name))) }
 	config := httpproxy.Config{HTTPProxy: getenv("HTTP_PROXY"), HTTPSProxy: getenv("HTTPS_PROXY"), NoProxy: getenv("NO_PROXY")}
 	return config.ProxyFunc()(u)
 }

@@ -1,6 +1,7 @@
 package inventory
 
 import (
+	"cmp"
 	"encoding/csv"
 	"fmt"
 	"strings"
@@ -70,10 +71,7 @@ func day(t *timestamppb.Timestamp) string { return formatTime(t, time.DateOnly) 
 func instant(t *timestamppb.Timestamp) string { return formatTime(t, time.RFC3339) }
 
 func readerName(r *ringmodv1.Reader) string {
-	if r.GetName() == "" {
-		return "(anonymous)"
-	}
-	return r.GetName()
+	return cmp.Or(r.GetName(), "(anonymous)")
 }
 
 func versionName(m *ringmodv1.ModuleVersion) string {

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -60,12 +61,9 @@ func (s rootSums) read(name string) ([]byte, error) {
 	return s.root.ReadFile(name)
 }
 
-func (s rootSums) list(dir string) (names []string) {
+func (s rootSums) list(dir string) []string {
 	entries, _ := fs.ReadDir(s.root.FS(), dir)
-	for _, e := range entries {
-		names = append(names, e.Name())
-	}
-	return names
+	return sliceutil.Map(entries, fs.DirEntry.Name)
 }
 
 // widerTiles lists the wider tiles at the same position. The last one, a full tile, may not exist.

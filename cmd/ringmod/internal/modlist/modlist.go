@@ -198,10 +198,7 @@ func (l *List) errorAt(line int, err error) error { return fmt.Errorf("%s:%d: %w
 
 // Modules returns all versions, sorted by path and version.
 func (l *List) Modules() []module.Version {
-	versions := slices.AppendSeq(slices.Collect(maps.Keys(l.required)), maps.Keys(l.optional))
-	module.Sort(versions)
-	versions = slices.Compact(versions)
-	return versions
+	return sortedSet(slices.AppendSeq(slices.Collect(maps.Keys(l.required)), maps.Keys(l.optional)))
 }
 
 // Targets returns the files to fetch. Zips come last, because the go command requests them last.

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/webui/render/content"
 	"github.com/ringmod/ringmod/internal/webui/render/source"
@@ -93,11 +94,7 @@ func exported(fset *token.FileSet, files []*ast.File, importPath string) (*doc.P
 	}
 	methods := map[string][]*doc.Func{}
 	for _, t := range all.Types {
-		for _, m := range t.Methods {
-			if token.IsExported(m.Name) {
-				methods[t.Name] = append(methods[t.Name], m)
-			}
-		}
+		methods[t.Name] = sliceutil.Filter(t.Methods, func(m *doc.Func) bool { return token.IsExported(m.Name) })
 	}
 	pkg, err := doc.NewFromFiles(fset, files, importPath)
 	if err != nil {
@@ -151,11 +148,7 @@ var outputComment = regexp.MustCompile(`(?i)^\s*(unordered )?output:`)
 func (p *Package) examples(owner string, examples []*doc.Example) (list []content.Example) {
 	for _, e := range examples {
 		node := &printer.CommentedNode{Node: e.Code}
-		for _, c := range e.Comments {
-			if !outputComment.MatchString(c.Text()) {
-				node.Comments = append(node.Comments, c)
-			}
-		}
+		node.Comments = sliceutil.Filter(e.Comments, func(c *ast.CommentGroup) bool { return !outputComment.MatchString(c.Text()) })
 		code := p.print(node)
 		if _, ok := e.Code.(*ast.BlockStmt); ok {
 			code = unindent(strings.TrimSuffix(strings.TrimPrefix(code, "{"), "}"))
