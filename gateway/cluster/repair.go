@@ -62,9 +62,6 @@ func (s *search) queueRepairs(r reply) {
 		return
 	}
 	view := s.cfg.View.View()
-	if view == nil {
-		return
-	}
 	holder, ok := view.Find(r.node.id)
 	if !ok {
 		return

@@ -152,10 +152,7 @@ func (r *Reporter) send(ctx context.Context) bool {
 // choose returns the usable nodes: the one that received the last report, then those of the local
 // region, then the rest, each group in random order.
 func (r *Reporter) choose() []string {
-	var all []ring.Member
-	if view := r.cfg.View(); view != nil {
-		all = slices.DeleteFunc(slices.Clone(view.Members()), func(m ring.Member) bool { return !r.cfg.Nodes.Usable(m.ID) })
-	}
+	all := sliceutil.Filter(r.cfg.View().Members(), func(m ring.Member) bool { return r.cfg.Nodes.Usable(m.ID) })
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	rank := func(m ring.Member) int {
 		switch {

@@ -142,9 +142,6 @@ func (b *base) serveLicenses(services grpc.ServiceRegistrar, disk Disk, c nodeCa
 	if a.keeper != nil {
 		cfg.Archive = &licenses.Archive{Open: a.keeper.Open, Owns: func(t target.Target) bool {
 			view := b.members.View()
-			if view == nil {
-				return false
-			}
 			replicas := view.Current().Replicas(b.Region, ring.OfTarget(t))
 			return len(replicas) > 0 && view.Member(replicas[0]).ID == b.ID
 		}}

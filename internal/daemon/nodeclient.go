@@ -133,9 +133,6 @@ func (b *base) peekRemote(ctx context.Context, id string, req cache.Request) (*c
 // ranked returns the usable nodes, starting with this region's nodes in t's rank order.
 func (c *nodeClient) ranked(t target.Target) []string {
 	rest, view := slices.Concat(c.local, c.peers.UsableIDs()), c.peers.View()
-	if view == nil {
-		return rest
-	}
 	var first []string
 	table := view.Current()
 	for _, rank := range table.Ranks(c.peers.Region, ring.OfTarget(t)) {

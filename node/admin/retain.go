@@ -98,9 +98,6 @@ func (i *importer) reserve(ctx context.Context, size int64) (cost float64, fits 
 // ownShare estimates the fraction of its region's objects that this node stores.
 func (s *service) ownShare() float64 {
 	view := s.cfg.Membership.View()
-	if view == nil {
-		return 1
-	}
 	index, ok := view.Find(s.cfg.Self)
 	if !ok {
 		return 1

@@ -223,8 +223,5 @@ func Share(view *ring.View, self string) float64 {
 // ShareOfGateway returns the fraction of the cluster's limits for a gateway that fetches from
 // upstream because no node is reachable. The gateway counts as one more node; weights are ignored.
 func ShareOfGateway(view *ring.View) float64 {
-	if view == nil {
-		return 1
-	}
 	return 1 / float64(len(view.Members())+1)
 }
