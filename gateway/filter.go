@@ -66,9 +66,7 @@ func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o orig
 	switch {
 	case err == nil:
 		last.entry = source.withBody(body)
-		if at := s.Expires(); !at.IsZero() && at.Before(last.expires) {
-			last.expires = at
-		}
+		last.expires = policy.Earliest(last.expires, s.Expires())
 	case allowsStale(err):
 		if e := source.filtered.get(last.minAge, last.generation, x.start); e != nil && !g.namesPurged(e) {
 			e = e.asStale(x.start)

@@ -83,9 +83,7 @@ func (e *evaluation) before(t time.Time) bool {
 	if !e.Now.Before(t) {
 		return false
 	}
-	if e.recheck.IsZero() || t.Before(e.recheck) {
-		e.recheck = t
-	}
+	e.recheck = Earliest(e.recheck, t)
 	return true
 }
 
@@ -249,4 +247,12 @@ func (r *rule) lifts(record *vulndb.Record) bool {
 		return record == nil || !record.Malware
 	}
 	return record != nil && slices.ContainsFunc(r.advisories, record.HasID)
+}
+
+// Earliest returns the earlier of two times, where the zero time is the latest.
+func Earliest(a, b time.Time) time.Time {
+	if a.IsZero() || b.Before(a) && !b.IsZero() {
+		return b
+	}
+	return a
 }

@@ -45,3 +45,14 @@ func Count[T any](list []T, match func(T) bool) (n int) {
 	}
 	return n
 }
+
+// TrueFirst is a comparison for sorting that puts true before false.
+func TrueFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	}
+	return 1
+}

@@ -28,6 +28,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -108,14 +109,7 @@ func (t Tombstone) supersedes(o Tombstone) bool {
 }
 
 func (t Tombstone) compare(o Tombstone) int {
-	order := cmp.Or(cmp.Compare(t.Epoch, o.Epoch), strings.Compare(t.Name.Name, o.Name.Name))
-	if order == 0 && t.Prefix != o.Prefix {
-		order = 1
-		if t.Prefix {
-			order = -1
-		}
-	}
-	return order
+	return cmp.Or(cmp.Compare(t.Epoch, o.Epoch), strings.Compare(t.Name.Name, o.Name.Name), sliceutil.TrueFirst(t.Prefix, o.Prefix))
 }
 
 func (t Tombstone) hasExpired() bool { return ageOf(t.Made) >= tombstoneTTL }

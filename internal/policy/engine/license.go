@@ -62,7 +62,7 @@ func (e *Engine) checkZipLicenses(ctx context.Context, ev *evaluation, held stri
 		*d = ev.rules.DecideLicenses(version, ev.base, *d, found)
 	}
 	if !license.IsFinal(found.GetStatus()) {
-		d.Recheck = earliest(d.Recheck, time.Now().Add(provisionalFor))
+		d.Recheck = policy.Earliest(d.Recheck, time.Now().Add(provisionalFor))
 		return nil, nil // nothing is known about the content
 	}
 	return resp, nil
@@ -82,12 +82,4 @@ func licensesOf(resp *ringmodv1.GetLicensesResponse, err error) *ringmodv1.Licen
 	default:
 		return license.Failure("the cluster could not fetch the zip; download it to see why")
 	}
-}
-
-// earliest returns the earlier of two times, where the zero time is the latest.
-func earliest(a, b time.Time) time.Time {
-	if a.IsZero() || b.Before(a) && !b.IsZero() {
-		return b
-	}
-	return a
 }

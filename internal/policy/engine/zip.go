@@ -81,7 +81,7 @@ func (e *Engine) CheckZip(ctx context.Context, object string, cachedOnly bool, m
 		z.verdict = &Verdict{Decision: d, Module: m, Undated: d.Denied && d.Undated()}
 	}
 	if young || ev.state.lacksDatabase() {
-		z.expires = earliest(z.expires, ev.base.Now.Add(provisionalFor))
+		z.expires = policy.Earliest(z.expires, ev.base.Now.Add(provisionalFor))
 	}
 	var known bool
 	if z.h1, known = ev.decidedContent(licenses); known && !d.Denied {

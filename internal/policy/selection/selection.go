@@ -149,9 +149,7 @@ func (s *Selection) decide(versions []string) error {
 			continue
 		}
 		s.allowed++
-		if !d.Recheck.IsZero() && (s.expires.IsZero() || d.Recheck.Before(s.expires)) {
-			s.expires = d.Recheck
-		}
+		s.expires = policy.Earliest(s.expires, d.Recheck)
 	}
 	return nil
 }

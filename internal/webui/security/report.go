@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/semver"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -97,8 +98,8 @@ func (b *builder) endVersion() {
 	}
 	v.findUpgrade(b.db)
 	slices.SortFunc(v.Findings, func(a, b *ringmodv1.VulnFinding) int {
-		return cmp.Or(trueFirst(a.GetMalware(), b.GetMalware()), trueFirst(a.GetFixed() != "", b.GetFixed() != ""),
-			trueFirst(a.GetReviewed(), b.GetReviewed()), strings.Compare(b.GetId(), a.GetId()))
+		return cmp.Or(sliceutil.TrueFirst(a.GetMalware(), b.GetMalware()), sliceutil.TrueFirst(a.GetFixed() != "", b.GetFixed() != ""),
+			sliceutil.TrueFirst(a.GetReviewed(), b.GetReviewed()), strings.Compare(b.GetId(), a.GetId()))
 	})
 	if b.Vulnerable++; v.Upgrade != "" {
 		b.Fixable++
@@ -112,7 +113,7 @@ func (b *builder) endVersion() {
 // trim sorts the versions by urgency, and drops those beyond maxFindings.
 func (b *builder) trim() {
 	slices.SortStableFunc(b.Versions, func(a, b *version) int {
-		return cmp.Or(trueFirst(a.Malware, b.Malware), trueFirst(a.Upgrade != "", b.Upgrade != ""), b.LastUsed.AsTime().Compare(a.LastUsed.AsTime()))
+		return cmp.Or(sliceutil.TrueFirst(a.Malware, b.Malware), sliceutil.TrueFirst(a.Upgrade != "", b.Upgrade != ""), b.LastUsed.AsTime().Compare(a.LastUsed.AsTime()))
 	})
 	for n := len(b.Versions); b.kept > maxFindings && n > 1; n-- {
 		dropped := len(b.Versions[n-1].Findings)
@@ -147,14 +148,4 @@ func (v *version) findUpgrade(db *vulndb.Snapshot) {
 func firstUsers[T any](all []T) (first []T, more int) {
 	n := min(len(all), shownUsers)
 	return slices.Clone(all[:n]), len(all) - n
-}
-
-func trueFirst(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return -1
-	}
-	return 1
 }

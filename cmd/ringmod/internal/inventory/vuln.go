@@ -126,14 +126,9 @@ func findings(ctx context.Context, s service, sub *subject) (*ringmodv1.VulnsRes
 	if result.Unchecked = unchecked; unchecked > 0 {
 		coverage.Merge(result.GetCoverage(), coverage.New(&ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_NO_ACCESS}))
 	}
-	unfixed := func(f *ringmodv1.VulnFinding) int {
-		if f.GetFixed() == "" {
-			return 1
-		}
-		return 0
-	}
 	slices.SortStableFunc(result.Findings, func(a, b *ringmodv1.VulnFinding) int {
-		return cmp.Or(unfixed(a)-unfixed(b), cmp.Compare(day(b.GetLastUsed()), day(a.GetLastUsed())), cmp.Compare(a.GetModule(), b.GetModule()))
+		return cmp.Or(sliceutil.TrueFirst(a.GetFixed() != "", b.GetFixed() != ""),
+			cmp.Compare(day(b.GetLastUsed()), day(a.GetLastUsed())), cmp.Compare(a.GetModule(), b.GetModule()))
 	})
 	return result, nil
 }
