@@ -31,7 +31,7 @@ func (s store) pathOf(v Version) (path string, ok bool) {
 	if v.dir == "." {
 		rest = ""
 	}
-	path = unescapePath(strings.TrimSuffix(s.prefix+rest, "/"))
+	path = unescape(module.UnescapePath, strings.TrimSuffix(s.prefix+rest, "/"))
 	return path, ok && module.CheckPath(path) == nil
 }
 
@@ -85,7 +85,7 @@ func (l *layout) pathOf(v Version) (string, error) {
 	switch {
 	case err != nil:
 		return "", err
-	case declared == "" && (path != "" || module.CheckPath(unescapePath(v.dir)) == nil): // a guess could send part of a private name to the checksum database
+	case declared == "" && (path != "" || module.CheckPath(unescape(module.UnescapePath, v.dir)) == nil): // a guess could send part of a private name to the checksum database
 		return "", errUndeclared
 	case declared != path && l.addStore(v, declared):
 		path = l.knownPath(v)

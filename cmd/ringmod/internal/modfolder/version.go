@@ -38,7 +38,7 @@ type visitor struct {
 
 // isVersionDir reports whether the name of a directory allows it to contain the files of versions.
 func isVersionDir(dir string) bool {
-	version := unescapeVersion(path.Base(dir))
+	version := unescape(module.UnescapeVersion, path.Base(dir))
 	return version == "@v" || module.CanonicalVersion(version) == version
 }
 
@@ -108,7 +108,7 @@ func (w *visitor) visitAthensDir(dir string, files []string) error {
 
 // visitVersion sets v.Module and calls w.do, unless v is invalid or has neither .mod nor .zip.
 func (w *visitor) visitVersion(v *Version, name string) error {
-	v.Module.Version = unescapeVersion(name)
+	v.Module.Version = unescape(module.UnescapeVersion, name)
 	if module.CanonicalVersion(v.Module.Version) != v.Module.Version {
 		return nil // a branch or commit query
 	}
@@ -123,7 +123,7 @@ func (w *visitor) visitVersion(v *Version, name string) error {
 		w.onError(cmp.Or(v.Zip, v.Mod), err)
 		return nil
 	}
-	v.Module.Path = cmp.Or(modulePath, unescapePath(v.dir))
+	v.Module.Path = cmp.Or(modulePath, unescape(module.UnescapePath, v.dir))
 	if err := module.Check(v.Module.Path, v.Module.Version); err != nil {
 		w.onError(cmp.Or(v.Zip, v.Mod), fmt.Errorf("%w: %s", errPath, textfmt.Line(err.Error(), 300)))
 		return nil
@@ -131,18 +131,10 @@ func (w *visitor) visitVersion(v *Version, name string) error {
 	return w.do(*v)
 }
 
-// unescapePath decodes a module path whose capitals are escaped with "!" or "%21", or not at all.
-func unescapePath(name string) string {
+// unescape decodes a path or version whose capitals are escaped with "!" or "%21", or not at all.
+func unescape(decode func(string) (string, error), name string) string {
 	name = strings.ReplaceAll(name, "%21", "!")
-	if unescaped, err := module.UnescapePath(name); err == nil {
-		return unescaped
-	}
-	return name
-}
-
-func unescapeVersion(name string) string {
-	name = strings.ReplaceAll(name, "%21", "!")
-	if unescaped, err := module.UnescapeVersion(name); err == nil {
+	if unescaped, err := decode(name); err == nil {
 		return unescaped
 	}
 	return name
