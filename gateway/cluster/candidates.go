@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/rpc/conns"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -204,13 +205,7 @@ func (a selector) groups(v *ring.View, p ring.Partition) iter.Seq[group] {
 
 // nearer orders groups by distance, but puts regions that fetch only for themselves last.
 func nearer(x, y group) int {
-	switch xLocal, yLocal := x.fetch == ring.FetchLocal, y.fetch == ring.FetchLocal; {
-	case xLocal && !yLocal:
-		return 1
-	case yLocal && !xLocal:
-		return -1
-	}
-	return cmp.Compare(x.distance(), y.distance())
+	return cmp.Or(sliceutil.TrueFirst(x.fetch != ring.FetchLocal, y.fetch != ring.FetchLocal), cmp.Compare(x.distance(), y.distance()))
 }
 
 func (g group) distance() time.Duration {
@@ -223,11 +218,5 @@ func (g group) distance() time.Duration {
 
 // regions returns all regions in the order of preference as home region for p.
 func regions(v *ring.View, p ring.Partition) []string {
-	all := slices.Clone(v.Next().RegionOrder(p))
-	for _, region := range v.Current().RegionOrder(p) {
-		if !slices.Contains(all, region) {
-			all = append(all, region)
-		}
-	}
-	return all
+	return sliceutil.Unique(slices.Concat(v.Next().RegionOrder(p), v.Current().RegionOrder(p)))
 }

@@ -129,10 +129,8 @@ func (p *repairs) announce(ctx context.Context, to pair, copies []*ringmodv1.Cop
 	conn, err := p.c.cfg.Conns.Conn(to.node)
 	var resp *ringmodv1.AnnounceResponse
 	if err == nil {
-		req := &ringmodv1.AnnounceRequest{Copies: copies, Holder: to.holder}
-		if view := p.c.cfg.View.View(); view != nil {
-			req.ViewDigest, req.ViewSeq = view.Digest(), view.Seq()
-		}
+		view := p.c.cfg.View.View()
+		req := &ringmodv1.AnnounceRequest{Copies: copies, Holder: to.holder, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
 		resp, err = ringmodv1.NewPeerServiceClient(conn).Announce(ctx, req)
 	}
 	if err != nil {

@@ -73,10 +73,8 @@ var errNoCopy = errors.New("no node has a copy")
 
 // findCopy looks for a cached copy on the replicas of all regions after a transfer has failed.
 func (c *Cluster) findCopy(ctx context.Context, q query) (reply, error) {
-	if view := c.cfg.View.View(); view != nil {
-		if r, ok := c.newSearch(q).searchReplicas(ctx, view, ring.OfTarget(q.req.Target)); ok {
-			return r, nil
-		}
+	if r, ok := c.newSearch(q).searchReplicas(ctx, c.cfg.View.View(), ring.OfTarget(q.req.Target)); ok {
+		return r, nil
 	}
 	return reply{}, errNoCopy
 }

@@ -77,9 +77,6 @@ const catalogTimeout = 2 * time.Second
 
 // queryCatalogs looks up name in the archive catalog of each other node, for archiver.Config.Peers.
 func (b *base) queryCatalogs(ctx context.Context, name string) []ringmodv1.ArchivePresence {
-	if b.members.View() == nil {
-		return []ringmodv1.ArchivePresence{ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED}
-	}
 	var presences []ringmodv1.ArchivePresence
 	for _, r := range fanout.All(ctx, peersync.IDs(b.peers.Others()), fanout.Call[*ringmodv1.StatResponse]{
 		Conns:   usableConns{b.conns},

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/version"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/ring"
@@ -173,13 +174,7 @@ func (b *base) limitHosts() {
 func (b *base) AwaitNodes(ctx context.Context, n int) error {
 	for {
 		changed := b.members.Changed()
-		up := 0
-		for _, m := range b.members.View().Members() {
-			if b.members.Up(m.ID) {
-				up++
-			}
-		}
-		if up >= n {
+		if sliceutil.Count(peersync.IDs(b.members.View().Members()), b.members.Up) >= n {
 			return nil
 		}
 		if !work.Await(ctx, changed) {

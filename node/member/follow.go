@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -111,7 +110,7 @@ func (f *Follower) round(ctx context.Context) bool {
 	r := &race{won: work.NewLatch()}
 	var attempts sync.WaitGroup
 	for _, c := range f.candidates(ctx) {
-		if ctx.Err() != nil || r.isOver() {
+		if ctx.Err() != nil || r.won.IsOpen() {
 			break
 		}
 		t, done := f.history[c.addr], make(chan struct{})
@@ -128,7 +127,7 @@ func (f *Follower) round(ctx context.Context) bool {
 		}
 	}
 	attempts.Wait()
-	return r.isOver()
+	return r.won.IsOpen()
 }
 
 // race picks the winner among concurrent attempts to stream the view from a member.
@@ -137,13 +136,11 @@ type race struct {
 	won *work.Latch
 }
 
-func (r *race) isOver() bool { return r.won.IsOpen() }
-
 // tryWin calls accept unless another attempt has won. This attempt wins if accept returns nil.
 func (r *race) tryWin(accept func() error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.isOver() {
+	if r.won.IsOpen() {
 		return errLostRace
 	}
 	if err := accept(); err != nil {
@@ -194,13 +191,7 @@ func (f *Follower) candidates(ctx context.Context) []candidate {
 	})
 	f.history = history
 	slices.SortStableFunc(all, func(a, b candidate) int {
-		switch {
-		case a.down == b.down:
-			return history[a.addr].last.Compare(history[b.addr].last)
-		case b.down:
-			return -1
-		}
-		return 1
+		return cmp.Or(sliceutil.TrueFirst(!a.down, !b.down), history[a.addr].last.Compare(history[b.addr].last))
 	})
 	return all
 }
@@ -269,7 +260,7 @@ func (f *Follower) dial(c candidate) (*grpc.ClientConn, error) {
 	}
 	options = append(options, grpc.WithTransportCredentials(creds))
 	if f.cfg.Dial != nil {
-		options = append(options, grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) { return f.cfg.Dial(ctx, addr) }))
+		options = append(options, grpc.WithContextDialer(f.cfg.Dial))
 	}
 	return grpc.NewClient("passthrough:///"+c.addr, options...)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/gossipkey"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -77,12 +78,7 @@ func (k *keyring) reload() error {
 	if len(keys) == 0 {
 		return errors.New("the list of gossip keys is empty")
 	}
-	var ids []string
-	for _, key := range keys {
-		if id := identity.Fingerprint(key); !slices.Contains(ids, id) {
-			ids = append(ids, id)
-		}
-	}
+	ids := sliceutil.Unique(sliceutil.Map(keys, identity.Fingerprint))
 	if slices.Equal(ids, k.ids) {
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -44,12 +45,7 @@ func collectMembers(o Observed, emit promutil.Emit) {
 			}
 		}
 	}
-	moving := 0.0
-	for _, m := range o.View().Members() {
-		if m.State != ring.Active {
-			moving++
-		}
-	}
+	moving := float64(sliceutil.Count(o.View().Members(), func(m ring.Member) bool { return m.State != ring.Active }))
 	s := o.Stats()
 	emit("ringmod_view", "Always 1; members with the same placement have the same digest label.", 1, "digest", fmt.Sprintf("%016x", o.View().Digest()))
 	emit("ringmod_view_moving_nodes", "Number of nodes that are joining or leaving in the current placement.", moving)

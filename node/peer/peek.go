@@ -176,9 +176,6 @@ func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 // all other regions if this node is read-only or copies them. They may have objects that this region lacks.
 func (p *Peers) remoteHolders(t target.Target) []string {
 	view := p.cfg.View()
-	if view == nil {
-		return nil
-	}
 	self, _ := p.self(view)
 	everywhere := self.ReadOnly || t.Kind.Immutable() && p.cfg.Egress.SearchesAllRegions()
 	var ids []string

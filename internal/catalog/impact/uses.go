@@ -70,11 +70,7 @@ func (s *Service) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (*ringmo
 		if err != nil {
 			return nil, err
 		}
-		for _, r := range requirements {
-			if accept(requirementPosition(r)) {
-				resp.Requirements = append(resp.Requirements, r)
-			}
-		}
+		resp.Requirements = sliceutil.Filter(requirements, func(r *ringmodv1.Requirement) bool { return accept(requirementPosition(r)) })
 	}
 	if !v.Admin || resp.GetNextPageToken() != "" {
 		return resp, nil
@@ -92,11 +88,7 @@ func (s *Service) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (*ringmo
 		return nil, err
 	}
 	slices.SortFunc(readers, func(a, b *ringmodv1.VersionReader) int { return readerPosition(a).compare(readerPosition(b)) })
-	for _, r := range readers {
-		if accept(readerPosition(r)) {
-			resp.Readers = append(resp.Readers, r)
-		}
-	}
+	resp.Readers = sliceutil.Filter(readers, func(r *ringmodv1.VersionReader) bool { return accept(readerPosition(r)) })
 	return resp, nil
 }
 

@@ -175,9 +175,6 @@ func (r *Recorder) flush(ctx context.Context) bool {
 	}
 	r.mu.Unlock()
 	view := r.cfg.Cluster.View()
-	if view == nil {
-		return len(pending) == 0
-	}
 	s := r.newSender()
 	for batch := range slices.Chunk(pending, flushRecords) {
 		deliveries := sliceutil.Map(batch, func(d download) *delivery { return r.deliveryOf(view, d) })
@@ -216,11 +213,7 @@ func (r *Recorder) deliveryOf(view *ring.View, d download) *delivery {
 	for _, region := range table.RegionOrder(p) {
 		ids = appendRanks(ids, table, region, p)
 	}
-	for _, m := range view.Members() {
-		if !slices.Contains(ids, m.ID) {
-			ids = append(ids, m.ID)
-		}
-	}
+	ids = sliceutil.Unique(append(ids, peersync.IDs(view.Members())...))
 	return &delivery{
 		downloads:  []*ringmodv1.Download{{Module: d.version.Path, Version: d.version.Version, Reader: d.reader.proto()}},
 		candidates: ids, want: max(1, min(view.Spec().Replicas, len(ids))),

@@ -140,9 +140,6 @@ func (r *Replicator) Run(ctx context.Context) error {
 			pruneAt = time.Now().Add(work.Jitter(resendInterval, 0.1))
 		}
 		view := r.cfg.Cluster.View()
-		if view == nil {
-			continue
-		}
 		// A node that has returned may have missed records or lost its table.
 		if len(peers.Returned(peersync.Nearest(view, "", r.cfg.Cluster.Up))) > 0 || !sameReplicas(last, view) || r.announced != damageOf(r.cfg.Store.db) {
 			resendAt, failures = time.Time{}, 0

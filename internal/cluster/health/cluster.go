@@ -122,13 +122,7 @@ func ids(members []*ringmodv1.MemberStatus) []string {
 
 // group returns ids as a group of kind "node" or "gateway", or "member" if it contains both.
 func (c *cluster) group(ids ...string) group {
-	gateways := 0
-	for _, id := range ids {
-		if c.gateways[id] {
-			gateways++
-		}
-	}
-	switch gateways {
+	switch sliceutil.Count(ids, func(id string) bool { return c.gateways[id] }) {
 	case 0:
 		return group{kind: "node", names: ids}
 	case len(ids):

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -182,12 +183,8 @@ func gatewayDown(c *cluster) []finding {
 }
 
 func purgesLost(c *cluster) []finding {
-	var names []string
-	for _, g := range ExpectedGateways(c.StatusResponse) {
-		if g.GetExtraPurges() > 0 {
-			names = append(names, g.GetId())
-		}
-	}
+	ahead := sliceutil.Filter(ExpectedGateways(c.StatusResponse), func(g *ringmodv1.GatewayRun) bool { return g.GetExtraPurges() > 0 })
+	names := sliceutil.Map(ahead, (*ringmodv1.GatewayRun).GetId)
 	if len(names) == 0 {
 		return nil
 	}

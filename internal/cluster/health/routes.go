@@ -20,9 +20,7 @@ func FetchMode(m *ringmodv1.MemberStatus) ring.FetchMode {
 	return ring.Member{Features: m.GetMember().GetFeatures()}.Fetch()
 }
 
-func fetches(mode ring.FetchMode) predicate {
-	return func(m *ringmodv1.MemberStatus) bool { return FetchMode(m) == mode }
-}
+func isRemote(m *ringmodv1.MemberStatus) bool { return FetchMode(m) == ring.FetchRemote }
 
 func routesIn(m *ringmodv1.MemberStatus, state ringmodv1.RouteState) []*ringmodv1.UpstreamRoute {
 	return slices.DeleteFunc(slices.Clone(m.GetReport().GetRoutes()), func(r *ringmodv1.UpstreamRoute) bool { return r.GetState() != state })
@@ -56,7 +54,7 @@ func (c *cluster) routeFindings(state ringmodv1.RouteState, match func(*ringmodv
 		var nodes, sources []string
 		var cause string
 		var age time.Duration
-		for _, m := range c.members(isNode, isUp, inRegion(region), not(fetches(ring.FetchRemote))) {
+		for _, m := range c.members(isNode, isUp, inRegion(region), not(isRemote)) {
 			for _, r := range routesIn(m, state) {
 				if match(m, r) {
 					nodes, sources = append(nodes, m.GetMember().GetId()), append(sources, describeSource(r.GetSource()))

@@ -16,20 +16,11 @@ import (
 // Response is a message that states its own coverage.
 type Response interface{ GetCoverage() *ringmodv1.Coverage }
 
-// Result is a response that may be partial. To read it, a caller must either require a complete
-// response or accept the coverage of a partial one.
+// Result is a response that may be partial. To read it, a caller must accept its coverage.
 type Result[T Response] struct{ resp T }
 
 // Of returns the result that contains resp.
 func Of[T Response](resp T) Result[T] { return Result[T]{resp} }
-
-// Complete returns the response, or only the error of [Check] if it is partial.
-func (r Result[T]) Complete() (resp T, err error) {
-	if err := Check(r.resp.GetCoverage()); err != nil {
-		return resp, err
-	}
-	return r.resp, nil
-}
 
 // Partial returns the response and its coverage, which the caller must report along with it.
 func (r Result[T]) Partial() (T, *ringmodv1.Coverage) { return r.resp, r.resp.GetCoverage() }

@@ -15,16 +15,15 @@ func down(id string) *ringmodv1.Gap {
 	return &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id, Detail: "timeout"}
 }
 
-func TestCompleteWithholdsAPartialResponse(t *testing.T) {
+func TestCheckFailsOnlyForAPartialResponse(t *testing.T) {
 	t.Parallel()
 	resp := &ringmodv1.UsesResponse{Coverage: coverage.New()}
-	if got, err := coverage.Of(resp).Complete(); got != resp || err != nil {
-		t.Errorf("complete response: got %v, %v", got, err)
+	if got, covered := coverage.Of(resp).Partial(); got != resp || coverage.Check(covered) != nil {
+		t.Errorf("complete response: got %v, %v", got, covered)
 	}
 	coverage.Merge(resp.GetCoverage(), coverage.New(down("n1")))
-	got, err := coverage.Of(resp).Complete()
-	if got != nil || !errors.Is(err, coverage.ErrPartial) {
-		t.Errorf("partial response: got %v, %v", got, err)
+	if _, covered := coverage.Of(resp).Partial(); !errors.Is(coverage.Check(covered), coverage.ErrPartial) {
+		t.Errorf("partial response: got %v", covered)
 	}
 }
 

@@ -107,12 +107,7 @@ func settingsOf(msg *ringmodv1.WatchViewResponse) settings {
 
 // union returns settings that are as restrictive as both.
 func (s settings) union(other settings) settings {
-	var list []string
-	for pattern := range strings.SplitSeq(s.private+","+other.private, ",") {
-		if pattern != "" {
-			list = append(list, pattern)
-		}
-	}
+	list := strings.FieldsFunc(s.private+","+other.private, func(r rune) bool { return r == ',' })
 	slices.Sort(list)
 	return settings{strings.Join(slices.Compact(list), ","), s.archive || other.archive}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/purge"
@@ -29,6 +30,8 @@ const (
 
 // process identifies one run of a node. Its settings never change.
 type process struct{ id, boot string }
+
+func processOf(m member.Status) process { return process{m.Entry.ID, m.Entry.Boot} }
 
 // Survey requests the settings of each node once per start of that node, until ctx is done.
 // The followed node alone is not enough, because nodes can have different settings.
@@ -52,7 +55,7 @@ func (s *State) Survey(ctx context.Context, members Members, nodes purge.Nodes) 
 		all := members.Members()
 		responses = s.survey(ctx, all, nodes, responses)
 		if slices.ContainsFunc(all, isNode) && !slices.ContainsFunc(all, func(m member.Status) bool {
-			return m.Up && s.isOtherNode(m) && responses[process{m.Entry.ID, m.Entry.Boot}] == nil
+			return m.Up && s.isOtherNode(m) && responses[processOf(m)] == nil
 		}) {
 			s.cfg.Private.SetReady()
 		}
@@ -67,12 +70,7 @@ func (s *State) Survey(ctx context.Context, members Members, nodes purge.Nodes) 
 
 // survey calls the nodes that have no earlier response, and returns the responses of all current nodes.
 func (s *State) survey(ctx context.Context, members []member.Status, nodes purge.Nodes, earlier map[process]*settings) map[process]*settings {
-	var current []process
-	for _, m := range members {
-		if s.isOtherNode(m) {
-			current = append(current, process{m.Entry.ID, m.Entry.Boot})
-		}
-	}
+	current := sliceutil.Map(sliceutil.Filter(members, s.isOtherNode), processOf)
 	found, _ := work.Map(ctx, surveyCalls, current, func(ctx context.Context, p process) (*settings, error) {
 		if earlier[p] != nil || !nodes.Usable(p.id) {
 			return earlier[p], nil
@@ -111,12 +109,12 @@ func (s *State) OnlyOn(members []member.Status) (ids []string) {
 	defer s.mu.Unlock()
 	running := s.cfg.Private.Own() + "," + s.fromBackup + ",none"
 	for _, m := range members {
-		if got := s.surveyed[process{m.Entry.ID, m.Entry.Boot}]; m.Up && got != nil {
+		if got := s.surveyed[processOf(m)]; m.Up && got != nil {
 			running += "," + got.private
 		}
 	}
 	for _, m := range members {
-		theirs := cmp.Or(s.surveyed[process{m.Entry.ID, m.Entry.Boot}], s.settings.Load()) // a node that has not responded may have any pattern
+		theirs := cmp.Or(s.surveyed[processOf(m)], s.settings.Load()) // a node that has not responded may have any pattern
 		if !m.Up && s.isOtherNode(m) && without(theirs.private, running) != "" {
 			ids = append(ids, m.Entry.ID)
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/node/member"
 )
@@ -47,12 +48,9 @@ func (s *State) restoreTable(ctx context.Context) {
 // down, but only for a limited time, because an operator cannot forget a node that no running member
 // knows. It requires s.mu.
 func (s *State) missingNodes(members []member.Status) []string {
-	present := 0
+	present := sliceutil.Count(members, isNode)
 	for _, m := range members {
 		s.missing = slices.DeleteFunc(s.missing, func(id string) bool { return id == m.Entry.ID })
-		if isNode(m) {
-			present++
-		}
 	}
 	if waited := time.Since(s.opened); waited >= MaxAge || waited >= minorityWait && present > len(s.missing) {
 		s.missing = nil

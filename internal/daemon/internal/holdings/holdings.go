@@ -64,12 +64,9 @@ func (c *Cluster) Holdings(ctx context.Context, complete bool, files ...target.T
 	if complete {
 		timeout = completeHoldingsTimeout
 	}
-	var others, silent []string
-	if c.Peers.View() != nil {
-		others = peersync.IDs(c.Peers.Others())
-	}
+	var silent []string
 	all := map[string][]*ringmodv1.Holding{}
-	for _, result := range fanout.All(ctx, others, fanout.Call[*ringmodv1.StatResponse]{
+	for _, result := range fanout.All(ctx, peersync.IDs(c.Peers.Others()), fanout.Call[*ringmodv1.StatResponse]{
 		Conns: c.Conns, Timeout: timeout, Logger: c.Logger,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatResponse, error) {
 			return ringmodv1.NewCacheServiceClient(conn).Stat(ctx, req)

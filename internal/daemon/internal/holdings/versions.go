@@ -39,9 +39,6 @@ func (c *Cluster) Inventories(ctx context.Context, path string, allRegions bool)
 // collectFiles is like Inventories, but it stops early and reports success once enough(files)
 // returns true for the files found so far.
 func (c *Cluster) collectFiles(ctx context.Context, path string, allRegions bool, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
-	if c.Peers.View() == nil {
-		return nil, false
-	}
 	nodes, timeout := c.Peers.Usable(), clusterInventoryTimeout
 	if !allRegions {
 		nodes, timeout = slices.DeleteFunc(nodes, func(m ring.Member) bool { return m.Region != c.Peers.Region }), regionInventoryTimeout
