@@ -18,7 +18,7 @@ func (r *round) compare(ctx context.Context, ch check) error {
 	var mismatched []uint64
 	var cold, missing int64
 	isCold := func(unusedDays uint32) bool {
-		return unusedDays >= recentDays && r.regions == nil && !call.SettingsOf(r).PullUnused
+		return unusedDays >= recentDays && r.regions == nil && !call.SettingsOf(&r.settings).PullUnused
 	}
 	err := r.merge(ctx, ch.key.peer, ch.key.partition, func(ours *store.Key, theirs *ringmodv1.Key) {
 		switch {

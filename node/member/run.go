@@ -134,7 +134,7 @@ func (m *Membership) housekeep(ctx context.Context) {
 		dt := min(time.Since(last), 2*sweepInterval)
 		last = time.Now()
 		for _, e := range m.sweep(dt, m.cfg.OutAfter) {
-			if mayForget := call.SettingsOf(m).MayForget; mayForget == nil || e.Role != ring.Node || mayForget(ctx, e) {
+			if mayForget := call.SettingsOf(&m.settings).MayForget; mayForget == nil || e.Role != ring.Node || mayForget(ctx, e) {
 				m.forgetOverdue(ctx, e)
 			}
 		}

@@ -107,15 +107,15 @@ func (s *State) survey(ctx context.Context, members []member.Status, nodes purge
 func (s *State) OnlyOn(members []member.Status) (ids []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	running := s.cfg.Private.Own() + "," + s.fromBackup + ",none"
+	running := settings{private: s.cfg.Private.Own() + "," + s.fromBackup + ",none"}
 	for _, m := range members {
 		if got := s.surveyed[processOf(m)]; m.Up && got != nil {
-			running += "," + got.private
+			running = running.union(*got)
 		}
 	}
 	for _, m := range members {
 		theirs := cmp.Or(s.surveyed[processOf(m)], s.settings.Load()) // a node that has not responded may have any pattern
-		if !m.Up && s.isOtherNode(m) && without(theirs.private, running) != "" {
+		if !m.Up && s.isOtherNode(m) && without(theirs.private, running.private) != "" {
 			ids = append(ids, m.Entry.ID)
 		}
 	}
