@@ -194,7 +194,8 @@ func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error
 		return nil, fault.NotPrefetchable(t)
 	}
 	if t.Kind.Sumdb() { // checksum database files are never purged
-		return n.getSumdb(ctx, req)
+		obj, err := n.getSumdb(ctx, req)
+		return obj, n.qualifyMiss(ctx, req, err)
 	}
 	if err := n.cfg.Purges.Wait(ctx); err != nil {
 		return nil, err
@@ -236,15 +237,22 @@ func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Obje
 		return nil, fault.NotCached(req.Target)
 	}
 	obj, fillErr := n.documents.UnlessPackage(ctx, req, n.fills.Get)
-	defer local.BeginDiskWait(ctx)() // IsMissUncertain reads the index
-	switch miss, ok := errors.AsType[*cache.Error](fillErr); {
-	case !ok || miss.Reason != cache.NotCached:
-	case unreadable:
+	if unreadable && cache.ReasonOf(fillErr) == cache.NotCached {
 		return nil, err
-	case n.fills.Cluster != nil && n.fills.Cluster.IsMissUncertain(req.Target):
-		return nil, &cache.Error{Reason: cache.NotCached, Text: miss.Text, Unreachable: true, Err: fillErr}
 	}
-	return obj, fillErr
+	return obj, n.qualifyMiss(ctx, req, fillErr)
+}
+
+// qualifyMiss returns err, which it marks as Unreachable if it is a miss that does not speak for other nodes.
+func (n *Node) qualifyMiss(ctx context.Context, req cache.Request, err error) error {
+	miss, ok := errors.AsType[*cache.Error](err)
+	if !ok || miss.Reason != cache.NotCached || req.Mode == cache.Peek || n.fills.Cluster == nil {
+		return err
+	}
+	defer local.BeginDiskWait(ctx)() // IsMissUncertain reads the index
+	qualified := *miss
+	qualified.Unreachable = miss.Unreachable || n.fills.Cluster.IsMissUncertain(req.Target)
+	return &qualified
 }
 
 // Renew makes t's coordinator fetch t from upstream immediately, for the refresh order with the

@@ -59,6 +59,6 @@ func (s *search) mayExist(ctx context.Context) bool {
 		err := cache.Discard(s.Get(ctx, cache.Request{Target: list, Mode: cache.OnlyIfCached, Scope: cache.AnyFile}))
 		return !cache.ReasonOf(err).Absent()
 	default: // nodes check lists and other queries against the module index
-		return t.Kind == target.Zip
+		return t.Kind.Immutable()
 	}
 }

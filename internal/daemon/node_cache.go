@@ -60,7 +60,7 @@ func (b *base) openCache(
 	}
 	later.writes.Set(node.NewWriteBehind(cfg.Store, b.log))
 	s.inventory.Use(later.writes.Get().Names)
-	dbs, err := b.openDatabases(r, a, &node.ChecksumFiles{Store: s.disk, Documents: s.disk, Writes: later.writes.Get()}, later)
+	dbs, err := b.openDatabases(r, a, &node.ChecksumFiles{Store: copier.Store(), Documents: s.disk, Writes: later.writes.Get()}, later)
 	if err != nil {
 		return nodeCache{}, err
 	}

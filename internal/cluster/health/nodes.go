@@ -31,7 +31,7 @@ func copiesUnreachable(c *cluster) (found []finding) {
 	for _, name := range c.regions() {
 		if c.isWithoutCopies(name) {
 			down := ids(c.members(isNode, isDown, inRegion(name)))
-			found = append(found, finding{who: c.group(down...), region: name, values: placeholders{
+			found = append(found, finding{who: c.group(down...), region: name, cure: c.patternCure(name), values: placeholders{
 				"lost": formatCount(c.region(name).GetPartitionsUnavailable()), "all": formatCount(c.GetView().GetSpec().GetPartitions()), "region": name,
 			}})
 		}
@@ -52,7 +52,7 @@ func (c *cluster) isWithoutCopies(name string) bool {
 func regionDown(c *cluster) (found []finding) {
 	for _, name := range c.regions() {
 		if len(c.members(isNode, isUp, inRegion(name))) == 0 && len(c.members(isNode, isUp)) > 0 {
-			found = append(found, finding{region: name, values: placeholders{
+			found = append(found, finding{region: name, cure: c.patternCure(name), values: placeholders{
 				"region": name, "self": c.GetMemberId(), "nodes": c.group(ids(c.members(isNode, inRegion(name)))...),
 			}})
 		}
@@ -76,8 +76,8 @@ func nodeDown(c *cluster) (found []finding) {
 		switch want := int(c.GetView().GetSpec().GetReplicas()); {
 		case !slices.ContainsFunc(ids(down), func(id string) bool { return !c.isRejected(id) }):
 			f.cure = "Correct {its} key or clock: {it} {is} running, but locked out."
-		case slices.ContainsFunc(ids(down), c.hasOwnPattern):
-			f.cure = "Restart {them}, or give the other nodes {its} --private patterns. The last node with a pattern is not forgotten automatically, because its modules would become public."
+		case c.patternCure(name) != "":
+			f.cure = c.patternCure(name)
 		case c.needsDownNodes(name):
 			f.cure = "Restart {them}: {it} may have the only copy of some modules, and {is} not forgotten automatically.[ To accept their loss and start re-replication, run `ringmod forget {first}`.]"
 		case len(down) > len(up):

@@ -288,7 +288,7 @@ func reasons() []reason {
 			effect: "Downloads continue. Listings are partial, scrubs and audits fail, and a drain waits.",
 			cure:   "The rebuild finishes automatically. Check {its} log for the cause.",
 		}, {
-			code: "copies-late", verdict: degraded, find: copiesLate, causes: []string{"region-down", "node-down", "disk-read-only", "grpc-port-closed", "member-silent"},
+			code: "copies-late", verdict: degraded, find: copiesLate, causes: []string{"copies-unreachable", "region-down", "node-down", "disk-read-only", "grpc-port-closed", "member-silent"},
 			text:   "Modules fetched by {who} have been waiting for replication for {age}.",
 			effect: "No requests fail, but these modules must be fetched again if their only replica is lost.",
 			cure:   "Replication catches up when the load drops. If it does not, check {its} log, and that all nodes have the same --private.",

@@ -20,6 +20,14 @@ func (c *cluster) hasOwnPattern(id string) bool {
 	return len(c.members(func(m *ringmodv1.MemberStatus) bool { return slices.Contains(m.GetReport().GetPrivateOnlyOn(), id) })) > 0
 }
 
+// patternCure returns the advice that replaces "forget them" for a region's down nodes if hasOwnPattern is true of one, or "".
+func (c *cluster) patternCure(region string) string {
+	if !slices.ContainsFunc(ids(c.members(isNode, isDown, inRegion(region))), c.hasOwnPattern) {
+		return ""
+	}
+	return "Restart the down nodes, or give the others their --private patterns. Forgetting them would send private names upstream; only members older than 0.5.0 do that automatically."
+}
+
 // needsDownNodes reports whether a region's down nodes may have the only copy of a module that cannot be fetched again.
 func (c *cluster) needsDownNodes(region string) bool {
 	refetching := c.members(func(m *ringmodv1.MemberStatus) bool { return m.GetReport() != nil && !m.GetReport().GetCannotRefetch() })

@@ -1,6 +1,7 @@
 package health_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -39,6 +40,23 @@ func TestAdviceForADownNodeChangesIfItIsNotForgottenAutomatically(t *testing.T) 
 	} {
 		if got, cure := judge(c.change); got != c.mayForget || (cure == usual) != c.mayForget {
 			t.Errorf("%s: got %t with the advice %q, want %t", name, got, cure, c.mayForget)
+		}
+	}
+}
+
+func TestNoAdviceSuggestsForgettingTheLastNodeWithAPrivatePattern(t *testing.T) {
+	t.Parallel()
+	for code, down := range map[string]int{"node-down": 1, "copies-unreachable": 1, "region-down": 2} {
+		r := healthtest.Healthy()
+		for _, m := range r.GetMembers()[:down] {
+			m.Up, m.Report = false, nil
+		}
+		if code == "copies-unreachable" {
+			r.Regions[0].PartitionsUnavailable = 1
+		}
+		r.Members[2].Report.PrivateOnlyOn = []string{"eu-1"}
+		if cure := reasonOf(r, code).GetCure(); !strings.Contains(cure, "--private") || strings.Contains(cure, "ringmod forget") {
+			t.Errorf("%s advises %q", code, cure)
 		}
 	}
 }

@@ -52,6 +52,7 @@ func (c *Client) Forget(ctx context.Context, nodes []string, force bool) error {
 	}
 	if !c.JSON {
 		fmt.Fprintln(c.Out, "Any remaining nodes of the same region start re-replicating within seconds; see 'ringmod status'.")
+		fmt.Fprintln(c.Out, "Modules and --private patterns that only a removed node had are gone: import or set them again.")
 		fmt.Fprintln(c.Out, seedAdvice(nodes...))
 	}
 	return nil

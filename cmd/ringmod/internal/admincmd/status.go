@@ -133,7 +133,7 @@ func healthySummary(r *ringmodv1.StatusResponse) []string {
 			up--
 		}
 	}
-	copies := "all modules used in the last week are replicated within their regions"
+	copies := "all cached modules used in the last week are replicated within their regions"
 	if slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool {
 		return m.GetReport().GetHints() > 0 || m.GetReport().GetReplicationLag() != nil
 	}) {
