@@ -262,9 +262,8 @@ func (l *Local) Report() *ringmodv1.MemberReport {
 	for _, db := range l.Databases {
 		r.ChecksumDatabases = append(r.ChecksumDatabases, databaseReport(db))
 	}
-	if v := l.View(); v != nil {
-		r.ViewDigest, r.ViewSeq = v.Digest(), v.Seq()
-	}
+	view := l.View()
+	r.ViewDigest, r.ViewSeq = view.Digest(), view.Seq()
 	return r
 }
 

@@ -240,9 +240,7 @@ func (r *round) finishDrainRound(ctx context.Context, left remainder) {
 	}
 	d.waiting = strings.Join(waiting, "; ")
 	if left.objects == left.recent && len(waiting) == 0 {
-		if d.caughtUp = c.drain.caughtUp; d.caughtUp.IsZero() {
-			d.caughtUp = time.Now()
-		}
+		d.caughtUp = cmp.Or(c.drain.caughtUp, time.Now())
 	}
 	c.drain, c.drainKnown = d, err == nil && ctx.Err() == nil
 }
@@ -317,9 +315,7 @@ func (r *round) handOverDocuments(ctx context.Context) (remainder, error) {
 			verdicts := r.announceDocuments(ctx, id, req)
 			mu.Lock()
 			defer mu.Unlock()
-			if readErr != nil {
-				err = readErr
-			}
+			err = cmp.Or(readErr, err)
 			for i, c := range req.GetCopies() {
 				outstanding.record(c, verdicts[i])
 			}

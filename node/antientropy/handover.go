@@ -1,6 +1,7 @@
 package antientropy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,10 +77,7 @@ func (r *round) handOver(ctx context.Context) (left remainder) {
 		if !r.plan.unowned[p] || r.sums[p].Objects == 0 {
 			continue
 		}
-		began, known := r.mem.unownedSince[p]
-		if !known {
-			began = r.now
-		}
+		began := cmp.Or(r.mem.unownedSince[p], r.now)
 		since[p] = began
 		if r.verifying {
 			r.reportVerification(p, time.Since(start))

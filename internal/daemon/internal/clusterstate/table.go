@@ -66,10 +66,8 @@ func (s *State) currentRows(members []member.Status) nodeRows {
 		return rows
 	}
 	ids := slices.Clone(s.missingNodes(members))
-	for _, m := range members {
-		if s.isOtherNode(m) {
-			ids = append(ids, m.Entry.ID)
-		}
+	for _, m := range sliceutil.Filter(members, s.isOtherNode) {
+		ids = append(ids, m.Entry.ID)
 	}
 	slices.Sort(ids)
 	rows.nodes = strings.Join(ids, "\n")
