@@ -58,7 +58,7 @@ func (p *Peers) PeekSame(ctx context.Context, t target.Target, sum [32]byte) (*c
 }
 
 func (p *Peers) peek(ctx context.Context, t target.Target, accept func(*cache.Object) bool) (*cache.Object, error) {
-	return p.peekAt(ctx, t, accept, func() (near, far []string) { return p.holders(ctx, t), p.remoteHolders(t) })
+	return p.peekAt(ctx, t, accept, func() (near, far []string) { return p.holders(ctx, t), p.remoteHolders(t, false) })
 }
 
 // peekAt concurrently queries the selected nodes of this region (near) and of others (far). It
@@ -173,11 +173,11 @@ func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 }
 
 // remoteHolders returns t's coordinators in the other regions that were recently unreachable, or in
-// all other regions if this node is read-only or copies them. They may have objects that this region lacks.
-func (p *Peers) remoteHolders(t target.Target) []string {
+// all other regions on request or if this node is read-only or copies them. They may have objects that this region lacks.
+func (p *Peers) remoteHolders(t target.Target, everywhere bool) []string {
 	view := p.cfg.View()
 	self, _ := p.self(view)
-	everywhere := self.ReadOnly || t.Kind.Immutable() && p.cfg.Egress.SearchesAllRegions()
+	everywhere = everywhere || self.ReadOnly || t.Kind.Immutable() && p.cfg.Egress.SearchesAllRegions()
 	var ids []string
 	for _, region := range view.Next().Regions() {
 		if region == p.cfg.Region || !everywhere && !p.wasUnreachable(region) {

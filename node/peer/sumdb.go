@@ -80,7 +80,12 @@ func (r copies) fetch(ctx context.Context, t target.Target, o call.Options) (dat
 		}
 	}
 	if t.Kind == target.SumdbLookup || o.Relay || o.Import != nil {
-		return r.direct(ctx, t, o)
+		if data, err = r.direct(ctx, t, o); cache.ReasonOf(err) == cache.NotCached && !o.Relay && o.Import == nil { // offline, but another region may have imported it
+			if obj, err := r.peers.peekAt(ctx, t, anyCopy, func() (near, far []string) { return nil, r.peers.remoteHolders(t, true) }); err == nil {
+				return cache.ReadAtMost(obj, nil, upstream.Limit(t.Kind))
+			}
+		}
+		return data, err
 	}
 	first := route.Coordinator{Self: true}
 	if self, ok := r.peers.self(r.peers.cfg.View()); ok && r.peers.preference(self, t) > shared {

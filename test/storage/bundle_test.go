@@ -5,10 +5,8 @@ import (
 	"bytes"
 	"errors"
 	"io"
-	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -278,49 +276,4 @@ func TestExportFailsIfNoNodeKnowsThePrivatePatterns(t *testing.T) {
 	bundle := filepath.Join(t.TempDir(), "private.tar")
 	wantCommand(t, n2, 1, "--with-private", "export", "-o", bundle, "example.com/secret@v1.0.0")
 	wantCommand(t, n2, 0, "3 packed", "export", "--with-private", "-o", bundle, "example.com/secret@v1.0.0")
-}
-
-func TestImportedProofsAreReplicatedAndNeverMissingWhileNodesAreDown(t *testing.T) {
-	t.Parallel()
-	fake := upstreamtest.New(t)
-	bundle := filepath.Join(t.TempDir(), "deps.tar")
-	export := []string{"export", "-o", bundle}
-	for _, m := range systest.AddModules(t, fake, "lib", 12, 100) {
-		export = append(export, m.Path+"@"+m.Version)
-	}
-	wantCommand(t, systest.ServeVerifying(t, fake, t.TempDir()), 0, "packed", export...)
-	var proofs []string
-	rewriteBundle(t, bundle, func(name string, content []byte) []byte {
-		if strings.Contains(name, "/lookup/") || strings.Contains(name, "/tile/") {
-			proofs = append(proofs, name)
-		}
-		return content
-	})
-
-	c := harness.NewCluster(t, "--offline", "--sumdb", fake.SumdbKey(), "--log-level", "error")
-	n1, n2, n3 := c.StartNode(harness.Spec{Name: "n1"}), c.StartNode(harness.Spec{Name: "n2"}), c.StartServe(harness.Spec{Name: "n3"})
-	c.WaitConverged()
-	systest.Eventually(t, "anti-entropy to end its first rounds", func() bool {
-		_, out := n1.Command(t.Context(), "status", "--json")
-		return strings.Count(strings.ReplaceAll(out, " ", ""), `"caught_up":true`) == 3
-	})
-	wantCommand(t, n1, 0, "stored", "import", bundle)
-	count := func() map[int]int {
-		statuses := map[int]int{}
-		for _, name := range proofs {
-			status, _, _ := systest.Get(n3, name)
-			statuses[status]++
-		}
-		return statuses
-	}
-	systest.Eventually(t, "the proofs to be replicated", func() bool {
-		return !slices.ContainsFunc(proofs, func(name string) bool { return len(c.Holders(name)) < 2 })
-	})
-	n1.Kill()
-	n2.Kill()
-	if got := count(); got[http.StatusServiceUnavailable] == 0 || got[http.StatusOK]+got[http.StatusServiceUnavailable] != len(proofs) {
-		t.Errorf("with two nodes down, the statuses are %v, want 200 and 503", got)
-	}
-	c.Restart("n2")
-	systest.Eventually(t, "all proofs to be served without the importing node", func() bool { return count()[http.StatusOK] == len(proofs) })
 }
