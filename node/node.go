@@ -206,10 +206,14 @@ func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error
 	if req.Ahead {
 		return n.prefetch(ctx, req)
 	}
-	if t.Kind.Immutable() {
-		return n.getImmutable(ctx, req)
+	if !t.Kind.Immutable() {
+		return n.documents.UnlessPackage(ctx, req, n.documents.Get)
 	}
-	return n.documents.UnlessPackage(ctx, req, n.documents.Get)
+	obj, err := n.getImmutable(ctx, req)
+	if db := n.fills.Database; err == nil && req.Import != nil && obj.Verified && obj.Source != cache.Upstream && db != nil && n.cfg.Upstream.Offline() {
+		_, _ = call.With(db, call.Options{Import: req.Import}).LookupDirect(ctx, t.Module()) // restores a lost proof, if the import has it
+	}
+	return obj, err
 }
 
 func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Object, error) {

@@ -198,7 +198,7 @@ func (d *DB) recheckStored(ctx context.Context, rest string, rec record) bool {
 	d.mu.Lock()
 	wait := time.Until(d.recheckAfter) > 0
 	d.mu.Unlock()
-	if wait {
+	if wait && !d.readsImport(ctx) {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, recheckTimeout)

@@ -1,7 +1,9 @@
 package storage
 
 import (
+	"errors"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -80,4 +82,50 @@ func TestOfflineRegionKeepsTheProofsThatItHasServed(t *testing.T) {
 	us.Stop() // empties the gateway's memory
 	us = c.Restart("us1")
 	requestAll()
+}
+
+// unpack writes the files of a bundle that keep accepts into a new directory.
+func unpack(t *testing.T, bundle string, keep func(name string) bool) string {
+	t.Helper()
+	dir := t.TempDir()
+	rewriteBundle(t, bundle, func(name string, content []byte) []byte {
+		if file := filepath.Join(dir, name); keep(name) {
+			if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, content, 0o600)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		return content
+	})
+	return dir
+}
+
+func TestDirectoriesOfOneImportShareTheirProofs(t *testing.T) {
+	t.Parallel()
+	bundle, _, c := exportProofs(t)
+	inFirst := func(name string) bool { return strings.Contains(name, "/tile/") || strings.Contains(name, "lib1/@v/") }
+	first, second := unpack(t, bundle, inFirst), unpack(t, bundle, func(name string) bool { return !inFirst(name) })
+	wantCommand(t, c.StartNode(harness.Spec{Name: "n1"}), 0, "33 stored", "import", first, second)
+}
+
+func TestDirectoryImportRestoresTheProofsOfStoredModules(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []string{"lookup", "tile"} {
+		t.Run(lost, func(t *testing.T) {
+			t.Parallel()
+			bundle, proofs, c := exportProofs(t)
+			n1 := c.StartServe(harness.Spec{Name: "n1"})
+			wantCommand(t, n1, 0, "36 stored", "import", bundle)
+			n1.Stop()
+			if err := os.RemoveAll(filepath.Join(c.DataDir("n1"), "objects", "sumdb", strings.Split(proofs[0], "/")[1], lost)); err != nil {
+				t.Fatal(err)
+			}
+			n1 = c.Restart("n1")
+			wantCommand(t, n1, 0, "36 already present", "import", unpack(t, bundle, func(string) bool { return true }))
+			for _, name := range proofs {
+				if status, text, err := systest.Get(n1, name); status != http.StatusOK {
+					t.Fatalf("%s: got %d %s, %v", name, status, text, err)
+				}
+			}
+		})
+	}
 }

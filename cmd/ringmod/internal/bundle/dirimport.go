@@ -13,6 +13,8 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modfolder"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -23,19 +25,17 @@ const (
 	zipWeight   = 4  // a zip counts as this many files toward maxInFlight
 )
 
-// ImportDir uploads a directory's module versions, except those that the node already has. The node
-// requests checksum database files as it needs them, and stores the versions that it can verify.
-func ImportDir(ctx context.Context, c *admincmd.Client, name string) error {
-	dir, err := modfolder.Open(ctx, name)
-	if err != nil {
-		return settings.Usagef("%w", err)
-	}
-	defer func() { _ = dir.Close() }()
-	return importSource(ctx, c, dir, dir.Name)
+// tree is a directory or bucket that is being imported.
+type tree struct {
+	modfolder.Source
+
+	name      string // path or URL
+	hasProofs bool   // it is a directory with checksum database files
 }
 
-// importSource is like [ImportDir] for any source. name is its path or URL.
-func importSource(ctx context.Context, c *admincmd.Client, dir modfolder.Source, name string) error {
+// importTree uploads the module versions in dir, except those that the node already has, and the node stores those that it can verify.
+// It requests checksum database files from all trees, because a cluster stores a module and its proofs on different nodes.
+func importTree(ctx context.Context, c *admincmd.Client, dir tree, all []tree) error {
 	conn, err := c.Dial()
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func importSource(ctx context.Context, c *admincmd.Client, dir modfolder.Source,
 	streamCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	i := &dirImporter{
-		dir: dir, report: newReporter(c, "stored"), unverified: newUnverifiedSet(nil, name), cacheClient: ringmodv1.NewCacheServiceClient(conn),
+		dir: dir, all: sliceutil.Unique(append([]tree{dir}, all...)), report: newReporter(c, "stored"), unverified: newUnverifiedSet(nil, dir.name), cacheClient: ringmodv1.NewCacheServiceClient(conn),
 		slots: semaphore.NewWeighted(maxInFlight), waiting: map[string]chan *ringmodv1.ImportResponse{}, guard: c.PrivateGuard(ctx),
 	}
 	if i.stream, err = ringmodv1.NewAdminServiceClient(conn).Import(streamCtx); err != nil {
@@ -72,7 +72,7 @@ func importSource(ctx context.Context, c *admincmd.Client, dir modfolder.Source,
 	case err != nil:
 		return i.report.interrupted(err)
 	case i.report.total == 0 && i.report.failed == 0:
-		return settings.Usagef("%s contains no module versions; specify a module cache, another proxy's storage, or a bundle", name)
+		return settings.Usagef("%s contains no module versions; specify a module cache, another proxy's storage, or a bundle", dir.name)
 	}
 	err = i.report.finish()
 	if !c.JSON {
@@ -82,7 +82,8 @@ func importSource(ctx context.Context, c *admincmd.Client, dir modfolder.Source,
 }
 
 type dirImporter struct {
-	dir         modfolder.Source
+	dir         tree
+	all         []tree // dir first
 	report      *reporter
 	unverified  *unverifiedSet
 	guard       admincmd.PrivateGuard
@@ -126,13 +127,13 @@ func (i *dirImporter) importVersions(ctx context.Context) error {
 	defer close(queue)
 	var batch []*dirVersion
 	err := i.dir.Each(ctx, func(found modfolder.Version) error {
-		v, err := newDirVersion(i.dir, found)
+		v, err := newDirVersion(i.dir.Source, found)
 		if err != nil {
 			i.report.fail(found.Module.String(), err)
 			return nil
 		}
 		i.report.addVersion(len(v.files))
-		if batch = append(batch, v); len(batch) < maxStat/maxKinds {
+		if batch = append(batch, v); len(batch) < wire.MaxStatTargets/maxKinds {
 			return nil
 		}
 		err = i.enqueue(ctx, batch, queue)
@@ -218,6 +219,9 @@ func (i *dirImporter) importFile(ctx context.Context, v *dirVersion, t target.Ta
 		conflict := v.compare(t.Kind, h.GetCopy())
 		// Sending the file makes the node compare and archive it.
 		if !errors.Is(conflict, modfolder.ErrNoTemp) && (conflict != nil || !h.GetUnarchived()) {
+			if conflict == nil && t.Kind == target.Mod && h.GetCopy().GetVerified() && i.dir.hasProofs {
+				_, _, _ = i.upload(ctx, t, v.open) // makes an offline node request the proofs that it has lost
+			}
 			return true, 0, v.withPath(t, conflict)
 		}
 	}
@@ -329,7 +333,9 @@ func (i *dirImporter) receive() error {
 func (i *dirImporter) sendProof(name string) {
 	req := &ringmodv1.ImportRequest{Target: name, Last: true}
 	if t, err := target.Parse(name); err == nil && t.Kind.Sumdb() {
-		req.Data = i.dir.Proof(t)
+		for n := 0; req.Data == nil && n < len(i.all); n++ {
+			req.Data = i.all[n].Proof(t)
+		}
 	}
 	req.Absent = req.Data == nil
 	_ = i.send(req) // if the stream is broken, i.receive reports the error

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -166,13 +167,11 @@ func (i *importer) sendProofs(ctx context.Context, s *source) error {
 	return err
 }
 
-const maxStat = 256 // targets per Stat request (see cache.proto)
-
 // statTargets returns the node's state for each target. It ignores errors: a target without an
 // entry is uploaded, and the node then reports whether it already had the file.
 func statTargets(ctx context.Context, node ringmodv1.CacheServiceClient, targets []string) map[string]*ringmodv1.Holding {
 	holdings := map[string]*ringmodv1.Holding{}
-	for batch := range slices.Chunk(targets, maxStat) {
+	for batch := range slices.Chunk(targets, wire.MaxStatTargets) {
 		resp, err := node.Stat(ctx, &ringmodv1.StatRequest{Targets: batch})
 		if err != nil {
 			break
@@ -272,8 +271,9 @@ func (i *importer) receive() error {
 
 // ImportAll imports the bundles among names with [Import], then each directory and bucket.
 func ImportAll(ctx context.Context, c *admincmd.Client, names []string, stdin io.Reader) error {
-	var bundles, trees []string
-	buckets := map[string]archive.Store{}
+	var bundles []string
+	var trees []tree
+	var errs []error
 	for _, name := range names {
 		scheme, _, isURL := strings.Cut(name, "://")
 		switch info, err := os.Stat(name); {
@@ -282,32 +282,35 @@ func ImportAll(ctx context.Context, c *admincmd.Client, names []string, stdin io
 		case isURL && !slices.Contains([]string{"s3", "azblob", "gs"}, scheme):
 			return settings.Usagef("cannot import from a URL with the scheme %q; specify a path or an s3://, azblob:// or gs:// URL, or use 'ringmod warm' to fetch from the nodes' --upstream", scheme)
 		case isURL:
-			if buckets[name], err = archive.Open(archive.Config{URL: name}); err != nil {
+			bucket, err := archive.Open(archive.Config{URL: name})
+			if err != nil {
 				return settings.Usagef("cannot import from the %s:// URL: %w", scheme, err) // omits the URL, which may contain a secret
 			}
-			trees = append(trees, name)
+			trees = append(trees, tree{Source: modfolder.OpenBucket(ctx, bucket), name: name})
 		case err == nil && info.IsDir():
-			trees = append(trees, name)
+			dir, err := modfolder.Open(ctx, name)
+			if err != nil {
+				errs = append(errs, settings.Usagef("%w", err))
+				continue
+			}
+			defer func() { _ = dir.Close() }()
+			_, err = os.Stat(filepath.Join(dir.Name, "sumdb"))
+			trees = append(trees, tree{dir, dir.Name, err == nil})
 		default:
 			bundles = append(bundles, name)
 		}
 	}
-	var errs []error
 	if len(bundles) > 0 {
 		errs = append(errs, Import(ctx, c, bundles, stdin))
 	}
-	for _, name := range trees {
+	for _, dir := range trees {
 		if ctx.Err() != nil {
 			break
 		}
 		if len(names) > 1 && !c.JSON {
-			fmt.Fprintf(c.Out, "%s:\n", admincmd.Sanitize(name))
+			fmt.Fprintf(c.Out, "%s:\n", admincmd.Sanitize(dir.name))
 		}
-		if bucket, ok := buckets[name]; ok {
-			errs = append(errs, importSource(ctx, c, modfolder.OpenBucket(ctx, bucket), name))
-		} else {
-			errs = append(errs, ImportDir(ctx, c, name))
-		}
+		errs = append(errs, importTree(ctx, c, dir, trees))
 	}
 	return errors.Join(errs...)
 }

@@ -130,7 +130,7 @@ func (u *unverifiedSet) advice(missing missingProof) string {
 	case missing.unknown:
 		return fmt.Sprintf("They are not in the checksum database %s. If they are private, add their paths to --private on the nodes.", database)
 	case u.dir != "":
-		return fmt.Sprintf("The node cannot reach the checksum database %s, and %s has no proofs for them. Import them into a cluster with internet access, then transfer them with 'ringmod export'. If they are private, add their paths to --private on the nodes.", database, admincmd.Sanitize(u.dir))
+		return fmt.Sprintf("The node cannot reach the checksum database %s, and %s has no proofs for them. If it is a node's directory, name those of all nodes in one command. Otherwise import them into a cluster with internet access, then transfer them with 'ringmod export'. If they are private, add their paths to --private on the nodes.", database, admincmd.Sanitize(u.dir))
 	case len(u.databases) > 0 && !u.databases[missing.database]:
 		return fmt.Sprintf("The nodes verify against %s, but the bundles have proofs from %s. Export them again with --sumdb %[1]s, or start the nodes with the --sumdb of the bundles.",
 			database, admincmd.JoinSanitized(slices.Sorted(maps.Keys(u.databases))))
