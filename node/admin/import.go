@@ -72,6 +72,7 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 	if err := cmp.Or(err, s.checkNotLeaving()); err != nil {
 		return err
 	}
+	i.awaitReplication(ctx)
 	return i.checkRetained(ctx)
 }
 

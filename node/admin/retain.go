@@ -178,6 +178,16 @@ func (r *retention) acknowledge(t target.Target) {
 	}
 }
 
+// awaitReplication waits until files that cannot be fetched again are replicated, or for long enough
+// that the replicas know that they are behind, which keeps this node from being removed if it fails.
+func (i *importer) awaitReplication(ctx context.Context) {
+	for end := time.Now().Add(3 * time.Second); i.cfg.Reporter != nil && time.Now().Before(end); {
+		if r := i.cfg.Reporter.Report(); !r.GetCannotRefetch() || r.GetReplicationLag() == nil || work.Sleep(ctx, 50*time.Millisecond) != nil {
+			return
+		}
+	}
+}
+
 // checkRetained fails if an imported file has already been evicted from all reachable nodes. It
 // applies only without a writable archive. The space estimate in i.retain cannot rule out such
 // evictions, because it ignores concurrent downloads and other nodes' disks.

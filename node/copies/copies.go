@@ -189,7 +189,7 @@ func (k *Keeper) Lag() time.Duration {
 	var lag time.Duration
 	for _, b := range k.allBacklogs() {
 		if since, ok := b.oldest(); ok && k.inView(b.id) {
-			lag = max(lag, time.Since(since))
+			lag = max(lag, time.Since(since), time.Nanosecond)
 		}
 	}
 	return lag

@@ -101,13 +101,26 @@ func TestOfflineNodeIsKeptIfItFailsBeforeAnImportIsReplicated(t *testing.T) {
 				w.t.Fatalf("%s was not imported", m)
 			}
 		}
-		time.Sleep(3 * time.Second)
 		w.kill(lost)
 		time.Sleep(removalTime)
 		w.wantMember(lost, true)
 		for i := range 20 {
 			w.want(fmt.Sprintf("%s/@v/v1.2.%d.mod", offlinePath(0), i), http.StatusOK, http.StatusServiceUnavailable)
 		}
+	})
+}
+
+func TestOfflineImportSurvivesTheImmediateLossOfItsNode(t *testing.T) {
+	t.Parallel()
+	runStatusWorld(t, 1, func(s *statusWorld) {
+		w := offlineWorld{statusWorld: s}
+		w.start(3)
+		lost, m := w.members(ring.Node)[0], module.Version{Path: offlinePath(0), Version: "v1.2.0"}
+		if w.importVariant(w.t.Context(), w.admin(lost), m, 0, []target.Kind{target.Mod, target.Zip}) != 2 {
+			w.t.Fatalf("%s was not imported", m)
+		}
+		w.kill(lost)
+		w.want(m.Path+"/@v/v1.2.0.zip", http.StatusOK)
 	})
 }
 

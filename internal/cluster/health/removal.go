@@ -30,9 +30,10 @@ func (c *cluster) patternCure(region string) string {
 
 // needsDownNodes reports whether a region's down nodes may have the only copy of a module that cannot be fetched again.
 func (c *cluster) needsDownNodes(region string) bool {
-	refetching := c.members(func(m *ringmodv1.MemberStatus) bool { return m.GetReport() != nil && !m.GetReport().GetCannotRefetch() })
+	known := c.members(func(m *ringmodv1.MemberStatus) bool { return m.GetReport() != nil && m.GetReport().CaughtUp != nil }) // older releases do not say
+	offline := len(known) > 0 && !slices.ContainsFunc(known, func(m *ringmodv1.MemberStatus) bool { return !m.GetReport().GetCannotRefetch() })
 	unresponsive := c.members(isNode, isUnresponsive, inRegion(region))
-	return len(refetching) == 0 && (c.region(region).GetPartitionsUnavailable() > 0 || len(unresponsive)+len(c.notCaughtUp(region)) > 0)
+	return offline && (c.region(region).GetPartitionsUnavailable() > 0 || len(unresponsive)+len(c.notCaughtUp(region)) > 0)
 }
 
 // notCaughtUp returns the running nodes of a region that may lack what its down nodes have.
