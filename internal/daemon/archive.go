@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
@@ -82,9 +81,7 @@ func (b *base) queryCatalogs(ctx context.Context, name string) []ringmodv1.Archi
 		Conns:   usableConns{b.conns},
 		Timeout: catalogTimeout,
 		Logger:  b.log,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatResponse, error) {
-			return ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: []string{name}})
-		},
+		Remote:  fanout.Unary(ringmodv1.NewCacheServiceClient, ringmodv1.CacheServiceClient.Stat, &ringmodv1.StatRequest{Targets: []string{name}}),
 	}) {
 		presence := ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED
 		if holdings := r.Value.GetHoldings(); len(holdings) == 1 {

@@ -107,9 +107,7 @@ func (s storedFiles) Changes(ctx context.Context, path string) ([]*ringmodv1.Aud
 		Conns:  s.nodes.conns,
 		Hedge:  true,
 		Logger: s.log,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.ExplainResponse, error) {
-			return ringmodv1.NewAdminServiceClient(conn).Explain(ctx, req)
-		},
+		Remote: fanout.Unary(ringmodv1.NewAdminServiceClient, ringmodv1.AdminServiceClient.Explain, req),
 	})
 	if err != nil {
 		return nil, err

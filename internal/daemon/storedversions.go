@@ -2,13 +2,13 @@ package daemon
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/catalog/api"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -60,10 +60,7 @@ func mayHideVersions(view *ring.View, gaps []*ringmodv1.Gap) bool {
 			return true
 		}
 	}
-	return len(missing) > 0 && slices.ContainsFunc(view.Current().Regions(), func(region string) bool {
-		_, lost := view.Current().CountMissing(region, func(m ring.Member) bool { return !missing[m.ID] })
-		return lost > 0
-	})
+	return peersync.LacksReplicas(view, func(m ring.Member) bool { return !missing[m.ID] })
 }
 
 // knownVersions implements gateway.Config.KnownVersions.

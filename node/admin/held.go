@@ -5,8 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"google.golang.org/grpc"
-
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -100,9 +98,7 @@ func (s *service) similarNames(ctx context.Context, n modname.Name, ids []string
 
 func (s *service) collectHeld(ctx context.Context, ids []string, req *ringmodv1.HeldRequest) map[string]*ringmodv1.HeldResponse {
 	return collect(ctx, s, ids, fanout.Call[*ringmodv1.HeldResponse]{
-		Local: func(ctx context.Context) (*ringmodv1.HeldResponse, error) { return s.Held(ctx, req) },
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.HeldResponse, error) {
-			return ringmodv1.NewAdminServiceClient(conn).Held(ctx, req)
-		},
+		Local:  func(ctx context.Context) (*ringmodv1.HeldResponse, error) { return s.Held(ctx, req) },
+		Remote: fanout.Unary(ringmodv1.NewAdminServiceClient, ringmodv1.AdminServiceClient.Held, req),
 	})
 }

@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -204,9 +202,7 @@ func (i *importer) checkRetained(ctx context.Context) error {
 			lost[name] = true
 		}
 		responses := collect(ctx, i.service, i.otherNodeIDs(), fanout.Call[*ringmodv1.StatResponse]{
-			Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatResponse, error) {
-				return ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: batch})
-			},
+			Remote: fanout.Unary(ringmodv1.NewCacheServiceClient, ringmodv1.CacheServiceClient.Stat, &ringmodv1.StatRequest{Targets: batch}),
 		})
 		for _, resp := range responses {
 			for _, h := range resp.GetHoldings() {

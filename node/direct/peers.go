@@ -45,9 +45,7 @@ func (d *Direct) syncRecords(ctx context.Context, path string) {
 		Conns:   peers,
 		Timeout: placeTimeout,
 		Logger:  d.cfg.Logger,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.PlaceResponse, error) {
-			return ringmodv1.NewPeerServiceClient(conn).Place(ctx, &ringmodv1.PlaceRequest{Path: path, ConfirmsRoot: true})
-		},
+		Remote:  fanout.Unary(ringmodv1.NewPeerServiceClient, ringmodv1.PeerServiceClient.Place, &ringmodv1.PlaceRequest{Path: path, ConfirmsRoot: true}),
 	}) {
 		if r.Err != nil { // the node is down, or too old to implement Place
 			continue

@@ -9,8 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -149,9 +147,7 @@ func (l *Life) views(ctx context.Context, ids []string) iter.Seq[fanout.Result[*
 	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
 	return fanout.Stream(ctx, ids[:min(maxQueried, len(ids))], fanout.Call[*ringmodv1.GetViewResponse]{
 		Conns: l.cfg.Conns, Timeout: queryTimeout, Logger: l.log,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.GetViewResponse, error) {
-			return ringmodv1.NewClusterServiceClient(conn).GetView(ctx, &ringmodv1.GetViewRequest{})
-		},
+		Remote: fanout.Unary(ringmodv1.NewClusterServiceClient, ringmodv1.ClusterServiceClient.GetView, &ringmodv1.GetViewRequest{}),
 	})
 }
 

@@ -11,7 +11,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -176,9 +175,7 @@ func (s *Service) mergeHistory(ctx context.Context, other *ringmodv1.FindingHist
 func (s *Service) sync(ctx context.Context, ids []string, req *ringmodv1.SyncFindingsRequest) []fanout.Result[*ringmodv1.SyncFindingsResponse] {
 	return fanout.All(ctx, ids, fanout.Call[*ringmodv1.SyncFindingsResponse]{
 		Conns: s.cfg.Nodes, Timeout: catalog.NodeTimeout, Logger: s.cfg.Logger,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.SyncFindingsResponse, error) {
-			return ringmodv1.NewImpactServiceClient(conn).SyncFindings(ctx, req)
-		},
+		Remote: fanout.Unary(ringmodv1.NewImpactServiceClient, ringmodv1.ImpactServiceClient.SyncFindings, req),
 	})
 }
 

@@ -149,9 +149,7 @@ func (s *sender) call(ctx context.Context, id string, batch []*ringmodv1.Downloa
 func (s *sender) invoke(ctx context.Context, id string, req *ringmodv1.RecordUsageRequest) (*ringmodv1.RecordUsageResponse, error) {
 	return fanout.Any(ctx, []string{id}, fanout.Call[*ringmodv1.RecordUsageResponse]{
 		Conns: s.conns, Timeout: sendTimeout,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.RecordUsageResponse, error) {
-			return ringmodv1.NewUsageServiceClient(conn).RecordUsage(ctx, req)
-		},
+		Remote: fanout.Unary(ringmodv1.NewUsageServiceClient, ringmodv1.UsageServiceClient.RecordUsage, req),
 	})
 }
 

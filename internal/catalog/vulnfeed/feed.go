@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
@@ -60,12 +61,7 @@ func New(cfg Config) *Feed {
 }
 
 // Keys identifies the sources that the feed may read, without credentials.
-func (f *Feed) Keys() (keys []string) {
-	for _, s := range f.slots {
-		keys = append(keys, s.key)
-	}
-	return keys
-}
+func (f *Feed) Keys() []string { return sliceutil.Map(f.slots, func(s slot) string { return s.key }) }
 
 // maxDelay is how long a remote source, or one of another node, may go unread before it is a gap.
 const maxDelay = 24 * time.Hour

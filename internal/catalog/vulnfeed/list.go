@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
@@ -60,11 +61,8 @@ func (f *Feed) find(databases []*vulndb.Database, s slot) int {
 }
 
 // own returns the databases of the feed's slots, in their order. Each slot must have one.
-func (f *Feed) own(databases []*vulndb.Database) (own []*vulndb.Database) {
-	for _, s := range f.slots {
-		own = append(own, databases[f.find(databases, s)])
-	}
-	return own
+func (f *Feed) own(databases []*vulndb.Database) []*vulndb.Database {
+	return sliceutil.Map(f.slots, func(s slot) *vulndb.Database { return databases[f.find(databases, s)] })
 }
 
 // fill appends a database for each slot that has none: its previous one if there is one, or else an

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -76,9 +75,7 @@ func (m *Monitor) sendReport(ctx context.Context, node ring.Member) error {
 	m.mu.Unlock()
 	resp, err := fanout.Any(ctx, []string{node.ID}, fanout.Call[*ringmodv1.ExchangeEgressResponse]{
 		Conns: m.cfg.Peers.Nodes, Timeout: exchangeTimeout, Logger: m.cfg.Logger,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.ExchangeEgressResponse, error) {
-			return ringmodv1.NewEgressServiceClient(conn).ExchangeEgress(ctx, &ringmodv1.ExchangeEgressRequest{Report: report})
-		},
+		Remote: fanout.Unary(ringmodv1.NewEgressServiceClient, ringmodv1.EgressServiceClient.ExchangeEgress, &ringmodv1.ExchangeEgressRequest{Report: report}),
 	})
 	m.mu.Lock()
 	defer m.wake.Notify()

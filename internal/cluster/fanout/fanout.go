@@ -118,3 +118,12 @@ func (c Call[T]) invoke(ctx context.Context, id string) (value T, err error) {
 }
 
 var discard = slog.New(slog.DiscardHandler)
+
+// Unary returns a Call.Remote that sends the same request to every node. The request must not change afterwards.
+func Unary[Client, Request, Response any](
+	newClient func(grpc.ClientConnInterface) Client, method func(Client, context.Context, Request, ...grpc.CallOption) (Response, error), req Request,
+) func(context.Context, grpc.ClientConnInterface, string) (Response, error) {
+	return func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (Response, error) {
+		return method(newClient(conn), ctx, req)
+	}
+}

@@ -55,6 +55,14 @@ func Nearest(view *ring.View, region string, include func(id string) bool) []rin
 	return nodes
 }
 
+// LacksReplicas reports whether some partition has no replica that is up in some region.
+func LacksReplicas(view *ring.View, up func(ring.Member) bool) bool {
+	return sliceutil.Count(view.Members(), up) < len(view.Members()) && slices.ContainsFunc(view.Current().Regions(), func(region string) bool {
+		_, lost := view.Current().CountMissing(region, up)
+		return lost > 0
+	})
+}
+
 // IDs returns the IDs of members.
 func IDs(members []ring.Member) []string {
 	return sliceutil.Map(members, func(m ring.Member) string { return m.ID })

@@ -147,10 +147,7 @@ func replaced(dir string) (paths []string) {
 	if err != nil {
 		return nil
 	}
-	for _, r := range parsed.Replace {
-		paths = append(paths, r.Old.Path)
-	}
-	return paths
+	return sliceutil.Map(parsed.Replace, func(r *modfile.Replace) string { return r.Old.Path })
 }
 
 // Warn prints a warning to c.ErrOut.

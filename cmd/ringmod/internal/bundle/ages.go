@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -99,9 +98,7 @@ func (x *Exporter) ages(ctx context.Context, targets []target.Target) exportedAg
 	for _, req := range requests {
 		resp, err := fanout.Any(ctx, x.nodesUp(), fanout.Call[*ringmodv1.ExportAgesResponse]{
 			Conns: x.peers, Timeout: agesTimeout,
-			Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.ExportAgesResponse, error) {
-				return ringmodv1.NewAgeServiceClient(conn).ExportAges(ctx, req)
-			},
+			Remote: fanout.Unary(ringmodv1.NewAgeServiceClient, ringmodv1.AgeServiceClient.ExportAges, req),
 		})
 		if err != nil {
 			why := status.Convert(err).Message()

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -180,9 +179,7 @@ func (r *Registry) pull(ctx context.Context, ids []string) *ringmodv1.StatusResp
 	all := &ringmodv1.StatusResponse{}
 	for _, result := range fanout.All(ctx, ids, fanout.Call[*ringmodv1.StatusResponse]{
 		Conns: r.cfg.Conns, Timeout: callTimeout, Logger: r.cfg.Logger,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatusResponse, error) {
-			return ringmodv1.NewAdminServiceClient(conn).Status(ctx, &ringmodv1.StatusRequest{Local: true})
-		},
+		Remote: fanout.Unary(ringmodv1.NewAdminServiceClient, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{Local: true}),
 	}) {
 		all.Members = append(all.Members, result.Value.GetMembers()...)
 	}

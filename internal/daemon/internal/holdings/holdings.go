@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
-	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
@@ -68,9 +67,7 @@ func (c *Cluster) Holdings(ctx context.Context, complete bool, files ...target.T
 	all := map[string][]*ringmodv1.Holding{}
 	for _, result := range fanout.All(ctx, peersync.IDs(c.Peers.Others()), fanout.Call[*ringmodv1.StatResponse]{
 		Conns: c.Conns, Timeout: timeout, Logger: c.Logger,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatResponse, error) {
-			return ringmodv1.NewCacheServiceClient(conn).Stat(ctx, req)
-		},
+		Remote: fanout.Unary(ringmodv1.NewCacheServiceClient, ringmodv1.CacheServiceClient.Stat, req),
 	}) {
 		if holdings := result.Value.GetHoldings(); len(holdings) == len(files) {
 			all[result.ID] = holdings

@@ -27,13 +27,8 @@ const (
 // with allRegions, whether every partition has a usable replica.
 func (c *Cluster) Inventories(ctx context.Context, path string, allRegions bool) (resolve.Inventory, bool) {
 	files, complete := c.collectFiles(ctx, path, allRegions, func(resolve.Inventory) bool { return false })
-	if view := c.Peers.View(); complete && allRegions && len(c.Peers.Usable()) < len(c.Peers.Others()) {
-		complete = !slices.ContainsFunc(view.Current().Regions(), func(region string) bool {
-			_, lost := view.Current().CountMissing(region, func(m ring.Member) bool { return m.ID == c.Peers.Self || c.Peers.Nodes.Usable(m.ID) })
-			return lost > 0
-		})
-	}
-	return files, complete
+	usable := func(m ring.Member) bool { return m.ID == c.Peers.Self || c.Peers.Nodes.Usable(m.ID) }
+	return files, complete && (!allRegions || !peersync.LacksReplicas(c.Peers.View(), usable))
 }
 
 // collectFiles is like Inventories, but it stops early and reports success once enough(files)
@@ -48,9 +43,7 @@ func (c *Cluster) collectFiles(ctx context.Context, path string, allRegions bool
 		Conns:   c.Conns,
 		Timeout: timeout,
 		Logger:  c.Logger,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.HeldResponse, error) {
-			return ringmodv1.NewAdminServiceClient(conn).Held(ctx, &ringmodv1.HeldRequest{Name: path, Local: true, Describe: true})
-		},
+		Remote:  fanout.Unary(ringmodv1.NewAdminServiceClient, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: path, Local: true, Describe: true}),
 	}) {
 		complete = complete && r.Err == nil
 		for _, v := range r.Value.GetDescribed() {

@@ -6,8 +6,6 @@ import (
 	"log/slog"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/webui/cluster"
@@ -69,9 +67,7 @@ func (s *Source) fetch(ctx context.Context) cluster.Status {
 		Timeout: statusTimeout,
 		Hedge:   true,
 		Logger:  s.Logger,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatusResponse, error) {
-			return ringmodv1.NewAdminServiceClient(conn).Status(ctx, &ringmodv1.StatusRequest{})
-		},
+		Remote:  fanout.Unary(ringmodv1.NewAdminServiceClient, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{}),
 	})
 	if err == nil {
 		return cluster.Status{Response: response, Time: time.Now()}
