@@ -134,7 +134,7 @@ func (r *fillReader) wait() (int64, error) {
 		if s.pending != nil && s.generation != r.generation {
 			return 0, contentChanged()
 		}
-		current := s.pending == r.pending || s.pending != nil && r.switchTo(s.pending)
+		current := s.pending == r.pending || s.pending != nil && r.switchTo(s.pending) || s.done && r.switchToCompleted()
 		switch {
 		case current && s.readable() > r.offset:
 			return s.readable() - r.offset, nil
@@ -168,6 +168,18 @@ func (r *fillReader) switchTo(p store.Pending) bool {
 	}
 	r.file, r.pending = file, p
 	return true
+}
+
+// switchToCompleted continues reading from the flight's completed zip, which stays open while r follows it.
+func (r *fillReader) switchToCompleted() bool {
+	r.flight.mu.Lock()
+	file, size, pending := r.flight.file, r.flight.entry.Size, r.flight.pending
+	r.flight.mu.Unlock()
+	if file != nil {
+		_ = r.file.Close()
+		r.file, r.pending = &sharedFile{io.NewSectionReader(file, 0, size), func() {}}, pending
+	}
+	return file != nil
 }
 
 // Read blocks until bytes are readable. If the fill fails, it returns the fill's error.
