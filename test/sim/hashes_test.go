@@ -105,6 +105,7 @@ func TestSeedsRefuseOtherContentForAVersionWithoutCopies(t *testing.T) {
 				w.importVariant(w.t.Context(), w.admin(far), m, w.rand.IntN(2), kinds)
 				w.purgeAndLift(far, m)
 			}
+			tagged.Store(1) // otherwise r1 could fetch, and keep, the matching .mod of a lone zip
 			w.importVariant(w.t.Context(), w.admin(far), m, 0, kinds)
 			w.loseRegion(emptied)
 			w.kill(near)
