@@ -48,10 +48,11 @@ func TestRegionChecksDetectViolations(t *testing.T) {
 	limited := upstreamError(cache.Busy, "429")
 	late := func(r *response) { r.end = r.start.Add(maxHealthyLatency + time.Second) }
 	const publishedMod, absentMod = "example.com/m1/@v/v1.0.0.mod", "example.com/m1/@v/v1.99.0.mod"
-	busy := func(name string, regionDown bool) func(*regionHistory) {
+	const absentZip = "example.com/m1/@v/v1.99.0.zip"
+	busy := func(name string, down ...string) func(*regionHistory) {
 		return func(h *regionHistory) {
-			if regionDown {
-				h.changeAt(-900, func() { h.machines["n4"].running = nil })
+			for _, id := range down {
+				h.changeAt(-900, func() { h.machines[id].running = nil })
 			}
 			h.responded(name, -800, func(r *response) { r.status = 503 })
 		}
@@ -73,9 +74,12 @@ func TestRegionChecksDetectViolations(t *testing.T) {
 			h.fetched("n4", testZip, -800, -799.5, limited)
 			h.responded(testZip, -800, failed)
 		}, ""},
-		"503 for an absent file while a region is down":   {busy(absentMod, true), ""},
-		"503 for an absent file while all regions are up": {busy(absentMod, false), "R1"},
-		"503 for a published file while a region is down": {busy(publishedMod, true), "R1"},
+		"503 for an absent file while a region is down":   {busy(absentMod, "n4"), ""},
+		"503 for an absent file while all regions are up": {busy(absentMod), "R1"},
+		"503 for a published file while a region is down": {busy(publishedMod, "n4"), "R1"},
+		"503 for an absent zip while a region is down":    {busy(absentZip, "n4"), "R1"},
+		"503 for an absent zip without nodes":             {busy(absentZip, "n1", "n2", "n3", "n4"), ""},
+		"503 for a published zip without nodes":           {busy(testZip, "n1", "n2", "n3", "n4"), "R2"},
 		"waiting for a known fault": {func(h *regionHistory) {
 			h.broken("r2", routeDropped, -850)
 			h.responded(testZip, -800, late)
