@@ -77,7 +77,9 @@ func buildShared(dest string) error {
 	return nil
 }
 
-func raceFlag() string { return fmt.Sprint("-race=", os.Getenv("RINGMODTEST_RACE") != "") }
+func raceEnabled() bool { return os.Getenv("RINGMODTEST_RACE") != "" }
+
+func raceFlag() string { return fmt.Sprint("-race=", raceEnabled()) }
 
 func build(dest string) error {
 	if out, err := exec.Command("go", "build", raceFlag(), "-pgo=off", "-ldflags=-w", "-o", dest, mainPackage).CombinedOutput(); err != nil {

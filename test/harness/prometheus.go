@@ -19,7 +19,7 @@ import (
 )
 
 // Prometheus is a real Prometheus server. If started by [Cluster.StartPrometheus], it scrapes every
-// member twice a second and sets the instance label to the member's name.
+// member at a short interval and sets the instance label to the member's name.
 type Prometheus struct {
 	URL string // base URL, reachable from the host on which Prometheus runs
 
@@ -35,13 +35,19 @@ type Sample struct {
 	Value  [2]any            `json:"value"` // timestamp, and the value as a string
 }
 
-const prometheusConfig = `
-global: {scrape_interval: 500ms, evaluation_interval: 500ms}
+func prometheusConfig() string {
+	interval := "500ms"
+	if raceEnabled() {
+		interval = "3s" // the interval is also the timeout of a scrape
+	}
+	return `
+global: {scrape_interval: ` + interval + `, evaluation_interval: 500ms}
 rule_files: [rules.yml]
 scrape_configs:
   - job_name: ringmod
     file_sd_configs: [{files: [targets.json]}]
 `
+}
 
 // NeedPrometheus returns the path of the prometheus binary. If it is not installed, the test is
 // skipped, or fails in CI.
@@ -70,7 +76,7 @@ func (c *Cluster) StartPrometheus(host Host, rules string) *Prometheus {
 		m.client.Transport = &http.Transport{DialContext: host.Dial}
 	}
 	m.Scrape()
-	for name, text := range map[string]string{"prometheus.yml": prometheusConfig, "rules.yml": rules} {
+	for name, text := range map[string]string{"prometheus.yml": prometheusConfig(), "rules.yml": rules} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
 			c.t.Fatal(err)
 		}
