@@ -218,11 +218,10 @@ func within(t *testing.T, limit time.Duration, ok func() bool) time.Duration {
 	return time.Since(start)
 }
 
-// memState is an in-memory State that counts saves and rejects decreasing epochs.
+// memState is an in-memory State that rejects decreasing epochs.
 type memState struct {
 	mu    sync.Mutex
 	saved Saved
-	saves int
 	err   error
 	block chan struct{} // if not nil, Save blocks until it is closed
 }
@@ -243,6 +242,5 @@ func (s *memState) Save(saved Saved) error {
 		return fmt.Errorf("epoch falls from %d to %d", s.saved.Epoch, saved.Epoch)
 	}
 	s.saved = saved
-	s.saves++
 	return nil
 }

@@ -63,8 +63,8 @@ func TestRestartedNodeCombinesSavedAndGossipedState(t *testing.T) {
 						t.Errorf("%s sees it %s, want %s", observer.id, got, test.final)
 					}
 				}
-				if state.saved.State != test.final {
-					t.Errorf("saved as %s, want %s", state.saved.State, test.final)
+				if saved, _ := state.Load(); saved.State != test.final {
+					t.Errorf("saved as %s, want %s", saved.State, test.final)
 				}
 			})
 		})
