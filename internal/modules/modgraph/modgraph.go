@@ -31,8 +31,8 @@ func (m Mod) Next(whole bool) []module.Version {
 	return nil
 }
 
-// Parse reads a go.mod as [modfile.ParseLax] does, in a small part of the time where it looks
-// as go commands write it.
+// Parse reads a go.mod as [modfile.ParseLax] does, but may reject a line that exceeds the limit of
+// [gomod.Scan]. It is much faster for a file in the form that the go command writes.
 func Parse(goMod []byte) (Mod, error) {
 	if m, ok := scan(goMod); ok {
 		return m, nil

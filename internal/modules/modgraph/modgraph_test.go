@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/modules/gomod"
 	"github.com/ringmod/ringmod/internal/modules/modgraph"
 )
 
@@ -64,12 +65,17 @@ func FuzzParseAgreesWithParseLax(f *testing.F) {
 		"require (\n", "require (\n)", "require ()\n", "require (\n) // x\n", "require (\n)x\n", "require( \na v1.0.0\n)\n", "require a (\n)\n",
 		"require (\n\ta v1.0.0 (\n)\n", ")\n", "require a v1.0.0//x\n", "require a/* v1.0.0\n", "retract [v1.0.0, v1.1.0]\n", "future x (\ny\n)\n",
 		"ignore a b\n", "tool x\ngodebug a=b\n", "require ä v1.0.0\n", "require 'a' v1.0.0\n", "retract (\nv1.0.0\n)\n", "(\n", "require (\nreplace (\n)", " (\n)\n",
+		strings.Repeat("]", 1001),
 	} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		got, err := modgraph.Parse(data)
 		file, wantErr := modfile.ParseLax("go.mod", data, nil)
+		if err != nil && wantErr == nil {
+			// Scan limits the tokens of a line. Its own fuzz test checks that it rejects nothing else.
+			wantErr = gomod.Scan(data, func(*modfile.File) {})
+		}
 		if (err == nil) != (wantErr == nil) {
 			t.Fatalf("%q: error %v, want %v", data, err, wantErr)
 		}
