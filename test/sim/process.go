@@ -31,7 +31,8 @@ type process struct {
 	boot int
 	log  *slog.Logger
 
-	gossip, data, admin, frontend *membertest.Transport // p.data carries gRPC; p.frontend carries HTTP and is nil for nodes
+	gossip, data, admin, frontend *membertest.Transport // p.data accepts gRPC; p.frontend carries HTTP and is nil for nodes
+	outbound                      *membertest.Transport // dials gRPC, so that closing a listener does not end outgoing calls
 	handle                        *handle               // nil for gateways
 	source                        *source
 	dead                          chan struct{} // closed when the process can no longer affect others
@@ -57,7 +58,7 @@ func (w *World) boot(m *machine) (*process, error) {
 		HostRate: polite.DefaultRate, HostRequests: polite.DefaultAtOnce, Fetch: w.modes[m.region],
 	}
 	parts := daemon.Machine{
-		Listeners: listeners, Dial: p.data.Dial, OpenDisk: p.openDisk, Upstream: p.source, NewView: ringtest.SharedView, Caller: w.caller,
+		Listeners: listeners, Dial: p.outbound.Dial, OpenDisk: p.openDisk, Upstream: p.source, NewView: ringtest.SharedView, Caller: w.caller,
 		Intercept: p.recordCalls, Pulls: func(nodes copies.Nodes) copies.Nodes { return meteredNodes{nodes, p} }, PullRate: w.pullRate, Memory: w.memory,
 		ScanLicense: scanLicense,
 		ZipMemory:   2 << 20, // a few of the large zips, so that some are evicted
@@ -88,7 +89,7 @@ func (p *process) listen() (*daemon.Listeners, error) {
 		errs = append(errs, err)
 		return t
 	}
-	p.gossip, p.data, p.admin = open(gossipPort), open(grpcPort), open(adminPort)
+	p.gossip, p.data, p.admin, p.outbound = open(gossipPort), open(grpcPort), open(adminPort), open(outboundPort)
 	if !p.m.isNode() {
 		p.frontend = open(httpPort)
 	}
@@ -161,7 +162,7 @@ func (w *World) detach(m *machine) *process {
 }
 
 func (p *process) transports() []*membertest.Transport {
-	all := []*membertest.Transport{p.gossip, p.data, p.admin}
+	all := []*membertest.Transport{p.gossip, p.data, p.admin, p.outbound}
 	if p.frontend != nil {
 		all = append(all, p.frontend)
 	}

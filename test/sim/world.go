@@ -25,6 +25,8 @@ const (
 	adminPort  = 8081
 	grpcPort   = 8082
 	gossipPort = 8083
+
+	outboundPort = 49152 // source of a process's gRPC connections
 )
 
 // convergeTimeout is the time allowed for membership to converge after all faults have ended
