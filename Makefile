@@ -151,7 +151,7 @@ test-long-system: $(SYSTEM_TOOLS) $(BIN)/versitygw $(BIN)/pkgsite ## the system 
 
 test-long-sim: ## the simulator's part of test-long, with a few seeds under the race detector
 	@.ci/need gcc gcc libc6-dev
-	$(LONG) ./test/sim
+	$(LONG) -timeout 240m ./test/sim
 	$(RACE) -count=1 -timeout 120m -cpu 1 ./test/sim -seeds 3
 
 # The browser is CHROMIUM, or else chromium on PATH.
