@@ -24,7 +24,8 @@ func Scan(data []byte, visit func(*modfile.File)) error {
 	return scan(data, batchTokens, visit)
 }
 
-var errLongLine = fmt.Errorf("line has more than %d tokens", maxLineTokens)
+// ErrLongLine is returned by [Scan] for a line that exceeds its token limit.
+var ErrLongLine = fmt.Errorf("line has more than %d tokens", maxLineTokens)
 
 func scan(data []byte, batchSize int, visit func(*modfile.File)) error {
 	var (
@@ -40,7 +41,7 @@ func scan(data []byte, batchSize int, visit func(*modfile.File)) error {
 		l, data = cutLine(data)
 		lines += 1 + bytes.Count(l.code, []byte("\n"))
 		if l.tokens > maxLineTokens {
-			return fmt.Errorf("go.mod:%d: %w", lines, errLongLine)
+			return fmt.Errorf("go.mod:%d: %w", lines, ErrLongLine)
 		}
 		batch = append(append(batch, l.code...), '\n')
 		tokens += l.tokens + 1

@@ -39,7 +39,7 @@ func FuzzScanAgreesWithParseLax(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string, batchSize uint8) {
 		var got []string
 		err := scan([]byte(text), int(batchSize), func(f *modfile.File) { got = append(got, directives(f)...) })
-		if errors.Is(err, errLongLine) {
+		if errors.Is(err, ErrLongLine) {
 			return
 		}
 		parsed, wantErr := modfile.ParseLax("go.mod", []byte(text), nil)
@@ -63,8 +63,8 @@ func TestErrorHasLineNumberInWholeFile(t *testing.T) {
 
 func TestLineWithTooManyTokensIsRejected(t *testing.T) {
 	t.Parallel()
-	if err := Scan([]byte("x"+strings.Repeat(",", maxLineTokens)), func(*modfile.File) {}); !errors.Is(err, errLongLine) {
-		t.Errorf("got %v, want %v", err, errLongLine)
+	if err := Scan([]byte("x"+strings.Repeat(",", maxLineTokens)), func(*modfile.File) {}); !errors.Is(err, ErrLongLine) {
+		t.Errorf("got %v, want %v", err, ErrLongLine)
 	}
 }
 
