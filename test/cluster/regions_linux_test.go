@@ -48,7 +48,7 @@ func TestRegionsKeepServingDuringANetworkPartition(t *testing.T) {
 	w.checkPartition(t, warm)
 }
 
-// awaitStartupExchanges waits until the nodes have compared their version ages, which each pair does
+// awaitStartupExchanges waits until the nodes begin to compare their version ages, which each pair does
 // once, about ten seconds after starting. A node writes its file when it begins.
 func (w regionTest) awaitStartupExchanges(t *testing.T) {
 	t.Helper()
@@ -59,6 +59,11 @@ func (w regionTest) awaitStartupExchanges(t *testing.T) {
 		_, err := os.Stat(filepath.Join(w.Cluster.DataDir(p.Name), "ages"))
 		return err
 	})
+}
+
+// awaitLowTraffic waits until background exchanges between the regions have ended.
+func (w regionTest) awaitLowTraffic(t *testing.T) {
+	t.Helper()
 	var sent int64
 	var since time.Time
 	systest.EventuallyWithin(t, time.Minute, "two seconds with little traffic between regions", func() bool {
@@ -75,9 +80,11 @@ func (w regionTest) checkWarmReads(t *testing.T, objects systest.Objects) {
 	t.Helper()
 	w.awaitStartupExchanges(t)
 	for i, gateway := range w.Gateways {
+		w.awaitLowTraffic(t)
 		before := w.crossRegionBytes()
-		systest.ReadAll(t, gateway, objects)
-		// The limit leaves room for pings and health probes, but is smaller than one zip.
+		// Download records cross regions in periodic batches, so the traffic grows with the duration of the reads.
+		systest.ReadConcurrently(t, gateway, objects)
+		// The limit leaves room for those records, pings and health probes, but is smaller than one zip.
 		if got := w.crossRegionBytes() - before; got > 64<<10 {
 			t.Errorf("%d bytes of gRPC traffic crossed regions during warm reads in %s, want no object transfers", got, systest.RegionName(i))
 		}
