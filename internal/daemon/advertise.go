@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/daemon/internal/localaddr"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/sys/localaddr"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
 )

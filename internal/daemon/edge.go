@@ -6,7 +6,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/report"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/daemon/internal/edge"
+	"github.com/ringmod/ringmod/internal/edge"
 	"github.com/ringmod/ringmod/node/store"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cache/probe"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
-	"github.com/ringmod/ringmod/internal/daemon/internal/source"
+	"github.com/ringmod/ringmod/internal/source"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/direct"
 	"github.com/ringmod/ringmod/node/peer"

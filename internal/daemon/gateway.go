@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/daemon/internal/inflight"
+	"github.com/ringmod/ringmod/internal/sys/inflight"
 	"github.com/ringmod/ringmod/internal/version"
 
 	"golang.org/x/mod/module"
@@ -23,10 +23,10 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/daemon/internal/checkin"
-	"github.com/ringmod/ringmod/internal/daemon/internal/pagestatus"
+	"github.com/ringmod/ringmod/internal/controlplane/checkin"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
+	"github.com/ringmod/ringmod/internal/webui/pagestatus"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/sumdb"

@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
-	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
+	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/work"

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/catalog/listing"
-	"github.com/ringmod/ringmod/internal/daemon/internal/source"
 	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/source"
 	"github.com/ringmod/ringmod/internal/sys/systemd"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/antientropy"

@@ -14,9 +14,9 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/recordlog"
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
 	"github.com/ringmod/ringmod/internal/cluster/peersync/regioncopy"
-	"github.com/ringmod/ringmod/internal/daemon/internal/checkin"
-	"github.com/ringmod/ringmod/internal/daemon/internal/placements"
-	"github.com/ringmod/ringmod/internal/daemon/internal/source"
+	"github.com/ringmod/ringmod/internal/cluster/replicaloss"
+	"github.com/ringmod/ringmod/internal/controlplane/checkin"
+	"github.com/ringmod/ringmod/internal/source"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node"
@@ -59,7 +59,7 @@ type NodeRole struct {
 	admin      ringmodv1.AdminServiceServer
 	reporter   admin.Reporter
 	registry   *checkin.Registry
-	placements *placements.Tracker
+	placements *replicaloss.Tracker
 	regions    *regioncopy.Copier // nil without --copy all
 }
 

@@ -17,14 +17,14 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/reflection"
 
+	"github.com/ringmod/ringmod/internal/backup"
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/recordlog"
 	"github.com/ringmod/ringmod/internal/catalog/treelink"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
-	"github.com/ringmod/ringmod/internal/daemon/internal/backup"
-	"github.com/ringmod/ringmod/internal/daemon/internal/checkin"
-	"github.com/ringmod/ringmod/internal/daemon/internal/estimate"
-	"github.com/ringmod/ringmod/internal/daemon/internal/seedadmin"
+	"github.com/ringmod/ringmod/internal/cluster/estimate"
+	"github.com/ringmod/ringmod/internal/controlplane/checkin"
+	"github.com/ringmod/ringmod/internal/controlplane/seeds"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/inproc"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -263,7 +263,7 @@ func (n *NodeRole) serveAdmin(s storage, c nodeCache, a nodeArchive, auditor *au
 	a.addTo(&cfg, n.ArchiveReadOnly)
 	service := admin.New(cfg)
 	withGateways := checkin.Admin{AdminServiceServer: service, Registry: n.registry}
-	withSeeds := seedadmin.Service{AdminServiceServer: withGateways, Membership: n.Membership, Peers: n.peers, Conns: n.allConns(), Logger: n.log}
+	withSeeds := seeds.Service{AdminServiceServer: withGateways, Membership: n.Membership, Peers: n.peers, Conns: n.allConns(), Logger: n.log}
 	ringmodv1.RegisterAdminServiceServer(n.server.services, withSeeds)
 	ringmodv1.RegisterSeedServiceServer(n.server.services, withSeeds)
 	ringmodv1.RegisterTunnelServiceServer(n.server.grpc, tunnel.Service{View: n.members.View, Ending: n.server.ending})

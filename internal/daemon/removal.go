@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/health"
-	"github.com/ringmod/ringmod/internal/daemon/internal/placements"
+	"github.com/ringmod/ringmod/internal/cluster/replicaloss"
 	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -41,8 +41,8 @@ func (n *NodeRole) mayForget(ctx context.Context, node ring.Member) bool {
 	return err == nil && health.MayForget(status, node)
 }
 
-func (n *NodeRole) trackPlacements(roster *catalog.Roster, newDisk bool) *placements.Tracker {
-	tracker := placements.Open(placements.Config{
+func (n *NodeRole) trackPlacements(roster *catalog.Roster, newDisk bool) *replicaloss.Tracker {
+	tracker := replicaloss.Open(replicaloss.Config{
 		Self: n.ID, Region: n.Region, View: n.members.View, Archives: n.writableArchive() != "",
 		Tables: n.disk.Tables(), Empty: newDisk, Changed: n.members.Changed, Logger: n.log,
 		Status: func(ctx context.Context) (*ringmodv1.StatusResponse, error) {

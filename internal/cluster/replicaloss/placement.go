@@ -1,9 +1,9 @@
-// Package placements detects that partitions have lost all their replicas.
+// Package replicaloss detects that partitions have lost all their replicas.
 //
 // Emptied replicas agree with each other, so anti-entropy finds nothing missing. Each node therefore
 // remembers the disks that each region had when its replication was last complete. If all replicas of a
 // partition in that placement are gone before replication is complete again, its modules may be lost.
-package placements
+package replicaloss
 
 import (
 	"cmp"

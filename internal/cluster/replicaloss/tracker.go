@@ -1,4 +1,4 @@
-package placements
+package replicaloss
 
 import (
 	"context"

@@ -1,5 +1,5 @@
-// Package seedadmin extends 'ringmod forget' to the seeds that never became members.
-package seedadmin
+// Package seeds extends 'ringmod forget' to the seeds that never became members.
+package seeds
 
 import (
 	"context"

@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/cache/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
-	"github.com/ringmod/ringmod/internal/daemon/internal/privateguard"
+	"github.com/ringmod/ringmod/internal/privateguard"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/audit"

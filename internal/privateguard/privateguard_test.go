@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cache/call"
-	"github.com/ringmod/ringmod/internal/daemon/internal/privateguard"
-	"github.com/ringmod/ringmod/internal/daemon/internal/source"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/privateguard"
+	"github.com/ringmod/ringmod/internal/source"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )

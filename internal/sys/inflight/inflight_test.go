@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/daemon/internal/inflight"
+	"github.com/ringmod/ringmod/internal/sys/inflight"
 )
 
 func TestServerStopsWhenNoSlowRequestRunsAndEachRequestHasItsTime(t *testing.T) {

@@ -22,7 +22,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
-	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
+	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
