@@ -227,7 +227,7 @@ profile: ## regenerate cmd/ringmod/default.pgo, the profile for profile-guided o
 
 .PHONY: observe
 observe: ## append the checksum database's current tree head to the shipped observations; needs the network
-	go test -count=1 ./internal/catalog/age/observed -run TestEachPairHasASignedHead -record "$$(go env GOPROXY)"
+	go test -count=1 ./internal/age/observed -run TestEachPairHasASignedHead -record "$$(go env GOPROXY)"
 
 .PHONY: check
 check: $(BIN)/buf ## check formatting, proto files and go.mod; compiles nothing

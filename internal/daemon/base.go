@@ -11,9 +11,9 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/ringmod/ringmod/gateway/report"
-	"github.com/ringmod/ringmod/internal/catalog/holdings"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
+	"github.com/ringmod/ringmod/internal/consistency/holdings"
 	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/privateguard"

@@ -10,10 +10,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
 	"github.com/ringmod/ringmod/internal/config/proxies"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/vulndb/vulnfeed"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/sumdb"

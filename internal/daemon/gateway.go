@@ -19,7 +19,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/hook"
 	"github.com/ringmod/ringmod/gateway/publish"
-	"github.com/ringmod/ringmod/internal/catalog/age"
+	"github.com/ringmod/ringmod/internal/age"
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/config/settings"

@@ -4,8 +4,8 @@ import (
 	"context"
 	"os"
 
-	"github.com/ringmod/ringmod/internal/catalog/holdings"
-	"github.com/ringmod/ringmod/internal/catalog/recordlog"
+	"github.com/ringmod/ringmod/internal/consistency/holdings"
+	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/copies"

@@ -19,10 +19,10 @@ import (
 
 	"github.com/ringmod/ringmod/internal/backup"
 	"github.com/ringmod/ringmod/internal/catalog"
-	"github.com/ringmod/ringmod/internal/catalog/recordlog"
-	"github.com/ringmod/ringmod/internal/catalog/treelink"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/cluster/estimate"
+	"github.com/ringmod/ringmod/internal/consistency/recordlog"
+	"github.com/ringmod/ringmod/internal/consistency/treelink"
 	"github.com/ringmod/ringmod/internal/controlplane/checkin"
 	"github.com/ringmod/ringmod/internal/controlplane/seeds"
 	"github.com/ringmod/ringmod/internal/rpc/identity"

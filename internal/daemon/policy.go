@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/catalog/age"
+	"github.com/ringmod/ringmod/internal/age"
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/config/settings"

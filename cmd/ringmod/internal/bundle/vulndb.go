@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
-	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
 	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/vulndb/vulnsync"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
+	"github.com/ringmod/ringmod/internal/vulndb/vulnsync"
 )
 
 func (c *cluster) gatewayFile() string { return filepath.Join(c.dir, "cache", "gateway") }

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
+	"github.com/ringmod/ringmod/internal/vulndb/vulnfeed"
 )
 
 func dirOf(t *testing.T, files fstest.MapFS) string {

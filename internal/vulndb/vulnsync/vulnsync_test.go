@@ -20,10 +20,10 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
-	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
+	"github.com/ringmod/ringmod/internal/vulndb/vulnfeed"
+	"github.com/ringmod/ringmod/internal/vulndb/vulnsync"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

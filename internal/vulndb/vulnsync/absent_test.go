@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
 	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/vulndb/vulnsync"
 )
 
 func TestDatabaseIsAbsentOnlyIfTheNodesSaySo(t *testing.T) {

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
-	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
+	"github.com/ringmod/ringmod/internal/vulndb/vulnfeed"
+	"github.com/ringmod/ringmod/internal/vulndb/vulnsync"
 )
 
 type countingFeed struct {

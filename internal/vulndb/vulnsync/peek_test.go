@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
 	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/vulndb/vulnsync"
 )
 
 func TestPeekCopiesTheDatabaseButNeverLoadsIt(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
 	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/vulndb/vulnfeed"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/ringmod/ringmod/internal/age/observed"
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/catalog/age/observed"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"

@@ -14,12 +14,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/catalog/vulnhttp"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
+	"github.com/ringmod/ringmod/internal/vulndb/vulnhttp"
 )
 
 var (

@@ -21,10 +21,10 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/ringmod/ringmod/internal/age/observed"
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/catalog/age/observed"
-	"github.com/ringmod/ringmod/internal/catalog/recordlog"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/table/tabletest"
