@@ -133,7 +133,7 @@ linters:
           list-mode: lax
           files: ["${config-path}/internal/{cache,config,modules,query,sliceutil,sys,table,target,textfmt,version,vulndb,work}/**.go"]
           allow:
-            - github.com/ringmod/ringmod/internal/cache
+            - github.com/ringmod/ringmod/internal/cacheapi
             - github.com/ringmod/ringmod/internal/config
             - github.com/ringmod/ringmod/internal/modules
             - github.com/ringmod/ringmod/internal/query

@@ -125,7 +125,7 @@ race: ## run the short tests with the race detector, except the system tests
 	$(call race,$(OTHERS))
 
 # The packages in which goroutines share the bytes of a download, so that a data race could corrupt them.
-DATA_PATH := ./gateway/cluster ./gateway/internal/... ./internal/rpc/wire ./internal/cache/verified ./node ./node/internal/... ./node/verify
+DATA_PATH := ./gateway/cluster ./gateway/internal/... ./internal/rpc/wire ./internal/sys/crcfile ./node ./node/internal/... ./node/verify
 .PHONY: race-short
 race-short: ## like race, but only for whole simulated clusters and the packages that carry downloads
 	$(call race,$(DATA_PATH))

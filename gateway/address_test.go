@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func publicURL(t *testing.T, text string) *url.URL {
@@ -48,7 +48,7 @@ func TestParsePublicURLNormalizesOrRejectsInput(t *testing.T) {
 func TestRoutesWorkWithAndWithoutThePublicURLPrefix(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
-	c.serve(listName, []byte("v1.0.0\n"), cache.Object{})
+	c.serve(listName, []byte("v1.0.0\n"), cacheapi.Object{})
 	hooks := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hook") })
 	g := newGateway(t, gateway.Config{Cache: c, Sumdbs: []string{"sum.golang.org"}, Hooks: hooks, PublicURL: publicURL(t, "https://tools.example.com/go")})
 	for _, tt := range []struct {

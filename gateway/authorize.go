@@ -5,13 +5,13 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/gateway/internal/authz"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 )
 
 // authorize reports whether the request passes a route's check. If not, it writes the response.
 func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
-	req := authz.Request{Action: authz.Read, Header: x.r.Header, Object: res.object, Module: res.module, CachedOnly: res.mode == cache.OnlyIfCached}
+	req := authz.Request{Action: authz.Read, Header: x.r.Header, Object: res.object, Module: res.module, CachedOnly: res.mode == cacheapi.OnlyIfCached}
 	switch c {
 	case checkPublic, checkPublish, checkSignature:
 		return true
@@ -40,7 +40,7 @@ func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
 // returns false.
 func (g *Gateway) viewer(x *exchange, c check) (viewer.Viewer, bool) {
 	v, err := g.authz.Viewer(x.r.Context(), x.r.Header)
-	if err == nil || c == checkPublic || c == checkOptional && cache.ReasonOf(err) != cache.Busy {
+	if err == nil || c == checkPublic || c == checkOptional && cacheapi.ReasonOf(err) != cacheapi.Busy {
 		return v, true
 	}
 	g.deny(x, resource{}, err)
@@ -58,7 +58,7 @@ func (g *Gateway) deny(x *exchange, res resource, reason error) {
 	case errors.Is(reason, authz.ErrNoToken), errors.Is(reason, authz.ErrUnknownToken):
 		g.challenge(x, reason)
 	case errors.Is(reason, authz.ErrForbidden):
-		x.fail(&cache.Error{Reason: cache.Denied, Text: "token " + x.reader + " has no access to this module; ask the proxy's operator to grant it in --auth-file"})
+		x.fail(&cacheapi.Error{Reason: cacheapi.Denied, Text: "token " + x.reader + " has no access to this module; ask the proxy's operator to grant it in --auth-file"})
 		x.outcome = bypass
 	case errors.Is(reason, authz.ErrDeniedByRule):
 		g.denyByRule(x, res.mode)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/access"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 const teamToken = "payments-8vR3nLk0"
@@ -62,7 +62,7 @@ func TestTokenPatternsApplyToEveryKindOfModuleRequest(t *testing.T) {
 		}
 	}
 	for _, name := range names("git.example.com/team/m") {
-		f.serve(name[1:], []byte("body"), cache.Object{})
+		f.serve(name[1:], []byte("body"), cacheapi.Object{})
 		for _, token := range []string{teamToken, teamToken, "", "wrong"} { // for immutable files, the second request is a memory hit
 			r := getWithToken(g, token, name)
 			if allowed := token == teamToken; (r.StatusCode == http.StatusOK) != allowed || !allowed && r.StatusCode != http.StatusUnauthorized {
@@ -73,7 +73,7 @@ func TestTokenPatternsApplyToEveryKindOfModuleRequest(t *testing.T) {
 		}
 	}
 	for _, name := range names("example.com/m") {
-		f.serve(name[1:], []byte("body"), cache.Object{})
+		f.serve(name[1:], []byte("body"), cacheapi.Object{})
 		for _, token := range []string{"", "wrong", teamToken} {
 			if r := getWithToken(g, token, name); r.StatusCode != http.StatusOK || !strings.HasPrefix(r.Header.Get("Cache-Control"), "public, ") {
 				t.Errorf("%s with %q: %d, %v", name, token, r.StatusCode, r.Header)

@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // cacheFunc adapts a function to gateway.Cache, without the checks of fakeCache.
-type cacheFunc func(context.Context, cache.Request) (*cache.Object, error)
+type cacheFunc func(context.Context, cacheapi.Request) (*cacheapi.Object, error)
 
-func (f cacheFunc) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (f cacheFunc) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	return f(ctx, req)
 }
 
@@ -50,8 +50,8 @@ func BenchmarkMemoryHit(b *testing.B) {
 			b.Run(name+"/"+object, func(b *testing.B) {
 				g, err := gateway.New(gateway.Config{
 					Logger: logger, Region: "eu", Node: "n1",
-					Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
-						return storedObject(make([]byte, 200), cache.Object{ModTime: modTime, TTL: 1 << 60}), nil
+					Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+						return storedObject(make([]byte, 200), cacheapi.Object{ModTime: modTime, TTL: 1 << 60}), nil
 					}),
 				})
 				if err != nil {
@@ -73,8 +73,8 @@ func BenchmarkMemoryHit(b *testing.B) {
 
 //nolint:paralleltest // AllocsPerRun counts the allocations of the whole process
 func TestMemoryHitAllocatesAtMostOnce(t *testing.T) {
-	g := newGateway(t, gateway.Config{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
-		return storedObject(make([]byte, 200), cache.Object{ModTime: modTime}), nil
+	g := newGateway(t, gateway.Config{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+		return storedObject(make([]byte, 200), cacheapi.Object{ModTime: modTime}), nil
 	})})
 	r := httptest.NewRequest(http.MethodGet, "/"+infoName, nil)
 	w := &sink{http.Header{}}
@@ -90,9 +90,9 @@ func BenchmarkFile(b *testing.B) {
 	if err := os.WriteFile(name, bytes.Repeat([]byte("0123456789abcdef"), size/16), 0o600); err != nil {
 		b.Fatal(err)
 	}
-	g, err := gateway.New(gateway.Config{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
+	g, err := gateway.New(gateway.Config{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 		f, err := os.Open(name)
-		return &cache.Object{Size: size, SHA256: [32]byte{1}, Source: cache.Disk, Body: f}, err
+		return &cacheapi.Object{Size: size, SHA256: [32]byte{1}, Source: cacheapi.Disk, Body: f}, err
 	})})
 	if err != nil {
 		b.Fatal(err)

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // start serves h with the gateway's own server limits and returns host:port.
@@ -63,9 +63,11 @@ func rawRequest(t *testing.T, addr, text string) *response {
 // in-memory io.ReadSeeker.
 func zipCaches(t *testing.T, content []byte) map[string]*fakeCache {
 	t.Helper()
-	obj := cache.Object{ModTime: modTime}
+	obj := cacheapi.Object{ModTime: modTime}
 	files, seekers := newFakeCache(t), newFakeCache(t)
-	files.on(zipName, func(context.Context, cache.Request) (*cache.Object, error) { return fileObject(t, content, obj), nil })
+	files.on(zipName, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+		return fileObject(t, content, obj), nil
+	})
 	seekers.serve(zipName, content, obj)
 	return map[string]*fakeCache{"file": files, "seeker": seekers}
 }
@@ -154,8 +156,8 @@ func TestZipOfKnownOrUnknownSizeIsServedDuringAFill(t *testing.T) {
 	for _, size := range []int64{-1, int64(len(want))} {
 		for how, b := range map[string]io.ReadCloser{"read": &fill{parts: parts()}, "pushed": &writerToFill{fill{parts: parts()}}} {
 			c := newFakeCache(t)
-			c.on(zipName, func(context.Context, cache.Request) (*cache.Object, error) {
-				return &cache.Object{Size: size, Source: cache.Upstream, Body: b}, nil
+			c.on(zipName, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+				return &cacheapi.Object{Size: size, Source: cacheapi.Upstream, Body: b}, nil
 			})
 			r := rawRequest(t, start(t, newGateway(t, gateway.Config{Cache: c})), "GET /"+zipName+" HTTP/1.1\r\nHost: x\r\n\r\n")
 			if got := body(t, r); got != want {
@@ -170,24 +172,24 @@ func TestZipOfKnownOrUnknownSizeIsServedDuringAFill(t *testing.T) {
 }
 
 // brokenBodies returns objects whose bodies fail after their first bytes or have the wrong length.
-func brokenBodies(t *testing.T) map[string]func() *cache.Object {
+func brokenBodies(t *testing.T) map[string]func() *cacheapi.Object {
 	t.Helper()
 	first := bytes.Repeat([]byte("x"), 100<<10)
-	err := &cache.Error{Reason: cache.Broken, Source: "proxy.example.com", Text: "cut"}
-	object := func(size int64, b io.ReadCloser) *cache.Object {
-		return &cache.Object{Size: size, Source: cache.Upstream, Body: b}
+	err := &cacheapi.Error{Reason: cacheapi.Broken, Source: "proxy.example.com", Text: "cut"}
+	object := func(size int64, b io.ReadCloser) *cacheapi.Object {
+		return &cacheapi.Object{Size: size, Source: cacheapi.Upstream, Body: b}
 	}
-	return map[string]func() *cache.Object{
-		"read fails":            func() *cache.Object { return object(-1, &fill{[][]byte{first}, err}) },
-		"read fails, sized":     func() *cache.Object { return object(200<<10, &fill{[][]byte{first}, err}) },
-		"read fails at the end": func() *cache.Object { return object(100<<10, &fill{[][]byte{first}, err}) },
-		"push fails":            func() *cache.Object { return object(-1, &writerToFill{fill{[][]byte{first}, err}}) },
-		"plain error":           func() *cache.Object { return object(-1, &writerToFill{fill{[][]byte{first}, errUnexpected}}) },
-		"shorter than its size": func() *cache.Object { return object(200<<10, &fill{[][]byte{first}, nil}) },
-		"longer than its size":  func() *cache.Object { return object(50<<10, &fill{[][]byte{first}, nil}) },
-		"truncated file":        func() *cache.Object { o := fileObject(t, first, cache.Object{}); o.Size *= 3; return o },
-		"panic in the middle":   func() *cache.Object { return object(-1, &panickingFill{fill{[][]byte{first}, nil}}) },
-		"one of two bytes":      func() *cache.Object { return object(2, &fill{[][]byte{[]byte("x")}, nil}) },
+	return map[string]func() *cacheapi.Object{
+		"read fails":            func() *cacheapi.Object { return object(-1, &fill{[][]byte{first}, err}) },
+		"read fails, sized":     func() *cacheapi.Object { return object(200<<10, &fill{[][]byte{first}, err}) },
+		"read fails at the end": func() *cacheapi.Object { return object(100<<10, &fill{[][]byte{first}, err}) },
+		"push fails":            func() *cacheapi.Object { return object(-1, &writerToFill{fill{[][]byte{first}, err}}) },
+		"plain error":           func() *cacheapi.Object { return object(-1, &writerToFill{fill{[][]byte{first}, errUnexpected}}) },
+		"shorter than its size": func() *cacheapi.Object { return object(200<<10, &fill{[][]byte{first}, nil}) },
+		"longer than its size":  func() *cacheapi.Object { return object(50<<10, &fill{[][]byte{first}, nil}) },
+		"truncated file":        func() *cacheapi.Object { o := fileObject(t, first, cacheapi.Object{}); o.Size *= 3; return o },
+		"panic in the middle":   func() *cacheapi.Object { return object(-1, &panickingFill{fill{[][]byte{first}, nil}}) },
+		"one of two bytes":      func() *cacheapi.Object { return object(2, &fill{[][]byte{[]byte("x")}, nil}) },
 	}
 }
 
@@ -207,7 +209,7 @@ func TestMidBodyFailureAbortsTheResponseOverHTTP1AndHTTP2(t *testing.T) {
 			t.Run(fmt.Sprintf("HTTP%d/%s", protocol, name), func(t *testing.T) {
 				t.Parallel()
 				c := newFakeCache(t)
-				c.on(zipName, func(context.Context, cache.Request) (*cache.Object, error) { return object(), nil })
+				c.on(zipName, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) { return object(), nil })
 				s := httptest.NewUnstartedServer(nil)
 				s.Config = gateway.Server(newGateway(t, gateway.Config{Cache: c}), nil)
 				s.EnableHTTP2 = protocol == 2
@@ -295,8 +297,8 @@ func TestSpoolOfKnownSizeIsSentWithSendfile(t *testing.T) {
 	for _, sized := range []bool{true, false} {
 		for _, broken := range []error{nil, errUnexpected} {
 			c := newFakeCache(t)
-			c.on(zipName, func(context.Context, cache.Request) (*cache.Object, error) {
-				o := fileObject(t, content, cache.Object{Source: cache.Upstream})
+			c.on(zipName, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+				o := fileObject(t, content, cacheapi.Object{Source: cacheapi.Upstream})
 				f, _ := o.Body.(*os.File)
 				o.Body = &spoolBody{f, o.Size, broken}
 				if !sized {
@@ -342,7 +344,7 @@ func TestIncompleteRequestBodyDoesNotKeepTheConnectionOpen(t *testing.T) {
 func TestResponseSetsAWriteDeadlineOfOneMinute(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
-	c.serve(modName, []byte("module golang.org/x/mod\n"), cache.Object{})
+	c.serve(modName, []byte("module golang.org/x/mod\n"), cacheapi.Object{})
 	w := &deadlineRecorder{ResponseRecorder: httptest.NewRecorder()}
 	newGateway(t, gateway.Config{Cache: c}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/"+modName, nil))
 	if len(w.set) == 0 || time.Until(w.set[0]) > time.Minute || time.Until(w.set[0]) < 50*time.Second {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )
@@ -75,14 +75,14 @@ func TestReadaheadSeparatesTheClientsBehindAnyProxy(t *testing.T) {
 // queuingCache queues each request for 5 s, and lacks the file after 2 s more.
 type queuingCache struct{ clients map[queuing.Client]bool }
 
-func (c queuingCache) Get(ctx context.Context, _ cache.Request) (*cache.Object, error) {
+func (c queuingCache) Get(ctx context.Context, _ cacheapi.Request) (*cacheapi.Object, error) {
 	op := queuing.From(ctx)
 	c.clients[op.Client()] = true
 	op.BeginWait()
 	<-time.After(5 * time.Second)
 	op.EndWait()
 	<-time.After(2 * time.Second)
-	return nil, &cache.Error{Reason: cache.NotFound}
+	return nil, &cacheapi.Error{Reason: cacheapi.NotFound}
 }
 
 func TestAccessLogSeparatesTheQueueFromTheSource(t *testing.T) {

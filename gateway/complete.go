@@ -9,7 +9,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -53,7 +53,7 @@ func newCompletions() *completions {
 
 // queueCompletion schedules complete if x has downloaded a zip whose list is filtered.
 func (g *Gateway) queueCompletion(x *exchange, res resource) {
-	isDownload := x.target.Kind == target.Zip && x.status == http.StatusOK && res.mode == cache.AllowFill
+	isDownload := x.target.Kind == target.Zip && x.status == http.StatusOK && res.mode == cacheapi.AllowFill
 	if !isDownload || g.cfg.Policy == nil || !g.filters(target.Target{Kind: target.List, Path: x.target.Path}, res) {
 		return
 	}
@@ -98,8 +98,8 @@ func (g *Gateway) complete(ctx context.Context, m filteredModule) (err error) {
 	defer work.Recover(ctx, g.log, "filtering a list", &err)
 	s, hidesVersions := g.newSelection(ctx, m.path, resource{minAge: m.minAge}), false
 	latest, err := resolve.Consulted(m.path, func(t target.Target) ([]byte, error) {
-		obj, err := g.cfg.Cache.Get(ctx, cache.Request{Target: t, Mode: cache.OnlyIfCached})
-		body, err := cache.ReadAtMost(obj, err, maxFiltered)
+		obj, err := g.cfg.Cache.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.OnlyIfCached})
+		body, err := cacheapi.ReadAtMost(obj, err, maxFiltered)
 		if err != nil || t.Kind != target.List {
 			return body, err
 		}
@@ -112,7 +112,7 @@ func (g *Gateway) complete(ctx context.Context, m filteredModule) (err error) {
 	}
 	for _, version := range latest {
 		for _, kind := range []target.Kind{target.Info, target.Mod} {
-			if _, err := g.readFile(ctx, module.Version{Path: m.path, Version: version}, kind, cache.AllowFill); err != nil {
+			if _, err := g.readFile(ctx, module.Version{Path: m.path, Version: version}, kind, cacheapi.AllowFill); err != nil {
 				return err
 			}
 		}

@@ -9,16 +9,16 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func TestOnlySuccessfulZipGETRequestsCountAsDownloads(t *testing.T) {
 	t.Parallel()
 	const missing = "golang.org/x/mod/@v/v0.99.0.zip"
 	objects := newFakeCache(t)
-	objects.serve(zipName, []byte("zip content"), cache.Object{ModTime: modTime})
-	objects.serve(modName, []byte("module m"), cache.Object{ModTime: modTime})
-	objects.fail(missing, &cache.Error{Reason: cache.NotFound})
+	objects.serve(zipName, []byte("zip content"), cacheapi.Object{ModTime: modTime})
+	objects.serve(modName, []byte("module m"), cacheapi.Object{ModTime: modTime})
+	objects.fail(missing, &cacheapi.Error{Reason: cacheapi.NotFound})
 	var got []module.Version
 	g := newGateway(t, gateway.Config{Cache: objects, Downloaded: func(m module.Version, _ string, _ time.Time) { got = append(got, m) }})
 	once := []module.Version{{Path: "golang.org/x/mod", Version: "v0.20.0"}}

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -54,9 +54,9 @@ func (e *entry) claim() bool {
 
 var errDigest = errors.New("object content does not match its digest")
 
-// readEntry reads obj.Body and checks its digest, if known. It returns cache.ErrLong if the body
+// readEntry reads obj.Body and checks its digest, if known. It returns cacheapi.ErrLong if the body
 // exceeds limit bytes.
-func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*entry, error) {
+func readEntry(t target.Target, obj *cacheapi.Object, private bool, limit int64) (*entry, error) {
 	now := time.Now() // obj.Age and obj.TTL are relative to this time
 	body, err := obj.ReadAll(limit)
 	if err != nil {
@@ -88,7 +88,7 @@ func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*
 }
 
 // freshFor returns how much longer the memory cache may serve obj. obj.TTL is the time left.
-func freshFor(obj *cache.Object) time.Duration {
+func freshFor(obj *cacheapi.Object) time.Duration {
 	if obj.Stale {
 		return staleTTL
 	}
@@ -97,9 +97,9 @@ func freshFor(obj *cache.Object) time.Duration {
 
 func (e *entry) origin() origin {
 	if e.stale {
-		return originOf(&cache.Object{Source: cache.Memory, Stale: true})
+		return originOf(&cacheapi.Object{Source: cacheapi.Memory, Stale: true})
 	}
-	return origins[cache.Memory]
+	return origins[cacheapi.Memory]
 }
 
 // newerThan reports whether e was fetched later than the other entry. Undated entries are oldest.
@@ -166,9 +166,9 @@ func (g *Gateway) freshEntry(name string, now time.Time) *entry {
 
 // loadShared loads an object for all requests of a flight, and keeps it in memory if it is
 // cacheable. A nil entry without an error means that the object is too large to share.
-func (g *Gateway) loadShared(ctx context.Context, req cache.Request) (e *entry, o origin, err error) {
+func (g *Gateway) loadShared(ctx context.Context, req cacheapi.Request) (e *entry, o origin, err error) {
 	defer work.Recover(ctx, g.log, "reading from the cache", &err)
-	if req.Scope != cache.AllVersions { // the memory cache has only responses for AllVersions
+	if req.Scope != cacheapi.AllVersions { // the memory cache has only responses for AllVersions
 		return g.load(ctx, req)
 	}
 	// The previous flight may have finished since the caller checked the memory cache.
@@ -186,7 +186,7 @@ func (g *Gateway) loadShared(ctx context.Context, req cache.Request) (e *entry, 
 }
 
 // load reads a small object from the Cache. If it is too large, the entry and error are both nil.
-func (g *Gateway) load(ctx context.Context, req cache.Request) (*entry, origin, error) {
+func (g *Gateway) load(ctx context.Context, req cacheapi.Request) (*entry, origin, error) {
 	obj, err := g.get(ctx, req)
 	if err != nil {
 		return nil, origin{}, err
@@ -196,7 +196,7 @@ func (g *Gateway) load(ctx context.Context, req cache.Request) (*entry, origin, 
 	if e == nil && err == nil {
 		return nil, origin{}, nil
 	}
-	if probe.Possible(req.Target) {
+	if pkgpath.Possible(req.Target) {
 		g.noteParents(req.Target)
 	}
 	o := originOf(obj)
@@ -207,12 +207,12 @@ func (g *Gateway) load(ctx context.Context, req cache.Request) (*entry, origin, 
 	return e, o, err
 }
 
-// readSmall reads obj, which must not be a zip. It returns nil, nil if obj exceeds cache.MaxText.
-func (g *Gateway) readSmall(t target.Target, obj *cache.Object) (e *entry, err error) {
+// readSmall reads obj, which must not be a zip. It returns nil, nil if obj exceeds cacheapi.MaxText.
+func (g *Gateway) readSmall(t target.Target, obj *cacheapi.Object) (e *entry, err error) {
 	if err = g.removePurged(t, obj); err == nil {
-		e, err = readEntry(t, obj, g.isPrivate(t), cache.MaxText)
+		e, err = readEntry(t, obj, g.isPrivate(t), cacheapi.MaxText)
 	}
-	if errors.Is(err, cache.ErrLong) {
+	if errors.Is(err, cacheapi.ErrLong) {
 		err = nil
 	}
 	return e, err
@@ -220,15 +220,15 @@ func (g *Gateway) readSmall(t target.Target, obj *cache.Object) (e *entry, err e
 
 // keepNewest caches and returns the newer of e and the memory cache's entry for a mutable target.
 // If loading e failed and allowsStale(err) is true, it returns the cached entry marked as stale,
-// unless that entry is older than cache.MaxStale.
-func (g *Gateway) keepNewest(req cache.Request, e *entry, o origin, err error) (*entry, origin, error) {
+// unless that entry is older than cacheapi.MaxStale.
+func (g *Gateway) keepNewest(req cacheapi.Request, e *entry, o origin, err error) (*entry, origin, error) {
 	g.newestMu.Lock()
 	defer g.newestMu.Unlock()
 	now := time.Now()
 	cached := g.mutable.get(req.Target.String())
 	switch {
 	case err != nil:
-		if cached == nil || !allowsStale(err) || now.Sub(cached.fetched) > cache.MaxStale {
+		if cached == nil || !allowsStale(err) || now.Sub(cached.fetched) > cacheapi.MaxStale {
 			return nil, o, err
 		}
 		e = cached.asStale(now)
@@ -254,10 +254,10 @@ func (g *Gateway) keepNewest(req cache.Request, e *entry, o origin, err error) (
 
 // allowsStale reports whether a stale response may replace err: a transient failure, NotCached or an assumed absence.
 func allowsStale(err error) bool {
-	switch cache.ReasonOf(err) {
-	case cache.Busy, cache.Broken, cache.Slow, cache.NotCached:
+	switch cacheapi.ReasonOf(err) {
+	case cacheapi.Busy, cacheapi.Broken, cacheapi.Slow, cacheapi.NotCached:
 		return true
 	default:
-		return cache.Details(err).Assumed
+		return cacheapi.Details(err).Assumed
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
@@ -59,7 +59,7 @@ func (g *Gateway) serveFiltered(x *exchange, res resource) {
 // unavailable, it falls back to the last unexpired result for the same generation and minimum
 // age, marked as stale.
 func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o origin) (*entry, origin, error) {
-	last := filtered{minAge: res.minAge, generation: g.cfg.Policy.Generation(), expires: x.start.Add(cache.MaxStale)}
+	last := filtered{minAge: res.minAge, generation: g.cfg.Policy.Generation(), expires: x.start.Add(cacheapi.MaxStale)}
 	s := g.newSelection(x.fetchContext(), source.target.Path, res)
 	body, err := g.filter(x, res, s, source)
 	switch {
@@ -80,10 +80,10 @@ func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o orig
 
 // unavailable converts a filtering error to Busy, so that it does not look like a missing module.
 func unavailable(err error) error {
-	if cache.ReasonOf(err) == cache.Busy {
+	if cacheapi.ReasonOf(err) == cacheapi.Busy {
 		return err
 	}
-	return &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: "cannot determine which versions are allowed: " + err.Error(), Err: err}
+	return &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: 5 * time.Second, Text: "cannot determine which versions are allowed: " + err.Error(), Err: err}
 }
 
 // filter returns the body of source as it would be without the versions that the policy hides.
@@ -104,7 +104,7 @@ func (g *Gateway) filter(x *exchange, res resource, s *selection.Selection, sour
 	}
 	if e, _, err := g.read(ctx, name, res.mode); err == nil {
 		list = e.body
-	} else if !cache.ReasonOf(err).Absent() {
+	} else if !cacheapi.ReasonOf(err).Absent() {
 		return nil, err
 	}
 	upstream := target.VersionOf(source.body)
@@ -113,7 +113,7 @@ func (g *Gateway) filter(x *exchange, res resource, s *selection.Selection, sour
 	case err != nil || version == upstream:
 		return source.body, err
 	case version == "":
-		return nil, &cache.Error{Reason: cache.NotFound, Text: "no matching version is old enough and allowed by this proxy's rules"}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Text: "no matching version is old enough and allowed by this proxy's rules"}
 	}
 	return g.readFile(ctx, module.Version{Path: t.Path, Version: version}, target.Info, res.mode)
 }
@@ -130,11 +130,11 @@ func (g *Gateway) checkBranch(x *exchange, s *selection.Selection, m module.Vers
 		return nil
 	}
 	g.cfg.Policy.Record(m, d, x.reader)
-	return &cache.Error{Reason: cache.Denied, Text: d.Message(m)}
+	return &cacheapi.Error{Reason: cacheapi.Denied, Text: d.Message(m)}
 }
 
 func (g *Gateway) newSelection(ctx context.Context, path string, res resource) *selection.Selection {
-	cachedOnly := res.mode == cache.OnlyIfCached
+	cachedOnly := res.mode == cacheapi.OnlyIfCached
 	return &selection.Selection{
 		Path: path,
 		Decide: func(versions []string) ([]policy.Decision, error) {
@@ -146,7 +146,7 @@ func (g *Gateway) newSelection(ctx context.Context, path string, res resource) *
 		},
 		GoMod: func(version string) ([]byte, error) {
 			data, err := g.readFile(ctx, module.Version{Path: path, Version: version}, target.Mod, res.mode)
-			if reason := cache.ReasonOf(err); reason.Absent() || reason == cache.Malformed || reason == cache.Denied || reason == cache.Mismatch {
+			if reason := cacheapi.ReasonOf(err); reason.Absent() || reason == cacheapi.Malformed || reason == cacheapi.Denied || reason == cacheapi.Mismatch {
 				return nil, nil // the go command could not read it either
 			}
 			return data, err
@@ -164,10 +164,10 @@ func (g *Gateway) newSelection(ctx context.Context, path string, res resource) *
 	}
 }
 
-func (g *Gateway) readFile(ctx context.Context, m module.Version, kind target.Kind, mode cache.Mode) ([]byte, error) {
+func (g *Gateway) readFile(ctx context.Context, m module.Version, kind target.Kind, mode cacheapi.Mode) ([]byte, error) {
 	t, err := target.ForVersion(m, kind)
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Malformed, Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Err: err}
 	}
 	if err := g.cfg.Purges.CheckVersion(m); err != nil {
 		return nil, err
@@ -180,9 +180,9 @@ func (g *Gateway) readFile(ctx context.Context, m module.Version, kind target.Ki
 }
 
 // read returns an object other than a zip, of up to maxFiltered bytes.
-func (g *Gateway) read(ctx context.Context, t target.Target, mode cache.Mode) (*entry, origin, error) {
-	req := cache.Request{Target: t, Mode: mode, Scope: scopeOf(t, mode), Refresh: g.cfg.Refreshes.Latest(t.Path).Number}
-	if e := g.freshEntry(t.String(), time.Now()); e != nil && req.Scope == cache.AllVersions {
+func (g *Gateway) read(ctx context.Context, t target.Target, mode cacheapi.Mode) (*entry, origin, error) {
+	req := cacheapi.Request{Target: t, Mode: mode, Scope: scopeOf(t, mode), Refresh: g.cfg.Refreshes.Latest(t.Path).Number}
+	if e := g.freshEntry(t.String(), time.Now()); e != nil && req.Scope == cacheapi.AllVersions {
 		return e, e.origin(), nil
 	}
 	if e, o, err := g.flights.do(ctx, req, g.loadShared); e != nil || err != nil {
@@ -192,15 +192,15 @@ func (g *Gateway) read(ctx context.Context, t target.Target, mode cache.Mode) (*
 }
 
 // readLarge reads an object that is too large for the memory cache and removes purged versions from it.
-func (g *Gateway) readLarge(ctx context.Context, req cache.Request) (*entry, origin, error) {
+func (g *Gateway) readLarge(ctx context.Context, req cacheapi.Request) (*entry, origin, error) {
 	obj, err := g.get(ctx, req)
 	if err != nil {
 		return nil, origin{}, err
 	}
 	defer obj.Body.Close()
 	e, err := readEntry(req.Target, obj, g.isPrivate(req.Target), maxFiltered)
-	if errors.Is(err, cache.ErrLong) {
-		err = &cache.Error{Reason: cache.Broken, Text: "cannot filter a response larger than 16 MiB"}
+	if errors.Is(err, cacheapi.ErrLong) {
+		err = &cacheapi.Error{Reason: cacheapi.Broken, Text: "cannot filter a response larger than 16 MiB"}
 	}
 	if err != nil {
 		return nil, origin{}, err
@@ -216,7 +216,7 @@ func (e *entry) withBody(body []byte) *entry {
 	}
 	other := *e
 	other.body, other.sha256 = body, sha256.Sum256(body)
-	other.header = newHeader(e.target.Kind, &cache.Object{Size: int64(len(body)), SHA256: other.sha256, Unverified: e.unverified}, e.private)
+	other.header = newHeader(e.target.Kind, &cacheapi.Object{Size: int64(len(body)), SHA256: other.sha256, Unverified: e.unverified}, e.private)
 	other.header.ranges = true
 	return &other
 }

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
@@ -40,14 +40,14 @@ type agedModule struct {
 	lookups                        int
 }
 
-func (m *agedModule) Get(_ context.Context, req cache.Request) (*cache.Object, error) {
+func (m *agedModule) Get(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	var text string
 	t := req.Target
 	switch {
 	case t.Path != aged:
-		return nil, &cache.Error{Reason: cache.NotFound}
-	case req.Mode == cache.OnlyIfCached && t.Version != "" && t.Version == m.uncached:
-		return nil, &cache.Error{Reason: cache.NotCached}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound}
+	case req.Mode == cacheapi.OnlyIfCached && t.Version != "" && t.Version == m.uncached:
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 	case t.Kind == target.List:
 		text = listOf(m.listed)
 	case t.Kind == target.Latest, t.Kind == target.Query:
@@ -61,7 +61,7 @@ func (m *agedModule) Get(_ context.Context, req cache.Request) (*cache.Object, e
 	default:
 		text = "module " + aged + "\ngo 1.21\n"
 	}
-	return storedObject([]byte(text), cache.Object{TTL: time.Minute}), nil
+	return storedObject([]byte(text), cacheapi.Object{TTL: time.Minute}), nil
 }
 
 func (m *agedModule) Ages(_ context.Context, q policy.AgeQuery) ([]policy.Age, error) {
@@ -196,7 +196,7 @@ func TestFilteredListHasTheETagOfItsFilteredContent(t *testing.T) {
 
 func TestListTooLargeForMemoryIsFiltered(t *testing.T) {
 	t.Parallel()
-	old := "v1.0.0-" + strings.Repeat("a", cache.MaxText) + " v1.0.0"
+	old := "v1.0.0-" + strings.Repeat("a", cacheapi.MaxText) + " v1.0.0"
 	m := &agedModule{listed: old + " v1.1.0", latest: "v1.1.0", young: "v1.1.0"}
 	if got := versionsAt(t, m.gateway(t, "", gateway.Config{}), weekOld+"/@v/list"); got != old {
 		t.Errorf("got %d bytes, want %d", len(got), len(old))
@@ -206,9 +206,9 @@ func TestListTooLargeForMemoryIsFiltered(t *testing.T) {
 func TestGatewayServesThePreviousListOr503IfAgeFilteringFails(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*agedModule){
-		"age":        func(m *agedModule) { m.agesErr = &cache.Error{Reason: cache.Broken} },
-		"absent age": func(m *agedModule) { m.agesErr = &cache.Error{Reason: cache.NotFound} },
-		"go.mod":     func(m *agedModule) { m.modErr = &cache.Error{Reason: cache.Slow} },
+		"age":        func(m *agedModule) { m.agesErr = &cacheapi.Error{Reason: cacheapi.Broken} },
+		"absent age": func(m *agedModule) { m.agesErr = &cacheapi.Error{Reason: cacheapi.NotFound} },
+		"go.mod":     func(m *agedModule) { m.modErr = &cacheapi.Error{Reason: cacheapi.Slow} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -225,7 +225,7 @@ func TestGatewayServesThePreviousListOr503IfAgeFilteringFails(t *testing.T) {
 					}
 				}
 				checkHeaders(t, do(g, http.MethodGet, weekOld+"/@v/list"), "Cache-Status", "ringmod; fwd=stale; detail=memory")
-				time.Sleep(cache.MaxStale)
+				time.Sleep(cacheapi.MaxStale)
 				if got := versionsAt(t, g, weekOld+"/@v/list"); got != "503" {
 					t.Errorf("after a week: got %q, want 503", got)
 				}

@@ -7,7 +7,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/internal/work"
@@ -24,8 +24,8 @@ type flights struct {
 
 type flightKey struct {
 	name       string
-	mode       cache.Mode
-	scope      cache.Scope
+	mode       cacheapi.Mode
+	scope      cacheapi.Scope
 	refreshSeq uint64 // a request does not join a flight that started before the latest refresh
 }
 
@@ -57,12 +57,12 @@ func (c *watchedContext) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-type loadFunc func(context.Context, cache.Request) (*entry, origin, error)
+type loadFunc func(context.Context, cacheapi.Request) (*entry, origin, error)
 
 // do calls load and shares its result with concurrent requests for the same object. A request that
 // allows a fill never joins a cached-only flight. origin.fetchedBytes is reported only to the
 // request that starts the flight, even if that request is canceled.
-func (fs *flights) do(ctx context.Context, req cache.Request, load loadFunc) (*entry, origin, error) {
+func (fs *flights) do(ctx context.Context, req cacheapi.Request, load loadFunc) (*entry, origin, error) {
 	key, f, flightCtx := fs.join(ctx, req)
 	defer f.op.Join(ctx)()
 	if flightCtx != nil {
@@ -84,10 +84,10 @@ func (fs *flights) do(ctx context.Context, req cache.Request, load loadFunc) (*e
 		return nil, origin{}, ctx.Err()
 	}
 	switch {
-	case f.err != nil && req.Mode == cache.AllowFill && allowsStale(f.err):
+	case f.err != nil && req.Mode == cacheapi.AllowFill && allowsStale(f.err):
 		return fs.retryCached(ctx, req, f, load)
 	case f.origin.outcome == miss:
-		return f.entry, origins[cache.Inflight], f.err
+		return f.entry, origins[cacheapi.Inflight], f.err
 	default:
 		return f.entry, f.origin, f.err
 	}
@@ -95,8 +95,8 @@ func (fs *flights) do(ctx context.Context, req cache.Request, load loadFunc) (*e
 
 // retryCached checks the cache again for a request that joined the failed flight f. A copy may have
 // been stored between the start of f and the arrival of the request.
-func (fs *flights) retryCached(ctx context.Context, req cache.Request, f *flight, load loadFunc) (*entry, origin, error) {
-	req.Mode = cache.OnlyIfCached
+func (fs *flights) retryCached(ctx context.Context, req cacheapi.Request, f *flight, load loadFunc) (*entry, origin, error) {
+	req.Mode = cacheapi.OnlyIfCached
 	if e, o, err := fs.do(ctx, req, load); err == nil {
 		return e, o, nil
 	}
@@ -104,12 +104,12 @@ func (fs *flights) retryCached(ctx context.Context, req cache.Request, f *flight
 }
 
 // join returns the flight for req. If flightCtx is non-nil, the caller must run the flight with it.
-func (fs *flights) join(ctx context.Context, req cache.Request) (key flightKey, f *flight, flightCtx context.Context) {
+func (fs *flights) join(ctx context.Context, req cacheapi.Request) (key flightKey, f *flight, flightCtx context.Context) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	key = flightKey{req.Target.String(), cache.AllowFill, req.Scope, req.Refresh}
+	key = flightKey{req.Target.String(), cacheapi.AllowFill, req.Scope, req.Refresh}
 	f, joined := fs.running[key]
-	if !joined && req.Mode != cache.AllowFill {
+	if !joined && req.Mode != cacheapi.AllowFill {
 		key.mode = req.Mode
 		f, joined = fs.running[key]
 	}

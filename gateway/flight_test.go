@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func TestConcurrentMissesShareOneCacheRequest(t *testing.T) {
@@ -23,9 +23,9 @@ func TestConcurrentMissesShareOneCacheRequest(t *testing.T) {
 		for _, memory := range []int64{0, -1} {
 			synctest.Test(t, func(t *testing.T) {
 				c := newFakeCache(t)
-				c.on(name, func(context.Context, cache.Request) (*cache.Object, error) {
+				c.on(name, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 					<-time.After(time.Second)
-					return storedObject([]byte("content"), cache.Object{Source: cache.Upstream, TTL: time.Minute}), nil
+					return storedObject([]byte("content"), cacheapi.Object{Source: cacheapi.Upstream, TTL: time.Minute}), nil
 				})
 				g := newGateway(t, gateway.Config{Cache: c, Memory: memory})
 				var mu sync.Mutex
@@ -59,10 +59,10 @@ func TestFlightIsCanceledOnlyWhenItsLastClientLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCache(t)
 		cancelled := 0
-		c.on(modName, func(ctx context.Context, _ cache.Request) (*cache.Object, error) {
+		c.on(modName, func(ctx context.Context, _ cacheapi.Request) (*cacheapi.Object, error) {
 			select {
 			case <-time.After(10 * time.Second):
-				return storedObject([]byte("content"), cache.Object{}), nil
+				return storedObject([]byte("content"), cacheapi.Object{}), nil
 			case <-ctx.Done():
 				cancelled++
 				return nil, ctx.Err()
@@ -132,12 +132,12 @@ func TestRequestThatAllowsAFillDoesNotJoinACachedOnlyFlight(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newFakeCache(t)
-			c.on(modName, func(_ context.Context, req cache.Request) (*cache.Object, error) {
+			c.on(modName, func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 				<-time.After(time.Second)
-				if req.Mode == cache.OnlyIfCached {
-					return nil, &cache.Error{Reason: cache.NotCached}
+				if req.Mode == cacheapi.OnlyIfCached {
+					return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 				}
-				return storedObject([]byte("content"), cache.Object{}), nil
+				return storedObject([]byte("content"), cacheapi.Object{}), nil
 			})
 			g := newGateway(t, gateway.Config{Cache: c})
 			var wg sync.WaitGroup
@@ -169,7 +169,7 @@ func TestErrorResponsesAreNotKeptInMemory(t *testing.T) {
 			t.Errorf("%s: got %d, want %d", test.name, r.StatusCode, test.status)
 		}
 	}
-	c.serve(modName, []byte("content"), cache.Object{})
+	c.serve(modName, []byte("content"), cacheapi.Object{})
 	if r := do(g, "GET", "/"+modName); r.StatusCode != http.StatusOK {
 		t.Errorf("got %d after errors, want 200", r.StatusCode)
 	}
@@ -194,37 +194,37 @@ func TestListExpiresButNeverRevertsToAnOlderResponse(t *testing.T) {
 				t.Errorf("%q: got %d Gets, want %d", text, got, gets)
 			}
 		}
-		c.serve(listName, []byte("one"), cache.Object{Age: 20 * time.Second, TTL: 40 * time.Second})
+		c.serve(listName, []byte("one"), cacheapi.Object{Age: 20 * time.Second, TTL: 40 * time.Second})
 		step(0, "one", "20", "hit; detail=disk", 1)
 		step(39*time.Second, "one", "59", "hit; detail=memory", 0)
-		c.serve(listName, []byte("two"), cache.Object{Age: time.Second, TTL: time.Minute})
+		c.serve(listName, []byte("two"), cacheapi.Object{Age: time.Second, TTL: time.Minute})
 		step(time.Second, "two", "1", "hit; detail=disk", 1)
 
 		// A node that was down returns an older list, so the one in memory is served.
-		c.serve(listName, []byte("one"), cache.Object{Age: 5 * time.Minute, TTL: time.Hour})
+		c.serve(listName, []byte("one"), cacheapi.Object{Age: 5 * time.Minute, TTL: time.Hour})
 		step(time.Minute, "two", "61", "fwd=stale; detail=memory", 1)
 		step(999*time.Millisecond, "two", "61", "fwd=stale; detail=memory", 0)
 		step(time.Millisecond, "two", "62", "fwd=stale; detail=memory", 1)
 
 		// The node returns the same list with a greater age. The gateway keeps its own, smaller
 		// age.
-		c.serve(listName, []byte("two"), cache.Object{Age: 5 * time.Minute, TTL: 10 * time.Minute})
+		c.serve(listName, []byte("two"), cacheapi.Object{Age: 5 * time.Minute, TTL: 10 * time.Minute})
 		step(time.Second, "two", "63", "hit; detail=disk", 1)
 
 		// A list synthesized from a node's cached versions has no age and does not count as newer.
-		c.serve(listName, []byte("held"), cache.Object{Stale: true})
+		c.serve(listName, []byte("held"), cacheapi.Object{Stale: true})
 		step(10*time.Minute, "two", "663", "fwd=stale; detail=memory", 1)
 
 		// A stale response is served from memory for only a second.
 		<-time.After(10 * time.Minute)
-		c.serve(listName, []byte("three"), cache.Object{Age: 2 * time.Minute, TTL: time.Minute, Stale: true})
+		c.serve(listName, []byte("three"), cacheapi.Object{Age: 2 * time.Minute, TTL: time.Minute, Stale: true})
 		step(0, "three", "120", "fwd=stale; detail=disk", 1)
 		step(900*time.Millisecond, "three", "120", "fwd=stale; detail=memory", 0)
 		step(100*time.Millisecond, "three", "120", "fwd=stale; detail=disk", 1)
 
 		// While the Cache fails, the list in memory is served for up to a week.
-		for i, reason := range []cache.Reason{cache.Busy, cache.Broken, cache.Slow, cache.NotCached} {
-			c.fail(listName, &cache.Error{Reason: reason})
+		for i, reason := range []cacheapi.Reason{cacheapi.Busy, cacheapi.Broken, cacheapi.Slow, cacheapi.NotCached} {
+			c.fail(listName, &cacheapi.Error{Reason: reason})
 			step(2*time.Second, "three", fmt.Sprint(120+2*(i+1)), "fwd=stale; detail=memory", 1)
 		}
 		<-time.After(7 * 24 * time.Hour)
@@ -237,11 +237,11 @@ func TestListExpiresButNeverRevertsToAnOlderResponse(t *testing.T) {
 func TestExpiredListIsNotServedAfterANonTransientError(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
-	c.serve(listName, []byte("v1.0.0\n"), cache.Object{})
+	c.serve(listName, []byte("v1.0.0\n"), cacheapi.Object{})
 	g := newGateway(t, gateway.Config{Cache: c})
 	do(g, "GET", "/"+listName)
-	for reason, want := range map[cache.Reason]int{cache.NotFound: 404, cache.Gone: 404, cache.Denied: 403, cache.Mismatch: 502, cache.Internal: 500} {
-		c.fail(listName, &cache.Error{Reason: reason})
+	for reason, want := range map[cacheapi.Reason]int{cacheapi.NotFound: 404, cacheapi.Gone: 404, cacheapi.Denied: 403, cacheapi.Mismatch: 502, cacheapi.Internal: 500} {
+		c.fail(listName, &cacheapi.Error{Reason: reason})
 		if r := do(g, "GET", "/"+listName); r.StatusCode != want {
 			t.Errorf("%v: got %d, want %d", reason, r.StatusCode, want)
 		}
@@ -255,7 +255,7 @@ func TestVerifiedImmutableObjectsAreStillInMemoryAfter1000Hours(t *testing.T) {
 		g := newGateway(t, gateway.Config{Cache: c, Sumdbs: []string{"sum.golang.org"}})
 		names := []string{modName, infoName, zipName, "sumdb/sum.golang.org/tile/8/0/001", "sumdb/sum.golang.org/lookup/golang.org/x/mod@v0.20.0"}
 		for _, name := range names {
-			c.serve(name, []byte(name), cache.Object{Verified: true})
+			c.serve(name, []byte(name), cacheapi.Object{Verified: true})
 			do(g, "GET", "/"+name)
 		}
 		<-time.After(1000 * time.Hour)
@@ -274,8 +274,8 @@ func TestOversizedObjectsAreServedButNotCachedInMemory(t *testing.T) {
 		for _, known := range []bool{true, false} {
 			text := strings.Repeat("x", size)
 			c := newFakeCache(t)
-			c.on(name, func(context.Context, cache.Request) (*cache.Object, error) {
-				o := storedObject([]byte(text), cache.Object{ModTime: modTime})
+			c.on(name, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+				o := storedObject([]byte(text), cacheapi.Object{ModTime: modTime})
 				if !known {
 					o.Size = -1
 				}
@@ -295,15 +295,15 @@ func TestOversizedObjectsAreServedButNotCachedInMemory(t *testing.T) {
 
 func TestObjectWithAWrongDigestOrSizeCauses500AndIsNotCached(t *testing.T) {
 	t.Parallel()
-	for name, corrupt := range map[string]func(*cache.Object){
-		"digest": func(o *cache.Object) { o.SHA256[0]++ },
-		"short":  func(o *cache.Object) { o.Size++ },
-		"long":   func(o *cache.Object) { o.Size-- },
+	for name, corrupt := range map[string]func(*cacheapi.Object){
+		"digest": func(o *cacheapi.Object) { o.SHA256[0]++ },
+		"short":  func(o *cacheapi.Object) { o.Size++ },
+		"long":   func(o *cacheapi.Object) { o.Size-- },
 	} {
 		for _, object := range []string{modName, zipName} {
 			c := newFakeCache(t)
-			c.on(object, func(context.Context, cache.Request) (*cache.Object, error) {
-				o := storedObject([]byte("content"), cache.Object{})
+			c.on(object, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+				o := storedObject([]byte("content"), cacheapi.Object{})
 				corrupt(o)
 				return o, nil
 			})
@@ -327,15 +327,15 @@ func TestRequestThatJoinedAFailedFlightChecksTheCacheAgain(t *testing.T) {
 	for _, stored := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newFakeCache(t)
-			c.on(modName, func(_ context.Context, req cache.Request) (*cache.Object, error) {
+			c.on(modName, func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 				switch {
-				case req.Mode == cache.AllowFill:
+				case req.Mode == cacheapi.AllowFill:
 					<-time.After(10 * time.Second)
-					return nil, &cache.Error{Reason: cache.Slow, Source: "upstream", Text: "does not answer"}
+					return nil, &cacheapi.Error{Reason: cacheapi.Slow, Source: "upstream", Text: "does not answer"}
 				case stored:
-					return storedObject([]byte("content"), cache.Object{}), nil
+					return storedObject([]byte("content"), cacheapi.Object{}), nil
 				default:
-					return nil, &cache.Error{Reason: cache.NotCached}
+					return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 				}
 			})
 			g := newGateway(t, gateway.Config{Cache: c})

@@ -39,18 +39,18 @@ import (
 	"github.com/ringmod/ringmod/gateway/internal/authz"
 	"github.com/ringmod/ringmod/gateway/internal/hotzip"
 	"github.com/ringmod/ringmod/gateway/readahead"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
-	"github.com/ringmod/ringmod/internal/config/proxies"
+	"github.com/ringmod/ringmod/internal/config/forwarded"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // Cache is a gateway's source of objects: the node in the same process, or a cluster. Errors other
-// than [*cache.Error] count as internal. An object and its Body are valid until ctx ends.
+// than [*cacheapi.Error] count as internal. An object and its Body are valid until ctx ends.
 type Cache interface {
-	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
+	Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error)
 }
 
 // Config configures a Gateway. Only Cache is required.
@@ -139,7 +139,7 @@ type Region struct {
 // Gateway serves HTTP requests. It is safe for concurrent use.
 type Gateway struct {
 	cfg        Config
-	disk       cache.DiskBacked // nil unless the gateway is an edge
+	disk       cacheapi.DiskBacked // nil unless the gateway is an edge
 	router     router
 	authz      authz.Authorizer
 	via        string // the pseudonym in Config.Via
@@ -217,7 +217,7 @@ func (g *Gateway) Close() {
 // ServeHTTP serves, logs and counts one request. It panics only with http.ErrAbortHandler.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x := &exchange{ResponseWriter: w, r: r, start: time.Now()}
-	x.remote, x.unverifiedHops = proxies.Trusted(g.cfg.TrustedProxies).ClientAddr(r.RemoteAddr, r.Header[forwardedFor])
+	x.remote, x.unverifiedHops = forwarded.Trusted(g.cfg.TrustedProxies).ClientAddr(r.RemoteAddr, r.Header[forwardedFor])
 	g.metrics.inFlight.Inc()
 	defer g.finish(x) //nolint:contextcheck // the context is that of x.r
 	g.dispatch(x)     //nolint:contextcheck // the context is that of x.r

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -28,16 +28,16 @@ type fakeCache struct {
 	t *testing.T
 
 	mu       sync.Mutex
-	handlers map[string]func(context.Context, cache.Request) (*cache.Object, error)
-	calls    []cache.Request
+	handlers map[string]func(context.Context, cacheapi.Request) (*cacheapi.Object, error)
+	calls    []cacheapi.Request
 }
 
 func newFakeCache(t *testing.T) *fakeCache {
 	t.Helper()
-	return &fakeCache{t: t, handlers: map[string]func(context.Context, cache.Request) (*cache.Object, error){}}
+	return &fakeCache{t: t, handlers: map[string]func(context.Context, cacheapi.Request) (*cacheapi.Object, error){}}
 }
 
-func (f *fakeCache) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (f *fakeCache) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	name := req.Target.String()
 	if _, err := target.Parse(name); err != nil {
 		f.t.Errorf("Get of a malformed target: %v", err)
@@ -48,27 +48,27 @@ func (f *fakeCache) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 	f.mu.Unlock()
 	if handler == nil {
 		f.t.Errorf("unexpected Get of %q", name)
-		return nil, &cache.Error{Reason: cache.Internal}
+		return nil, &cacheapi.Error{Reason: cacheapi.Internal}
 	}
 	return handler(ctx, req)
 }
 
-func (f *fakeCache) on(name string, handler func(context.Context, cache.Request) (*cache.Object, error)) {
+func (f *fakeCache) on(name string, handler func(context.Context, cacheapi.Request) (*cacheapi.Object, error)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.handlers[name] = handler
 }
 
 // serve makes f return obj for name, with a new reader of body on each call.
-func (f *fakeCache) serve(name string, body []byte, obj cache.Object) {
-	f.on(name, func(context.Context, cache.Request) (*cache.Object, error) {
+func (f *fakeCache) serve(name string, body []byte, obj cacheapi.Object) {
+	f.on(name, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 		o := storedObject(body, obj)
 		return o, nil
 	})
 }
 
 func (f *fakeCache) fail(name string, err error) {
-	f.on(name, func(context.Context, cache.Request) (*cache.Object, error) { return nil, err })
+	f.on(name, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) { return nil, err })
 }
 
 func TestUnverifiedObjectsAreServedButNotCached(t *testing.T) {
@@ -76,9 +76,9 @@ func TestUnverifiedObjectsAreServedButNotCached(t *testing.T) {
 	for _, name := range []string{"example.com/m/@v/v1.0.0.info", "example.com/m/@v/v1.0.0.mod", "example.com/m/@v/v1.0.0.zip"} {
 		f := newFakeCache(t)
 		g := newGateway(t, gateway.Config{Cache: f})
-		f.serve(name, []byte("wrong"), cache.Object{Source: cache.Upstream, Unverified: true})
+		f.serve(name, []byte("wrong"), cacheapi.Object{Source: cacheapi.Upstream, Unverified: true})
 		checkHeaders(t, do(g, http.MethodGet, "/"+name), "Cache-Control", "no-store", "Cache-Status", "ringmod; fwd=miss; detail=upstream")
-		f.serve(name, []byte("right"), cache.Object{Source: cache.Disk})
+		f.serve(name, []byte("right"), cacheapi.Object{Source: cacheapi.Disk})
 		r := do(g, http.MethodGet, "/"+name)
 		if got := body(t, r); got != "right" || strings.Contains(r.Header.Get("Cache-Control"), "no-store") {
 			t.Errorf("%s: then %q, %q", name, got, r.Header)
@@ -87,10 +87,10 @@ func TestUnverifiedObjectsAreServedButNotCached(t *testing.T) {
 }
 
 // requests returns the requests received so far.
-func (f *fakeCache) requests() []cache.Request {
+func (f *fakeCache) requests() []cacheapi.Request {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return append([]cache.Request(nil), f.calls...)
+	return append([]cacheapi.Request(nil), f.calls...)
 }
 
 type seeker struct{ *bytes.Reader }
@@ -98,17 +98,17 @@ type seeker struct{ *bytes.Reader }
 func (seeker) Close() error { return nil }
 
 // storedObject returns obj as a complete, seekable object with the given body.
-func storedObject(body []byte, obj cache.Object) *cache.Object {
+func storedObject(body []byte, obj cacheapi.Object) *cacheapi.Object {
 	obj.Size, obj.SHA256 = int64(len(body)), sha256.Sum256(body)
 	if obj.Source == 0 {
-		obj.Source = cache.Disk
+		obj.Source = cacheapi.Disk
 	}
 	obj.Body = seeker{bytes.NewReader(body)}
 	return &obj
 }
 
 // fileObject is like storedObject, but its Body is an *os.File.
-func fileObject(t *testing.T, body []byte, obj cache.Object) *cache.Object {
+func fileObject(t *testing.T, body []byte, obj cacheapi.Object) *cacheapi.Object {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "object")
 	if err := os.WriteFile(name, body, 0o600); err != nil {
@@ -268,7 +268,7 @@ func TestEachObjectKindHasTheExpectedHeaders(t *testing.T) {
 					t.Parallel()
 					text := "content of " + test.name
 					c := newFakeCache(t)
-					c.serve(test.name, []byte(text), cache.Object{ModTime: modTime, Private: private, Age: 7500 * time.Millisecond, TTL: time.Minute})
+					c.serve(test.name, []byte(text), cacheapi.Object{ModTime: modTime, Private: private, Age: 7500 * time.Millisecond, TTL: time.Minute})
 					g := newGateway(t, gateway.Config{Cache: c, Memory: memory, Sumdbs: []string{"sum.golang.org"}})
 					caching := test.caching
 					if private {
@@ -297,27 +297,27 @@ func TestEachObjectKindHasTheExpectedHeaders(t *testing.T) {
 func TestCacheStatusReportsTheObjectSource(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
-		source cache.Source
+		source cacheapi.Source
 		stale  bool
 		want   string
 	}{
-		{cache.Disk, false, "ringmod; hit; detail=disk"},
-		{cache.Peer, false, "ringmod; hit; detail=peer"},
-		{cache.Region, false, "ringmod; hit; detail=region"},
-		{cache.Inflight, false, "ringmod; fwd=miss; collapsed; detail=inflight"},
-		{cache.Upstream, false, "ringmod; fwd=miss; stored; detail=upstream"},
-		{cache.Disk, true, "ringmod; fwd=stale; detail=disk"},
-		{cache.Peer, true, "ringmod; fwd=stale; detail=peer"},
+		{cacheapi.Disk, false, "ringmod; hit; detail=disk"},
+		{cacheapi.Peer, false, "ringmod; hit; detail=peer"},
+		{cacheapi.Region, false, "ringmod; hit; detail=region"},
+		{cacheapi.Inflight, false, "ringmod; fwd=miss; collapsed; detail=inflight"},
+		{cacheapi.Upstream, false, "ringmod; fwd=miss; stored; detail=upstream"},
+		{cacheapi.Disk, true, "ringmod; fwd=stale; detail=disk"},
+		{cacheapi.Peer, true, "ringmod; fwd=stale; detail=peer"},
 		{77, false, "ringmod; fwd=miss; detail=unknown"},
 	}
 	for _, test := range tests {
 		c := newFakeCache(t)
-		c.serve(listName, []byte("v1.0.0\n"), cache.Object{Source: test.source, Stale: test.stale})
+		c.serve(listName, []byte("v1.0.0\n"), cacheapi.Object{Source: test.source, Stale: test.stale})
 		r := do(newGateway(t, gateway.Config{Cache: c}), "GET", "/"+listName)
 		checkHeaders(t, r, "Cache-Status", test.want)
 	}
 	c := newFakeCache(t)
-	c.serve(modName, []byte("module golang.org/x/mod\n"), cache.Object{Source: cache.Upstream, Single: true})
+	c.serve(modName, []byte("module golang.org/x/mod\n"), cacheapi.Object{Source: cacheapi.Upstream, Single: true})
 	r := do(newGateway(t, gateway.Config{Cache: c}), "GET", "/"+modName)
 	checkHeaders(t, r, "Cache-Status", `ringmod; fwd=miss; detail="upstream, one copy"`)
 }
@@ -327,7 +327,7 @@ func TestCacheStatusReportsTheObjectSource(t *testing.T) {
 func TestStatus412ResponseIsNotCacheable(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
-	c.serve(modName, []byte("module golang.org/x/mod\n"), cache.Object{ModTime: modTime})
+	c.serve(modName, []byte("module golang.org/x/mod\n"), cacheapi.Object{ModTime: modTime})
 	got := do(newGateway(t, gateway.Config{Cache: c}), "GET", "/"+modName, "If-Match", `"other"`)
 	if got.StatusCode != http.StatusPreconditionFailed {
 		t.Fatalf("got status %d, want 412", got.StatusCode)

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -70,7 +70,7 @@ type header struct {
 	ranges  bool      // the object is complete and seekable
 }
 
-func newHeader(kind target.Kind, obj *cache.Object, private bool) header {
+func newHeader(kind target.Kind, obj *cacheapi.Object, private bool) header {
 	common := &kindHeaders[kind]
 	h := header{contentType: common.contentType, cacheControl: common.public}
 	switch {
@@ -139,17 +139,17 @@ type origin struct {
 func (o origin) fetched() bool { return o.outcome == miss || o.outcome == coalesced }
 
 var origins = [...]origin{
-	cache.Memory:   {status: []string{"ringmod; hit; detail=memory"}, outcome: hit},
-	cache.Disk:     {status: []string{"ringmod; hit; detail=disk"}, outcome: hit},
-	cache.Edge:     {status: []string{"ringmod; hit; detail=edge"}, outcome: hit},
-	cache.Inflight: {status: []string{"ringmod; fwd=miss; collapsed; detail=inflight"}, outcome: coalesced},
-	cache.Peer:     {status: []string{"ringmod; hit; detail=peer"}, outcome: hit},
-	cache.Region:   {status: []string{"ringmod; hit; detail=region"}, outcome: hit},
-	cache.Upstream: {status: []string{"ringmod; fwd=miss; stored; detail=upstream"}, outcome: miss},
-	cache.Archive:  {status: []string{"ringmod; fwd=miss; stored; detail=archive"}, outcome: miss},
+	cacheapi.Memory:   {status: []string{"ringmod; hit; detail=memory"}, outcome: hit},
+	cacheapi.Disk:     {status: []string{"ringmod; hit; detail=disk"}, outcome: hit},
+	cacheapi.Edge:     {status: []string{"ringmod; hit; detail=edge"}, outcome: hit},
+	cacheapi.Inflight: {status: []string{"ringmod; fwd=miss; collapsed; detail=inflight"}, outcome: coalesced},
+	cacheapi.Peer:     {status: []string{"ringmod; hit; detail=peer"}, outcome: hit},
+	cacheapi.Region:   {status: []string{"ringmod; hit; detail=region"}, outcome: hit},
+	cacheapi.Upstream: {status: []string{"ringmod; fwd=miss; stored; detail=upstream"}, outcome: miss},
+	cacheapi.Archive:  {status: []string{"ringmod; fwd=miss; stored; detail=archive"}, outcome: miss},
 }
 
-func originOf(obj *cache.Object) origin {
+func originOf(obj *cacheapi.Object) origin {
 	switch source := obj.Source; {
 	case obj.Stale:
 		return origin{status: []string{"ringmod; fwd=stale; detail=" + source.String()}, outcome: stale}

@@ -8,8 +8,8 @@ import (
 	"net/http"
 
 	"github.com/ringmod/ringmod/gateway/internal/hotzip"
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/sys/crcfile"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -22,8 +22,8 @@ func (g *Gateway) openHotZips() *hotzip.Cache {
 	}
 	zips, err := hotzip.New(hotzip.Config{
 		Limit: g.cfg.ZipMemory, MaxFiles: cmp.Or(g.cfg.ZipFiles, defaultZipFiles), Logger: g.log,
-		Open: func(ctx context.Context, t target.Target, mode cache.Mode) (*cache.Object, error) {
-			return g.get(ctx, cache.Request{Target: t, Mode: mode, Whole: true})
+		Open: func(ctx context.Context, t target.Target, mode cacheapi.Mode) (*cacheapi.Object, error) {
+			return g.get(ctx, cacheapi.Request{Target: t, Mode: mode, Whole: true})
 		},
 	})
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
@@ -33,7 +33,7 @@ func (g *Gateway) openHotZips() *hotzip.Cache {
 }
 
 // getForClient is like get, but serves a popular zip from memory, and counts the requests for others.
-func (g *Gateway) getForClient(x *exchange, req cache.Request) (*cache.Object, error) {
+func (g *Gateway) getForClient(x *exchange, req cacheapi.Request) (*cacheapi.Object, error) {
 	if req.Target.Kind != target.Zip {
 		return g.get(x.fetchContext(), req)
 	}
@@ -41,7 +41,7 @@ func (g *Gateway) getForClient(x *exchange, req cache.Request) (*cache.Object, e
 		return obj, nil
 	}
 	obj, err := g.get(x.fetchContext(), req)
-	small := err == nil && obj.Size >= 0 && obj.Size <= cache.MaxSmallZip // g.immutable keeps those
+	small := err == nil && obj.Size >= 0 && obj.Size <= cacheapi.MaxSmallZip // g.immutable keeps those
 	if err == nil && !small && !obj.Unverified && x.r.Method == http.MethodGet && !hasRangeOrCondition(x.r.Header) {
 		size := obj.Size
 		if obj.SHA256 == [32]byte{} { // loading would wait for the fill, and delay other zips
@@ -58,6 +58,6 @@ func (x *exchange) copySealed(body *hotzip.Body, size int64) error {
 		_, err := x.ReadFrom(&io.LimitedReader{R: body.File, N: size})
 		return err
 	}
-	_, err := verified.Copy(x, body.File)
+	_, err := crcfile.Copy(x, body.File)
 	return err
 }

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func TestZipFromMemoryIsServedLikeAStoredOne(t *testing.T) {
@@ -27,7 +27,7 @@ func TestZipFromMemoryIsServedLikeAStoredOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var downloads atomic.Int64
 		f := newFakeCache(t)
-		f.serve(name, data, cache.Object{ModTime: time.Now(), Private: true})
+		f.serve(name, data, cacheapi.Object{ModTime: time.Now(), Private: true})
 		g := newGateway(t, gateway.Config{Cache: f, ZipMemory: 1 << 20, Downloaded: func(module.Version, string, time.Time) { downloads.Add(1) }})
 		defer g.Close()
 		requests := [][]string{
@@ -69,8 +69,8 @@ func TestZipIsNotLoadedWhileItIsBeingFetched(t *testing.T) {
 	data := make([]byte, 500_000)
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCache(t)
-		f.on(name, func(context.Context, cache.Request) (*cache.Object, error) {
-			return &cache.Object{Size: int64(len(data)), Source: cache.Inflight, Body: &fill{parts: [][]byte{data}}}, nil
+		f.on(name, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+			return &cacheapi.Object{Size: int64(len(data)), Source: cacheapi.Inflight, Body: &fill{parts: [][]byte{data}}}, nil
 		})
 		g := newGateway(t, gateway.Config{Cache: f, ZipMemory: 1 << 20})
 		defer g.Close()
@@ -93,18 +93,18 @@ func TestZipInMemoryIsFetchedAgainIfNoNodeHasIt(t *testing.T) {
 			data := make([]byte, 500_000)
 			g := gatewayWithHotZip(t, f, name, data, nil)
 			var fills atomic.Int64
-			f.on(name, func(_ context.Context, req cache.Request) (*cache.Object, error) {
-				if req.Mode == cache.OnlyIfCached {
-					return nil, &cache.Error{Reason: cache.NotCached}
+			f.on(name, func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+				if req.Mode == cacheapi.OnlyIfCached {
+					return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 				}
 				fills.Add(1)
 				switch upstream {
 				case "gone":
-					return nil, &cache.Error{Reason: cache.Gone}
+					return nil, &cacheapi.Error{Reason: cacheapi.Gone}
 				case "changed":
-					return &cache.Object{Size: -1, Body: &fill{parts: [][]byte{data, {1}}}}, nil
+					return &cacheapi.Object{Size: -1, Body: &fill{parts: [][]byte{data, {1}}}}, nil
 				}
-				return &cache.Object{Size: -1, Body: &fill{parts: [][]byte{data}}}, nil
+				return &cacheapi.Object{Size: -1, Body: &fill{parts: [][]byte{data}}}, nil
 			})
 			time.Sleep(time.Minute)
 			do(g, http.MethodGet, "/"+name)
@@ -120,7 +120,7 @@ func TestZipInMemoryIsFetchedAgainIfNoNodeHasIt(t *testing.T) {
 
 func gatewayWithHotZip(t *testing.T, f *fakeCache, name string, data []byte, log *slog.Logger) *gateway.Gateway {
 	t.Helper()
-	f.serve(name, data, cache.Object{})
+	f.serve(name, data, cacheapi.Object{})
 	g := newGateway(t, gateway.Config{Cache: f, ZipMemory: 1 << 20, Logger: log})
 	t.Cleanup(func() { g.Close() })
 	for range 3 {

@@ -20,7 +20,7 @@ const (
 	indexFormat = "2006-01-02T15:04:05.000000Z"
 )
 
-// Index returns a page of the module index, the log of stored versions. Errors are *cache.Error.
+// Index returns a page of the module index, the log of stored versions. Errors are *cacheapi.Error.
 type Index func(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error)
 
 func (g *Gateway) parseIndex(x *exchange, path string) (resource, bool) {

@@ -11,7 +11,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 )
 
@@ -98,7 +98,7 @@ func (x *exchange) trace() {
 
 // errorWithCause returns the text of err followed by its cause, which error responses omit.
 func errorWithCause(err error) string {
-	e, ok := errors.AsType[*cache.Error](err)
+	e, ok := errors.AsType[*cacheapi.Error](err)
 	if !ok || e.Err == nil || e.Text == "" {
 		return err.Error()
 	}

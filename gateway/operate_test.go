@@ -23,7 +23,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -157,13 +157,13 @@ func TestAccessLogMatchesGoldenFile(t *testing.T) {
 	t.Parallel()
 	const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	c := newFakeCache(t)
-	c.serve(zipName, []byte("PK"), cache.Object{ModTime: modTime})
-	c.fail(modName, &cache.Error{Reason: cache.Broken, Source: "proxy.example.com", Text: "connection refused", Err: errors.New("dial tcp")})
-	c.fail(infoName, &cache.Error{Reason: cache.Busy})
-	c.fail(listName, &cache.Error{Reason: cache.NotFound, Text: "no such module"})
+	c.serve(zipName, []byte("PK"), cacheapi.Object{ModTime: modTime})
+	c.fail(modName, &cacheapi.Error{Reason: cacheapi.Broken, Source: "proxy.example.com", Text: "connection refused", Err: errors.New("dial tcp")})
+	c.fail(infoName, &cacheapi.Error{Reason: cacheapi.Busy})
+	c.fail(listName, &cacheapi.Error{Reason: cacheapi.NotFound, Text: "no such module"})
 	c.fail("golang.org/x/mod/@latest", errUnexpected)
-	c.on("golang.org/x/cut/@v/v1.0.0.zip", func(context.Context, cache.Request) (*cache.Object, error) {
-		return &cache.Object{Size: -1, Body: &fill{[][]byte{[]byte("PK")}, &cache.Error{Reason: cache.Slow, Text: "silent"}}}, nil
+	c.on("golang.org/x/cut/@v/v1.0.0.zip", func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+		return &cacheapi.Object{Size: -1, Body: &fill{[][]byte{[]byte("PK")}, &cacheapi.Error{Reason: cacheapi.Slow, Text: "silent"}}}, nil
 	})
 	logger, lines := captureLog(slog.LevelDebug)
 	g := newGateway(t, gateway.Config{Cache: c, Logger: logger, Region: "eu", Node: "n1"})
@@ -212,7 +212,7 @@ func TestPanicReturns500UnlessItIsErrAbortHandler(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {
 		c := newFakeCache(t)
-		c.on(name, func(context.Context, cache.Request) (*cache.Object, error) { panic("boom") })
+		c.on(name, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) { panic("boom") })
 		logger, lines := captureLog(slog.LevelInfo)
 		r := do(newGateway(t, gateway.Config{Cache: c, Logger: logger}), "GET", "/"+name)
 		if got := body(t, r); r.StatusCode != http.StatusInternalServerError || strings.Contains(got, "boom") {
@@ -224,7 +224,7 @@ func TestPanicReturns500UnlessItIsErrAbortHandler(t *testing.T) {
 		}
 	}
 	c := newFakeCache(t)
-	c.on(zipName, func(context.Context, cache.Request) (*cache.Object, error) { panic(http.ErrAbortHandler) })
+	c.on(zipName, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) { panic(http.ErrAbortHandler) })
 	logger, lines := captureLog(slog.LevelInfo)
 	if r := do(newGateway(t, gateway.Config{Cache: c, Logger: logger}), "GET", "/"+zipName); r != nil {
 		t.Errorf("got %d, want ErrAbortHandler to be passed on", r.StatusCode)
@@ -237,8 +237,8 @@ func TestPanicReturns500UnlessItIsErrAbortHandler(t *testing.T) {
 func TestMetricsCountRequestsByKindStatusAndOutcome(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
-	c.serve(modName, []byte("content"), cache.Object{})
-	c.fail(listName, &cache.Error{Reason: cache.NotFound})
+	c.serve(modName, []byte("content"), cacheapi.Object{})
+	c.fail(listName, &cacheapi.Error{Reason: cacheapi.NotFound})
 	registry := prometheus.NewRegistry()
 	g := newGateway(t, gateway.Config{Cache: c, Metrics: registry})
 	for _, path := range []string{modName, modName, listName, "golang.org/X/@v/list", "healthz", ""} {
@@ -321,7 +321,7 @@ func FuzzServeHTTP(f *testing.F) {
 // universalCache has every object, but fails the test if a name is malformed.
 type universalCache struct{ *fakeCache }
 
-func (a *universalCache) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	a.serve(req.Target.String(), []byte("content"), cache.Object{ModTime: modTime, TTL: time.Minute})
+func (a *universalCache) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	a.serve(req.Target.String(), []byte("content"), cacheapi.Object{ModTime: modTime, TTL: time.Minute})
 	return a.fakeCache.Get(ctx, req)
 }

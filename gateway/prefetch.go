@@ -11,8 +11,8 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/internal/authz"
 	"github.com/ringmod/ringmod/gateway/readahead"
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/internal/work"
@@ -35,7 +35,7 @@ func (g *Gateway) newPrefetcher() *readahead.Reader {
 
 // trackRequest reports a request to package readahead. It returns nil if readahead ignores the
 // request, as for a file of a private module. hit is the memory entry that serves the request, or nil.
-func (g *Gateway) trackRequest(x *exchange, mode cache.Mode, hit *entry) *readahead.Question {
+func (g *Gateway) trackRequest(x *exchange, mode cacheapi.Mode, hit *entry) *readahead.Question {
 	t := x.target
 	if t.Kind == target.Mod && g.prefetcher != nil && predicts(x, mode) {
 		g.prefetcher.NoteMod(x.readaheadClient(), t, x.private || hit != nil && hit.private, x.start)
@@ -57,8 +57,8 @@ func (g *Gateway) trackRequest(x *exchange, mode cache.Mode, hit *entry) *readah
 	return q
 }
 
-func predicts(x *exchange, mode cache.Mode) bool {
-	return mode == cache.AllowFill && !isBulkDownload(x.r)
+func predicts(x *exchange, mode cacheapi.Mode) bool {
+	return mode == cacheapi.AllowFill && !isBulkDownload(x.r)
 }
 
 // mayRead reports whether a request with the given Authorization header, if any, may read a module.
@@ -72,7 +72,7 @@ func (g *Gateway) mayRead(ctx context.Context, authorization, path string) bool 
 
 func (g *Gateway) openCached(ctx context.Context, t target.Target) (_ io.ReadCloser, err error) {
 	defer work.Recover(ctx, g.log, "prefetching", &err)
-	obj, err := g.cfg.Cache.Get(spans.Untraced(ctx), cache.Request{Target: t, Mode: cache.OnlyIfCached, Whole: true})
+	obj, err := g.cfg.Cache.Get(spans.Untraced(ctx), cacheapi.Request{Target: t, Mode: cacheapi.OnlyIfCached, Whole: true})
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +88,7 @@ func trackResponse(q *readahead.Question, t target.Target, e *entry, o origin, e
 		q.Answer(e.body, 0, o.outcome == miss) // the budget for lists counts requests, so count each fetch once
 	case o.fetchedBytes > 0: // the fetch has succeeded after the client left
 		q.Answer(nil, o.fetchedBytes, true)
-	case probe.Possible(t) && cache.ReasonOf(err).Missing():
+	case pkgpath.Possible(t) && cacheapi.ReasonOf(err).Missing():
 		q.Absent(isNewAbsence(err))
 	default:
 		q.Failed()
@@ -96,7 +96,7 @@ func trackResponse(q *readahead.Question, t target.Target, e *entry, o origin, e
 }
 
 // isNewAbsence reports whether a "not found" has come from upstream. One from a node's cache states its remaining lifetime.
-func isNewAbsence(err error) bool { return cache.Details(err).RetryAfter == 0 }
+func isNewAbsence(err error) bool { return cacheapi.Details(err).RetryAfter == 0 }
 
 // isBulkDownload reports whether r is from 'ringmod download'. That command requests its files
 // concurrently, and so gains nothing from readahead.
@@ -107,14 +107,14 @@ func isBulkDownload(r *http.Request) bool {
 
 // startedFetch reports whether the request that returned obj caused its fetch from upstream or the
 // archive. Requests that only joined the fetch, on any gateway, see a different Source.
-func startedFetch(obj *cache.Object) bool {
-	return obj.Source == cache.Upstream || obj.Source == cache.Archive
+func startedFetch(obj *cacheapi.Object) bool {
+	return obj.Source == cacheapi.Upstream || obj.Source == cacheapi.Archive
 }
 
 // countFetch credits obj's size to the budget that limits prefetching if this request caused a
 // fetch that did not fail, even if the client left. Call it after the response has ended.
-func countFetch(x *exchange, q *readahead.Question, obj *cache.Object) {
-	_, failed := errors.AsType[*cache.Error](x.err)
+func countFetch(x *exchange, q *readahead.Question, obj *cacheapi.Object) {
+	_, failed := errors.AsType[*cacheapi.Error](x.err)
 	if startedFetch(obj) && !failed {
 		q.Answer(nil, max(obj.Size, x.bytes), true)
 	}
@@ -132,9 +132,9 @@ func (g *Gateway) prefetch(ctx context.Context, t target.Target) (_ readahead.Ob
 	if !g.cfg.Policy.ConfirmPrefetch(ctx, t.String()) {
 		return readahead.Object{}, nil // an error would pause the client's other prefetches
 	}
-	req := cache.Request{Target: t, Mode: cache.AllowFill, Ahead: true, Whole: t.Kind == target.Zip, Refresh: g.cfg.Refreshes.Latest(t.Path).Number}
+	req := cacheapi.Request{Target: t, Mode: cacheapi.AllowFill, Ahead: true, Whole: t.Kind == target.Zip, Refresh: g.cfg.Refreshes.Latest(t.Path).Number}
 	obj, err := g.cfg.Cache.Get(spans.Untraced(ctx), req)
-	if !t.Kind.Immutable() && cache.ReasonOf(err).Missing() {
+	if !t.Kind.Immutable() && cacheapi.ReasonOf(err).Missing() {
 		return readahead.Object{Absent: true, Fetched: isNewAbsence(err)}, nil
 	}
 	if err != nil {

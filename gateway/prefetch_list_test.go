@@ -19,7 +19,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/access"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -59,17 +59,17 @@ func withListCluster(t *testing.T, cfg gateway.Config, test func(c *listCluster)
 	})
 }
 
-func (c *listCluster) Get(_ context.Context, req cache.Request) (*cache.Object, error) {
+func (c *listCluster) Get(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	name := req.Target.Path
 	if req.Target.Kind != target.List {
 		lines := sliceutil.Map(c.requires, func(m string) string { return "require " + m + " v1.0.0\n" })
-		return storedObject([]byte("module "+name+"\ngo 1.22\n"+strings.Join(lines, "")), cache.Object{Source: cache.Disk}), nil
+		return storedObject([]byte("module "+name+"\ngo 1.22\n"+strings.Join(lines, "")), cacheapi.Object{Source: cacheapi.Disk}), nil
 	}
 	c.mu.Lock()
-	list, source := c.cached[name], cache.Disk
+	list, source := c.cached[name], cacheapi.Disk
 	left := max(0, time.Minute-time.Since(list.at))
 	if left == 0 || !list.claimed && time.Since(list.at) > 5*time.Second {
-		list, source, left = cachedList{at: time.Now(), versions: c.versions}, cache.Upstream, 0
+		list, source, left = cachedList{at: time.Now(), versions: c.versions}, cacheapi.Upstream, 0
 		c.fetched = append(c.fetched, name)
 	}
 	list.claimed = list.claimed || !req.Ahead
@@ -77,10 +77,10 @@ func (c *listCluster) Get(_ context.Context, req cache.Request) (*cache.Object, 
 	c.mu.Unlock()
 	time.Sleep(listLatency - time.Since(list.at))
 	if strings.Count(name, "/") != 1 {
-		return nil, &cache.Error{Reason: cache.NotFound, RetryAfter: left}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, RetryAfter: left}
 	}
 	age := time.Since(list.at)
-	return storedObject([]byte(list.versions), cache.Object{Source: source, Age: age, TTL: time.Minute - age}), nil
+	return storedObject([]byte(list.versions), cacheapi.Object{Source: source, Age: age, TTL: time.Minute - age}), nil
 }
 
 // expire waits until all lists have expired, and returns the paths that were fetched since the last call.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -31,27 +31,27 @@ const (
 // coldCache reports every object as fetched from upstream, unless c.override returns a non-nil
 // object.
 type coldCache struct {
-	override func(cache.Request) *cache.Object
+	override func(cacheapi.Request) *cacheapi.Object
 
 	mu         sync.Mutex
 	prefetches []target.Target
 }
 
-func (c *coldCache) Get(_ context.Context, req cache.Request) (*cache.Object, error) {
+func (c *coldCache) Get(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	if req.Ahead {
 		c.mu.Lock()
 		c.prefetches = append(c.prefetches, req.Target)
 		c.mu.Unlock()
 	}
 	if strings.HasPrefix(req.Target.Path, "example.com/tool/v2/") { // a package
-		return nil, &cache.Error{Reason: cache.NotFound}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound}
 	}
 	if c.override != nil {
 		if obj := c.override(req); obj != nil {
 			return obj, nil
 		}
 	}
-	return storedObject([]byte("module "+req.Target.Path+"\n"), cache.Object{Source: cache.Upstream}), nil
+	return storedObject([]byte("module "+req.Target.Path+"\n"), cacheapi.Object{Source: cacheapi.Upstream}), nil
 }
 
 // prefetched waits for all prefetches, and counts those of the given kinds.
@@ -92,7 +92,7 @@ func getAborted(ctx context.Context, g http.Handler, name string) {
 
 func TestCoalescedRequestsDoNotMultiplyTheReadaheadBudget(t *testing.T) {
 	t.Parallel()
-	content := bytes.Repeat([]byte{0}, cache.MaxText)
+	content := bytes.Repeat([]byte{0}, cacheapi.MaxText)
 	for name, row := range map[string]struct {
 		object, method string
 		header         []string
@@ -107,13 +107,13 @@ func TestCoalescedRequestsDoNotMultiplyTheReadaheadBudget(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				first := make(chan cache.Source, 1)
-				first <- cache.Upstream
-				c := &coldCache{override: func(req cache.Request) *cache.Object {
+				first := make(chan cacheapi.Source, 1)
+				first <- cacheapi.Upstream
+				c := &coldCache{override: func(req cacheapi.Request) *cacheapi.Object {
 					if req.Target.String() != row.object {
 						return nil
 					}
-					obj := &cache.Object{Source: cache.Inflight, Single: row.single, Size: int64(len(content)), Body: seeker{bytes.NewReader(content)}}
+					obj := &cacheapi.Object{Source: cacheapi.Inflight, Single: row.single, Size: int64(len(content)), Body: seeker{bytes.NewReader(content)}}
 					select {
 					case obj.Source = <-first:
 					default:
@@ -147,16 +147,16 @@ func TestFetchAddsToTheReadaheadBudgetUnlessUpstreamFails(t *testing.T) {
 		"complete":        {largeSize, fill{parts: slices.Clone(parts)}, true},
 		"unknown size":    {-1, fill{parts: slices.Clone(parts)}, true},
 		"client left":     {largeSize, fill{parts: [][]byte{{0}}, err: context.Canceled}, true},
-		"upstream failed": {largeSize, fill{parts: [][]byte{{0}}, err: &cache.Error{Reason: cache.Broken}}, false},
+		"upstream failed": {largeSize, fill{parts: [][]byte{{0}}, err: &cacheapi.Error{Reason: cacheapi.Broken}}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := &coldCache{override: func(req cache.Request) *cache.Object {
+				c := &coldCache{override: func(req cacheapi.Request) *cacheapi.Object {
 					if req.Target.String() != sharedZip {
 						return nil
 					}
-					return &cache.Object{Source: cache.Upstream, Size: row.size, Body: &row.body}
+					return &cacheapi.Object{Source: cacheapi.Upstream, Size: row.size, Body: &row.body}
 				}}
 				g := newPrefetchingGateway(t, c)
 				getAborted(t.Context(), g, sharedZip)
@@ -181,11 +181,11 @@ func TestDependencyZipIsPrefetchedOnlyIfTwoDifferentModulesRequireIt(t *testing.
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := &coldCache{override: func(req cache.Request) *cache.Object {
+				c := &coldCache{override: func(req cacheapi.Request) *cacheapi.Object {
 					if req.Target.Kind != target.Mod || req.Target.Path < "example.com/c" {
 						return nil
 					}
-					return storedObject([]byte("module "+req.Target.Path+"\nrequire example.com/dep v1.0.0\n"), cache.Object{Source: cache.Upstream})
+					return storedObject([]byte("module "+req.Target.Path+"\nrequire example.com/dep v1.0.0\n"), cacheapi.Object{Source: cacheapi.Upstream})
 				}}
 				g := newPrefetchingGateway(t, c)
 				for _, m := range slices.Concat([]string{"a", "b"}, row.modules) {
@@ -240,11 +240,11 @@ func TestCacheStatusReportsReadaheadOnTheFirstHitOfAPrefetchedObject(t *testing.
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := &coldCache{override: func(req cache.Request) *cache.Object {
+				c := &coldCache{override: func(req cacheapi.Request) *cacheapi.Object {
 					if req.Target.String() != sharedZip {
 						return nil
 					}
-					return &cache.Object{Source: cache.Upstream, Size: largeSize, Body: seeker{bytes.NewReader(nil)}}
+					return &cacheapi.Object{Source: cacheapi.Upstream, Size: largeSize, Body: seeker{bytes.NewReader(nil)}}
 				}}
 				g := newPrefetchingGateway(t, c)
 				do(g, http.MethodHead, "/"+sharedZip)
@@ -282,12 +282,12 @@ func toolCache(required []string) *coldCache {
 		fmt.Fprint(w, text)
 	}
 	_ = files.Close()
-	return &coldCache{override: func(req cache.Request) *cache.Object {
+	return &coldCache{override: func(req cacheapi.Request) *cacheapi.Object {
 		content := map[target.Kind][]byte{target.Mod: []byte(goMod), target.Zip: zipped.Bytes()}[req.Target.Kind]
 		if req.Target.Path != "example.com/tool/v2" || content == nil {
 			return nil
 		}
-		return storedObject(content, cache.Object{Source: cache.Upstream})
+		return storedObject(content, cacheapi.Object{Source: cacheapi.Upstream})
 	}}
 }
 

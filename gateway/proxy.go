@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
@@ -24,10 +24,10 @@ func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 		x.reject(http.StatusBadGateway, "proxy loop detected: an --upstream entry of this ringmod, or of a proxy behind it, leads back to this gateway; remove that entry")
 		return resource{}, false
 	}
-	res := resource{object: name, mode: cache.AllowFill}
+	res := resource{object: name, mode: cacheapi.AllowFill}
 	for { // the cached-only/ and -/age/ prefixes may come in any order
-		if rest, ok := strings.CutPrefix(res.object, "cached-only/"); ok && res.mode != cache.OnlyIfCached {
-			res.object, res.mode = strings.TrimLeft(rest, "/"), cache.OnlyIfCached
+		if rest, ok := strings.CutPrefix(res.object, "cached-only/"); ok && res.mode != cacheapi.OnlyIfCached {
+			res.object, res.mode = strings.TrimLeft(rest, "/"), cacheapi.OnlyIfCached
 		}
 		duration, rest, found := cutAge(res.object)
 		if !found {
@@ -39,8 +39,8 @@ func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 		}
 		res.object, res.minAge = rest, max(res.minAge, age)
 	}
-	if res.mode == cache.AllowFill && isTrue(r.Header["Disable-Module-Fetch"]) && !g.fetchesPrivately(r, res.object) {
-		res.mode = cache.OnlyIfCached
+	if res.mode == cacheapi.AllowFill && isTrue(r.Header["Disable-Module-Fetch"]) && !g.fetchesPrivately(r, res.object) {
+		res.mode = cacheapi.OnlyIfCached
 		x.Header().Set("Vary", "Disable-Module-Fetch")
 	}
 	return res, true
@@ -52,7 +52,7 @@ func (g *Gateway) serveProxy(x *exchange, res resource) {
 	}
 	defer g.queueCompletion(x, res)
 	// A hit needs no validation, because only names that target.Parse accepted are in memory.
-	if e := g.freshEntry(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cache.AllVersions && !g.filters(e.target, res) && g.recheck(x, e) {
+	if e := g.freshEntry(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cacheapi.AllVersions && !g.filters(e.target, res) && g.recheck(x, e) {
 		x.setTarget(e.target)
 		g.trackRequest(x, res.mode, e).Answer(e.body, 0, false)
 		e.serve(x, e.origin())

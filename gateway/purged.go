@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"io"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -30,11 +30,11 @@ func (g *Gateway) namesPurged(e *entry) bool {
 }
 
 // removePurged filters purged versions out of obj, in case the node has not received the purge yet.
-func (g *Gateway) removePurged(t target.Target, obj *cache.Object) error {
+func (g *Gateway) removePurged(t target.Target, obj *cacheapi.Object) error {
 	if t.Kind.Immutable() || t.Kind.Sumdb() {
 		return nil
 	}
-	body, err := obj.ReadAll(cache.MaxText)
+	body, err := obj.ReadAll(cacheapi.MaxText)
 	if err != nil {
 		return err
 	}

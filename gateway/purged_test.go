@@ -12,7 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // fakePurges implements gateway.Purges for versions of example.com/m.
@@ -31,7 +31,7 @@ func (g *fakePurges) find(version string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if slices.Contains(g.versions, version) {
-		return &cache.Error{Reason: cache.Purged, Text: "purged: it leaks"}
+		return &cacheapi.Error{Reason: cacheapi.Purged, Text: "purged: it leaks"}
 	}
 	return nil
 }
@@ -70,7 +70,7 @@ func TestPurgedVersionReturns410WithoutACacheRequest(t *testing.T) {
 	f, purges := newFakeCache(t), &fakePurges{}
 	g := newGateway(t, gateway.Config{Cache: f, Purges: purges})
 	for _, name := range []string{infoPath, zipPath} {
-		f.serve(name, []byte("bytes"), cache.Object{})
+		f.serve(name, []byte("bytes"), cacheapi.Object{})
 		if r := do(g, http.MethodGet, "/"+name); r.StatusCode != http.StatusOK {
 			t.Fatalf("%s: %d", name, r.StatusCode)
 		}
@@ -95,9 +95,9 @@ func TestPurgedVersionIsOmittedFromListsAndMakesLatestReturn404(t *testing.T) {
 	t.Parallel()
 	f, purges := newFakeCache(t), &fakePurges{}
 	g := newGateway(t, gateway.Config{Cache: f, Purges: purges})
-	f.serve(listPath, []byte("v1.0.0\nv1.1.0\n"), cache.Object{TTL: 1 << 40})
-	f.serve(latestPath, []byte(`{"Version":"v1.0.0"}`), cache.Object{TTL: 1 << 40})
-	f.serve("example.com/m/@v/main.info", []byte(`{"Version":"v1.1.0"}`), cache.Object{TTL: 1 << 40})
+	f.serve(listPath, []byte("v1.0.0\nv1.1.0\n"), cacheapi.Object{TTL: 1 << 40})
+	f.serve(latestPath, []byte(`{"Version":"v1.0.0"}`), cacheapi.Object{TTL: 1 << 40})
+	f.serve("example.com/m/@v/main.info", []byte(`{"Version":"v1.1.0"}`), cacheapi.Object{TTL: 1 << 40})
 	get := func(name string) string { return body(t, do(g, http.MethodGet, "/"+name)) }
 	if got := get(listPath) + get(latestPath); got != "v1.0.0\nv1.1.0\n"+`{"Version":"v1.0.0"}` {
 		t.Fatalf("before: %q", got)
@@ -122,11 +122,11 @@ func TestPurgeKeepsAnUnrelatedListInMemory(t *testing.T) {
 	f, purges := newFakeCache(t), &fakePurges{}
 	g := newGateway(t, gateway.Config{Cache: f, Purges: purges})
 	const other = "example.com/other/@v/list"
-	f.serve(other, []byte("v1.2.0\n"), cache.Object{TTL: 1 << 40})
+	f.serve(other, []byte("v1.2.0\n"), cacheapi.Object{TTL: 1 << 40})
 	if got := body(t, do(g, http.MethodGet, "/"+other)); got != "v1.2.0\n" {
 		t.Fatalf("before: %q", got)
 	}
-	f.serve(other, []byte("v1.1.0\n"), cache.Object{TTL: 1 << 40, Age: 1 << 35})
+	f.serve(other, []byte("v1.1.0\n"), cacheapi.Object{TTL: 1 << 40, Age: 1 << 35})
 	purges.add("v1.0.0")
 	g.Drop(purges.purged)
 	if got := body(t, do(g, http.MethodGet, "/"+other)); got != "v1.2.0\n" {
@@ -138,10 +138,10 @@ func TestVersionPurgedWhileAListLoadsIsOmittedFromIt(t *testing.T) {
 	t.Parallel()
 	f, purges := newFakeCache(t), &fakePurges{}
 	g := newGateway(t, gateway.Config{Cache: f, Purges: purges})
-	f.on(listPath, func(context.Context, cache.Request) (*cache.Object, error) {
+	f.on(listPath, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 		purges.add("v1.1.0")
 		g.Drop(purges.purged)
-		return storedObject([]byte("v1.0.0\nv1.1.0\n"), cache.Object{TTL: 1 << 40}), nil
+		return storedObject([]byte("v1.0.0\nv1.1.0\n"), cacheapi.Object{TTL: 1 << 40}), nil
 	})
 	for range 2 {
 		if got := body(t, do(g, http.MethodGet, "/"+listPath)); got != "v1.0.0\n" {
@@ -154,8 +154,8 @@ func TestPurgedVersionIsRemovedFromAListTooLargeForMemory(t *testing.T) {
 	t.Parallel()
 	f := newFakeCache(t)
 	g := newGateway(t, gateway.Config{Cache: f, Purges: &fakePurges{versions: []string{"v1.0.0"}}})
-	rest := strings.Repeat("v1.1.0\n", cache.MaxText/7+1)
-	f.serve(listPath, []byte("v1.0.0\n"+rest), cache.Object{})
+	rest := strings.Repeat("v1.1.0\n", cacheapi.MaxText/7+1)
+	f.serve(listPath, []byte("v1.0.0\n"+rest), cacheapi.Object{})
 	if got := body(t, do(g, http.MethodGet, "/"+listPath)); got != rest {
 		t.Errorf("got %d bytes starting with %.14q, want %d without v1.0.0", len(got), got, len(rest))
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -26,7 +26,7 @@ func (g *Gateway) recheck(x *exchange, e *entry) bool {
 	changed, _ := work.Within(recheckWait, func() (changed bool, _ error) {
 		defer cancel()
 		defer work.Recover(ctx, g.log, "comparing a file with the nodes' copy", nil)
-		obj, err := g.get(ctx, cache.Request{Target: e.target, Mode: cache.OnlyIfCached, Whole: true})
+		obj, err := g.get(ctx, cacheapi.Request{Target: e.target, Mode: cacheapi.OnlyIfCached, Whole: true})
 		if err != nil {
 			return false, err
 		}

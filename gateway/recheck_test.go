@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func TestUnverifiedFileInMemoryChangesOnlyIfTheNodesHaveOtherContent(t *testing.T) {
@@ -30,17 +30,17 @@ func TestUnverifiedFileInMemoryChangesOnlyIfTheNodesHaveOtherContent(t *testing.
 				t.Errorf("%d requests in %v, want %d", n, time.Since(start), requests)
 			}
 		}
-		f.serve(zipPath, []byte("first"), cache.Object{}) // a fill has no hash yet
+		f.serve(zipPath, []byte("first"), cacheapi.Object{}) // a fill has no hash yet
 		want("first", 1)
 		want("first", 1)
-		f.fail(zipPath, &cache.Error{Reason: cache.NotCached})
+		f.fail(zipPath, &cacheapi.Error{Reason: cacheapi.NotCached})
 		want("first", 1)
-		f.on(zipPath, func(ctx context.Context, _ cache.Request) (*cache.Object, error) {
+		f.on(zipPath, func(ctx context.Context, _ cacheapi.Request) (*cacheapi.Object, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})
 		want("first", 1)
-		f.serve(zipPath, []byte("second"), cache.Object{H1: "h1:second", Verified: true})
+		f.serve(zipPath, []byte("second"), cacheapi.Object{H1: "h1:second", Verified: true})
 		want("second", 2)
 		want("second", 0)
 	})

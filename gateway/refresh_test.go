@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 )
 
@@ -31,17 +31,17 @@ func TestRefreshOrderReloadsAListOnceWithoutRevertingToAnOlderOne(t *testing.T) 
 			t.Errorf("%s: got %q after requests %+v, want %q, %d requests, refresh %d", step, got, calls, want, wantCalls, wantSeq)
 		}
 	}
-	f.serve(listPath, []byte("v1.0.0\n"), cache.Object{TTL: time.Hour, Age: time.Second})
+	f.serve(listPath, []byte("v1.0.0\n"), cacheapi.Object{TTL: time.Hour, Age: time.Second})
 	check("before", "v1.0.0\n", 1, 0)
-	f.serve(listPath, []byte("v1.0.0\nv1.1.0\n"), cache.Object{TTL: time.Hour})
+	f.serve(listPath, []byte("v1.0.0\nv1.1.0\n"), cacheapi.Object{TTL: time.Hour})
 	check("without a refresh", "v1.0.0\n", 1, 0)
 	first := invalidate()
 	check("after a refresh", "v1.0.0\nv1.1.0\n", 2, first)
 	check("again", "v1.0.0\nv1.1.0\n", 2, first)
-	f.serve(listPath, []byte("v1.0.0\n"), cache.Object{TTL: time.Hour, Age: time.Minute})
+	f.serve(listPath, []byte("v1.0.0\n"), cacheapi.Object{TTL: time.Hour, Age: time.Minute})
 	second := invalidate()
 	check("from a node that missed the refresh", "v1.0.0\nv1.1.0\n", 3, second)
-	f.fail(listPath, &cache.Error{Reason: cache.Broken, Text: "refused"})
+	f.fail(listPath, &cacheapi.Error{Reason: cacheapi.Broken, Text: "refused"})
 	third := invalidate()
 	check("while upstream fails", "v1.0.0\nv1.1.0\n", 4, third)
 	check("again while it fails", "v1.0.0\nv1.1.0\n", 4, third)

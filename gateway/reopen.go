@@ -5,18 +5,18 @@ import (
 	"errors"
 	"io"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/sys/crcfile"
 )
 
 // get calls Cache.Get. It wraps a body from the store so that reads can recover from corruption.
-func (g *Gateway) get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (g *Gateway) get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	obj, err := g.cfg.Cache.Get(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	body, seekable := cache.Seekable(obj.Body)
-	_, buffered := cache.Buffered(obj.Body) // a body with WriteTo is in memory or in a spool, not in the store
+	body, seekable := cacheapi.Seekable(obj.Body)
+	_, buffered := cacheapi.Buffered(obj.Body) // a body with WriteTo is in memory or in a spool, not in the store
 	if !seekable || buffered || !req.Target.Kind.Immutable() || obj.SHA256 == [32]byte{} {
 		return obj, nil
 	}
@@ -25,31 +25,31 @@ func (g *Gateway) get(ctx context.Context, req cache.Request) (*cache.Object, er
 
 // reopening returns a copy of obj that reads body through a reopeningBody. It is separate from get,
 // so that req moves to the heap only if it is needed.
-func (g *Gateway) reopening(ctx context.Context, req cache.Request, obj *cache.Object, body io.ReadSeekCloser) *cache.Object {
+func (g *Gateway) reopening(ctx context.Context, req cacheapi.Request, obj *cacheapi.Object, body io.ReadSeekCloser) *cacheapi.Object {
 	wrapped := *obj
-	wrapped.Body = &reopeningBody{ReadSeekCloser: body, digest: obj.SHA256, reopen: func() (*cache.Object, error) {
+	wrapped.Body = &reopeningBody{ReadSeekCloser: body, digest: obj.SHA256, reopen: func() (*cacheapi.Object, error) {
 		req.Whole = true
 		return g.cfg.Cache.Get(ctx, req)
 	}}
 	return &wrapped
 }
 
-// reopeningBody reads a complete object. After the first cache.ErrCorrupt, it requests the object
+// reopeningBody reads a complete object. After the first cacheapi.ErrCorrupt, it requests the object
 // again and continues at the same offset, provided that the digest is the same.
 type reopeningBody struct {
 	io.ReadSeekCloser
 
 	digest [32]byte
-	reopen func() (*cache.Object, error) // nil once used
+	reopen func() (*cacheapi.Object, error) // nil once used
 }
 
 func (b *reopeningBody) Read(p []byte) (int, error) {
 	n, err := b.ReadSeekCloser.Read(p)
-	if b.reopen == nil || !errors.Is(err, cache.ErrCorrupt) {
+	if b.reopen == nil || !errors.Is(err, cacheapi.ErrCorrupt) {
 		return n, err
 	}
 	if replaceErr := b.replace(); replaceErr != nil {
-		return n, &cache.Error{Reason: cache.Internal, Text: "the cached copy is corrupt and could not be replaced", Err: errors.Join(err, replaceErr)}
+		return n, &cacheapi.Error{Reason: cacheapi.Internal, Text: "the cached copy is corrupt and could not be replaced", Err: errors.Join(err, replaceErr)}
 	}
 	if n > 0 {
 		return n, nil
@@ -68,7 +68,7 @@ func (b *reopeningBody) replace() error {
 	if err != nil {
 		return err
 	}
-	body, seekable := cache.Seekable(obj.Body)
+	body, seekable := cacheapi.Seekable(obj.Body)
 	if !seekable || obj.SHA256 != b.digest {
 		return errors.Join(errDigest, obj.Body.Close())
 	}
@@ -81,4 +81,4 @@ func (b *reopeningBody) replace() error {
 }
 
 // WriteTo implements io.WriterTo.
-func (b *reopeningBody) WriteTo(w io.Writer) (int64, error) { return verified.Copy(w, b) }
+func (b *reopeningBody) WriteTo(w io.Writer) (int64, error) { return crcfile.Copy(w, b) }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/internal/reply"
 	"github.com/ringmod/ringmod/gateway/publish"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -119,7 +119,7 @@ type route struct {
 type resource struct {
 	object string // a GOPROXY path without its leading slash
 	module string // a module path, if the request is not for one object
-	mode   cache.Mode
+	mode   cacheapi.Mode
 	minAge time.Duration // from the /-/age/DURATION prefix; zero without one
 	index  *ringmodv1.ModuleIndexRequest
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/hook"
 	"github.com/ringmod/ringmod/gateway/publish"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -52,11 +52,11 @@ func fullGateway(t *testing.T) http.Handler {
 	visible, empty := http.HandlerFunc(listVisible), http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
 	return newGateway(t, gateway.Config{
 		Access: tokens, Sumdbs: []string{"sum.golang.org"}, VanityHosts: []string{"git.example.com"},
-		Cache: cacheFunc(func(_ context.Context, req cache.Request) (*cache.Object, error) {
+		Cache: cacheFunc(func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 			if req.Target.Path != secretModule {
-				return nil, &cache.Error{Reason: cache.NotFound}
+				return nil, &cacheapi.Error{Reason: cacheapi.NotFound}
 			}
-			return storedObject([]byte("v1.0.0\n"), cache.Object{TTL: 1 << 60}), nil
+			return storedObject([]byte("v1.0.0\n"), cacheapi.Object{TTL: 1 << 60}), nil
 		}),
 		Index: func(context.Context, *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
 			return &ringmodv1.ModuleIndexResponse{Versions: []*ringmodv1.IndexedVersion{{Version: secretModule + "@v1.0.0"}}}, nil

@@ -4,15 +4,15 @@ import (
 	"net/http"
 
 	"github.com/ringmod/ringmod/gateway/internal/authz"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-func (g *Gateway) denyByRule(x *exchange, mode cache.Mode) {
+func (g *Gateway) denyByRule(x *exchange, mode cacheapi.Mode) {
 	v := x.verdict
 	if v.Undated {
-		if err := g.findVersion(x, v, mode); cache.ReasonOf(err).Absent() {
+		if err := g.findVersion(x, v, mode); cacheapi.ReasonOf(err).Absent() {
 			x.verdict = nil
 			x.fail(err)
 			return
@@ -28,12 +28,12 @@ func (g *Gateway) denyByRule(x *exchange, mode cache.Mode) {
 	x.writeText(status, v.Message(v.Module)+"\n", noStore)
 }
 
-func (g *Gateway) findVersion(x *exchange, v *engine.Verdict, mode cache.Mode) error {
+func (g *Gateway) findVersion(x *exchange, v *engine.Verdict, mode cacheapi.Mode) error {
 	mod, err := target.ForVersion(v.Module, target.Mod)
 	if err != nil || g.immutable.get(mod.String()) != nil {
 		return err
 	}
-	_, _, err = g.flights.do(x.fetchContext(), cache.Request{Target: mod, Mode: mode, Refresh: g.cfg.Refreshes.Latest(mod.Path).Number}, g.loadShared)
+	_, _, err = g.flights.do(x.fetchContext(), cacheapi.Request{Target: mod, Mode: mode, Refresh: g.cfg.Refreshes.Latest(mod.Path).Number}, g.loadShared)
 	return err
 }
 

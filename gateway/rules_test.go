@@ -17,7 +17,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/access"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
@@ -139,7 +139,7 @@ func TestTokensAreCheckedBeforeRules(t *testing.T) {
 
 func TestMinimumAgeRuleServesOnlyZipsKnownToBeOldEnough(t *testing.T) {
 	t.Parallel()
-	notFound, busy := &cache.Error{Reason: cache.NotFound}, &cache.Error{Reason: cache.Busy}
+	notFound, busy := &cacheapi.Error{Reason: cacheapi.NotFound}, &cacheapi.Error{Reason: cacheapi.Busy}
 	for name, row := range map[string]struct {
 		ages   uniformAges
 		mod    error
@@ -152,8 +152,8 @@ func TestMinimumAgeRuleServesOnlyZipsKnownToBeOldEnough(t *testing.T) {
 		"no nodes":              {uniformAges{err: busy}, nil, http.StatusServiceUnavailable},
 	} {
 		f := newFakeCache(t)
-		f.serve(zipName, []byte("zip"), cache.Object{})
-		f.serve(modName, []byte("module m"), cache.Object{})
+		f.serve(zipName, []byte("zip"), cacheapi.Object{})
+		f.serve(modName, []byte("module m"), cacheapi.Object{})
 		if row.mod != nil {
 			f.fail(modName, row.mod)
 		}
@@ -173,11 +173,11 @@ func TestOnlyAllowedZipsArePrefetched(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			rules, _ := openZipRules(t, text, uniformAges{since: time.Now().Add(-30 * 24 * time.Hour)})
-			c := &coldCache{override: func(req cache.Request) *cache.Object {
+			c := &coldCache{override: func(req cacheapi.Request) *cacheapi.Object {
 				if req.Target.String() != zipName {
 					return nil
 				}
-				return &cache.Object{Source: cache.Upstream, Size: largeSize, Body: seeker{}}
+				return &cacheapi.Object{Source: cacheapi.Upstream, Size: largeSize, Body: seeker{}}
 			}}
 			g := newGateway(t, gateway.Config{Cache: c, Policy: rules, Readahead: true})
 			defer g.Close()

@@ -12,15 +12,15 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/internal/hotzip"
 	"github.com/ringmod/ringmod/gateway/readahead"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
 // serveMiss serves a request that needs no filtering and missed the memory cache. Zips bypass
 // g.flights, because the spool and the node's fill coalesce them.
-func (g *Gateway) serveMiss(x *exchange, mode cache.Mode) {
+func (g *Gateway) serveMiss(x *exchange, mode cacheapi.Mode) {
 	if x.target.Kind.Sumdb() && !slices.Contains(g.cfg.Sumdbs, x.target.DB) {
-		x.fail(&cache.Error{Reason: cache.NotFound, Text: "this proxy does not serve that checksum database (see --sumdb)"})
+		x.fail(&cacheapi.Error{Reason: cacheapi.NotFound, Text: "this proxy does not serve that checksum database (see --sumdb)"})
 		x.outcome = bypass
 		return
 	}
@@ -28,7 +28,7 @@ func (g *Gateway) serveMiss(x *exchange, mode cache.Mode) {
 		g.serveSumdbSupported(x)
 		return
 	}
-	req := cache.Request{Target: x.target, Mode: mode, Scope: scopeOf(x.target, mode), Whole: needsWhole(x.r), Refresh: g.cfg.Refreshes.Latest(x.target.Path).Number}
+	req := cacheapi.Request{Target: x.target, Mode: mode, Scope: scopeOf(x.target, mode), Whole: needsWhole(x.r), Refresh: g.cfg.Refreshes.Latest(x.target.Path).Number}
 	q := g.trackRequest(x, mode, nil)
 	if x.target.Kind != target.Zip {
 		e, o, err := g.flights.do(x.fetchContext(), req, g.loadShared)
@@ -49,8 +49,8 @@ func (g *Gateway) serveMiss(x *exchange, mode cache.Mode) {
 	g.serveDirect(x, req, q)
 }
 
-func adaptDisk(c Cache) cache.DiskBacked {
-	disk, _ := c.(cache.DiskBacked)
+func adaptDisk(c Cache) cacheapi.DiskBacked {
+	disk, _ := c.(cacheapi.DiskBacked)
 	return disk
 }
 
@@ -67,7 +67,7 @@ func (g *Gateway) rejectUnstored(x *exchange, name string) bool {
 }
 
 func (g *Gateway) serveSumdbSupported(x *exchange) {
-	x.setOrigin(origins[cache.Memory])
+	x.setOrigin(origins[cacheapi.Memory])
 	x.writeText(http.StatusOK, "", "public, max-age=60")
 }
 
@@ -83,7 +83,7 @@ func hasRangeOrCondition(h http.Header) bool {
 
 // serveDirect serves an object without coalescing. It adds the object to the memory cache only if
 // it is a small, complete, verified zip.
-func (g *Gateway) serveDirect(x *exchange, req cache.Request, q *readahead.Question) {
+func (g *Gateway) serveDirect(x *exchange, req cacheapi.Request, q *readahead.Question) {
 	obj, err := g.getForClient(x, req)
 	if err != nil {
 		q.Failed()
@@ -94,13 +94,13 @@ func (g *Gateway) serveDirect(x *exchange, req cache.Request, q *readahead.Quest
 	o := originOf(obj)
 	q.Answer(nil, 0, o.fetched())
 	defer countFetch(x, q, obj)
-	_, seekable := cache.Seekable(obj.Body)
-	if !seekable || obj.Unverified || req.Target.Kind != target.Zip || obj.Size > cache.MaxSmallZip || !g.immutable.admits(obj.Size) {
+	_, seekable := cacheapi.Seekable(obj.Body)
+	if !seekable || obj.Unverified || req.Target.Kind != target.Zip || obj.Size > cacheapi.MaxSmallZip || !g.immutable.admits(obj.Size) {
 		x.setOrigin(o)
 		x.serveObject(obj)
 		return
 	}
-	e, err := readEntry(req.Target, obj, x.private, cache.MaxSmallZip)
+	e, err := readEntry(req.Target, obj, x.private, cacheapi.MaxSmallZip)
 	if err != nil {
 		x.fail(err)
 		return
@@ -109,19 +109,19 @@ func (g *Gateway) serveDirect(x *exchange, req cache.Request, q *readahead.Quest
 	e.serve(x, o)
 }
 
-func (x *exchange) serveObject(obj *cache.Object) {
+func (x *exchange) serveObject(obj *cacheapi.Object) {
 	h := newHeader(x.target.Kind, obj, obj.Private || x.private)
 	dst := x.Header()
 	h.set(dst)
 	if !x.target.Kind.Immutable() {
 		setAge(dst, obj.Age)
 	}
-	content, seekable := cache.Seekable(obj.Body)
+	content, seekable := cacheapi.Seekable(obj.Body)
 	h.ranges = seekable
 	if seekable && hasRangeOrCondition(x.r.Header) {
 		// Check the size first, because another process may have truncated the file.
 		if size, err := content.Seek(0, io.SeekEnd); err != nil || size != obj.Size {
-			x.fail(cmp.Or(err, cache.ErrLength))
+			x.fail(cmp.Or(err, cacheapi.ErrLength))
 			return
 		}
 		x.serveContent(&h, content)
@@ -143,7 +143,7 @@ func (x *exchange) serveContent(h *header, content io.ReadSeeker) {
 		return
 	}
 	if want := x.Header().Get("Content-Length"); want != strconv.FormatInt(x.bytes, 10) {
-		x.abort(cache.ErrLength)
+		x.abort(cacheapi.ErrLength)
 	}
 }
 
@@ -165,7 +165,7 @@ func normalizeRange(r *http.Request) {
 
 // copyBody sends all of obj.Body. The header is not sent until the first byte is available, so an
 // early failure still becomes an error response.
-func (x *exchange) copyBody(obj *cache.Object) {
+func (x *exchange) copyBody(obj *cacheapi.Object) {
 	var err error
 	if sealed, ok := obj.Body.(*hotzip.Body); ok {
 		err = x.copySealed(sealed, obj.Size)
@@ -178,7 +178,7 @@ func (x *exchange) copyBody(obj *cache.Object) {
 		}
 	}
 	if err == nil && obj.Size >= 0 && x.bytes != obj.Size {
-		err = cache.ErrLength
+		err = cacheapi.ErrLength
 	}
 	switch {
 	case err == nil:
@@ -192,7 +192,7 @@ func (x *exchange) copyBody(obj *cache.Object) {
 
 // copyAll is like io.Copy, but does not call dst.ReadFrom. src.WriteTo may still call it.
 func copyAll(dst io.Writer, src io.Reader) error {
-	if from, ok := cache.Buffered(src); ok {
+	if from, ok := cacheapi.Buffered(src); ok {
 		_, err := from.WriteTo(dst)
 		return err
 	}
@@ -211,7 +211,7 @@ type holdbackWriter struct {
 func (t *holdbackWriter) Write(p []byte) (int, error) {
 	n := int64(len(p))
 	if n > t.remaining {
-		return 0, cache.ErrLength
+		return 0, cacheapi.ErrLength
 	}
 	if n < t.remaining || n == 0 {
 		n, err := t.x.Write(p)
@@ -245,7 +245,7 @@ func (t *holdbackWriter) ReadFrom(src io.Reader) (int64, error) {
 // flush sends the last byte, or fails if the source was too short.
 func (t *holdbackWriter) flush() error {
 	if t.remaining > 0 {
-		return cache.ErrLength
+		return cacheapi.ErrLength
 	}
 	_, err := t.x.Write(t.last)
 	return err

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // pipeListener accepts unbuffered net.Pipe connections, which work with the fake clock of synctest.
@@ -51,14 +51,16 @@ func TestStalledClientIsDisconnectedButSlowClientIsNot(t *testing.T) {
 		"silent": {2 * time.Minute, false},
 		"slow":   {10 * time.Second, true},
 	} {
-		for how, object := range map[string]func() *cache.Object{
-			"memory": func() *cache.Object { return storedObject(make([]byte, size), cache.Object{}) },
-			"fill":   func() *cache.Object { return &cache.Object{Size: -1, Body: &fill{parts: [][]byte{make([]byte, size)}}} },
+		for how, object := range map[string]func() *cacheapi.Object{
+			"memory": func() *cacheapi.Object { return storedObject(make([]byte, size), cacheapi.Object{}) },
+			"fill": func() *cacheapi.Object {
+				return &cacheapi.Object{Size: -1, Body: &fill{parts: [][]byte{make([]byte, size)}}}
+			},
 		} {
 			for _, path := range []string{modName, zipName} {
 				synctest.Test(t, func(t *testing.T) {
 					c := newFakeCache(t)
-					c.on(path, func(context.Context, cache.Request) (*cache.Object, error) { return object(), nil })
+					c.on(path, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) { return object(), nil })
 					l := &pipeListener{conns: make(chan net.Conn, 1)}
 					s := gateway.Server(newGateway(t, gateway.Config{Cache: c}), nil)
 					done := make(chan struct{})
@@ -104,9 +106,9 @@ func TestSendfileContinuesPastTheDeadlineForASlowClient(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := newFakeCache(t)
-	c.on(zipName, func(context.Context, cache.Request) (*cache.Object, error) {
+	c.on(zipName, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 		file, err := os.Open(name)
-		return &cache.Object{Size: int64(len(want)), Body: file}, err
+		return &cacheapi.Object{Size: int64(len(want)), Body: file}, err
 	})
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {

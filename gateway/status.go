@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
@@ -33,9 +33,9 @@ func responseFor(t target.Target, err error) errorResponse {
 	if e, ok := errors.AsType[*target.Error](err); ok {
 		return malformedResponse(e)
 	}
-	e, ok := errors.AsType[*cache.Error](err)
+	e, ok := errors.AsType[*cacheapi.Error](err)
 	if !ok {
-		e = &cache.Error{}
+		e = &cacheapi.Error{}
 	}
 	name, msg := t.Describe(), e.Error()
 	absent := "not found: " + name + ": " + msg
@@ -43,35 +43,35 @@ func responseFor(t target.Target, err error) errorResponse {
 	source := cmp.Or(e.Source, "the cache")
 	detail := strings.TrimPrefix(msg, e.Source+": ")
 	switch e.Reason {
-	case cache.Purged, cache.Gone:
+	case cacheapi.Purged, cacheapi.Gone:
 		if t.Kind == target.List || t.Kind == target.Latest {
 			// Renovate needs 404 for a missing major version; after a 410, it skips all major
 			// versions.
 			return errorResponse{http.StatusNotFound, absentMaxAge(e), absent, 0}
 		}
 		return errorResponse{http.StatusGone, absentMaxAge(e), absent, 0}
-	case cache.NotFound:
+	case cacheapi.NotFound:
 		return errorResponse{http.StatusNotFound, absentMaxAge(e), absent, 0}
-	case cache.NotCached:
+	case cacheapi.NotCached:
 		return errorResponse{http.StatusNotFound, "", absent, 0}
-	case cache.Malformed:
+	case cacheapi.Malformed:
 		return errorResponse{http.StatusNotFound, malformedCaching, absent, 0}
-	case cache.Denied:
+	case cacheapi.Denied:
 		return errorResponse{http.StatusForbidden, "", name + ": denied: " + msg, 0}
-	case cache.Busy:
+	case cacheapi.Busy:
 		retryHint := "; try again in " + inSeconds(retry) + " s"
 		if e.Source == "" || e.SourceIsNode { // not an upstream failure; the message explains the cause
 			return errorResponse{http.StatusServiceUnavailable, "", name + ": " + msg + retryHint, retry}
 		}
 		return errorResponse{http.StatusServiceUnavailable, "", name + ": " + source + " is overloaded" + retryHint + ": " + detail, retry}
-	case cache.Broken:
+	case cacheapi.Broken:
 		if e.Source == "" || e.SourceIsNode { // not an upstream failure; the message explains the cause
 			return errorResponse{http.StatusBadGateway, "", name + ": " + msg, retry}
 		}
 		return errorResponse{http.StatusBadGateway, "", name + ": " + source + " failed (upstream error); try again later: " + detail, retry}
-	case cache.Slow:
+	case cacheapi.Slow:
 		return errorResponse{http.StatusGatewayTimeout, "", name + ": " + source + " timed out; try again later: " + detail, retry}
-	case cache.Mismatch:
+	case cacheapi.Mismatch:
 		return errorResponse{http.StatusBadGateway, "", name + ": checksum mismatch, download discarded; do not disable verification, report this to the operator of the source: " + msg, 0}
 	default:
 		return errorResponse{http.StatusInternalServerError, "", name + ": internal server error; see the proxy's log", 0}
@@ -80,7 +80,7 @@ func responseFor(t target.Target, err error) errorResponse {
 
 // absentMaxAge returns the max-age directive for a missing object. It does not exceed the remaining
 // time of the Cache's own negative entry, or the two delays would add up.
-func absentMaxAge(e *cache.Error) string {
+func absentMaxAge(e *cacheapi.Error) string {
 	if e.Assumed {
 		return ""
 	}
@@ -106,9 +106,9 @@ func (x *exchange) fail(err error) {
 	}
 	x.err = err
 	v := responseFor(x.target, err)
-	reason := cache.Malformed
+	reason := cacheapi.Malformed
 	if _, ok := errors.AsType[*target.Error](err); !ok {
-		reason = cache.ReasonOf(err)
+		reason = cacheapi.ReasonOf(err)
 		x.outcome = miss
 	}
 	caching := noStore

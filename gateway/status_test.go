@@ -14,7 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
@@ -32,51 +32,51 @@ type errorCase struct {
 
 var errorCases = []errorCase{
 	{
-		"not found", &cache.Error{Reason: cache.NotFound, Source: "proxy.example.com", Text: "no such version"},
+		"not found", &cacheapi.Error{Reason: cacheapi.NotFound, Source: "proxy.example.com", Text: "no such version"},
 		404, "public, max-age=60", "", "not_found", "not found: golang.org/x/mod@v0.20.0: proxy.example.com: no such version\n",
 	},
 	{
-		"wrapped", fmt.Errorf("asking: %w", &cache.Error{Reason: cache.NotFound, Text: "no such version"}),
+		"wrapped", fmt.Errorf("asking: %w", &cacheapi.Error{Reason: cacheapi.NotFound, Text: "no such version"}),
 		404, "public, max-age=60", "", "not_found", "not found: golang.org/x/mod@v0.20.0: no such version\n",
 	},
 	{
-		"gone", &cache.Error{Reason: cache.Gone, Source: "proxy.example.com", Text: "removed"},
+		"gone", &cacheapi.Error{Reason: cacheapi.Gone, Source: "proxy.example.com", Text: "removed"},
 		410, "public, max-age=60", "", "gone", "not found: golang.org/x/mod@v0.20.0: proxy.example.com: removed\n",
 	},
 	{
-		"not cached", &cache.Error{Reason: cache.NotCached, Text: "not cached, and fetching is off"},
+		"not cached", &cacheapi.Error{Reason: cacheapi.NotCached, Text: "not cached, and fetching is off"},
 		404, "no-store", "", "not_cached", "not found: golang.org/x/mod@v0.20.0: not cached, and fetching is off\n",
 	},
 	{
-		"malformed", &cache.Error{Reason: cache.Malformed, Text: "no such name"},
+		"malformed", &cacheapi.Error{Reason: cacheapi.Malformed, Text: "no such name"},
 		404, "public, max-age=86400", "", "malformed", "not found: golang.org/x/mod@v0.20.0: no such name\n",
 	},
 	{
-		"denied", &cache.Error{Reason: cache.Denied, Source: "policy", Text: "licence"},
+		"denied", &cacheapi.Error{Reason: cacheapi.Denied, Source: "policy", Text: "licence"},
 		403, "no-store", "", "denied", "golang.org/x/mod@v0.20.0: denied: policy: licence\n",
 	},
 	{
-		"busy", &cache.Error{Reason: cache.Busy, RetryAfter: 1500 * time.Millisecond},
+		"busy", &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: 1500 * time.Millisecond},
 		503, "no-store", "2", "busy", "golang.org/x/mod@v0.20.0: busy; try again in 2 s\n",
 	},
 	{
-		"broken", &cache.Error{Reason: cache.Broken, Source: "proxy.example.com", Text: "connection refused"},
+		"broken", &cacheapi.Error{Reason: cacheapi.Broken, Source: "proxy.example.com", Text: "connection refused"},
 		502, "no-store", "1", "upstream_broken", "golang.org/x/mod@v0.20.0: proxy.example.com failed (upstream error); try again later: connection refused\n",
 	},
 	{
-		"broken by no source", &cache.Error{Reason: cache.Broken, Text: "no database knows it; list it with --private"},
+		"broken by no source", &cacheapi.Error{Reason: cacheapi.Broken, Text: "no database knows it; list it with --private"},
 		502, "no-store", "1", "upstream_broken", "golang.org/x/mod@v0.20.0: no database knows it; list it with --private\n",
 	},
 	{
-		"slow", &cache.Error{Reason: cache.Slow, Source: "proxy.example.com", Text: "silent for 30 s", RetryAfter: time.Minute},
+		"slow", &cacheapi.Error{Reason: cacheapi.Slow, Source: "proxy.example.com", Text: "silent for 30 s", RetryAfter: time.Minute},
 		504, "no-store", "60", "upstream_slow", "golang.org/x/mod@v0.20.0: proxy.example.com timed out; try again later: silent for 30 s\n",
 	},
 	{
-		"mismatch", &cache.Error{Reason: cache.Mismatch, Source: "sum.golang.org", Text: "h1 differs", RetryAfter: time.Minute},
+		"mismatch", &cacheapi.Error{Reason: cacheapi.Mismatch, Source: "sum.golang.org", Text: "h1 differs", RetryAfter: time.Minute},
 		502, "no-store", "", "checksum_mismatch", "golang.org/x/mod@v0.20.0: checksum mismatch, download discarded; do not disable verification, report this to the operator of the source: sum.golang.org: h1 differs\n",
 	},
 	{
-		"internal", &cache.Error{Reason: cache.Internal, Text: "secret detail"},
+		"internal", &cacheapi.Error{Reason: cacheapi.Internal, Text: "secret detail"},
 		500, "no-store", "", "internal", "golang.org/x/mod@v0.20.0: internal server error; see the proxy's log\n",
 	},
 	{
@@ -111,11 +111,11 @@ func TestEachCacheErrorProducesTheExpectedHTTPResponse(t *testing.T) {
 				c.fail(name, test.err)
 				check("Get fails", "GET")
 				check("Get fails", "HEAD")
-				for how, object := range map[string]*cache.Object{
+				for how, object := range map[string]*cacheapi.Object{
 					"first Read fails":    {Size: 9, ModTime: modTime, Body: &fill{err: test.err}},
 					"first WriteTo fails": {Size: -1, Body: &writerToFill{fill{err: test.err}}},
 				} {
-					c.on(name, func(context.Context, cache.Request) (*cache.Object, error) { return object, nil })
+					c.on(name, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) { return object, nil })
 					check(how, "GET")
 				}
 			})
@@ -126,8 +126,8 @@ func TestEachCacheErrorProducesTheExpectedHTTPResponse(t *testing.T) {
 func TestNotFoundForAPrivateModuleHasPrivateCacheControl(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
-	c.fail("corp.example.com/secret/@v/list", &cache.Error{Reason: cache.NotFound})
-	c.fail("golang.org/x/mod/@v/list", &cache.Error{Reason: cache.NotFound})
+	c.fail("corp.example.com/secret/@v/list", &cacheapi.Error{Reason: cacheapi.NotFound})
+	c.fail("golang.org/x/mod/@v/list", &cacheapi.Error{Reason: cacheapi.NotFound})
 	g := newGateway(t, gateway.Config{Cache: c, Private: "*.example.com"})
 	checkHeaders(t, do(g, "GET", "/corp.example.com/secret/@v/list"), "Cache-Control", "private, max-age=60")
 	checkHeaders(t, do(g, "GET", "/golang.org/x/mod/@v/list"), "Cache-Control", "public, max-age=60")
@@ -142,7 +142,7 @@ func TestErrorTextIsOneShortPrintableLine(t *testing.T) {
 		strings.Repeat("long ", 500), strings.Repeat("é", 1000), strings.Repeat("\n", 1000), strings.Repeat("<html>", 10) + "\r\n\x00", "",
 	} {
 		c := newFakeCache(t)
-		c.fail(modName, &cache.Error{Reason: cache.Broken, Source: "proxy.example.com", Text: text})
+		c.fail(modName, &cacheapi.Error{Reason: cacheapi.Broken, Source: "proxy.example.com", Text: text})
 		got := body(t, do(newGateway(t, gateway.Config{Cache: c}), "GET", "/"+modName))
 		line, ended := strings.CutSuffix(got, "\n")
 		if !ended || strings.TrimSpace(line) == "" || strings.Contains(line, "\n") || len(got) > 640 || !utf8.ValidString(got) {
@@ -212,7 +212,7 @@ func TestMalformedPathsAreRejectedWithoutACacheRequest(t *testing.T) {
 		{"/cached-only/sumdb/sum.golang.org/supported", 200, ""},
 	}
 	c := newFakeCache(t)
-	c.serve(listName, []byte("v1.0.0\n"), cache.Object{})
+	c.serve(listName, []byte("v1.0.0\n"), cacheapi.Object{})
 	url := start(t, newGateway(t, gateway.Config{Cache: c, Sumdbs: []string{"sum.golang.org", "localhost/a/b"}}))
 	for _, test := range tests {
 		r := rawRequest(t, url, "GET "+test.path+" HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -234,8 +234,8 @@ func TestPercentEncodedSpellingsOfAPathShareOneCacheEntry(t *testing.T) {
 	t.Parallel()
 	const name = "github.com/!azure/sdk/@v/v1.0.0-!r!c1+incompatible.zip"
 	c := newFakeCache(t)
-	c.fail(name, &cache.Error{Reason: cache.NotFound})
-	c.serve("github.com/!azure/sdk/@v/v1.0.0-!r!c1.info", []byte("{}"), cache.Object{})
+	c.fail(name, &cacheapi.Error{Reason: cacheapi.NotFound})
+	c.serve("github.com/!azure/sdk/@v/v1.0.0-!r!c1.info", []byte("{}"), cacheapi.Object{})
 	url := start(t, newGateway(t, gateway.Config{Cache: c}))
 	for _, path := range []string{
 		"/github.com/!azure/sdk/@v/v1.0.0-!r!c1.info",
@@ -298,7 +298,7 @@ func TestLongURLReturns414(t *testing.T) {
 func TestRequestWithThisGatewayInItsViaHeaderIsRejectedAsALoop(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
-	c.serve(modName, []byte("module golang.org/x/mod\n"), cache.Object{})
+	c.serve(modName, []byte("module golang.org/x/mod\n"), cacheapi.Object{})
 	g := newGateway(t, gateway.Config{Cache: c, Via: "1.1 ringmod-7f3a"})
 	for via, want := range map[string]int{
 		"":                                     200,
@@ -324,19 +324,19 @@ func TestCachedOnlyPrefixOrDisableModuleFetchHeaderPreventsFills(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		path, header string
-		want         cache.Mode
+		want         cacheapi.Mode
 	}{
-		{"/" + listName, "", cache.AllowFill},
-		{"/" + listName, "false", cache.AllowFill},
-		{"/" + listName, "true", cache.OnlyIfCached},
-		{"/" + zipName, "TRUE", cache.OnlyIfCached},
-		{"/cached-only/" + zipName, "", cache.OnlyIfCached},
-		{"/cached-only/" + listName, "", cache.OnlyIfCached},
+		{"/" + listName, "", cacheapi.AllowFill},
+		{"/" + listName, "false", cacheapi.AllowFill},
+		{"/" + listName, "true", cacheapi.OnlyIfCached},
+		{"/" + zipName, "TRUE", cacheapi.OnlyIfCached},
+		{"/cached-only/" + zipName, "", cacheapi.OnlyIfCached},
+		{"/cached-only/" + listName, "", cacheapi.OnlyIfCached},
 	}
 	for _, test := range tests {
 		c := newFakeCache(t)
 		for _, name := range []string{listName, zipName} {
-			c.fail(name, &cache.Error{Reason: cache.NotCached, Text: "not cached"})
+			c.fail(name, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "not cached"})
 		}
 		r := do(newGateway(t, gateway.Config{Cache: c}), "GET", test.path, "Disable-Module-Fetch", test.header)
 		checkHeaders(t, r, "Cache-Control", "no-store")
@@ -361,9 +361,9 @@ func TestRangeConditionalAndHeadRequestsNeedTheWholeObject(t *testing.T) {
 			{"GET", []string{"If-Modified-Since", lastModified}, true},
 		} {
 			c := newFakeCache(t)
-			c.serve(name, []byte("0123456789"), cache.Object{})
+			c.serve(name, []byte("0123456789"), cacheapi.Object{})
 			do(newGateway(t, gateway.Config{Cache: c}), test.method, "/"+name, test.header...)
-			if !slices.ContainsFunc(c.requests(), func(r cache.Request) bool { return r.Whole == test.want }) {
+			if !slices.ContainsFunc(c.requests(), func(r cacheapi.Request) bool { return r.Whole == test.want }) {
 				t.Errorf("%s %s %q: got %v, want Whole = %v", test.method, name, test.header, c.requests(), test.want)
 			}
 		}
@@ -374,7 +374,7 @@ func TestNilObjectFromTheCacheReturns500(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {
 		c := newFakeCache(t)
-		c.on(name, func(context.Context, cache.Request) (*cache.Object, error) { return nil, nil })
+		c.on(name, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) { return nil, nil })
 		if r := do(newGateway(t, gateway.Config{Cache: c}), "GET", "/"+name); r.StatusCode != http.StatusInternalServerError {
 			t.Errorf("%s: got %d, want 500", name, r.StatusCode)
 		}
@@ -386,7 +386,7 @@ var errUnexpected = errors.New("an error of the test")
 func TestNodeThatLacksAPrivatePatternIsNotCalledOverloaded(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
-	c.fail(modName, wire.FromStatus(wire.Status(&cache.Error{Reason: cache.Busy, Text: "the patterns differ", Err: privacy.ErrOtherNode}), "n2"))
+	c.fail(modName, wire.FromStatus(wire.Status(&cacheapi.Error{Reason: cacheapi.Busy, Text: "the patterns differ", Err: privacy.ErrOtherNode}), "n2"))
 	resp := do(newGateway(t, gateway.Config{Cache: c}), "GET", "/"+modName)
 	checkHeaders(t, resp, "Retry-After", "1")
 	if got := body(t, resp); strings.Contains(got, "overloaded") || !strings.Contains(got, "the patterns differ") {
@@ -396,7 +396,7 @@ func TestNodeThatLacksAPrivatePatternIsNotCalledOverloaded(t *testing.T) {
 
 func TestErrorOfANodeIsNotReportedAsAnUpstreamFailure(t *testing.T) {
 	t.Parallel()
-	for reason, status := range map[cache.Reason]int{cache.Busy: http.StatusServiceUnavailable, cache.Broken: http.StatusBadGateway} {
+	for reason, status := range map[cacheapi.Reason]int{cacheapi.Busy: http.StatusServiceUnavailable, cacheapi.Broken: http.StatusBadGateway} {
 		get := func(err error) string {
 			c := newFakeCache(t)
 			c.fail(modName, err)
@@ -406,7 +406,7 @@ func TestErrorOfANodeIsNotReportedAsAnUpstreamFailure(t *testing.T) {
 			}
 			return body(t, resp)
 		}
-		own := &cache.Error{Reason: reason, Text: "a cause"}
+		own := &cacheapi.Error{Reason: reason, Text: "a cause"}
 		want := strings.Replace(get(own), own.Text, "n2: "+own.Text, 1)
 		received := wire.FromStatus(wire.Status(own), "n2")
 		if got := get(received); got != want {

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
@@ -58,16 +58,16 @@ const maxParents = 8192
 
 // noteParents records that the prefixes of a module's path are likely to be probed.
 func (g *Gateway) noteParents(t target.Target) {
-	for parent := range probe.Parents(t.Path) {
+	for parent := range pkgpath.Parents(t.Path) {
 		g.parents.Add(parent, true)
 	}
 }
 
 // isIgnoredFailure reports whether x has failed for a prefix of a module's path, which the go
-// command probes, but whose errors it ignores; see package probe.
+// command probes, but whose errors it ignores; see package pkgpath.
 func (g *Gateway) isIgnoredFailure(x *exchange) bool {
 	path := x.target.Path
-	return x.status >= http.StatusInternalServerError && probe.Possible(x.target) &&
+	return x.status >= http.StatusInternalServerError && pkgpath.Possible(x.target) &&
 		(!strings.Contains(path, "/") || g.parents.Contains(path) || g.flights.hasProbeBelow(x.target))
 }
 

@@ -10,13 +10,13 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func TestTallyCountsOnlyFailuresThatAffectClients(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.zip"
-	busy := &cache.Error{Reason: cache.Busy, Text: "no node can be reached"}
+	busy := &cacheapi.Error{Reason: cacheapi.Busy, Text: "no node can be reached"}
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, tt := range []struct {
@@ -27,12 +27,12 @@ func TestTallyCountsOnlyFailuresThatAffectClients(t *testing.T) {
 		requests, failures uint64
 		last               string
 	}{
-		{"an object", "/" + name, t.Context(), func(f *fakeCache) { f.serve(name, []byte("zip"), cache.Object{}) }, 1, 0, ""},
-		{"a missing object", "/" + name, t.Context(), func(f *fakeCache) { f.fail(name, &cache.Error{Reason: cache.NotFound}) }, 1, 0, ""},
+		{"an object", "/" + name, t.Context(), func(f *fakeCache) { f.serve(name, []byte("zip"), cacheapi.Object{}) }, 1, 0, ""},
+		{"a missing object", "/" + name, t.Context(), func(f *fakeCache) { f.fail(name, &cacheapi.Error{Reason: cacheapi.NotFound}) }, 1, 0, ""},
 		{"a failure", "/" + name, t.Context(), func(f *fakeCache) { f.fail(name, busy) }, 1, 1, "example.com/m@v1.0.0: no node can be reached"},
 		{"a broken body", "/" + name, t.Context(), func(f *fakeCache) {
-			f.on(name, func(context.Context, cache.Request) (*cache.Object, error) {
-				return &cache.Object{Size: 10, Body: &fill{parts: [][]byte{[]byte("some")}, err: errors.New("upstream broke")}}, nil
+			f.on(name, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+				return &cacheapi.Object{Size: 10, Body: &fill{parts: [][]byte{[]byte("some")}, err: errors.New("upstream broke")}}, nil
 			})
 		}, 1, 1, "example.com/m@v1.0.0: upstream broke"},
 		{"the list of a bare host", "/example.com/@v/list", t.Context(), func(f *fakeCache) { f.fail("example.com/@v/list", busy) }, 1, 0, ""},
@@ -59,8 +59,8 @@ func TestTallyExcludesClientsThatDisconnect(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.zip"
 	f := newFakeCache(t)
-	f.on(name, func(context.Context, cache.Request) (*cache.Object, error) {
-		return &cache.Object{Size: 1 << 40, Source: cache.Disk, Body: io.NopCloser(zeros{})}, nil
+	f.on(name, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+		return &cacheapi.Object{Size: 1 << 40, Source: cacheapi.Disk, Body: io.NopCloser(zeros{})}, nil
 	})
 	g := newGateway(t, gateway.Config{Cache: f})
 	done := make(chan struct{})

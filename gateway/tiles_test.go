@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // Failed requests are still logged individually, and Close logs the pending totals.
@@ -19,8 +19,8 @@ func TestSumdbTileRequestsAreLoggedAsOneLinePerClientPerMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const tile = "sumdb/sum.golang.org/tile/8/0/001"
 		c := newFakeCache(t)
-		c.serve(tile, []byte("tile"), cache.Object{})
-		c.fail("sumdb/sum.golang.org/tile/8/0/002", &cache.Error{Reason: cache.Broken})
+		c.serve(tile, []byte("tile"), cacheapi.Object{})
+		c.fail("sumdb/sum.golang.org/tile/8/0/002", &cacheapi.Error{Reason: cacheapi.Broken})
 		logger, lines := captureLog(slog.LevelInfo)
 		g := newGateway(t, gateway.Config{Cache: c, Logger: logger, Sumdbs: []string{"sum.golang.org"}})
 		get := func(name, from string) {

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway/internal/authz"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -118,7 +118,7 @@ func (g *Gateway) serveGoImport(x *exchange, list target.Target) {
 func (g *Gateway) servePackagePage(x *exchange, list target.Target) {
 	found := g.cachedPrefix(x.fetchContext(), x.r.Header, list.Path)
 	if found == "" {
-		x.fail(&cache.Error{Reason: cache.NotCached, Text: "no cached module contains this package"})
+		x.fail(&cacheapi.Error{Reason: cacheapi.NotCached, Text: "no cached module contains this package"})
 		return
 	}
 	g.page.write(x, vanityPage, vanityData{Style: g.page.data.Style, Path: list.Path, Module: found})
@@ -126,7 +126,7 @@ func (g *Gateway) servePackagePage(x *exchange, list target.Target) {
 
 // findModule returns nil if the module of the given list target is cached or can be fetched.
 func (g *Gateway) findModule(ctx context.Context, client http.Header, list target.Target) error {
-	if g.lookup(ctx, client, list, cache.OnlyIfCached) == nil {
+	if g.lookup(ctx, client, list, cacheapi.OnlyIfCached) == nil {
 		return nil
 	}
 	dir, _ := cutLast(list.Path)
@@ -136,9 +136,9 @@ func (g *Gateway) findModule(ctx context.Context, client http.Header, list targe
 		ctx, cancel = context.WithTimeout(ctx, nestedTimeout)
 		defer cancel()
 	}
-	err := g.lookup(ctx, client, list, cache.AllowFill)
-	if err != nil && parent != "" && !cache.ReasonOf(err).Absent() {
-		return &cache.Error{Reason: cache.NotCached, Text: "this path appears to be a package in module " + parent, Err: err}
+	err := g.lookup(ctx, client, list, cacheapi.AllowFill)
+	if err != nil && parent != "" && !cacheapi.ReasonOf(err).Absent() {
+		return &cacheapi.Error{Reason: cacheapi.NotCached, Text: "this path appears to be a package in module " + parent, Err: err}
 	}
 	return err
 }
@@ -147,7 +147,7 @@ func (g *Gateway) findModule(ctx context.Context, client http.Header, list targe
 // read, or "".
 func (g *Gateway) cachedPrefix(ctx context.Context, client http.Header, path string) string {
 	for range maxPrefixes {
-		if list, err := target.ForModule(path, target.List); err == nil && g.lookup(ctx, client, list, cache.OnlyIfCached) == nil {
+		if list, err := target.ForModule(path, target.List); err == nil && g.lookup(ctx, client, list, cacheapi.OnlyIfCached) == nil {
 			return path
 		}
 		var more bool
@@ -159,16 +159,16 @@ func (g *Gateway) cachedPrefix(ctx context.Context, client http.Header, path str
 }
 
 // lookup loads a version list in the given mode, and fails if the client may not read it.
-func (g *Gateway) lookup(ctx context.Context, client http.Header, list target.Target, mode cache.Mode) error {
+func (g *Gateway) lookup(ctx context.Context, client http.Header, list target.Target, mode cacheapi.Mode) error {
 	if err := g.authz.Authorize(ctx, &authz.Request{Action: authz.Read, Header: client, Object: list.String()}).Err; err != nil {
 		return err
 	}
-	req := cache.Request{Target: list, Mode: mode, Refresh: g.cfg.Refreshes.Latest(list.Path).Number}
-	if mode == cache.OnlyIfCached {
+	req := cacheapi.Request{Target: list, Mode: mode, Refresh: g.cfg.Refreshes.Latest(list.Path).Number}
+	if mode == cacheapi.OnlyIfCached {
 		if g.mutable.get(list.String()) != nil {
 			return nil
 		}
-		req.Scope = cache.AnyFile
+		req.Scope = cacheapi.AnyFile
 	}
 	_, _, err := g.flights.do(ctx, req, g.loadShared)
 	return err

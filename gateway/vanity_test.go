@@ -10,7 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/access"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func TestParseVanityHostNormalizesOrRejectsInput(t *testing.T) {
@@ -31,19 +31,19 @@ func vanityCache(t *testing.T) *fakeCache {
 	t.Helper()
 	c := newFakeCache(t)
 	for _, name := range []string{"go.example.com/lib", "go.example.com/!up"} {
-		c.serve(name+"/@v/list", []byte("v1.0.0\n"), cache.Object{})
+		c.serve(name+"/@v/list", []byte("v1.0.0\n"), cacheapi.Object{})
 	}
-	c.on("go.example.com/new/@v/list", func(_ context.Context, req cache.Request) (*cache.Object, error) {
-		if req.Mode == cache.OnlyIfCached {
-			return nil, &cache.Error{Reason: cache.NotCached}
+	c.on("go.example.com/new/@v/list", func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+		if req.Mode == cacheapi.OnlyIfCached {
+			return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 		}
-		return storedObject([]byte("v0.1.0\n"), cache.Object{Source: cache.Upstream}), nil
+		return storedObject([]byte("v0.1.0\n"), cacheapi.Object{Source: cacheapi.Upstream}), nil
 	})
 	for _, name := range []string{"go.example.com", "go.example.com/typo", "go.example.com/healthz", "go.example.com/favicon.ico"} {
-		c.fail(name+"/@v/list", &cache.Error{Reason: cache.NotFound, Text: "there is none"})
+		c.fail(name+"/@v/list", &cacheapi.Error{Reason: cacheapi.NotFound, Text: "there is none"})
 	}
 	for _, name := range []string{"go.example.com/lib/pkg", "go.example.com/away"} {
-		c.fail(name+"/@v/list", &cache.Error{Reason: cache.Broken, Source: "direct", Text: "host is down"})
+		c.fail(name+"/@v/list", &cacheapi.Error{Reason: cacheapi.Broken, Source: "direct", Text: "host is down"})
 	}
 	return c
 }

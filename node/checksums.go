@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/local"
@@ -20,22 +20,22 @@ import (
 // headTTL is how long callers may cache a checksum database's latest tree head.
 const headTTL = time.Minute
 
-func (n *Node) getSumdb(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (n *Node) getSumdb(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	t := req.Target
 	db := n.database(t.DB)
 	if db == nil {
-		return nil, &cache.Error{Reason: cache.NotCached, Text: "checksum database " + t.DB + " is not served by this proxy"}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "checksum database " + t.DB + " is not served by this proxy"}
 	}
 	if n.files.IsPrivate(t) {
 		host, _, _ := strings.Cut(t.Path, "/")
-		return nil, &cache.Error{Reason: cache.Denied, Text: t.Path + " matches --private on this proxy, so it is not looked up in a checksum database; run: go env -w GONOSUMDB=" + host}
+		return nil, &cacheapi.Error{Reason: cacheapi.Denied, Text: t.Path + " matches --private on this proxy, so it is not looked up in a checksum database; run: go env -w GONOSUMDB=" + host}
 	}
 	if t.Kind.Immutable() {
 		obj, err := n.files.Open(ctx, t)
 		if err == nil || !errors.Is(err, fs.ErrNotExist) {
 			return obj, err
 		}
-		if err := n.jobs.CachedNotFound(t); err != nil && req.Import == nil && req.Mode != cache.Coordinate { // another node may be awaiting a late record
+		if err := n.jobs.CachedNotFound(t); err != nil && req.Import == nil && req.Mode != cacheapi.Coordinate { // another node may be awaiting a late record
 			return nil, err
 		}
 	}
@@ -51,25 +51,25 @@ func (n *Node) getSumdb(ctx context.Context, req cache.Request) (*cache.Object, 
 	if err != nil {
 		// Record failures only for lookups, because a missing tile may exist a moment later. The
 		// failure of a prefetch must not affect clients, so record it only if it is a 404 or 410.
-		if t.Kind == target.SumdbLookup && (!req.Ahead || cache.ReasonOf(err).Missing()) {
+		if t.Kind == target.SumdbLookup && (!req.Ahead || cacheapi.ReasonOf(err).Missing()) {
 			n.jobs.RecordFailure(t, err, requested)
 		}
 		return nil, err
 	}
-	obj := n.files.Object(t, local.Small{Data: data}, cache.Upstream)
+	obj := n.files.Object(t, local.Small{Data: data}, cacheapi.Upstream)
 	if t.Kind == target.SumdbLatest {
 		obj.TTL = headTTL
 	}
 	return obj, nil
 }
 
-func fetchSumdb(ctx context.Context, db *sumdb.DB, req cache.Request, o call.Options) ([]byte, error) {
+func fetchSumdb(ctx context.Context, db *sumdb.DB, req cacheapi.Request, o call.Options) ([]byte, error) {
 	switch t, mode := req.Target, req.Mode; {
-	case t.Kind == target.SumdbLookup && mode == cache.Coordinate:
+	case t.Kind == target.SumdbLookup && mode == cacheapi.Coordinate:
 		return db.LookupDirectWith(ctx, t.Module(), o)
 	case t.Kind == target.SumdbLookup:
 		return db.LookupWith(ctx, t.Module(), o)
-	case mode == cache.Coordinate && req.Import == nil:
+	case mode == cacheapi.Coordinate && req.Import == nil:
 		return db.Relay(ctx, t)
 	case t.Kind == target.SumdbTile:
 		return db.TileWith(ctx, t, o)
@@ -104,7 +104,7 @@ func (c *ChecksumFiles) ReadFile(ctx context.Context, name string) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	return cache.ReadAtMost(&cache.Object{Size: obj.Size, Body: obj.File}, nil, cache.MaxText)
+	return cacheapi.ReadAtMost(&cacheapi.Object{Size: obj.Size, Body: obj.File}, nil, cacheapi.MaxText)
 }
 
 // WriteFileWith stores a verified lookup or tile. The write is asynchronous, except during an import,

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -26,13 +26,13 @@ func TestReadErrorReturnsDataLossAndReportsTheDamagedObject(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 20
 	damaged := make(chan string, 10)
-	failing := cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
+	failing := cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 		body := io.MultiReader(bytes.NewReader(make([]byte, size/2)), iotest.ErrReader(errors.New("input/output error")))
-		return &cache.Object{Size: size, SHA256: [32]byte{1}, Source: cache.Disk, Body: io.NopCloser(body)}, nil
+		return &cacheapi.Object{Size: size, SHA256: [32]byte{1}, Source: cacheapi.Disk, Body: io.NopCloser(body)}, nil
 	})
 	cc := serveCache(t, node.ServiceConfig{Cache: failing, OnDamaged: func(name string) { damaged <- name }})
 	zip := fileOf(t, modPath, modVers, target.Zip)
-	_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: zip}, longTimeout)
+	_, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: zip}, longTimeout)
 	if peerErr, ok := errors.AsType[*wire.PeerError](err); !ok || peerErr.Code != codes.DataLoss {
 		t.Errorf("the caller gets %v, want %v", err, codes.DataLoss)
 	}
@@ -45,8 +45,8 @@ func TestReadErrorReturnsDataLossAndReportsTheDamagedObject(t *testing.T) {
 // the error as the final result for the object.
 func TestServiceReturnsUnavailableForADeadDisk(t *testing.T) {
 	t.Parallel()
-	dead := cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
-		return nil, &cache.Error{Reason: cache.Internal, Err: fmt.Errorf("%w: no answer", store.ErrDead)}
+	dead := cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+		return nil, &cacheapi.Error{Reason: cacheapi.Internal, Err: fmt.Errorf("%w: no answer", store.ErrDead)}
 	})
 	cc := serveCache(t, node.ServiceConfig{Cache: dead})
 	stream, err := ringmodv1.NewCacheServiceClient(cc).Get(t.Context(), &ringmodv1.GetRequest{Target: fileOf(t, modPath, modVers, target.Zip).String()})
@@ -63,8 +63,8 @@ func TestReplaceOverwritesAStoredObjectOnlyWithValidContent(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
 	n, mem := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL), Peers: newPeers(t, "self")})
-	object := func(data []byte) *cache.Object {
-		return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), H1: "h1:claimed", Verified: true, Body: io.NopCloser(bytes.NewReader(data))}
+	object := func(data []byte) *cacheapi.Object {
+		return &cacheapi.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), H1: "h1:claimed", Verified: true, Body: io.NopCloser(bytes.NewReader(data))}
 	}
 	f, valid := fileOf(t, modPath, modVers, target.Mod), fake.Mod(modPath, modVers)
 	const older = "module example.com/older\n"
@@ -78,7 +78,7 @@ func TestReplaceOverwritesAStoredObjectOnlyWithValidContent(t *testing.T) {
 	}
 	for _, step := range []struct {
 		name string
-		take func(context.Context, target.Target, *cache.Object) error
+		take func(context.Context, target.Target, *cacheapi.Object) error
 		data []byte
 		fail bool
 		want string

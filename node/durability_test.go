@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
@@ -58,7 +58,7 @@ func TestResponseCompletesOnlyAfterReplicationSucceedsOrFails(t *testing.T) {
 				}
 				results := make(chan result, 2)
 				request := func() {
-					obj, err := n.Get(t.Context(), cache.Request{Target: target.MustParse(test.name)})
+					obj, err := n.Get(t.Context(), cacheapi.Request{Target: target.MustParse(test.name)})
 					if err != nil {
 						results <- result{nil, err}
 						return
@@ -77,7 +77,7 @@ func TestResponseCompletesOnlyAfterReplicationSucceedsOrFails(t *testing.T) {
 				if len(results) > 0 {
 					t.Error("a response completed before a second node had the object")
 				}
-				if obj, err := n.Get(t.Context(), cache.Request{Target: target.MustParse(test.name), Mode: cache.Peek, Hops: 1}); err != nil {
+				if obj, err := n.Get(t.Context(), cacheapi.Request{Target: target.MustParse(test.name), Mode: cacheapi.Peek, Hops: 1}); err != nil {
 					t.Errorf("the second node cannot get it: %v", err)
 				} else {
 					obj.Body.Close()

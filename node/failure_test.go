@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -33,7 +33,7 @@ func TestNodeReportsTheCached404AndLastErrorOfATarget(t *testing.T) {
 		}
 
 		for _, tgt := range []target.Target{info, list} {
-			if _, _, err := read(t.Context(), n, cache.Request{Target: tgt}); cache.ReasonOf(err) != cache.NotFound {
+			if _, _, err := read(t.Context(), n, cacheapi.Request{Target: tgt}); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 				t.Fatalf("got %v, want not found", err)
 			}
 			time.Sleep(20 * time.Second)
@@ -50,9 +50,9 @@ func TestNodeReportsTheCached404AndLastErrorOfATarget(t *testing.T) {
 		}
 
 		up.set(func() {
-			up.fail = &cache.Error{Reason: cache.Slow, Source: "mirror.example.com", Text: "sent nothing\nfor 30s", RetryAfter: 30 * time.Second}
+			up.fail = &cacheapi.Error{Reason: cacheapi.Slow, Source: "mirror.example.com", Text: "sent nothing\nfor 30s", RetryAfter: 30 * time.Second}
 		})
-		if _, _, err := read(t.Context(), n, cache.Request{Target: info}); cache.ReasonOf(err) != cache.Slow {
+		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: info}); cacheapi.ReasonOf(err) != cacheapi.Slow {
 			t.Fatalf("got %v, want slow", err)
 		}
 		for _, test := range []struct{ wait, age, retry time.Duration }{{20 * time.Second, 20 * time.Second, 10 * time.Second}, {time.Hour, time.Hour + 20*time.Second, 0}} {
@@ -74,12 +74,12 @@ func TestFloodOf404sDisplacesOlder404sButNotARecorded500(t *testing.T) {
 		n, _ := newNode(t, node.Config{Upstream: up})
 		request := func(name string) target.Target {
 			tgt := fileOf(t, name, "v1.0.0", target.Mod)
-			if _, _, err := read(t.Context(), n, cache.Request{Target: tgt}); err == nil {
+			if _, _, err := read(t.Context(), n, cacheapi.Request{Target: tgt}); err == nil {
 				t.Fatal("got an object")
 			}
 			return tgt
 		}
-		up.set(func() { up.fail = &cache.Error{Reason: cache.Broken, Source: "scripted", Text: "500"} })
+		up.set(func() { up.fail = &cacheapi.Error{Reason: cacheapi.Broken, Source: "scripted", Text: "500"} })
 		broken := request("example.com/broken")
 		up.set(func() { up.fail = nil })
 		first := request("example.com/first")

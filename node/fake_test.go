@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
@@ -61,7 +61,7 @@ func (s *scriptedUpstream) Fetch(ctx context.Context, t target.Target, v upstrea
 	}
 	body, ok := s.bodies[t.String()]
 	if !ok {
-		return nil, &cache.Error{Reason: cache.NotFound, Source: "scripted", Text: "404"}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "scripted", Text: "404"}
 	}
 	resp := &upstream.Response{Source: "scripted", Size: int64(len(body)), Validators: upstream.Validators{ETag: s.etags[t.String()]}}
 	if v.ETag != "" && v.ETag == resp.ETag {
@@ -122,7 +122,7 @@ func fileOf(t *testing.T, path, version string, kind target.Kind) target.Target 
 }
 
 // read sends req to n and returns the whole body and its object.
-func read(ctx context.Context, n *node.Node, req cache.Request) ([]byte, *cache.Object, error) {
+func read(ctx context.Context, n *node.Node, req cacheapi.Request) ([]byte, *cacheapi.Object, error) {
 	obj, err := n.Get(ctx, req)
 	if err != nil {
 		return nil, nil, err

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -47,7 +47,7 @@ func TestConcurrentRequestsShareOneUpstreamFetch(t *testing.T) {
 	var callers sync.WaitGroup
 	for range 200 {
 		callers.Go(func() {
-			got, _, err := read(t.Context(), n, cache.Request{Target: zip})
+			got, _, err := read(t.Context(), n, cacheapi.Request{Target: zip})
 			if err != nil || !bytes.Equal(got, want) {
 				t.Errorf("read %d bytes, %v, want upstream's %d", len(got), err, len(want))
 			}
@@ -73,7 +73,7 @@ func TestModAndInfoRequestsNeverFetchZips(t *testing.T) {
 	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
 	for _, m := range mods {
 		for _, kind := range []target.Kind{target.Mod, target.Info} {
-			if _, _, err := read(t.Context(), n, cache.Request{Target: fileOf(t, m.Path, m.Version, kind)}); err != nil {
+			if _, _, err := read(t.Context(), n, cacheapi.Request{Target: fileOf(t, m.Path, m.Version, kind)}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -92,7 +92,7 @@ func TestFillContinuesWhenItsFirstCallerCancels(t *testing.T) {
 	release := make(chan struct{})
 	fake.Fault(".zip", upstreamtest.Fault{Block: release})
 	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
-	req := cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}
+	req := cacheapi.Request{Target: fileOf(t, modPath, modVers, target.Zip)}
 
 	first, cancel := context.WithCancel(t.Context())
 	firstErr := make(chan error, 1)
@@ -129,7 +129,7 @@ func TestZipStreamsDuringItsFillAndFailsIfTheFillIsCanceled(t *testing.T) {
 	fake.Fault(".zip", upstreamtest.Fault{StallAfter: stall, CutAfter: -1})
 	n, mem := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
 	zip := fileOf(t, modPath, modVers, target.Zip)
-	obj, err := n.Get(t.Context(), cache.Request{Target: zip})
+	obj, err := n.Get(t.Context(), cacheapi.Request{Target: zip})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -179,9 +179,9 @@ func TestInvalidContentFailsTheReadAndIsNotStored(t *testing.T) {
 			fake.Fault("v1.0.0", upstreamtest.Fault{Corrupt: test.bad, CutAfter: -1, StallAfter: -1})
 			n, mem := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
 			file := fileOf(t, modPath, modVers, test.kind)
-			got, _, err := read(t.Context(), n, cache.Request{Target: file})
-			if reason := cache.ReasonOf(err); err == nil || reason != cache.Broken {
-				t.Errorf("got %d bytes and %v, want an error with reason %v", len(got), err, cache.Broken)
+			got, _, err := read(t.Context(), n, cacheapi.Request{Target: file})
+			if reason := cacheapi.ReasonOf(err); err == nil || reason != cacheapi.Broken {
+				t.Errorf("got %d bytes and %v, want an error with reason %v", len(got), err, cacheapi.Broken)
 			}
 			stopNode(n)
 			if isStored(t, mem, file.String()) {
@@ -196,8 +196,8 @@ func TestInvalidContentIsAttributedToItsUpstream(t *testing.T) {
 	for _, file := range []string{"@v/v1.0.0.zip", "@v/v1.0.0.mod", "@v/v1.0.0.info", "@v/list", "@latest"} {
 		name := modPath + "/" + file
 		n, _ := newNode(t, node.Config{Upstream: newScripted(map[string]string{name: "<html>sign in</html>"})})
-		_, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)})
-		if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.Broken || e.Source != "scripted" {
+		_, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)})
+		if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.Broken || e.Source != "scripted" {
 			t.Errorf("%s: got %v, want a failure of the upstream", file, err)
 		}
 	}
@@ -211,7 +211,7 @@ func TestCacheHitsDoNotWaitForHungFills(t *testing.T) {
 	}
 	fake := upstreamtest.New(t, append(mods, oneModule(0))...)
 	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
-	mod := cache.Request{Target: fileOf(t, modPath, modVers, target.Mod)}
+	mod := cacheapi.Request{Target: fileOf(t, modPath, modVers, target.Mod)}
 	if _, _, err := read(t.Context(), n, mod); err != nil {
 		t.Fatal(err)
 	}
@@ -220,11 +220,11 @@ func TestCacheHitsDoNotWaitForHungFills(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var hanging sync.WaitGroup
 	for _, m := range mods {
-		hanging.Go(func() { _, _, _ = read(ctx, n, cache.Request{Target: fileOf(t, m.Path, m.Version, target.Zip)}) })
+		hanging.Go(func() { _, _, _ = read(ctx, n, cacheapi.Request{Target: fileOf(t, m.Path, m.Version, target.Zip)}) })
 	}
 	eventually(t, "fetches hang", func() bool { return strings.Count(strings.Join(fake.Requests(), " "), "/hang") >= 20 })
 	for range 1000 {
-		if _, obj, err := read(t.Context(), n, mod); err != nil || obj.Source != cache.Disk {
+		if _, obj, err := read(t.Context(), n, mod); err != nil || obj.Source != cacheapi.Disk {
 			t.Fatalf("a hit while fetches hang: %v", err)
 		}
 	}
@@ -237,10 +237,10 @@ func TestCacheOnlyModesNeverContactUpstream(t *testing.T) {
 	t.Parallel()
 	script := newScripted(map[string]string{"example.com/m/@v/v1.0.0.info": `{"Version":"v1.0.0"}`, "example.com/m/@v/list": "v1.0.0\n"})
 	n, _ := newNode(t, node.Config{Upstream: script})
-	for _, mode := range []cache.Mode{cache.OnlyIfCached, cache.Peek} {
+	for _, mode := range []cacheapi.Mode{cacheapi.OnlyIfCached, cacheapi.Peek} {
 		for _, name := range []string{"example.com/m/@v/v1.0.0.info", "example.com/m/@v/list", "example.com/m/@v/main.info"} {
-			_, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name), Mode: mode})
-			if got, want := cache.ReasonOf(err), cache.NotCached; err == nil || got != want {
+			_, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name), Mode: mode})
+			if got, want := cacheapi.ReasonOf(err), cacheapi.NotCached; err == nil || got != want {
 				t.Errorf("mode %d, %s: %v, want reason %v", mode, name, err, want)
 			}
 			if got := script.count(name); got != 0 {
@@ -264,11 +264,11 @@ func TestModAndListRequestsDoNotWaitForHungZipFills(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var hanging sync.WaitGroup
 	for _, m := range mods {
-		hanging.Go(func() { _, _, _ = read(ctx, n, cache.Request{Target: fileOf(t, m.Path, m.Version, target.Zip)}) })
+		hanging.Go(func() { _, _, _ = read(ctx, n, cacheapi.Request{Target: fileOf(t, m.Path, m.Version, target.Zip)}) })
 	}
 	eventually(t, "zips occupy their slots", func() bool { return fake.Count(".zip") == 3 })
 	for _, name := range []string{fileOf(t, modPath, modVers, target.Mod).String(), modPath + "/@v/list"} {
-		if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)}); err != nil {
+		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)}); err != nil {
 			t.Errorf("%s while zip fills hang: %v", name, err)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/jobs"
 	"github.com/ringmod/ringmod/node/store"
@@ -35,13 +35,13 @@ func shutDown(n *Node) {
 	_ = n.Run(ctx, 0)
 }
 
-func listOfModule(t *testing.T, i int) cache.Request {
+func listOfModule(t *testing.T, i int) cacheapi.Request {
 	t.Helper()
 	name, err := target.Parse(fmt.Sprintf("example.com/m%d/@v/list", i))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return cache.Request{Target: name}
+	return cacheapi.Request{Target: name}
 }
 
 func TestListRequestFailsImmediatelyWhenTheDocumentFetchQueueIsFull(t *testing.T) {
@@ -49,7 +49,7 @@ func TestListRequestFailsImmediatelyWhenTheDocumentFetchQueueIsFull(t *testing.T
 	synctest.Test(t, func(t *testing.T) {
 		n := nodeWithUpstream(func(ctx context.Context) error {
 			<-ctx.Done()
-			return &cache.Error{Reason: cache.Slow, Err: ctx.Err()}
+			return &cacheapi.Error{Reason: cacheapi.Slow, Err: ctx.Err()}
 		})
 		defer shutDown(n)
 		for i := range jobs.MaxQueued {
@@ -59,8 +59,8 @@ func TestListRequestFailsImmediatelyWhenTheDocumentFetchQueueIsFull(t *testing.T
 		synctest.Wait()
 		start := time.Now()
 		_, err := n.Get(t.Context(), listOfModule(t, jobs.MaxQueued))
-		if got, took := cache.ReasonOf(err), time.Since(start); got != cache.Busy || took > 0 {
-			t.Errorf("got %v after %v with %d refreshes waiting, want %v immediately", got, took, jobs.MaxQueued, cache.Busy)
+		if got, took := cacheapi.ReasonOf(err), time.Since(start); got != cacheapi.Busy || took > 0 {
+			t.Errorf("got %v after %v with %d refreshes waiting, want %v immediately", got, took, jobs.MaxQueued, cacheapi.Busy)
 		}
 	})
 }
@@ -69,7 +69,7 @@ func TestPanicInAListFetchBecomesAnInternalError(t *testing.T) {
 	t.Parallel()
 	n := nodeWithUpstream(func(context.Context) error { panic("a parser's") })
 	defer shutDown(n)
-	if _, err := n.Get(t.Context(), listOfModule(t, 0)); cache.ReasonOf(err) != cache.Internal {
+	if _, err := n.Get(t.Context(), listOfModule(t, 0)); cacheapi.ReasonOf(err) != cacheapi.Internal {
 		t.Errorf("got %v, want an internal error", err)
 	}
 }
@@ -79,7 +79,7 @@ func TestPanicInAListFetchBecomesAnInternalError(t *testing.T) {
 func TestNodeStopsUnderLoadAndThenRejectsMissesAsBusy(t *testing.T) {
 	t.Parallel()
 	for range 200 {
-		n := nodeWithUpstream(func(context.Context) error { return &cache.Error{Reason: cache.NotFound} })
+		n := nodeWithUpstream(func(context.Context) error { return &cacheapi.Error{Reason: cacheapi.NotFound} })
 		stopped := make(chan struct{})
 		var callers sync.WaitGroup
 		for c := range 4 {
@@ -91,7 +91,7 @@ func TestNodeStopsUnderLoadAndThenRejectsMissesAsBusy(t *testing.T) {
 					default:
 						_, _ = n.Get(t.Context(), listOfModule(t, c<<20+i))
 						shared, _ := target.Parse(fmt.Sprintf("example.com/m%d/@v/v1.0.0.info", i))
-						_, _ = n.Get(t.Context(), cache.Request{Target: shared}) // may join another caller's fill
+						_, _ = n.Get(t.Context(), cacheapi.Request{Target: shared}) // may join another caller's fill
 					}
 				}
 			})
@@ -99,8 +99,8 @@ func TestNodeStopsUnderLoadAndThenRejectsMissesAsBusy(t *testing.T) {
 		shutDown(n)
 		close(stopped)
 		callers.Wait()
-		if _, err := n.Get(t.Context(), listOfModule(t, 1<<30)); cache.ReasonOf(err) != cache.Busy {
-			t.Fatalf("got %v from a node that has stopped, want %v", err, cache.Busy)
+		if _, err := n.Get(t.Context(), listOfModule(t, 1<<30)); cacheapi.ReasonOf(err) != cacheapi.Busy {
+			t.Fatalf("got %v from a node that has stopped, want %v", err, cacheapi.Busy)
 		}
 	}
 }
@@ -121,7 +121,7 @@ func TestWriteBehindRejectsWritesOnceItsWaitMethodHasBeenCalled(t *testing.T) {
 		w.Wait()
 	}
 	late.Wait()
-	if err := w.Put(t.Context(), "a/b", []byte("x"), store.Proof{}); cache.ReasonOf(err) != cache.Busy {
-		t.Errorf("Put after Wait: got %v, want %v", err, cache.Busy)
+	if err := w.Put(t.Context(), "a/b", []byte("x"), store.Proof{}); cacheapi.ReasonOf(err) != cacheapi.Busy {
+		t.Errorf("Put after Wait: got %v, want %v", err, cacheapi.Busy)
 	}
 }

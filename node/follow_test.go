@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
@@ -60,7 +60,7 @@ func TestCallerJoiningAFailingFillGetsItsError(t *testing.T) {
 	t.Cleanup(func() { stopNode(n) })
 	var callers sync.WaitGroup
 	request := func(whole bool) {
-		if _, _, err := read(t.Context(), n, cache.Request{Target: zip, Whole: whole}); cache.ReasonOf(err) != cache.Broken {
+		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: zip, Whole: whole}); cacheapi.ReasonOf(err) != cacheapi.Broken {
 			t.Errorf("got %v, want Broken for the invalid zip", err)
 		}
 	}

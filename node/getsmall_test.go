@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -24,8 +24,8 @@ import (
 // and truncates objects with "short" in their name.
 func fakeCache(t *testing.T, objects map[string][]byte) cacheFunc {
 	t.Helper()
-	return func(ctx context.Context, req cache.Request) (*cache.Object, error) {
-		if req.Mode != cache.Peek {
+	return func(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+		if req.Mode != cacheapi.Peek {
 			t.Errorf("%v requested with mode %v", req.Target, req.Mode)
 		}
 		switch name := req.Target.String(); {
@@ -33,13 +33,13 @@ func fakeCache(t *testing.T, objects map[string][]byte) cacheFunc {
 			panic("a test")
 		case strings.HasPrefix(name, "example.com/hang/"):
 			<-ctx.Done()
-			return nil, &cache.Error{Reason: cache.Internal}
+			return nil, &cacheapi.Error{Reason: cacheapi.Internal}
 		case objects[name] == nil:
-			return nil, &cache.Error{Reason: cache.NotCached}
+			return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 		default:
 			data := objects[name]
 			body := io.NopCloser(bytes.NewReader(data[:max(0, len(data)-strings.Count(name, "short"))]))
-			return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), Source: cache.Disk, Body: body}, nil
+			return &cacheapi.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), Source: cacheapi.Disk, Body: body}, nil
 		}
 	}
 }
@@ -166,7 +166,7 @@ func TestGetSmallUpdatesTheLastUsedTimeButPeekModeDoesNot(t *testing.T) {
 		return keys[0].Used
 	}
 
-	if _, _, err := fetchWire(t.Context(), cc, cache.Request{Target: mod, Mode: cache.Peek}, longTimeout); err != nil {
+	if _, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: mod, Mode: cacheapi.Peek}, longTimeout); err != nil {
 		t.Fatal(err)
 	}
 	if got := used(); !got.Equal(before) {

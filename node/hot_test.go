@@ -6,7 +6,7 @@ import (
 	"io"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
@@ -34,7 +34,7 @@ func TestValidHotCopyIsServedButNotAddedToTheMainStore(t *testing.T) {
 			area := store.NewMem()
 			n, mem := newNode(t, node.Config{Peers: newPeers(t), Databases: []*sumdb.DB{db}, Hot: area})
 			name, body := target.MustParse(test.name), &closeCounter{Reader: bytes.NewReader([]byte(test.data))}
-			obj := &cache.Object{Size: int64(len(test.data)), SHA256: sha256.Sum256([]byte(test.data)), Body: body}
+			obj := &cacheapi.Object{Size: int64(len(test.data)), SHA256: sha256.Sum256([]byte(test.data)), Body: body}
 			if test.name == zipName {
 				obj.H1 = h1
 			}
@@ -47,14 +47,14 @@ func TestValidHotCopyIsServedButNotAddedToTheMainStore(t *testing.T) {
 			if _, err := mem.Stat(test.name); err == nil {
 				t.Error("the hot copy is in the main store")
 			}
-			got, err := n.Get(t.Context(), cache.Request{Target: name, Mode: cache.Peek})
+			got, err := n.Get(t.Context(), cacheapi.Request{Target: name, Mode: cacheapi.Peek})
 			if !test.ok {
 				if err == nil {
 					t.Error("the rejected copy is served")
 				}
 				return
 			}
-			if err != nil || got.Source != cache.Disk {
+			if err != nil || got.Source != cacheapi.Disk {
 				t.Fatalf("a peek afterwards: %+v, %v", got, err)
 			}
 			defer got.Body.Close()

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
@@ -30,7 +30,7 @@ func TestInspectDoesNotLookUpPrivateModules(t *testing.T) {
 	db, err := sumdb.New(sumdb.Config{Spec: records.spec, Remote: records, Storage: files, Heads: files, Members: membersFunc(
 		func(context.Context, target.Target) ([]byte, error) {
 			lookups++
-			return nil, &cache.Error{Reason: cache.NotCached}
+			return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 		},
 	)})
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -22,7 +22,7 @@ type step struct {
 	after   time.Duration
 	change  func(*scriptedUpstream)
 	body    string // empty if an error is expected
-	reason  cache.Reason
+	reason  cacheapi.Reason
 	stale   bool
 	fetched int           // expected total of upstream requests, including a background fetch that this step starts
 	took    time.Duration // expected latency; checked only if stale is set
@@ -30,7 +30,9 @@ type step struct {
 
 func TestListIsRefetchedOrServedStaleDependingOnItsAge(t *testing.T) {
 	t.Parallel()
-	down := func(s *scriptedUpstream) { s.fail = &cache.Error{Reason: cache.Broken, Text: "connection refused"} }
+	down := func(s *scriptedUpstream) {
+		s.fail = &cacheapi.Error{Reason: cacheapi.Broken, Text: "connection refused"}
+	}
 	up := func(s *scriptedUpstream) { s.fail, s.delay = nil, 0 }
 	grow := func(s *scriptedUpstream) { s.bodies[listName] = []byte("v1.0.0\nv1.1.0\n") }
 	unresponsive := func(s *scriptedUpstream) {
@@ -78,18 +80,18 @@ func TestListIsRefetchedOrServedStaleDependingOnItsAge(t *testing.T) {
 			{after: 10 * time.Second, change: up, body: "v1.0.0\n", fetched: 5},
 		}},
 		{"404 is cached for a minute", []step{
-			{change: gone, reason: cache.NotFound, fetched: 1},
-			{after: 59 * time.Second, change: grow, reason: cache.NotFound, fetched: 1},
+			{change: gone, reason: cacheapi.NotFound, fetched: 1},
+			{after: 59 * time.Second, change: grow, reason: cacheapi.NotFound, fetched: 1},
 			{after: 2 * time.Second, body: "v1.0.0\nv1.1.0\n", fetched: 2},
 		}},
 		{"404 is cached even if a stale list exists", []step{
 			{body: "v1.0.0\n", fetched: 1},
-			{after: 2 * time.Minute, change: gone, reason: cache.NotFound, fetched: 2},
-			{after: time.Second, reason: cache.NotFound, fetched: 2},
-			{after: 50 * time.Second, reason: cache.NotFound, fetched: 2},
+			{after: 2 * time.Minute, change: gone, reason: cacheapi.NotFound, fetched: 2},
+			{after: time.Second, reason: cacheapi.NotFound, fetched: 2},
+			{after: 50 * time.Second, reason: cacheapi.NotFound, fetched: 2},
 		}},
 		{"upstream failure is not cached", []step{
-			{change: down, reason: cache.Broken, fetched: 1},
+			{change: down, reason: cacheapi.Broken, fetched: 1},
 			{change: up, body: "v1.0.0\n", fetched: 2},
 		}},
 	}
@@ -105,13 +107,13 @@ func TestListIsRefetchedOrServedStaleDependingOnItsAge(t *testing.T) {
 						script.set(func() { s.change(script) })
 					}
 					start := time.Now()
-					body, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)})
+					body, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)})
 					if took := time.Since(start); s.stale && took != s.took {
 						t.Errorf("step %d: response after %v, want %v", i, took, s.took)
 					}
 					synctest.Wait()
 					if s.body == "" {
-						if err == nil || cache.ReasonOf(err) != s.reason {
+						if err == nil || cacheapi.ReasonOf(err) != s.reason {
 							t.Errorf("step %d: %q, %v, want reason %v", i, body, err, s.reason)
 						}
 					} else if err != nil || string(body) != s.body || obj.Stale != s.stale {
@@ -134,7 +136,7 @@ func TestConcurrentListRequestsShareOneUpstreamFetch(t *testing.T) {
 		n, _ := newNode(t, node.Config{Upstream: script})
 		for range 100 {
 			go func() {
-				if body, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)}); err != nil || string(body) != "v1.0.0\n" {
+				if body, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)}); err != nil || string(body) != "v1.0.0\n" {
 					t.Errorf("read %q, %v", body, err)
 				}
 			}()
@@ -181,7 +183,7 @@ func TestListAgeCountsFromTheStartOfTheUpstreamRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const pause = 8 * time.Second
 		n, _ := newNode(t, node.Config{Upstream: slowBodies{newScripted(map[string]string{listName: "v1.0.0\n"}), pause}})
-		if _, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)}); err != nil || obj.Age != pause {
+		if _, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)}); err != nil || obj.Age != pause {
 			t.Errorf("age %v, %v, want %v", obj.Age, err, pause)
 		}
 	})
@@ -194,7 +196,7 @@ func TestNotModifiedResponseKeepsTheListAndResetsItsAge(t *testing.T) {
 		script.etags[listName] = `"a"`
 		n, _ := newNode(t, node.Config{Upstream: script})
 		for range 2 {
-			body, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)})
+			body, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)})
 			if err != nil || string(body) != "v1.0.0\n" || obj.Age != 0 {
 				t.Errorf("read %q with age %v, %v", body, obj.Age, err)
 			}
@@ -210,16 +212,16 @@ func TestCached404IsClearedWhenTheVersionAppearsInAList(t *testing.T) {
 		info := "example.com/m/@v/v1.0.0.info"
 		script := newScripted(nil)
 		n, _ := newNode(t, node.Config{Upstream: script})
-		if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(info)}); cache.ReasonOf(err) != cache.NotFound {
+		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(info)}); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 			t.Fatalf("an absent version: %v", err)
 		}
 		script.set(func() {
 			script.bodies[info], script.bodies[listName] = []byte(`{"Version":"v1.0.0"}`), []byte("v1.0.0\n")
 		})
-		if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)}); err != nil {
+		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)}); err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(info)}); err != nil {
+		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(info)}); err != nil {
 			t.Errorf("a listed version: %v", err)
 		}
 	})
@@ -237,7 +239,7 @@ func TestListAndLatestFallBackToCachedVersionsOnlyForAnImportedModule(t *testing
 	script := newScripted(bodies)
 	n, _ := newNode(t, node.Config{Upstream: script})
 	for name := range bodies {
-		if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)}); err != nil {
+		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -245,9 +247,9 @@ func TestListAndLatestFallBackToCachedVersionsOnlyForAnImportedModule(t *testing
 	if err != nil {
 		t.Fatal(err)
 	}
-	script.set(func() { script.fail = &cache.Error{Reason: cache.Slow, Text: "no answer"} })
+	script.set(func() { script.fail = &cacheapi.Error{Reason: cacheapi.Slow, Text: "no answer"} })
 	for _, file := range []target.Target{target.MustParse(listName), latest} {
-		if body, _, err := read(t.Context(), n, cache.Request{Target: file}); cache.ReasonOf(err) != cache.Slow {
+		if body, _, err := read(t.Context(), n, cacheapi.Request{Target: file}); cacheapi.ReasonOf(err) != cacheapi.Slow {
 			t.Errorf("%v before the import: %q, %v, want upstream's error", file, body, err)
 		}
 	}
@@ -260,12 +262,12 @@ func TestListAndLatestFallBackToCachedVersionsOnlyForAnImportedModule(t *testing
 		{latest, `{"Version":"v1.10.0"}`},
 	}
 	for _, test := range tests {
-		body, obj, err := read(t.Context(), n, cache.Request{Target: test.target})
+		body, obj, err := read(t.Context(), n, cacheapi.Request{Target: test.target})
 		if err != nil || string(body) != test.want || !obj.Stale {
 			t.Errorf("%v: %q, %v, want %q, stale", test.target, body, err, test.want)
 		}
 	}
-	if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse("example.com/m/@v/main.info")}); cache.ReasonOf(err) != cache.Slow {
+	if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse("example.com/m/@v/main.info")}); cacheapi.ReasonOf(err) != cacheapi.Slow {
 		t.Errorf("a query during the outage: %v, want upstream's error", err)
 	}
 }
@@ -281,14 +283,14 @@ func TestStaleListAndLatestIncludeCachedVersionsThatUpstreamDidNotList(t *testin
 		})
 		n, _ := newNode(t, node.Config{Upstream: script})
 		for name := range script.bodies {
-			if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)}); err != nil {
+			if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		time.Sleep(time.Hour)
-		script.set(func() { script.fail = &cache.Error{Reason: cache.Slow, Text: "no answer"} })
+		script.set(func() { script.fail = &cacheapi.Error{Reason: cacheapi.Slow, Text: "no answer"} })
 		for name, want := range map[string]string{listName: "v1.0.0\nv1.1.0\n", latest: `{"Version":"v1.1.0"}`} {
-			if body, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)}); err != nil || string(body) != want {
+			if body, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)}); err != nil || string(body) != want {
 				t.Errorf("%s: %q, %v, want %q", name, body, err, want)
 			}
 		}
@@ -304,7 +306,7 @@ func TestBranchQueryWaitsForASlowSource(t *testing.T) {
 		n, _ := newNode(t, node.Config{Upstream: script})
 		for _, want := range []string{`{"Version":"v0.0.0-20260101000000-aaaaaaaaaaaa"}`, `{"Version":"v0.0.0-20260102000000-bbbbbbbbbbbb"}`} {
 			script.set(func() { script.bodies[query] = []byte(want) })
-			if body, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(query)}); err != nil || string(body) != want {
+			if body, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(query)}); err != nil || string(body) != want {
 				t.Errorf("got %s, %v; want %s", body, err, want)
 			}
 			time.Sleep(2 * time.Minute)
@@ -318,8 +320,8 @@ func TestOfflineMissReturnsNotCachedWithoutContactingUpstream(t *testing.T) {
 	script.offline = true
 	n, _ := newNode(t, node.Config{Upstream: script})
 	for _, name := range []string{listName, "example.com/m/@latest", "example.com/m/@v/main.info", "example.com/m/@v/v1.0.0.zip"} {
-		if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)}); cache.ReasonOf(err) != cache.NotCached {
-			t.Errorf("%s: %v, want reason %v", name, err, cache.NotCached)
+		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)}); cacheapi.ReasonOf(err) != cacheapi.NotCached {
+			t.Errorf("%s: %v, want reason %v", name, err, cacheapi.NotCached)
 		}
 		if got := script.count(name); got != 0 {
 			t.Errorf("%s: %d upstream requests, want 0", name, got)

@@ -47,11 +47,11 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/content"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
@@ -95,7 +95,7 @@ type Config struct {
 	// CheckPattern, if set, fails for a module that is private only on other nodes.
 	CheckPattern func(path string) error
 	// Refreshes holds the refresh orders, which make cached responses outdated. If nil, the node
-	// learns of them only from cache.Request.Refresh.
+	// learns of them only from cacheapi.Request.Refresh.
 	Refreshes *refresh.Orders
 	// Databases are the checksum databases that the node proxies. The first one also verifies
 	// fills. If there is none, only the format and length of objects are checked.
@@ -236,17 +236,17 @@ func (n *Node) Serving() bool {
 	return time.Since(time.Unix(0, n.lastRequest.Load())).Abs() < time.Second
 }
 
-// Get serves req. An error is a *cache.Error or comes from ctx. The caller must close the body.
-func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+// Get serves req. An error is a *cacheapi.Error or comes from ctx. The caller must close the body.
+func (n *Node) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	t := req.Target
 	if req.Import == nil {
 		req.Import = call.FromContext(ctx).Import // from the deprecated upstream.WithBundle
 	}
 	n.cfg.Refreshes.Learn(t.Path, req.Refresh)
-	if req.Mode == cache.AllowFill && !req.Ahead {
+	if req.Mode == cacheapi.AllowFill && !req.Ahead {
 		n.lastRequest.Store(time.Now().UnixNano())
 	}
-	forwardedLookup := t.Kind == target.SumdbLookup && req.Mode == cache.Coordinate
+	forwardedLookup := t.Kind == target.SumdbLookup && req.Mode == cacheapi.Coordinate
 	if req.Ahead && !forwardedLookup && (t.Kind.Sumdb() || t.Kind == target.Query) {
 		return nil, fault.NotPrefetchable(t)
 	}
@@ -270,13 +270,13 @@ func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error
 		return n.documents.DespiteOutage(ctx, req, n.documents.Get)
 	}
 	obj, err := n.getImmutable(ctx, req)
-	if db := n.fills.Database; err == nil && req.Import != nil && obj.Verified && obj.Source != cache.Upstream && db != nil && n.cfg.Source.Offline() {
+	if db := n.fills.Database; err == nil && req.Import != nil && obj.Verified && obj.Source != cacheapi.Upstream && db != nil && n.cfg.Source.Offline() {
 		_, _ = db.LookupDirectWith(ctx, t.Module(), call.Options{Import: req.Import}) // restores a lost proof, if the import has it
 	}
 	return obj, err
 }
 
-func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (n *Node) getImmutable(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	if obj, err := n.fills.JoinUnreplicated(ctx, req); obj != nil || err != nil {
 		return obj, err
 	}
@@ -285,7 +285,7 @@ func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Obje
 		return obj, nil
 	}
 	if err == nil {
-		n.cfg.Metrics.Answered(req.Target.Kind, cache.Disk)
+		n.cfg.Metrics.Answered(req.Target.Kind, cacheapi.Disk)
 		return obj, nil
 	}
 	if unstored := n.fills.OpenUnstored(ctx, req); unstored != nil {
@@ -297,29 +297,29 @@ func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Obje
 	if unreadable && (ctx.Err() != nil || !route.MayFill(req.Mode) || n.routes.Isolated() || errors.Is(err, store.ErrDead) && n.routes.HasWritablePeer(req.Target)) {
 		return nil, err
 	}
-	if req.Mode == cache.Peek {
+	if req.Mode == cacheapi.Peek {
 		return nil, fault.NotCached(req.Target)
 	}
 	obj, fillErr := n.documents.DespiteOutage(ctx, req, n.fills.Get)
-	if unreadable && cache.ReasonOf(fillErr) == cache.NotCached {
+	if unreadable && cacheapi.ReasonOf(fillErr) == cacheapi.NotCached {
 		return nil, err
 	}
 	return obj, n.qualifyMiss(ctx, req, fillErr)
 }
 
 // getFromRepository serves a coordinator that leaves version control to this node.
-func (n *Node) getFromRepository(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (n *Node) getFromRepository(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	resp, err := n.cfg.Source.FetchWith(ctx, req.Target, upstream.Validators{}, call.Options{Delegated: true, Revalidate: req.Revalidate})
 	if err != nil {
 		return nil, err
 	}
-	return &cache.Object{Size: resp.Size, Age: resp.Age, Source: cache.Upstream, Body: struct{ io.ReadCloser }{resp.Body}}, nil // a body that can seek would count as verified
+	return &cacheapi.Object{Size: resp.Size, Age: resp.Age, Source: cacheapi.Upstream, Body: struct{ io.ReadCloser }{resp.Body}}, nil // a body that can seek would count as verified
 }
 
 // qualifyMiss returns err, which it marks as Uncertain if it is a miss that does not speak for other nodes.
-func (n *Node) qualifyMiss(ctx context.Context, req cache.Request, err error) error {
-	miss, ok := errors.AsType[*cache.Error](err)
-	if !ok || miss.Reason != cache.NotCached || req.Mode == cache.Peek || n.fills.Cluster == nil {
+func (n *Node) qualifyMiss(ctx context.Context, req cacheapi.Request, err error) error {
+	miss, ok := errors.AsType[*cacheapi.Error](err)
+	if !ok || miss.Reason != cacheapi.NotCached || req.Mode == cacheapi.Peek || n.fills.Cluster == nil {
 		return err
 	}
 	defer local.BeginDiskWait(ctx)() // IsMissUncertain reads the index
@@ -336,7 +336,7 @@ func (n *Node) Renew(ctx context.Context, t target.Target, number uint64) (body 
 }
 
 // Paths returns the node's knowledge of import paths.
-func (n *Node) Paths() probe.Paths { return n.documents }
+func (n *Node) Paths() pkgpath.Paths { return n.documents }
 
 // Name adds m to its module's version list, unless m is a pseudo-version or +incompatible. Call
 // Name for cached versions that did not come from upstream, such as imports.
@@ -345,19 +345,19 @@ func (n *Node) Name(ctx context.Context, m module.Version) { n.documents.Name(ct
 // Take stores obj, another node's copy of t, and closes its body. It never replaces an immutable
 // object or a newer document. It verifies a zip or go.mod against the checksum database unless the
 // other node has done so. It does not report a failure to write a document.
-func (n *Node) Take(ctx context.Context, t target.Target, obj *cache.Object) error {
+func (n *Node) Take(ctx context.Context, t target.Target, obj *cacheapi.Object) error {
 	return n.take(ctx, t, obj, false)
 }
 
 // Replace is like Take, but overwrites the local copy of an immutable object, to repair it or
 // resolve a conflict. It verifies obj even if the other node claims to have done so. store.Disk
 // quarantines a module file that is replaced with different content.
-func (n *Node) Replace(ctx context.Context, t target.Target, obj *cache.Object) error {
+func (n *Node) Replace(ctx context.Context, t target.Target, obj *cacheapi.Object) error {
 	obj.Verified = false
 	return n.take(ctx, t, obj, true)
 }
 
-func (n *Node) take(ctx context.Context, t target.Target, obj *cache.Object, replace bool) (err error) {
+func (n *Node) take(ctx context.Context, t target.Target, obj *cacheapi.Object, replace bool) (err error) {
 	defer work.Recover(ctx, n.cfg.Logger, "taking "+t.Describe(), &err, "key", t.String())
 	defer obj.Body.Close()
 	if err := n.cfg.Purges.Check(t.String()); err != nil {
@@ -376,12 +376,12 @@ func (n *Node) take(ctx context.Context, t target.Target, obj *cache.Object, rep
 }
 
 // TakeHot is like Take, but stores obj in Config.Hot. t must be a .info, .mod or .zip file.
-func (n *Node) TakeHot(ctx context.Context, t target.Target, obj *cache.Object) error {
+func (n *Node) TakeHot(ctx context.Context, t target.Target, obj *cacheapi.Object) error {
 	return n.fills.TakeHot(ctx, t, obj)
 }
 
 // Vet reports whether the checksum database confirms that t has the hash h1. It returns false and
-// nil if no database covers t. The error has the reason cache.Mismatch if the database has a
+// nil if no database covers t. The error has the reason cacheapi.Mismatch if the database has a
 // different hash; any other error means that the lookup failed.
 func (n *Node) Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error) {
 	return n.fills.Vet(ctx, t, h1)

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 )
@@ -30,14 +30,14 @@ func TestRequestsThatACommandCanDoWithoutDoNotOutwaitAHangingSource(t *testing.T
 		})
 		for _, step := range []struct {
 			name string
-			mode cache.Mode
-			want cache.Reason
+			mode cacheapi.Mode
+			want cacheapi.Reason
 		}{
-			{"example.com/org/@v/v1.0.0.info", cache.AllowFill, cache.Slow},
-			{"example.com/org/@v/v1.0.0.info", cache.OnlyIfCached, cache.NotCached}, // while that fill is still running
-			{"example.com/replaced/@v/list", cache.AllowFill, cache.Slow},
+			{"example.com/org/@v/v1.0.0.info", cacheapi.AllowFill, cacheapi.Slow},
+			{"example.com/org/@v/v1.0.0.info", cacheapi.OnlyIfCached, cacheapi.NotCached}, // while that fill is still running
+			{"example.com/replaced/@v/list", cacheapi.AllowFill, cacheapi.Slow},
 		} {
-			if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(step.name), Mode: step.mode}); cache.ReasonOf(err) != step.want {
+			if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(step.name), Mode: step.mode}); cacheapi.ReasonOf(err) != step.want {
 				t.Errorf("%s in mode %v: got %v, want reason %v", step.name, step.mode, err, step.want)
 			}
 		}

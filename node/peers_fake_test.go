@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -25,8 +25,8 @@ import (
 type fakePeers struct {
 	t          *testing.T
 	route      []node.Coordinator
-	peek       func(t target.Target) (*cache.Object, error)
-	coordinate func(ctx context.Context, id string, req cache.Request) (*cache.Object, error)
+	peek       func(t target.Target) (*cacheapi.Object, error)
+	coordinate func(ctx context.Context, id string, req cacheapi.Request) (*cacheapi.Object, error)
 
 	unresponsive []string // IDs of nodes that fail health checks
 
@@ -54,19 +54,19 @@ func newPeers(t *testing.T, ids ...string) *fakePeers {
 
 func (p *fakePeers) Coordinators(target.Target) []node.Coordinator { return p.route }
 
-func (p *fakePeers) Peek(_ context.Context, t target.Target) (*cache.Object, error) {
+func (p *fakePeers) Peek(_ context.Context, t target.Target) (*cacheapi.Object, error) {
 	p.mu.Lock()
 	p.peeks++
 	p.mu.Unlock()
 	if p.peek == nil {
-		return nil, &cache.Error{Reason: cache.NotCached}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 	}
 	obj, err := p.peek(t)
 	return p.watched(obj), err
 }
 
-func (p *fakePeers) Coordinate(ctx context.Context, id string, req cache.Request) (*cache.Object, error) {
-	if req.Mode != cache.Coordinate && req.Mode != cache.Peek || req.Hops != 1 || id == "self" || ctx.Err() != nil {
+func (p *fakePeers) Coordinate(ctx context.Context, id string, req cacheapi.Request) (*cacheapi.Object, error) {
+	if req.Mode != cacheapi.Coordinate && req.Mode != cacheapi.Peek || req.Hops != 1 || id == "self" || ctx.Err() != nil {
 		p.t.Errorf("%s was called with mode %d and %d hops, %v", id, req.Mode, req.Hops, ctx.Err())
 	}
 	p.mu.Lock()
@@ -92,7 +92,7 @@ func (p *fakePeers) requests() []string {
 	return p.called
 }
 
-func (p *fakePeers) watched(obj *cache.Object) *cache.Object {
+func (p *fakePeers) watched(obj *cacheapi.Object) *cacheapi.Object {
 	if obj == nil {
 		return nil
 	}
@@ -158,14 +158,14 @@ func (b *fakeBody) Proof() (string, bool) { return b.h1, b.verified }
 
 // streamingObject returns an object that is still being filled. Its body yields data and then err,
 // which is io.EOF for a successful fill.
-func streamingObject(data []byte, size int64, err error, h1 string) *cache.Object {
-	return &cache.Object{Size: size, Source: cache.Upstream, Body: &fakeBody{bytes.NewReader(data), err, h1, true}}
+func streamingObject(data []byte, size int64, err error, h1 string) *cacheapi.Object {
+	return &cacheapi.Object{Size: size, Source: cacheapi.Upstream, Body: &fakeBody{bytes.NewReader(data), err, h1, true}}
 }
 
 // storedObject returns a verified copy from another node's disk.
-func storedObject(data []byte, h1 string) *cache.Object {
-	return &cache.Object{
-		Size: int64(len(data)), SHA256: sha256.Sum256(data), H1: h1, Verified: true, Source: cache.Disk,
+func storedObject(data []byte, h1 string) *cacheapi.Object {
+	return &cacheapi.Object{
+		Size: int64(len(data)), SHA256: sha256.Sum256(data), H1: h1, Verified: true, Source: cacheapi.Disk,
 		Body: &fakeBody{bytes.NewReader(data), io.EOF, h1, true},
 	}
 }

@@ -8,15 +8,15 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
 )
 
 // listObject returns a list of the given age, as another node would send it.
-func listObject(body string, age time.Duration, stale bool) *cache.Object {
-	return &cache.Object{
+func listObject(body string, age time.Duration, stale bool) *cacheapi.Object {
+	return &cacheapi.Object{
 		Size: int64(len(body)), SHA256: [32]byte{1}, Age: age, TTL: max(0, time.Minute-age), Stale: stale,
 		Body: &fakeBody{bytes.NewReader([]byte(body)), io.EOF, "", false},
 	}
@@ -27,16 +27,18 @@ func listObject(body string, age time.Duration, stale bool) *cache.Object {
 func TestNodePrefersTheNewestListAmongLocalAndPeerCopies(t *testing.T) {
 	t.Parallel()
 	const own, home, region = "v1.0.0\n", "v1.0.0\nv1.1.0\n", "v1.0.0\nv1.2.0\n"
-	timesOut := func() (*cache.Object, error) { return nil, &cache.Error{Reason: cache.Slow, Source: "proxy.example"} }
-	returns := func(body string, age time.Duration, stale bool) func() (*cache.Object, error) {
-		return func() (*cache.Object, error) { return listObject(body, age, stale), nil }
+	timesOut := func() (*cacheapi.Object, error) {
+		return nil, &cacheapi.Error{Reason: cacheapi.Slow, Source: "proxy.example"}
+	}
+	returns := func(body string, age time.Duration, stale bool) func() (*cacheapi.Object, error) {
+		return func() (*cacheapi.Object, error) { return listObject(body, age, stale), nil }
 	}
 	const hour = time.Hour
 	for _, test := range []struct {
 		name      string
 		own       time.Duration
-		home      func() (*cache.Object, error)
-		region    func() (*cache.Object, error)
+		home      func() (*cacheapi.Object, error)
+		region    func() (*cacheapi.Object, error)
 		want      string // empty if an error is expected
 		age       time.Duration
 		stale     bool
@@ -63,10 +65,10 @@ func TestNodePrefersTheNewestListAmongLocalAndPeerCopies(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				up := newScripted(map[string]string{listName: "v1.9.0\n"})
 				peers := newPeers(t, "near1")
-				peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) { return test.home() }
-				peers.peek = func(requested target.Target) (*cache.Object, error) {
+				peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) { return test.home() }
+				peers.peek = func(requested target.Target) (*cacheapi.Object, error) {
 					if requested.Kind != target.List { // no node has any version cached
-						return nil, &cache.Error{Reason: cache.NotCached}
+						return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 					}
 					return test.region()
 				}
@@ -76,9 +78,9 @@ func TestNodePrefersTheNewestListAmongLocalAndPeerCopies(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				body, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)})
+				body, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)})
 				if test.want == "" {
-					if cache.ReasonOf(err) != cache.Slow {
+					if cacheapi.ReasonOf(err) != cacheapi.Slow {
 						t.Errorf("got %q, %v, want upstream's error", body, err)
 					}
 				} else if err != nil || string(body) != test.want || obj.Age != test.age || obj.Stale != test.stale {
@@ -97,7 +99,7 @@ func TestNodeWaitsBeforeRefetchingAStaleListFromTheCoordinator(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		peers := newPeers(t, "near1")
-		peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
+		peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
 			return listObject("v1.0.0\n", time.Hour, true), nil
 		}
 		n, _ := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers})
@@ -106,7 +108,7 @@ func TestNodeWaitsBeforeRefetchingAStaleListFromTheCoordinator(t *testing.T) {
 			requests int
 		}{{0, 1}, {time.Second, 0}, {3 * time.Second, 0}, {2 * time.Second, 1}} {
 			time.Sleep(step.after)
-			if _, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)}); err != nil || !obj.Stale {
+			if _, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)}); err != nil || !obj.Stale {
 				t.Errorf("after %v: %+v, %v", step.after, obj, err)
 			}
 			synctest.Wait() // a stale response counts as a failure, so later fetches of the list run in the background
@@ -124,15 +126,15 @@ func TestPeekReturnsOnlyAStoredList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(map[string]string{infoName: infoBody, listName: "v1.0.0\n"})
 		n, _ := newNode(t, node.Config{Upstream: up})
-		if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(infoName)}); err != nil {
+		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(infoName)}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		peek := cache.Request{Target: target.MustParse(listName), Mode: cache.Peek}
-		if body, _, err := read(t.Context(), n, peek); cache.ReasonOf(err) != cache.NotCached {
+		peek := cacheapi.Request{Target: target.MustParse(listName), Mode: cacheapi.Peek}
+		if body, _, err := read(t.Context(), n, peek); cacheapi.ReasonOf(err) != cacheapi.NotCached {
 			t.Errorf("without a document: %q, %v, want NotCached", body, err)
 		}
-		if _, _, err := read(t.Context(), n, cache.Request{Target: peek.Target}); err != nil {
+		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: peek.Target}); err != nil {
 			t.Fatal(err)
 		}
 		for _, after := range []time.Duration{0, 400 * 24 * time.Hour} {
@@ -153,14 +155,14 @@ func TestListWithAFutureTimestampIsReplaced(t *testing.T) {
 	for _, ids := range [][]string{{"near1"}, {"self"}} {
 		synctest.Test(t, func(t *testing.T) {
 			peers := newPeers(t, ids...)
-			peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
+			peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
 				return listObject("v1.1.0\n", 0, false), nil
 			}
 			n, mem := newNode(t, node.Config{Upstream: newScripted(map[string]string{listName: "v1.1.0\n"}), Peers: peers})
 			if err := mem.PutDocument(listName, store.Document{Body: []byte("v1.0.0\n"), Fetched: time.Now().Add(time.Hour)}); err != nil {
 				t.Fatal(err)
 			}
-			body, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)})
+			body, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)})
 			if err != nil || string(body) != "v1.1.0\n" || obj.Stale {
 				t.Errorf("with coordinators %q: %q, %+v, %v", ids, body, obj, err)
 			}

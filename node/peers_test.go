@@ -14,7 +14,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -45,7 +45,7 @@ func TestFillFromTheCoordinatorIsStoredWithoutUsingUpstream(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				up := newScripted(nil)
 				peers := newPeers(t, "far1", "far2", "self")
-				peers.coordinate = func(_ context.Context, _ string, req cache.Request) (*cache.Object, error) {
+				peers.coordinate = func(_ context.Context, _ string, req cacheapi.Request) (*cacheapi.Object, error) {
 					time.Sleep(time.Second)
 					if req.Target.String() != test.target {
 						t.Errorf("unexpected request for %v", req.Target)
@@ -56,7 +56,7 @@ func TestFillFromTheCoordinatorIsStoredWithoutUsingUpstream(t *testing.T) {
 				var callers sync.WaitGroup
 				for range 50 {
 					callers.Go(func() {
-						got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(test.target)})
+						got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(test.target)})
 						if err != nil || !bytes.Equal(got, test.data) {
 							t.Errorf("read %d bytes, %v, want %d", len(got), err, len(test.data))
 						}
@@ -79,38 +79,38 @@ func TestFillFromTheCoordinatorIsStoredWithoutUsingUpstream(t *testing.T) {
 
 func TestErrorFromTheCoordinatorDeterminesWhetherTheNodeFailsOver(t *testing.T) {
 	t.Parallel()
-	cacheErr := func(reason cache.Reason, source string) error {
-		return &cache.Error{Reason: reason, Source: source, Text: "x"}
+	cacheErr := func(reason cacheapi.Reason, source string) error {
+		return &cacheapi.Error{Reason: reason, Source: source, Text: "x"}
 	}
-	unreachable := &cache.Error{Reason: cache.Slow, Source: "proxy.example", Unreachable: true}
+	unreachable := &cacheapi.Error{Reason: cacheapi.Slow, Source: "proxy.example", Unreachable: true}
 	for _, test := range []struct {
 		name             string
 		route            []string
 		err              error // returned by the first coordinator
 		called           []string
 		upstreamRequests int
-		reason           cache.Reason // reason of the resulting error; zero for success
+		reason           cacheapi.Reason // reason of the resulting error; zero for success
 	}{
 		{"ok", []string{"far1", "far2", "self"}, nil, []string{"far1"}, 0, 0},
 		{"unresponsive", []string{"far1", "far2", "self"}, unresponsiveErr("far1"), []string{"far1", "far2"}, 0, 0},
 		{"unresponsive, this node is next", []string{"far1", "self", "far2"}, unresponsiveErr("far1"), []string{"far1"}, 1, 0},
 		{"unresponsive, no other coordinator", []string{"far1"}, unresponsiveErr("far1"), []string{"far1"}, 1, 0},
 		{"overloaded", []string{"near1", "near2"}, &wire.PeerError{Code: codes.ResourceExhausted, Err: errors.New("x")}, []string{"near1", "near2"}, 0, 0},
-		{"busy", []string{"far1", "far2"}, cacheErr(cache.Busy, "far1"), []string{"far1", "far2"}, 0, 0},
-		{"upstream is busy", []string{"far1", "far2"}, cacheErr(cache.Busy, "proxy.example"), []string{"far1"}, 0, cache.Busy},
-		{"offline", []string{"far1", "far2"}, cacheErr(cache.NotCached, "far1"), []string{"far1", "far2"}, 0, 0},
-		{"internal error", []string{"far1", "far2"}, cacheErr(cache.Internal, "far1"), []string{"far1", "far2"}, 0, 0},
-		{"absent", []string{"far1", "far2"}, cacheErr(cache.NotFound, "proxy.example"), []string{"far1"}, 0, cache.NotFound},
-		{"gone", []string{"far1", "far2"}, cacheErr(cache.Gone, "proxy.example"), []string{"far1"}, 0, cache.Gone},
-		{"denied in another region", []string{"far1", "far2"}, cacheErr(cache.Denied, "proxy.example"), []string{"far1"}, 1, 0},
-		{"denied in this region", []string{"near1", "near2"}, cacheErr(cache.Denied, "proxy.example"), []string{"near1"}, 0, cache.Denied},
-		{"checksum mismatch", []string{"far1", "far2"}, cacheErr(cache.Mismatch, "sum.example"), []string{"far1"}, 0, cache.Mismatch},
-		{"timeout in another region", []string{"far1", "far2"}, cacheErr(cache.Slow, "proxy.example"), []string{"far1"}, 1, 0},
-		{"timeout in this region", []string{"near1", "near2"}, cacheErr(cache.Slow, "proxy.example"), []string{"near1"}, 0, cache.Slow},
+		{"busy", []string{"far1", "far2"}, cacheErr(cacheapi.Busy, "far1"), []string{"far1", "far2"}, 0, 0},
+		{"upstream is busy", []string{"far1", "far2"}, cacheErr(cacheapi.Busy, "proxy.example"), []string{"far1"}, 0, cacheapi.Busy},
+		{"offline", []string{"far1", "far2"}, cacheErr(cacheapi.NotCached, "far1"), []string{"far1", "far2"}, 0, 0},
+		{"internal error", []string{"far1", "far2"}, cacheErr(cacheapi.Internal, "far1"), []string{"far1", "far2"}, 0, 0},
+		{"absent", []string{"far1", "far2"}, cacheErr(cacheapi.NotFound, "proxy.example"), []string{"far1"}, 0, cacheapi.NotFound},
+		{"gone", []string{"far1", "far2"}, cacheErr(cacheapi.Gone, "proxy.example"), []string{"far1"}, 0, cacheapi.Gone},
+		{"denied in another region", []string{"far1", "far2"}, cacheErr(cacheapi.Denied, "proxy.example"), []string{"far1"}, 1, 0},
+		{"denied in this region", []string{"near1", "near2"}, cacheErr(cacheapi.Denied, "proxy.example"), []string{"near1"}, 0, cacheapi.Denied},
+		{"checksum mismatch", []string{"far1", "far2"}, cacheErr(cacheapi.Mismatch, "sum.example"), []string{"far1"}, 0, cacheapi.Mismatch},
+		{"timeout in another region", []string{"far1", "far2"}, cacheErr(cacheapi.Slow, "proxy.example"), []string{"far1"}, 1, 0},
+		{"timeout in this region", []string{"near1", "near2"}, cacheErr(cacheapi.Slow, "proxy.example"), []string{"near1"}, 0, cacheapi.Slow},
 		{"no route from another region", []string{"far1", "far2"}, unreachable, []string{"far1", "far2"}, 0, 0},
 		{"no route from this region", []string{"near1", "near2"}, unreachable, []string{"near1", "near2"}, 0, 0},
-		{"broken in another region", []string{"far1", "far2"}, cacheErr(cache.Broken, "proxy.example"), []string{"far1"}, 1, 0},
-		{"broken in this region", []string{"near1", "near2"}, cacheErr(cache.Broken, "proxy.example"), []string{"near1"}, 0, cache.Broken},
+		{"broken in another region", []string{"far1", "far2"}, cacheErr(cacheapi.Broken, "proxy.example"), []string{"far1"}, 1, 0},
+		{"broken in this region", []string{"near1", "near2"}, cacheErr(cacheapi.Broken, "proxy.example"), []string{"near1"}, 0, cacheapi.Broken},
 		{"this node", []string{"self", "far1"}, nil, nil, 1, 0},
 		{"no node", nil, nil, nil, 1, 0},
 	} {
@@ -122,15 +122,15 @@ func TestErrorFromTheCoordinatorDeterminesWhetherTheNodeFailsOver(t *testing.T) 
 					bodies := map[string]string{modName: modBody, zipName: string(zip), listName: "v1.0.0\n"}
 					up := newScripted(bodies)
 					peers := newPeers(t, test.route...)
-					peers.coordinate = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
+					peers.coordinate = func(_ context.Context, id string, _ cacheapi.Request) (*cacheapi.Object, error) {
 						if id == test.route[0] && test.err != nil {
 							return nil, test.err
 						}
 						return storedObject([]byte(bodies[name]), map[string]string{zipName: h1}[name]), nil
 					}
 					n, _ := newNode(t, node.Config{Upstream: up, Peers: peers})
-					got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)})
-					if test.reason == 0 && (err != nil || string(got) != bodies[name]) || test.reason != 0 && cache.ReasonOf(err) != test.reason {
+					got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)})
+					if test.reason == 0 && (err != nil || string(got) != bodies[name]) || test.reason != 0 && cacheapi.ReasonOf(err) != test.reason {
 						t.Errorf("%d bytes, %v, want reason %v", len(got), err, test.reason)
 					}
 					checkCalled(t, peers.requests(), test.called...)
@@ -147,8 +147,8 @@ func TestNotFoundFromACoordinatorKeepsItsRemainingTTL(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		peers := newPeers(t, "far1")
-		peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
-			return nil, &cache.Error{Reason: cache.NotFound, Source: "proxy.example", RetryAfter: 20 * time.Second}
+		peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
+			return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "proxy.example", RetryAfter: 20 * time.Second}
 		}
 		n, _ := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers})
 		for _, step := range []struct {
@@ -157,9 +157,9 @@ func TestNotFoundFromACoordinatorKeepsItsRemainingTTL(t *testing.T) {
 			left     time.Duration
 		}{{0, 1, 20 * time.Second}, {15 * time.Second, 0, 5 * time.Second}, {6 * time.Second, 1, 20 * time.Second}} {
 			time.Sleep(step.wait)
-			_, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(modName)})
-			e, ok := errors.AsType[*cache.Error](err)
-			if !ok || e.Reason != cache.NotFound || e.RetryAfter != step.left || len(peers.requests()) != step.requests {
+			_, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(modName)})
+			e, ok := errors.AsType[*cacheapi.Error](err)
+			if !ok || e.Reason != cacheapi.NotFound || e.RetryAfter != step.left || len(peers.requests()) != step.requests {
 				t.Errorf("after %v: %v, cached for %v, want %v", step.wait, err, e.RetryAfter, step.left)
 			}
 		}
@@ -175,22 +175,24 @@ func TestRegionalCopiesAreTriedBeforeTheCoordinator(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			peers := newPeers(t, "far1", "self")
 			calls := 0
-			peers.peek = func(target.Target) (*cache.Object, error) {
+			peers.peek = func(target.Target) (*cacheapi.Object, error) {
 				obj := storedObject(zip, h1)
 				if calls++; calls <= failures {
 					obj.Body = &fakeBody{bytes.NewReader(zip[:rand.IntN(len(zip))]), unresponsiveErr("n2"), "", false}
 				}
 				return obj, nil
 			}
-			peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) { return storedObject(zip, h1), nil }
+			peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
+				return storedObject(zip, h1), nil
+			}
 			up := newScripted(nil)
 			n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
-			got, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName)})
+			got, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName)})
 			if err != nil || !bytes.Equal(got, zip) {
 				t.Errorf("%d failed transfers: %d bytes, %v, want %d", failures, len(got), err, len(zip))
 			}
-			if failures == 0 && obj.Source != cache.Peer {
-				t.Errorf("source %v, want %v", obj.Source, cache.Peer)
+			if failures == 0 && obj.Source != cacheapi.Peer {
+				t.Errorf("source %v, want %v", obj.Source, cacheapi.Peer)
 			}
 			if requests := len(peers.requests()); requests != failures/3 || up.count(zipName) != 0 {
 				t.Errorf("%d failed transfers: %d coordinator requests, %d upstream requests", failures, requests, up.count(zipName))
@@ -210,7 +212,7 @@ func TestReadersSurviveCoordinatorsFailingPartwayThroughAZip(t *testing.T) {
 		sizes := []int64{-1, int64(len(zip))}
 		synctest.Test(t, func(t *testing.T) {
 			peers := newPeers(t, "far1", "far2", "far3", "self")
-			peers.coordinate = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
+			peers.coordinate = func(_ context.Context, id string, _ cacheapi.Request) (*cacheapi.Object, error) {
 				i := int(id[3] - '1')
 				obj := streamingObject(zip[:cut[i]], sizes[rand.IntN(2)], unresponsiveErr(id), h1)
 				obj.Body.(*fakeBody).Reader = &slowReader{obj.Body.(*fakeBody).Reader}
@@ -222,7 +224,7 @@ func TestReadersSurviveCoordinatorsFailingPartwayThroughAZip(t *testing.T) {
 			for i := range 4 {
 				callers.Go(func() {
 					time.Sleep(time.Duration(i) * time.Second)
-					got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName), Whole: i%3 == 0})
+					got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName), Whole: i%3 == 0})
 					if err != nil || !bytes.Equal(got, zip) {
 						t.Errorf("cut at %d: %d bytes, %v, want %d", cut, len(got), err, len(zip))
 					}
@@ -263,7 +265,7 @@ func TestFailoverToDifferentContentAbortsStreamingReaders(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				peers := newPeers(t, "far1", "far2")
-				peers.coordinate = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
+				peers.coordinate = func(_ context.Context, id string, _ cacheapi.Request) (*cacheapi.Object, error) {
 					obj := streamingObject(zip[:400<<10], int64(len(zip)), unresponsiveErr(id), "")
 					if id == "far2" {
 						obj = streamingObject(other, []int64{-1, int64(len(other))}[rand.IntN(2)], io.EOF, h1)
@@ -274,13 +276,13 @@ func TestFailoverToDifferentContentAbortsStreamingReaders(t *testing.T) {
 				n, mem := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers})
 				var callers sync.WaitGroup
 				callers.Go(func() {
-					got, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName)})
+					got, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName)})
 					if err == nil || len(got) == 0 || len(got) >= int(obj.Size) {
 						t.Errorf("a streaming reader got %d of %d bytes and %v, want an error", len(got), obj.Size, err)
 					}
 				})
 				callers.Go(func() {
-					got, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName), Whole: true})
+					got, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName), Whole: true})
 					if err != nil || !bytes.Equal(got, other) || obj.Size != int64(len(other)) {
 						t.Errorf("a caller that waited for the whole zip got %d bytes and %v, want %d", len(got), err, len(other))
 					}
@@ -305,25 +307,25 @@ func TestRequestInCoordinateModeDoesNotJoinAFillThatWaitsForAPeer(t *testing.T) 
 			up := newScripted(map[string]string{test.name: string(test.data)})
 			up.delay = time.Second
 			peers := newPeers(t, "near1", "self")
-			peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
+			peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
 				time.Sleep(20 * time.Second)
 				return streamingObject(test.data, -1, io.EOF, h1), nil
 			}
 			n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
-			request := func(mode cache.Mode, took time.Duration) func() {
+			request := func(mode cacheapi.Mode, took time.Duration) func() {
 				return func() {
 					start := time.Now()
-					got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(test.name), Mode: mode})
+					got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(test.name), Mode: mode})
 					if d := time.Since(start); err != nil || !bytes.Equal(got, test.data) || d != took {
 						t.Errorf("%s, mode %d: %d bytes, %v after %v, want %v", test.name, mode, len(got), err, d, took)
 					}
 				}
 			}
 			var callers sync.WaitGroup
-			callers.Go(request(cache.AllowFill, 20*time.Second))
+			callers.Go(request(cacheapi.AllowFill, 20*time.Second))
 			synctest.Wait()
 			for range 10 {
-				callers.Go(request(cache.Coordinate, time.Second))
+				callers.Go(request(cacheapi.Coordinate, time.Second))
 			}
 			callers.Wait()
 			time.Sleep(10 * time.Second)
@@ -348,15 +350,15 @@ func TestNodeThatFailsOverToItselfJoinsItsRunningUpstreamFetch(t *testing.T) {
 			up := newScripted(map[string]string{test.name: string(test.data)})
 			up.delay = 10 * time.Second
 			peers := newPeers(t, "near1", "self")
-			peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
+			peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
 				time.Sleep(3 * time.Second)
 				return nil, unresponsiveErr("near1")
 			}
 			n, _ := newNode(t, node.Config{Upstream: up, Peers: peers})
 			var callers sync.WaitGroup
-			for _, mode := range []cache.Mode{cache.AllowFill, cache.Coordinate, cache.AllowFill} {
+			for _, mode := range []cacheapi.Mode{cacheapi.AllowFill, cacheapi.Coordinate, cacheapi.AllowFill} {
 				callers.Go(func() {
-					got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(test.name), Mode: mode})
+					got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(test.name), Mode: mode})
 					if err != nil || !bytes.Equal(got, test.data) {
 						t.Errorf("%s, mode %d: %d bytes, %v", test.name, mode, len(got), err)
 					}
@@ -382,14 +384,14 @@ func TestReadersSwitchToAnUpstreamFetchWhenTheCoordinatorFails(t *testing.T) {
 				up := newScripted(map[string]string{zipName: string(zip)})
 				up.delay = delay
 				peers := newPeers(t, "near1", "self")
-				peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
+				peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
 					obj := streamingObject(zip[:cut], int64(len(zip)), unresponsiveErr("near1"), h1)
 					obj.Body.(*fakeBody).Reader = &slowReader{obj.Body.(*fakeBody).Reader}
 					return obj, nil
 				}
 				n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
 				var callers sync.WaitGroup
-				for _, req := range []cache.Request{{}, {Whole: true}, {Mode: cache.Coordinate}, {}} {
+				for _, req := range []cacheapi.Request{{}, {Whole: true}, {Mode: cacheapi.Coordinate}, {}} {
 					callers.Go(func() {
 						req.Target = target.MustParse(zipName)
 						got, _, err := read(t.Context(), n, req)
@@ -410,7 +412,7 @@ func TestReadersSwitchToAnUpstreamFetchWhenTheCoordinatorFails(t *testing.T) {
 
 func TestForwardedRequestsAreNotForwardedAgain(t *testing.T) {
 	t.Parallel()
-	for _, req := range []cache.Request{{Hops: 1}, {Hops: 2}, {Mode: cache.Coordinate}, {Mode: cache.Coordinate, Hops: 1}} {
+	for _, req := range []cacheapi.Request{{Hops: 1}, {Hops: 2}, {Mode: cacheapi.Coordinate}, {Mode: cacheapi.Coordinate, Hops: 1}} {
 		for _, name := range []string{modName, listName} {
 			peers := newPeers(t, "near1", "far1")
 			n, _ := newNode(t, node.Config{Upstream: newScripted(map[string]string{modName: modBody, listName: "v1.0.0\n"}), Peers: peers})
@@ -436,15 +438,15 @@ func TestOfflineNodeTriesItsPeersBeforeReturningNotCached(t *testing.T) {
 					up := newScripted(nil)
 					up.offline = true
 					peers := newPeers(t, "self", "near2", "far1")
-					peers.coordinate = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
+					peers.coordinate = func(_ context.Context, id string, _ cacheapi.Request) (*cacheapi.Object, error) {
 						if !test.home || id != "far1" {
-							return nil, &cache.Error{Reason: cache.NotCached, Source: id}
+							return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Source: id}
 						}
 						return storedObject([]byte(body), ""), nil
 					}
-					peers.peek = func(target.Target) (*cache.Object, error) {
+					peers.peek = func(target.Target) (*cacheapi.Object, error) {
 						if !test.peek {
-							return nil, &cache.Error{Reason: cache.NotCached}
+							return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 						}
 						obj := storedObject([]byte(body), "")
 						obj.Age = time.Hour
@@ -456,12 +458,12 @@ func TestOfflineNodeTriesItsPeersBeforeReturningNotCached(t *testing.T) {
 						}
 						return resolve.CompleteInventory("v1.0.0"), true
 					}})
-					got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)})
+					got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)})
 					if test.peek || test.home {
 						if err != nil || string(got) != body {
 							t.Errorf("got %q, %v", got, err)
 						}
-					} else if cache.ReasonOf(err) != cache.NotCached {
+					} else if cacheapi.ReasonOf(err) != cacheapi.NotCached {
 						t.Errorf("got %q, %v, want NotCached", got, err)
 					}
 					if up.count(name) != 0 {
@@ -479,13 +481,13 @@ func TestNodeThatFailsOverToItselfFetchesTheZipFromUpstreamOnce(t *testing.T) {
 	other := bytes.Repeat([]byte{'x'}, 400<<10)
 	synctest.Test(t, func(t *testing.T) {
 		peers := newPeers(t, "near1", "self")
-		peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
+		peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
 			return nil, unresponsiveErr("near1")
 		}
 		calls := 0
-		peers.peek = func(target.Target) (*cache.Object, error) {
+		peers.peek = func(target.Target) (*cacheapi.Object, error) {
 			if calls++; calls != 2 { // the second peek, if there is one, gets an invalid copy
-				return nil, &cache.Error{Reason: cache.NotCached}
+				return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 			}
 			obj := streamingObject(other, int64(len(other))+1, unresponsiveErr("near2"), "")
 			obj.Body.(*fakeBody).Reader = &slowReader{obj.Body.(*fakeBody).Reader}
@@ -493,7 +495,7 @@ func TestNodeThatFailsOverToItselfFetchesTheZipFromUpstreamOnce(t *testing.T) {
 		}
 		up := newScripted(map[string]string{zipName: string(zip)})
 		n, _ := newNode(t, node.Config{Upstream: up, Peers: peers})
-		got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName), Whole: true})
+		got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName), Whole: true})
 		if err != nil || !bytes.Equal(got, zip) || up.count(zipName) != 1 {
 			t.Errorf("%d bytes, %v, want %d", len(got), err, len(zip))
 		}
@@ -511,7 +513,7 @@ func TestFailoverSkipsUnresponsiveCoordinatorsAfterTheFirstTimeout(t *testing.T)
 			peers := newPeers(t, "far1", "far2", "far3", "far4")
 			peers.unresponsive = []string{"far1", "far2", "far3"}
 			running := 0
-			peers.coordinate = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
+			peers.coordinate = func(_ context.Context, id string, _ cacheapi.Request) (*cacheapi.Object, error) {
 				if running++; running > 1 {
 					t.Error("two coordinators are called concurrently")
 				}
@@ -525,7 +527,7 @@ func TestFailoverSkipsUnresponsiveCoordinatorsAfterTheFirstTimeout(t *testing.T)
 			up := newScripted(nil)
 			n, _ := newNode(t, node.Config{Upstream: up, Peers: peers})
 			start := time.Now()
-			got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)})
+			got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)})
 			if err != nil || !bytes.Equal(got, data) {
 				t.Errorf("%d bytes, %v, want %d", len(got), err, len(data))
 			}

@@ -18,7 +18,7 @@ import (
 	xsumdb "golang.org/x/mod/sumdb"
 	"golang.org/x/mod/sumdb/note"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
@@ -40,7 +40,7 @@ func (r *fakeSumdb) Fetch(_ context.Context, t target.Target) ([]byte, error) {
 	rec := httptest.NewRecorder()
 	r.server.ServeHTTP(rec, httptest.NewRequest(http.MethodGet, "/"+t.Rest, nil))
 	if rec.Code != http.StatusOK {
-		return nil, &cache.Error{Reason: cache.NotFound, Source: "sum.example.com", Text: rec.Body.String()}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "sum.example.com", Text: rec.Body.String()}
 	}
 	return rec.Body.Bytes(), nil
 }
@@ -118,23 +118,23 @@ func TestUnverifiedZipOrModFromAPeerIsCheckedAgainstSumdb(t *testing.T) {
 				bodies := map[string]string{zipName: string(zip), modName: modBody, infoName: infoBody}
 				up := newScripted(bodies)
 				peers := newPeers(t, "near1")
-				obj := func() *cache.Object {
-					return &cache.Object{Size: -1, H1: test.h1, Verified: test.verified, Body: &fakeBody{bytes.NewReader(test.content), io.EOF, test.h1, test.verified}}
+				obj := func() *cacheapi.Object {
+					return &cacheapi.Object{Size: -1, H1: test.h1, Verified: test.verified, Body: &fakeBody{bytes.NewReader(test.content), io.EOF, test.h1, test.verified}}
 				}
-				peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
+				peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
 					if source != "home" {
 						return nil, unresponsiveErr("near1")
 					}
 					return obj(), nil
 				}
 				if source == "region" {
-					peers.peek = func(target.Target) (*cache.Object, error) { return obj(), nil }
+					peers.peek = func(target.Target) (*cacheapi.Object, error) { return obj(), nil }
 				}
 				mem := store.NewMem()
 				writes := node.NewWriteBehind(mem, nil)
 				records, db := newFakeSumdb(t, mem, writes, zip)
 				n := node.New(node.Config{Store: mem, Documents: mem, Upstream: up, Peers: peers, Writes: writes, Databases: []*sumdb.DB{db}})
-				got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(test.target), Whole: true})
+				got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(test.target), Whole: true})
 				stopNode(n)
 				if err != nil || string(got) != bodies[test.target] {
 					t.Errorf("%d bytes, %v, want %d", len(got), err, len(bodies[test.target]))
@@ -178,18 +178,18 @@ func TestFirstCopyIsKeptWhenTwoFillsFetchTheSameObject(t *testing.T) {
 			reg := prometheus.NewRegistry()
 			up := newScripted(map[string]string{test.name: string(test.first)})
 			peers := newPeers(t, "near1")
-			peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
+			peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
 				time.Sleep(20 * time.Second)
 				return streamingObject(test.second, -1, io.EOF, h1), nil
 			}
 			n, mem := newNode(t, node.Config{Upstream: up, Peers: peers, Metrics: node.NewMetrics(reg)})
 			late := make(chan []byte)
 			go func() {
-				got, _, _ := read(t.Context(), n, cache.Request{Target: target.MustParse(test.name)})
+				got, _, _ := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(test.name)})
 				late <- got
 			}()
 			synctest.Wait()
-			if got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(test.name), Mode: cache.Coordinate}); err != nil || !bytes.Equal(got, test.first) {
+			if got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(test.name), Mode: cacheapi.Coordinate}); err != nil || !bytes.Equal(got, test.first) {
 				t.Errorf("%s: %d bytes, %v, want %d", test.name, len(got), err, len(test.first))
 			}
 			if got := <-late; !bytes.Equal(got, test.second) && !bytes.Equal(got, test.first) {

@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/store"
@@ -15,9 +15,9 @@ const prefetchZipSize = 64 << 20
 
 // prefetch serves a request for which no client is waiting. A hit does not count as a use for
 // eviction, and a miss may start a low-priority fill (see package gate).
-func (n *Node) prefetch(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (n *Node) prefetch(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	if !n.cfg.Readahead {
-		return nil, &cache.Error{Reason: cache.Busy, Text: "readahead is disabled on this node (--readahead off)"}
+		return nil, &cacheapi.Error{Reason: cacheapi.Busy, Text: "readahead is disabled on this node (--readahead off)"}
 	}
 	if !req.Target.Kind.Immutable() {
 		return n.documents.Get(ctx, req)
@@ -25,7 +25,7 @@ func (n *Node) prefetch(ctx context.Context, req cache.Request) (*cache.Object, 
 	req.Whole = true
 	rejected := n.checkPrefetch(req.Target)
 	if rejected != nil {
-		req.Mode = cache.Peek
+		req.Mode = cacheapi.Peek
 	}
 	obj, err := n.getImmutable(store.Unused(ctx), req)
 	if err != nil && rejected != nil {

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -42,8 +42,8 @@ func TestResponseToAZipPrefetchHasAHeaderButNoBody(t *testing.T) {
 					t.Errorf("got %v, want a header with %d bytes from upstream alone", m, size)
 				}
 			}
-			got, obj, err := fetchWire(t.Context(), cc, cache.Request{Target: zip, Ahead: true}, longTimeout)
-			if headers != 1 || err != nil || len(got) != 0 || int(obj.Size) != size || obj.Source != cache.Disk {
+			got, obj, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: zip, Ahead: true}, longTimeout)
+			if headers != 1 || err != nil || len(got) != 0 || int(obj.Size) != size || obj.Source != cacheapi.Disk {
 				t.Errorf("%d headers, then %d bytes of %+v, %v, want none of %d", headers, len(got), obj, err, size)
 			}
 		})
@@ -57,7 +57,7 @@ func remoteCoordinator(t *testing.T, cfg node.Config) *fakePeers {
 	home, _ := newNode(t, cfg)
 	cc := serveCache(t, node.ServiceConfig{Cache: home})
 	peers := newPeers(t, "far")
-	peers.coordinate = func(ctx context.Context, _ string, req cache.Request) (*cache.Object, error) {
+	peers.coordinate = func(ctx context.Context, _ string, req cacheapi.Request) (*cacheapi.Object, error) {
 		return wire.Get(ctx, cc, req, longTimeout)
 	}
 	return peers
@@ -73,7 +73,7 @@ func TestPrefetchIsFetchedThroughTheCoordinator(t *testing.T) {
 		if err := <-startPrefetch(t.Context(), n, file); err != nil {
 			t.Fatal(err)
 		}
-		if _, obj, err := read(t.Context(), n, cache.Request{Target: file}); err != nil || obj.Source != cache.Disk {
+		if _, obj, err := read(t.Context(), n, cacheapi.Request{Target: file}); err != nil || obj.Source != cacheapi.Disk {
 			t.Errorf("%v: %+v, %v, want a cache hit", kind, obj, err)
 		}
 	}
@@ -98,7 +98,7 @@ func TestClientSkipsThePrefetchQueueOfARemoteCoordinator(t *testing.T) {
 			synctest.Wait()
 		}
 		start := time.Now()
-		got, _, err := read(t.Context(), n, cache.Request{Target: last})
+		got, _, err := read(t.Context(), n, cacheapi.Request{Target: last})
 		if err != nil || !bytes.Equal(got, s.bodies[last.String()]) || time.Since(start) != s.delay {
 			t.Errorf("a client got %q, %v after %v, want it after %v", got, err, time.Since(start), s.delay)
 		}
@@ -117,11 +117,11 @@ func TestPrefetchFailureOtherThan404IsRetriedForAWaitingClient(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		fail     error
-		want     cache.Reason // reason of the client's error; zero for success
+		want     cacheapi.Reason // reason of the client's error; zero for success
 		requests int
 	}{
-		"upstream failure": {fail: &cache.Error{Reason: cache.Broken, Text: "no"}, requests: 2},
-		"not found":        {fail: &cache.Error{Reason: cache.NotFound, Text: "404"}, want: cache.NotFound, requests: 1},
+		"upstream failure": {fail: &cacheapi.Error{Reason: cacheapi.Broken, Text: "no"}, requests: 2},
+		"not found":        {fail: &cacheapi.Error{Reason: cacheapi.NotFound, Text: "404"}, want: cacheapi.NotFound, requests: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -133,14 +133,14 @@ func TestPrefetchFailureOtherThan404IsRetriedForAWaitingClient(t *testing.T) {
 				time.Sleep(s.delay / 2)
 				client := make(chan error, 1)
 				go func() {
-					_, _, err := read(t.Context(), n, cache.Request{Target: mod})
+					_, _, err := read(t.Context(), n, cacheapi.Request{Target: mod})
 					client <- err
 				}()
-				if err := <-prefetch; cache.ReasonOf(err) != cache.ReasonOf(test.fail) {
+				if err := <-prefetch; cacheapi.ReasonOf(err) != cacheapi.ReasonOf(test.fail) {
 					t.Errorf("the prefetch got %v, want %v", err, test.fail)
 				}
 				s.set(func() { s.fail = nil })
-				if err := <-client; cache.ReasonOf(err) != test.want || (err == nil) != (test.want == 0) || s.count(mod.String()) != test.requests {
+				if err := <-client; cacheapi.ReasonOf(err) != test.want || (err == nil) != (test.want == 0) || s.count(mod.String()) != test.requests {
 					t.Errorf("the client got %v after %d requests, want %v after %d", err, s.count(mod.String()), test.want, test.requests)
 				}
 			})

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/polite"
@@ -31,7 +31,7 @@ func TestPrefetchOfAListNeverDelaysANewTag(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				s, req := newScripted(map[string]string{listName: "v1.0.0\n"}), cache.Request{Target: target.MustParse(listName)}
+				s, req := newScripted(map[string]string{listName: "v1.0.0\n"}), cacheapi.Request{Target: target.MustParse(listName)}
 				n, _ := newNode(t, node.Config{Upstream: s, Readahead: true})
 				if _, _, err := read(t.Context(), n, req); err != nil {
 					t.Fatal(err)
@@ -40,7 +40,7 @@ func TestPrefetchOfAListNeverDelaysANewTag(t *testing.T) {
 				s.set(func() {
 					s.bodies[listName], s.delay = []byte(tagged), row.delay
 					if row.fail {
-						s.fail = &cache.Error{Reason: cache.Broken, Text: "connection reset"}
+						s.fail = &cacheapi.Error{Reason: cacheapi.Broken, Text: "connection reset"}
 					}
 				})
 				prefetched := startPrefetch(t.Context(), n, req.Target)
@@ -72,12 +72,12 @@ func TestClientDoesNotWaitForQueuedListPrefetches(t *testing.T) {
 		}
 		for _, i := range []int{many, many - 1} {
 			start := time.Now()
-			if _, _, err := read(t.Context(), n, cache.Request{Target: list(i)}); cache.ReasonOf(err) != cache.NotFound || time.Since(start) != s.delay {
+			if _, _, err := read(t.Context(), n, cacheapi.Request{Target: list(i)}); cacheapi.ReasonOf(err) != cacheapi.NotFound || time.Since(start) != s.delay {
 				t.Errorf("a client waited %v for list %d, %v, want %v", time.Since(start), i, err, s.delay)
 			}
 		}
 		for i, done := range results {
-			if err := <-done; cache.ReasonOf(err) != cache.NotFound || s.count(list(i).String()) != 1 {
+			if err := <-done; cacheapi.ReasonOf(err) != cacheapi.NotFound || s.count(list(i).String()) != 1 {
 				t.Errorf("list %d: %v, %d requests, want 1", i, err, s.count(list(i).String()))
 			}
 		}
@@ -87,9 +87,9 @@ func TestClientDoesNotWaitForQueuedListPrefetches(t *testing.T) {
 func TestUnclaimedPrefetchDoesNotHideANewModule(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, req := newScripted(map[string]string{}), cache.Request{Target: target.MustParse(listName)}
+		s, req := newScripted(map[string]string{}), cacheapi.Request{Target: target.MustParse(listName)}
 		n, _ := newNode(t, node.Config{Upstream: s, Readahead: true})
-		if err := <-startPrefetch(t.Context(), n, req.Target); cache.ReasonOf(err) != cache.NotFound {
+		if err := <-startPrefetch(t.Context(), n, req.Target); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 			t.Fatal(err)
 		}
 		s.set(func() { s.bodies[listName] = []byte("v1.0.0\n") })
@@ -110,7 +110,7 @@ func TestRefusedPrefetchDoesNotFallThroughAPipe(t *testing.T) {
 	}
 	n, _ := newNode(t, node.Config{Upstream: client, Readahead: true})
 	hosts.Host(strings.TrimPrefix(first.URL, "http://"), polite.Proxy).Refused(time.Hour, true, "429")
-	if err := <-startPrefetch(t.Context(), n, target.MustParse(listName)); cache.ReasonOf(err) != cache.Busy || len(second.Requests()) > 0 {
+	if err := <-startPrefetch(t.Context(), n, target.MustParse(listName)); cacheapi.ReasonOf(err) != cacheapi.Busy || len(second.Requests()) > 0 {
 		t.Errorf("got %v, and the second upstream got %q", err, second.Requests())
 	}
 }
@@ -120,12 +120,12 @@ func TestCoordinatorKeepsAPrefetchedListOnlyIfAClientOfAnotherNodeClaimsIt(t *te
 	for _, bodies := range []map[string]string{{listName: "v1.0.0\n"}, {}} {
 		for claimed, fetches := range map[bool]int{true: 1, false: 2} {
 			synctest.Test(t, func(t *testing.T) {
-				s, req := newScripted(bodies), cache.Request{Target: target.MustParse(listName)}
+				s, req := newScripted(bodies), cacheapi.Request{Target: target.MustParse(listName)}
 				peers := remoteCoordinator(t, node.Config{Upstream: s, Readahead: true})
 				first, _ := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers, Readahead: true})
 				second, _ := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers, Readahead: true})
 				check := func(n *node.Node) {
-					if body, _, err := read(t.Context(), n, req); string(body) != bodies[listName] || err != nil && !cache.ReasonOf(err).Missing() {
+					if body, _, err := read(t.Context(), n, req); string(body) != bodies[listName] || err != nil && !cacheapi.ReasonOf(err).Missing() {
 						t.Errorf("got %q, %v", body, err)
 					}
 				}

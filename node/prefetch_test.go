@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
@@ -32,7 +32,7 @@ func manyMods(n int) map[string]string {
 func startPrefetch(ctx context.Context, n *node.Node, t target.Target) <-chan error {
 	done := make(chan error, 1)
 	go func() {
-		obj, err := n.Get(ctx, cache.Request{Target: t, Ahead: true})
+		obj, err := n.Get(ctx, cacheapi.Request{Target: t, Ahead: true})
 		if err == nil {
 			obj.Body.Close()
 		}
@@ -51,8 +51,8 @@ func TestPrefetchedZipIsServedFromDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got, obj, err := read(t.Context(), n, cache.Request{Target: zip})
-	if err != nil || !bytes.Equal(got, fake.Zip(modPath, modVers)) || obj.Source != cache.Disk {
+	got, obj, err := read(t.Context(), n, cacheapi.Request{Target: zip})
+	if err != nil || !bytes.Equal(got, fake.Zip(modPath, modVers)) || obj.Source != cacheapi.Disk {
 		t.Errorf("got %d bytes, %v, want all from the disk", len(got), err)
 	}
 	if got := fake.Count(".zip"); got != 1 {
@@ -77,7 +77,7 @@ func TestClientDoesNotWaitForQueuedPrefetches(t *testing.T) {
 		}
 		for _, i := range []int{many, many - 1} {
 			start := time.Now()
-			if _, _, err := read(t.Context(), n, cache.Request{Target: name(i)}); err != nil || time.Since(start) != s.delay {
+			if _, _, err := read(t.Context(), n, cacheapi.Request{Target: name(i)}); err != nil || time.Since(start) != s.delay {
 				t.Errorf("a client waited %v for module %d, %v, want %v", time.Since(start), i, err, s.delay)
 			}
 		}
@@ -122,12 +122,12 @@ func TestPrefetchNeverUsesVersionControl(t *testing.T) {
 	const other = "example.com/elsewhere"
 	for name, test := range map[string]struct {
 		list, private, path string
-		want                cache.Reason
+		want                cacheapi.Reason
 	}{
-		"proxy only":        {fake.URL, "", other, cache.NotFound},
-		"proxy then direct": {fake.URL + ",direct", "", other, cache.NotCached},
-		"direct":            {"direct", "", modPath, cache.NotCached},
-		"private":           {fake.URL + ",direct", "example.com", modPath, cache.NotCached},
+		"proxy only":        {fake.URL, "", other, cacheapi.NotFound},
+		"proxy then direct": {fake.URL + ",direct", "", other, cacheapi.NotCached},
+		"direct":            {"direct", "", modPath, cacheapi.NotCached},
+		"private":           {fake.URL + ",direct", "example.com", modPath, cacheapi.NotCached},
 	} {
 		t.Run(name, func(t *testing.T) {
 			vcs := &countingVCS{}
@@ -137,13 +137,13 @@ func TestPrefetchNeverUsesVersionControl(t *testing.T) {
 			}
 			n, _ := newNode(t, node.Config{Upstream: client, Private: test.private, Readahead: true})
 			mod := fileOf(t, test.path, modVers, target.Mod)
-			if err := <-startPrefetch(t.Context(), n, mod); cache.ReasonOf(err) != test.want || vcs.fetches != 0 {
+			if err := <-startPrefetch(t.Context(), n, mod); cacheapi.ReasonOf(err) != test.want || vcs.fetches != 0 {
 				t.Errorf("got %v after %d VCS fetches, want %v and no fetch", err, vcs.fetches, test.want)
 			}
-			if test.want != cache.NotCached {
+			if test.want != cacheapi.NotCached {
 				return
 			}
-			if _, _, err := read(t.Context(), n, cache.Request{Target: mod}); err != nil || vcs.fetches != 1 {
+			if _, _, err := read(t.Context(), n, cacheapi.Request{Target: mod}); err != nil || vcs.fetches != 1 {
 				t.Errorf("a client got %v after %d VCS fetches, want the file from version control", err, vcs.fetches)
 			}
 		})
@@ -173,7 +173,7 @@ func TestPrefetchRequiresReadaheadAndFreeOrReclaimableDiskSpace(t *testing.T) {
 			n, _ := newNode(t, node.Config{Upstream: s, Readahead: !test.off, Usage: func() store.Usage { return test.usage }})
 			mod := target.MustParse("example.com/m0000/@v/v1.0.0.mod")
 			err := <-startPrefetch(t.Context(), n, mod)
-			if test.want && err != nil || !test.want && cache.ReasonOf(err) != cache.Busy || (s.count(mod.String()) > 0) != test.want {
+			if test.want && err != nil || !test.want && cacheapi.ReasonOf(err) != cacheapi.Busy || (s.count(mod.String()) > 0) != test.want {
 				t.Errorf("got %v after %d requests, want it fetched: %v", err, s.count(mod.String()), test.want)
 			}
 		})

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/purge"
@@ -51,9 +51,9 @@ func (p fakePurges) writeTombstone(t *testing.T, version string, lift bool) {
 }
 
 // getBody requests name from n and returns the whole body.
-func getBody(t *testing.T, n *node.Node, name string, mode cache.Mode) (string, error) {
+func getBody(t *testing.T, n *node.Node, name string, mode cacheapi.Mode) (string, error) {
 	t.Helper()
-	obj, err := n.Get(t.Context(), cache.Request{Target: target.MustParse(name), Mode: mode})
+	obj, err := n.Get(t.Context(), cacheapi.Request{Target: target.MustParse(name), Mode: mode})
 	if err != nil {
 		return "", err
 	}
@@ -78,27 +78,27 @@ func TestPurgedVersionIsRejectedInEveryRequestModeUntilThePurgeIsLifted(t *testi
 		n, mem := newNode(t, node.Config{Upstream: up, Purges: p, Peers: peers})
 		storetest.Put(t, mem, dir+"v1.0.0.info", info, "")
 		p.writeTombstone(t, "v1.0.0", false)
-		for _, mode := range []cache.Mode{cache.AllowFill, cache.Coordinate, cache.OnlyIfCached, cache.Peek} {
+		for _, mode := range []cacheapi.Mode{cacheapi.AllowFill, cacheapi.Coordinate, cacheapi.OnlyIfCached, cacheapi.Peek} {
 			got, err := getBody(t, n, dir+"v1.0.0.info", mode)
-			if cache.ReasonOf(err) != cache.Purged || !strings.Contains(err.Error(), "it leaks") {
+			if cacheapi.ReasonOf(err) != cacheapi.Purged || !strings.Contains(err.Error(), "it leaks") {
 				t.Errorf("mode %d: got %q, %v, want Purged", mode, got, err)
 			}
 		}
 		if h, err := n.Holding(t.Context(), target.MustParse(dir+"v1.0.0.info")); err != nil || h.GetCopy() != nil || h.GetNegative() != nil {
 			t.Errorf("Holding() = %v, %v, want nothing", h, err)
 		}
-		obj := &cache.Object{Size: int64(len(info)), Body: io.NopCloser(strings.NewReader(info))}
-		if err := n.Take(t.Context(), target.MustParse(dir+"v1.0.0.info"), obj); cache.ReasonOf(err) != cache.Purged {
+		obj := &cacheapi.Object{Size: int64(len(info)), Body: io.NopCloser(strings.NewReader(info))}
+		if err := n.Take(t.Context(), target.MustParse(dir+"v1.0.0.info"), obj); cacheapi.ReasonOf(err) != cacheapi.Purged {
 			t.Errorf("Take() = %v, want Purged", err)
 		}
 		if got := up.count(dir + "v1.0.0.info"); got != 0 || peers.peeks != 0 {
 			t.Errorf("%d upstream requests and %d peeks at peers, want none", got, peers.peeks)
 		}
-		if got, err := getBody(t, n, dir+"v1.1.0.info", cache.AllowFill); err != nil || got != infoOf("v1.1.0") {
+		if got, err := getBody(t, n, dir+"v1.1.0.info", cacheapi.AllowFill); err != nil || got != infoOf("v1.1.0") {
 			t.Errorf("another version: %q, %v", got, err)
 		}
 		p.writeTombstone(t, "v1.0.0", true)
-		if got, err := getBody(t, n, dir+"v1.0.0.info", cache.AllowFill); err != nil || got != info {
+		if got, err := getBody(t, n, dir+"v1.0.0.info", cacheapi.AllowFill); err != nil || got != info {
 			t.Errorf("lifted: %q, %v", got, err)
 		}
 	})
@@ -114,7 +114,7 @@ func TestPurgedVersionIsUnlistedUntilThePurgeIsLifted(t *testing.T) {
 		n, mem := newNode(t, node.Config{Upstream: up, Purges: p})
 		want := func(want string) {
 			t.Helper()
-			if got, err := getBody(t, n, listName, cache.AllowFill); err != nil || got != want {
+			if got, err := getBody(t, n, listName, cacheapi.AllowFill); err != nil || got != want {
 				t.Errorf("list is %q, %v, want %q", got, err, want)
 			}
 		}
@@ -130,7 +130,7 @@ func TestPurgedVersionIsUnlistedUntilThePurgeIsLifted(t *testing.T) {
 		time.Sleep(time.Hour)
 		want("v1.0.0\nv1.1.0\n")
 		p.writeTombstone(t, "", false)
-		if got, err := getBody(t, n, listName, cache.AllowFill); cache.ReasonOf(err) != cache.Purged {
+		if got, err := getBody(t, n, listName, cacheapi.AllowFill); cacheapi.ReasonOf(err) != cacheapi.Purged {
 			t.Errorf("list of a purged module: %q, %v", got, err)
 		}
 	})
@@ -168,15 +168,15 @@ func TestLatestSkipsPurgedVersions(t *testing.T) {
 				for _, version := range test.purged {
 					p.writeTombstone(t, version, false)
 				}
-				got, err := getBody(t, n, latest, cache.AllowFill)
+				got, err := getBody(t, n, latest, cacheapi.AllowFill)
 				switch {
-				case test.want == "" && cache.ReasonOf(err) != cache.Purged:
+				case test.want == "" && cacheapi.ReasonOf(err) != cacheapi.Purged:
 					t.Errorf("got %q, %v, want Purged", got, err)
 				case test.want != "" && (err != nil || got != infoOf(test.want)):
 					t.Errorf("got %q, %v, want %s", got, err, test.want)
 				}
 				purged := p.CheckVersion(module.Version{Path: "example.com/m", Version: "v1.1.0"}) != nil
-				if got, err := getBody(t, n, dir+"master.info", cache.AllowFill); (cache.ReasonOf(err) == cache.Purged) != purged {
+				if got, err := getBody(t, n, dir+"master.info", cacheapi.AllowFill); (cacheapi.ReasonOf(err) == cacheapi.Purged) != purged {
 					t.Errorf("a query for it: %q, %v", got, err)
 				}
 			})
@@ -197,18 +197,18 @@ func TestRequestingNodePicksTheNextBestVersionIfTheLatestIsPurged(t *testing.T) 
 		p.writeTombstone(t, "v1.1.0", false)
 		home, mem := newNode(t, node.Config{Upstream: up, Purges: p})
 		peers := newPeers(t, "far1")
-		peers.coordinate = func(ctx context.Context, _ string, req cache.Request) (*cache.Object, error) {
+		peers.coordinate = func(ctx context.Context, _ string, req cacheapi.Request) (*cacheapi.Object, error) {
 			return home.Get(ctx, req)
 		}
-		peers.peek = func(t target.Target) (*cache.Object, error) {
+		peers.peek = func(t target.Target) (*cacheapi.Object, error) {
 			if t.Kind != target.Info {
-				return nil, &cache.Error{Reason: cache.NotCached}
+				return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 			}
 			return storedObject([]byte(info), ""), nil
 		}
 		for _, purges := range []node.Purges{p, nil} { // the requesting node may not have received the purge yet
 			n, _ := newNode(t, node.Config{Upstream: far, Peers: peers, Purges: purges})
-			if got, err := getBody(t, n, latest, cache.AllowFill); err != nil || got != info {
+			if got, err := getBody(t, n, latest, cacheapi.AllowFill); err != nil || got != info {
 				t.Errorf("got %q, %v, want v1.0.0", got, err)
 			}
 		}
@@ -233,14 +233,14 @@ func TestLatestSkipsAVersionWhosePurgeHasReachedOnlySomeNodes(t *testing.T) {
 		ahead, _ := newNode(t, node.Config{Upstream: newScripted(files), Purges: p})
 		behind, _ := newNode(t, node.Config{Upstream: newScripted(files)})
 		peers := newPeers(t, "far1")
-		peers.coordinate = func(ctx context.Context, _ string, req cache.Request) (*cache.Object, error) {
+		peers.coordinate = func(ctx context.Context, _ string, req cacheapi.Request) (*cacheapi.Object, error) {
 			if req.Target.Kind == target.List {
 				return behind.Get(ctx, req)
 			}
 			return ahead.Get(ctx, req)
 		}
 		n, _ := newNode(t, node.Config{Upstream: newScripted(files), Peers: peers})
-		if got, err := getBody(t, n, latest, cache.AllowFill); err != nil || got != info {
+		if got, err := getBody(t, n, latest, cacheapi.AllowFill); err != nil || got != info {
 			t.Errorf("got %q, %v, want v1.0.0", got, err)
 		}
 	})
@@ -256,7 +256,7 @@ func TestPurgeDuringAFillFailsWaitingRequestsAndDiscardsTheObject(t *testing.T) 
 		results := make(chan error, 2)
 		for range 2 {
 			go func() {
-				_, err := n.Get(t.Context(), cache.Request{Target: target.MustParse(dir + "v1.0.0.info")})
+				_, err := n.Get(t.Context(), cacheapi.Request{Target: target.MustParse(dir + "v1.0.0.info")})
 				results <- err
 			}()
 		}
@@ -265,7 +265,7 @@ func TestPurgeDuringAFillFailsWaitingRequestsAndDiscardsTheObject(t *testing.T) 
 		p.writeTombstone(t, "v1.0.0", false)
 		n.Drop(p.Purged)
 		for range 2 {
-			if err := <-results; cache.ReasonOf(err) != cache.Purged {
+			if err := <-results; cacheapi.ReasonOf(err) != cacheapi.Purged {
 				t.Errorf("a waiting request got %v", err)
 			}
 		}
@@ -286,11 +286,11 @@ func TestObjectPurgedBeforeItsDelayedWriteIsNeitherServedNorStored(t *testing.T)
 		p := fakePurges{Set: purge.NewSet()}
 		n, mem := newNode(t, node.Config{Upstream: up, Purges: p})
 		mem.Refuse(p.Purged)
-		if _, err := getBody(t, n, dir+"v1.0.0.info", cache.AllowFill); err != nil {
+		if _, err := getBody(t, n, dir+"v1.0.0.info", cacheapi.AllowFill); err != nil {
 			t.Fatal(err)
 		}
 		p.writeTombstone(t, "v1.0.0", false)
-		if _, err := getBody(t, n, dir+"v1.0.0.info", cache.AllowFill); cache.ReasonOf(err) != cache.Purged {
+		if _, err := getBody(t, n, dir+"v1.0.0.info", cacheapi.AllowFill); cacheapi.ReasonOf(err) != cacheapi.Purged {
 			t.Errorf("request for the pending write: %v, want Purged", err)
 		}
 		time.Sleep(time.Minute)
@@ -310,12 +310,12 @@ func TestRequestsWaitUntilPurgesAreLoaded(t *testing.T) {
 		storetest.Put(t, mem, dir+"v1.0.0.info", info, "")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := n.Get(ctx, cache.Request{Target: target.MustParse(dir + "v1.0.0.info")}); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := n.Get(ctx, cacheapi.Request{Target: target.MustParse(dir + "v1.0.0.info")}); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("before the purges were loaded: %v", err)
 		}
 		p.writeTombstone(t, "v1.0.0", false)
 		close(p.ready)
-		if _, err := getBody(t, n, dir+"v1.0.0.info", cache.AllowFill); cache.ReasonOf(err) != cache.Purged {
+		if _, err := getBody(t, n, dir+"v1.0.0.info", cacheapi.AllowFill); cacheapi.ReasonOf(err) != cacheapi.Purged {
 			t.Errorf("after the purges were loaded: %v", err)
 		}
 	})
@@ -326,8 +326,8 @@ func TestPurgeErrorFromACoordinatorIsReturnedWithoutFallback(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		peers := newPeers(t, "n1", "n2")
-		peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
-			return nil, &cache.Error{Reason: cache.Purged, Text: "purged"}
+		peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
+			return nil, &cacheapi.Error{Reason: cacheapi.Purged, Text: "purged"}
 		}
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info, listName: "v1.0.0\n"})
 		n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
@@ -336,7 +336,7 @@ func TestPurgeErrorFromACoordinatorIsReturnedWithoutFallback(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, name := range []string{dir + "v1.0.0.info", listName} {
-			if got, err := getBody(t, n, name, cache.AllowFill); cache.ReasonOf(err) != cache.Purged {
+			if got, err := getBody(t, n, name, cacheapi.AllowFill); cacheapi.ReasonOf(err) != cacheapi.Purged {
 				t.Errorf("%s: got %q, %v", name, got, err)
 			}
 			if up.count(name) != 0 {

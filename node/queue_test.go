@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node"
@@ -28,7 +28,7 @@ func requestMods(ctx context.Context, n *node.Node, count int) (wait func() []er
 	errs := make([]error, count)
 	for i := range count {
 		requests.Go(func() {
-			_, _, errs[i] = read(ctx, n, cache.Request{Target: target.MustParse(fmt.Sprintf("example.com/m%04d/@v/v1.0.0.mod", i))})
+			_, _, errs[i] = read(ctx, n, cacheapi.Request{Target: target.MustParse(fmt.Sprintf("example.com/m%04d/@v/v1.0.0.mod", i))})
 		})
 	}
 	synctest.Wait()
@@ -78,7 +78,7 @@ func TestQueuedFillsAreDroppedWhenTheirClientLeaves(t *testing.T) {
 func TestQueuedRefreshDoesNotCauseAStaleList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, req := newScripted(manyMods(50)), cache.Request{Target: target.MustParse(listName)}
+		s, req := newScripted(manyMods(50)), cacheapi.Request{Target: target.MustParse(listName)}
 		s.delay, s.bodies[listName] = 2*time.Second, []byte("v1.0.0\n")
 		n, _ := newNode(t, node.Config{Upstream: s, Fills: 1})
 		if _, _, err := read(t.Context(), n, req); err != nil {
@@ -102,7 +102,7 @@ func TestFullQueueRefusesOnlyTheClientWithTheMostRequests(t *testing.T) {
 		n, _ := newNode(t, node.Config{Upstream: s})
 		bot, stop := context.WithCancel(asClient(t.Context(), 1))
 		wait, start := requestMods(bot, n, jobs.MaxQueued), time.Now()
-		_, _, err := read(asClient(t.Context(), 2), n, cache.Request{Target: target.MustParse(listName)})
+		_, _, err := read(asClient(t.Context(), 2), n, cacheapi.Request{Target: target.MustParse(listName)})
 		if err != nil || time.Since(start) != s.delay {
 			t.Errorf("another client got %v after %v, want the list after %v", err, time.Since(start), s.delay)
 		}

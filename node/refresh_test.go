@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -40,7 +40,7 @@ func (o *refreshFixture) orderRefresh() uint64 {
 }
 
 // check reads the list and verifies its content and the total number of upstream requests for it.
-func (o *refreshFixture) check(what string, req cache.Request, want string, fetched int) {
+func (o *refreshFixture) check(what string, req cacheapi.Request, want string, fetched int) {
 	o.t.Helper()
 	req.Target = target.MustParse(listName)
 	body, obj, err := read(o.t.Context(), o.node, req)
@@ -56,16 +56,16 @@ func TestEachRefreshOrderCausesOneFetchOfTheList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := newRefreshFixture(t)
-		o.check("before", cache.Request{}, "v1.0.0\n", 1)
+		o.check("before", cacheapi.Request{}, "v1.0.0\n", 1)
 		o.addVersion()
-		o.check("without an order", cache.Request{}, "v1.0.0\n", 1)
+		o.check("without an order", cacheapi.Request{}, "v1.0.0\n", 1)
 		o.orderRefresh()
-		o.check("under an order", cache.Request{}, extendedList, 2)
-		o.check("once more", cache.Request{}, extendedList, 2)
-		o.check("once more for a node", cache.Request{Mode: cache.Coordinate}, extendedList, 2)
+		o.check("under an order", cacheapi.Request{}, extendedList, 2)
+		o.check("once more", cacheapi.Request{}, extendedList, 2)
+		o.check("once more for a node", cacheapi.Request{Mode: cacheapi.Coordinate}, extendedList, 2)
 		time.Sleep(time.Second)
 		o.orderRefresh()
-		o.check("under the next order", cache.Request{}, extendedList, 3)
+		o.check("under the next order", cacheapi.Request{}, extendedList, 3)
 	})
 }
 
@@ -73,13 +73,13 @@ func TestRequestCarryingARefreshOrderRefetchesTheListOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o, elsewhere := newRefreshFixture(t), newRefreshFixture(t)
-		o.check("before", cache.Request{}, "v1.0.0\n", 1)
+		o.check("before", cacheapi.Request{}, "v1.0.0\n", 1)
 		o.addVersion()
 		number := elsewhere.orderRefresh()
-		o.check("request with an order", cache.Request{Mode: cache.Coordinate, Refresh: number}, extendedList, 2)
-		o.check("second request with the same order", cache.Request{Mode: cache.Coordinate, Refresh: number}, extendedList, 2)
-		o.check("request without an order", cache.Request{}, extendedList, 2)
-		o.check("request with an out-of-range order", cache.Request{Refresh: 1<<64 - 1}, extendedList, 2)
+		o.check("request with an order", cacheapi.Request{Mode: cacheapi.Coordinate, Refresh: number}, extendedList, 2)
+		o.check("second request with the same order", cacheapi.Request{Mode: cacheapi.Coordinate, Refresh: number}, extendedList, 2)
+		o.check("request without an order", cacheapi.Request{}, extendedList, 2)
+		o.check("request with an out-of-range order", cacheapi.Request{Refresh: 1<<64 - 1}, extendedList, 2)
 	})
 }
 
@@ -88,12 +88,12 @@ func TestListIsRefetchedIfInvalidatedDuringItsFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newRefreshFixture(t)
 		o.script.delay = 2 * time.Second
-		go func() { _, _, _ = read(t.Context(), o.node, cache.Request{Target: target.MustParse(listName)}) }()
+		go func() { _, _, _ = read(t.Context(), o.node, cacheapi.Request{Target: target.MustParse(listName)}) }()
 		time.Sleep(time.Second)
 		o.orderRefresh()
 		time.Sleep(500 * time.Millisecond)
-		o.check("while the earlier fetch is in flight", cache.Request{}, "v1.0.0\n", 2)
-		o.check("then", cache.Request{}, "v1.0.0\n", 2)
+		o.check("while the earlier fetch is in flight", cacheapi.Request{}, "v1.0.0\n", 2)
+		o.check("then", cacheapi.Request{}, "v1.0.0\n", 2)
 	})
 }
 
@@ -103,14 +103,14 @@ func TestRefreshOrderClearsACached404(t *testing.T) {
 		o := newRefreshFixture(t)
 		info := fileOf(t, "example.com/m", "v1.1.0", target.Info)
 		for range 2 {
-			if _, _, err := read(t.Context(), o.node, cache.Request{Target: info}); cache.ReasonOf(err) != cache.NotFound {
+			if _, _, err := read(t.Context(), o.node, cacheapi.Request{Target: info}); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 				t.Fatalf("got %v", err)
 			}
 		}
 		o.script.set(func() { o.script.bodies[info.String()] = []byte(`{"Version":"v1.1.0"}`) })
 		time.Sleep(time.Second)
 		number := newRefreshFixture(t).orderRefresh()
-		if _, _, err := read(t.Context(), o.node, cache.Request{Target: info, Refresh: number}); err != nil {
+		if _, _, err := read(t.Context(), o.node, cacheapi.Request{Target: info, Refresh: number}); err != nil {
 			t.Error(err)
 		}
 		if got := o.script.count(info.String()); got != 2 {
@@ -126,12 +126,12 @@ func TestRequestAfterARefreshOrderDoesNotJoinAStalledFill(t *testing.T) {
 		o := newRefreshFixture(t)
 		info := fileOf(t, "example.com/m", "v1.1.0", target.Info)
 		o.script.delay = time.Minute
-		go func() { _, _, _ = read(t.Context(), o.node, cache.Request{Target: info}) }()
+		go func() { _, _, _ = read(t.Context(), o.node, cacheapi.Request{Target: info}) }()
 		time.Sleep(time.Second)
 		o.script.set(func() { o.script.delay, o.script.bodies[info.String()] = 0, []byte(`{"Version":"v1.1.0"}`) })
 		o.orderRefresh()
 		began := time.Now()
-		if _, _, err := read(t.Context(), o.node, cache.Request{Target: info}); err != nil || time.Since(began) > time.Second {
+		if _, _, err := read(t.Context(), o.node, cacheapi.Request{Target: info}); err != nil || time.Since(began) > time.Second {
 			t.Errorf("%v after %v", err, time.Since(began))
 		}
 	})
@@ -141,11 +141,11 @@ func TestInvalidatedListIsServedStaleWithBackoffIfUpstreamFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := newRefreshFixture(t)
-		o.check("before", cache.Request{}, "v1.0.0\n", 1)
-		o.script.set(func() { o.script.fail = &cache.Error{Reason: cache.Broken, Text: "refused"} })
+		o.check("before", cacheapi.Request{}, "v1.0.0\n", 1)
+		o.script.set(func() { o.script.fail = &cacheapi.Error{Reason: cacheapi.Broken, Text: "refused"} })
 		o.orderRefresh()
 		for range 40 {
-			body, obj, err := read(t.Context(), o.node, cache.Request{Target: target.MustParse(listName)})
+			body, obj, err := read(t.Context(), o.node, cacheapi.Request{Target: target.MustParse(listName)})
 			if err != nil || string(body) != "v1.0.0\n" || !obj.Stale {
 				t.Fatalf("got %q, %v", body, err)
 			}
@@ -183,12 +183,12 @@ func TestRenewRefetchesADocumentAndReportsChanges(t *testing.T) {
 		if body, changed, err := o.node.Renew(t.Context(), branch, o.orderRefresh()); len(body) == 0 || !changed || err != nil {
 			t.Errorf("a branch: %q, %v, %v, want upstream's response", body, changed, err)
 		}
-		if _, _, err := o.node.Renew(t.Context(), gone, o.orderRefresh()); cache.ReasonOf(err) != cache.NotFound {
+		if _, _, err := o.node.Renew(t.Context(), gone, o.orderRefresh()); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 			t.Errorf("a branch that upstream does not have: %v", err)
 		}
-		o.script.set(func() { o.script.fail = &cache.Error{Reason: cache.Broken, Text: "refused"} })
+		o.script.set(func() { o.script.fail = &cacheapi.Error{Reason: cacheapi.Broken, Text: "refused"} })
 		time.Sleep(time.Second)
-		if _, _, err := o.node.Renew(t.Context(), list, o.orderRefresh()); cache.ReasonOf(err) != cache.Broken {
+		if _, _, err := o.node.Renew(t.Context(), list, o.orderRefresh()); cacheapi.ReasonOf(err) != cacheapi.Broken {
 			t.Errorf("without upstream: %v", err)
 		}
 	})
@@ -202,13 +202,13 @@ func TestFirstClientAfterAnOutageGetsTheNewList(t *testing.T) {
 			s := newScripted(map[string]string{listName: old})
 			n, _ := newNode(t, node.Config{Upstream: s})
 			check := func(want string) {
-				if body, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)}); err != nil || string(body) != want {
+				if body, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)}); err != nil || string(body) != want {
 					t.Errorf("failure after %v: got %q, %v, want %q", failsAfter, body, err, want)
 				}
 				time.Sleep(2 * time.Minute)
 			}
 			check(old)
-			s.set(func() { s.delay, s.fail = failsAfter, &cache.Error{Reason: cache.Broken} })
+			s.set(func() { s.delay, s.fail = failsAfter, &cacheapi.Error{Reason: cacheapi.Broken} })
 			check(old)
 			s.set(func() { s.delay, s.fail, s.bodies[listName] = time.Second, nil, []byte(tagged) })
 			check(tagged)

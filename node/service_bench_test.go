@@ -21,7 +21,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -76,9 +76,9 @@ func TestBenchNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	ours := grpc.NewServer(wire.ServerOptions(new(wire.Pool))...)
-	node.Register(ours, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
+	node.Register(ours, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 		f, err := os.Open(path)
-		return &cache.Object{Size: benchSize, SHA256: [32]byte(sum), Source: cache.Disk, Body: f}, err
+		return &cacheapi.Object{Size: benchSize, SHA256: [32]byte(sum), Source: cacheapi.Disk, Body: f}, err
 	})})
 	theirs := grpc.NewServer()
 	ringmodv1.RegisterCacheServiceServer(theirs, baselineServer{path: path})
@@ -165,7 +165,7 @@ func receiveBaseline(ctx context.Context, cc *grpc.ClientConn, name string) erro
 }
 
 func receiveWire(ctx context.Context, cc *grpc.ClientConn, zip target.Target, o wire.Options) error {
-	obj, err := wire.Get(ctx, cc, cache.Request{Target: zip}, o)
+	obj, err := wire.Get(ctx, cc, cacheapi.Request{Target: zip}, o)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -58,7 +58,7 @@ func (d pacedUpstream) Fetch(context.Context, target.Target, upstream.Validators
 
 func TestServiceReportsATruncatedOrInvalidZipAsAnUpstreamError(t *testing.T) {
 	t.Parallel()
-	reset := &cache.Error{Reason: cache.Broken, Source: "up", Text: "reset"}
+	reset := &cacheapi.Error{Reason: cacheapi.Broken, Source: "up", Text: "reset"}
 	for name, up := range map[string]pacedUpstream{
 		"cut": {1 << 20, 5, reset}, "cut, size unknown": {-1, 5, reset}, "short": {1 << 20, 5, io.EOF}, "not a zip": {500 << 10, 5, io.EOF},
 	} {
@@ -68,9 +68,9 @@ func TestServiceReportsATruncatedOrInvalidZipAsAnUpstreamError(t *testing.T) {
 				n, mem := newNode(t, node.Config{Upstream: up})
 				cc := serveCache(t, node.ServiceConfig{Cache: n})
 				zip := fileOf(t, modPath, modVers, target.Zip)
-				got, _, err := fetchWire(t.Context(), cc, cache.Request{Target: zip}, wire.Options{Node: "n1"})
-				e, ok := errors.AsType[*cache.Error](err)
-				if !ok || e.Reason.Absent() || e.Reason == cache.Internal || e.Source == "" {
+				got, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: zip}, wire.Options{Node: "n1"})
+				e, ok := errors.AsType[*cacheapi.Error](err)
+				if !ok || e.Reason.Absent() || e.Reason == cacheapi.Internal || e.Source == "" {
 					t.Errorf("got %d bytes, %v, want an upstream error", len(got), err)
 				}
 				if len(got) == 0 || len(got) > 500<<10-64<<10 {
@@ -90,7 +90,7 @@ func TestServiceStreamsAZipOfUnknownSize(t *testing.T) {
 	fake.Fault(".zip", upstreamtest.Fault{Chunked: true})
 	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
 	cc := serveCache(t, node.ServiceConfig{Cache: n})
-	got, _, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{CRCOnly: true, Silence: longTimeout.Silence})
+	got, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{CRCOnly: true, Silence: longTimeout.Silence})
 	if want := fake.Zip(modPath, modVers); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("got %d bytes, %v, want %d", len(got), err, len(want))
 	}
@@ -100,7 +100,7 @@ func TestServiceStreamsAZipOfUnknownSize(t *testing.T) {
 // with an error.
 func TestServiceStreamDoesNotTimeOutDuringASlowFill(t *testing.T) {
 	t.Parallel()
-	broken := &cache.Error{Reason: cache.Broken, Source: "up", Text: "reset"}
+	broken := &cacheapi.Error{Reason: cacheapi.Broken, Source: "up", Text: "reset"}
 	for _, test := range []struct {
 		name string
 		size int64
@@ -110,20 +110,20 @@ func TestServiceStreamDoesNotTimeOutDuringASlowFill(t *testing.T) {
 		{"good", 300, io.EOF, func(err error) bool { return err == nil }},
 		{"good, size unknown", -1, io.EOF, func(err error) bool { return err == nil }},
 		{"short", 301, io.EOF, func(err error) bool { _, ok := errors.AsType[*wire.PeerError](err); return ok }},
-		{"broken", 301, broken, func(err error) bool { return cache.ReasonOf(err) == cache.Broken }},
-		{"broken, size unknown", -1, broken, func(err error) bool { return cache.ReasonOf(err) == cache.Broken }},
-		{"broken at the end", 300, broken, func(err error) bool { return cache.ReasonOf(err) == cache.Broken }},
+		{"broken", 301, broken, func(err error) bool { return cacheapi.ReasonOf(err) == cacheapi.Broken }},
+		{"broken, size unknown", -1, broken, func(err error) bool { return cacheapi.ReasonOf(err) == cacheapi.Broken }},
+		{"broken at the end", 300, broken, func(err error) bool { return cacheapi.ReasonOf(err) == cacheapi.Broken }},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				piece := bytes.Repeat([]byte{'x'}, 100)
-				cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
+				cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 					time.Sleep(time.Minute)
-					return &cache.Object{Size: test.size, Source: cache.Upstream, Body: &pacedBody{[][]byte{piece, piece, piece}, time.Minute, test.err}}, nil
+					return &cacheapi.Object{Size: test.size, Source: cacheapi.Upstream, Body: &pacedBody{[][]byte{piece, piece, piece}, time.Minute, test.err}}, nil
 				})})
 				start := time.Now()
-				got, _, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{})
+				got, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{})
 				if !test.want(err) {
 					t.Errorf("got %d bytes, %v", len(got), err)
 				}
@@ -138,9 +138,9 @@ func TestServiceStreamDoesNotTimeOutDuringASlowFill(t *testing.T) {
 func TestServiceHeartbeatsReportFillProgress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
+		cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 			time.Sleep(2500 * time.Millisecond)
-			return &cache.Object{Size: 5, Source: cache.Inflight, Body: &pacedBody{[][]byte{[]byte("abc"), []byte("de")}, 1500 * time.Millisecond, io.EOF}}, nil
+			return &cacheapi.Object{Size: 5, Source: cacheapi.Inflight, Body: &pacedBody{[][]byte{[]byte("abc"), []byte("de")}, 1500 * time.Millisecond, io.EOF}}, nil
 		})})
 		stream, err := ringmodv1.NewCacheServiceClient(cc).Get(t.Context(), &ringmodv1.GetRequest{
 			Target: fileOf(t, modPath, modVers, target.Zip).String(), Mode: ringmodv1.Mode_MODE_ALLOW_FILL,
@@ -185,11 +185,11 @@ func TestServiceHeartbeatsReportFillProgress(t *testing.T) {
 func TestServiceSendsNoHeartbeatsWhileADiskReadHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
-			return &cache.Object{Size: 1 << 20, SHA256: [32]byte{1}, Source: cache.Disk, Body: &pacedBody{pause: time.Minute, err: io.EOF}}, nil
+		cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+			return &cacheapi.Object{Size: 1 << 20, SHA256: [32]byte{1}, Source: cacheapi.Disk, Body: &pacedBody{pause: time.Minute, err: io.EOF}}, nil
 		})})
 		defer time.Sleep(time.Minute) // wait for the blocked handler
-		_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{})
+		_, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{})
 		if !errors.Is(err, wire.ErrSilent) {
 			t.Errorf("got %v, want ErrSilent", err)
 		}
@@ -232,7 +232,7 @@ func TestServiceSendsHeartbeatsWhileTheDiskIsSlowButNotIfItHangs(t *testing.T) {
 				t.Cleanup(func() { stopNode(n) })
 				cc := serveCache(t, node.ServiceConfig{Cache: n})
 				defer time.Sleep(time.Minute) // wait for the blocked handler
-				_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: file}, wire.Options{})
+				_, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: file}, wire.Options{})
 				if !errors.Is(err, tc.want) {
 					t.Errorf("got %v, want %v", err, tc.want)
 				}
@@ -250,16 +250,16 @@ func TestServiceRelaysResultsFromANodeWithASlowUpstream(t *testing.T) {
 		n, _ := newNode(t, node.Config{Upstream: up})
 		cc := serveCache(t, node.ServiceConfig{Cache: n})
 		mod := fileOf(t, modPath, modVers, target.Mod)
-		got, _, err := fetchWire(t.Context(), cc, cache.Request{Target: mod}, wire.Options{})
+		got, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: mod}, wire.Options{})
 		if err != nil || string(got) != body {
 			t.Errorf("got %q, %v, want %q", got, err, body)
 		}
-		_, _, err = fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, "v1.9.0", target.Mod)}, wire.Options{})
-		if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.NotFound || e.Source != "scripted" {
+		_, _, err = fetchWire(t.Context(), cc, cacheapi.Request{Target: fileOf(t, modPath, "v1.9.0", target.Mod)}, wire.Options{})
+		if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.NotFound || e.Source != "scripted" {
 			t.Errorf("absent: %v, want NotFound from scripted", err)
 		}
-		_, _, err = fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, "v1.8.0", target.Mod), Mode: cache.OnlyIfCached}, wire.Options{})
-		if cache.ReasonOf(err) != cache.NotCached {
+		_, _, err = fetchWire(t.Context(), cc, cacheapi.Request{Target: fileOf(t, modPath, "v1.8.0", target.Mod), Mode: cacheapi.OnlyIfCached}, wire.Options{})
+		if cacheapi.ReasonOf(err) != cacheapi.NotCached {
 			t.Errorf("only if cached: %v, want NotCached", err)
 		}
 	})
@@ -271,10 +271,10 @@ func TestServiceSendsNoHeartbeatAfterTheTrailer(t *testing.T) {
 	for range 50 {
 		synctest.Test(t, func(t *testing.T) {
 			piece := bytes.Repeat([]byte{'x'}, 100)
-			cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
-				return &cache.Object{Size: -1, Source: cache.Upstream, Body: &pacedBody{[][]byte{piece}, wire.Heartbeat, io.EOF}}, nil
+			cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+				return &cacheapi.Object{Size: -1, Source: cacheapi.Upstream, Body: &pacedBody{[][]byte{piece}, wire.Heartbeat, io.EOF}}, nil
 			})})
-			got, _, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{})
+			got, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{})
 			if err != nil || !bytes.Equal(got, piece) {
 				t.Errorf("%d bytes, %v", len(got), err)
 			}

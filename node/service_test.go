@@ -21,7 +21,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/testing/memconn"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -58,9 +58,9 @@ func serveCache(t testing.TB, cfg node.ServiceConfig) *grpc.ClientConn {
 }
 
 // cacheFunc adapts a function to node.Cache.
-type cacheFunc func(context.Context, cache.Request) (*cache.Object, error)
+type cacheFunc func(context.Context, cacheapi.Request) (*cacheapi.Object, error)
 
-func (f cacheFunc) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (f cacheFunc) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	return f(ctx, req)
 }
 
@@ -68,7 +68,7 @@ func (f cacheFunc) Get(ctx context.Context, req cache.Request) (*cache.Object, e
 var longTimeout = wire.Options{Silence: time.Minute}
 
 // fetchWire sends req over gRPC and reads the whole body.
-func fetchWire(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o wire.Options) ([]byte, *cache.Object, error) {
+func fetchWire(ctx context.Context, cc grpc.ClientConnInterface, req cacheapi.Request, o wire.Options) ([]byte, *cacheapi.Object, error) {
 	obj, err := wire.Get(ctx, cc, req, o)
 	if err != nil {
 		return nil, nil, err
@@ -86,8 +86,8 @@ func TestServiceFillsAMissAndThenServesItFromDisk(t *testing.T) {
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	want := fake.Zip(modPath, modVers)
 
-	got, obj, err := fetchWire(t.Context(), cc, cache.Request{Target: zip}, longTimeout)
-	if err != nil || !bytes.Equal(got, want) || obj.Source != cache.Upstream {
+	got, obj, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: zip}, longTimeout)
+	if err != nil || !bytes.Equal(got, want) || obj.Source != cacheapi.Upstream {
 		t.Fatalf("cold: %d bytes, %v, %+v, want %d", len(got), err, obj, len(want))
 	}
 	filled, ok := obj.Body.(*wire.Body)
@@ -95,16 +95,16 @@ func TestServiceFillsAMissAndThenServesItFromDisk(t *testing.T) {
 		t.Fatalf("the body of a fill is a %T", obj.Body)
 	}
 	eventually(t, "the zip is stored", func() bool { return isStored(t, mem, zip.String()) })
-	got, obj, err = fetchWire(t.Context(), cc, cache.Request{Target: zip, Mode: cache.Peek}, longTimeout)
+	got, obj, err = fetchWire(t.Context(), cc, cacheapi.Request{Target: zip, Mode: cacheapi.Peek}, longTimeout)
 	if h1, _ := filled.Proof(); err != nil || obj.H1 == "" || h1 != obj.H1 {
 		t.Errorf("module hash %q from the fill, %q from disk", h1, obj.H1)
 	}
-	if err != nil || !bytes.Equal(got, want) || obj.Source != cache.Disk || obj.SHA256 != sha256.Sum256(want) || obj.ModTime.IsZero() {
+	if err != nil || !bytes.Equal(got, want) || obj.Source != cacheapi.Disk || obj.SHA256 != sha256.Sum256(want) || obj.ModTime.IsZero() {
 		t.Errorf("cached: %d bytes, %v, %+v, want %d", len(got), err, obj, len(want))
 	}
 	for _, kind := range []target.Kind{target.Info, target.Mod} {
 		for range 2 {
-			_, obj, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, kind)}, longTimeout)
+			_, obj, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: fileOf(t, modPath, modVers, kind)}, longTimeout)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -117,7 +117,7 @@ func TestServiceFillsAMissAndThenServesItFromDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, obj, err := fetchWire(t.Context(), cc, cache.Request{Target: list}, longTimeout); err != nil || obj.TTL <= 0 || obj.TTL > time.Minute {
+	if _, obj, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: list}, longTimeout); err != nil || obj.TTL <= 0 || obj.TTL > time.Minute {
 		t.Errorf("list: %+v, %v, want a TTL of about a minute", obj, err)
 	}
 	if got := fake.Count(".zip"); got != 1 {
@@ -128,23 +128,23 @@ func TestServiceFillsAMissAndThenServesItFromDisk(t *testing.T) {
 func TestServiceKeepsKnownRequestModesAndTreatsOthersAsOnlyIfCached(t *testing.T) {
 	t.Parallel()
 	zip := fileOf(t, modPath, modVers, target.Zip)
-	seen := make(chan cache.Request, 1)
-	cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(_ context.Context, req cache.Request) (*cache.Object, error) {
+	seen := make(chan cacheapi.Request, 1)
+	cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 		seen <- req
-		return nil, &cache.Error{Reason: cache.Gone, Source: "up", Text: "410"}
+		return nil, &cacheapi.Error{Reason: cacheapi.Gone, Source: "up", Text: "410"}
 	})})
 	client := ringmodv1.NewCacheServiceClient(cc)
-	for mode, want := range map[ringmodv1.Mode]cache.Mode{
-		ringmodv1.Mode_MODE_UNSPECIFIED: cache.OnlyIfCached, ringmodv1.Mode_MODE_ONLY_IF_CACHED: cache.OnlyIfCached,
-		ringmodv1.Mode_MODE_ALLOW_FILL: cache.AllowFill, ringmodv1.Mode_MODE_COORDINATE: cache.Coordinate,
-		ringmodv1.Mode_MODE_PEEK: cache.Peek, 77: cache.OnlyIfCached, -1: cache.OnlyIfCached,
+	for mode, want := range map[ringmodv1.Mode]cacheapi.Mode{
+		ringmodv1.Mode_MODE_UNSPECIFIED: cacheapi.OnlyIfCached, ringmodv1.Mode_MODE_ONLY_IF_CACHED: cacheapi.OnlyIfCached,
+		ringmodv1.Mode_MODE_ALLOW_FILL: cacheapi.AllowFill, ringmodv1.Mode_MODE_COORDINATE: cacheapi.Coordinate,
+		ringmodv1.Mode_MODE_PEEK: cacheapi.Peek, 77: cacheapi.OnlyIfCached, -1: cacheapi.OnlyIfCached,
 	} {
 		stream, err := client.Get(t.Context(), &ringmodv1.GetRequest{Target: zip.String(), Mode: mode})
 		if err != nil {
 			t.Fatal(err)
 		}
 		_, err = stream.Recv()
-		if got := wire.FromStatus(err, ""); cache.ReasonOf(got) != cache.Gone {
+		if got := wire.FromStatus(err, ""); cacheapi.ReasonOf(got) != cacheapi.Gone {
 			t.Errorf("%v: %v, want Gone", mode, got)
 		}
 		if req := <-seen; req.Mode != want || req.Target != zip {
@@ -157,7 +157,7 @@ func TestServiceRejectsInvalidRequests(t *testing.T) {
 	t.Parallel()
 	zip := fileOf(t, modPath, modVers, target.Zip).String()
 	n, _ := newNode(t, node.Config{})
-	cc := serveCache(t, node.ServiceConfig{Holder: n, Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
+	cc := serveCache(t, node.ServiceConfig{Holder: n, Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 		t.Error("an invalid request reached the cache")
 		return nil, errors.New("no")
 	})})
@@ -165,7 +165,7 @@ func TestServiceRejectsInvalidRequests(t *testing.T) {
 	tests := []struct {
 		name      string
 		req       *ringmodv1.GetRequest
-		malformed bool // the target is invalid, so a *cache.Error is expected
+		malformed bool // the target is invalid, so a *cacheapi.Error is expected
 	}{
 		{"no target", &ringmodv1.GetRequest{}, true},
 		{"bad target", &ringmodv1.GetRequest{Target: "../etc/passwd"}, true},
@@ -184,7 +184,7 @@ func TestServiceRejectsInvalidRequests(t *testing.T) {
 		if got := status.Code(err); got != codes.InvalidArgument {
 			t.Errorf("%s: %v, want InvalidArgument", test.name, err)
 		}
-		_, isCacheErr := errors.AsType[*cache.Error](wire.FromStatus(err, ""))
+		_, isCacheErr := errors.AsType[*cacheapi.Error](wire.FromStatus(err, ""))
 		if isCacheErr != test.malformed {
 			t.Errorf("%s: %v, want a *cache.Error: %v", test.name, err, test.malformed)
 		}
@@ -205,7 +205,7 @@ func TestServiceResumesAtAnOffsetOnlyIfTheDigestMatches(t *testing.T) {
 	entry := storetest.Put(t, mem, zip.String(), string(data), "")
 	size := int64(len(data))
 	for _, offset := range []int64{0, 1, wire.ChunkSize, size - wire.MaxInline, size - 1, size} {
-		obj, err := wire.Get(t.Context(), cc, cache.Request{Target: zip}, longTimeout)
+		obj, err := wire.Get(t.Context(), cc, cacheapi.Request{Target: zip}, longTimeout)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -215,13 +215,13 @@ func TestServiceResumesAtAnOffsetOnlyIfTheDigestMatches(t *testing.T) {
 		}
 		obj.Body.Close()
 		resume, _ := obj.Body.(*wire.Body).Resume()
-		rest, whole, err := fetchWire(t.Context(), cc, cache.Request{Target: zip, Mode: cache.Peek}, wire.Options{Resume: &resume, Silence: longTimeout.Silence})
+		rest, whole, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: zip, Mode: cacheapi.Peek}, wire.Options{Resume: &resume, Silence: longTimeout.Silence})
 		if err != nil || whole.Size != size || !bytes.Equal(slices.Concat(head, rest), data) {
 			t.Errorf("from %d: %d bytes, %v, want %d", offset, len(rest), err, size-offset)
 		}
 	}
 	other := wire.Resume{Offset: 1, SHA256: [32]byte{1}}
-	if _, _, err := fetchWire(t.Context(), cc, cache.Request{Target: zip}, wire.Options{Resume: &other, Silence: longTimeout.Silence}); cache.ReasonOf(err) != cache.NotCached {
+	if _, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: zip}, wire.Options{Resume: &other, Silence: longTimeout.Silence}); cacheapi.ReasonOf(err) != cacheapi.NotCached {
 		t.Errorf("different digest: %v, want NotCached", err)
 	}
 	client := ringmodv1.NewCacheServiceClient(cc)
@@ -239,11 +239,11 @@ func TestPanicInTheServiceIsLoggedAndReturnsAnInternalError(t *testing.T) {
 	var log bytes.Buffer
 	cc := serveCache(t, node.ServiceConfig{
 		Logger: slog.New(slog.NewTextHandler(&log, nil)),
-		Cache:  cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) { panic("oops") }),
+		Cache:  cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) { panic("oops") }),
 	})
 	for range 2 {
-		_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, longTimeout)
-		if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.Internal {
+		_, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, longTimeout)
+		if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.Internal {
 			t.Errorf("got %v, want Internal", err)
 		}
 	}
@@ -261,7 +261,7 @@ func TestStatDescribesCachedMissingAndPrivateObjects(t *testing.T) {
 	private := fileOf(t, "corp.example/x", modVers, target.Zip)
 	entry := storetest.Put(t, mem, zip.String(), "bytes", "h1:x")
 	storetest.Put(t, mem, private.String(), "bytes", "")
-	if _, _, err := fetchWire(t.Context(), cc, cache.Request{Target: target.MustParse(modPath + "/@v/list")}, longTimeout); err != nil {
+	if _, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: target.MustParse(modPath + "/@v/list")}, longTimeout); err != nil {
 		t.Fatal(err)
 	}
 	resp, err := ringmodv1.NewCacheServiceClient(cc).Stat(t.Context(), &ringmodv1.StatRequest{Targets: []string{
@@ -298,11 +298,11 @@ func FuzzServiceGet(f *testing.F) {
 	data := []byte(strings.Repeat("x", 3000))
 	sum := sha256.Sum256(data)
 	f.Add("example.com/m/@v/v1.0.0.zip", int32(4), uint64(2999), sum[:], uint32(0), uint32(0), "")
-	cc := serveCache(f, node.ServiceConfig{Cache: cacheFunc(func(_ context.Context, req cache.Request) (*cache.Object, error) {
+	cc := serveCache(f, node.ServiceConfig{Cache: cacheFunc(func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 		if _, err := target.Parse(req.Target.String()); err != nil {
 			panic(fmt.Sprintf("invalid target %q reached the cache", req.Target))
 		}
-		return &cache.Object{Size: int64(len(data)), SHA256: sum, Body: io.NopCloser(bytes.NewReader(data))}, nil
+		return &cacheapi.Object{Size: int64(len(data)), SHA256: sum, Body: io.NopCloser(bytes.NewReader(data))}, nil
 	})})
 	f.Fuzz(func(t *testing.T, name string, mode int32, offset uint64, want []byte, inline, hops uint32, id string) {
 		stream, err := ringmodv1.NewCacheServiceClient(cc).Get(t.Context(), &ringmodv1.GetRequest{

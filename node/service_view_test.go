@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -40,7 +40,7 @@ func TestServiceReportsCallersWhoseViewDiffersFromItsOwn(t *testing.T) {
 			Template: &ringmodv1.GetRequest{ViewDigest: view[0], ViewSeq: view[1]},
 			OnHeader: func(got *ringmodv1.Header) { h = got },
 		}
-		_, obj, err := fetchWire(t.Context(), cc, cache.Request{Target: zip}, o)
+		_, obj, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: zip}, o)
 		if err != nil || h.GetViewDigest() != 7 || h.GetViewSeq() != 3 || obj.H1 != "h1:x" || obj.Verified {
 			t.Errorf("Get: %v, %v, %+v", err, h, obj)
 		}
@@ -64,12 +64,12 @@ func TestStoppedNodeServesHitsAndReturnsUnavailableForMisses(t *testing.T) {
 	storetest.Put(t, mem, cached.String(), "bytes", "")
 	stopNode(n)
 	for _, name := range []string{modPath + "/@v/v1.9.0.mod", modPath + "/@v/list"} {
-		_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: target.MustParse(name)}, longTimeout)
+		_, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: target.MustParse(name)}, longTimeout)
 		if e, ok := errors.AsType[*wire.PeerError](err); !ok || e.Code != codes.Unavailable {
 			t.Errorf("%s: %v, want a *wire.PeerError with Unavailable", name, err)
 		}
 	}
-	if got, _, err := fetchWire(t.Context(), cc, cache.Request{Target: cached}, longTimeout); err != nil || string(got) != "bytes" {
+	if got, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: cached}, longTimeout); err != nil || string(got) != "bytes" {
 		t.Errorf("cached object: %q, %v", got, err)
 	}
 }

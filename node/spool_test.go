@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
@@ -179,7 +179,7 @@ func TestZipIsServedFromMemoryWhenTheDiskFails(t *testing.T) {
 				up.resume = make(chan struct{})
 				name := fmt.Sprintf("%s/@v/%s.zip", m.Path, m.Version)
 				readConcurrently(t, n, name, up.zip, up.resume)
-				if got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name), Mode: cache.Peek, Hops: 1}); err != nil || !bytes.Equal(got, up.zip) {
+				if got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name), Mode: cacheapi.Peek, Hops: 1}); err != nil || !bytes.Equal(got, up.zip) {
 					t.Errorf("another node is given %d bytes, %v, want %d", len(got), err, len(up.zip))
 				}
 				if got := up.fetched.Load(); got != int64(round)+1 {
@@ -194,7 +194,7 @@ func TestZipIsServedFromMemoryWhenTheDiskFails(t *testing.T) {
 // closes resume once all readers have joined the fill.
 func readConcurrently(t *testing.T, n *node.Node, name string, zip []byte, resume chan struct{}) {
 	t.Helper()
-	req := cache.Request{Target: target.MustParse(name)}
+	req := cacheapi.Request{Target: target.MustParse(name)}
 	first, err := n.Get(t.Context(), req)
 	if err != nil {
 		t.Fatal(err)
@@ -234,7 +234,7 @@ func readConcurrently(t *testing.T, n *node.Node, name string, zip []byte, resum
 			return err
 		})
 		callers.Go(func() {
-			got, obj, err := read(t.Context(), n, cache.Request{Target: req.Target, Whole: true})
+			got, obj, err := read(t.Context(), n, cacheapi.Request{Target: req.Target, Whole: true})
 			check("whole object", got, err)
 			if err == nil && (obj.Size != int64(len(zip)) || obj.SHA256 != sha256.Sum256(zip) || obj.H1 == "") {
 				t.Errorf("whole object: %d bytes with digest %x and %q", obj.Size, obj.SHA256, obj.H1)
@@ -259,13 +259,13 @@ func TestZipIsStillServedWhenItsCommitFails(t *testing.T) {
 	disk := &brokenDisk{step: "commit", err: syscall.ENOSPC}
 	up := &pausingUpstream{zip: zip}
 	n := newNodeWithBrokenDisk(t, disk, up, 1<<20)
-	got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName)})
+	got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName)})
 	if err != nil || !bytes.Equal(got, zip) || up.fetched.Load() != 1 {
 		t.Errorf("streaming: %d bytes in %d fetches, %v", len(got), up.fetched.Load(), err)
 	}
 	eventually(t, "the fill ends", func() bool { return n.Fills() == 0 })
 	disk.step, disk.err = "create", store.ErrReadOnly // store.Disk becomes read-only after ENOSPC
-	got, _, err = read(t.Context(), n, cache.Request{Target: target.MustParse(zipName), Whole: true})
+	got, _, err = read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName), Whole: true})
 	if err != nil || !bytes.Equal(got, zip) {
 		t.Errorf("whole object: %d bytes, %v", len(got), err)
 	}
@@ -283,7 +283,7 @@ func TestHashOfAZipThatIsServedFromMemoryIsRecorded(t *testing.T) {
 	disk, records := &brokenDisk{Mem: store.NewMem(), step: "create", err: store.ErrReadOnly}, make(recordedNames, 1)
 	n := node.New(node.Config{Store: disk, Documents: disk, Upstream: &pausingUpstream{zip: zip}, Records: records})
 	t.Cleanup(func() { stopNode(n) })
-	if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName), Whole: true}); err != nil {
+	if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName), Whole: true}); err != nil {
 		t.Fatal(err)
 	}
 	if len(records) == 0 || <-records != zipName {
@@ -309,7 +309,7 @@ func TestImmediatelyEvictedZipIsStillServedToWaitingRequests(t *testing.T) {
 	var callers sync.WaitGroup
 	for range 3 {
 		callers.Go(func() {
-			got, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName), Whole: true})
+			got, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName), Whole: true})
 			if err != nil || !bytes.Equal(got, zip) || obj.SHA256 != sha256.Sum256(zip) || obj.H1 == "" {
 				t.Errorf("%d bytes, %v, want all", len(got), err)
 			}
@@ -327,9 +327,9 @@ func TestZipThatFitsNeitherOnDiskNorInMemoryFailsWithBusy(t *testing.T) {
 	zip, _ := zipOf(t, 300_000)
 	for _, unknown := range []bool{false, true} {
 		n := newNodeWithBrokenDisk(t, &brokenDisk{step: "create", err: syscall.ENOSPC}, &pausingUpstream{zip: zip, unknownSize: unknown}, 200_000)
-		_, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName)})
-		if cache.ReasonOf(err) != cache.Busy || !strings.Contains(err.Error(), "too large") {
-			t.Errorf("unknown length %v: %v, want %v that says why", unknown, err, cache.Busy)
+		_, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName)})
+		if cacheapi.ReasonOf(err) != cacheapi.Busy || !strings.Contains(err.Error(), "too large") {
+			t.Errorf("unknown length %v: %v, want %v that says why", unknown, err, cacheapi.Busy)
 		}
 	}
 }
@@ -338,7 +338,7 @@ func TestStoringACopyFromAPeerFailsWhenTheDiskIsFull(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
 	n := newNodeWithBrokenDisk(t, &brokenDisk{step: "create", err: syscall.ENOSPC}, &pausingUpstream{zip: zip}, 1<<20)
-	obj := &cache.Object{Size: int64(len(zip)), SHA256: sha256.Sum256(zip), H1: h1, Body: io.NopCloser(bytes.NewReader(zip))}
+	obj := &cacheapi.Object{Size: int64(len(zip)), SHA256: sha256.Sum256(zip), H1: h1, Body: io.NopCloser(bytes.NewReader(zip))}
 	if err := n.Take(t.Context(), target.MustParse(zipName), obj); err == nil {
 		t.Error("Take succeeded although the disk is full")
 	}
@@ -353,7 +353,7 @@ func TestSmallObjectsAreServedWhenTheDiskFails(t *testing.T) {
 		n := newNodeWithBrokenDisk(t, &brokenDisk{step: step, err: syscall.EIO}, script, 0)
 		for name, want := range bodies {
 			for range 3 {
-				got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)})
+				got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)})
 				if err != nil || string(got) != want {
 					t.Errorf("%s fails: %s is %q, %v, want %q", step, name, got, err, want)
 				}
@@ -373,15 +373,15 @@ func TestObjectThatCannotBeStoredIsServedFromMemoryForAMinute(t *testing.T) {
 		script := newScripted(bodies)
 		n := newNodeWithBrokenDisk(t, &brokenDisk{step: "create", err: store.ErrReadOnly}, script, 1<<20)
 		for name, want := range bodies {
-			req := cache.Request{Target: target.MustParse(name)}
-			check := func(what string, req cache.Request, found bool) {
+			req := cacheapi.Request{Target: target.MustParse(name)}
+			check := func(what string, req cacheapi.Request, found bool) {
 				t.Helper()
-				if got, _, err := read(t.Context(), n, req); err == nil != found || found && string(got) != want || !found && cache.ReasonOf(err) != cache.NotCached {
+				if got, _, err := read(t.Context(), n, req); err == nil != found || found && string(got) != want || !found && cacheapi.ReasonOf(err) != cacheapi.NotCached {
 					t.Errorf("%s, %s: %d bytes, %v, want a hit: %v", name, what, len(got), err, found)
 				}
 			}
 			fromPeer, onlyIfCached := req, req
-			fromPeer.Mode, fromPeer.Hops, onlyIfCached.Mode = cache.Peek, 1, cache.OnlyIfCached
+			fromPeer.Mode, fromPeer.Hops, onlyIfCached.Mode = cacheapi.Peek, 1, cacheapi.OnlyIfCached
 			check("a first client", req, true)
 			time.Sleep(10 * time.Second)
 			check("another node", fromPeer, true)

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
@@ -78,7 +78,7 @@ func TestCopyFromAPeerIsStoredOnlyIfValidAndNotAlreadyPresent(t *testing.T) {
 				storetest.Put(t, mem, test.name, test.existing, "")
 			}
 			body := &closeCounter{Reader: bytes.NewReader([]byte(test.data))}
-			obj := &cache.Object{
+			obj := &cacheapi.Object{
 				Size: int64(len(test.data)) + test.sizeDelta, SHA256: sha256.Sum256([]byte(test.data)), H1: test.h1, Verified: test.verified, Body: body,
 			}
 			if err := n.Take(t.Context(), target.MustParse(test.name), obj); err == nil != test.ok {
@@ -108,7 +108,7 @@ func TestListFromAPeerReplacesTheStoredOneOnlyIfNewer(t *testing.T) {
 	}{
 		{"v1.0.0\n", time.Hour, "v1.0.0\n"}, {"v1.0.0\nv1.1.0\n", time.Minute, "v1.0.0\nv1.1.0\n"}, {"v1.0.0\n", 30 * time.Minute, "v1.0.0\nv1.1.0\n"},
 	} {
-		obj := &cache.Object{Size: int64(len(test.data)), Age: test.age, Body: &closeCounter{Reader: strings.NewReader(test.data)}}
+		obj := &cacheapi.Object{Size: int64(len(test.data)), Age: test.age, Body: &closeCounter{Reader: strings.NewReader(test.data)}}
 		if err := n.Take(t.Context(), target.MustParse(someList), obj); err != nil {
 			t.Fatal(err)
 		}

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
@@ -36,14 +36,14 @@ func TestUnreadableCopyCausesAnInternalErrorUnlessItCanBeRefetched(t *testing.T)
 		name    string
 		offline bool
 		peers   bool
-		mode    cache.Mode
+		mode    cacheapi.Mode
 		want    string
-		reason  cache.Reason
+		reason  cacheapi.Reason
 	}{
 		{name: "is fetched while upstream has it", want: info},
-		{name: "is an error for callers that may not fetch", mode: cache.OnlyIfCached, reason: cache.Internal},
-		{name: "is an error offline", offline: true, reason: cache.Internal},
-		{name: "is an error offline in a cluster", offline: true, peers: true, reason: cache.Internal},
+		{name: "is an error for callers that may not fetch", mode: cacheapi.OnlyIfCached, reason: cacheapi.Internal},
+		{name: "is an error offline", offline: true, reason: cacheapi.Internal},
+		{name: "is an error offline in a cluster", offline: true, peers: true, reason: cacheapi.Internal},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -57,8 +57,8 @@ func TestUnreadableCopyCausesAnInternalErrorUnlessItCanBeRefetched(t *testing.T)
 			}
 			n := node.New(cfg)
 			t.Cleanup(func() { stopNode(n) })
-			body, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name), Mode: test.mode})
-			if test.want == "" && (err == nil || cache.ReasonOf(err) != test.reason) || test.want != "" && err != nil || string(body) != test.want {
+			body, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name), Mode: test.mode})
+			if test.want == "" && (err == nil || cacheapi.ReasonOf(err) != test.reason) || test.want != "" && err != nil || string(body) != test.want {
 				t.Errorf("got %q, %v, want %q or %v", body, err, test.want, test.reason)
 			}
 		})
@@ -87,7 +87,7 @@ func TestNodeWithADeadDiskFetchesOnlyIfNoPeerIsWritable(t *testing.T) {
 		{"with another that is read-only", []node.Coordinator{{ID: "self", Self: true}, {ID: "n2", Full: true}}, true},
 	}
 	for _, test := range tests {
-		for _, mode := range []cache.Mode{cache.AllowFill, cache.Coordinate} {
+		for _, mode := range []cacheapi.Mode{cacheapi.AllowFill, cacheapi.Coordinate} {
 			script, mem := newScripted(map[string]string{name: info}), store.NewMem()
 			cfg := node.Config{Store: deadStore{mem}, Documents: mem, Upstream: script}
 			if test.peers != nil {
@@ -97,7 +97,7 @@ func TestNodeWithADeadDiskFetchesOnlyIfNoPeerIsWritable(t *testing.T) {
 			}
 			n := node.New(cfg)
 			t.Cleanup(func() { stopNode(n) })
-			body, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name), Mode: mode})
+			body, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name), Mode: mode})
 			if filled := err == nil && string(body) == info; filled != test.fills || !filled && !errors.Is(err, store.ErrDead) {
 				t.Errorf("%s, mode %d: got %q, %v, want a fill: %v", test.name, mode, body, err, test.fills)
 			}
@@ -116,7 +116,7 @@ func TestCanceledRequestIsNotLoggedAsADiskError(t *testing.T) {
 	t.Cleanup(func() { stopNode(n) })
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := n.Get(canceled, cache.Request{Target: target.MustParse("example.com/m/@v/v1.0.0.zip")}); !errors.Is(err, context.Canceled) {
+	if _, err := n.Get(canceled, cacheapi.Request{Target: target.MustParse("example.com/m/@v/v1.0.0.zip")}); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want context.Canceled", err)
 	}
 	if strings.Contains(log.String(), "ERROR") {
@@ -179,7 +179,7 @@ func TestMissesWaitAtMostASecondForHungDiskWrites(t *testing.T) {
 			for range 2 {
 				for name, want := range names {
 					began := time.Now()
-					got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)})
+					got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)})
 					if took := time.Since(began); err != nil || string(got) != want || took > store.Patience {
 						t.Errorf("%s hangs: %s: %d bytes, %v after %v", step, name, len(got), err, took)
 					}
@@ -207,7 +207,7 @@ func TestAbandoningAFillBlockedOnTheDiskReleasesItsRequests(t *testing.T) {
 	t.Cleanup(func() { close(disk.recovered) })
 	results := make(chan error)
 	request := func() {
-		_, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)})
+		_, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)})
 		results <- err
 	}
 	go request()

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 )
@@ -16,11 +16,11 @@ func TestVersionRemovedUpstreamStaysListedWhileANodeHasItsZip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cached := "v1.1.0"
 		peers := newPeers(t, "self")
-		peers.peek = func(requested target.Target) (*cache.Object, error) {
+		peers.peek = func(requested target.Target) (*cacheapi.Object, error) {
 			if requested.Kind == target.Zip && requested.Version == cached {
 				return storedObject([]byte("zip"), ""), nil
 			}
-			return nil, &cache.Error{Reason: cache.NotCached}
+			return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 		}
 		script := newScripted(nil)
 		n, _ := newNode(t, node.Config{Upstream: script, Peers: peers})
@@ -33,7 +33,7 @@ func TestVersionRemovedUpstreamStaysListedWhileANodeHasItsZip(t *testing.T) {
 			{"v1.2.0\n", "v1.2.0\nv1.1.0\n"},
 		} {
 			script.set(func() { script.bodies[listName] = []byte(step.upstream) })
-			body, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)})
+			body, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)})
 			if err != nil || string(body) != step.want || obj.Stale {
 				t.Errorf("upstream lists %q: %q, %v, want %q", step.upstream, body, err, step.want)
 			}
@@ -41,7 +41,7 @@ func TestVersionRemovedUpstreamStaysListedWhileANodeHasItsZip(t *testing.T) {
 		}
 		cached = "none"
 		script.set(func() { script.bodies[listName] = []byte("v1.2.0\nv1.4.0\n") })
-		if body, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)}); err != nil || strings.Contains(string(body), "v1.1.0") {
+		if body, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)}); err != nil || strings.Contains(string(body), "v1.1.0") {
 			t.Errorf("after the last copy is gone: %q, %v", body, err)
 		}
 	})

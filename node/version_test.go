@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -23,13 +23,13 @@ func TestUnverifiedZipIsRefusedOnlyIfUpstreamHasChangedItsMod(t *testing.T) {
 		bodies := map[string]string{mod.String(): "module example.com/m // old\n", zip.String(): string(data)}
 		up := newScripted(bodies)
 		n, _ := newNode(t, node.Config{Upstream: up})
-		if _, _, err := read(t.Context(), n, cache.Request{Target: mod}); err != nil {
+		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: mod}); err != nil {
 			t.Fatal(err)
 		}
 		if moved {
 			up.set(func() { up.bodies[mod.String()] = []byte(m.Files["go.mod"]) })
 		}
-		if _, _, err := read(t.Context(), n, cache.Request{Target: zip}); (err != nil) != moved || moved && cache.ReasonOf(err) != cache.Mismatch {
+		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: zip}); (err != nil) != moved || moved && cacheapi.ReasonOf(err) != cacheapi.Mismatch {
 			t.Errorf("moved %v: got %v", moved, err)
 		}
 	}
@@ -40,12 +40,12 @@ func TestGoneVersionIsRequestedAgainAfterAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mod := fileOf(t, "example.com/m", "v1.0.0", target.Mod)
 		up := newScripted(map[string]string{mod.String(): "module example.com/m\n"})
-		up.fail = &cache.Error{Reason: cache.Gone}
+		up.fail = &cacheapi.Error{Reason: cacheapi.Gone}
 		n, _ := newNode(t, node.Config{Upstream: up})
-		_, _, early := read(t.Context(), n, cache.Request{Target: mod})
+		_, _, early := read(t.Context(), n, cacheapi.Request{Target: mod})
 		up.set(func() { up.fail = nil })
 		time.Sleep(61 * time.Second)
-		if _, _, err := read(t.Context(), n, cache.Request{Target: mod}); cache.ReasonOf(early) != cache.Gone || err != nil {
+		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: mod}); cacheapi.ReasonOf(early) != cacheapi.Gone || err != nil {
 			t.Errorf("got %v, and then %v", early, err)
 		}
 	})

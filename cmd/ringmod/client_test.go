@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -164,7 +164,7 @@ func TestFailedAdminCommandPrintsAOneLineError(t *testing.T) {
 		{"permission denied", []string{"status", "--addr", member(status.Error(codes.PermissionDenied, "gateway g1\nmay not"))}, 1, ": gateway g1 may not"},
 		{
 			"internal error",
-			[]string{"status", "--addr", member(wire.Status(&cache.Error{Reason: cache.Internal, Text: "the member failed while answering"}))},
+			[]string{"status", "--addr", member(wire.Status(&cacheapi.Error{Reason: cacheapi.Internal, Text: "the member failed while answering"}))},
 			1, "ringmod: the member failed while answering",
 		},
 		{"invalid module", []string{"explain", "not a module", "--addr", closed}, 1, `"not a module": missing dot`},

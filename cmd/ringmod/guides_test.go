@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/testing/crash"
 	"github.com/ringmod/ringmod/internal/webui/render"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -24,7 +24,7 @@ import (
 // TestMain makes the test binary act as ringmod when a guide's shell runs it.
 func TestMain(m *testing.M) {
 	render.Main()
-	license.Main()
+	licensescan.Main()
 	if os.Getenv("IN_GUIDE") != "" {
 		main()
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/inventory"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/catalogcmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/rules"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
@@ -19,7 +19,7 @@ const inventoryConnection = `The command queries --gateway or --addr if one is s
 first ringmod gateway in GOPROXY, otherwise the node on this machine. For a gateway, it
 takes the token from --token-file, RINGMOD_TOKEN, GOAUTH or your netrc file.`
 
-func bindInventory(cmd *cobra.Command, c *inventory.Client) *cobra.Command {
+func bindInventory(cmd *cobra.Command, c *catalogcmd.Client) *cobra.Command {
 	bindClient(cmd, &c.Client)
 	bindGateway(cmd, &c.Flags, "`URL` of a gateway to query, instead of --addr or the gateway in GOPROXY")
 	flags := cmd.Flags()
@@ -46,8 +46,8 @@ func bindInventory(cmd *cobra.Command, c *inventory.Client) *cobra.Command {
 }
 
 func listCommand() *cobra.Command {
-	c := &inventory.Client{}
-	var o inventory.ListOptions
+	c := &catalogcmd.Client{}
+	var o catalogcmd.ListOptions
 	cmd := &cobra.Command{
 		Use:   "list [PATTERN]",
 		Short: "List cached, archived and published module versions",
@@ -70,8 +70,8 @@ Exit status: 1 if the query fails or the result is partial, 0 otherwise.`,
 }
 
 func vulnCommand() *cobra.Command {
-	c := &inventory.Client{}
-	var o inventory.VulnOptions
+	c := &catalogcmd.Client{}
+	var o catalogcmd.VulnOptions
 	var rulesFile string
 	cmd := &cobra.Command{
 		Use:   "vuln [FILE|PATTERN|ID]",
@@ -122,7 +122,7 @@ older than --max-db-age.`,
 }
 
 func usesCommand() *cobra.Command {
-	c := &inventory.Client{}
+	c := &catalogcmd.Client{}
 	var allVersions bool
 	cmd := &cobra.Command{
 		Use:   "uses MODULE[@VERSION]",

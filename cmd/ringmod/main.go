@@ -18,18 +18,18 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/inventory"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/catalogcmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/rules"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/winsvc"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/version"
 	"github.com/ringmod/ringmod/internal/webui/render"
 )
 
 func main() {
 	render.Main()
-	license.Main()
+	licensescan.Main()
 	escapeProxyVariables()
 	os.Exit(winsvc.Run("ringmod", func(ctx context.Context, stdout, stderr io.Writer) int {
 		return run(ctx, os.Args[1:], stdout, stderr)
@@ -60,7 +60,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if errors.Is(err, admincmd.ErrFailing) {
 		return 1
 	}
-	if errors.Is(err, inventory.ErrFindings) || errors.Is(err, rules.ErrDenied) {
+	if errors.Is(err, catalogcmd.ErrFindings) || errors.Is(err, rules.ErrDenied) {
 		return 3
 	}
 	// YAML errors and joined errors span several lines; print them as one.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -54,7 +54,7 @@ func (l *List) identify(ctx context.Context, t *table, token string) (identity, 
 	}
 	verified, err := l.verifier.Verify(ctx, token, t.issuers)
 	if errors.Is(err, oidc.ErrUnavailable) {
-		return nil, &cache.Error{Reason: cache.Busy, Text: err.Error(), RetryAfter: 5 * time.Second}
+		return nil, &cacheapi.Error{Reason: cacheapi.Busy, Text: err.Error(), RetryAfter: 5 * time.Second}
 	}
 	if err != nil {
 		return nil, err
@@ -105,7 +105,7 @@ func (t *table) match(token *oidc.Token) (id identity, err error) {
 	case expired != nil:
 		return nil, expired
 	case len(unmet) > 0:
-		return nil, &cache.Error{Reason: cache.Denied, Text: "no line of --auth-file accepts an OIDC token with " + strings.Join(unmet, ", ") + "; ask the proxy's operator to grant access" + person}
+		return nil, &cacheapi.Error{Reason: cacheapi.Denied, Text: "no line of --auth-file accepts an OIDC token with " + strings.Join(unmet, ", ") + "; ask the proxy's operator to grant access" + person}
 	default:
 		return nil, fmt.Errorf("OIDC token has the wrong audience, %q: request it for %q", claimText(token.Audience), audience)
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/gateway/access"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/oidc/oidctest"
 )
@@ -88,7 +88,7 @@ func TestPeopleGetAccessByGroupOrVerifiedDomain(t *testing.T) {
 		person := claims{"aud": "cli", "sub": "1", "email": "a@Example.com", "email_verified": true}
 		maps.Copy(person, row.claims)
 		v := l.Judge(t.Context(), basic(row.issuer.Token(person)), "a.test/m")
-		if v.Name != row.name || v.Allowed != (row.name != "") || !v.Allowed && cache.ReasonOf(v.Err) != cache.Denied {
+		if v.Name != row.name || v.Allowed != (row.name != "") || !v.Allowed && cacheapi.ReasonOf(v.Err) != cacheapi.Denied {
 			t.Fatalf("%s with %v: got %+v, want the name %q", row.fields, row.claims, v, row.name)
 		}
 		if !v.Allowed {

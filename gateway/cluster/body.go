@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/ringmod/ringmod/gateway/internal/spool"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/work"
@@ -39,12 +39,12 @@ type body struct {
 
 // object converts r to the result of Get. If the body is streamed, it is wrapped so that it can
 // resume on another node and is aborted when ctx ends.
-func (c *Cluster) object(ctx context.Context, q query, r reply) *cache.Object {
+func (c *Cluster) object(ctx context.Context, q query, r reply) *cacheapi.Object {
 	obj := *r.Object
-	if r.node.far && obj.Source != cache.Inflight && obj.Source != cache.Upstream && obj.Source != cache.Archive {
-		obj.Source = cache.Region
+	if r.node.far && obj.Source != cacheapi.Inflight && obj.Source != cacheapi.Upstream && obj.Source != cacheapi.Archive {
+		obj.Source = cacheapi.Region
 	}
-	if content, seekable := cache.Seekable(r.Body); seekable && obj.Size <= cache.MaxText {
+	if content, seekable := cacheapi.Seekable(r.Body); seekable && obj.Size <= cacheapi.MaxText {
 		obj.Body = &spool.MemoryBody{ReadSeeker: content, Done: r.close}
 		return &obj
 	}
@@ -89,7 +89,7 @@ func (b *body) Read(p []byte) (int, error) {
 			return n, nil
 		case err == nil:
 		case errors.Is(err, io.EOF) && b.size >= 0 && b.offset != b.size:
-			return 0, cache.ErrLength
+			return 0, cacheapi.ErrLength
 		case errors.Is(err, io.EOF):
 			return 0, io.EOF
 		default:
@@ -157,7 +157,7 @@ func (b *body) resume(src reply, cause error) error {
 	switch {
 	case canResume(cause, at.Resume != nil):
 		to, err = b.retryTakeover(at, src.node.id, cause)
-		if err != nil && at.Resume != nil && at.Offset == 0 && (cache.ReasonOf(err) == cache.Busy || canResume(err, true)) {
+		if err != nil && at.Resume != nil && at.Offset == 0 && (cacheapi.ReasonOf(err) == cacheapi.Busy || canResume(err, true)) {
 			if r, fetchErr := b.c.fetchExact(b.ctx, b.q, at.Resume.SHA256); fetchErr == nil {
 				to, err = "upstream", b.swap(r)
 			}
@@ -191,7 +191,7 @@ func (b *body) retryTakeover(at spool.Position, from string, cause error) (to st
 			break
 		}
 		q := query{req: b.q.req, avoid: from, resume: at.Resume, fill: at.Resume == nil}
-		if to, err = b.takeover(at, q); cache.ReasonOf(err).Missing() {
+		if to, err = b.takeover(at, q); cacheapi.ReasonOf(err).Missing() {
 			q.req.Refresh = refresh.Number()
 			to, err = b.takeover(at, q)
 		}

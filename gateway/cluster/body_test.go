@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func unspooled(cfg *cluster.Config) { cfg.SpoolLimit = -1 }
@@ -46,11 +46,11 @@ func TestBodyResumesOnAnotherNodeAtTheSameOffset(t *testing.T) {
 			}
 			f.nodes[ranks[1]].breakAt = at
 			obj := checkGet(t, newCluster(t, f, t.change), request(t, zipName), data)
-			if obj.Source != cache.Disk || obj.SHA256 == [32]byte{} {
+			if obj.Source != cacheapi.Disk || obj.SHA256 == [32]byte{} {
 				t.Errorf("got %+v", obj)
 			}
 			calls := byRank(ranks, f.takeCalls())
-			if want := []string{"r1 cached", nodeCall{"r0", cache.AllowFill, at}.String()}; !slices.Equal(calls, want) {
+			if want := []string{"r1 cached", nodeCall{"r0", cacheapi.AllowFill, at}.String()}; !slices.Equal(calls, want) {
 				t.Errorf("got calls %q, want %q", calls, want)
 			}
 		})
@@ -94,7 +94,7 @@ func TestBodyFailsAfterRepeatedResumesAtTheSameOffset(t *testing.T) {
 			f.nodes[id].objects[zipName], f.nodes[id].breakAt, f.nodes[id].breakErr = data, 100_000, corrupt
 		}
 		got, _, err := get(t, newCluster(t, f, t.change), request(t, zipName))
-		if !reasonIs(err, cache.Busy) || !errors.Is(err, corrupt) || !bytes.Equal(got, data[:100_000]) {
+		if !reasonIs(err, cacheapi.Busy) || !errors.Is(err, corrupt) || !bytes.Equal(got, data[:100_000]) {
 			t.Errorf("got %d bytes, %v, want 100000 and Busy", len(got), err)
 		}
 		if n := len(f.takeCalls()); n > 5 {
@@ -134,13 +134,13 @@ func TestResumedFillBypassesTheNegativeCache(t *testing.T) {
 	t.Parallel()
 	data := pattern(300<<10 + 7)
 	for _, at := range []int64{1, 100_000} {
-		for _, failure := range []error{unavailable, cacheError(cache.Internal)} {
+		for _, failure := range []error{unavailable, cacheError(cacheapi.Internal)} {
 			withAndWithoutSpool(t, func(t spoolTest) {
 				f, ranks := threeNodes(t, zipName, 0)
 				f.upstream[zipName] = data
 				f.nodes[ranks[0]].breakAt, f.nodes[ranks[0]].breakErr = at, failure
 				for _, id := range ranks[1:] {
-					f.nodes[id].fillErr, f.nodes[id].negativeCached = cacheError(cache.NotFound), true
+					f.nodes[id].fillErr, f.nodes[id].negativeCached = cacheError(cacheapi.NotFound), true
 				}
 				checkGet(t, newCluster(t, f, t.change), request(t, zipName), data)
 			})
@@ -195,22 +195,22 @@ func TestBodyResumesOnlyAfterErrorsThatAnotherNodeCanAvoid(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	tests := []struct {
-		reason   cache.Reason
+		reason   cacheapi.Reason
 		cached   bool // if false, the object is being filled
 		resumes  bool
 		wantFill bool
 	}{
-		{cache.Mismatch, false, false, false},
-		{cache.Broken, false, false, false},
-		{cache.Slow, false, false, false},
-		{cache.NotFound, false, false, false},
-		{cache.Internal, false, true, true},
-		{cache.Busy, false, true, true},
-		{cache.Mismatch, true, false, false},
-		{cache.Broken, true, true, false},
-		{cache.NotCached, true, true, false},
-		{cache.Internal, true, true, false},
-		{cache.Busy, true, true, false},
+		{cacheapi.Mismatch, false, false, false},
+		{cacheapi.Broken, false, false, false},
+		{cacheapi.Slow, false, false, false},
+		{cacheapi.NotFound, false, false, false},
+		{cacheapi.Internal, false, true, true},
+		{cacheapi.Busy, false, true, true},
+		{cacheapi.Mismatch, true, false, false},
+		{cacheapi.Broken, true, true, false},
+		{cacheapi.NotCached, true, true, false},
+		{cacheapi.Internal, true, true, false},
+		{cacheapi.Busy, true, true, false},
 	}
 	for _, test := range tests {
 		withAndWithoutSpool(t, func(t spoolTest) {

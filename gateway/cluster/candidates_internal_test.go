@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/ring"
@@ -19,7 +19,7 @@ import (
 // statsPeers implements Peers for tests that make no calls.
 type statsPeers map[string]conns.Stats // stats by node ID; a node without an entry is down
 
-func (statsPeers) Get(context.Context, string, cache.Request, wire.Options) (*cache.Object, error) {
+func (statsPeers) Get(context.Context, string, cacheapi.Request, wire.Options) (*cacheapi.Object, error) {
 	panic("unexpected call to a node")
 }
 func (statsPeers) Answers(context.Context, string) bool { panic("unexpected call to a node") }
@@ -328,19 +328,19 @@ func TestTimeoutAndHedgeDelayDependOnTheNodesLatencyAndDistance(t *testing.T) {
 	tests := []struct {
 		name  string
 		n     candidate
-		mode  cache.Mode
+		mode  cacheapi.Mode
 		limit time.Duration
 		hedge time.Duration
 	}{
-		{"nothing known", candidate{usable: true}, cache.OnlyIfCached, 1500 * ms, 15 * ms},
-		{"our zone", candidate{usable: true, local: true}, cache.OnlyIfCached, 1500 * ms, 5 * ms},
-		{"slow", candidate{usable: true, local: true, stats: p95(400 * ms)}, cache.OnlyIfCached, 2100 * ms, 400 * ms},
-		{"very slow", candidate{usable: true, stats: p95(2000 * ms)}, cache.OnlyIfCached, 3000 * ms, 2000 * ms},
-		{"may fill", candidate{usable: true, local: true, stats: p95(400 * ms)}, cache.AllowFill, 0, 400 * ms},
-		{"far", candidate{usable: true, far: true, stats: conns.Stats{RTT: 80 * ms}}, cache.OnlyIfCached, 0, 160 * ms},
-		{"unusable", candidate{}, cache.AllowFill, 1500 * ms, 15 * ms},
-		{"far, unusable", candidate{far: true}, cache.OnlyIfCached, 1500 * ms, 100 * ms},
-		{"far, nothing known", candidate{usable: true, far: true}, cache.OnlyIfCached, 0, 100 * ms},
+		{"nothing known", candidate{usable: true}, cacheapi.OnlyIfCached, 1500 * ms, 15 * ms},
+		{"our zone", candidate{usable: true, local: true}, cacheapi.OnlyIfCached, 1500 * ms, 5 * ms},
+		{"slow", candidate{usable: true, local: true, stats: p95(400 * ms)}, cacheapi.OnlyIfCached, 2100 * ms, 400 * ms},
+		{"very slow", candidate{usable: true, stats: p95(2000 * ms)}, cacheapi.OnlyIfCached, 3000 * ms, 2000 * ms},
+		{"may fill", candidate{usable: true, local: true, stats: p95(400 * ms)}, cacheapi.AllowFill, 0, 400 * ms},
+		{"far", candidate{usable: true, far: true, stats: conns.Stats{RTT: 80 * ms}}, cacheapi.OnlyIfCached, 0, 160 * ms},
+		{"unusable", candidate{}, cacheapi.AllowFill, 1500 * ms, 15 * ms},
+		{"far, unusable", candidate{far: true}, cacheapi.OnlyIfCached, 1500 * ms, 100 * ms},
+		{"far, nothing known", candidate{usable: true, far: true}, cacheapi.OnlyIfCached, 0, 100 * ms},
 	}
 	for _, test := range tests {
 		if limit, hedge := firstTimeout(test.n, test.mode), hedgeDelay(test.n); limit != test.limit || hedge != test.hedge {

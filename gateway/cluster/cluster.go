@@ -5,7 +5,7 @@
 //     Exceptions include a purged object and a missing list, which fail immediately.
 //   - Requests wait up to 5 s for the first node to be discovered; see also Config.Restored.
 //   - Config.Upstream is used only if all candidate nodes fail, normally after 2 s of retries. Busy
-//     nodes yield cache.Busy instead, so that overload does not shift to upstream.
+//     nodes yield cacheapi.Busy instead, so that overload does not shift to upstream.
 //   - A download survives the loss of its node. It resumes from any copy with the same SHA-256 or,
 //     during a fill, on the next coordinator if its content starts with the bytes already sent. If
 //     the content differs or no node is left, Read returns an error other than io.EOF.
@@ -27,8 +27,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway/internal/spool"
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -43,7 +43,7 @@ const smallTimeout = 30 * time.Minute
 
 // Peers sends requests to nodes and reports their health. *conns.Set implements it.
 type Peers interface {
-	Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error)
+	Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error)
 	// Usable reports whether a node is up according to gossip and its circuit breaker is not open.
 	Usable(id string) bool
 	Stats(id string) conns.Stats
@@ -57,9 +57,9 @@ type View interface {
 }
 
 // Upstream fetches public modules directly, as a last resort when no node is reachable. Its errors
-// are *cache.Error.
+// are *cacheapi.Error.
 type Upstream interface {
-	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
+	Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error)
 }
 
 // Config configures a Cluster.
@@ -109,7 +109,7 @@ type Cluster struct {
 	permits        chan struct{} // semaphore for direct upstream fetches
 	permitsGranted atomic.Uint64
 	outageCache    outageCache // recent direct upstream responses
-	zips           probe.Zips
+	zips           pkgpath.Zips
 }
 
 // New returns a Cluster without contacting any node. It panics if metrics are already registered.
@@ -148,8 +148,8 @@ func (c *Cluster) Drop(purged func(name string) bool) {
 	c.outageCache.drop(purged)
 }
 
-// Get returns an object, a *cache.Error or ctx's error. Canceling ctx aborts a streamed body.
-func (c *Cluster) Get(ctx context.Context, req cache.Request) (obj *cache.Object, err error) {
+// Get returns an object, a *cacheapi.Error or ctx's error. Canceling ctx aborts a streamed body.
+func (c *Cluster) Get(ctx context.Context, req cacheapi.Request) (obj *cacheapi.Object, err error) {
 	if req.Confirm != nil {
 		return c.confirm(ctx, req)
 	}
@@ -163,7 +163,7 @@ func (c *Cluster) Get(ctx context.Context, req cache.Request) (obj *cache.Object
 }
 
 // confirm resumes a transfer at its end, which succeeds only on a node with the same content.
-func (c *Cluster) confirm(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (c *Cluster) confirm(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	r, err := c.find(ctx, query{req: req, resume: &wire.Resume{Offset: req.Confirm.Size, SHA256: req.Confirm.SHA256}})
 	if err != nil {
 		return nil, err
@@ -175,7 +175,7 @@ func (c *Cluster) confirm(ctx context.Context, req cache.Request) (*cache.Object
 }
 
 // getSmall serves any object other than a zip, within smallTimeout.
-func (c *Cluster) getSmall(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (c *Cluster) getSmall(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	obj, first := c.tryLane(ctx, req)
 	if obj != nil {
 		return obj, nil
@@ -188,7 +188,7 @@ func (c *Cluster) getSmall(ctx context.Context, req cache.Request) (*cache.Objec
 	if err != nil {
 		defer cancel()
 		if limited.Err() != nil && ctx.Err() == nil {
-			err = &cache.Error{Reason: cache.Slow, Text: "no response within " + smallTimeout.String(), Err: err}
+			err = &cacheapi.Error{Reason: cacheapi.Slow, Text: "no response within " + smallTimeout.String(), Err: err}
 		}
 		return nil, err
 	}
@@ -196,24 +196,24 @@ func (c *Cluster) getSmall(ctx context.Context, req cache.Request) (*cache.Objec
 		cancel()
 		return obj, nil
 	}
-	obj.Body = &cache.ReleasingBody{ReadCloser: obj.Body, Done: cancel}
+	obj.Body = &cacheapi.ReleasingBody{ReadCloser: obj.Body, Done: cancel}
 	return obj, nil
 }
 
 // getSmallWithRetry requests an object, and starts over once if reading its body fails. This covers
 // bodies that cannot be resumed, such as a version list, which may differ between nodes.
-func (c *Cluster) getSmallWithRetry(ctx context.Context, q query) (*cache.Object, error) {
-	obj, from, err := c.getBuffered(ctx, q, cache.MaxText)
+func (c *Cluster) getSmallWithRetry(ctx context.Context, q query) (*cacheapi.Object, error) {
+	obj, from, err := c.getBuffered(ctx, q, cacheapi.MaxText)
 	if from.Object != nil && err != nil && ctx.Err() == nil && canResume(err, true) {
 		q.avoid, q.first = from.node.id, firstCall{}
-		obj, _, err = c.getBuffered(ctx, q, cache.MaxText)
+		obj, _, err = c.getBuffered(ctx, q, cacheapi.MaxText)
 	}
 	return obj, asError(err)
 }
 
 // getBuffered finds an object and reads it into memory if its size is known and at most limit
 // bytes. It also returns the reply, even if reading failed; the reply is zero if none was found.
-func (c *Cluster) getBuffered(ctx context.Context, q query, limit int64) (obj *cache.Object, from reply, err error) {
+func (c *Cluster) getBuffered(ctx context.Context, q query, limit int64) (obj *cacheapi.Object, from reply, err error) {
 	r, err := c.findOrFetch(ctx, q)
 	if err != nil {
 		return nil, reply{}, err
@@ -222,7 +222,7 @@ func (c *Cluster) getBuffered(ctx context.Context, q query, limit int64) (obj *c
 	if _, inMemory := obj.Body.(*spool.MemoryBody); inMemory || obj.Size < 0 || obj.Size > limit {
 		return obj, r, nil
 	}
-	data, err := cache.ReadAtMost(obj, nil, limit)
+	data, err := cacheapi.ReadAtMost(obj, nil, limit)
 	if err != nil {
 		return nil, r, err
 	}
@@ -233,11 +233,11 @@ func (c *Cluster) getBuffered(ctx context.Context, q query, limit int64) (obj *c
 
 // getUnspooled serves a zip without a spool. If a small zip fails while it is being buffered, the
 // client has seen nothing yet, so a cached copy of any size can replace it.
-func (c *Cluster) getUnspooled(ctx context.Context, q query) (*cache.Object, error) {
-	obj, from, err := c.getBuffered(ctx, q, cache.MaxSmallZip)
+func (c *Cluster) getUnspooled(ctx context.Context, q query) (*cacheapi.Object, error) {
+	obj, from, err := c.getBuffered(ctx, q, cacheapi.MaxSmallZip)
 	if from.Object != nil && err != nil && (isFillFailure(err) || canResume(err, false)) {
 		q.copiesOnly, q.avoid = true, from.node.id
-		if copied, _, copyErr := c.getBuffered(ctx, q, cache.MaxSmallZip); copyErr == nil {
+		if copied, _, copyErr := c.getBuffered(ctx, q, cacheapi.MaxSmallZip); copyErr == nil {
 			return copied, nil
 		}
 	}
@@ -246,13 +246,13 @@ func (c *Cluster) getUnspooled(ctx context.Context, q query) (*cache.Object, err
 
 // getZip serves a zip through a spool if possible, and otherwise streams it from a node. A request
 // with Whole set joins an existing spool but does not start one.
-func (c *Cluster) getZip(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (c *Cluster) getZip(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	own := query{req: req, slow: true}
-	var obj *cache.Object
+	var obj *cacheapi.Object
 	var joined bool
 	var err error
 	src := spool.Source{
-		Open: func(ctx context.Context, slow bool) (*cache.Object, error) {
+		Open: func(ctx context.Context, slow bool) (*cacheapi.Object, error) {
 			return c.getUnspooled(ctx, query{req: req, slow: slow})
 		},
 		Rest: func(size int64, at spool.Position) (io.ReadCloser, error) { return c.openAt(ctx, own, size, at) },
@@ -265,9 +265,9 @@ func (c *Cluster) getZip(ctx context.Context, req cache.Request) (*cache.Object,
 	switch {
 	case obj == nil && err == nil:
 		return c.getUnspooled(ctx, own)
-	case joined && req.Mode == cache.AllowFill && isFillFailure(err):
+	case joined && req.Mode == cacheapi.AllowFill && isFillFailure(err):
 		// The shared download failed, but a replica may have received a copy in the meantime.
-		req.Mode = cache.OnlyIfCached
+		req.Mode = cacheapi.OnlyIfCached
 		if obj, copyErr := c.getZip(ctx, req); copyErr == nil {
 			return obj, nil
 		}
@@ -277,7 +277,7 @@ func (c *Cluster) getZip(ctx context.Context, req cache.Request) (*cache.Object,
 
 func overloadError(err error) error { return orBusy(err, "the nodes are overloaded") }
 
-// asError returns nil, context errors and *cache.Error as they are, and turns others into Busy.
+// asError returns nil, context errors and *cacheapi.Error as they are, and turns others into Busy.
 func asError(err error) error {
 	if err == nil || isContextError(err) {
 		return err
@@ -286,10 +286,10 @@ func asError(err error) error {
 }
 
 func orBusy(err error, text string) error {
-	if e, ok := errors.AsType[*cache.Error](err); ok {
+	if e, ok := errors.AsType[*cacheapi.Error](err); ok {
 		return e
 	}
-	return &cache.Error{Reason: cache.Busy, RetryAfter: time.Second, Text: text, Err: err}
+	return &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: time.Second, Text: text, Err: err}
 }
 
 func isContextError(err error) bool {

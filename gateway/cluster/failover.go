@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
@@ -28,28 +28,28 @@ const (
 // steps maps a node's error to the next step. The first column applies to OnlyIfCached calls, the
 // others to AllowFill calls. For a mutable object, NotFound is preferred to an outdated copy.
 var steps = [...]struct{ cached, immutable, mutable step }{
-	cache.Internal:  {stepNext, stepNext, stepNext},
-	cache.NotFound:  {stepFill, stepFindCopy, stepFail},
-	cache.Gone:      {stepFill, stepFindCopy, stepFail},
-	cache.NotCached: {stepFill, stepFindCopy, stepFindCopy},
-	cache.Malformed: {stepFail, stepFail, stepFail},
-	cache.Denied:    {stepFill, stepFindCopy, stepFail},
-	cache.Busy:      {stepRetry, stepRetry, stepRetry},
-	cache.Broken:    {stepFill, stepFindCopy, stepFindCopy},
-	cache.Slow:      {stepFill, stepFindCopy, stepFindCopy},
-	cache.Mismatch:  {stepFill, stepFindCopy, stepFail},
-	cache.Purged:    {stepFail, stepFail, stepFail},
+	cacheapi.Internal:  {stepNext, stepNext, stepNext},
+	cacheapi.NotFound:  {stepFill, stepFindCopy, stepFail},
+	cacheapi.Gone:      {stepFill, stepFindCopy, stepFail},
+	cacheapi.NotCached: {stepFill, stepFindCopy, stepFindCopy},
+	cacheapi.Malformed: {stepFail, stepFail, stepFail},
+	cacheapi.Denied:    {stepFill, stepFindCopy, stepFail},
+	cacheapi.Busy:      {stepRetry, stepRetry, stepRetry},
+	cacheapi.Broken:    {stepFill, stepFindCopy, stepFindCopy},
+	cacheapi.Slow:      {stepFill, stepFindCopy, stepFindCopy},
+	cacheapi.Mismatch:  {stepFill, stepFindCopy, stepFail},
+	cacheapi.Purged:    {stepFail, stepFail, stepFail},
 }
 
 // stepAfter returns the step that follows err. Unrecognized errors count as node failures.
-func stepAfter(err error, mode cache.Mode, immutable bool) step {
-	if e, ok := errors.AsType[*cache.Error](err); ok {
+func stepAfter(err error, mode cacheapi.Mode, immutable bool) step {
+	if e, ok := errors.AsType[*cacheapi.Error](err); ok {
 		if int(e.Reason) >= len(steps) {
 			return stepNext
 		}
 		row := steps[e.Reason]
 		switch {
-		case mode != cache.AllowFill:
+		case mode != cacheapi.AllowFill:
 			return row.cached
 		case immutable:
 			return row.immutable
@@ -65,8 +65,8 @@ func stepAfter(err error, mode cache.Mode, immutable bool) step {
 
 // isThrottled reports whether err is an upstream's rate limit, not overload of the given node.
 func isThrottled(err error, node string) bool {
-	e, ok := errors.AsType[*cache.Error](err)
-	return ok && e.Reason == cache.Busy && e.Source != "" && e.Source != node
+	e, ok := errors.AsType[*cacheapi.Error](err)
+	return ok && e.Reason == cacheapi.Busy && e.Source != "" && e.Source != node
 }
 
 func isOverloaded(err error) bool {
@@ -76,13 +76,13 @@ func isOverloaded(err error) bool {
 
 // failoverReason returns the "reason" label of ringmod_cluster_failovers_total for err.
 func failoverReason(err error) string {
-	if e, ok := errors.AsType[*cache.Error](err); ok {
+	if e, ok := errors.AsType[*cacheapi.Error](err); ok {
 		return e.Reason.String()
 	}
 	e, ok := errors.AsType[*wire.PeerError](err)
 	switch {
 	case isOverloaded(err):
-		return cache.Busy.String()
+		return cacheapi.Busy.String()
 	case ok && e.Code == codes.DataLoss:
 		return "corrupt"
 	case errors.Is(err, wire.ErrSilent):
@@ -98,11 +98,11 @@ func canResume(err error, copyExists bool) bool {
 	if _, ok := errors.AsType[*wire.PeerError](err); ok {
 		return true
 	}
-	if e, ok := errors.AsType[*cache.Error](err); ok {
+	if e, ok := errors.AsType[*cacheapi.Error](err); ok {
 		switch e.Reason {
-		case cache.Internal, cache.Busy:
+		case cacheapi.Internal, cacheapi.Busy:
 			return true
-		case cache.Broken, cache.Slow, cache.NotCached:
+		case cacheapi.Broken, cacheapi.Slow, cacheapi.NotCached:
 			return copyExists
 		}
 	}
@@ -111,6 +111,6 @@ func canResume(err error, copyExists bool) bool {
 
 // isFillFailure reports whether err is from a failed fill, after which only a cached copy helps.
 func isFillFailure(err error) bool {
-	_, ok := errors.AsType[*cache.Error](err)
-	return ok && stepAfter(err, cache.AllowFill, true) == stepFindCopy
+	_, ok := errors.AsType[*cacheapi.Error](err)
+	return ok && stepAfter(err, cacheapi.AllowFill, true) == stepFindCopy
 }

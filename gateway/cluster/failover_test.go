@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -24,7 +24,7 @@ var (
 	corrupt     = &wire.PeerError{Node: "n", Code: codes.DataLoss, Err: wire.ErrProtocol}
 )
 
-func cacheError(r cache.Reason) error { return &cache.Error{Reason: r, Text: r.String()} }
+func cacheError(r cacheapi.Reason) error { return &cacheapi.Error{Reason: r, Text: r.String()} }
 
 // threeNodes returns a region of three nodes and their IDs in rank order for name. Only the node
 // ranks[first] is in the gateway's zone, so reads go to it before the others.
@@ -75,7 +75,7 @@ func TestKindOfNodeErrorDeterminesWhetherARequestFailsOver(t *testing.T) {
 		first  int // rank of the only node in the gateway's zone
 		setup  func(ranks []*fakeNode)
 		calls  []string
-		want   cache.Reason // expected error reason, if ok is false
+		want   cacheapi.Reason // expected error reason, if ok is false
 		ok     bool
 	}{
 		{"cached on a near node", modName, 1, func(r []*fakeNode) { r[1].objects[modName] = data }, []string{"r1 cached"}, 0, true},
@@ -84,39 +84,39 @@ func TestKindOfNodeErrorDeterminesWhetherARequestFailsOver(t *testing.T) {
 		{"not cached, coordinator near", modName, 0, func([]*fakeNode) {}, []string{"r0 fill"}, 0, true},
 		{"list", listName, 1, func(r []*fakeNode) { r[1].objects[listName] = []byte("old") }, []string{"r0 fill"}, 0, true},
 		// In an OnlyIfCached call, only Malformed and Purged are final errors.
-		{"reader: not found", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.NotFound) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: gone", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Gone) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: denied", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Denied) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: broken", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Broken) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: slow", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Slow) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: mismatch", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Mismatch) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: malformed", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Malformed) }, []string{"r1 cached"}, cache.Malformed, false},
-		{"reader: busy", modName, 1, func(r []*fakeNode) { r[1].err = cacheError(cache.Busy) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: not found", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cacheapi.NotFound) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: gone", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cacheapi.Gone) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: denied", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cacheapi.Denied) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: broken", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cacheapi.Broken) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: slow", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cacheapi.Slow) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: mismatch", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cacheapi.Mismatch) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: malformed", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cacheapi.Malformed) }, []string{"r1 cached"}, cacheapi.Malformed, false},
+		{"reader: busy", modName, 1, func(r []*fakeNode) { r[1].err = cacheError(cacheapi.Busy) }, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"reader: overloaded", modName, 1, func(r []*fakeNode) { r[1].err = overloaded }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: internal", modName, 1, func(r []*fakeNode) { r[1].err = cacheError(cache.Internal) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: internal", modName, 1, func(r []*fakeNode) { r[1].err = cacheError(cacheapi.Internal) }, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"reader: dead", modName, 1, func(r []*fakeNode) { r[1].err = unavailable }, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"reader: bad copy", modName, 1, func(r []*fakeNode) { r[1].err = corrupt }, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"reader: unknown error", modName, 1, func(r []*fakeNode) { r[1].err = errors.New("?") }, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"reader: unknown reason", modName, 1, func(r []*fakeNode) { r[1].err = cacheError(99) }, []string{"r1 cached", "r0 fill"}, 0, true},
 		// Purged is final from any node. After most other fill errors, the remaining replica is
 		// checked for a copy. If the coordinator itself fails, the next one fills.
-		{"reader: purged", modName, 1, func(r []*fakeNode) { r[1].missErr, r[0].objects[modName] = cacheError(cache.Purged), data }, []string{"r1 cached"}, cache.Purged, false},
-		{"coordinator: purged", modName, 0, func(r []*fakeNode) { r[0].fillErr, r[1].objects[modName] = cacheError(cache.Purged), data }, []string{"r0 fill"}, cache.Purged, false},
-		{"coordinator: not found", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.NotFound) }, []string{"r0 fill", "r1 cached"}, cache.NotFound, false},
-		{"coordinator: gone", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Gone) }, []string{"r0 fill", "r1 cached"}, cache.Gone, false},
-		{"coordinator: offline", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.NotCached) }, []string{"r0 fill", "r1 cached"}, cache.NotCached, false},
-		{"coordinator: denied", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Denied) }, []string{"r0 fill", "r1 cached"}, cache.Denied, false},
-		{"coordinator: broken", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Broken) }, []string{"r0 fill", "r1 cached"}, cache.Broken, false},
-		{"coordinator: slow", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Slow) }, []string{"r0 fill", "r1 cached"}, cache.Slow, false},
-		{"coordinator: mismatch", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Mismatch) }, []string{"r0 fill", "r1 cached"}, cache.Mismatch, false},
-		{"coordinator: malformed", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Malformed) }, []string{"r0 fill"}, cache.Malformed, false},
+		{"reader: purged", modName, 1, func(r []*fakeNode) { r[1].missErr, r[0].objects[modName] = cacheError(cacheapi.Purged), data }, []string{"r1 cached"}, cacheapi.Purged, false},
+		{"coordinator: purged", modName, 0, func(r []*fakeNode) { r[0].fillErr, r[1].objects[modName] = cacheError(cacheapi.Purged), data }, []string{"r0 fill"}, cacheapi.Purged, false},
+		{"coordinator: not found", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cacheapi.NotFound) }, []string{"r0 fill", "r1 cached"}, cacheapi.NotFound, false},
+		{"coordinator: gone", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cacheapi.Gone) }, []string{"r0 fill", "r1 cached"}, cacheapi.Gone, false},
+		{"coordinator: offline", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cacheapi.NotCached) }, []string{"r0 fill", "r1 cached"}, cacheapi.NotCached, false},
+		{"coordinator: denied", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cacheapi.Denied) }, []string{"r0 fill", "r1 cached"}, cacheapi.Denied, false},
+		{"coordinator: broken", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cacheapi.Broken) }, []string{"r0 fill", "r1 cached"}, cacheapi.Broken, false},
+		{"coordinator: slow", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cacheapi.Slow) }, []string{"r0 fill", "r1 cached"}, cacheapi.Slow, false},
+		{"coordinator: mismatch", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cacheapi.Mismatch) }, []string{"r0 fill", "r1 cached"}, cacheapi.Mismatch, false},
+		{"coordinator: malformed", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cacheapi.Malformed) }, []string{"r0 fill"}, cacheapi.Malformed, false},
 		{"coordinator: not found, but cached elsewhere", modName, 0, func(r []*fakeNode) {
-			r[0].fillErr, r[1].objects[modName] = cacheError(cache.NotFound), data
+			r[0].fillErr, r[1].objects[modName] = cacheError(cacheapi.NotFound), data
 		}, []string{"r0 fill", "r1 cached"}, 0, true},
-		{"both: not found", modName, 1, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.NotFound) }, []string{"r1 cached", "r0 fill"}, cache.NotFound, false},
-		{"coordinator: busy", modName, 0, func(r []*fakeNode) { r[0].err = cacheError(cache.Busy) }, []string{"r0 fill", "r1 fill"}, 0, true},
+		{"both: not found", modName, 1, func(r []*fakeNode) { r[0].fillErr = cacheError(cacheapi.NotFound) }, []string{"r1 cached", "r0 fill"}, cacheapi.NotFound, false},
+		{"coordinator: busy", modName, 0, func(r []*fakeNode) { r[0].err = cacheError(cacheapi.Busy) }, []string{"r0 fill", "r1 fill"}, 0, true},
 		{"coordinator: overloaded", modName, 0, func(r []*fakeNode) { r[0].err = overloaded }, []string{"r0 fill", "r1 fill"}, 0, true},
-		{"coordinator: internal", modName, 0, func(r []*fakeNode) { r[0].err = cacheError(cache.Internal) }, []string{"r0 fill", "r1 fill"}, 0, true},
+		{"coordinator: internal", modName, 0, func(r []*fakeNode) { r[0].err = cacheError(cacheapi.Internal) }, []string{"r0 fill", "r1 fill"}, 0, true},
 		{"coordinator: dead", modName, 0, func(r []*fakeNode) { r[0].err = unavailable }, []string{"r0 fill", "r1 fill"}, 0, true},
 		{"coordinator: bad copy", modName, 0, func(r []*fakeNode) { r[0].err = corrupt }, []string{"r0 fill", "r1 fill"}, 0, true},
 		{"both dead", modName, 0, func(r []*fakeNode) { r[0].err, r[1].err = unavailable, unavailable }, []string{"r0 fill", "r1 fill", "r2 fill"}, 0, true},
@@ -125,22 +125,22 @@ func TestKindOfNodeErrorDeterminesWhetherARequestFailsOver(t *testing.T) {
 		{"coordinator full", modName, 1, func(r []*fakeNode) { r[0].member.ReadOnly = true }, []string{"r1 cached", "r0 fill"}, 0, true}, // the view was built before ReadOnly was set, so r0 is still the coordinator
 		{"reader misses, all fills fail", modName, 1, func(r []*fakeNode) {
 			for _, n := range r {
-				n.fillErr = cacheError(cache.Internal)
+				n.fillErr = cacheError(cacheapi.Internal)
 			}
-		}, nil, cache.Busy, false},
+		}, nil, cacheapi.Busy, false},
 		{"all busy", modName, 0, func(r []*fakeNode) {
 			for _, n := range r {
-				n.err = cacheError(cache.Busy)
+				n.err = cacheError(cacheapi.Busy)
 			}
-		}, []string{"r0 fill", "r1 fill", "r2 fill"}, cache.Busy, false},
+		}, []string{"r0 fill", "r1 fill", "r2 fill"}, cacheapi.Busy, false},
 		// The remaining cases request a version list, which is mutable.
 		{"list: not found", listName, 1, func(r []*fakeNode) {
-			r[0].fillErr, r[1].objects[listName] = cacheError(cache.NotFound), []byte("old")
-		}, []string{"r0 fill"}, cache.NotFound, false},
-		{"list: denied", listName, 1, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Denied) }, []string{"r0 fill"}, cache.Denied, false},
-		{"list: broken", listName, 1, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Broken) }, []string{"r0 fill", "r1 cached"}, cache.Broken, false},
+			r[0].fillErr, r[1].objects[listName] = cacheError(cacheapi.NotFound), []byte("old")
+		}, []string{"r0 fill"}, cacheapi.NotFound, false},
+		{"list: denied", listName, 1, func(r []*fakeNode) { r[0].fillErr = cacheError(cacheapi.Denied) }, []string{"r0 fill"}, cacheapi.Denied, false},
+		{"list: broken", listName, 1, func(r []*fakeNode) { r[0].fillErr = cacheError(cacheapi.Broken) }, []string{"r0 fill", "r1 cached"}, cacheapi.Broken, false},
 		{"list: upstream slow, but cached elsewhere", listName, 1, func(r []*fakeNode) {
-			r[0].fillErr, r[1].objects[listName] = cacheError(cache.Slow), data
+			r[0].fillErr, r[1].objects[listName] = cacheError(cacheapi.Slow), data
 		}, []string{"r0 fill", "r1 cached"}, 0, true},
 		{"list: dead", listName, 1, func(r []*fakeNode) { r[0].err = unavailable }, []string{"r0 fill", "r1 fill"}, 0, true},
 	}
@@ -173,7 +173,7 @@ func TestCachedOnlyRequestReadsAListFromTheCoordinator(t *testing.T) {
 		f, ranks := threeNodes(t, listName, 1)
 		f.nodes[ranks[0]].objects[listName], f.nodes[ranks[1]].objects[listName] = []byte("new"), []byte("old")
 		req := request(t, listName)
-		req.Mode = cache.OnlyIfCached
+		req.Mode = cacheapi.OnlyIfCached
 		checkGet(t, newCluster(t, f, nil), req, []byte("new"))
 	})
 }
@@ -191,16 +191,16 @@ func TestCachedOnlyRequestSearchesAllNodesAndNeverFills(t *testing.T) {
 					f.nodes[holders[holder]].objects[name] = data
 				}
 				req := request(t, name)
-				req.Mode = cache.OnlyIfCached
+				req.Mode = cacheapi.OnlyIfCached
 				got, obj, err := get(t, newCluster(t, f, nil), req)
 				switch {
 				case holder < 0:
-					if !reasonIs(err, cache.NotCached) {
+					if !reasonIs(err, cacheapi.NotCached) {
 						t.Errorf("%s: got %v, want NotCached", name, err)
 					}
 				case err != nil || !bytes.Equal(got, data):
 					t.Errorf("%s at %s: got %q, %v", name, holders[holder], got, err)
-				case (obj.Source == cache.Region) != (holder == 3):
+				case (obj.Source == cacheapi.Region) != (holder == 3):
 					t.Errorf("%s at %s: source %v", name, holders[holder], obj.Source)
 				}
 			})

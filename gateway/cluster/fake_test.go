@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -57,12 +57,12 @@ func pattern(n int) []byte {
 // nodeCall records one call to Peers.Get.
 type nodeCall struct {
 	id     string
-	mode   cache.Mode
+	mode   cacheapi.Mode
 	offset int64 // from Options.Resume
 }
 
 func (a nodeCall) String() string {
-	mode := map[cache.Mode]string{cache.AllowFill: "fill", cache.OnlyIfCached: "cached"}[a.mode]
+	mode := map[cacheapi.Mode]string{cacheapi.AllowFill: "fill", cacheapi.OnlyIfCached: "cached"}[a.mode]
 	if a.offset > 0 {
 		return fmt.Sprintf("%s %s@%d", a.id, mode, a.offset)
 	}
@@ -227,7 +227,7 @@ func (f *fakeNodes) takeCalls() []string {
 	return calls
 }
 
-func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
+func (f *fakeNodes) Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error) {
 	name := req.Target.String()
 	f.mu.Lock()
 	n, ok := f.nodes[id]
@@ -244,7 +244,7 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 		f.narrow++
 	}
 	f.spreads[id] = o.Fanout
-	if req.Mode == cache.AllowFill {
+	if req.Mode == cacheapi.AllowFill {
 		if f.filling[name]++; f.filling[name] > f.maxFills {
 			f.t.Errorf("%s: %d concurrent AllowFill calls", name, f.filling[name])
 		}
@@ -252,7 +252,7 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 	snapshot := *n
 	f.mu.Unlock()
 	defer func() {
-		if req.Mode == cache.AllowFill {
+		if req.Mode == cacheapi.AllowFill {
 			f.mu.Lock()
 			f.filling[name]--
 			f.mu.Unlock()
@@ -286,32 +286,32 @@ func (n *fakeNode) wait(ctx context.Context, o wire.Options) error {
 	return n.err
 }
 
-func (f *fakeNodes) respond(ctx context.Context, id string, n *fakeNode, req cache.Request, o wire.Options) (*cache.Object, error) {
+func (f *fakeNodes) respond(ctx context.Context, id string, n *fakeNode, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	name := req.Target.String()
-	obj := &cache.Object{Source: cache.Disk, Age: n.age, Stale: n.undated || n.age > time.Minute}
+	obj := &cacheapi.Object{Source: cacheapi.Disk, Age: n.age, Stale: n.undated || n.age > time.Minute}
 	data, found := f.nodes[id].objects[name]
 	switch {
 	case found:
-	case req.Mode != cache.AllowFill && n.missErr != nil:
+	case req.Mode != cacheapi.AllowFill && n.missErr != nil:
 		return nil, n.missErr
-	case req.Mode != cache.AllowFill:
-		return nil, &cache.Error{Reason: cache.NotCached, Source: id}
+	case req.Mode != cacheapi.AllowFill:
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Source: id}
 	case n.fillErr != nil && (!n.negativeCached || req.Refresh == 0):
 		return nil, n.fillErr
 	default:
 		if data, found = f.upstream[name]; !found {
-			return nil, &cache.Error{Reason: cache.NotFound, Source: "upstream", Text: "404 Not Found"}
+			return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "upstream", Text: "404 Not Found"}
 		}
 		f.fetched++
 		f.nodes[id].objects[name] = data
-		obj.Source = cache.Upstream
+		obj.Source = cacheapi.Upstream
 	}
 	if o.OnHeader != nil {
 		o.OnHeader(&ringmodv1.Header{Fanout: n.fanout})
 	}
-	filling := obj.Source == cache.Upstream && req.Target.Kind == target.Zip && !req.Whole && o.Resume == nil
+	filling := obj.Source == cacheapi.Upstream && req.Target.Kind == target.Zip && !req.Whole && o.Resume == nil
 	obj.Size = int64(len(data))
 	if filling && n.unsized {
 		obj.Size = -1
@@ -322,7 +322,7 @@ func (f *fakeNodes) respond(ctx context.Context, id string, n *fakeNode, req cac
 	offset := int64(0)
 	if o.Resume != nil {
 		if o.Resume.SHA256 != obj.SHA256 {
-			return nil, &cache.Error{Reason: cache.NotCached, Source: id, Text: "this node has other bytes"}
+			return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Source: id, Text: "this node has other bytes"}
 		}
 		offset = o.Resume.Offset
 	}

@@ -4,13 +4,13 @@ import (
 	"context"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
 // hedged calls the first node and, if that is slow and the budget allows, also the second. The
 // hedge never starts a fill. If neither succeeds, hedged returns the first node's error.
-func (s *search) hedged(ctx context.Context, first, second candidate, mode cache.Mode) (reply, error) {
+func (s *search) hedged(ctx context.Context, first, second candidate, mode cacheapi.Mode) (reply, error) {
 	if second.id == "" {
 		ctx, cancel := context.WithCancel(ctx)
 		o := s.call(ctx, cancel, s.query, first, mode)
@@ -35,7 +35,7 @@ func (s *search) hedged(ctx context.Context, first, second candidate, mode cache
 				continue
 			}
 			hedgeTimer = nil
-			race.start(ctx, s.query, second, cache.OnlyIfCached)
+			race.start(ctx, s.query, second, cacheapi.OnlyIfCached)
 			continue
 		case o := <-race.outcomes:
 			race.running--
@@ -65,7 +65,7 @@ func (s *search) hedged(ctx context.Context, first, second candidate, mode cache
 
 // recordHedge records a miss or failure of the hedge, so that the search does not repeat the call.
 func (s *search) recordHedge(ctx context.Context, o outcome) {
-	switch stepAfter(o.err, cache.OnlyIfCached, s.immutable) {
+	switch stepAfter(o.err, cacheapi.OnlyIfCached, s.immutable) {
 	case stepFill:
 		s.recordMiss(o.node, o.err)
 	case stepNext, stepRetry:
@@ -76,7 +76,7 @@ func (s *search) recordHedge(ctx context.Context, o outcome) {
 		if unresponsive(o.err) {
 			s.down = append(s.down, o.node.id)
 		}
-		if isOverloaded(o.err) || cache.ReasonOf(o.err) == cache.Busy {
+		if isOverloaded(o.err) || cacheapi.ReasonOf(o.err) == cacheapi.Busy {
 			s.busyErr = o.err
 		}
 	}

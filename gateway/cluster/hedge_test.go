@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
@@ -63,7 +63,7 @@ func TestHedgeDeniedByTheBudgetIsRetriedLater(t *testing.T) {
 			synctest.Wait() // let the call to the unresponsive node end
 		}
 		list := request(t, listName)
-		list.Mode = cache.OnlyIfCached
+		list.Mode = cacheapi.OnlyIfCached
 		time.AfterFunc(100*time.Millisecond, func() {
 			for range 20 { // these requests add to the hedge budget without using it
 				go func() { _, _ = c.Get(t.Context(), list) }()
@@ -99,7 +99,7 @@ func TestSlowReadsOfImmutableObjectsAreHedged(t *testing.T) {
 			r[1].delay, r[1].err, r[0].delay = late, unavailable, 2*late
 		}, []string{"r1 cached", "r0 cached"}, 2*late + 5*time.Millisecond},
 		{"first is busy while the hedge runs", 1, func(r []*fakeNode) {
-			r[1].delay, r[1].err, r[0].delay = late, cacheError(cache.Busy), 2*late
+			r[1].delay, r[1].err, r[0].delay = late, cacheError(cacheapi.Busy), 2*late
 		}, []string{"r1 cached", "r0 cached"}, 2*late + 5*time.Millisecond},
 		{"first misses while the hedge runs", 1, func(r []*fakeNode) {
 			clear(r[1].objects)
@@ -164,12 +164,12 @@ func TestRetriesOnBusyNodesStayWithinTheBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, _ := threeNodes(t, modName, 0)
 		for _, n := range f.nodes {
-			n.err = &cache.Error{Reason: cache.Busy, RetryAfter: 7 * time.Second}
+			n.err = &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: 7 * time.Second}
 		}
 		c := newCluster(t, f, nil)
 		for range 1000 {
 			_, _, err := get(t, c, request(t, modName))
-			if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.Busy || e.RetryAfter != 7*time.Second {
+			if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.Busy || e.RetryAfter != 7*time.Second {
 				t.Fatalf("got %v, want the node's Busy error", err)
 			}
 		}
@@ -184,7 +184,7 @@ func TestRetriesOnBusyNodesStayWithinTheBudget(t *testing.T) {
 		for _, n := range f.nodes {
 			n.err = overloaded
 		}
-		if _, _, err := get(t, newCluster(t, f, nil), request(t, modName)); !reasonIs(err, cache.Busy) {
+		if _, _, err := get(t, newCluster(t, f, nil), request(t, modName)); !reasonIs(err, cacheapi.Busy) {
 			t.Errorf("got %v, want Busy", err)
 		}
 	})

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
@@ -97,7 +97,7 @@ func newCluster(t testing.TB, f *fakeNodes, change func(*cluster.Config)) *clust
 }
 
 // get requests an object and reads its whole body.
-func get(t testing.TB, c *cluster.Cluster, req cache.Request) ([]byte, *cache.Object, error) {
+func get(t testing.TB, c *cluster.Cluster, req cacheapi.Request) ([]byte, *cacheapi.Object, error) {
 	t.Helper()
 	obj, err := c.Get(t.Context(), req)
 	if err != nil {
@@ -108,13 +108,13 @@ func get(t testing.TB, c *cluster.Cluster, req cache.Request) ([]byte, *cache.Ob
 	return data, obj, err
 }
 
-func request(t testing.TB, name string) cache.Request {
+func request(t testing.TB, name string) cacheapi.Request {
 	t.Helper()
-	return cache.Request{Target: mustParse(t, name)}
+	return cacheapi.Request{Target: mustParse(t, name)}
 }
 
 // checkGet sends req and fails the test unless the response body equals want.
-func checkGet(t testing.TB, c *cluster.Cluster, req cache.Request, want []byte) *cache.Object {
+func checkGet(t testing.TB, c *cluster.Cluster, req cacheapi.Request, want []byte) *cacheapi.Object {
 	t.Helper()
 	got, obj, err := get(t, c, req)
 	if err != nil || !bytes.Equal(got, want) {
@@ -130,7 +130,7 @@ func checkCalls(t testing.TB, f *fakeNodes, want ...string) {
 	}
 }
 
-func reasonIs(err error, want cache.Reason) bool {
-	e, ok := errors.AsType[*cache.Error](err)
+func reasonIs(err error, want cacheapi.Reason) bool {
+	e, ok := errors.AsType[*cacheapi.Error](err)
 	return ok && e.Reason == want
 }

@@ -6,14 +6,14 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 const indexTimeout = 5 * time.Second // per node
 
-// ModuleIndex returns an index page from any node. Errors are *cache.Error unless ctx is done.
+// ModuleIndex returns an index page from any node. Errors are *cacheapi.Error unless ctx is done.
 func (c *Cluster) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
 	resp, err := fanout.Any(ctx, c.nearest(), fanout.Call[*ringmodv1.ModuleIndexResponse]{
 		Conns: c.cfg.Conns, Timeout: indexTimeout, Hedge: true, Logger: c.log,
@@ -26,8 +26,8 @@ func (c *Cluster) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexReq
 	case err == nil || ctx.Err() != nil:
 		return resp, err
 	case isUnimplemented(err):
-		return nil, &cache.Error{Reason: cache.NotFound, Text: "the nodes run a release without the module index: upgrade them", Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Text: "the nodes run a release without the module index: upgrade them", Err: err}
 	default:
-		return nil, &cache.Error{Reason: cache.Busy, Text: "no node can serve the module index", Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Busy, Text: "no node can serve the module index", Err: err}
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/ring"
@@ -19,7 +19,7 @@ func adaptLanes(p Peers) conns.Lanes {
 // tryLane makes the first call of a search for a small object without the contexts, timers and
 // goroutines that failover and hedging need, which cost more than a hit itself. It returns either
 // the object, or the call for the search to continue, if it missed or is due to be hedged.
-func (c *Cluster) tryLane(ctx context.Context, req cache.Request) (*cache.Object, firstCall) {
+func (c *Cluster) tryLane(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, firstCall) {
 	view := c.cfg.View.View()
 	if c.lanes == nil || view == nil || ctx.Err() != nil || !wire.CanUseLane(req, wire.Options{}) || c.hotVersions.get(req.Target) > 0 {
 		return nil, firstCall{}

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -45,13 +45,13 @@ type laneCluster struct {
 
 	nodes *wireNodes
 	set   *conns.Set
-	req   cache.Request
+	req   cacheapi.Request
 }
 
 func startLaneCluster(tb testing.TB, small func(*ringmodv1.GetSmallRequest) bool) laneCluster {
 	tb.Helper()
 	w, set := startNodes(tb, pattern(200), "n1", "n2")
-	req := cache.Request{Target: target.MustParse("example.com/m/@v/v1.0.0.info"), Mode: cache.AllowFill}
+	req := cacheapi.Request{Target: target.MustParse("example.com/m/@v/v1.0.0.info"), Mode: cacheapi.AllowFill}
 	for id, n := range w.nodes {
 		n.small = small
 		obj, err := set.Get(tb.Context(), id, req, wire.Options{}) // lanes open only on established connections
@@ -69,7 +69,7 @@ func (c laneCluster) read(ctx context.Context) error {
 		return err
 	}
 	defer obj.Body.Close()
-	_, err = obj.ReadAll(cache.MaxText)
+	_, err = obj.ReadAll(cacheapi.MaxText)
 	return err
 }
 

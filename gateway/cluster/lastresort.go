@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/work"
@@ -39,7 +39,7 @@ func (c *Cluster) findOrFetch(ctx context.Context, q query) (reply, error) {
 	if c.awaitNode(ctx, outageLimit) { // a node may have an object that upstream lacks
 		return c.find(ctx, q)
 	}
-	if waits && cache.ReasonOf(err) == cache.Broken && ctx.Err() == nil { // upstream may have recovered meanwhile
+	if waits && cacheapi.ReasonOf(err) == cacheapi.Broken && ctx.Err() == nil { // upstream may have recovered meanwhile
 		return c.lastResort(ctx, q, nil)
 	}
 	return r, err
@@ -58,7 +58,7 @@ func (c *Cluster) awaitNode(ctx context.Context, limit time.Duration) bool {
 
 // lastResort fetches directly from upstream if allowed, or else reports the nodes as unreachable.
 func (c *Cluster) lastResort(ctx context.Context, q query, cause error) (reply, error) {
-	if c.cfg.Upstream == nil || q.resume != nil || q.req.Mode != cache.AllowFill || q.req.Ahead && !q.req.Target.Kind.Immutable() ||
+	if c.cfg.Upstream == nil || q.resume != nil || q.req.Mode != cacheapi.AllowFill || q.req.Ahead && !q.req.Target.Kind.Immutable() ||
 		privacy.Patterns(c.cfg.Private).Match(q.req.Target.Path) {
 		return reply{}, c.unreachable(cause)
 	}
@@ -99,7 +99,7 @@ func (c *Cluster) fetchExact(ctx context.Context, q query, digest [sha256.Size]b
 		_ = file.Close()
 		return reply{}, cmp.Or(err, errPrefix)
 	}
-	return reply{Object: &cache.Object{Size: size, Body: io.NopCloser(io.NewSectionReader(file, 0, size))}, release: func() { _ = file.Close() }}, nil
+	return reply{Object: &cacheapi.Object{Size: size, Body: io.NopCloser(io.NewSectionReader(file, 0, size))}, release: func() { _ = file.Close() }}, nil
 }
 
 // acquirePermit waits for a slot, so that gateways do not flood upstream during an outage. It gives up
@@ -129,13 +129,13 @@ func (c *Cluster) acquirePermit(ctx context.Context, awaited []string, cause err
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return &cache.Error{
-		Reason: cache.Busy, RetryAfter: unreachableRetryAfter, Err: cause,
+	return &cacheapi.Error{
+		Reason: cacheapi.Busy, RetryAfter: unreachableRetryAfter, Err: cause,
 		Text: fmt.Sprintf("no node of cluster %s is reachable, and the limit of %d direct upstream requests has been reached", c.cfg.Cluster, maxLastResorts),
 	}
 }
 
-func (c *Cluster) fetch(ctx context.Context, req cache.Request) (_ *cache.Object, err error) {
+func (c *Cluster) fetch(ctx context.Context, req cacheapi.Request) (_ *cacheapi.Object, err error) {
 	defer work.Recover(ctx, c.log, "requesting an object", &err)
 	return c.cfg.Upstream.Get(ctx, req)
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // slowUpstream is an Upstream that blocks until the test releases it, and tracks its peak
@@ -23,12 +23,12 @@ type slowUpstream struct {
 	running, peak int
 }
 
-func (u *slowUpstream) Get(ctx context.Context, _ cache.Request) (*cache.Object, error) {
+func (u *slowUpstream) Get(ctx context.Context, _ cacheapi.Request) (*cacheapi.Object, error) {
 	u.count(1)
 	defer u.count(-1)
 	select {
 	case <-u.gate:
-		return &cache.Object{Size: 1, Source: cache.Upstream, Body: io.NopCloser(bytes.NewReader([]byte("x")))}, nil
+		return &cacheapi.Object{Size: 1, Source: cacheapi.Upstream, Body: io.NopCloser(bytes.NewReader([]byte("x")))}, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -77,7 +77,7 @@ func TestGatewayRunsAtMost32UpstreamFetchesConcurrently(t *testing.T) {
 					continue
 				}
 				failed++
-				if serves || !reasonIs(err, cache.Busy) || !strings.Contains(err.Error(), "direct upstream requests") {
+				if serves || !reasonIs(err, cacheapi.Busy) || !strings.Contains(err.Error(), "direct upstream requests") {
 					t.Errorf("serves %t: %v", serves, err)
 				}
 			}
@@ -100,10 +100,10 @@ func TestGatewayDoesNotFetchFromUpstreamIfTheHedgeReturnsBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1", "eu/b/n2")
 		f.nodes["n1"].silent = true
-		f.nodes["n2"].err = cacheError(cache.Busy)
+		f.nodes["n2"].err = cacheError(cacheapi.Busy)
 		u := &fakeUpstream{objects: map[string][]byte{zipName: []byte("x")}}
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream = u })
-		if _, _, err := get(t, c, request(t, zipName)); !reasonIs(err, cache.Busy) {
+		if _, _, err := get(t, c, request(t, zipName)); !reasonIs(err, cacheapi.Busy) {
 			t.Errorf("got %v, want Busy", err)
 		}
 		if u.calls > 0 {

@@ -4,7 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/gateway/internal/spool"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
 
@@ -29,7 +29,7 @@ func newMetrics(reg prometheus.Registerer, ss *spool.Spools) *metrics {
 		resumes: to.Counters("ringmod_cluster_resumes_total",
 			"Interrupted downloads by result: ok if resumed from another node, otherwise failed.", "result", "ok", "failed"),
 		failovers: to.Counters("ringmod_cluster_failovers_total",
-			"Requests that failed over to another node, by reason.", "reason", append(cache.Reasons(), "corrupt", "silent", "unreachable")...),
+			"Requests that failed over to another node, by reason.", "reason", append(cacheapi.Reasons(), "corrupt", "silent", "unreachable")...),
 		repairs: to.Counters("ringmod_cluster_repairs_total",
 			"Read repairs by result: the replica's response (wanted, held, declined, conflict), failed, or dropped.",
 			"result", "wanted", "held", "declined", "conflict", "failed", "dropped"),
@@ -37,18 +37,18 @@ func newMetrics(reg prometheus.Registerer, ss *spool.Spools) *metrics {
 			"Requests for hot objects sent to non-replica nodes by result: ok, missing (retried on a replica), or failed.", "result", "ok", "missing", "failed"),
 		denied: to.Counter("ringmod_cluster_retries_denied_total", "Requests to a busy node that were not retried because the retry budget was exhausted."),
 	}
-	for _, reason := range cache.Reasons() {
+	for _, reason := range cacheapi.Reasons() {
 		m.requests.WithLabelValues(reason, "")
 	}
-	for source := cache.Disk; source <= cache.Archive; source++ {
+	for source := cacheapi.Disk; source <= cacheapi.Archive; source++ {
 		m.requests.WithLabelValues("ok", source.String())
 	}
 	return m
 }
 
-func (m *metrics) request(obj *cache.Object, err error) {
+func (m *metrics) request(obj *cacheapi.Object, err error) {
 	if err != nil {
-		m.requests.WithLabelValues(cache.ReasonOf(err).String(), "").Inc()
+		m.requests.WithLabelValues(cacheapi.ReasonOf(err).String(), "").Inc()
 		return
 	}
 	m.requests.WithLabelValues("ok", obj.Source.String()).Inc()
@@ -62,7 +62,7 @@ func (m *metrics) repaired(result string) { m.repairs.WithLabelValues(result).In
 func (m *metrics) spread(err error) {
 	result := "ok"
 	switch {
-	case err != nil && cache.ReasonOf(err) == cache.NotCached:
+	case err != nil && cacheapi.ReasonOf(err) == cacheapi.NotCached:
 		result = "missing"
 	case err != nil:
 		result = "failed"

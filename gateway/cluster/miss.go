@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/absence"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
@@ -13,38 +13,38 @@ import (
 )
 
 func (s *search) recordMiss(n candidate, err error) {
-	s.missed, s.uncertain = append(s.missed, n.id), s.uncertain || cache.Details(err).Uncertain
+	s.missed, s.uncertain = append(s.missed, n.id), s.uncertain || cacheapi.Details(err).Uncertain
 }
 
 // confirmMiss returns err, unless it reports an absence and an unresponsive node may have the object.
 func (s *search) confirmMiss(ctx context.Context, view *ring.View, p ring.Partition, err error) error {
-	if s.req.Ahead || s.resume != nil || !s.lacksResponses(ctx, view, p, cache.Details(err)) {
+	if s.req.Ahead || s.resume != nil || !s.lacksResponses(ctx, view, p, cacheapi.Details(err)) {
 		return err
 	}
 	t := s.req.Target
 	sameVersion := func(string) []string { return []string{t.Version} }
-	open := func(ctx context.Context, zip target.Target) (*cache.Object, error) {
+	open := func(ctx context.Context, zip target.Target) (*cacheapi.Object, error) {
 		if s.cfg.IsPrivate(t.Path) && !s.cfg.IsPrivate(zip.Path) {
 			return nil, errNoCopy
 		}
-		return s.Get(ctx, cache.Request{Target: zip, Mode: s.req.Mode, Whole: true})
+		return s.Get(ctx, cacheapi.Request{Target: zip, Mode: s.req.Mode, Whole: true})
 	}
 	inParentZip := func() bool {
 		return (t.Kind == target.Info || t.Kind == target.Mod) && s.zips.HaveDirectory(ctx, t.Path, sameVersion, open)
 	}
 	path := absence.Gather(inParentZip, func() absence.Answer { return s.isModule(ctx) })
-	return absence.Evidence{Results: []error{err, cache.UnreachableCopy()}, Path: path}.Err()
+	return absence.Evidence{Results: []error{err, cacheapi.UnreachableCopy()}, Path: path}.Err()
 }
 
 // isModule asks the nodes whether they know a version of the target's path. They also consult the module index.
 func (s *search) isModule(ctx context.Context) absence.Answer {
 	list, _ := target.ForModule(s.req.Target.Path, target.List)
-	return absence.AnswerTo(cache.Discard(s.Get(ctx, cache.Request{Target: list, Mode: cache.OnlyIfCached, Scope: cache.AnyFile})))
+	return absence.AnswerTo(cacheapi.Discard(s.Get(ctx, cacheapi.Request{Target: list, Mode: cacheapi.OnlyIfCached, Scope: cacheapi.AnyFile})))
 }
 
 // lacksResponses reports whether miss is an absence that a node that has not responded could contradict.
-func (s *search) lacksResponses(ctx context.Context, view *ring.View, p ring.Partition, miss *cache.Error) bool {
-	if miss.Reason == cache.NotCached {
+func (s *search) lacksResponses(ctx context.Context, view *ring.View, p ring.Partition, miss *cacheapi.Error) bool {
+	if miss.Reason == cacheapi.NotCached {
 		return s.isUnconfirmed(view, p, s.uncertain) && s.mayExist(ctx)
 	}
 	// If upstream lacks it, the coordinator has consulted the records of all zips, and of private .mod files.

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 const (
@@ -28,14 +28,14 @@ type outageEntry struct {
 	at   time.Time
 }
 
-func (c *outageCache) get(name string) *cache.Object {
+func (c *outageCache) get(name string) *cacheapi.Object {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e, ok := c.entries[name]
 	if !ok || time.Since(e.at) > outageCacheTTL {
 		return nil
 	}
-	return &cache.Object{Size: int64(len(e.data)), Source: cache.Memory, Unverified: true, Body: io.NopCloser(bytes.NewReader(e.data))}
+	return &cacheapi.Object{Size: int64(len(e.data)), Source: cacheapi.Memory, Unverified: true, Body: io.NopCloser(bytes.NewReader(e.data))}
 }
 
 func (c *outageCache) put(name string, data []byte) {
@@ -65,8 +65,8 @@ func (c *outageCache) drop(match func(string) bool) {
 }
 
 // record wraps obj.Body so that it is cached once fully read, subject to the size limits.
-func (c *outageCache) record(name string, obj *cache.Object) io.ReadCloser {
-	if obj.Size > cache.MaxText {
+func (c *outageCache) record(name string, obj *cacheapi.Object) io.ReadCloser {
+	if obj.Size > cacheapi.MaxText {
 		return obj.Body
 	}
 	return &recorder{ReadCloser: obj.Body, size: obj.Size, keep: func(data []byte) { c.put(name, data) }}
@@ -86,7 +86,7 @@ func (r *recorder) Read(p []byte) (int, error) {
 	if r.keep == nil {
 		return n, err
 	}
-	if r.data = append(r.data, p[:n]...); len(r.data) > cache.MaxText {
+	if r.data = append(r.data, p[:n]...); len(r.data) > cacheapi.MaxText {
 		r.data, r.keep = nil, nil
 	} else if err == io.EOF && (r.size < 0 || r.size == int64(len(r.data))) {
 		r.keep(r.data)

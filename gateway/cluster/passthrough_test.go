@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
@@ -32,7 +32,7 @@ func TestZipIsStreamedForOneClientButSpooledForASecond(t *testing.T) {
 			t.Fatal(err)
 		}
 		checkSpools(t, reg, 0, 0)
-		if f.openBodies() != 1 || f.narrow != 1 || first.Source != cache.Disk {
+		if f.openBodies() != 1 || f.narrow != 1 || first.Source != cacheapi.Disk {
 			t.Errorf("%d streams are open, %d of them narrow, source %v; want one, narrow, from disk", f.openBodies(), f.narrow, first.Source)
 		}
 		for range 3 {
@@ -156,7 +156,7 @@ type cancelingNodes struct {
 	cancelClient func()
 }
 
-func (l *cancelingNodes) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
+func (l *cancelingNodes) Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error) {
 	obj, err := l.fakeNodes.Get(ctx, id, req, o)
 	go l.cancelClient()
 	return obj, err

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -30,7 +30,7 @@ const (
 func (c *Cluster) Publish(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
 	for failed := (time.Time{}); ; {
 		resp, err := c.publishOnce(ctx, m, zip, size)
-		if _, responded := errors.AsType[*cache.Error](err); err == nil || responded || ctx.Err() != nil {
+		if _, responded := errors.AsType[*cacheapi.Error](err); err == nil || responded || ctx.Err() != nil {
 			return resp, err
 		}
 		if failed.IsZero() {
@@ -60,8 +60,8 @@ func (c *Cluster) publishOnce(ctx context.Context, m module.Version, zip io.Read
 			return resp, err
 		},
 		Final: func(err error) bool {
-			rejected, ok := errors.AsType[*cache.Error](err)
-			return ok && rejected.Reason != cache.Internal && !errors.Is(err, privacy.ErrOtherNode)
+			rejected, ok := errors.AsType[*cacheapi.Error](err)
+			return ok && rejected.Reason != cacheapi.Internal && !errors.Is(err, privacy.ErrOtherNode)
 		},
 	})
 	if old > 0 && old == len(nodes) {
@@ -91,4 +91,4 @@ func (c *Cluster) publishers(m module.Version) []string {
 	return nodes
 }
 
-var errOldNodes = &cache.Error{Reason: cache.Denied, Text: "the nodes run a release that cannot publish: upgrade them"}
+var errOldNodes = &cacheapi.Error{Reason: cacheapi.Denied, Text: "the nodes run a release that cannot publish: upgrade them"}

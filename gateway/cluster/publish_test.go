@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -82,8 +82,8 @@ func (s *publishStream) RecvMsg(m any) error {
 func TestPublishFailsOverOnNodeFailuresButNotOnRejections(t *testing.T) {
 	t.Parallel()
 	down, old := status.Error(codes.Unavailable, "connection refused"), status.Error(codes.Unimplemented, "unknown method Publish")
-	failed, busy := &cache.Error{Reason: cache.Internal, Text: "it failed"}, &cache.Error{Reason: cache.Busy, Text: "503 Slow Down"}
-	refused := &cache.Error{Reason: cache.Malformed, Text: "no go.mod"}
+	failed, busy := &cacheapi.Error{Reason: cacheapi.Internal, Text: "it failed"}, &cacheapi.Error{Reason: cacheapi.Busy, Text: "503 Slow Down"}
+	refused := &cacheapi.Error{Reason: cacheapi.Malformed, Text: "no go.mod"}
 	for name, tt := range map[string]struct {
 		a, b  []error
 		delay time.Duration

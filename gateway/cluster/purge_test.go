@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // A purged zip's spool is aborted even while it is being written.
@@ -34,11 +34,11 @@ func TestPurgeDiscardsOnlyTheSpoolsOfPurgedZips(t *testing.T) {
 		}
 		running.Body.Close()
 		f.change("n1", func(n *fakeNode) {
-			n.fillErr, n.missErr = cacheError(cache.Purged), cacheError(cache.Purged)
+			n.fillErr, n.missErr = cacheError(cacheapi.Purged), cacheError(cacheapi.Purged)
 			clear(n.objects)
 		})
 		for i, want := range []bool{false, true, false} {
-			if _, _, err := get(t, c, reqs[i]); (err == nil) != want || !want && !reasonIs(err, cache.Purged) {
+			if _, _, err := get(t, c, reqs[i]); (err == nil) != want || !want && !reasonIs(err, cacheapi.Purged) {
 				t.Errorf("zip %d: %v", i, err)
 			}
 		}
@@ -58,11 +58,11 @@ func TestClientThatHasReadNothingFromAPurgedSpoolGetsThePurge(t *testing.T) {
 		waiting := open(t, c, req)
 		defer waiting.Body.Close()
 		f.change("n1", func(n *fakeNode) {
-			n.fillErr, n.missErr = cacheError(cache.Purged), cacheError(cache.Purged)
+			n.fillErr, n.missErr = cacheError(cacheapi.Purged), cacheError(cacheapi.Purged)
 			clear(n.objects)
 		})
 		c.Drop(func(string) bool { return true })
-		if n, err := io.Copy(io.Discard, waiting.Body); n > 0 || !reasonIs(err, cache.Purged) {
+		if n, err := io.Copy(io.Discard, waiting.Body); n > 0 || !reasonIs(err, cacheapi.Purged) {
 			t.Errorf("got %d bytes and %v, want the purge", n, err)
 		}
 	})

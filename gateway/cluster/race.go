@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -13,7 +13,7 @@ import (
 
 // reply is a successful response and the node that sent it.
 type reply struct {
-	*cache.Object
+	*cacheapi.Object
 
 	node    candidate // zero for a direct upstream fetch
 	release func()    // must be called when Body is no longer needed
@@ -45,7 +45,7 @@ func (c *Cluster) race(size int) *race {
 
 // start calls n in a new goroutine. The caller must either receive from r.outcomes and decrement
 // r.running, or call r.end.
-func (r *race) start(ctx context.Context, q query, n candidate, mode cache.Mode) {
+func (r *race) start(ctx context.Context, q query, n candidate, mode cacheapi.Mode) {
 	ctx, cancel := context.WithCancel(ctx)
 	r.calls[n.id] = cancel
 	r.running++
@@ -73,7 +73,7 @@ func (r *race) end(winner string) {
 
 // call sends q to node n. The cancel function must cancel ctx; it is called immediately on error,
 // and otherwise when the reply is closed.
-func (c *Cluster) call(ctx context.Context, cancel context.CancelFunc, q query, n candidate, mode cache.Mode) outcome {
+func (c *Cluster) call(ctx context.Context, cancel context.CancelFunc, q query, n candidate, mode cacheapi.Mode) outcome {
 	req := q.req
 	req.Mode = mode
 	o := wire.Options{
@@ -100,7 +100,7 @@ func (c *Cluster) call(ctx context.Context, cancel context.CancelFunc, q query, 
 	return outcome{reply{obj, n, cancel}, err}
 }
 
-func (c *Cluster) get(ctx context.Context, id string, req cache.Request, o wire.Options) (_ *cache.Object, err error) {
+func (c *Cluster) get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (_ *cacheapi.Object, err error) {
 	defer work.Recover(ctx, c.log, "requesting an object", &err)
 	return c.cfg.Peers.Get(ctx, id, req, o)
 }
@@ -109,8 +109,8 @@ func (c *Cluster) get(ctx context.Context, id string, req cache.Request, o wire.
 // default applies if n is believed to be up and the call may start a fill or goes to another
 // region, because failing over early then costs more than waiting. Other calls get a shorter
 // timeout, which still outlasts one heartbeat in case the call joins a running fill.
-func firstTimeout(n candidate, mode cache.Mode) time.Duration {
-	if n.usable && (n.far || mode == cache.AllowFill) {
+func firstTimeout(n candidate, mode cacheapi.Mode) time.Duration {
+	if n.usable && (n.far || mode == cacheapi.AllowFill) {
 		return 0
 	}
 	return min(wire.Silence, max(4*n.stats.P95, wire.Heartbeat)+wire.Heartbeat/2)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -44,7 +44,7 @@ func (c *Cluster) awaitDiscovery(ctx context.Context) error {
 	}
 }
 
-// Ready checks a few random nodes. If none is healthy, it returns a *cache.Error, so that traffic
+// Ready checks a few random nodes. If none is healthy, it returns a *cacheapi.Error, so that traffic
 // can be sent to other gateways. It takes up to 1.5 s if the nodes are unresponsive.
 func (c *Cluster) Ready() error {
 	_, usable := c.nodes()
@@ -54,8 +54,8 @@ func (c *Cluster) Ready() error {
 	case len(usable) == 0:
 		return c.unreachable(nil)
 	case !c.anyHealthy(usable):
-		return &cache.Error{
-			Reason: cache.Busy, RetryAfter: unreachableRetryAfter,
+		return &cacheapi.Error{
+			Reason: cacheapi.Busy, RetryAfter: unreachableRetryAfter,
 			Text: fmt.Sprintf("no node of cluster %s responds on its gRPC address, although %d appear to be up: check firewalls and certificates", c.cfg.Cluster, len(usable)),
 		}
 	}
@@ -109,7 +109,7 @@ func (c *Cluster) errNoNode() error {
 	if c.cfg.Restored { // so its addresses are right
 		text = "this gateway cannot reach the nodes that it used before it restarted; check the network link to them, and that they are running"
 	}
-	return &cache.Error{Reason: cache.Busy, RetryAfter: unreachableRetryAfter, Text: text}
+	return &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: unreachableRetryAfter, Text: text}
 }
 
 // unreachable returns a Busy error saying that no node can serve the request. The error wraps
@@ -120,8 +120,8 @@ func (c *Cluster) unreachable(cause error) error {
 	if len(usable) == 0 {
 		problem = "is reachable"
 	}
-	return &cache.Error{
-		Reason: cache.Busy, RetryAfter: unreachableRetryAfter, Err: cause,
+	return &cacheapi.Error{
+		Reason: cacheapi.Busy, RetryAfter: unreachableRetryAfter, Err: cause,
 		Text: fmt.Sprintf("no node of cluster %s %s (%d known, %d up)", c.cfg.Cluster, problem, known, len(usable)),
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -83,7 +83,7 @@ func TestGatewayIsReadyOnlyIfANodePassesAHealthCheck(t *testing.T) {
 		for _, n := range f.nodes {
 			n.silent = true
 		}
-		if err := c.Ready(); !reasonIs(err, cache.Busy) || !strings.Contains(err.Error(), "gRPC") {
+		if err := c.Ready(); !reasonIs(err, cacheapi.Busy) || !strings.Contains(err.Error(), "gRPC") {
 			t.Errorf("got %v although no node responds", err)
 		}
 		f.change("n2", func(n *fakeNode) { n.silent = false })

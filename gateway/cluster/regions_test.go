@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
@@ -22,81 +22,81 @@ func TestFallbackToOtherRegionsDependsOnTheKindOfFailure(t *testing.T) {
 		name   string
 		target string
 		setup  func(f *fakeNodes)
-		source cache.Source
-		want   cache.Reason
+		source cacheapi.Source
+		want   cacheapi.Reason
 		took   time.Duration
 		ok     bool
 	}{
 		{"our region is dead, another has it", zipName, func(f *fakeNodes) {
 			f.nodes["e1"].err, f.nodes["u1"].objects[zipName] = unavailable, data
-		}, cache.Region, 0, 0, true},
+		}, cacheapi.Region, 0, 0, true},
 		{"our region is down, another fills", zipName, func(f *fakeNodes) {
 			f.nodes["e1"].down = true
-		}, cache.Upstream, 0, 0, true},
+		}, cacheapi.Upstream, 0, 0, true},
 		{"our region reaches neither upstream nor other regions", zipName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr = &cache.Error{Reason: cache.Slow, Unreachable: true}
-		}, cache.Upstream, 0, 0, true},
+			f.nodes["e1"].fillErr = &cacheapi.Error{Reason: cacheapi.Slow, Unreachable: true}
+		}, cacheapi.Upstream, 0, 0, true},
 		{"upstream is rate limiting", zipName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr = &cache.Error{Reason: cache.Busy, Source: "proxy.example"}
-		}, 0, cache.Busy, 0, false},
+			f.nodes["e1"].fillErr = &cacheapi.Error{Reason: cacheapi.Busy, Source: "proxy.example"}
+		}, 0, cacheapi.Busy, 0, false},
 		{"no region reaches upstream", zipName, func(f *fakeNodes) {
 			for _, n := range f.nodes {
-				n.fillErr = &cache.Error{Reason: cache.Slow, Unreachable: true}
+				n.fillErr = &cacheapi.Error{Reason: cacheapi.Slow, Unreachable: true}
 			}
-		}, 0, cache.Slow, 0, false},
+		}, 0, cacheapi.Slow, 0, false},
 		{"the nearest first", zipName, func(f *fakeNodes) {
-			f.nodes["e1"].down, f.nodes["u1"].err = true, cacheError(cache.Internal)
+			f.nodes["e1"].down, f.nodes["u1"].err = true, cacheError(cacheapi.Internal)
 			f.nodes["a1"].objects[zipName] = data
-		}, cache.Region, 0, 0, true},
+		}, cacheapi.Region, 0, 0, true},
 		{"missing upstream, cached in another region", zipName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr, f.nodes["a1"].objects[zipName] = cacheError(cache.NotFound), data
-		}, cache.Region, 0, 0, true},
+			f.nodes["e1"].fillErr, f.nodes["a1"].objects[zipName] = cacheError(cacheapi.NotFound), data
+		}, cacheapi.Region, 0, 0, true},
 		{"upstream is broken, another region has it", modName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr, f.nodes["a1"].objects[modName], f.nodes["a1"].delay = cacheError(cache.Broken), data, time.Second
-		}, cache.Region, 0, time.Second, true},
+			f.nodes["e1"].fillErr, f.nodes["a1"].objects[modName], f.nodes["a1"].delay = cacheError(cacheapi.Broken), data, time.Second
+		}, cacheapi.Region, 0, time.Second, true},
 		{"upstream is broken, cached on a node marked down", modName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr, f.nodes["a1"].objects[modName], f.nodes["a1"].down = cacheError(cache.Broken), data, true
-		}, cache.Region, 0, 0, true},
+			f.nodes["e1"].fillErr, f.nodes["a1"].objects[modName], f.nodes["a1"].down = cacheError(cacheapi.Broken), data, true
+		}, cacheapi.Region, 0, 0, true},
 		{"gone upstream, cached on a node marked down", zipName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr, f.nodes["a1"].objects[zipName], f.nodes["a1"].down = cacheError(cache.Gone), data, true
-		}, cache.Region, 0, 0, true},
+			f.nodes["e1"].fillErr, f.nodes["a1"].objects[zipName], f.nodes["a1"].down = cacheError(cacheapi.Gone), data, true
+		}, cacheapi.Region, 0, 0, true},
 		{"a cached list does not wait for a node that seems dead", listName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr, f.nodes["a1"].down, f.nodes["a1"].silent = cacheError(cache.Broken), true, true
+			f.nodes["e1"].fillErr, f.nodes["a1"].down, f.nodes["a1"].silent = cacheError(cacheapi.Broken), true, true
 			f.nodes["u1"].objects[listName], f.nodes["u1"].age = data, time.Hour
-		}, cache.Region, 0, 0, true},
+		}, cacheapi.Region, 0, 0, true},
 		{"upstream is broken, other regions are unresponsive", modName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr, f.nodes["a1"].silent, f.nodes["u1"].silent = cacheError(cache.Broken), true, true
-		}, 0, cache.Broken, 2 * time.Second, false},
+			f.nodes["e1"].fillErr, f.nodes["a1"].silent, f.nodes["u1"].silent = cacheError(cacheapi.Broken), true, true
+		}, 0, cacheapi.Broken, 2 * time.Second, false},
 		{"upstream is broken, none has it", modName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr, f.nodes["u1"].err = cacheError(cache.Slow), unavailable
-		}, 0, cache.Slow, 0, false},
+			f.nodes["e1"].fillErr, f.nodes["u1"].err = cacheError(cacheapi.Slow), unavailable
+		}, 0, cacheapi.Slow, 0, false},
 		{"another region returns Gone while a third has it", modName, func(f *fakeNodes) {
-			f.nodes["e1"].err, f.nodes["u1"].fillErr, f.nodes["a1"].objects[modName] = unavailable, cacheError(cache.Gone), data
-		}, cache.Region, 0, 0, true},
+			f.nodes["e1"].err, f.nodes["u1"].fillErr, f.nodes["a1"].objects[modName] = unavailable, cacheError(cacheapi.Gone), data
+		}, cacheapi.Region, 0, 0, true},
 		{"a missing list is final", listName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr, f.nodes["a1"].objects[listName] = cacheError(cache.NotFound), data
-		}, 0, cache.NotFound, 0, false},
+			f.nodes["e1"].fillErr, f.nodes["a1"].objects[listName] = cacheError(cacheapi.NotFound), data
+		}, 0, cacheapi.NotFound, 0, false},
 		{"the freshest list", listName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr = cacheError(cache.Broken)
+			f.nodes["e1"].fillErr = cacheError(cacheapi.Broken)
 			f.nodes["u1"].objects[listName], f.nodes["u1"].age = data[:100], time.Hour
 			f.nodes["a1"].objects[listName], f.nodes["a1"].age, f.nodes["a1"].delay = data, time.Minute, time.Second
-		}, cache.Region, 0, time.Second, true},
+		}, cacheapi.Region, 0, time.Second, true},
 		{"an older list that comes later", listName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr = cacheError(cache.Broken)
+			f.nodes["e1"].fillErr = cacheError(cacheapi.Broken)
 			f.nodes["u1"].objects[listName], f.nodes["u1"].age = data, time.Minute
 			f.nodes["a1"].objects[listName], f.nodes["a1"].age, f.nodes["a1"].delay = data[:100], time.Hour, time.Second
-		}, cache.Region, 0, time.Second, true},
+		}, cacheapi.Region, 0, time.Second, true},
 		{"a synthesized list that comes later", listName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr = cacheError(cache.Broken)
+			f.nodes["e1"].fillErr = cacheError(cacheapi.Broken)
 			f.nodes["u1"].objects[listName], f.nodes["u1"].age = data, time.Hour
 			f.nodes["a1"].objects[listName], f.nodes["a1"].undated, f.nodes["a1"].delay = data[:100], true, time.Second
-		}, cache.Region, 0, time.Second, true},
+		}, cacheapi.Region, 0, time.Second, true},
 		{"the freshest list that comes in time", listName, func(f *fakeNodes) {
-			f.nodes["e1"].fillErr = cacheError(cache.Busy)
-			f.nodes["e1"].err = cacheError(cache.Broken)
+			f.nodes["e1"].fillErr = cacheError(cacheapi.Busy)
+			f.nodes["e1"].err = cacheError(cacheapi.Broken)
 			f.nodes["u1"].objects[listName], f.nodes["u1"].age = data, time.Hour
 			f.nodes["a1"].objects[listName], f.nodes["a1"].age, f.nodes["a1"].delay = data[:100], time.Minute, time.Minute
-		}, cache.Region, 0, 2 * time.Second, true},
+		}, cacheapi.Region, 0, 2 * time.Second, true},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -139,7 +139,7 @@ func TestFillThatFailsMidBodyFallsBackToAMatchingCopy(t *testing.T) {
 		"large, of another size":   {300 << 10, true, 100_000, false},
 		"large, of other bytes":    {300 << 10, false, -100_000, false},
 	} {
-		for _, reason := range []cache.Reason{cache.Broken, cache.Slow, cache.Mismatch, cache.NotFound} {
+		for _, reason := range []cacheapi.Reason{cacheapi.Broken, cacheapi.Slow, cacheapi.Mismatch, cacheapi.NotFound} {
 			withAndWithoutSpool(t, func(t spoolTest) {
 				data := pattern(tt.size)
 				f := newNodes(t, "eu/a/e1", "us/a/u1", "asia/a/a1")
@@ -173,7 +173,7 @@ func TestSmallZipIsServedFromAnotherRegionIfItsNodeFailsMidFill(t *testing.T) {
 		f := newNodes(t, "eu/a/e1", "us/a/u1")
 		f.nodes["u1"].objects[zipName] = data
 		f.upstream[zipName] = data[:900]
-		f.nodes["e1"].breakAt, f.nodes["e1"].breakErr = 1, cacheError(cache.Internal)
+		f.nodes["e1"].breakAt, f.nodes["e1"].breakErr = 1, cacheError(cacheapi.Internal)
 		got, _, err := get(t, newCluster(t, f, t.change), request(t, zipName))
 		if err != nil || !bytes.Equal(got, data) {
 			t.Errorf("got %d bytes, %v, want all of the copy", len(got), err)
@@ -189,20 +189,20 @@ type fakeUpstream struct {
 	short   bool // bodies are one byte shorter than their declared size
 }
 
-func (u *fakeUpstream) Get(_ context.Context, req cache.Request) (*cache.Object, error) {
+func (u *fakeUpstream) Get(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	u.calls++
 	data, ok := u.objects[req.Target.String()]
 	switch {
 	case u.panics:
 		panic("upstream")
 	case !ok:
-		return nil, cacheError(cache.NotFound)
+		return nil, cacheError(cacheapi.NotFound)
 	}
 	body := data
 	if u.short {
 		body = data[:len(data)-1]
 	}
-	return &cache.Object{Size: int64(len(data)), Source: cache.Upstream, Body: io.NopCloser(bytes.NewReader(body))}, nil
+	return &cacheapi.Object{Size: int64(len(data)), Source: cacheapi.Upstream, Body: io.NopCloser(bytes.NewReader(body))}, nil
 }
 
 func TestGatewayFetchesOnlyPublicModulesFromUpstreamWhileNodesAreDown(t *testing.T) {
@@ -210,20 +210,20 @@ func TestGatewayFetchesOnlyPublicModulesFromUpstreamWhileNodesAreDown(t *testing
 	data := pattern(300 << 10)
 	tests := []struct {
 		name  string
-		req   cache.Request
+		req   cacheapi.Request
 		setup func(f *fakeNodes)
-		want  cache.Reason
+		want  cacheapi.Reason
 		ok    bool
 		calls int
 	}{
 		{"zip", request(t, zipName), func(*fakeNodes) {}, 0, true, 1},
 		{"list", request(t, listName), func(*fakeNodes) {}, 0, true, 1},
-		{"absent", request(t, modName), func(*fakeNodes) {}, cache.NotFound, false, 1},
-		{"private", request(t, "corp.example.com/x/@v/v1.0.0.zip"), func(*fakeNodes) {}, cache.Busy, false, 0},
-		{"private lookup", request(t, "sumdb/sum.golang.org/lookup/corp.example.com/x@v1.0.0"), func(*fakeNodes) {}, cache.Busy, false, 0},
-		{"no fill", cache.Request{Target: mustParse(t, zipName), Mode: cache.OnlyIfCached}, func(*fakeNodes) {}, cache.Busy, false, 0},
-		{"busy is not dead", request(t, zipName), func(f *fakeNodes) { f.nodes["n1"].err = cacheError(cache.Busy) }, cache.Busy, false, 0},
-		{"a node responds", request(t, zipName), func(f *fakeNodes) { f.nodes["n1"].err = cacheError(cache.Slow) }, cache.Slow, false, 0},
+		{"absent", request(t, modName), func(*fakeNodes) {}, cacheapi.NotFound, false, 1},
+		{"private", request(t, "corp.example.com/x/@v/v1.0.0.zip"), func(*fakeNodes) {}, cacheapi.Busy, false, 0},
+		{"private lookup", request(t, "sumdb/sum.golang.org/lookup/corp.example.com/x@v1.0.0"), func(*fakeNodes) {}, cacheapi.Busy, false, 0},
+		{"no fill", cacheapi.Request{Target: mustParse(t, zipName), Mode: cacheapi.OnlyIfCached}, func(*fakeNodes) {}, cacheapi.Busy, false, 0},
+		{"busy is not dead", request(t, zipName), func(f *fakeNodes) { f.nodes["n1"].err = cacheError(cacheapi.Busy) }, cacheapi.Busy, false, 0},
+		{"a node responds", request(t, zipName), func(f *fakeNodes) { f.nodes["n1"].err = cacheError(cacheapi.Slow) }, cacheapi.Slow, false, 0},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -240,7 +240,7 @@ func TestGatewayFetchesOnlyPublicModulesFromUpstreamWhileNodesAreDown(t *testing
 				test.setup(f)
 				c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream, cfg.Private = u, "corp.example.com" })
 				got, obj, err := get(t, c, test.req)
-				if test.ok && (err != nil || !bytes.Equal(got, data) || obj.Source != cache.Upstream) || !test.ok && !reasonIs(err, test.want) {
+				if test.ok && (err != nil || !bytes.Equal(got, data) || obj.Source != cacheapi.Upstream) || !test.ok && !reasonIs(err, test.want) {
 					t.Errorf("got %d bytes, %v, want ok %t, %v", len(got), err, test.ok, test.want)
 				}
 				if u.calls != test.calls {
@@ -297,8 +297,8 @@ func TestTruncatedBodyFromADirectUpstreamFetchIsAnError(t *testing.T) {
 func TestBusyErrorExplainsWhyNoNodeIsAvailable(t *testing.T) {
 	t.Parallel()
 	text := func(err error) string {
-		e, _ := errors.AsType[*cache.Error](err)
-		if e == nil || e.Reason != cache.Busy || e.RetryAfter == 0 {
+		e, _ := errors.AsType[*cacheapi.Error](err)
+		if e == nil || e.Reason != cacheapi.Busy || e.RetryAfter == 0 {
 			t.Errorf("got %v, want Busy with RetryAfter", err)
 			return ""
 		}
@@ -370,7 +370,7 @@ func TestRequestSurvivesABriefFillFailureOnTheOnlyReachableNode(t *testing.T) {
 			f.nodes[id].err = unavailable
 		}
 		f.nodes[ranks[2]].down = true
-		f.nodes[ranks[1]].err, f.nodes[ranks[1]].fillErr = nil, cacheError(cache.Internal)
+		f.nodes[ranks[1]].err, f.nodes[ranks[1]].fillErr = nil, cacheError(cacheapi.Internal)
 		time.AfterFunc(10*time.Millisecond, func() { f.change(ranks[1], func(n *fakeNode) { n.fillErr = nil }) })
 		checkGet(t, newCluster(t, f, nil), request(t, modName), []byte("m"))
 	})
@@ -386,7 +386,7 @@ func TestRequestsFailImmediatelyAfterAWaitForNodesHasTimedOut(t *testing.T) {
 		waits := func(want bool) {
 			t.Helper()
 			start := time.Now()
-			if _, _, err := get(t, c, request(t, modName)); !reasonIs(err, cache.Busy) {
+			if _, _, err := get(t, c, request(t, modName)); !reasonIs(err, cacheapi.Busy) {
 				t.Errorf("got %v, want Busy", err)
 			}
 			if took := time.Since(start); (took > 0) != want || took > 16*time.Second {
@@ -448,7 +448,7 @@ func TestOverallTimeoutAppliesToSmallObjectsButNotZips(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
 		f.upstream[modName] = []byte("m")
 		f.nodes["n1"].delay = 31 * time.Minute
-		if _, _, err := get(t, newCluster(t, f, nil), request(t, modName)); !reasonIs(err, cache.Slow) {
+		if _, _, err := get(t, newCluster(t, f, nil), request(t, modName)); !reasonIs(err, cacheapi.Slow) {
 			t.Errorf("got %v, want Slow", err)
 		}
 	})
@@ -466,7 +466,7 @@ func TestPanicInANodeOrUpstreamCallBecomesAnError(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Peers = panicking{f} })
 		for _, name := range []string{modName, zipName} {
-			if _, _, err := get(t, c, request(t, name)); !reasonIs(err, cache.Busy) {
+			if _, _, err := get(t, c, request(t, name)); !reasonIs(err, cacheapi.Busy) {
 				t.Errorf("%s: got %v, want Busy", name, err)
 			}
 		}
@@ -480,6 +480,6 @@ func TestPanicInANodeOrUpstreamCallBecomesAnError(t *testing.T) {
 
 type panicking struct{ *fakeNodes }
 
-func (panicking) Get(context.Context, string, cache.Request, wire.Options) (*cache.Object, error) {
+func (panicking) Get(context.Context, string, cacheapi.Request, wire.Options) (*cacheapi.Object, error) {
 	panic("peers")
 }

@@ -9,7 +9,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -57,7 +57,7 @@ func newRepairs(c *Cluster) *repairs {
 // queueRepairs queues an announcement of r's object for each replica in r's region that reported a
 // miss. It does so only if r came from disk, because a completed fill is announced anyway.
 func (s *search) queueRepairs(r reply) {
-	if s.cfg.Conns == nil || len(s.missed) == 0 || !s.immutable || r.Object == nil || r.Source != cache.Disk ||
+	if s.cfg.Conns == nil || len(s.missed) == 0 || !s.immutable || r.Object == nil || r.Source != cacheapi.Disk ||
 		r.Size < 0 || r.SHA256 == [32]byte{} {
 		return
 	}
@@ -74,7 +74,7 @@ func (s *search) queueRepairs(r reply) {
 	}
 }
 
-func (p *repairs) add(to pair, t target.Target, obj *cache.Object) {
+func (p *repairs) add(to pair, t target.Target, obj *cacheapi.Object) {
 	if !p.due(repairKey{to.node, t.String()}) {
 		return
 	}

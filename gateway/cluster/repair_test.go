@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -148,7 +148,7 @@ func TestReadRepairsAreDroppedWhenTheQueueIsFull(t *testing.T) {
 		for i := range 9000 {
 			name := fmt.Sprintf("example.com/m%d/@v/v1.0.0.mod", i)
 			nodes.nodes[nodes.ranks(name)[0]].objects[name] = pattern(10)
-			if _, err := c.Get(t.Context(), cache.Request{Target: mustParse(t, name)}); err != nil {
+			if _, err := c.Get(t.Context(), cacheapi.Request{Target: mustParse(t, name)}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -27,7 +27,7 @@ func TestGatewayWithRestoredStateWaitsForNodesOnlyAtStartup(t *testing.T) {
 			}
 			time.Sleep(7 * time.Second)
 		}
-		if _, _, err := get(t, c, request(t, "corp.example.com/m/@v/list")); !reasonIs(err, cache.Busy) {
+		if _, _, err := get(t, c, request(t, "corp.example.com/m/@v/list")); !reasonIs(err, cacheapi.Busy) {
 			t.Errorf("private module: %v", err)
 		}
 	})
@@ -39,8 +39,8 @@ func (v *lateView) View() *ring.View { return v.view.Load() }
 
 type emptyUpstream struct{}
 
-func (emptyUpstream) Get(context.Context, cache.Request) (*cache.Object, error) {
-	return nil, &cache.Error{Reason: cache.NotFound}
+func (emptyUpstream) Get(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+	return nil, &cacheapi.Error{Reason: cacheapi.NotFound}
 }
 
 func TestGatewayWithRestoredStateWaitsForNodesAfterAnUpstreamMiss(t *testing.T) {
@@ -56,16 +56,16 @@ func TestGatewayWithRestoredStateWaitsForNodesAfterAnUpstreamMiss(t *testing.T) 
 	})
 }
 
-// recoveringUpstream fails with cache.Broken until a given time.
+// recoveringUpstream fails with cacheapi.Broken until a given time.
 type recoveringUpstream struct {
 	slowUpstream
 
 	until time.Time
 }
 
-func (u *recoveringUpstream) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (u *recoveringUpstream) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	if time.Now().Before(u.until) {
-		return nil, &cache.Error{Reason: cache.Broken}
+		return nil, &cacheapi.Error{Reason: cacheapi.Broken}
 	}
 	return u.slowUpstream.Get(ctx, req)
 }
@@ -97,7 +97,7 @@ func TestOnlyAGatewayThatNeverReachedANodeSuspectsItsSeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, restored := range []bool{false, true} {
 			err := newCluster(t, newNodes(t), func(cfg *cluster.Config) { cfg.Restored = restored }).Ready()
-			if cache.ReasonOf(err) != cache.Busy || strings.Contains(err.Error(), "--join") == restored {
+			if cacheapi.ReasonOf(err) != cacheapi.Busy || strings.Contains(err.Error(), "--join") == restored {
 				t.Errorf("restored %t: %v", restored, err)
 			}
 		}

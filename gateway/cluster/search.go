@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/ring"
@@ -29,7 +29,7 @@ const (
 
 // query is a request together with the options that control how it is routed.
 type query struct {
-	req          cache.Request
+	req          cacheapi.Request
 	resume       *wire.Resume // position to continue from; if nil, the object is read from the start
 	fill         bool         // go directly to the coordinator
 	copiesOnly   bool         // only look for cached copies on replicas
@@ -81,7 +81,7 @@ func (c *Cluster) findCopy(ctx context.Context, q query) (reply, error) {
 }
 
 // find requests an object from the nodes or, if all fail despite retries, from Config.Upstream. The
-// error is a *cache.Error or the context's error, or errNoCopy if q.copiesOnly is set.
+// error is a *cacheapi.Error or the context's error, or errNoCopy if q.copiesOnly is set.
 func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	if q.copiesOnly {
 		return c.findCopy(ctx, q)
@@ -152,7 +152,7 @@ func (s *search) duringOutage(ctx context.Context, w *waiter) (reply, error) {
 		}
 		waited = true
 	}
-	if waited && cache.ReasonOf(upstreamErr) == cache.Broken && ctx.Err() == nil { // upstream may have recovered meanwhile
+	if waited && cacheapi.ReasonOf(upstreamErr) == cacheapi.Broken && ctx.Err() == nil { // upstream may have recovered meanwhile
 		w.done()
 		return s.lastResort(ctx, s.query, s.lastErr)
 	}
@@ -178,7 +178,7 @@ func (c *Cluster) endOutage() {
 // awaitReplicas waits, after a failed fill, for a replica to recover and serve its copy. It waits
 // only if all replicas are unresponsive, and never for a mutable object or a prefetch.
 func (s *search) awaitReplicas(ctx context.Context, w *waiter, view *ring.View, p ring.Partition) (reply, bool) {
-	if !s.immutable || s.req.Mode != cache.AllowFill || s.req.Ahead {
+	if !s.immutable || s.req.Mode != cacheapi.AllowFill || s.req.Ahead {
 		return reply{}, false
 	}
 	var replicas []string
@@ -224,7 +224,7 @@ func (s *search) round(ctx context.Context, w *waiter) (reply, error) {
 			return r, nil
 		case action == stepNext:
 			s.checkAll(ctx, view, p)
-		case action == stepFindCopy && cache.IsUnreachable(err) && cache.IsOutage(err):
+		case action == stepFindCopy && cacheapi.IsUnreachable(err) && cacheapi.IsOutage(err):
 			isolated, isolatedRegion = err, g.region
 		case action == stepFindCopy:
 			return s.copyOr(ctx, w, view, p, err)
@@ -252,7 +252,7 @@ func (s *search) copyOr(ctx context.Context, w *waiter, view *ring.View, p ring.
 // tryGroup tries the nodes of one group in turn. On failure, it returns the step to take, which is
 // stepNext if all of the nodes failed.
 func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
-	mayFill := s.req.Mode == cache.AllowFill
+	mayFill := s.req.Mode == cacheapi.AllowFill
 	filling := mayFill && (s.fill || !s.immutable)
 	missedBefore := len(s.missed)
 	var missErr error
@@ -308,14 +308,14 @@ func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 }
 
 // choose returns the next node to call, the node to hedge with (zero if none) and the request mode.
-func (s *search) choose(g group, filling bool) (first, second candidate, mode cache.Mode) {
+func (s *search) choose(g group, filling bool) (first, second candidate, mode cacheapi.Mode) {
 	g = g.without(s.failed)
 	if len(g.ranks) == 0 {
 		return candidate{}, candidate{}, 0
 	}
 	coordinator := g.coordinator()
 	if filling {
-		return coordinator, candidate{}, cache.AllowFill
+		return coordinator, candidate{}, cacheapi.AllowFill
 	}
 	order := g.without(s.missed).ranks
 	if len(order) == 0 {
@@ -327,9 +327,9 @@ func (s *search) choose(g group, filling bool) (first, second candidate, mode ca
 	if i := slices.IndexFunc(order, func(n candidate) bool { return n.id == s.first.node }); i > 0 {
 		order[0], order[i] = order[i], order[0]
 	}
-	first, mode = order[0], cache.OnlyIfCached
-	if s.req.Mode == cache.AllowFill && first.id == coordinator.id {
-		mode = cache.AllowFill
+	first, mode = order[0], cacheapi.OnlyIfCached
+	if s.req.Mode == cacheapi.AllowFill && first.id == coordinator.id {
+		mode = cacheapi.AllowFill
 	}
 	if i := slices.IndexFunc(order[1:], func(n candidate) bool { return n.replica }); i >= 0 && s.immutable {
 		second = order[1+i]
@@ -384,7 +384,7 @@ func (s *search) anyOf(ctx context.Context, nodes []candidate, limit time.Durati
 	timeout := time.After(limit)
 	race := s.race(len(nodes))
 	for _, n := range nodes {
-		race.start(ctx, s.query, n, cache.OnlyIfCached)
+		race.start(ctx, s.query, n, cacheapi.OnlyIfCached)
 	}
 	var best outcome
 	for expired := false; race.running > 0 && !expired && (best.Object == nil || !s.immutable); {
@@ -393,7 +393,7 @@ func (s *search) anyOf(ctx context.Context, nodes []candidate, limit time.Durati
 			race.running--
 			switch {
 			case unresponsive(o.err):
-			case cache.IsOutage(o.err):
+			case cacheapi.IsOutage(o.err):
 				s.failed = append(s.failed, o.node.id)
 			case o.err != nil:
 				s.recordMiss(o.node, o.err)
@@ -431,8 +431,8 @@ func (s *search) holders(view *ring.View, p ring.Partition) (usable, rest []cand
 
 // fresher reports whether a was fetched from upstream more recently than b. A stale object without
 // an age was synthesized from cached versions, and ranks last.
-func fresher(a, b *cache.Object) bool {
-	dated := func(o *cache.Object) bool { return !o.Stale || o.Age > 0 }
+func fresher(a, b *cacheapi.Object) bool {
+	dated := func(o *cacheapi.Object) bool { return !o.Stale || o.Age > 0 }
 	if dated(a) != dated(b) {
 		return dated(a)
 	}

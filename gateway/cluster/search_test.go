@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
@@ -35,14 +35,14 @@ type searchCase struct {
 
 type searchResult struct {
 	servedBy      string
-	reason        cache.Reason
+	reason        cacheapi.Reason
 	canceled      bool
 	upstreamCalls int
 }
 
 func (c searchCase) want() searchResult {
 	retries, waits := !c.knownOutage, c.node == "down" && !c.prefetch
-	reason := map[string]cache.Reason{"none": cache.Busy, "lacks": cache.NotFound, "broken": cache.Broken, "broken once": cache.Broken}[c.upstream]
+	reason := map[string]cacheapi.Reason{"none": cacheapi.Busy, "lacks": cacheapi.NotFound, "broken": cacheapi.Broken, "broken once": cacheapi.Broken}[c.upstream]
 	calls := 1
 	if c.upstream == "none" {
 		calls = 0
@@ -51,9 +51,9 @@ func (c searchCase) want() searchResult {
 	case c.node == "healthy":
 		return searchResult{servedBy: "node"}
 	case c.node == "denies":
-		return searchResult{reason: cache.Denied}
+		return searchResult{reason: cacheapi.Denied}
 	case c.node == "overloaded":
-		return searchResult{reason: cache.Busy}
+		return searchResult{reason: cacheapi.Busy}
 	case retries && c.canceled == beforeRetry:
 		return searchResult{canceled: true}
 	case retries && c.recovers == whileRetrying:
@@ -67,7 +67,7 @@ func (c searchCase) want() searchResult {
 	case waits && c.upstream == "broken once":
 		return searchResult{servedBy: "upstream", upstreamCalls: 2}
 	case waits && c.upstream == "broken":
-		return searchResult{reason: cache.Broken, upstreamCalls: 2}
+		return searchResult{reason: cacheapi.Broken, upstreamCalls: 2}
 	}
 	return searchResult{reason: reason, upstreamCalls: calls}
 }
@@ -102,7 +102,7 @@ func (c searchCase) run(t *testing.T) searchResult {
 		}
 	})
 	faults := map[string]error{
-		"denies": cacheError(cache.Denied), "overloaded": cacheError(cache.Busy), "down": unavailable,
+		"denies": cacheError(cacheapi.Denied), "overloaded": cacheError(cacheapi.Busy), "down": unavailable,
 		"failing": &wire.PeerError{Node: "n1", Code: codes.Internal, Err: errors.New("panic")},
 	}
 	if c.knownOutage {
@@ -114,9 +114,9 @@ func (c searchCase) run(t *testing.T) searchResult {
 	defer time.AfterFunc(c.recovers, func() { f.change("n1", resume) }).Stop()
 	ctx, cancel := context.WithTimeout(t.Context(), c.canceled)
 	defer cancel()
-	obj, err := gateway.Get(ctx, cache.Request{Target: mustParse(t, modName), Ahead: c.prefetch})
+	obj, err := gateway.Get(ctx, cacheapi.Request{Target: mustParse(t, modName), Ahead: c.prefetch})
 	if err != nil {
-		return searchResult{reason: cache.ReasonOf(err), canceled: errors.Is(err, context.DeadlineExceeded), upstreamCalls: up.calls}
+		return searchResult{reason: cacheapi.ReasonOf(err), canceled: errors.Is(err, context.DeadlineExceeded), upstreamCalls: up.calls}
 	}
 	defer obj.Body.Close()
 	body, err := io.ReadAll(obj.Body)
@@ -131,13 +131,13 @@ type stagedUpstream struct {
 	calls int
 }
 
-func (u *stagedUpstream) Get(context.Context, cache.Request) (*cache.Object, error) {
+func (u *stagedUpstream) Get(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 	switch u.calls++; {
 	case u.state == "lacks":
-		return nil, cacheError(cache.NotFound)
+		return nil, cacheError(cacheapi.NotFound)
 	case u.state == "broken", u.state == "broken once" && u.calls == 1:
-		return nil, cacheError(cache.Broken)
+		return nil, cacheError(cacheapi.Broken)
 	}
 	body := strings.NewReader("upstream")
-	return &cache.Object{Size: body.Size(), Source: cache.Upstream, Body: io.NopCloser(body)}, nil
+	return &cacheapi.Object{Size: body.Size(), Source: cacheapi.Upstream, Body: io.NopCloser(body)}, nil
 }

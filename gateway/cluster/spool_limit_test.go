@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // Spools with readers are never evicted. A zip that does not fit is streamed directly.
@@ -141,9 +141,9 @@ func TestSpoolErrorReachesCurrentClientsButNotLaterRequests(t *testing.T) {
 			f := newNodes(t, "eu/a/n1")
 			f.upstream[zipName] = data
 			node := f.nodes["n1"]
-			node.delay, node.readDelay, node.breakAt, node.breakErr = time.Second, time.Millisecond, at, cacheError(cache.Mismatch)
+			node.delay, node.readDelay, node.breakAt, node.breakErr = time.Second, time.Millisecond, at, cacheError(cacheapi.Mismatch)
 			if at == 0 {
-				node.fillErr = cacheError(cache.Mismatch)
+				node.fillErr = cacheError(cacheapi.Mismatch)
 			}
 			reg := prometheus.NewRegistry()
 			c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
@@ -151,7 +151,7 @@ func TestSpoolErrorReachesCurrentClientsButNotLaterRequests(t *testing.T) {
 			for range 5 {
 				wait.Go(func() {
 					got, _, err := get(t, c, request(t, zipName))
-					if !reasonIs(err, cache.Mismatch) || len(got) == len(data) || !bytes.HasPrefix(data, got) {
+					if !reasonIs(err, cacheapi.Mismatch) || len(got) == len(data) || !bytes.HasPrefix(data, got) {
 						t.Errorf("broken at %d: got %d bytes, %v, want a mismatch and not all", at, len(got), err)
 					}
 				})
@@ -181,7 +181,7 @@ func TestRequestForASeekableZipSharesTheSpoolUnlessTheSpoolFails(t *testing.T) {
 			c := newCluster(t, f, nil)
 			primeSpool(t, f, c, request(t, zipName))
 			if fails {
-				f.nodes["n1"].breakAt, f.nodes["n1"].breakErr = 500_000, cacheError(cache.Broken)
+				f.nodes["n1"].breakAt, f.nodes["n1"].breakErr = 500_000, cacheError(cacheapi.Broken)
 			}
 			first := open(t, c, request(t, zipName))
 			defer first.Body.Close()
@@ -239,7 +239,7 @@ func TestConcurrentClientsGetCorrectDataWhileNodesFail(t *testing.T) {
 		f := newNodes(t, "eu/a/n1", "eu/a/n2", "eu/b/n3")
 		f.maxFills = 1000
 		large, small := pattern(270<<10), pattern(3000)
-		var reqs []cache.Request
+		var reqs []cacheapi.Request
 		for _, id := range []string{"n1", "n2", "n3"} {
 			reqs = zipsOf(t, f, id, 10, large)
 			f.nodes[id].objects[modName], f.nodes[id].objects[listName] = small, small

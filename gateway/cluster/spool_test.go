@@ -15,13 +15,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // zipsOf stores data on the given node under n different zip names and returns requests for them.
-func zipsOf(t testing.TB, f *fakeNodes, id string, n int, data []byte) []cache.Request {
+func zipsOf(t testing.TB, f *fakeNodes, id string, n int, data []byte) []cacheapi.Request {
 	t.Helper()
-	var reqs []cache.Request
+	var reqs []cacheapi.Request
 	for i := range n {
 		name := fmt.Sprintf("example.com/m%d/@v/v1.0.0.zip", i)
 		f.nodes[id].objects[name] = data
@@ -67,7 +67,7 @@ func valueOf(t testing.TB, reg prometheus.Gatherer, name string, labels ...strin
 	return sum
 }
 
-func open(t testing.TB, c *cluster.Cluster, req cache.Request) *cache.Object {
+func open(t testing.TB, c *cluster.Cluster, req cacheapi.Request) *cacheapi.Object {
 	t.Helper()
 	obj, err := c.Get(t.Context(), req)
 	if err != nil {
@@ -78,7 +78,7 @@ func open(t testing.TB, c *cluster.Cluster, req cache.Request) *cache.Object {
 
 // primeSpool requests each zip once, so that the next request counts as a second client and is
 // spooled.
-func primeSpool(t testing.TB, f *fakeNodes, c *cluster.Cluster, reqs ...cache.Request) {
+func primeSpool(t testing.TB, f *fakeNodes, c *cluster.Cluster, reqs ...cacheapi.Request) {
 	t.Helper()
 	for _, req := range reqs {
 		open(t, c, req).Body.Close()
@@ -105,7 +105,7 @@ func TestConcurrentClientsOfAZipShareOneStreamFromTheNode(t *testing.T) {
 					time.Sleep(time.Duration(i) * time.Millisecond)
 					obj := open(t, c, request(t, zipName))
 					defer obj.Body.Close()
-					if want := map[bool]cache.Source{true: cache.Inflight, false: cache.Disk}[filled]; i > 0 && obj.Source != want {
+					if want := map[bool]cacheapi.Source{true: cacheapi.Inflight, false: cacheapi.Disk}[filled]; i > 0 && obj.Source != want {
 						t.Errorf("source %v, want %v", obj.Source, want)
 					}
 					var got bytes.Buffer
@@ -248,13 +248,13 @@ func TestCompletedSpoolServesLaterRequestsUntilItExpires(t *testing.T) {
 		for range 5 {
 			time.Sleep(9 * time.Second)
 			obj := checkGet(t, c, request(t, zipName), data)
-			if _, ok := obj.Body.(io.ReadSeeker); !ok || obj.Source != cache.Memory || obj.Size != int64(len(data)) || obj.SHA256 == [32]byte{} {
+			if _, ok := obj.Body.(io.ReadSeeker); !ok || obj.Source != cacheapi.Memory || obj.Size != int64(len(data)) || obj.SHA256 == [32]byte{} {
 				t.Errorf("got %+v, whose body is a %T", obj, obj.Body)
 			}
 		}
 		// The spool also serves OnlyIfCached and Whole requests.
 		req := request(t, zipName)
-		req.Mode, req.Whole = cache.OnlyIfCached, true
+		req.Mode, req.Whole = cacheapi.OnlyIfCached, true
 		checkGet(t, c, req, data)
 		checkCalls(t, f, "n1 fill")
 		obj := open(t, c, request(t, zipName))
@@ -283,8 +283,8 @@ func TestCompletedSpoolServesLaterRequestsUntilItExpires(t *testing.T) {
 		go func() {
 			defer close(done)
 			req := request(t, zipName)
-			req.Mode = cache.OnlyIfCached
-			if _, _, err := get(t, c, req); !reasonIs(err, cache.NotCached) {
+			req.Mode = cacheapi.OnlyIfCached
+			if _, _, err := get(t, c, req); !reasonIs(err, cacheapi.NotCached) {
 				t.Errorf("got %v, want NotCached", err)
 			}
 		}()
@@ -326,12 +326,12 @@ func TestClientThatJoinsAFailingSpoolSearchesAgainForACopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1", "eu/a/n2", "us/a/u1")
 		ranks, data := f.ranks(zipName), pattern(100<<10)
-		f.nodes[ranks[0]].delay, f.nodes[ranks[0]].fillErr = 2*time.Second, &cache.Error{Reason: cache.Slow, Source: "upstream"}
+		f.nodes[ranks[0]].delay, f.nodes[ranks[0]].fillErr = 2*time.Second, &cacheapi.Error{Reason: cacheapi.Slow, Source: "upstream"}
 		f.nodes["u1"].silent = true
 		c := newCluster(t, f, nil)
 		var wait sync.WaitGroup
 		wait.Go(func() {
-			if _, _, err := get(t, c, request(t, zipName)); !reasonIs(err, cache.Slow) {
+			if _, _, err := get(t, c, request(t, zipName)); !reasonIs(err, cacheapi.Slow) {
 				t.Errorf("the first: %v, want Slow", err)
 			}
 		})

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func pause(n *fakeNode)  { n.silent = true }
@@ -93,7 +93,7 @@ func TestAtMost8192RequestsWaitForNodesToRecover(t *testing.T) {
 		var refused atomic.Int64
 		for i := range 8192 + 10 {
 			requests.Go(func() {
-				if _, _, err := get(t, c, request(t, fmt.Sprintf("example.com/m/@v/v1.0.%d.mod", i))); reasonIs(err, cache.Busy) {
+				if _, _, err := get(t, c, request(t, fmt.Sprintf("example.com/m/@v/v1.0.%d.mod", i))); reasonIs(err, cacheapi.Busy) {
 					refused.Add(1)
 				}
 			})

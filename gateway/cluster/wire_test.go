@@ -25,7 +25,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -57,14 +57,14 @@ func (n *wireNode) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingSer
 	}
 	n.mu.Unlock()
 	if miss {
-		return wire.Status(&cache.Error{Reason: cache.NotCached})
+		return wire.Status(&cacheapi.Error{Reason: cacheapi.NotCached})
 	}
 	sum := sha256.Sum256(n.data)
 	header := &ringmodv1.Header{Size: new(uint64(len(n.data))), Source: ringmodv1.Source_SOURCE_UPSTREAM}
 	if !fills {
 		header.Sha256, header.Source = sum[:], ringmodv1.Source_SOURCE_DISK
 		if want := req.GetWantSha256(); len(want) > 0 && !bytes.Equal(want, sum[:]) {
-			return wire.Status(&cache.Error{Reason: cache.NotCached})
+			return wire.Status(&cacheapi.Error{Reason: cacheapi.NotCached})
 		}
 	}
 	if err := stream.Send(&ringmodv1.GetResponse{Part: &ringmodv1.GetResponse_Header{Header: header}}); err != nil {

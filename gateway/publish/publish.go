@@ -26,7 +26,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/internal/authz"
 	"github.com/ringmod/ringmod/gateway/internal/reply"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -282,17 +282,17 @@ func outcome(t target.Target, resp *ringmodv1.PublishResponse) response {
 
 // refusal returns the response for a version that was not published.
 func refusal(t target.Target, err error) response {
-	e, ok := errors.AsType[*cache.Error](err)
+	e, ok := errors.AsType[*cacheapi.Error](err)
 	if !ok {
 		return response{http.StatusServiceUnavailable, t.Module().String() + ": no node could publish it; try again in 5 s"}
 	}
 	text := t.Module().String() + ": " + cmp.Or(e.Text, e.Error())
 	switch e.Reason {
-	case cache.Malformed:
+	case cacheapi.Malformed:
 		return response{http.StatusUnprocessableEntity, text}
-	case cache.Denied:
+	case cacheapi.Denied:
 		return response{http.StatusForbidden, text}
-	case cache.Purged:
+	case cacheapi.Purged:
 		return response{http.StatusGone, text}
 	default:
 		return response{http.StatusServiceUnavailable, text + "; try again in " + strconv.Itoa(cmp.Or(int(e.RetryAfter/time.Second), 5)) + " s"}

@@ -23,7 +23,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/publish"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/testing/memconn"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -73,7 +73,7 @@ type purged module.Version
 
 func (p purged) CheckVersion(m module.Version) error {
 	if m == module.Version(p) {
-		return &cache.Error{Reason: cache.Purged, Text: "a secret"}
+		return &cacheapi.Error{Reason: cacheapi.Purged, Text: "a secret"}
 	}
 	return nil
 }
@@ -151,11 +151,11 @@ func TestAnswerTellsWhatBecameOfTheVersion(t *testing.T) {
 		{says(ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED), nil, 201, "example.com/Lib@v1.0.0 is published: h1:abc="},
 		{says(ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD), nil, 200, "with the same content: h1:abc="},
 		{says(ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT), nil, 409, "h1:abc=; publish a new version"},
-		{nil, &cache.Error{Reason: cache.Malformed, Text: "no go.mod"}, 422, "example.com/Lib@v1.0.0: no go.mod"},
-		{nil, &cache.Error{Reason: cache.Denied, Text: "no archive"}, 403, "no archive"},
-		{nil, &cache.Error{Reason: cache.Purged, Text: "a secret"}, 410, "a secret"},
-		{nil, &cache.Error{Reason: cache.Busy, Text: "503 Slow Down", RetryAfter: 7 * time.Second}, 503, "503 Slow Down; try again in 7 s"},
-		{nil, &cache.Error{Reason: cache.Internal, Text: "it failed"}, 503, "it failed; try again in 5 s"},
+		{nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: "no go.mod"}, 422, "example.com/Lib@v1.0.0: no go.mod"},
+		{nil, &cacheapi.Error{Reason: cacheapi.Denied, Text: "no archive"}, 403, "no archive"},
+		{nil, &cacheapi.Error{Reason: cacheapi.Purged, Text: "a secret"}, 410, "a secret"},
+		{nil, &cacheapi.Error{Reason: cacheapi.Busy, Text: "503 Slow Down", RetryAfter: 7 * time.Second}, 503, "503 Slow Down; try again in 7 s"},
+		{nil, &cacheapi.Error{Reason: cacheapi.Internal, Text: "it failed"}, 503, "it failed; try again in 5 s"},
 		{nil, errors.New("connection refused"), 503, "no node could publish it; try again in 5 s"},
 	} {
 		content := strings.Repeat("zip ", 1<<18)

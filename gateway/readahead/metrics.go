@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
@@ -44,7 +44,7 @@ func (m *metrics) count(kind target.Kind, result string, size int64) {
 
 func (m *metrics) countError(kind target.Kind, err error) {
 	result := "refused"
-	if cache.ReasonOf(err).Missing() {
+	if cacheapi.ReasonOf(err).Missing() {
 		result = "missing"
 	}
 	m.count(kind, result, 0)

@@ -20,7 +20,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )
@@ -304,7 +304,7 @@ func (r *Reader) skips(c *run, p prediction) bool {
 }
 
 // errUnreadable is an absence, so that it does not pause the client's other prefetches.
-var errUnreadable = &cache.Error{Reason: cache.NotCached, Text: "the client may not read the module"}
+var errUnreadable = &cacheapi.Error{Reason: cacheapi.NotCached, Text: "the client may not read the module"}
 
 func (r *Reader) fetch(c *run, p prediction) {
 	obj, err := Object{}, error(errUnreadable)

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -267,7 +267,7 @@ func TestPrefetchingBacksOffWhileNodesAreBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		roots, _, mods := project(50)
 		w := newFixture(t, mods)
-		w.prefetchErr = &cache.Error{Reason: cache.Busy, Text: "the disk is full"}
+		w.prefetchErr = &cacheapi.Error{Reason: cacheapi.Busy, Text: "the disk is full"}
 		start := time.Now()
 		w.requestAll(roots, target.Mod, 2)
 		if got, limit := w.prefetched(target.Mod), maxFetchesPerRun*int(1+time.Since(start)/backoff); got > limit {

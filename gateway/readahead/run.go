@@ -6,7 +6,7 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modgraph"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -151,7 +151,7 @@ func (c *run) observePrefetch(p prediction, obj Object, latest string) {
 
 // observeError pauses prefetching after err, unless err only means that the object is absent.
 func (c *run) observeError(err error) {
-	if !cache.ReasonOf(err).Absent() {
+	if !cacheapi.ReasonOf(err).Absent() {
 		c.pausedUntil, c.queues[likelyList] = time.Now().Add(backoff), nil
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -99,7 +99,7 @@ func (u *updates) add(s step) {
 	if !u.parents[s.path] {
 		u.leaves++
 	}
-	for parent := range probe.Parents(s.path) {
+	for parent := range pkgpath.Parents(s.path) {
 		if !u.parents[parent] && u.requests[parent] != nil {
 			u.leaves--
 		}
@@ -190,7 +190,7 @@ func (r *Reader) predictLists(c *run, path string) {
 	isProbe := slices.ContainsFunc(earlier, func(p position) bool { return p.probes })
 	for _, s := range steps {
 		r.predictList(c, s)
-		for parent := range probe.Parents(s.path) {
+		for parent := range pkgpath.Parents(s.path) {
 			if known, ok := r.history.last(parent); ok && isProbe {
 				r.predictList(c, known)
 			}

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
@@ -139,7 +139,7 @@ func (c *Client) cached(q *policy.AgeQuery, version string, now time.Time) (poli
 }
 
 // Ages implements [policy.Ages]. If q.Download makes a node fetch the zip, the error can be that of
-// the fetch, such as cache.NotFound.
+// the fetch, such as cacheapi.NotFound.
 func (c *Client) Ages(ctx context.Context, q policy.AgeQuery) ([]policy.Age, error) {
 	ages := make([]policy.Age, len(q.Versions))
 	now, most := time.Now(), fresh
@@ -170,7 +170,7 @@ func (c *Client) Ages(ctx context.Context, q policy.AgeQuery) ([]policy.Age, err
 	defer f.op.Join(ctx)()
 	select {
 	case <-ctx.Done():
-		return nil, &cache.Error{Reason: cache.Slow, Text: "the versions of " + q.Path + " are still being dated; try again", Err: ctx.Err()}
+		return nil, &cacheapi.Error{Reason: cacheapi.Slow, Text: "the versions of " + q.Path + " are still being dated; try again", Err: ctx.Err()}
 	case <-giveUp:
 		return ages, nil
 	case <-f.done:
@@ -233,7 +233,7 @@ func ageOf(a *ringmodv1.VersionAge) policy.Age {
 func (c *Client) call(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringmodv1.VersionAge, error) {
 	t, err := target.ForModule(req.GetModule(), target.List)
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 	}
 	if versions := req.GetVersions(); len(versions) == 1 {
 		if zip, err := target.ForVersion(module.Version{Path: req.GetModule(), Version: versions[0]}, target.Zip); err == nil {
@@ -257,12 +257,12 @@ func (c *Client) call(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringm
 			if status.Code(err) == codes.Unimplemented {
 				old++
 			}
-			e, ok := errors.AsType[*cache.Error](err)
+			e, ok := errors.AsType[*cacheapi.Error](err)
 			if ok {
 				failure, failed = e, failed+1
 			}
 			// Only a failure of the node itself is worth another attempt.
-			return ok && (e.Reason != cache.Internal && e.Reason != cache.Busy || failed == maxFailedNodes)
+			return ok && (e.Reason != cacheapi.Internal && e.Reason != cacheapi.Busy || failed == maxFailedNodes)
 		},
 	})
 	switch {

@@ -22,7 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/age/observed"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -137,8 +137,8 @@ func (c *cluster) start(id string, skew time.Duration) *testNode {
 	})
 	n.Service = NewService(Config{
 		Log: n.log, Database: c, Private: privacy.New("private.example.com"), Get: c.get,
-		Peek: func(context.Context, target.Target) (*cache.Object, error) {
-			return nil, &cache.Error{Reason: cache.NotCached}
+		Peek: func(context.Context, target.Target) (*cacheapi.Object, error) {
+			return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 		},
 	})
 	ctx, cancel := context.WithCancel(c.t.Context())
@@ -213,18 +213,18 @@ func (*cluster) Position(m module.Version, lookup []byte) (id, size int64, h1 st
 	return id, size, h1Of(m.Version), err
 }
 
-func (c *cluster) get(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	if req.Mode != cache.AllowFill {
-		return nil, &cache.Error{Reason: cache.NotCached}
+func (c *cluster) get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	if req.Mode != cacheapi.AllowFill {
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 	}
 	m := req.Target.Module()
 	if req.Target.Kind == target.Zip {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.zips[m.Version] == "" {
-			return nil, &cache.Error{Reason: cache.NotFound}
+			return nil, &cacheapi.Error{Reason: cacheapi.NotFound}
 		}
-		return &cache.Object{H1: h1Of(c.zips[m.Version]), Body: io.NopCloser(nil)}, nil
+		return &cacheapi.Object{H1: h1Of(c.zips[m.Version]), Body: io.NopCloser(nil)}, nil
 	}
 	c.with(func() { c.lookups, c.running, c.widest = c.lookups+1, c.running+1, max(c.widest, c.running+1) })
 	_ = work.Sleep(ctx, roundTrip)
@@ -236,9 +236,9 @@ func (c *cluster) get(ctx context.Context, req cache.Request) (*cache.Object, er
 		return nil, c.failure
 	}
 	if id < 0 {
-		return nil, &cache.Error{Reason: cache.NotFound}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound}
 	}
-	return &cache.Object{Size: -1, Body: io.NopCloser(bytes.NewReader(fmt.Append(nil, id, len(c.log))))}, nil
+	return &cacheapi.Object{Size: -1, Body: io.NopCloser(bytes.NewReader(fmt.Append(nil, id, len(c.log))))}, nil
 }
 
 func (c *cluster) Conn(id string) (grpc.ClientConnInterface, error) { return conn{c: c, id: id}, nil }

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -72,7 +72,7 @@ func TestCachedAgeOfADownloadAppliesOnlyToTheSameContent(t *testing.T) {
 			t.Errorf("the same content: got %+v, %v, want %+v", ages, err, first)
 		}
 		for _, q.H1 = range []string{"", h1Of("other")} {
-			if _, err := client.Ages(t.Context(), q); cache.ReasonOf(err) != cache.Busy {
+			if _, err := client.Ages(t.Context(), q); cacheapi.ReasonOf(err) != cacheapi.Busy {
 				t.Errorf("hash %q: got %v, want busy", q.H1, err)
 			}
 		}

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -152,8 +152,8 @@ func (s *Service) fetchRecord(ctx context.Context, m module.Version, cachedOnly 
 		return r, nil //nolint:nilerr // an invalid version has no record
 	}
 	obj, err := s.get(ctx, t, cachedOnly)
-	data, err := cache.ReadAtMost(obj, err, cache.MaxText)
-	if cache.ReasonOf(err).Absent() {
+	data, err := cacheapi.ReadAtMost(obj, err, cacheapi.MaxText)
+	if cacheapi.ReasonOf(err).Absent() {
 		return r, nil
 	}
 	if err == nil {
@@ -170,7 +170,7 @@ func (s *Service) zipHash(ctx context.Context, m module.Version, cachedOnly bool
 		return "", nil // an invalid version has no zip
 	}
 	obj, err := s.get(ctx, t, cachedOnly)
-	if cachedOnly && cache.ReasonOf(err) == cache.NotCached {
+	if cachedOnly && cacheapi.ReasonOf(err) == cacheapi.NotCached {
 		return "", nil
 	}
 	if err != nil {
@@ -178,17 +178,17 @@ func (s *Service) zipHash(ctx context.Context, m module.Version, cachedOnly bool
 	}
 	defer obj.Body.Close()
 	if obj.H1 == "" {
-		return "", &cache.Error{Reason: cache.Internal, Text: "the hash of " + t.Describe() + " is unknown"}
+		return "", &cacheapi.Error{Reason: cacheapi.Internal, Text: "the hash of " + t.Describe() + " is unknown"}
 	}
 	return obj.H1, nil
 }
 
-func (s *Service) get(ctx context.Context, t target.Target, cachedOnly bool) (*cache.Object, error) {
+func (s *Service) get(ctx context.Context, t target.Target, cachedOnly bool) (*cacheapi.Object, error) {
 	if !cachedOnly {
-		return s.cfg.Get(ctx, cache.Request{Target: t, Whole: true})
+		return s.cfg.Get(ctx, cacheapi.Request{Target: t, Whole: true})
 	}
-	obj, err := s.cfg.Get(ctx, cache.Request{Target: t, Whole: true, Mode: cache.OnlyIfCached})
-	if cache.ReasonOf(err) == cache.NotCached {
+	obj, err := s.cfg.Get(ctx, cacheapi.Request{Target: t, Whole: true, Mode: cacheapi.OnlyIfCached})
+	if cacheapi.ReasonOf(err) == cacheapi.NotCached {
 		if theirs, err := s.cfg.Peek(ctx, t); err == nil {
 			return theirs, nil
 		}

@@ -10,7 +10,7 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -92,5 +92,5 @@ func (fs *flights[T]) stop() {
 }
 
 func unavailable(text string, cause error) error {
-	return &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: text, Err: cause}
+	return &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: 5 * time.Second, Text: text, Err: cause}
 }

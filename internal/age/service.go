@@ -12,7 +12,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
@@ -25,8 +25,8 @@ type Config struct {
 	Database recordlog.Database // that of Log; nil without a checksum database
 	Private  *privacy.Modules
 	// Get returns an object as the node does for a gateway, and Peek another node's copy.
-	Get    func(ctx context.Context, req cache.Request) (*cache.Object, error)
-	Peek   func(ctx context.Context, t target.Target) (*cache.Object, error)
+	Get    func(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error)
+	Peek   func(ctx context.Context, t target.Target) (*cacheapi.Object, error)
 	Logger *slog.Logger // may be nil
 }
 

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/internal/age/observed"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -133,7 +133,7 @@ func TestPrivateAgeStartsAtDownloadAndRestartsWithNewContent(t *testing.T) {
 		}
 		c.wantSince("b", privatePath, "v1.0.0", time.Now())
 		_, err := client.Ages(t.Context(), policy.AgeQuery{Path: privatePath, Versions: []string{"v1.9.0"}, Download: true})
-		if cache.ReasonOf(err) != cache.NotFound {
+		if cacheapi.ReasonOf(err) != cacheapi.NotFound {
 			t.Errorf("missing zip: %v, want not found", err)
 		}
 		if c.lookups != 0 {
@@ -159,7 +159,7 @@ func TestColdListContinuesAfterTheClientLeaves(t *testing.T) {
 		c.publish(q.Versions...)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := client.Ages(ctx, q); cache.ReasonOf(err) != cache.Slow {
+		if _, err := client.Ages(ctx, q); cacheapi.ReasonOf(err) != cacheapi.Slow {
 			t.Fatalf("got %v, want a timeout", err)
 		}
 		c.pass(64 * roundTrip)
@@ -185,11 +185,11 @@ func TestMissingRecordIsUnknownAndFailureIsAnError(t *testing.T) {
 			t.Fatalf("cached only: %v and %d lookups, want unknown ages and none", err, c.lookups)
 		}
 		q.CachedOnly = false
-		c.with(func() { c.failure = &cache.Error{Reason: cache.Broken} })
-		if _, err := client.Ages(t.Context(), q); cache.ReasonOf(err) != cache.Broken || c.lookups > 2*listLookups {
+		c.with(func() { c.failure = &cacheapi.Error{Reason: cacheapi.Broken} })
+		if _, err := client.Ages(t.Context(), q); cacheapi.ReasonOf(err) != cacheapi.Broken || c.lookups > 2*listLookups {
 			t.Fatalf("got %v after %d lookups, want an early upstream failure", err, c.lookups)
 		}
-		c.with(func() { c.failure = &cache.Error{Reason: cache.Gone} })
+		c.with(func() { c.failure = &cacheapi.Error{Reason: cacheapi.Gone} })
 		if got := c.age(client, publicPath, "v1.0.0", false); got != (policy.Age{}) {
 			t.Errorf("got %+v, want unknown", got)
 		}
@@ -213,7 +213,7 @@ func TestOldNodesAreSkipped(t *testing.T) {
 		if got := c.age(c.gateway("a", "b"), publicPath, "v1.0.0", false); got.Basis != policy.AgeFromTree {
 			t.Errorf("got %+v, want a date", got)
 		}
-		if _, err := c.gateway("a").Ages(t.Context(), policy.AgeQuery{Path: publicPath, Versions: []string{"v1.0.0"}}); cache.ReasonOf(err) != cache.Busy {
+		if _, err := c.gateway("a").Ages(t.Context(), policy.AgeQuery{Path: publicPath, Versions: []string{"v1.0.0"}}); cacheapi.ReasonOf(err) != cacheapi.Busy {
 			t.Errorf("got %v, want busy", err)
 		}
 	})

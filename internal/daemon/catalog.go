@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/consistency/holdings"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/life"
 	"github.com/ringmod/ringmod/node/peer"
@@ -141,7 +141,7 @@ func (b *base) newAgeClient(nodes *nodeClient) *age.Client {
 func (b *base) serveLicenses(services grpc.ServiceRegistrar, disk Disk, c nodeCache, a nodeArchive) *licenses.Detector {
 	cfg := licenses.Config{Disk: disk, Get: c.node.Get, Scan: b.machine.ScanLicense, Logger: b.log}
 	if cfg.Scan == nil {
-		worker := license.NewWorker()
+		worker := licensescan.NewWorker()
 		cfg.Scan, b.closers = worker.Call, append(b.closers, worker.Close)
 	}
 	if a.keeper != nil {

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/config/proxies"
+	"github.com/ringmod/ringmod/internal/config/forwarded"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/vulndb/vulnfeed"
@@ -217,7 +217,7 @@ func (o *Options) checkVulnDB() (err error) {
 }
 
 func (o *Options) checkTrustedProxies() (err error) {
-	if o.trustedProxies, err = proxies.Parse(o.TrustedProxies); err != nil {
+	if o.trustedProxies, err = forwarded.Parse(o.TrustedProxies); err != nil {
 		return settings.Usagef("--trusted-proxies: %w", err)
 	}
 	return nil

@@ -7,10 +7,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/source"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/direct"
@@ -27,7 +27,7 @@ type sources struct {
 	hangs    *source.Hangs
 }
 
-func (b *base) newSources(services grpc.ServiceRegistrar, disk Disk, vcs *direct.Direct, paths func() probe.Paths) sources {
+func (b *base) newSources(services grpc.ServiceRegistrar, disk Disk, vcs *direct.Direct, paths func() pkgpath.Paths) sources {
 	monitor := egress.New(egress.Config{
 		Self:       b.Membership.Entry(),
 		Peers:      b.peers,
@@ -100,7 +100,7 @@ func (b *base) probe(ctx context.Context, from egress.Source, path string, o cal
 		i := slices.IndexFunc(specs, func(s sumdb.Spec) bool { return s.Name == name })
 		latest, err := target.ForSumdb(name, "latest")
 		if i < 0 || err != nil {
-			return &cache.Error{Reason: cache.NotCached, Text: "checksum database " + name + " is not served by this proxy"}
+			return &cacheapi.Error{Reason: cacheapi.NotCached, Text: "checksum database " + name + " is not served by this proxy"}
 		}
 		_, err = source.Database{Upstream: b.upstream, Spec: specs[i]}.Read(ctx, latest, o)
 		return err

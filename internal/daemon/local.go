@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/work"
@@ -30,13 +30,13 @@ type localFirst struct {
 }
 
 // Get implements gateway.Cache.
-func (l localFirst) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (l localFirst) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	if l.alone() && !l.members.Seeks() {
 		return l.node.Get(ctx, req)
 	}
 	if req.Target.Kind.Immutable() {
 		peek := req
-		peek.Mode = cache.Peek
+		peek.Mode = cacheapi.Peek
 		if obj, err := l.node.Get(ctx, peek); err == nil {
 			return obj, nil
 		}
@@ -79,13 +79,13 @@ func (r localConns) Conn(id string) (grpc.ClientConnInterface, error) {
 }
 
 // Get implements cluster.Peers. The local node returns its open file instead of a stream.
-func (r localConns) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
+func (r localConns) Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error) {
 	if id != r.self {
 		return r.Set.Get(ctx, id, req, o)
 	}
 	if o.Resume == nil {
 		obj, err := r.node.Get(ctx, req)
-		if o.Fanout > 0 && cache.ReasonOf(err) == cache.NotCached {
+		if o.Fanout > 0 && cacheapi.ReasonOf(err) == cacheapi.NotCached {
 			r.hot.Lacks(req.Target, o.Fanout)
 		}
 		return obj, err
@@ -94,17 +94,17 @@ func (r localConns) Get(ctx context.Context, id string, req cache.Request, o wir
 }
 
 // resume reads the rest of an object from the local node after another node's stream has failed.
-func (r localConns) resume(ctx context.Context, req cache.Request, from *wire.Resume) (*cache.Object, error) {
+func (r localConns) resume(ctx context.Context, req cacheapi.Request, from *wire.Resume) (*cacheapi.Object, error) {
 	req.Whole = true
 	obj, err := r.node.Get(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	content, ok := cache.Seekable(obj.Body)
+	content, ok := cacheapi.Seekable(obj.Body)
 	if ok && obj.SHA256 == from.SHA256 {
 		_, err = content.Seek(from.Offset, io.SeekStart)
 	} else {
-		err = &cache.Error{Reason: cache.NotCached, Text: "this node's replica has different content"}
+		err = &cacheapi.Error{Reason: cacheapi.NotCached, Text: "this node's replica has different content"}
 	}
 	if err != nil {
 		obj.Body.Close()

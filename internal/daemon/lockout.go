@@ -13,7 +13,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
@@ -60,16 +60,16 @@ func (l *lockout) err() error {
 // refusal returns the error for module requests once the member has been locked out for too long.
 func (l *lockout) refusal() error {
 	if l.expired != nil && l.expired() {
-		return &cache.Error{
-			Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter,
+		return &cacheapi.Error{
+			Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter,
 			Text: "this gateway has reached no node for 72 hours, so it cannot tell which modules are purged: ask the proxy operator to restore its link",
 		}
 	}
 	if s := l.state.Load(); s == nil || time.Since(s.contact) < lockoutGrace {
 		return nil
 	}
-	return &cache.Error{
-		Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter,
+	return &cacheapi.Error{
+		Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter,
 		Text: "the nodes reject this gateway, so it cannot tell which modules are purged: ask the proxy operator to check its key and its clock",
 	}
 }

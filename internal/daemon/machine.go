@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/catalog/listing"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/source"
 	"github.com/ringmod/ringmod/internal/sys/systemd"
 	"github.com/ringmod/ringmod/node"
@@ -56,7 +56,7 @@ type Machine struct {
 
 	CertificateLifetime time.Duration // of self-issued certificates; 0 means identity.DefaultLifetime
 
-	ScanLicense license.ScanFunc // used in place of the worker process
+	ScanLicense licensescan.ScanFunc // used in place of the worker process
 
 	VulnDBTransport http.RoundTripper
 	VulnDBInterval  time.Duration // time between updates of the vulnerability database; 0 means one hour

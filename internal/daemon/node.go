@@ -7,7 +7,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ringmod/ringmod/internal/cache/probe"
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/cluster/peersync/regioncopy"
@@ -15,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/consistency/holdings"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/controlplane/checkin"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/source"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/vulndb/vulnsync"
@@ -67,7 +67,7 @@ type NodeRole struct {
 type lateComponents struct {
 	node     work.Late[*NodeRole]
 	vcs      work.Late[*direct.Direct] // nil in a simulation
-	paths    work.Late[probe.Paths]
+	paths    work.Late[pkgpath.Paths]
 	peers    work.Late[*peer.Peers]
 	archiver work.Late[*archiver.Keeper] // nil without an archive
 	writes   work.Late[*node.WriteBehind]

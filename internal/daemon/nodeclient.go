@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/gateway/report"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
@@ -45,7 +45,7 @@ type nodeClient struct {
 	refresh func(context.Context, refresh.Subject) error
 	publish func(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error)
 	// peek reads an object from one node, without marking it as recently used for eviction.
-	peek func(ctx context.Context, id string, req cache.Request) (*cache.Object, error)
+	peek func(ctx context.Context, id string, req cacheapi.Request) (*cacheapi.Object, error)
 }
 
 // remoteNodeClient returns the nodeClient for a gateway whose process runs no node.
@@ -91,7 +91,7 @@ func (b *base) localNodeClient(n *NodeRole) *nodeClient {
 		publish: func(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
 			return admin.PublishHere(ctx, n.admin, m, zip, size)
 		},
-		peek: func(ctx context.Context, id string, req cache.Request) (*cache.Object, error) {
+		peek: func(ctx context.Context, id string, req cacheapi.Request) (*cacheapi.Object, error) {
 			if id == b.ID {
 				return n.node.Get(store.Unused(ctx), req)
 			}
@@ -125,7 +125,7 @@ func (b *base) newRouting(nodes cluster.Peers, direct *fallback.Cache) *cluster.
 	return routing
 }
 
-func (b *base) peekRemote(ctx context.Context, id string, req cache.Request) (*cache.Object, error) {
+func (b *base) peekRemote(ctx context.Context, id string, req cacheapi.Request) (*cacheapi.Object, error) {
 	// Use Conn instead of Get, so that these calls do not affect the circuit breakers.
 	conn, err := b.conns.Conn(id)
 	if err != nil {

@@ -9,10 +9,10 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/internal/config/forwarded"
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/pemfile"
-	"github.com/ringmod/ringmod/internal/config/proxies"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon/internal/godefaults"
 	"github.com/ringmod/ringmod/internal/vulndb/vulnfeed"
@@ -99,7 +99,7 @@ type derived struct {
 	https           *pemfile.Server          // nil without TLSCert
 	public          *url.URL                 // nil without PublicURL
 	hostLimits      map[string]polite.Limits // from HostLimits
-	trustedProxies  proxies.Trusted          // from TrustedProxies
+	trustedProxies  forwarded.Trusted        // from TrustedProxies
 	upstreamFromGo  bool                     // Upstream is the go command's GOPROXY
 	privateFromGo   bool                     // Private is from the go command's GOPRIVATE and GONOSUMDB
 	followsJoin     bool                     // ViewFrom is derived from Join

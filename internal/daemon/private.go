@@ -7,7 +7,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/publish"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -39,7 +39,7 @@ type guardedNode struct {
 }
 
 // Get serves the requests that the handover admits.
-func (g guardedNode) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (g guardedNode) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	if err := g.handover.Admit(req); err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (b *base) newPublishHandler(nodes *nodeClient, tokens *access.List) http.Ha
 			if b.private.OnNodes(path) || egress.IsOffline(ctx, nodes.cluster.Get) {
 				return nil
 			}
-			return &cache.Error{Reason: cache.Denied, Text: privacy.ErrOnlyOnClient.Error()}
+			return &cacheapi.Error{Reason: cacheapi.Denied, Text: privacy.ErrOnlyOnClient.Error()}
 		},
 	})
 }

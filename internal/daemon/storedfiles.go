@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/target"
@@ -23,7 +23,7 @@ const peekTimeout = time.Second
 // maxDocumentPeeks is the number of nodes that are asked for a document, which is often on none.
 const maxDocumentPeeks = 3
 
-// storedFiles implements the web UI's module.Store. It calls nodes directly with cache.Peek,
+// storedFiles implements the web UI's module.Store. It calls nodes directly with cacheapi.Peek,
 // because a normal download would mark the file as used and delay its eviction.
 type storedFiles struct {
 	nodes *nodeClient
@@ -31,13 +31,13 @@ type storedFiles struct {
 }
 
 // Open implements module.Store.
-func (s storedFiles) Open(ctx context.Context, t target.Target) (*cache.Object, error) {
+func (s storedFiles) Open(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
 	var opened atomic.Bool
-	return s.first(ctx, t, func(call context.Context, id string) (*cache.Object, error) {
+	return s.first(ctx, t, func(call context.Context, id string) (*cacheapi.Object, error) {
 		// The body must outlive the call, so the end of the call cancels only a pending request.
 		ctx, cancel := context.WithCancel(ctx)
 		defer context.AfterFunc(call, cancel)()
-		obj, err := s.nodes.peek(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Whole: true})
+		obj, err := s.nodes.peek(ctx, id, cacheapi.Request{Target: t, Mode: cacheapi.Peek, Whole: true})
 		if err == nil && opened.Swap(true) { // another node responded first
 			return nil, errors.Join(context.Canceled, obj.Body.Close())
 		}
@@ -46,31 +46,31 @@ func (s storedFiles) Open(ctx context.Context, t target.Target) (*cache.Object, 
 }
 
 // Stat implements module.Store.
-func (s storedFiles) Stat(ctx context.Context, t target.Target) (*cache.Object, error) {
-	return s.first(ctx, t, func(ctx context.Context, id string) (*cache.Object, error) { return s.stat(ctx, id, t) })
+func (s storedFiles) Stat(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
+	return s.first(ctx, t, func(ctx context.Context, id string) (*cacheapi.Object, error) { return s.stat(ctx, id, t) })
 }
 
 // first calls the get function for each node in rank order until one succeeds or reports a purge.
 // If none does, it returns the last error other than "not found", or else NotCached.
-func (s storedFiles) first(ctx context.Context, t target.Target, get func(ctx context.Context, id string) (*cache.Object, error)) (*cache.Object, error) {
+func (s storedFiles) first(ctx context.Context, t target.Target, get func(ctx context.Context, id string) (*cacheapi.Object, error)) (*cacheapi.Object, error) {
 	ids := s.nodes.ranked(t)
 	if !t.Kind.Immutable() {
 		ids = ids[:min(len(ids), maxDocumentPeeks)]
 	}
-	var failure error = &cache.Error{Reason: cache.NotCached}
-	obj, err := fanout.Any(ctx, ids, fanout.Call[*cache.Object]{
+	var failure error = &cacheapi.Error{Reason: cacheapi.NotCached}
+	obj, err := fanout.Any(ctx, ids, fanout.Call[*cacheapi.Object]{
 		Conns:  s.nodes.conns,
 		Hedge:  true,
 		Logger: s.log,
-		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (*cache.Object, error) {
+		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (*cacheapi.Object, error) {
 			return get(ctx, id)
 		},
 		Final: func(err error) bool {
-			reason := cache.ReasonOf(err)
-			if reason == cache.Purged || !reason.Absent() {
+			reason := cacheapi.ReasonOf(err)
+			if reason == cacheapi.Purged || !reason.Absent() {
 				failure = err
 			}
-			return reason == cache.Purged
+			return reason == cacheapi.Purged
 		},
 	})
 	if err == nil || ctx.Err() != nil {
@@ -79,7 +79,7 @@ func (s storedFiles) first(ctx context.Context, t target.Target, get func(ctx co
 	return nil, failure
 }
 
-func (s storedFiles) stat(ctx context.Context, id string, t target.Target) (*cache.Object, error) {
+func (s storedFiles) stat(ctx context.Context, id string, t target.Target) (*cacheapi.Object, error) {
 	conn, err := s.nodes.conns.Conn(id)
 	if err != nil {
 		return nil, err
@@ -92,12 +92,12 @@ func (s storedFiles) stat(ctx context.Context, id string, t target.Target) (*cac
 	}
 	for _, holding := range resp.GetHoldings() {
 		if c := holding.GetCopy(); c != nil {
-			obj := &cache.Object{Size: int64(c.GetSize()), H1: c.GetH1(), Verified: c.GetVerified()}
+			obj := &cacheapi.Object{Size: int64(c.GetSize()), H1: c.GetH1(), Verified: c.GetVerified()}
 			copy(obj.SHA256[:], c.GetSha256())
 			return obj, nil
 		}
 	}
-	return nil, &cache.Error{Reason: cache.NotCached}
+	return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 }
 
 // Changes implements module.Store. It uses the Explain RPC, as gateways are denied the Audit RPC.

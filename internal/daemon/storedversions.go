@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/query/coverage"
@@ -68,7 +68,7 @@ func mayHideVersions(view *ring.View, gaps []*ringmodv1.Gap) bool {
 func (b *base) knownVersions(ctx context.Context, nodes *nodeClient, client *api.Client, path string) (versions []string, _ error) {
 	stored, err := b.storedVersions(ctx, nodes, client, []string{path})
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: "cannot list the cached versions", Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: 5 * time.Second, Text: "cannot list the cached versions", Err: err}
 	}
 	return sliceutil.Map(stored, func(m module.Version) string { return m.Version }), nil
 }

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy/engine"

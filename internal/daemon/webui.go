@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/config/setup"
 	"github.com/ringmod/ringmod/internal/oidc"
-	"github.com/ringmod/ringmod/internal/webui/cluster"
+	"github.com/ringmod/ringmod/internal/webui/clusterpage"
 	"github.com/ringmod/ringmod/internal/webui/history"
 	"github.com/ringmod/ringmod/internal/webui/home"
 	"github.com/ringmod/ringmod/internal/webui/module"
@@ -54,7 +54,7 @@ func (b *base) webUI(
 
 	traffic := history.New(b.Metrics)
 	b.run("traffic-history", traffic.Run)
-	topology := cluster.Config{Site: site, Self: b.ID, Status: status.Status, View: b.members.View, History: traffic}
+	topology := clusterpage.Config{Site: site, Self: b.ID, Status: status.Status, View: b.members.View, History: traffic}
 	findings := security.Config{Site: site, Catalog: inventory, Database: nodes.vulnDB.Peek, Private: b.private.Contains, Logger: b.log}
 
 	return map[string]http.Handler{
@@ -66,7 +66,7 @@ func (b *base) webUI(
 		page.ModulePrefix: modules,
 		page.SignInPrefix: accounts,
 		"/-/sign-out":     http.HandlerFunc(accounts.SignOut),
-		"/-/cluster":      cluster.New(topology),
+		"/-/cluster":      clusterpage.New(topology),
 		"/-/security":     security.New(findings),
 	}
 }

@@ -4,8 +4,8 @@ import (
 	"context"
 	"io/fs"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/sumdb"
 )
@@ -33,7 +33,7 @@ func (c *Cache) database(t target.Target) *sumdb.DB {
 }
 
 // getProven serves a record or a tile.
-func (c *Cache) getProven(ctx context.Context, db *sumdb.DB, req cache.Request) (_ *cache.Object, err error) {
+func (c *Cache) getProven(ctx context.Context, db *sumdb.DB, req cacheapi.Request) (_ *cacheapi.Object, err error) {
 	var data []byte
 	stored := c.read(ctx, req.Target.String())
 	if req.Target.Kind == target.SumdbLookup {
@@ -49,7 +49,7 @@ func (c *Cache) getProven(ctx context.Context, db *sumdb.DB, req cache.Request) 
 	}
 	obj := inMemory(data)
 	if stored.Object == nil {
-		obj.Source = cache.Peer
+		obj.Source = cacheapi.Peer
 	}
 	return obj, nil
 }
@@ -58,7 +58,7 @@ func (c *Cache) getProven(ctx context.Context, db *sumdb.DB, req cache.Request) 
 type proofs struct{ *Cache }
 
 func (p proofs) fetch(ctx context.Context, t target.Target, _ call.Options) ([]byte, error) {
-	got, err := p.getBuffered(ctx, cache.Request{Target: t})
+	got, err := p.getBuffered(ctx, cacheapi.Request{Target: t})
 	return got.data, err
 }
 

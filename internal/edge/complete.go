@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -43,13 +43,13 @@ func (c *Cache) queueCompletion(zip target.Target, verified bool) {
 func (c *Cache) complete(ctx context.Context, zip storedZip) {
 	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
-	if work.Sleep(ctx, completionDelay-time.Since(zip.queued)) != nil || !c.cfg.Connected() || cache.IsOutage(c.fetchRest(ctx, zip)) || ctx.Err() != nil {
+	if work.Sleep(ctx, completionDelay-time.Since(zip.queued)) != nil || !c.cfg.Connected() || cacheapi.IsOutage(c.fetchRest(ctx, zip)) || ctx.Err() != nil {
 		c.completed.Remove(zip.target.String())
 	}
 }
 
 func (c *Cache) fetchRest(ctx context.Context, zip storedZip) error {
-	if err := c.fetchMetadata(ctx, zip.target.Module(), zip.verified); cache.IsOutage(err) {
+	if err := c.fetchMetadata(ctx, zip.target.Module(), zip.verified); cacheapi.IsOutage(err) {
 		return err
 	}
 	versions, err := resolve.Consulted(zip.target.Path, func(t target.Target) ([]byte, error) {
@@ -57,11 +57,11 @@ func (c *Cache) fetchRest(ctx context.Context, zip storedZip) error {
 		if bytes.Contains(saved.data, []byte(zip.target.Version)) {
 			return saved.data, nil
 		}
-		obj, err := c.Get(ctx, cache.Request{Target: t})
-		return cache.ReadAtMost(obj, err, maxBuffered)
+		obj, err := c.Get(ctx, cacheapi.Request{Target: t})
+		return cacheapi.ReadAtMost(obj, err, maxBuffered)
 	})
 	for _, version := range versions {
-		if err := c.fetchMetadata(ctx, module.Version{Path: zip.target.Path, Version: version}, zip.verified); cache.IsOutage(err) {
+		if err := c.fetchMetadata(ctx, module.Version{Path: zip.target.Path, Version: version}, zip.verified); cacheapi.IsOutage(err) {
 			return err
 		}
 	}
@@ -71,7 +71,7 @@ func (c *Cache) fetchRest(ctx context.Context, zip storedZip) error {
 func (c *Cache) fetchMetadata(ctx context.Context, m module.Version, withRecord bool) error {
 	for _, kind := range []target.Kind{target.Mod, target.Info} {
 		file, _ := target.ForVersion(m, kind)
-		if err := cache.Discard(c.Get(ctx, cache.Request{Target: file})); cache.IsOutage(err) {
+		if err := cacheapi.Discard(c.Get(ctx, cacheapi.Request{Target: file})); cacheapi.IsOutage(err) {
 			return err
 		}
 	}

@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/absence"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/absence"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/hang"
@@ -21,7 +21,7 @@ import (
 
 // fetchOrDerive is like fetchSmall. If neither a node nor a saved response helps, it derives one from the
 // stored files, which another go command may have fetched. It never derives a list, which could lack the latest version.
-func (c *Cache) fetchOrDerive(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (c *Cache) fetchOrDerive(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	t := req.Target
 	if !c.cfg.Connected() { // do not wait for the nodes
 		if e := c.evidence(ctx, t, errDisconnected); absence.Decide(e) == absence.Assumed {
@@ -29,7 +29,7 @@ func (c *Cache) fetchOrDerive(ctx context.Context, req cache.Request) (*cache.Ob
 		}
 	}
 	obj, err := c.fetchSmall(ctx, req)
-	if !cache.IsOutage(err) || ctx.Err() != nil {
+	if !cacheapi.IsOutage(err) || ctx.Err() != nil {
 		return obj, err
 	}
 	if body, ok := c.resolve(ctx, t); ok && !c.cfg.Connected() {
@@ -46,10 +46,10 @@ func (c *Cache) fetchOrDerive(ctx context.Context, req cache.Request) (*cache.Ob
 
 // getUnlessIsolated is like getBuffered. But if neither a node nor upstream responds, it does not wait
 // for them while the go command can go on with the stored files.
-func (c *Cache) getUnlessIsolated(ctx context.Context, req cache.Request) (buffered, error) {
+func (c *Cache) getUnlessIsolated(ctx context.Context, req cacheapi.Request) (buffered, error) {
 	t := req.Target
 	isPointless := func(ctx context.Context) bool {
-		return !c.cfg.Connected() && probe.Possible(t) && c.canDoWithout(ctx, t) && !c.cfg.CanFetch(t.Path)
+		return !c.cfg.Connected() && pkgpath.Possible(t) && c.canDoWithout(ctx, t) && !c.cfg.CanFetch(t.Path)
 	}
 	if isPointless(ctx) {
 		return buffered{}, errDisconnected
@@ -82,8 +82,8 @@ func (c *Cache) isModule(ctx context.Context, path string) bool {
 }
 
 func (c *Cache) evidence(ctx context.Context, t target.Target, failure error) absence.Evidence {
-	stored := func(parent string) []string { return probe.Candidates(t, c.inventory(ctx, parent).With(resolve.Zip)) }
-	open := func(ctx context.Context, zip target.Target) (*cache.Object, error) {
+	stored := func(parent string) []string { return pkgpath.Candidates(t, c.inventory(ctx, parent).With(resolve.Zip)) }
+	open := func(ctx context.Context, zip target.Target) (*cacheapi.Object, error) {
 		if obj := c.open(store.Unused(ctx), zip.String()); obj != nil {
 			return obj, nil
 		}

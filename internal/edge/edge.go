@@ -16,9 +16,9 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
@@ -45,7 +45,7 @@ type Config struct {
 	// Owner identifies the gateway's cluster.
 	Owner string
 	// Get requests an object from the nodes.
-	Get       func(context.Context, cache.Request) (*cache.Object, error)
+	Get       func(context.Context, cacheapi.Request) (*cacheapi.Object, error)
 	Databases []sumdb.Spec
 	Purges    *purge.Set
 	Downloads Downloads
@@ -84,7 +84,7 @@ type Cache struct {
 	completions chan storedZip
 	completed   *lru.Cache[string, bool] // zips that are whole or queued
 
-	zips probe.Zips
+	zips pkgpath.Zips
 
 	downloads, misses atomic.Uint64 // of zips
 }
@@ -195,7 +195,7 @@ func (c *Cache) awaitStartup(ctx context.Context) {
 	}
 }
 
-var errDisconnected error = &cache.Error{Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter, Text: "no node is reachable"}
+var errDisconnected error = &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter, Text: "no node is reachable"}
 
 // whileConnected calls ask, but gives up as soon as no node is reachable. It is for callers that have a saved response.
 func whileConnected[T any](ctx context.Context, c *Cache, ask func(context.Context) (T, error)) (result T, err error) {

@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/purge"
@@ -73,30 +73,30 @@ func (s *site) restart() {
 	synctest.Wait()
 }
 
-func (s *site) fromNodes(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (s *site) fromNodes(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	content, ok := s.files.Load(req.Target.String())
 	switch {
 	case s.hanging.Load():
 		<-ctx.Done()
 		return nil, ctx.Err()
 	case s.cut.Load():
-		return nil, &cache.Error{Reason: cache.Busy}
+		return nil, &cacheapi.Error{Reason: cacheapi.Busy}
 	case !ok:
-		return nil, &cache.Error{Reason: cache.NotFound}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound}
 	}
 	obj := inMemory([]byte(content.(string)))
 	if req.Confirm != nil && req.Confirm.SHA256 != obj.SHA256 {
-		return nil, &cache.Error{Reason: cache.NotCached}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 	}
-	obj.Source, obj.H1, obj.Unverified = cache.Disk, fmt.Sprintf("h1:%.3s", content), s.unverified.Load()
+	obj.Source, obj.H1, obj.Unverified = cacheapi.Disk, fmt.Sprintf("h1:%.3s", content), s.unverified.Load()
 	return obj, nil
 }
 
 // want checks the start of an object, or the reason of the error.
 func (s *site) want(name, want string) {
 	s.t.Helper()
-	obj, err := s.Get(s.t.Context(), cache.Request{Target: target.MustParse(name)})
-	got := []byte(cache.ReasonOf(err).String())
+	obj, err := s.Get(s.t.Context(), cacheapi.Request{Target: target.MustParse(name)})
+	got := []byte(cacheapi.ReasonOf(err).String())
 	if err == nil {
 		got, _ = buffer(obj)
 	}
@@ -249,7 +249,7 @@ func TestHungReadIsAbandonedAndTheDiskBypassedUntilItReturns(t *testing.T) {
 	t.Parallel()
 	withSite(t, func(s *site) {
 		f := hungFile{release: make(chan struct{})}
-		if _, err := (&timedFile{s.Cache, f}).ReadAt(make([]byte, 1), 0); !errors.Is(err, cache.ErrCorrupt) || s.Available() || s.Report().GetError() == "" {
+		if _, err := (&timedFile{s.Cache, f}).ReadAt(make([]byte, 1), 0); !errors.Is(err, cacheapi.ErrCorrupt) || s.Available() || s.Report().GetError() == "" {
 			s.t.Errorf("err %v, report %v", err, s.Report())
 		}
 		close(f.release)

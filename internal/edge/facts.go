@@ -8,8 +8,8 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/store"
@@ -72,7 +72,7 @@ func (s savedAges) Ages(ctx context.Context, q policy.AgeQuery) (ages []policy.A
 	f, ask := s.cache.factsOf(ctx, q.Path), func(ctx context.Context) ([]policy.Age, error) { return s.nodes.Ages(ctx, q) }
 	if saved := s.find(ctx, f, q); saved == nil {
 		ages, err = ask(ctx)
-	} else if ages, err = whileConnected(ctx, s.cache, ask); cache.IsOutage(err) {
+	} else if ages, err = whileConnected(ctx, s.cache, ask); cacheapi.IsOutage(err) {
 		return saved, nil
 	}
 	f.mu.Lock()
@@ -129,10 +129,10 @@ func (c *Cache) Licenses(nodes LicenseFunc) LicenseFunc {
 		saved := &ringmodv1.GetLicensesResponse{}
 		if !ok || proto.Unmarshal(data, saved) != nil {
 			resp, err = ask(ctx)
-		} else if resp, err = whileConnected(ctx, c, ask); cache.IsOutage(err) {
+		} else if resp, err = whileConnected(ctx, c, ask); cacheapi.IsOutage(err) {
 			return saved, nil
 		}
-		if err != nil || !license.IsFinal(resp.GetLicenses().GetStatus()) || proto.Equal(resp, saved) {
+		if err != nil || !licensescan.IsFinal(resp.GetLicenses().GetStatus()) || proto.Equal(resp, saved) {
 			return resp, err
 		}
 		key := q.Version

@@ -8,8 +8,8 @@ import (
 	"path"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -28,13 +28,13 @@ const (
 )
 
 // Get implements gateway.Cache.
-func (c *Cache) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (c *Cache) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	c.awaitStartup(ctx)
 	t := req.Target
-	if req.Scope != cache.AllVersions || req.Ahead && !t.Kind.Immutable() {
+	if req.Scope != cacheapi.AllVersions || req.Ahead && !t.Kind.Immutable() {
 		return c.cfg.Get(ctx, req)
 	}
-	if db := c.database(t); db != nil && req.Mode == cache.AllowFill {
+	if db := c.database(t); db != nil && req.Mode == cacheapi.AllowFill {
 		return c.getProven(ctx, db, req)
 	}
 	if t.Kind.Immutable() {
@@ -47,25 +47,25 @@ func (c *Cache) Get(ctx context.Context, req cache.Request) (*cache.Object, erro
 	if t.Kind == target.Zip {
 		return c.fetchZip(ctx, req)
 	}
-	if req.Mode == cache.AllowFill && !req.Ahead && probe.Possible(t) {
+	if req.Mode == cacheapi.AllowFill && !req.Ahead && pkgpath.Possible(t) {
 		return c.fetchOrDerive(ctx, req)
 	}
 	return c.fetchSmall(ctx, req)
 }
 
 // fetchZip requests a zip, and has it copied from the spool to the disk.
-func (c *Cache) fetchZip(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (c *Cache) fetchZip(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	s := c.stateFor(req.Target.String())
 	req.Spool = s != nil
 	obj, err := c.cfg.Get(ctx, req)
 	if err != nil || req.Ahead {
 		return obj, err
 	}
-	if !req.Whole && obj.Source != cache.Memory {
+	if !req.Whole && obj.Source != cacheapi.Memory {
 		c.misses.Add(1)
 	}
 	w := &write{state: s, name: req.Target.String(), zip: req.Target, meta: *obj}
-	if obj.Size > 0 && obj.Size <= cache.MaxSmallZip { // the spool does not keep these
+	if obj.Size > 0 && obj.Size <= cacheapi.MaxSmallZip { // the spool does not keep these
 		if w.data, err = buffer(obj); err != nil {
 			return nil, err
 		}
@@ -76,18 +76,18 @@ func (c *Cache) fetchZip(ctx context.Context, req cache.Request) (*cache.Object,
 
 // buffered is an object in memory.
 type buffered struct {
-	*cache.Object
+	*cacheapi.Object
 	data []byte
 }
 
 // buffer reads and closes obj.Body, and replaces it with the bytes that it returns.
-func buffer(obj *cache.Object) ([]byte, error) {
-	data, err := cache.ReadAtMost(obj, nil, maxBuffered)
-	obj.Size, obj.Body = int64(len(data)), cache.NewBytesBody(data)
+func buffer(obj *cacheapi.Object) ([]byte, error) {
+	data, err := cacheapi.ReadAtMost(obj, nil, maxBuffered)
+	obj.Size, obj.Body = int64(len(data)), cacheapi.NewBytesBody(data)
 	return data, err
 }
 
-func (c *Cache) getBuffered(ctx context.Context, req cache.Request) (b buffered, err error) {
+func (c *Cache) getBuffered(ctx context.Context, req cacheapi.Request) (b buffered, err error) {
 	if b.Object, err = c.cfg.Get(ctx, req); err == nil {
 		b.data, err = buffer(b.Object)
 	}
@@ -98,7 +98,7 @@ func (c *Cache) getBuffered(ctx context.Context, req cache.Request) (b buffered,
 }
 
 // fetchSmall requests and stores any other object. It falls back to a saved response.
-func (c *Cache) fetchSmall(ctx context.Context, req cache.Request) (_ *cache.Object, err error) {
+func (c *Cache) fetchSmall(ctx context.Context, req cacheapi.Request) (_ *cacheapi.Object, err error) {
 	t, name := req.Target, req.Target.String()+savedSuffix
 	s, saved := c.stateFor(name), buffered{}
 	canChange := !t.Kind.Immutable() || t.Kind == target.Info
@@ -109,7 +109,7 @@ func (c *Cache) fetchSmall(ctx context.Context, req cache.Request) (_ *cache.Obj
 	ask := func(ctx context.Context) (buffered, error) { return c.getBuffered(ctx, req) }
 	if !c.canReplay(ctx, t, saved) {
 		got, err = c.getUnlessIsolated(ctx, req)
-	} else if got, err = whileConnected(ctx, c, ask); cache.IsOutage(err) || err == nil && !got.isFromNode() {
+	} else if got, err = whileConnected(ctx, c, ask); cacheapi.IsOutage(err) || err == nil && !got.isFromNode() {
 		return replay(saved, err)
 	}
 
@@ -118,9 +118,9 @@ func (c *Cache) fetchSmall(ctx context.Context, req cache.Request) (_ *cache.Obj
 		c.queue(&write{state: s, name: t.String(), data: got.data, meta: *got.Object})
 	case err == nil && got.isFromNode():
 		c.save(s, name, saved, got.data)
-	case cache.Details(err).Assumed && saved.Object != nil && string(saved.data) != absentMark && c.canReplay(ctx, t, saved):
+	case cacheapi.Details(err).Assumed && saved.Object != nil && string(saved.data) != absentMark && c.canReplay(ctx, t, saved):
 		return replay(saved, err)
-	case canChange && cache.ReasonOf(err).Absent() && req.Mode == cache.AllowFill && !req.Ahead && c.cfg.Connected():
+	case canChange && cacheapi.ReasonOf(err).Absent() && req.Mode == cacheapi.AllowFill && !req.Ahead && c.cfg.Connected():
 		c.save(s, name, saved, []byte(absentMark))
 	}
 	return got.Object, err
@@ -148,15 +148,15 @@ func (c *Cache) canReplay(ctx context.Context, t target.Target, saved buffered) 
 }
 
 // replay returns a saved response in place of one that failed with cause.
-func replay(saved buffered, cause error) (*cache.Object, error) {
+func replay(saved buffered, cause error) (*cacheapi.Object, error) {
 	saved.Age, saved.Stale = max(time.Second, time.Since(saved.ModTime)), true
 	if string(saved.data) != absentMark {
 		return saved.Object, nil
 	}
-	if e, ok := errors.AsType[*cache.Error](cause); ok && e.Source != "" { // a node has reported an upstream failure
+	if e, ok := errors.AsType[*cacheapi.Error](cause); ok && e.Source != "" { // a node has reported an upstream failure
 		return nil, cause
 	}
-	return nil, &cache.Error{Reason: cache.NotCached, Text: "no node is reachable, and this path was not a module " + textfmt.Duration(saved.Age) + " ago"}
+	return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "no node is reachable, and this path was not a module " + textfmt.Duration(saved.Age) + " ago"}
 }
 
 func (c *Cache) save(s *diskState, name string, old buffered, data []byte) {

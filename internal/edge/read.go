@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -47,7 +47,7 @@ func within[T any](c *Cache, do func() (T, error), discard func(T)) (T, error) {
 }
 
 // open returns a stored object, or nil.
-func (c *Cache) open(ctx context.Context, name string) *cache.Object {
+func (c *Cache) open(ctx context.Context, name string) *cacheapi.Object {
 	s := c.stateFor(name)
 	if s == nil {
 		return nil
@@ -62,8 +62,8 @@ func (c *Cache) open(ctx context.Context, name string) *cache.Object {
 		return nil
 	}
 	f := &timedFile{cache: c, file: o.File}
-	return &cache.Object{
-		Size: o.Size, SHA256: o.SHA256, ModTime: o.Stored, H1: o.H1, Verified: o.Verified, Source: cache.Edge,
+	return &cacheapi.Object{
+		Size: o.Size, SHA256: o.SHA256, ModTime: o.Stored, H1: o.H1, Verified: o.Verified, Source: cacheapi.Edge,
 		Body: fileBody{io.NewSectionReader(f, 0, o.Size), f},
 	}
 }
@@ -109,9 +109,9 @@ func (c *Cache) filesBelow(ctx context.Context, path, suffix string, limit int, 
 	return all
 }
 
-var _ cache.DiskBacked = (*Cache)(nil)
+var _ cacheapi.DiskBacked = (*Cache)(nil)
 
-// Stores implements cache.DiskBacked.
+// Stores implements cacheapi.DiskBacked.
 func (c *Cache) Stores(ctx context.Context, t target.Target) bool {
 	name := t.String()
 	for c.writes.get(name) != nil && c.Available() {
@@ -128,8 +128,8 @@ func (c *Cache) Stores(ctx context.Context, t target.Target) bool {
 	return false
 }
 
-func inMemory(data []byte) *cache.Object {
-	return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), ModTime: time.Now(), Source: cache.Edge, Body: cache.NewBytesBody(data)}
+func inMemory(data []byte) *cacheapi.Object {
+	return &cacheapi.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), ModTime: time.Now(), Source: cacheapi.Edge, Body: cacheapi.NewBytesBody(data)}
 }
 
 type fileBody struct {
@@ -137,7 +137,7 @@ type fileBody struct {
 	io.Closer
 }
 
-// timedFile reports slow and failed reads as cache.ErrCorrupt, which makes the gateway continue from a node.
+// timedFile reports slow and failed reads as cacheapi.ErrCorrupt, which makes the gateway continue from a node.
 type timedFile struct {
 	cache *Cache
 	file  store.File
@@ -151,7 +151,7 @@ func (f *timedFile) ReadAt(p []byte, offset int64) (int, error) {
 	n, err := within(f.cache, func() (int, error) { return f.file.ReadAt(buf[:min(len(p), readSize)], offset) }, nil)
 	copy(p, buf[:n])
 	if err != nil && !errors.Is(err, io.EOF) {
-		return n, fmt.Errorf("%w: %w", cache.ErrCorrupt, err)
+		return n, fmt.Errorf("%w: %w", cacheapi.ErrCorrupt, err)
 	}
 	readBuffers.Put(buf)
 	return n, err

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -19,14 +19,14 @@ const (
 	verifiedRecheckInterval = 24 * time.Hour // the content cannot change, but the nodes must see that it is in use
 )
 
-// confirm returns a node's description of t, without the content. It fails with cache.NotCached if the nodes have other content.
-func (c *Cache) confirm(ctx context.Context, t target.Target, content *cache.Content) (*cache.Object, error) {
-	obj, err := c.cfg.Get(ctx, cache.Request{Target: t, Whole: true, Confirm: content})
-	return obj, cache.Discard(obj, err)
+// confirm returns a node's description of t, without the content. It fails with cacheapi.NotCached if the nodes have other content.
+func (c *Cache) confirm(ctx context.Context, t target.Target, content *cacheapi.Content) (*cacheapi.Object, error) {
+	obj, err := c.cfg.Get(ctx, cacheapi.Request{Target: t, Whole: true, Confirm: content})
+	return obj, cacheapi.Discard(obj, err)
 }
 
 // queueRecheck schedules the comparison of a hit with the nodes' copy, if one is due.
-func (c *Cache) queueRecheck(t target.Target, obj *cache.Object) {
+func (c *Cache) queueRecheck(t target.Target, obj *cacheapi.Object) {
 	interval := recheckInterval
 	if obj.Verified {
 		interval = verifiedRecheckInterval
@@ -53,13 +53,13 @@ func (c *Cache) runRechecks(ctx context.Context, disk *store.Disk) {
 func (c *Cache) recheck(ctx context.Context, disk *store.Disk, e store.Entry) error {
 	t, err := target.Parse(e.Name)
 	if err == nil {
-		_, err = c.confirm(ctx, t, &cache.Content{Size: e.Size, SHA256: e.SHA256})
+		_, err = c.confirm(ctx, t, &cacheapi.Content{Size: e.Size, SHA256: e.SHA256})
 	}
-	if cache.ReasonOf(err) != cache.NotCached {
+	if cacheapi.ReasonOf(err) != cacheapi.NotCached {
 		return err
 	}
-	obj, err := c.cfg.Get(ctx, cache.Request{Target: t, Mode: cache.OnlyIfCached, Whole: true})
-	if err := cache.Discard(obj, err); err != nil || obj.SHA256 == e.SHA256 {
+	obj, err := c.cfg.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.OnlyIfCached, Whole: true})
+	if err := cacheapi.Discard(obj, err); err != nil || obj.SHA256 == e.SHA256 {
 		return err
 	}
 	c.cfg.Logger.WarnContext(ctx, "deleting a version from the disk cache, because the nodes have other content", "key", e.Name)

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/sys/crcfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -27,7 +27,7 @@ type write struct {
 	name  string
 	zip   target.Target // zero for other objects
 	data  []byte        // nil for a zip that is read from the spool
-	meta  cache.Object
+	meta  cacheapi.Object
 }
 
 // needsProof reports whether w is a zip from a fill, which the gateway may have completed from upstream.
@@ -122,7 +122,7 @@ func (c *Cache) commit(ctx context.Context, w *write) error {
 	defer file.Abort()
 	body := io.NopCloser(bytes.NewReader(w.data))
 	if w.isSpooled() {
-		obj, err := c.cfg.Get(ctx, cache.Request{Target: w.zip, Mode: cache.OnlyIfCached, Spool: true})
+		obj, err := c.cfg.Get(ctx, cacheapi.Request{Target: w.zip, Mode: cacheapi.OnlyIfCached, Spool: true})
 		if err != nil {
 			return err
 		}
@@ -134,8 +134,8 @@ func (c *Cache) commit(ctx context.Context, w *write) error {
 		return err
 	}
 	sum, meta := sha256.New(), &w.meta
-	size, err := verified.Copy(io.MultiWriter(file, sum), io.LimitReader(body, limit+1))
-	content := &cache.Content{Size: size, SHA256: [sha256.Size]byte(sum.Sum(nil))}
+	size, err := crcfile.Copy(io.MultiWriter(file, sum), io.LimitReader(body, limit+1))
+	content := &cacheapi.Content{Size: size, SHA256: [sha256.Size]byte(sum.Sum(nil))}
 	switch {
 	case err != nil:
 		return err
@@ -146,7 +146,7 @@ func (c *Cache) commit(ctx context.Context, w *write) error {
 			return err
 		}
 	case meta.SHA256 != [sha256.Size]byte{} && meta.SHA256 != content.SHA256:
-		return cache.ErrCorrupt
+		return cacheapi.ErrCorrupt
 	}
 
 	w.state.deleting.RLock()

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/absence"
-	"github.com/ringmod/ringmod/internal/cache/call"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/modules/absence"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/source"
 	"github.com/ringmod/ringmod/internal/target"
@@ -38,7 +38,7 @@ type Cache struct {
 	Private  *privacy.Modules
 
 	reachable work.Memo[error]
-	zips      probe.Zips
+	zips      pkgpath.Zips
 }
 
 // clusterState holds the settings received from nodes. *clusterstate.State implements it.
@@ -48,16 +48,16 @@ type clusterState interface {
 }
 
 // Get fetches an object from upstream. The caller must close the body.
-func (c *Cache) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (c *Cache) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	resp, err := c.fetch(ctx, req)
-	if cache.ReasonOf(err).Absent() && !req.Target.Kind.Sumdb() {
+	if cacheapi.ReasonOf(err).Absent() && !req.Target.Kind.Sumdb() {
 		return nil, c.confirmAbsence(ctx, req.Target, err)
 	}
 	if err != nil {
 		return nil, err
 	}
 	c.reachable.Set(nil) // a failure is not recorded, because it may concern only one module
-	obj := &cache.Object{Size: resp.Size, TTL: mutableTTL, Source: cache.Upstream, Body: resp.Body}
+	obj := &cacheapi.Object{Size: resp.Size, TTL: mutableTTL, Source: cacheapi.Upstream, Body: resp.Body}
 	if req.Target.Kind == target.Zip || req.Target.Kind.Sumdb() {
 		return obj, nil
 	}
@@ -73,36 +73,36 @@ func (c *Cache) Get(ctx context.Context, req cache.Request) (*cache.Object, erro
 	return obj, nil
 }
 
-var errNoNode = &cache.Error{
-	Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter, Text: "upstream does not have it, and no node is reachable to look for a stored copy",
+var errNoNode = &cacheapi.Error{
+	Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter, Text: "upstream does not have it, and no node is reachable to look for a stored copy",
 }
 
 // confirmAbsence returns the error for a file that upstream lacks, but that the nodes or their archive may have.
 func (c *Cache) confirmAbsence(ctx context.Context, t target.Target, missing error) error {
 	if t.Kind == target.Query || !t.Kind.Immutable() && !c.State.Archive() {
 		// These are not stored files, and tools ask for the lists of many major versions that do not exist.
-		e := cache.Details(missing)
+		e := cacheapi.Details(missing)
 		e.Assumed = true
 		return e
 	}
-	open := func(ctx context.Context, file target.Target) (*cache.Object, error) {
-		resp, err := c.fetch(ctx, cache.Request{Target: file})
+	open := func(ctx context.Context, file target.Target) (*cacheapi.Object, error) {
+		resp, err := c.fetch(ctx, cacheapi.Request{Target: file})
 		if err != nil {
 			return nil, err
 		}
-		return &cache.Object{Size: resp.Size, Body: resp.Body}, nil
+		return &cacheapi.Object{Size: resp.Size, Body: resp.Body}, nil
 	}
-	selected := func(parent string) []string { return probe.Resolve(ctx, t, parent, open) }
-	inParentZip := func() bool { return probe.Possible(t) && c.zips.HaveDirectory(ctx, t.Path, selected, open) }
+	selected := func(parent string) []string { return pkgpath.Resolve(ctx, t, parent, open) }
+	inParentZip := func() bool { return pkgpath.Possible(t) && c.zips.HaveDirectory(ctx, t.Path, selected, open) }
 	path := absence.Gather(inParentZip, func() absence.Answer { return c.isModule(ctx, t, open) })
 	return absence.Evidence{Results: []error{missing, errNoNode}, Path: path}.Err()
 }
 
 // isModule looks for a version of the path of t in upstream's list, and in the checksum databases,
 // which remember a version after upstream has dropped it.
-func (c *Cache) isModule(ctx context.Context, t target.Target, open probe.Open) absence.Answer {
+func (c *Cache) isModule(ctx context.Context, t target.Target, open pkgpath.Open) absence.Answer {
 	for db := range c.Specs {
-		if lookup, err := target.ForLookup(db, t.Module()); err == nil && cache.Discard(open(ctx, lookup)) == nil {
+		if lookup, err := target.ForLookup(db, t.Module()); err == nil && cacheapi.Discard(open(ctx, lookup)) == nil {
 			return absence.Yes
 		}
 	}
@@ -111,24 +111,24 @@ func (c *Cache) isModule(ctx context.Context, t target.Target, open probe.Open) 
 	}
 	list, _ := target.ForModule(t.Path, target.List)
 	obj, err := open(ctx, list)
-	versions, err := cache.ReadAtMost(obj, err, cache.MaxText)
-	return absence.AnswerOf(len(versions) > 0, err == nil || cache.ReasonOf(err).Absent())
+	versions, err := cacheapi.ReadAtMost(obj, err, cacheapi.MaxText)
+	return absence.AnswerOf(len(versions) > 0, err == nil || cacheapi.ReasonOf(err).Absent())
 }
 
-func (c *Cache) fetch(ctx context.Context, req cache.Request) (*upstream.Response, error) {
+func (c *Cache) fetch(ctx context.Context, req cacheapi.Request) (*upstream.Response, error) {
 	t := req.Target
 	if err := c.State.Known(); err != nil && t.Path != "" {
-		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter, Text: "no node is reachable, and " + err.Error()}
+		return nil, &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter, Text: "no node is reachable, and " + err.Error()}
 	}
 	if t.Path != "" && c.Private.Contains(t.Path) {
-		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter, Text: "the module is private and no node is reachable"}
+		return nil, &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter, Text: "the module is private and no node is reachable"}
 	}
 	if !t.Kind.Sumdb() {
 		return c.Upstream.FetchWith(ctx, t, upstream.Validators{}, call.Options{})
 	}
 	spec, ok := c.Specs[t.DB]
 	if !ok {
-		return nil, &cache.Error{Reason: cache.NotCached, Text: "checksum database " + t.DB + " is not served by this proxy"}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "checksum database " + t.DB + " is not served by this proxy"}
 	}
 	return source.Database{Upstream: c.Upstream, Spec: spec}.Open(ctx, t, call.Options{})
 }
@@ -141,9 +141,9 @@ type Throttled struct {
 }
 
 // Get implements gateway.Cache.
-func (c Throttled) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (c Throttled) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	obj, err := c.Nodes.Get(ctx, req)
-	if e, ok := errors.AsType[*cache.Error](err); ok {
+	if e, ok := errors.AsType[*cacheapi.Error](err); ok {
 		c.Hosts.Heed(e)
 	}
 	return obj, err
@@ -180,7 +180,7 @@ func (c *Cache) probe() error {
 		return nil
 	case ctx.Err() != nil:
 		return fmt.Errorf("no response within %v", probeTimeout)
-	case cache.ReasonOf(err).Absent(): // "not found" is expected; it is also the result if the upstream list is only "direct", which is not probed
+	case cacheapi.ReasonOf(err).Absent(): // "not found" is expected; it is also the result if the upstream list is only "direct", which is not probed
 		return nil
 	}
 	return fmt.Errorf("%s/@v/list: %w", egress.PublicProbe, err)

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -23,9 +23,9 @@ func TestUpstreamFallbackRejectsMalformedFilesAndPrivateModules(t *testing.T) {
 	}
 	fallback := &Cache{Upstream: client, Private: privacy.New("")}
 	fallback.Private.Learn("corp.example.com")
-	for archive, want := range map[bool]cache.Reason{false: cache.NotFound, true: cache.Busy} {
+	for archive, want := range map[bool]cacheapi.Reason{false: cacheapi.NotFound, true: cacheapi.Busy} {
 		fallback.State = fixedState{archive}
-		if _, err := read(t, fallback, "example.com/absent/@v/list"); cache.ReasonOf(err) != want {
+		if _, err := read(t, fallback, "example.com/absent/@v/list"); cacheapi.ReasonOf(err) != want {
 			t.Errorf("upstream lacks it, nodes have an archive = %v: got %v, want %v", archive, err, want)
 		}
 	}
@@ -36,13 +36,13 @@ func TestUpstreamFallbackRejectsMalformedFilesAndPrivateModules(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"corp.example.com/m/@v/v1.0.0.zip", "sumdb/sum.golang.org/lookup/corp.example.com/m@v1.0.0"} {
-		if _, err := read(t, fallback, name); cache.ReasonOf(err) != cache.Busy || strings.Contains(strings.Join(server.Requests(), " "), "corp.") {
+		if _, err := read(t, fallback, name); cacheapi.ReasonOf(err) != cacheapi.Busy || strings.Contains(strings.Join(server.Requests(), " "), "corp.") {
 			t.Errorf("%s: got %v, want Busy and no upstream request", name, err)
 		}
 	}
 	server.Fault("", upstreamtest.Fault{Body: "please sign in to the wireless network"})
 	for _, name := range names {
-		if data, err := read(t, fallback, "example.com/m"+name); cache.ReasonOf(err) != cache.Broken {
+		if data, err := read(t, fallback, "example.com/m"+name); cacheapi.ReasonOf(err) != cacheapi.Broken {
 			t.Errorf("%s: got %q, %v, want a broken upstream", name, data, err)
 		}
 	}
@@ -59,7 +59,7 @@ func read(t *testing.T, fallback *Cache, name string) ([]byte, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	obj, err := fallback.Get(t.Context(), cache.Request{Target: parsed})
+	obj, err := fallback.Get(t.Context(), cacheapi.Request{Target: parsed})
 	if err != nil {
 		return nil, err
 	}

@@ -50,7 +50,7 @@ type AgeQuery struct {
 
 // Ages dates module versions.
 type Ages interface {
-	// Ages returns one Age per version. It returns a *cache.Error, never an unknown Age, if
+	// Ages returns one Age per version. It returns a *cacheapi.Error, never an unknown Age, if
 	// evidence may exist but cannot be reached.
 	Ages(ctx context.Context, q AgeQuery) ([]Age, error)
 }

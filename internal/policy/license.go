@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -80,12 +80,12 @@ func (r *rule) objection(found *ringmodv1.Licenses) string {
 	var unlisted, unrecognized, refs []string
 	for _, f := range found.GetFiles() {
 		name := textfmt.Line(f.GetName(), 100)
-		ids := slices.DeleteFunc(slices.Clone(f.GetIds()), func(id string) bool { return license.Allows(r.licenses, id) })
-		if f.GetRef() != "" && !license.Allows(r.licenses, f.GetRef()) {
+		ids := slices.DeleteFunc(slices.Clone(f.GetIds()), func(id string) bool { return licensescan.Allows(r.licenses, id) })
+		if f.GetRef() != "" && !licensescan.Allows(r.licenses, f.GetRef()) {
 			refs = append(refs, textfmt.Line(f.GetRef(), 100))
 		}
 		switch {
-		case f.GetChoice() && len(ids) < len(f.GetIds()), license.Allows(r.licenses, f.GetRef()):
+		case f.GetChoice() && len(ids) < len(f.GetIds()), licensescan.Allows(r.licenses, f.GetRef()):
 		case f.GetChoice():
 			unlisted = append(unlisted, strings.Join(ids, " or ")+" in "+name)
 		case f.GetRecognized() && len(ids) > 0:
@@ -98,11 +98,11 @@ func (r *rule) objection(found *ringmodv1.Licenses) string {
 	}
 	var reasons []string
 	switch status := found.GetStatus(); {
-	case status == license.None:
+	case status == licensescan.None:
 		reasons = append(reasons, "It has no license file in its root directory.")
-	case status == license.Pending:
+	case status == licensescan.Pending:
 		reasons = append(reasons, "Its licenses are still being detected.")
-	case !license.IsFinal(status):
+	case !licensescan.IsFinal(status):
 		reasons = append(reasons, "License detection failed: "+textfmt.Line(found.GetFailure(), 200)+".")
 	}
 	if len(unlisted) > 0 {
@@ -127,11 +127,13 @@ func firstFew(items []string) string {
 
 // LicensesUnknown reports whether the decision is due to a detection that failed or has not
 // finished, so that it may be different when repeated.
-func (d Decision) LicensesUnknown() bool { return d.Kind == License && !license.IsFinal(d.Licenses) }
+func (d Decision) LicensesUnknown() bool {
+	return d.Kind == License && !licensescan.IsFinal(d.Licenses)
+}
 
 // AreLicensesUnknown is like [Decision.LicensesUnknown], for a decision in an API response.
 func AreLicensesUnknown(d *ringmodv1.PolicyDecision) bool {
-	return d.GetKind() == License.String() && !license.IsFinal(d.GetLicenseStatus())
+	return d.GetKind() == License.String() && !licensescan.IsFinal(d.GetLicenseStatus())
 }
 
 // addLicenses parses a value of the key licenses: identifiers or expressions, separated by commas, or "any".
@@ -159,10 +161,10 @@ func (r *rule) addExpression(text string) error {
 	if strings.Count(text, "(") != strings.Count(text, ")") {
 		return fmt.Errorf("%s has unbalanced parentheses", quote(text))
 	}
-	terms := spdxOperator.Split(strings.Join(license.Words(text), " "), -1)
+	terms := spdxOperator.Split(strings.Join(licensescan.Words(text), " "), -1)
 	for _, term := range terms {
 		words := strings.Fields(term)
-		excepted := len(words) == 3 && strings.EqualFold(words[1], "with") && license.IsException(words[2])
+		excepted := len(words) == 3 && strings.EqualFold(words[1], "with") && licensescan.IsException(words[2])
 		if excepted {
 			term = words[0]
 		}
@@ -182,17 +184,17 @@ func (r *rule) addExpression(text string) error {
 
 // parseLicense returns the family of an identifier in any letter case.
 func parseLicense(text string) (string, error) {
-	if id := license.Canonical(text); id != "" {
+	if id := licensescan.Canonical(text); id != "" {
 		return id, nil
 	}
 	if strings.HasPrefix(text, "!") {
 		return "", fmt.Errorf("%s: exclusions are not supported: list the licenses that are allowed", quote(text))
 	}
-	if license.IsException(text) {
+	if licensescan.IsException(text) {
 		return "", fmt.Errorf("%s is an exception: list only the license that it modifies", quote(text))
 	}
 	const unknown = "%s is not the SPDX identifier of a license%s"
-	if near := nearLicense(text, license.IDs()); near != "" {
+	if near := nearLicense(text, licensescan.IDs()); near != "" {
 		return "", fmt.Errorf(unknown, quote(text), settings.DidYouMean(near))
 	}
 	return "", fmt.Errorf(unknown, quote(text), ": write one such as MIT or Apache-2.0, or any")

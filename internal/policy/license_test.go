@@ -7,12 +7,12 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 func licensed(ids ...string) *ringmodv1.Licenses {
-	return &ringmodv1.Licenses{Status: license.Recognized, Ids: ids, Files: []*ringmodv1.LicenseFile{{Name: "a/COPYING", Ids: ids, Recognized: true}}}
+	return &ringmodv1.Licenses{Status: licensescan.Recognized, Ids: ids, Files: []*ringmodv1.LicenseFile{{Name: "a/COPYING", Ids: ids, Recognized: true}}}
 }
 
 func TestLicenseDecisions(t *testing.T) {
@@ -22,7 +22,7 @@ func TestLicenseDecisions(t *testing.T) {
 		strict     = `{modules: "*", licenses: MIT, dry-run: true}`
 		exception  = "\nexceptions: [{modules: a.com/m, reason: X, expires: 2030-02-01"
 	)
-	unrecognized := &ringmodv1.Licenses{Status: license.Unrecognized, Files: []*ringmodv1.LicenseFile{{Name: "LICENSE", Ids: []string{"MIT"}}}}
+	unrecognized := &ringmodv1.Licenses{Status: licensescan.Unrecognized, Files: []*ringmodv1.LicenseFile{{Name: "LICENSE", Ids: []string{"MIT"}}}}
 	for name, tt := range map[string]struct {
 		rules, path string
 		facts       Facts
@@ -32,10 +32,10 @@ func TestLicenseDecisions(t *testing.T) {
 		"listed":                    {rules: permissive + "]", found: licensed("ISC", "MIT"), want: "allowed"},
 		"same family":               {rules: permissive + "]", found: licensed("GPL-2.0", "GPL-2.0-only"), want: "allowed"},
 		"one of two unlisted":       {rules: permissive + "]", found: licensed("GPL-3.0", "MIT"), want: "denied"},
-		"none":                      {rules: permissive + "]", found: &ringmodv1.Licenses{Status: license.None}, want: "denied"},
+		"none":                      {rules: permissive + "]", found: &ringmodv1.Licenses{Status: licensescan.None}, want: "denied"},
 		"listed with other text":    {rules: permissive + "]", found: unrecognized, want: "denied"},
-		"failed":                    {rules: permissive + "]", found: license.Failure("x"), want: "denied"},
-		"pending":                   {rules: permissive + "]", found: &ringmodv1.Licenses{Status: license.Pending}, want: "denied"},
+		"failed":                    {rules: permissive + "]", found: licensescan.Failure("x"), want: "denied"},
+		"pending":                   {rules: permissive + "]", found: &ringmodv1.Licenses{Status: licensescan.Pending}, want: "denied"},
 		"no result":                 {rules: permissive + "]", want: "denied"},
 		"security fix":              {rules: permissive + "]", facts: Facts{Fix: true}, found: licensed("GPL-3.0"), want: "denied"},
 		"allow is another property": {rules: "{modules: a.com/m, allow: true}, " + permissive + "]", found: licensed("GPL-3.0"), want: "denied"},
@@ -47,7 +47,7 @@ func TestLicenseDecisions(t *testing.T) {
 		"dry run":                   {rules: strict + ", " + permissive + "]", found: licensed("ISC"), want: "dry run"},
 		"dry run hides nothing":     {rules: strict + ", " + permissive + "]", found: licensed("GPL-3.0"), want: "denied"},
 		"after another dry run":     {rules: "{modules: a.com, deny: X, dry-run: true}, " + permissive + "]", want: "denied"},
-		"exception":                 {rules: permissive + "]" + exception + "}]", found: license.Failure("x"), want: "exception"},
+		"exception":                 {rules: permissive + "]" + exception + "}]", found: licensescan.Failure("x"), want: "exception"},
 		"exception for an advisory": {rules: permissive + "]" + exception + ", advisories: GO-2030-1}]", want: "denied"},
 	} {
 		if tt.facts.Now = now; tt.path == "" {
@@ -119,7 +119,7 @@ func TestChoicesReviewedTextsAndExpressionsAreAllowed(t *testing.T) {
 		{Ref: "LicenseRef-01"}: false,
 		{Ref: "LicenseRef-02"}: true,
 	} {
-		found := &ringmodv1.Licenses{Status: license.Recognized, Files: []*ringmodv1.LicenseFile{file}}
+		found := &ringmodv1.Licenses{Status: licensescan.Recognized, Files: []*ringmodv1.LicenseFile{file}}
 		if d := rules.For("a.com/m").DecideLicenses("v1.0.0", Facts{}, Decision{}, found); d.Denied != denied {
 			t.Errorf("%v: got %+v", file, d)
 		}

@@ -57,7 +57,7 @@ type rule struct {
 
 	effects       [numProperties]effect
 	minAge, grace time.Duration
-	licenses      []string // sorted results of license.Family
+	licenses      []string // sorted results of licensescan.Family
 	dryRun        bool
 
 	exception  bool

@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -38,8 +38,8 @@ func (h *Handover) Check(ctx context.Context, id, path string) error {
 }
 
 // Get implements conns.Config.Guard. A node without the evidence still serves its cached files.
-func (h *Handover) Get(ctx context.Context, id string, req cache.Request, o wire.Options, send conns.GetFunc) (*cache.Object, error) {
-	mayFetch := req.Mode == cache.AllowFill || req.Mode == cache.Coordinate || req.FromRepository
+func (h *Handover) Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options, send conns.GetFunc) (*cacheapi.Object, error) {
+	mayFetch := req.Mode == cacheapi.AllowFill || req.Mode == cacheapi.Coordinate || req.FromRepository
 	if !mayFetch || !h.isPrivate(req.Target.Path) {
 		return send(ctx, id, req, o)
 	}
@@ -54,11 +54,11 @@ func (h *Handover) Get(ctx context.Context, id string, req cache.Request, o wire
 	if req.Private = knows; knows {
 		return send(ctx, id, req, o)
 	}
-	if req.Mode == cache.AllowFill && req.Target.Kind.Immutable() {
+	if req.Mode == cacheapi.AllowFill && req.Target.Kind.Immutable() {
 		cached := req
-		cached.Mode = cache.OnlyIfCached
+		cached.Mode = cacheapi.OnlyIfCached
 		obj, err := send(ctx, id, cached, o)
-		if reason := cache.ReasonOf(err); err == nil || reason != cache.NotCached && !reason.Missing() {
+		if reason := cacheapi.ReasonOf(err); err == nil || reason != cacheapi.NotCached && !reason.Missing() {
 			return obj, err
 		}
 		o.Started = nil // the call has used it
@@ -70,7 +70,7 @@ func (h *Handover) Get(ctx context.Context, id string, req cache.Request, o wire
 }
 
 // Admit refuses a request whose sender's evidence about this node is outdated.
-func (h *Handover) Admit(req cache.Request) error {
+func (h *Handover) Admit(req cacheapi.Request) error {
 	if req.Private && !h.Private.Contains(req.Target.Path) {
 		return lacksPattern(h.Self)
 	}
@@ -99,7 +99,7 @@ func (h *Handover) knows(ctx context.Context, id, path string) (bool, error) {
 func (h *Handover) isOffline(ctx context.Context, id string) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	return egress.IsOffline(ctx, func(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	return egress.IsOffline(ctx, func(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 		return h.Conns.Get(ctx, id, req, wire.Options{})
 	})
 }

@@ -4,7 +4,7 @@ package privateguard
 import (
 	"context"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -51,6 +51,6 @@ func isModule(path string) bool {
 }
 
 // refusal returns an error after which a request fails over to another node.
-func refusal(text string) *cache.Error {
-	return &cache.Error{Reason: cache.Busy, RetryAfter: cache.NoNodeRetryAfter, Err: privacy.ErrOtherNode, Text: text}
+func refusal(text string) *cacheapi.Error {
+	return &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter, Err: privacy.ErrOtherNode, Text: text}
 }

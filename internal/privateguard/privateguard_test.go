@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/privateguard"
 	"github.com/ringmod/ringmod/internal/source"

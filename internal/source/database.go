@@ -10,9 +10,9 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/absence"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/sumdb"
@@ -72,10 +72,10 @@ func (a archivedDatabase) fetch(ctx context.Context, t target.Target, o call.Opt
 		}
 	}
 	data, err := a.remote(ctx, t, o)
-	if err == nil || ctx.Err() != nil || cache.ReasonOf(err) == cache.Mismatch {
+	if err == nil || ctx.Err() != nil || cacheapi.ReasonOf(err) == cacheapi.Mismatch {
 		return data, err
 	}
-	offline := cache.ReasonOf(err) == cache.NotCached // the node is offline, so the archive is the only source
+	offline := cacheapi.ReasonOf(err) == cacheapi.NotCached // the node is offline, so the archive is the only source
 	data, archiveErr := a.archive.ReadText(ctx, t, time.Time{}, offline)
 	if archiveErr == nil {
 		return data, nil

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
@@ -165,7 +165,7 @@ func (h *Hangs) hangsHere(ctx context.Context, path string) bool {
 	}
 	return h.proxies.Check(ctx, string(source), true, func(ctx context.Context) bool {
 		// In a list such as A|B, the timeout of A does not matter if B responds.
-		e := cache.Details(RequestList(ctx, h.upstream, probePath, call.Options{Probe: true}))
-		return e.Reason == cache.Slow && !e.PartlyAbsent
+		e := cacheapi.Details(RequestList(ctx, h.upstream, probePath, call.Options{Probe: true}))
+		return e.Reason == cacheapi.Slow && !e.PartlyAbsent
 	})
 }

@@ -4,10 +4,10 @@ import (
 	"context"
 	"slices"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -15,14 +15,14 @@ import (
 type Missing struct {
 	Records *outcomes.Table
 	Proxies []string // their hosts
-	Paths   func() probe.Paths
+	Paths   func() pkgpath.Paths
 	IsEmpty func() bool // reports whether the node stores no file
 }
 
 // examine records that t is missing, and returns the error for the caller. A proxy that reports every module as missing
 // has failed rather than dropped this one, so that its last list stands and @latest does not go back.
 func (m *Missing) examine(ctx context.Context, t target.Target, err error) error {
-	proxy := cache.Details(err).Source
+	proxy := cacheapi.Details(err).Source
 	if !slices.Contains(m.Proxies, proxy) || t.Path == egress.PublicProbe {
 		return err
 	}
@@ -32,18 +32,18 @@ func (m *Missing) examine(ctx context.Context, t target.Target, err error) error
 		record.Note(outcomes.Event{Kind: outcomes.OnlyNotFound, Module: t.Path})
 	}
 	if problem, _ := record.Problem(outcomes.OnlyNotFound, ""); problem.Certain && wasListed {
-		return &cache.Error{Reason: cache.Broken, Source: proxy, Text: "it reports every module as missing"}
+		return &cacheapi.Error{Reason: cacheapi.Broken, Source: proxy, Text: "it reports every module as missing"}
 	}
 	return err
 }
 
 // isUnexpected reports whether the absence of t is a sign of outcomes.OnlyNotFound.
 func (m *Missing) isUnexpected(t target.Target, proxy *outcomes.Record) bool {
-	if !probe.Possible(t) { // a go.mod or go.sum names it
+	if !pkgpath.Possible(t) { // a go.mod or go.sum names it
 		return true
 	}
 	paths := m.Paths()
-	if paths.IsAboveModule(t) || slices.ContainsFunc(slices.Collect(probe.Parents(t.Path)), paths.IsStored) {
+	if paths.IsAboveModule(t) || slices.ContainsFunc(slices.Collect(pkgpath.Parents(t.Path)), paths.IsStored) {
 		return false // the go command is looking for a package
 	}
 	// It may be a typo. After a restart, there is no sample with which the upstream client could disprove the problem.

@@ -6,8 +6,8 @@ import (
 	"io"
 	"net/url"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/privateguard"
 	"github.com/ringmod/ringmod/internal/target"
@@ -80,7 +80,7 @@ func (g *Guarded) send(ctx context.Context, t target.Target, o call.Options, req
 func (g *Guarded) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	resp, err := g.send(ctx, t, o, func(ctx context.Context) (*upstream.Response, error) { return g.Upstream.FetchWith(ctx, t, v, o) })
 	isRequested := o.Import == nil && !o.IsPrefetch() && !o.Completion
-	if g.Missing != nil && isRequested && cache.ReasonOf(err).Missing() {
+	if g.Missing != nil && isRequested && cacheapi.ReasonOf(err).Missing() {
 		err = g.Missing.examine(ctx, t, err)
 	}
 	return resp, err

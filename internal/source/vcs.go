@@ -9,13 +9,13 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/absence"
-	"github.com/ringmod/ringmod/internal/cache/call"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
+	"github.com/ringmod/ringmod/internal/modules/absence"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/hang"
@@ -34,12 +34,12 @@ const (
 	maxProxied       = 4096
 )
 
-// VCS keeps version control from delaying the probes of import paths; see package probe. The go command
+// VCS keeps version control from delaying the probes of import paths; see package pkgpath. The go command
 // itself tries all prefixes at the proxies first, and so does not need the code host if a proxy has the module.
 type VCS struct {
 	*direct.Direct
 
-	paths     func() probe.Paths
+	paths     func() pkgpath.Paths
 	proxies   func() Upstream
 	orders    *refresh.Orders
 	log       *slog.Logger
@@ -48,26 +48,26 @@ type VCS struct {
 }
 
 // NewVCS returns a VCS. It gives a refresh order for a module that it finds after it has assumed its absence.
-func NewVCS(d *direct.Direct, paths func() probe.Paths, proxies func() Upstream, orders *refresh.Orders, log *slog.Logger) *VCS {
+func NewVCS(d *direct.Direct, paths func() pkgpath.Paths, proxies func() Upstream, orders *refresh.Orders, log *slog.Logger) *VCS {
 	proxied, _ := lru.New[string, bool](maxProxied)
 	return &VCS{Direct: d, paths: paths, orders: orders, log: log, proxies: proxies, proxied: proxied}
 }
 
 // FetchWith implements upstream.VCS.
 func (v *VCS) FetchWith(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
-	if o.ProxiesLack && probe.Possible(t) {
+	if o.ProxiesLack && pkgpath.Possible(t) {
 		return v.fetchAfterProxies(ctx, t, o)
 	}
 	resp, err := v.Direct.FetchWith(ctx, t, o)
-	if errors.Is(err, egress.ErrUnreachable) && probe.Possible(t) && !v.HasLocation(ctx, t.Path) && v.paths().IsAboveModule(t) {
-		e := cache.Details(err) // a host that offers only SSH has no pages for these paths, so the route is not at fault
+	if errors.Is(err, egress.ErrUnreachable) && pkgpath.Possible(t) && !v.HasLocation(ctx, t.Path) && v.paths().IsAboveModule(t) {
+		e := cacheapi.Details(err) // a host that offers only SSH has no pages for these paths, so the route is not at fault
 		e.Err = nil
 		return nil, e
 	}
 	return resp, err
 }
 
-var errNoResponse = &cache.Error{Reason: cache.Slow, Source: "direct", Text: "the module's host does not respond"}
+var errNoResponse = &cacheapi.Error{Reason: cacheapi.Slow, Source: "direct", Text: "the module's host does not respond"}
 
 type result struct {
 	resp *upstream.Response
@@ -122,7 +122,7 @@ func (v *VCS) isProxied(ctx context.Context, path string) bool {
 	if resp != nil {
 		_ = resp.Body.Close()
 	}
-	if err == nil || cache.ReasonOf(err).Missing() {
+	if err == nil || cacheapi.ReasonOf(err).Missing() {
 		v.proxied.Add(path, resp != nil)
 	}
 	return resp != nil

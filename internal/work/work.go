@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // Sleep waits for d and returns nil, or returns context.Cause(ctx) if ctx is done first.
@@ -102,7 +102,7 @@ func Recover(ctx context.Context, log *slog.Logger, doing string, err *error, at
 	attrs = append(attrs, "err", fmt.Sprint(p), "stack", string(debug.Stack()))
 	log.ErrorContext(ctx, "panic while "+doing, attrs...) //nolint:sloglint // callers pass only a few constant strings
 	if err != nil {
-		*err = &cache.Error{Reason: cache.Internal, Text: "the cache failed while " + doing, Err: fmt.Errorf("panic: %v", p)}
+		*err = &cacheapi.Error{Reason: cacheapi.Internal, Text: "the cache failed while " + doing, Err: fmt.Errorf("panic: %v", p)}
 	}
 }
 

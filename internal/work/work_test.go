@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func TestSleepReturnsTheCauseWhenCanceled(t *testing.T) {
@@ -45,7 +45,7 @@ func TestRecoverLogsAPanicAndReturnsAnInternalError(t *testing.T) {
 		t.Errorf("without a panic: %v, %q", err, out.String())
 	}
 	err := task(true)
-	if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.Internal || e.Text != "the cache failed while counting" {
+	if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.Internal || e.Text != "the cache failed while counting" {
 		t.Errorf("got %v, want an internal error", err)
 	}
 	for _, want := range []string{`"panic while counting"`, "peer=n1", "err=seven", "work_test.go"} {

@@ -26,7 +26,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -114,7 +114,7 @@ type Config struct {
 
 // Archive holds the methods of *archiver.Keeper that the service uses.
 type Archive struct {
-	Secure    func(ctx context.Context, t target.Target, obj *cache.Object) error // waits until obj is in the archive; the field is nil if the archive is read-only
+	Secure    func(ctx context.Context, t target.Target, obj *cacheapi.Object) error // waits until obj is in the archive; the field is nil if the archive is read-only
 	Published func(ctx context.Context, name string, prefix bool) []string
 }
 
@@ -159,7 +159,7 @@ func (s *service) withGaps() *service {
 func (s *service) finish(ctx context.Context, method string, err *error) {
 	if p := recover(); p != nil {
 		s.cfg.Logger.ErrorContext(ctx, "panic while serving an admin request", "method", method, "err", fmt.Sprint(p), "stack", string(debug.Stack()))
-		*err = &cache.Error{Reason: cache.Internal, Text: "internal error while serving the request"}
+		*err = &cacheapi.Error{Reason: cacheapi.Internal, Text: "internal error while serving the request"}
 	}
 	*err = wire.Status(*err)
 }

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/semver"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -131,11 +131,11 @@ func (s *service) readCached(ctx context.Context, v *ring.View, t target.Target)
 		return nil, errNotCached
 	}
 	obj, err := s.peek(ctx, holder, t)
-	return cache.ReadAtMost(obj, err, upstream.Limit(t.Kind))
+	return cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 }
 
-func (s *service) peek(ctx context.Context, id string, t target.Target) (*cache.Object, error) {
-	req := cache.Request{Target: t, Mode: cache.Peek}
+func (s *service) peek(ctx context.Context, id string, t target.Target) (*cacheapi.Object, error) {
+	req := cacheapi.Request{Target: t, Mode: cacheapi.Peek}
 	if id == s.cfg.Self {
 		if s.cfg.Filler == nil {
 			return nil, errNotCached

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
@@ -133,9 +133,9 @@ func (s *service) auditLocal(ctx context.Context, req *ringmodv1.AuditRequest, s
 func auditError(err error) error {
 	switch {
 	case errors.Is(err, audit.ErrBusy):
-		return &cache.Error{Reason: cache.Busy, Text: err.Error(), Err: err}
+		return &cacheapi.Error{Reason: cacheapi.Busy, Text: err.Error(), Err: err}
 	case errors.Is(err, audit.ErrOffline):
-		return &cache.Error{Reason: cache.NotCached, Text: err.Error(), Err: err}
+		return &cacheapi.Error{Reason: cacheapi.NotCached, Text: err.Error(), Err: err}
 	default:
 		return err
 	}

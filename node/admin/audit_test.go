@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/audit"
 	"github.com/ringmod/ringmod/node/store"
@@ -139,16 +139,16 @@ func TestAuditRejectsInvalidRequests(t *testing.T) {
 	}
 }
 
-// fakeFiller maps targets to their content. It serves only requests that use cache.Peek or have a
+// fakeFiller maps targets to their content. It serves only requests that use cacheapi.Peek or have a
 // nonzero Refresh field.
 type fakeFiller map[string]string
 
-func (f fakeFiller) Get(_ context.Context, req cache.Request) (*cache.Object, error) {
+func (f fakeFiller) Get(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	text, ok := f[req.Target.String()]
-	if !ok || req.Mode != cache.Peek && req.Refresh == 0 {
-		return nil, &cache.Error{Reason: cache.NotCached}
+	if !ok || req.Mode != cacheapi.Peek && req.Refresh == 0 {
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 	}
-	return &cache.Object{Size: int64(len(text)), Body: io.NopCloser(strings.NewReader(text))}, nil
+	return &cacheapi.Object{Size: int64(len(text)), Body: io.NopCloser(strings.NewReader(text))}, nil
 }
 
 func TestExplainIncludesTheDeprecationRetractionsAndAuditFindingsOfAModule(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -96,7 +96,7 @@ func relay[R any](ctx context.Context, s *service, ids []string, call streamCall
 			return send(r)
 		})
 		if err != nil && call.timeout > 0 && ctx.Err() != nil {
-			err = &cache.Error{Reason: cache.Slow, Text: "no response within " + call.timeout.String(), Err: err}
+			err = &cacheapi.Error{Reason: cacheapi.Slow, Text: "no response within " + call.timeout.String(), Err: err}
 		}
 		return last, err
 	}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/admin"
@@ -257,7 +257,7 @@ func TestExplainRejectsMalformedTargetsAndModuleNames(t *testing.T) {
 		{Subject: &ringmodv1.ExplainRequest_Module{}},
 	} {
 		resp, err := c.operator("a").Explain(t.Context(), req)
-		if status.Code(err) != codes.InvalidArgument || cache.ReasonOf(wire.FromStatus(err, "a")) != cache.Malformed {
+		if status.Code(err) != codes.InvalidArgument || cacheapi.ReasonOf(wire.FromStatus(err, "a")) != cacheapi.Malformed {
 			t.Errorf("%.100v: got %v, %v, want a Malformed error", req, resp, err)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"context"
 	"io"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -38,7 +38,7 @@ func (i *importer) mergeHeads(ctx context.Context, proofs []target.Target) {
 	}
 	for _, h := range i.proofs.heads {
 		// A missing link is reported for the records that need it.
-		if t, err := i.mergeHead(ctx, h); cache.ReasonOf(err) == cache.Mismatch {
+		if t, err := i.mergeHead(ctx, h); cacheapi.ReasonOf(err) == cacheapi.Mismatch {
 			i.storeAndReport(ctx, t, func() (bool, error) { return false, err })
 		}
 	}
@@ -52,6 +52,6 @@ func (i *importer) mergeHead(ctx context.Context, h bundleHead) (target.Target, 
 	}
 	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(h.signed)), nil }
 	file := &importedFile{proofs: i.proofs.supply, target: latest, open: open, size: int64(len(h.signed))}
-	_, err = i.get(ctx, latest, &cache.Import{Open: file.supply, HasProofs: true}, nil)
+	_, err = i.get(ctx, latest, &cacheapi.Import{Open: file.supply, HasProofs: true}, nil)
 	return latest, err
 }

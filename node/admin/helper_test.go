@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -229,7 +229,7 @@ func (h fakeHolder) Holding(_ context.Context, t target.Target) (*ringmodv1.Hold
 		return holding, nil
 	}
 	if strings.Contains(t.Path, "/unreadable") {
-		return nil, &cache.Error{Reason: cache.Internal, Text: "the cache cannot read its disk"}
+		return nil, &cacheapi.Error{Reason: cacheapi.Internal, Text: "the cache cannot read its disk"}
 	}
 	return &ringmodv1.Holding{Target: t.String()}, nil
 }

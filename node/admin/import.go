@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
@@ -41,7 +41,7 @@ const (
 
 // Filler returns objects, fetching and storing them on a miss. *node.Node implements it.
 type Filler interface {
-	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
+	Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error)
 }
 
 // Namer adds an imported version to its module's list, even if upstream no longer has it.
@@ -81,7 +81,7 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 // checkNotLeaving fails if this node is draining, because the drain could miss imported files.
 func (s *service) checkNotLeaving() error {
 	if m, ok := s.member(s.cfg.Self); ok && (m.Entry.State == ring.Leaving || m.Entry.State == ring.Left) {
-		return &cache.Error{Reason: cache.Busy, Text: "node " + s.cfg.Self + " is leaving the cluster: run the import with the --addr of another node"}
+		return &cacheapi.Error{Reason: cacheapi.Busy, Text: "node " + s.cfg.Self + " is leaving the cluster: run the import with the --addr of another node"}
 	}
 	return nil
 }
@@ -123,7 +123,7 @@ func (p *proofs) supply(_ context.Context, t target.Target) (io.ReadCloser, int6
 	defer p.mu.RUnlock()
 	data, ok := p.files[t.String()]
 	if !ok {
-		err := &cache.Error{Reason: cache.NotCached, Source: "bundle", Text: NotInBundle + t.String(), MissingProof: cache.MissingFile(t)}
+		err := &cacheapi.Error{Reason: cacheapi.NotCached, Source: "bundle", Text: NotInBundle + t.String(), MissingProof: cacheapi.MissingFile(t)}
 		if t.Kind == target.SumdbTile { // an online node has a tree of its own, and fetches the link to it
 			err.Err = upstream.ErrNotBrought
 		}
@@ -148,7 +148,7 @@ func (p *proofs) add(t target.Target, data, head []byte) error {
 	return nil
 }
 
-// supplier is the type of cache.Import.Open.
+// supplier is the type of cacheapi.Import.Open.
 type supplier = func(context.Context, target.Target) (io.ReadCloser, int64, error)
 
 // importedFile supplies one module file that the client sent. Requests for other
@@ -168,7 +168,7 @@ func (b *importedFile) supply(ctx context.Context, t target.Target) (io.ReadClos
 	}
 	body, err := b.open()
 	if err != nil {
-		return nil, 0, &cache.Error{Reason: cache.Internal, Text: "failed to read the imported file", Err: err}
+		return nil, 0, &cacheapi.Error{Reason: cacheapi.Internal, Text: "failed to read the imported file", Err: err}
 	}
 	return body, b.size, nil
 }
@@ -178,9 +178,9 @@ func (b *importedFile) check(t target.Target, h1 string) error {
 		return nil
 	}
 	if t.Kind == target.Mod {
-		return &cache.Error{Reason: cache.Mismatch, Source: "import", Text: "it differs from the go.mod in its zip: correct or delete the wrong file"}
+		return &cacheapi.Error{Reason: cacheapi.Mismatch, Source: "import", Text: "it differs from the go.mod in its zip: correct or delete the wrong file"}
 	}
-	return &cache.Error{Reason: cache.Mismatch, Source: "import", Text: "it has hash " + h1 + ", but its hash file says " + b.h1}
+	return &cacheapi.Error{Reason: cacheapi.Mismatch, Source: "import", Text: "it has hash " + h1 + ", but its hash file says " + b.h1}
 }
 
 func (i *importer) run(ctx context.Context) error {
@@ -265,7 +265,9 @@ func (i *importer) storeProofs(ctx context.Context) error {
 	for _, kind := range []target.Kind{target.SumdbLookup, target.SumdbTile} { // lookups go first, because they supply the tree head that verifies the tiles
 		work.Each(ctx, importConcurrency, names, func(t target.Target) {
 			if t.Kind == kind {
-				i.storeAndReport(ctx, t, func() (bool, error) { return i.get(ctx, t, &cache.Import{Open: i.proofs.supply, HasProofs: true}, nil) })
+				i.storeAndReport(ctx, t, func() (bool, error) {
+					return i.get(ctx, t, &cacheapi.Import{Open: i.proofs.supply, HasProofs: true}, nil)
+				})
 			}
 		})
 	}
@@ -292,9 +294,9 @@ func (i *importer) storeAndReport(ctx context.Context, t target.Target, store fu
 		return
 	}
 	if err != nil {
-		cacheErr, ok := errors.AsType[*cache.Error](err)
+		cacheErr, ok := errors.AsType[*cacheapi.Error](err)
 		if !ok {
-			cacheErr = &cache.Error{Reason: cache.Internal, Text: "internal error while storing the file", Err: err}
+			cacheErr = &cacheapi.Error{Reason: cacheapi.Internal, Text: "internal error while storing the file", Err: err}
 		}
 		resp.Error = wire.Detail(cacheErr)
 	}
@@ -322,7 +324,7 @@ func (i *importer) recv() (*ringmodv1.ImportRequest, error) {
 // upstream. It reports whether it succeeded.
 func (i *importer) fetchOriginal(ctx context.Context, b *importedFile) bool {
 	_, err := i.retain(ctx, b, func() (bool, error) {
-		return i.fetch(ctx, cache.Request{Target: b.target, Mode: cache.AllowFill, Whole: true}, nil)
+		return i.fetch(ctx, cacheapi.Request{Target: b.target, Mode: cacheapi.AllowFill, Whole: true}, nil)
 	})
 	return err == nil
 }
@@ -334,7 +336,7 @@ func (i *importer) storeFile(ctx context.Context, b *importedFile) (existed bool
 		return false, err
 	}
 	defer unlock()
-	files := &cache.Import{Open: b.supply, Check: b.check, HasProofs: true}
+	files := &cacheapi.Import{Open: b.supply, Check: b.check, HasProofs: true}
 	existed, err = i.get(ctx, b.target, files, b)
 	for delay := 100 * time.Millisecond; errors.Is(err, fault.ErrConcurrent) && delay < maxImportDelay; delay *= 2 {
 		if err = work.Sleep(ctx, work.Jitter(delay, 1)); err == nil { // the other node may be waiting for this one
@@ -344,28 +346,28 @@ func (i *importer) storeFile(ctx context.Context, b *importedFile) (existed bool
 	if i.requester.mayHaveCaused(err) {
 		withoutProofs := *b
 		withoutProofs.proofs = noProofs
-		existed, err = i.get(ctx, b.target, &cache.Import{Open: withoutProofs.supply, Check: b.check}, b)
+		existed, err = i.get(ctx, b.target, &cacheapi.Import{Open: withoutProofs.supply, Check: b.check}, b)
 	}
 	return existed, err
 }
 
 // get makes the node fill t from the import's files instead of upstream, and returns when t is
 // stored.
-func (i *importer) get(ctx context.Context, t target.Target, files *cache.Import, b *importedFile) (existed bool, err error) {
-	return i.fetch(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: wire.MaxHops, Whole: true, Import: files}, b)
+func (i *importer) get(ctx context.Context, t target.Target, files *cacheapi.Import, b *importedFile) (existed bool, err error) {
+	return i.fetch(ctx, cacheapi.Request{Target: t, Mode: cacheapi.Coordinate, Hops: wire.MaxHops, Whole: true, Import: files}, b)
 }
 
 // fetch runs req and waits until the file is cached. For a module file, it also waits until the
 // file is in the archive, if there is a writable one, or else until its hash is confirmed. It reports whether the node already had the
 // file on disk. It fails if the cluster has an unverified go.mod or zip that differs from b, the
 // client's copy, unless b is nil or was generated by the client.
-func (i *importer) fetch(ctx context.Context, req cache.Request, b *importedFile) (existed bool, err error) {
+func (i *importer) fetch(ctx context.Context, req cacheapi.Request, b *importedFile) (existed bool, err error) {
 	obj, err := i.fill.Get(ctx, req)
 	if err != nil {
 		return false, err
 	}
 	defer obj.Body.Close()
-	if b != nil && !b.generated && !obj.Verified && obj.H1 != "" && obj.Source != cache.Upstream {
+	if b != nil && !b.generated && !obj.Verified && obj.H1 != "" && obj.Source != cacheapi.Upstream {
 		if err := b.compare(ctx, obj.H1); err != nil {
 			return false, err
 		}
@@ -377,7 +379,7 @@ func (i *importer) fetch(ctx context.Context, req cache.Request, b *importedFile
 	case i.cfg.ConfirmHash != nil && !obj.Verified && obj.H1 != "":
 		err = i.cfg.ConfirmHash(ctx, req.Target, obj.H1)
 	}
-	return obj.Source == cache.Disk, err
+	return obj.Source == cacheapi.Disk, err
 }
 
 // compare returns an error unless b, a go.mod or zip, has the same hash as the cached copy.
@@ -388,7 +390,7 @@ func (b *importedFile) compare(ctx context.Context, cached string) error {
 	}
 	defer body.Close()
 	var h1 string
-	if zip, ok := cache.RandomAccess(body); ok && b.target.Kind == target.Zip {
+	if zip, ok := cacheapi.RandomAccess(body); ok && b.target.Kind == target.Zip {
 		h1, err = verify.New(1).ZipWith(ctx, b.target.Module(), zip, b.size, call.Options{})
 	} else {
 		var data []byte
@@ -399,7 +401,7 @@ func (b *importedFile) compare(ctx context.Context, cached string) error {
 	if err != nil || h1 == cached {
 		return err
 	}
-	return &cache.Error{Reason: cache.Mismatch, Source: "import", Text: "it has hash " + h1 + ", but the cluster already has this version with hash " + cached}
+	return &cacheapi.Error{Reason: cacheapi.Mismatch, Source: "import", Text: "it has hash " + h1 + ", but the cluster already has this version with hash " + cached}
 }
 
 // errWithdrawn means that the client abandoned a file that it could not read completely.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -28,7 +28,7 @@ type proofRequester struct {
 // mayHaveCaused reports whether err came from a checksum database for which the client supplied
 // files. Those may be corrupt, or from another database with the same name. w may be nil.
 func (w *proofRequester) mayHaveCaused(err error) bool {
-	e, ok := errors.AsType[*cache.Error](err)
+	e, ok := errors.AsType[*cacheapi.Error](err)
 	if w == nil || !ok {
 		return false
 	}
@@ -57,7 +57,7 @@ func (w *proofRequester) supply(ctx context.Context, t target.Target) (io.ReadCl
 
 // noProofs supplies no file. Its error makes the node query the checksum database.
 func noProofs(_ context.Context, t target.Target) (io.ReadCloser, int64, error) {
-	return nil, 0, &cache.Error{Reason: cache.NotCached, Source: "import", Text: NotInBundle + t.String(), MissingProof: cache.MissingFile(t), Err: upstream.ErrNotBrought}
+	return nil, 0, &cacheapi.Error{Reason: cacheapi.NotCached, Source: "import", Text: NotInBundle + t.String(), MissingProof: cacheapi.MissingFile(t), Err: upstream.ErrNotBrought}
 }
 
 // request asks the client for the named file and waits for it. It returns nil if the client does
@@ -79,7 +79,7 @@ func (w *proofRequester) request(ctx context.Context, name string) ([]byte, erro
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	case <-w.done:
-		return nil, &cache.Error{Reason: cache.NotCached, Source: "import", Text: "the import has ended"}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Source: "import", Text: "the import has ended"}
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/node/inventory"
@@ -22,7 +22,7 @@ import (
 // Purges removes objects from all nodes. *purge.Keeper implements it.
 type Purges interface {
 	Lister
-	// PurgeWith records or lifts purges and notifies all nodes. Errors are *cache.Error.
+	// PurgeWith records or lifts purges and notifies all nodes. Errors are *cacheapi.Error.
 	PurgeWith(ctx context.Context, names []purge.Name, lift bool, text string, force bool) (*ringmodv1.PurgeResponse, error)
 	// Explain returns the tombstone that blocks the named target, or nil.
 	Explain(name string) *ringmodv1.Tombstone
@@ -46,10 +46,10 @@ func (s *service) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (_ *ri
 	}
 	names, err := purgeNames(req)
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 	}
 	if len(req.GetText()) > purge.MaxText {
-		return nil, &cache.Error{Reason: cache.Malformed, Text: "the reason is too long: at most 512 bytes"}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: "the reason is too long: at most 512 bytes"}
 	}
 	var published []string
 	if !req.GetLift() {

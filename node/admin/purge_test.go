@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -69,7 +69,7 @@ func TestValidPurgeRequestIsExpandedToTargetsAndPrefixes(t *testing.T) {
 		*p = fakePurger{}
 		resp, err := c.operator("n1").Purge(t.Context(), test.req)
 		if test.want == "" {
-			if cache.ReasonOf(wire.FromStatus(err, "")) != cache.Malformed || p.names != nil {
+			if cacheapi.ReasonOf(wire.FromStatus(err, "")) != cacheapi.Malformed || p.names != nil {
 				t.Errorf("%s: got %v, %v", test.name, p.names, err)
 			}
 			continue

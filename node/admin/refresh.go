@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/modname"
@@ -32,7 +32,7 @@ const renewTimeout = 8 * time.Second
 // Renewer fetches objects from upstream again. *node.Node implements it.
 type Renewer interface {
 	// Renew fetches t for the refresh order with the given number and reports whether t changed. It
-	// returns a nil body for an @latest that is uncached or purged. Errors are *cache.Error.
+	// returns a nil body for an @latest that is uncached or purged. Errors are *cacheapi.Error.
 	Renew(ctx context.Context, t target.Target, number uint64) (body []byte, changed bool, err error)
 }
 
@@ -75,11 +75,11 @@ func (s *service) Refresh(ctx context.Context, req *ringmodv1.RefreshRequest) (_
 		err = subject.Check()
 	}
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 	}
 	orders, err := s.cfg.Refreshes.Orders.Give(subject)
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Busy, Text: err.Error(), RetryAfter: refresh.Retention, Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Busy, Text: err.Error(), RetryAfter: refresh.Retention, Err: err}
 	}
 	s.operatorLog(ctx).InfoContext(ctx, "refresh requested", "module", modname.Name{Path: subject.Path, Below: subject.Below}.String())
 	resp := &ringmodv1.RefreshResponse{Objects: make([]*ringmodv1.Refreshed, len(targets))}
@@ -133,7 +133,7 @@ func (s *service) renew(ctx context.Context, t target.Target, number uint64, exp
 		changed = true
 	}
 	if err != nil && ctx.Err() != nil {
-		err = &cache.Error{Reason: cache.Slow, Text: "no response from upstream within " + renewTimeout.String() + "; the request continues in the background"}
+		err = &cacheapi.Error{Reason: cacheapi.Slow, Text: "no response from upstream within " + renewTimeout.String() + "; the request continues in the background"}
 	}
 	if body == nil || err != nil {
 		return nil
@@ -152,8 +152,8 @@ func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]
 	if s.cfg.Filler == nil {
 		return nil, nil
 	}
-	obj, err := s.cfg.Filler.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Refresh: number})
-	return cache.ReadAtMost(obj, err, upstream.Limit(t.Kind))
+	obj, err := s.cfg.Filler.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill, Refresh: number})
+	return cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 }
 
 // invalidate sends refresh orders to all nodes, which notify their gateways. The caller must pass

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/admin"
@@ -26,7 +26,7 @@ func (u fakeRenewer) Renew(_ context.Context, t target.Target, number uint64) (b
 	case !ok && t.Kind == target.Latest:
 		return nil, false, nil
 	case !ok:
-		return nil, false, &cache.Error{Reason: cache.NotFound, Source: "upstream", Text: "no such thing"}
+		return nil, false, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "upstream", Text: "no such thing"}
 	}
 	return []byte(text), true, nil
 }

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/table"
@@ -31,7 +31,7 @@ var importBackoff = work.Backoff{Min: 200 * time.Millisecond, Max: 5 * time.Seco
 // archive, it waits until each file is archived. Without one, it refuses files that would evict
 // recently stored or used modules.
 type retention struct {
-	secure func(ctx context.Context, t target.Target, obj *cache.Object) error // nil without a writable archive
+	secure func(ctx context.Context, t target.Target, obj *cacheapi.Object) error // nil without a writable archive
 
 	limited bool
 	share   float64 // estimated fraction of the imported bytes that stays on this node
@@ -118,7 +118,7 @@ func (i *importer) retain(ctx context.Context, b *importedFile, store func() (ex
 	}
 	if !fits {
 		if h, err := i.cfg.Holder.Holding(ctx, b.target); err != nil || h.GetCopy() == nil {
-			return false, &cache.Error{Reason: cache.Busy, Text: "the import does not fit: node " + i.cfg.Self + " had room for " +
+			return false, &cacheapi.Error{Reason: cacheapi.Busy, Text: "the import does not fit: node " + i.cfg.Self + " had room for " +
 				textfmt.Size(uint64(max(0, i.retention.room))) + " without evicting recently used modules; raise --disk-limit, add nodes or configure --archive"}
 		}
 	}
@@ -154,8 +154,8 @@ func (r *retention) refund(cost float64) {
 // mayRetry reports whether to retry after err. Only archive failures and, with a writable archive,
 // disk errors are retried, and only until importStallTimeout has passed without progress.
 func (r *retention) mayRetry(err error) bool {
-	e, ok := errors.AsType[*cache.Error](err)
-	fromArchive := ok && e.Source == "archive" && (e.Reason == cache.Broken || e.Reason == cache.Slow)
+	e, ok := errors.AsType[*cacheapi.Error](err)
+	fromArchive := ok && e.Source == "archive" && (e.Reason == cacheapi.Broken || e.Reason == cacheapi.Slow)
 	if !fromArchive && (r.secure == nil || !errors.Is(err, fault.ErrDisk)) {
 		return false
 	}
@@ -215,7 +215,7 @@ func (i *importer) checkRetained(ctx context.Context) error {
 	if len(lost) == 0 {
 		return nil
 	}
-	return &cache.Error{Reason: cache.Busy, Text: fmt.Sprintf("the import does not fit: %d imported files, such as %s, were evicted again; "+
+	return &cacheapi.Error{Reason: cacheapi.Busy, Text: fmt.Sprintf("the import does not fit: %d imported files, such as %s, were evicted again; "+
 		"raise --disk-limit, add nodes or configure --archive, then repeat the import", len(lost), slices.Min(slices.Collect(maps.Keys(lost))))}
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/scrub"
@@ -21,8 +21,8 @@ type Scrubber interface {
 }
 
 var (
-	errStopping = &cache.Error{Reason: cache.Busy, Text: "the member is stopping"}
-	errDown     = &cache.Error{Reason: cache.Busy, Text: "the node is down"}
+	errStopping = &cacheapi.Error{Reason: cacheapi.Busy, Text: "the member is stopping"}
+	errDown     = &cacheapi.Error{Reason: cacheapi.Busy, Text: "the node is down"}
 )
 
 func (s *service) Scrub(req *ringmodv1.ScrubRequest, stream grpc.ServerStreamingServer[ringmodv1.ScrubResponse]) (err error) {
@@ -116,7 +116,7 @@ func (s *service) nodesToScrub(req *ringmodv1.ScrubRequest) ([]string, error) {
 	return slices.Compact(ids), nil
 }
 
-func malformed(text string) error { return &cache.Error{Reason: cache.Malformed, Text: text} }
+func malformed(text string) error { return &cacheapi.Error{Reason: cacheapi.Malformed, Text: text} }
 
 func scrubResult(id string, last *ringmodv1.ScrubResponse, err error) *ringmodv1.ScrubResponse {
 	result := &ringmodv1.ScrubResponse{
@@ -133,12 +133,12 @@ func scrubResult(id string, last *ringmodv1.ScrubResponse, err error) *ringmodv1
 }
 
 func detailOf(err error) *ringmodv1.ErrorDetail {
-	e, ok := errors.AsType[*cache.Error](err)
+	e, ok := errors.AsType[*cacheapi.Error](err)
 	switch {
 	case errors.Is(err, scrub.ErrBusy):
-		e = &cache.Error{Reason: cache.Busy, Text: err.Error()}
+		e = &cacheapi.Error{Reason: cacheapi.Busy, Text: err.Error()}
 	case !ok:
-		e = &cache.Error{Reason: cache.Internal, Text: err.Error()}
+		e = &cacheapi.Error{Reason: cacheapi.Internal, Text: err.Error()}
 	}
 	return wire.Detail(e)
 }

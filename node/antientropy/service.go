@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -188,7 +188,7 @@ func digestIn(c *ringmodv1.Copy) (sum [sha256.Size]byte, ok bool) {
 // convertError turns *err into a gRPC status. Index errors are logged rather than sent.
 func (c *Comparer) convertError(ctx context.Context, err *error) {
 	_, isStatus := status.FromError(*err)
-	_, hasPanicked := errors.AsType[*cache.Error](*err)
+	_, hasPanicked := errors.AsType[*cacheapi.Error](*err)
 	switch {
 	case isStatus, hasPanicked:
 	case ctx.Err() != nil:

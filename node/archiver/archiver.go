@@ -23,14 +23,14 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
 	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
 	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/verify"
@@ -56,7 +56,7 @@ type Disk interface {
 
 // Node fetches a version's missing files and proofs. *node.Node implements it.
 type Node interface {
-	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
+	Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error)
 }
 
 // Config configures a Keeper.
@@ -94,7 +94,7 @@ type Keeper struct {
 	database func(path string) Database
 	metrics  *metrics
 	store    *guard
-	files    archivefile.Files
+	files    writeonce.Files
 	catalog  *catalog
 	contents *Contents
 
@@ -132,7 +132,7 @@ func New(cfg Config) *Keeper {
 		deleting:  &failureTracker{log: cfg.Logger.With("what", "deletes")},
 	}
 	k.store = &guard{store: cfg.Archive, catalog: k.catalog, contents: k.contents, readOnly: cfg.ReadOnly, mountable: strings.HasPrefix(strings.ToLower(cfg.URL), "file:")}
-	k.files = archivefile.Files{Store: k.store, Verifier: cfg.Verifier}
+	k.files = writeonce.Files{Store: k.store, Verifier: cfg.Verifier}
 	k.listings = newListings(k.store)
 	k.fetched, _ = lru.New[string, int64](knownCacheSize)
 	k.proofs, _ = lru.New[string, struct{}](knownCacheSize)

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/table"
@@ -70,12 +70,12 @@ func (w *fixture) close() {
 // stubNode serves a .mod and an .info for any version.
 type stubNode struct{}
 
-func (stubNode) Get(_ context.Context, req cache.Request) (*cache.Object, error) {
+func (stubNode) Get(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	text := "module " + req.Target.Path + "\n\ngo 1.20\n"
 	if req.Target.Kind == target.Info {
 		text = fmt.Sprintf(`{"Version":%q}`, req.Target.Version)
 	}
-	return &cache.Object{Size: int64(len(text)), Body: io.NopCloser(strings.NewReader(text))}, nil
+	return &cacheapi.Object{Size: int64(len(text)), Body: io.NopCloser(strings.NewReader(text))}, nil
 }
 
 func (w *fixture) storeFiles(names ...string) {
@@ -318,7 +318,7 @@ func TestStalledBodyFailsAfterTheStallTimeout(t *testing.T) {
 		defer s.Close()
 		start := time.Now()
 		got, err := io.ReadAll(s)
-		if string(got) != "begin" || cache.ReasonOf(err) != cache.Slow || time.Since(start) != stallTimeout {
+		if string(got) != "begin" || cacheapi.ReasonOf(err) != cacheapi.Slow || time.Since(start) != stallTimeout {
 			t.Errorf("got %q, %v after %v, want the partial data and an error after %v", got, err, time.Since(start), stallTimeout)
 		}
 	})

@@ -25,7 +25,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 )
 
 // ContentsTable has a row for each archived version, keyed by the escaped form of MODULE/@v/VERSION.
@@ -53,7 +53,7 @@ const (
 )
 
 func provenanceOf(info []byte) provenance {
-	if archivefile.IsPublished(info) {
+	if writeonce.IsPublished(info) {
 		return provenancePublished
 	}
 	return provenanceUpstream

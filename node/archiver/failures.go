@@ -11,8 +11,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
 	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 )
 
 const (
@@ -98,7 +98,7 @@ type problem struct {
 
 func (p *problems) add(name string, err error) {
 	expiry := failureExpiry
-	if errors.Is(err, archivefile.ErrDamaged) || errors.Is(err, errConflict) {
+	if errors.Is(err, writeonce.ErrDamaged) || errors.Is(err, errConflict) {
 		expiry = damageExpiry
 	}
 	p.mu.Lock()
@@ -123,7 +123,7 @@ func (p *problems) removeFunc(match func(name string) bool) {
 func (p *problems) isDamaged(name string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return errors.Is(p.files[name].err, archivefile.ErrDamaged)
+	return errors.Is(p.files[name].err, writeonce.ErrDamaged)
 }
 
 // summary returns the number of files with a problem, and describes the one whose name sorts first.

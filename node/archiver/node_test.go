@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/purge"
@@ -162,7 +162,7 @@ func TestDamagedFileIsRepairedOnlyWithItsOriginalContent(t *testing.T) {
 				t.Errorf("%s: publishing other content: %v, %v", name, outcome, err)
 			}
 			s.upstream.texts.Store(privateLib.Path, "moved")
-			if got, err := s.get(name); strings.Contains(got, "moved") || cache.ReasonOf(err).Absent() {
+			if got, err := s.get(name); strings.Contains(got, "moved") || cacheapi.ReasonOf(err).Absent() {
 				t.Errorf("%s: with a moved tag: %q, %v", name, got, err)
 			}
 			s.upstream.texts.Clear()
@@ -206,7 +206,7 @@ func TestReadOnlyArchiveIsNeverWritten(t *testing.T) {
 		s.upstream.texts.Store("example.com/m", "public")
 		s.wantText("example.com/m/@v/v1.0.0.zip", "public")
 		s.wantText(libZip, "archived")
-		if _, err := s.publish("archived"); cache.ReasonOf(err) != cache.Denied {
+		if _, err := s.publish("archived"); cacheapi.ReasonOf(err) != cacheapi.Denied {
 			t.Errorf("publishing: got %v, want a refusal", err)
 		}
 		if err := s.keeper.Purge(s.t.Context(), s.writeTombstones(false)); !errors.Is(err, errReadOnly) {
@@ -332,7 +332,7 @@ func TestImportSucceedsEvenIfItJoinsAFillThatFindsNothing(t *testing.T) {
 		var client sync.WaitGroup
 		client.Go(func() { s.wantAbsent(libZip) })
 		synctest.Wait()
-		obj, err := s.node.Get(origin.WithBundle(s.t.Context(), anyBundle{}), cache.Request{Target: target.MustParse(libZip), Mode: cache.Coordinate, Whole: true})
+		obj, err := s.node.Get(origin.WithBundle(s.t.Context(), anyBundle{}), cacheapi.Request{Target: target.MustParse(libZip), Mode: cacheapi.Coordinate, Whole: true})
 		s.must(err)
 		s.must(obj.Body.Close())
 		client.Wait()

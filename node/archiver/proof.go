@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/mod/sumdb"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/archive"
 )
@@ -79,8 +79,8 @@ func (r *proofOps) ReadRemote(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	obj, err := r.keeper.node.Get().Get(r.ctx, cache.Request{Target: t, Whole: true})
-	data, err := cache.ReadAtMost(obj, err, maxText)
+	obj, err := r.keeper.node.Get().Get(r.ctx, cacheapi.Request{Target: t, Whole: true})
+	data, err := cacheapi.ReadAtMost(obj, err, maxText)
 	if err != nil {
 		return nil, err
 	}

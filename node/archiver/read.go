@@ -9,13 +9,13 @@ import (
 	"io/fs"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
 	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
 	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 )
 
 // Time limits for archive reads. The first two include retries.
@@ -37,7 +37,7 @@ var (
 // database covers t, the result's H1 is the hash recorded in the archive, if any. The error matches
 // fs.ErrNotExist only if absence is confirmed. If required is true, Open waits longer and contacts
 // the archive even while it is down.
-func (k *Keeper) Open(ctx context.Context, t target.Target, required bool) (*cache.Object, error) {
+func (k *Keeper) Open(ctx context.Context, t target.Target, required bool) (*cacheapi.Object, error) {
 	type result struct {
 		file *archive.Object // nil if absent
 		h1   string
@@ -65,21 +65,21 @@ func (k *Keeper) Open(ctx context.Context, t target.Target, required bool) (*cac
 		return nil, &route.DamagedError{Target: t, H1: got.h1}
 	}
 	k.fetched.Add(t.String(), got.file.Size)
-	return &cache.Object{Size: got.file.Size, H1: got.h1, Source: cache.Archive, Body: got.file.Body}, nil
+	return &cacheapi.Object{Size: got.file.Size, H1: got.h1, Source: cacheapi.Archive, Body: got.file.Body}, nil
 }
 
 // Refuse records that the archived copy of t is damaged, so that the next valid copy replaces it.
 func (k *Keeper) Refuse(ctx context.Context, t target.Target, cause error) {
 	k.log.ErrorContext(ctx, "archived file is damaged", "key", t.String(), "err", cause)
 	k.fetched.Remove(t.String())
-	k.problems.add(t.String(), fmt.Errorf("%w: %w", archivefile.ErrDamaged, cause))
+	k.problems.add(t.String(), fmt.Errorf("%w: %w", writeonce.ErrDamaged, cause))
 }
 
 // Hash returns the recorded or computed hash of an archived go.mod or zip, or "" if it is absent.
 func (k *Keeper) Hash(ctx context.Context, t target.Target) (string, error) {
 	h1, err := within(ctx, k, fetchTimeout, func(ctx context.Context) (string, error) { return k.files.Hash(ctx, t) })
-	if errors.Is(err, archivefile.ErrDamaged) {
-		return "", &cache.Error{Reason: cache.Mismatch, Source: "archive", Text: t.String() + " is damaged in the archive and its hash is unknown: " +
+	if errors.Is(err, writeonce.ErrDamaged) {
+		return "", &cacheapi.Error{Reason: cacheapi.Mismatch, Source: "archive", Text: t.String() + " is damaged in the archive and its hash is unknown: " +
 			"restore it from a backup, or delete it there and repeat the import"}
 	}
 	if err != nil {
@@ -88,11 +88,11 @@ func (k *Keeper) Hash(ctx context.Context, t target.Target) (string, error) {
 	return h1, nil
 }
 
-// unavailable converts an archive failure to a *cache.Error that never matches fs.ErrNotExist.
+// unavailable converts an archive failure to a *cacheapi.Error that never matches fs.ErrNotExist.
 func unavailable(err error) error {
-	e := &cache.Error{Reason: cache.Broken, Source: "archive", Text: err.Error()}
+	e := &cacheapi.Error{Reason: cacheapi.Broken, Source: "archive", Text: err.Error()}
 	if errors.Is(err, errSlow) {
-		e.Reason = cache.Slow
+		e.Reason = cacheapi.Slow
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		e.Err = err

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // stallReader fails a Read that gets no data for stallTimeout. It reads ahead on its own goroutine,
@@ -69,7 +69,7 @@ func (s *stallReader) Read(p []byte) (int, error) {
 			}
 			s.buf, s.rest = buf, buf
 		case <-timer.C:
-			return 0, &cache.Error{Reason: cache.Slow, Source: "archive", Text: errSlow.Error(), Err: errSlow}
+			return 0, &cacheapi.Error{Reason: cacheapi.Slow, Source: "archive", Text: errSlow.Error(), Err: errSlow}
 		}
 	}
 	n := copy(p, s.rest)

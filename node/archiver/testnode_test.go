@@ -16,8 +16,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/archive"
@@ -116,7 +116,7 @@ func (u *fakeUpstream) Fetch(ctx context.Context, t target.Target, _ origin.Vali
 		text, ok = "imported", true
 	}
 	if !ok {
-		return nil, &cache.Error{Reason: cache.NotFound, Source: "upstream"}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "upstream"}
 	}
 	data := map[target.Kind][]byte{
 		target.Zip: zipOf(t.Module(), fmt.Sprint(text)), target.Mod: modOf(t.Path, fmt.Sprint(text)),
@@ -144,7 +144,7 @@ const (
 )
 
 func (s *testNode) get(name string) (string, error) {
-	obj, err := s.node.Get(s.t.Context(), cache.Request{Target: target.MustParse(name), Whole: true})
+	obj, err := s.node.Get(s.t.Context(), cacheapi.Request{Target: target.MustParse(name), Whole: true})
 	if err != nil {
 		return "", err
 	}
@@ -163,14 +163,14 @@ func (s *testNode) wantText(name, text string) {
 func (s *testNode) wantUnknown(name string) {
 	s.t.Helper()
 	_, err := s.get(name)
-	if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason.Absent() || e.Source != "archive" {
+	if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason.Absent() || e.Source != "archive" {
 		s.t.Errorf("%s: got %v, want a failure of the archive", name, err)
 	}
 }
 
 func (s *testNode) wantAbsent(name string) {
 	s.t.Helper()
-	if _, err := s.get(name); err == nil || !cache.ReasonOf(err).Absent() {
+	if _, err := s.get(name); err == nil || !cacheapi.ReasonOf(err).Absent() {
 		s.t.Errorf("%s: got %v, want absence", name, err)
 	}
 }

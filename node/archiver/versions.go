@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -68,7 +68,7 @@ func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (publi
 		defer mu.Unlock()
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			failure = err
-		} else if archivefile.IsPublished(info) {
+		} else if writeonce.IsPublished(info) {
 			published = append(published, version)
 		}
 	})

@@ -10,12 +10,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -164,7 +164,7 @@ func (k *Keeper) putCached(ctx context.Context, t target.Target) (store.Entry, e
 func (k *Keeper) put(ctx context.Context, t target.Target, e store.Entry, content io.ReaderAt, lastPurge time.Time) error {
 	ctx, cancel := withTransferTimeout(ctx, 2*e.Size)
 	defer cancel()
-	result, err := k.files.Put(ctx, archivefile.File{
+	result, err := k.files.Put(ctx, writeonce.File{
 		Target: t, Content: io.NewSectionReader(content, 0, e.Size), H1: e.H1, Verified: e.Verified, Cached: true, Suspect: k.problems.isDamaged(e.Name),
 	})
 	if result.Written && (k.cfg.Purges.Purged(e.Name) || !k.cfg.Purges.Ordered(t.Module()).Equal(lastPurge)) {
@@ -188,7 +188,7 @@ func (k *Keeper) put(ctx context.Context, t target.Target, e store.Entry, conten
 
 // replacer overwrites a node's cached copy of an object. It is implemented by *node.Node.
 type replacer interface {
-	Replace(ctx context.Context, t target.Target, obj *cache.Object) error
+	Replace(ctx context.Context, t target.Target, obj *cacheapi.Object) error
 }
 
 // replaceCached tries to replace the node's copy of t with the archived one. Whether or not that
@@ -210,11 +210,11 @@ func (k *Keeper) replaceCached(ctx context.Context, t target.Target, conflict er
 }
 
 // Secure synchronously archives obj, which must have the complete content of t. It works even if
-// the node has evicted the file meanwhile. Errors are *cache.Error.
-func (k *Keeper) Secure(ctx context.Context, t target.Target, obj *cache.Object) error {
-	content, ok := cache.RandomAccess(obj.Body)
+// the node has evicted the file meanwhile. Errors are *cacheapi.Error.
+func (k *Keeper) Secure(ctx context.Context, t target.Target, obj *cacheapi.Object) error {
+	content, ok := cacheapi.RandomAccess(obj.Body)
 	if !ok {
-		return &cache.Error{Reason: cache.Internal, Text: t.Describe() + " is not completely cached"}
+		return &cacheapi.Error{Reason: cacheapi.Internal, Text: t.Describe() + " is not completely cached"}
 	}
 	e := store.Entry{Name: t.String(), Size: obj.Size, SHA256: obj.SHA256, Proof: store.Proof{H1: obj.H1, Verified: obj.Verified}}
 	lastPurge := k.cfg.Purges.Ordered(t.Module())
@@ -231,9 +231,9 @@ func (k *Keeper) Secure(ctx context.Context, t target.Target, obj *cache.Object)
 	})
 	switch {
 	case errors.Is(err, errConflict):
-		return &cache.Error{Reason: cache.Mismatch, Source: "archive", Text: err.Error()}
+		return &cacheapi.Error{Reason: cacheapi.Mismatch, Source: "archive", Text: err.Error()}
 	case errors.Is(err, errNotCached):
-		return &cache.Error{Reason: cache.Purged, Text: t.Describe() + " was purged while it was being archived"}
+		return &cacheapi.Error{Reason: cacheapi.Purged, Text: t.Describe() + " was purged while it was being archived"}
 	}
 	k.recordWrite(ctx, keyOf(e.Name), err)
 	if err != nil {
@@ -347,8 +347,8 @@ func (k *Keeper) putFetched(ctx context.Context, t target.Target) error {
 	lastPurge := k.cfg.Purges.Ordered(t.Module())
 	fetchCtx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	obj, err := k.node.Get().Get(fetchCtx, cache.Request{Target: t, Whole: true})
-	data, err := cache.ReadAtMost(obj, err, maxText)
+	obj, err := k.node.Get().Get(fetchCtx, cacheapi.Request{Target: t, Whole: true})
+	data, err := cacheapi.ReadAtMost(obj, err, maxText)
 	if err != nil {
 		k.log.DebugContext(ctx, "version archived with a file missing", "key", t.String(), "err", err)
 		return errNotCached

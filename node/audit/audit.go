@@ -20,7 +20,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
@@ -71,7 +71,7 @@ type Findings interface {
 }
 
 // Source queries the configured sources. It is implemented by *upstream.Client. Errors are of
-// type *cache.Error.
+// type *cacheapi.Error.
 type Source interface {
 	// FetchListedWith fetches t from the upstream sources in order. If it reaches "direct" (version
 	// control), it stops and returns vcs = true with the error of the earlier sources, if any.

@@ -17,7 +17,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/audit"
 	"github.com/ringmod/ringmod/node/store"
@@ -198,7 +198,7 @@ func (w *fakeEnv) FetchListed(_ context.Context, t target.Target) (*upstream.Res
 	}
 	text, ok := w.upstream[t.String()]
 	if !ok {
-		return nil, false, &cache.Error{Reason: cache.NotFound, Source: "proxy.test", Text: "not found"}
+		return nil, false, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "proxy.test", Text: "not found"}
 	}
 	return &upstream.Response{Body: io.NopCloser(strings.NewReader(text)), Source: "proxy.test"}, false, nil
 }
@@ -210,7 +210,7 @@ func (w *fakeEnv) Refs(_ context.Context, path, url string) (map[string]string, 
 	return maps.Clone(w.tags), w.vcsErr
 }
 
-var errUnreachable = &cache.Error{Reason: cache.Broken, Source: "proxy.test", Text: "connection refused"}
+var errUnreachable = &cacheapi.Error{Reason: cacheapi.Broken, Source: "proxy.test", Text: "connection refused"}
 
 func TestMovedAndVanishedVersionsAreReportedUntilRestored(t *testing.T) {
 	t.Parallel()
@@ -281,7 +281,7 @@ func TestAuditOfAllVersionsInARepositoryTakesOneRequest(t *testing.T) {
 			t.Errorf("%+v, requests %q, want 61 checks and one request", p, w.requests)
 		}
 		w.wantFindings(a, "without a change")
-		w.vcsErr = &cache.Error{Reason: cache.NotFound, Source: "direct", Text: "repository not found"}
+		w.vcsErr = &cacheapi.Error{Reason: cacheapi.NotFound, Source: "direct", Text: "repository not found"}
 		w.auditNow(w.auditor())
 		if got := len(w.findings); got != 60 {
 			t.Errorf("%d findings after the repository was deleted, want 60", got)
@@ -296,9 +296,9 @@ func TestInconclusiveOrSkippedChecksCreateNoFindings(t *testing.T) {
 		"cached without Origin":             func(w *fakeEnv) { w.cached[name("v1.0.0")] = `{"Version":"v1.0.0"}` },
 		"cached without Origin, vcs":        func(w *fakeEnv) { w.cached[name("v1.0.0")], w.vcs = `{"Version":"v1.0.0"}`, true },
 		"HTML":                              func(w *fakeEnv) { w.upstream[name("v1.0.0")] = `<html>` },
-		"denied":                            func(w *fakeEnv) { w.fetchErr = &cache.Error{Reason: cache.Denied} },
-		"upstream disabled":                 func(w *fakeEnv) { w.fetchErr = &cache.Error{Reason: cache.NotCached} },
-		"another repository":                func(w *fakeEnv) { w.vcs, w.vcsErr = true, &cache.Error{Reason: cache.Broken} },
+		"denied":                            func(w *fakeEnv) { w.fetchErr = &cacheapi.Error{Reason: cacheapi.Denied} },
+		"upstream disabled":                 func(w *fakeEnv) { w.fetchErr = &cacheapi.Error{Reason: cacheapi.NotCached} },
+		"another repository":                func(w *fakeEnv) { w.vcs, w.vcsErr = true, &cacheapi.Error{Reason: cacheapi.Broken} },
 		"tag missing after a proxy failure": func(w *fakeEnv) { w.vcs, w.fetchErr, w.tags = true, errUnreachable, nil },
 		"another node is responsible":       func(w *fakeEnv) { w.notMine = true; delete(w.upstream, name("v1.0.0")) },
 		"another module was wanted":         func(w *fakeEnv) {},

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/polite"
@@ -151,7 +151,7 @@ func readOrigin(from io.Reader) (origin, error) {
 	}
 	var info struct{ Origin origin }
 	if err := json.Unmarshal(data, &info); err != nil {
-		return origin{}, &cache.Error{Reason: cache.Broken, Text: "the .info file is not valid JSON", Err: err}
+		return origin{}, &cacheapi.Error{Reason: cacheapi.Broken, Text: "the .info file is not valid JSON", Err: err}
 	}
 	return info.Origin, nil
 }
@@ -214,11 +214,11 @@ func (r *round) tagsOf(ctx context.Context, path, url string) refs {
 	return known
 }
 
-func isAbsent(err error) bool { return cache.ReasonOf(err).Missing() }
+func isAbsent(err error) bool { return cacheapi.ReasonOf(err).Missing() }
 
 func absentReply(err error) upstreamReply {
 	s := upstreamReply{absent: true, source: "upstream", text: err.Error()}
-	if e, ok := errors.AsType[*cache.Error](err); ok {
+	if e, ok := errors.AsType[*cacheapi.Error](err); ok {
 		s.text = e.Text
 		s.source = cmp.Or(e.Source, s.source)
 	}

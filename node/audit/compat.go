@@ -3,7 +3,7 @@ package audit
 import (
 	"context"
 
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 )

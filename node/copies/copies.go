@@ -24,7 +24,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -35,7 +35,7 @@ import (
 
 // Nodes provides access to the other nodes. It is implemented by *conns.Set.
 type Nodes interface {
-	Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error)
+	Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error)
 	Conn(id string) (grpc.ClientConnInterface, error)
 	Usable(id string) bool
 	// Answers reports whether a node promptly passes a health check.
@@ -47,7 +47,7 @@ type Node interface {
 	// Holding reports whether an object is stored or being filled, without reading it.
 	Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding, error)
 	// Take verifies and stores an object received from another node, and closes its body.
-	Take(ctx context.Context, t target.Target, obj *cache.Object) error
+	Take(ctx context.Context, t target.Target, obj *cacheapi.Object) error
 	// Fills returns the number of running fills.
 	Fills() int
 }

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -83,12 +83,12 @@ func (o *fakePeers) Conn(id string) (grpc.ClientConnInterface, error) {
 }
 
 // Get implements copies.Nodes.
-func (o *fakePeers) Get(_ context.Context, id string, req cache.Request, _ wire.Options) (*cache.Object, error) {
+func (o *fakePeers) Get(_ context.Context, id string, req cacheapi.Request, _ wire.Options) (*cacheapi.Object, error) {
 	time.Sleep(o.getDelay)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.from = append(o.from, id)
-	if req.Mode != cache.Peek || req.Hops != 1 {
+	if req.Mode != cacheapi.Peek || req.Hops != 1 {
 		o.t.Errorf("pulled with %+v", req)
 	}
 	o.gets++
@@ -101,9 +101,9 @@ func (o *fakePeers) Get(_ context.Context, id string, req cache.Request, _ wire.
 	data, ok := o.objects[req.Target.String()]
 	if !ok {
 		o.inFlight--
-		return nil, &cache.Error{Reason: cache.NotCached}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 	}
-	return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), Body: &body{Reader: bytes.NewReader(data), peers: o}}, nil
+	return &cacheapi.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), Body: &body{Reader: bytes.NewReader(data), peers: o}}, nil
 }
 
 type body struct {
@@ -225,7 +225,7 @@ func (h *fakeNode) Holding(_ context.Context, t target.Target) (*ringmodv1.Holdi
 }
 
 // Take implements copies.Node.
-func (h *fakeNode) Take(_ context.Context, t target.Target, obj *cache.Object) error {
+func (h *fakeNode) Take(_ context.Context, t target.Target, obj *cacheapi.Object) error {
 	defer obj.Body.Close()
 	h.mu.Lock()
 	err := h.fail

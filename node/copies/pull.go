@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -244,7 +244,7 @@ func (k *Keeper) pull(ctx context.Context, p *pull) (result string, err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, pullTimeout)
 	defer cancel()
-	obj, err := k.cfg.Nodes.Get(ctx, p.holder, cache.Request{Target: p.target, Mode: cache.Peek, Hops: 1}, wire.Options{})
+	obj, err := k.cfg.Nodes.Get(ctx, p.holder, cacheapi.Request{Target: p.target, Mode: cacheapi.Peek, Hops: 1}, wire.Options{})
 	if err != nil {
 		return pulledFailed, err
 	}

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -87,7 +87,7 @@ func (k *Keeper) handleCopy(ctx context.Context, c *ringmodv1.Copy, req *ringmod
 func (k *Keeper) takeDocument(ctx context.Context, t target.Target, c *ringmodv1.Copy, body []byte) ringmodv1.Outcome {
 	age := max(0, c.GetAge().AsDuration())
 	fetched := time.Now().Add(-age)
-	obj := &cache.Object{Size: int64(len(body)), SHA256: [32]byte(c.GetSha256()), Age: age, Body: io.NopCloser(bytes.NewReader(body))}
+	obj := &cacheapi.Object{Size: int64(len(body)), SHA256: [32]byte(c.GetSha256()), Age: age, Body: io.NopCloser(bytes.NewReader(body))}
 	if err := k.node.Get().Take(ctx, t, obj); err != nil {
 		k.log.WarnContext(ctx, "rejected a document from a draining node", "key", t.String(), "err", err)
 		return ringmodv1.Outcome_OUTCOME_DECLINED

@@ -29,7 +29,7 @@ func (e Entry) isApp() bool { return e.app != githubapp.App{} }
 // Authorize returns e with an installation token as its Login and Password. The repository is
 // host/owner[/name...], from a repository URL or a module path. It returns e unchanged if e has no
 // GitHub App, or if the repository is on another host or lacks the owner that selects the
-// installation. Errors are *cache.Error values.
+// installation. Errors are *cacheapi.Error values.
 //
 // Tokens are cached and renewed in the background, so client may be used after Authorize returns.
 func (c *Credentials) Authorize(ctx context.Context, client *http.Client, e Entry, repository string) (Entry, error) {

@@ -22,7 +22,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/credentials"
 )
 
@@ -137,10 +137,10 @@ func (g *github) wantToken(repository, want string) credentials.Entry {
 	return e
 }
 
-func (g *github) wantError(repository string, reason cache.Reason, rejected bool) (retryAfter time.Duration) {
+func (g *github) wantError(repository string, reason cacheapi.Reason, rejected bool) (retryAfter time.Duration) {
 	g.t.Helper()
 	_, err := g.authorize(repository)
-	e, ok := errors.AsType[*cache.Error](err)
+	e, ok := errors.AsType[*cacheapi.Error](err)
 	if !ok || e.Reason != reason || errors.Is(err, credentials.ErrRejected) != rejected {
 		g.t.Fatalf("got %#v, want %v with rejected=%v", err, reason, rejected)
 	}
@@ -183,7 +183,7 @@ func TestEachOwnerGetsTheTokenOfItsInstallation(t *testing.T) {
 	g.wantToken(appModule, "ghs_1_1")
 	g.wantToken("git.example.com/ann", "ghs_2_2")
 	g.wantToken("git.example.com/ACME/other", "ghs_1_1")
-	g.wantError("git.example.com/typo/lib", cache.Denied, false)
+	g.wantError("git.example.com/typo/lib", cacheapi.Denied, false)
 	for _, repository := range []string{"git.example.com", "git.example.com/../lib", "other.example.com/acme/lib"} {
 		g.wantToken(repository, "")
 	}
@@ -200,7 +200,7 @@ func TestConcurrentCallersShareATokenEvenIfTheFirstLeaves(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := g.creds.Authorize(ctx, &http.Client{Transport: g}, g.entry, appModule); cache.ReasonOf(err) != cache.Slow {
+		if _, err := g.creds.Authorize(ctx, &http.Client{Transport: g}, g.entry, appModule); cacheapi.ReasonOf(err) != cacheapi.Slow {
 			t.Errorf("got %v, want a timeout", err)
 		}
 		var callers sync.WaitGroup
@@ -236,7 +236,7 @@ func TestTokenIsRenewedEarlyAndUsedWhileTheAPIHangs(t *testing.T) {
 			t.Errorf("callers waited %v despite a valid token", waited)
 		}
 		time.Sleep(2 * time.Minute)
-		retryAfter := g.wantError(appModule, cache.Slow, false)
+		retryAfter := g.wantError(appModule, cacheapi.Slow, false)
 		g.fault = nil
 		time.Sleep(retryAfter)
 		g.wantToken(appModule, "ghs_1_3")
@@ -256,7 +256,7 @@ func TestExpireDropsOnlyTheRefusedToken(t *testing.T) {
 	}
 	clear(g.installations)
 	g.creds.Expire(g.wantToken(appModule, "ghs_3_2"))
-	g.wantError(appModule, cache.Denied, true)
+	g.wantError(appModule, cacheapi.Denied, true)
 
 	g = newGitHub(t, "token: static")
 	if g.creds.Expire(g.wantToken(appModule, "static")) || len(g.urls) > 0 {
@@ -271,24 +271,24 @@ func TestAPIFailuresAreClassifiedAndNotRetriedImmediately(t *testing.T) {
 	}
 	for name, tt := range map[string]struct {
 		fault  http.HandlerFunc
-		reason cache.Reason
+		reason cacheapi.Reason
 	}{
-		"suspended":       {respond(403, "", ""), cache.Denied},
-		"no permission":   {respond(422, "", ""), cache.Denied},
-		"rate limit":      {respond(403, "X-Ratelimit-Remaining", "0"), cache.Busy},
-		"secondary limit": {respond(403, "Retry-After", "90"), cache.Busy},
-		"too many":        {respond(429, "", ""), cache.Busy},
-		"down":            {respond(500, "", ""), cache.Broken},
-		"redirect":        {respond(307, "Location", "/elsewhere"), cache.Broken},
-		"no installation": {respond(200, "", ""), cache.Broken},
-		"invalid token":   {invalidToken, cache.Broken},
+		"suspended":       {respond(403, "", ""), cacheapi.Denied},
+		"no permission":   {respond(422, "", ""), cacheapi.Denied},
+		"rate limit":      {respond(403, "X-Ratelimit-Remaining", "0"), cacheapi.Busy},
+		"secondary limit": {respond(403, "Retry-After", "90"), cacheapi.Busy},
+		"too many":        {respond(429, "", ""), cacheapi.Busy},
+		"down":            {respond(500, "", ""), cacheapi.Broken},
+		"redirect":        {respond(307, "Location", "/elsewhere"), cacheapi.Broken},
+		"no installation": {respond(200, "", ""), cacheapi.Broken},
+		"invalid token":   {invalidToken, cacheapi.Broken},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := newGitHub(t, appFields("7", appKey()))
 				g.fault = tt.fault
 				for range 3 {
-					g.wantError(appModule, tt.reason, tt.reason == cache.Denied)
+					g.wantError(appModule, tt.reason, tt.reason == cacheapi.Denied)
 				}
 				if len(g.urls) > 2 {
 					t.Errorf("got %q, want one attempt", g.urls)
@@ -303,7 +303,7 @@ func TestWrongAppSettingsAreRejectedAndTheirFixAppliesImmediately(t *testing.T) 
 	valid := appFields("7", appKey())
 	for _, fields := range []string{appFields("7", newRSAKey()), appFields("8", appKey()), valid + ", github-installation-id: 9"} {
 		g := newGitHub(t, fields)
-		g.wantError(appModule, cache.Denied, true)
+		g.wantError(appModule, cacheapi.Denied, true)
 		g.entry = newGitHub(t, valid).entry
 		g.wantToken(appModule, "ghs_1_1")
 	}

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/gitobj"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/target"
@@ -73,10 +73,10 @@ func recoveryFrom(err error) (retry, check bool) {
 		return true, false
 	}
 	if e, ok := errors.AsType[*hostError](err); ok {
-		retry = e.fetching && (e.reason == cache.Broken || e.reason.Absent())
+		retry = e.fetching && (e.reason == cacheapi.Broken || e.reason.Absent())
 		return retry, retry && (e.pattern == nil || damage.MatchString(remoteLines.ReplaceAllString(e.output, "")))
 	}
-	_, classified := errors.AsType[*cache.Error](err)
+	_, classified := errors.AsType[*cacheapi.Error](err)
 	final := classified || isInvalid(err) || errors.Is(err, command.ErrStalled) || errors.Is(err, command.ErrOutputTooLarge) ||
 		errors.Is(err, gitobj.ErrTooLarge) || errors.Is(err, shared.ErrStopped)
 	return !final, !final

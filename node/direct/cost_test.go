@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/direct"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
@@ -74,7 +74,7 @@ func TestQueriesThatTagsDecideFetchNoHistory(t *testing.T) {
 			t.Errorf("@latest: got %s, want v1.1.0", got)
 		}
 		for _, query := range []string{"v3.0.0", "v4.0.0", "v1.2", "main"} {
-			if _, err := fetch(t, h.direct, team+"/@v/"+query+".info"); cache.ReasonOf(err) != cache.NotFound {
+			if _, err := fetch(t, h.direct, team+"/@v/"+query+".info"); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 				t.Errorf("%s: got %v, want NotFound", query, err)
 			}
 		}
@@ -151,7 +151,7 @@ func TestHeadFollowsTheDefaultBranch(t *testing.T) {
 	h.repo.Git("symbolic-ref", "HEAD", "refs/heads/stable")
 	h.wantCommit(t, head, h.repo.Git("rev-parse", "stable"))
 	h.repo.Git("symbolic-ref", "HEAD", "refs/heads/unborn")
-	if _, err := fetch(t, h.direct, team+"/@v/"+head+".info"); cache.ReasonOf(err) != cache.NotFound {
+	if _, err := fetch(t, h.direct, team+"/@v/"+head+".info"); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 		t.Errorf("got %v, want NotFound", err)
 	}
 }

@@ -20,7 +20,7 @@
 //   - Requests obey the per-host limits of package polite; see docs/design/upstream-hosts.md.
 //   - The go-import tag for each path is stored, shared with other nodes and reused while its host
 //     is down. A reused tag that names an internal address works only for private modules.
-//   - Every error is a *cache.Error with a one-line message and no credentials or local paths.
+//   - Every error is a *cacheapi.Error with a one-line message and no credentials or local paths.
 //     Unrecognized command output counts as a failure, never as a missing module.
 //
 // GOVCS (go.dev/ref/mod) determines the allowed version control systems: by default git and hg for
@@ -46,8 +46,8 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -243,7 +243,7 @@ func (r *request) oldest(lifetime time.Duration) time.Time {
 	return r.notBefore
 }
 
-// FetchWith fetches the module file t from version control. Errors are *cache.Error values.
+// FetchWith fetches the module file t from version control. Errors are *cacheapi.Error values.
 func (d *Direct) FetchWith(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
 	leave, err := d.admitPrefetch(ctx, t.Path, o)
 	if err != nil {
@@ -303,12 +303,12 @@ func (r *request) fetchFrom(ctx context.Context, loc location) (*upstream.Respon
 // interpret as something other than a revision name.
 func checkTarget(t target.Target) error {
 	if t.Path == "" || t.Kind.Sumdb() {
-		return &cache.Error{Reason: cache.Malformed, Text: "not a module file: " + t.String()}
+		return &cacheapi.Error{Reason: cacheapi.Malformed, Text: "not a module file: " + t.String()}
 	}
 	switch q := t.Version; {
 	case t.Kind != target.Query:
 	case strings.HasPrefix(q, "<"), strings.HasPrefix(q, ">"), q == "none", q == "all", q == "upgrade", q == "patch", q == "latest":
-		return &cache.Error{Reason: cache.NotFound, Source: source, Text: "no such branch, tag or commit: " + q}
+		return &cacheapi.Error{Reason: cacheapi.NotFound, Source: source, Text: "no such branch, tag or commit: " + q}
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/direct"
@@ -221,21 +221,21 @@ func TestNotFoundIsReturnedForMissingVersionsButNotForFailures(t *testing.T) {
 	d, _ := newDirect(t, r, nil)
 	for _, test := range []struct {
 		name string
-		want cache.Reason
+		want cacheapi.Reason
 	}{
-		{repo + "/@v/v9.0.0.info", cache.NotFound}, // a v9 version would need a module path that ends in /v9
-		{repo + "/@v/v1.9.0.info", cache.NotFound},
-		{repo + "/@v/v1.9.0.mod", cache.NotFound},
-		{repo + "/@v/v1.9.0.zip", cache.NotFound},
-		{repo + "/@v/nobranch.info", cache.NotFound},
-		{repo + "/@v/upgrade.info", cache.NotFound},
-		{repo + "/none/@latest", cache.NotFound},
-		{repo + "/@v/v1.0.1-0.20200101000000-0123456789ab.info", cache.NotFound},
-		{"example.com/none.git/@v/list", cache.Broken}, // unreachable by any protocol
-		{"sumdb/sum.example.com/latest", cache.Malformed},
+		{repo + "/@v/v9.0.0.info", cacheapi.NotFound}, // a v9 version would need a module path that ends in /v9
+		{repo + "/@v/v1.9.0.info", cacheapi.NotFound},
+		{repo + "/@v/v1.9.0.mod", cacheapi.NotFound},
+		{repo + "/@v/v1.9.0.zip", cacheapi.NotFound},
+		{repo + "/@v/nobranch.info", cacheapi.NotFound},
+		{repo + "/@v/upgrade.info", cacheapi.NotFound},
+		{repo + "/none/@latest", cacheapi.NotFound},
+		{repo + "/@v/v1.0.1-0.20200101000000-0123456789ab.info", cacheapi.NotFound},
+		{"example.com/none.git/@v/list", cacheapi.Broken}, // unreachable by any protocol
+		{"sumdb/sum.example.com/latest", cacheapi.Malformed},
 	} {
-		if _, err := fetch(t, d, test.name); cache.ReasonOf(err) != test.want {
-			t.Errorf("%s: got %v (%v), want %v", test.name, cache.ReasonOf(err), err, test.want)
+		if _, err := fetch(t, d, test.name); cacheapi.ReasonOf(err) != test.want {
+			t.Errorf("%s: got %v (%v), want %v", test.name, cacheapi.ReasonOf(err), err, test.want)
 		}
 	}
 }
@@ -253,8 +253,8 @@ func TestListOfANonModuleDirectoryIsNotFound(t *testing.T) {
 		}
 	}
 	for _, path := range []string{repo + "/folder", repo + "/none/at/all", repo + "/v2", repo + "/sub/v3"} {
-		if _, err := fetch(t, d, path+"/@v/list"); cache.ReasonOf(err) != cache.NotFound {
-			t.Errorf("%s: got %v (%v)", path, err, cache.ReasonOf(err))
+		if _, err := fetch(t, d, path+"/@v/list"); cacheapi.ReasonOf(err) != cacheapi.NotFound {
+			t.Errorf("%s: got %v (%v)", path, err, cacheapi.ReasonOf(err))
 		}
 	}
 }
@@ -331,7 +331,7 @@ func TestCancellationKillsTheCommandAndItsChildren(t *testing.T) {
 		return len(child) > 0
 	})
 	cancel()
-	if err := <-done; cache.ReasonOf(err) != cache.Slow || !errors.Is(err, context.Canceled) {
+	if err := <-done; cacheapi.ReasonOf(err) != cacheapi.Slow || !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want a cancellation error", err)
 	}
 	eventually(t, "the child is gone", func() bool { return !alive(strings.TrimSpace(string(child))) })
@@ -362,16 +362,16 @@ func TestMissingOrMisbehavingGoCommandIsReported(t *testing.T) {
 	noOutput, _ := newDirect(t, nil, script(t, "exit 3"))
 	for _, test := range []struct {
 		d    *direct.Direct
-		want cache.Reason
+		want cacheapi.Reason
 		text string
 	}{
-		{missing, cache.Broken, "requires the go command, which was not found: install go"},
-		{endless, cache.Broken, "exceeds the size limit"},
-		{garbled, cache.Internal, "internal error"},
-		{noOutput, cache.Broken, "no output"},
+		{missing, cacheapi.Broken, "requires the go command, which was not found: install go"},
+		{endless, cacheapi.Broken, "exceeds the size limit"},
+		{garbled, cacheapi.Internal, "internal error"},
+		{noOutput, cacheapi.Broken, "no output"},
 	} {
 		_, err := fetch(t, test.d, hgRepo+"/@latest")
-		if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != test.want || !strings.Contains(e.Text, test.text) {
+		if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != test.want || !strings.Contains(e.Text, test.text) {
 			t.Errorf("got %v, want %v with %q", err, test.want, test.text)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/sys/command"
@@ -39,7 +39,7 @@ type hostError struct {
 func (e *hostError) Error() string { return e.output }
 
 func notFound(text string) error {
-	return &cache.Error{Reason: cache.NotFound, Source: source, Text: textfmt.Line(text, 2*maxLine)}
+	return &cacheapi.Error{Reason: cacheapi.NotFound, Source: source, Text: textfmt.Line(text, 2*maxLine)}
 }
 
 // isInvalid reports whether err means that an intact commit has no valid module.
@@ -49,15 +49,15 @@ func isInvalid(err error) bool {
 }
 
 // isAbsent reports whether err means that the repository lacks a version.
-func isAbsent(err error) bool { return isInvalid(err) || cache.ReasonOf(err).Absent() }
+func isAbsent(err error) bool { return isInvalid(err) || cacheapi.ReasonOf(err).Absent() }
 
 func internalError(op string, err error) error {
-	return &cache.Error{Reason: cache.Internal, Source: source, Text: "internal error while fetching from version control", Err: errors.Join(errors.New(op), err)}
+	return &cacheapi.Error{Reason: cacheapi.Internal, Source: source, Text: "internal error while fetching from version control", Err: errors.Join(errors.New(op), err)}
 }
 
-// explain converts any error to a *cache.Error for the client.
+// explain converts any error to a *cacheapi.Error for the client.
 func (r *request) explain(ctx context.Context, err error) error {
-	if e, ok := errors.AsType[*cache.Error](err); ok {
+	if e, ok := errors.AsType[*cacheapi.Error](err); ok {
 		return new(*e) // other requests may share it
 	}
 	if e, ok := errors.AsType[*hostError](err); ok {
@@ -65,15 +65,15 @@ func (r *request) explain(ctx context.Context, err error) error {
 	}
 	switch {
 	case ctx.Err() != nil:
-		return &cache.Error{Reason: cache.Slow, Source: source, Text: "request canceled before a response arrived", Err: ctx.Err()}
+		return &cacheapi.Error{Reason: cacheapi.Slow, Source: source, Text: "request canceled before a response arrived", Err: ctx.Err()}
 	case isInvalid(err):
 		return notFound(r.summarize(err.Error()))
 	case errors.Is(err, command.ErrStalled):
-		return &cache.Error{Reason: cache.Slow, Source: source, Text: "version control command timed out", Err: context.DeadlineExceeded}
+		return &cacheapi.Error{Reason: cacheapi.Slow, Source: source, Text: "version control command timed out", Err: context.DeadlineExceeded}
 	case errors.Is(err, shared.ErrStopped):
-		return &cache.Error{Reason: cache.Busy, Text: err.Error(), Err: err}
+		return &cacheapi.Error{Reason: cacheapi.Busy, Text: err.Error(), Err: err}
 	}
-	e := &cache.Error{Reason: cache.Broken, Source: source, Text: r.summarize(err.Error())}
+	e := &cacheapi.Error{Reason: cacheapi.Broken, Source: source, Text: r.summarize(err.Error())}
 	if hint := matchVerdict(err.Error()).hint; hint != "" {
 		e.Source, e.Text = "", hint+": "+e.Text
 	}
@@ -85,15 +85,15 @@ func (r *request) explain(ctx context.Context, err error) error {
 func (r *request) explainHostError(ctx context.Context, failure *hostError) error {
 	switch {
 	case failure.fetching && failure.reason.Absent(): // the listing has shown that the repository exists
-		failure.reason = cache.Broken
+		failure.reason = cacheapi.Broken
 	case failure.fetching, !failure.ambiguous:
-	case failure.reason == cache.Denied && !r.private && r.isMissing(ctx, failure.url):
-		failure.reason = cache.NotFound
+	case failure.reason == cacheapi.Denied && !r.private && r.isMissing(ctx, failure.url):
+		failure.reason = cacheapi.NotFound
 	case failure.reason.Absent() && r.private && r.authenticated(failure):
-		failure.reason = cache.Denied
+		failure.reason = cacheapi.Denied
 	}
-	e := &cache.Error{Reason: failure.reason, Source: cmp.Or(failure.throttled, source), Text: r.summarize(failure.output), RetryAfter: failure.retryAfter}
-	if failure.hint != "" && failure.reason == cache.Broken { // the problem is on this node, not on a host
+	e := &cacheapi.Error{Reason: failure.reason, Source: cmp.Or(failure.throttled, source), Text: r.summarize(failure.output), RetryAfter: failure.retryAfter}
+	if failure.hint != "" && failure.reason == cacheapi.Broken { // the problem is on this node, not on a host
 		e.Source = ""
 	}
 	if advice := r.advice(failure); advice != "" {
@@ -135,11 +135,11 @@ func (r *request) advice(failure *hostError) string {
 	switch {
 	case failure.hint != "":
 		return failure.hint
-	case failure.reason == cache.NotFound && (failure.ambiguous || failure.discovery) && r.private && !r.authenticated(failure):
+	case failure.reason == cacheapi.NotFound && (failure.ambiguous || failure.discovery) && r.private && !r.authenticated(failure):
 		return "no credentials were sent because the module has no entry in the --credentials file"
-	case failure.reason == cache.NotFound && failure.ambiguous && !r.private:
+	case failure.reason == cacheapi.NotFound && failure.ambiguous && !r.private:
 		return "repository not found or not visible; if it is private, ask the proxy operator to add " + pattern + " to --private"
-	case failure.reason != cache.Denied || strings.Contains(failure.output, notAllowed):
+	case failure.reason != cacheapi.Denied || strings.Contains(failure.output, notAllowed):
 		return ""
 	case !r.private:
 		return "the host denied access; if the module is private, ask the proxy operator to add " + pattern + " to --private and a token, " +

@@ -8,7 +8,7 @@ import (
 	"os/exec"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sys/command"
 )
 
@@ -41,7 +41,7 @@ func (d *Direct) runGo(ctx context.Context, env []string, args ...string) (*modu
 	exit, failed := errors.AsType[*command.ExitError](err)
 	switch {
 	case errors.Is(err, exec.ErrNotFound):
-		return nil, &cache.Error{Reason: cache.Broken, Source: source, Err: err, Text: "fetching from version control (direct) requires the go command, which was not found: " +
+		return nil, &cacheapi.Error{Reason: cacheapi.Broken, Source: source, Err: err, Text: "fetching from version control (direct) requires the go command, which was not found: " +
 			"install go on this node, or put a module proxy before \"direct\" in --upstream"}
 	case err == nil && decodeErr != nil:
 		return nil, internalError("parsing go command output", decodeErr)

@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/direct"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
@@ -26,7 +26,7 @@ func metaTag(content string) http.HandlerFunc {
 func wantUnavailable(t *testing.T, d *direct.Direct, names ...string) {
 	t.Helper()
 	for _, name := range names {
-		if data, err := fetch(t, d, name); err == nil || cache.ReasonOf(err).Absent() {
+		if data, err := fetch(t, d, name); err == nil || cacheapi.ReasonOf(err).Absent() {
 			t.Errorf("%s: got %q, %v, want an upstream failure", name, data, err)
 		}
 	}

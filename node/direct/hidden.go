@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/node/credentials"
@@ -49,7 +49,7 @@ func (r *request) findHiddenTags(ctx context.Context, path string, p page) ([]go
 	}
 	if p.hasLogin {
 		anonymous, err := r.requestPage(ctx, path, logins{})
-		if e, ok := errors.AsType[*hostError](err); err != nil && (!ok || !(e.reason.Absent() || e.reason == cache.Denied)) {
+		if e, ok := errors.AsType[*hostError](err); err != nil && (!ok || !(e.reason.Absent() || e.reason == cacheapi.Denied)) {
 			return nil, err
 		}
 		if tag, err := goimport.Select(anonymous.tags, path); err == nil {
@@ -108,7 +108,7 @@ func (r *request) rereadPage(ctx context.Context, path, root string) ([]goimport
 		}
 	}
 	return nil, &hostError{
-		verdict: verdict{reason: cache.Denied, hint: "ask the proxy operator to give the token API access, or to add a repository key to the --credentials file"},
+		verdict: verdict{reason: cacheapi.Denied, hint: "ask the proxy operator to give the token API access, or to add a repository key to the --credentials file"},
 		output:  "the repository exists, but its host sends this node no go-import tag", discovery: true,
 	}
 }
@@ -158,9 +158,9 @@ func (r *request) contradiction(ctx context.Context) error {
 		return nil
 	}
 	e, ok := errors.AsType[*hostError](err)
-	refused := errors.Is(err, credentials.ErrRejected) || (ok && (e.rejected || e.reason == cache.Denied) && !e.isMissingRepository())
+	refused := errors.Is(err, credentials.ErrRejected) || (ok && (e.rejected || e.reason == cacheapi.Denied) && !e.isMissingRepository())
 	// A code host under maintenance may respond to everything with a page that has no tag.
-	if (r.private && refused) || (sameHost && cache.IsOutage(r.explain(ctx, err))) {
+	if (r.private && refused) || (sameHost && cacheapi.IsOutage(r.explain(ctx, err))) {
 		return err
 	}
 	return nil

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/direct"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
@@ -40,11 +40,11 @@ func guardedHost(t *testing.T, p gitserver.Profile, login func(*direct.Config)) 
 }
 
 // wantListsFail checks the reason for each path, and that exactly a denial is reported as a rejection.
-func (h *host) wantListsFail(t *testing.T, want cache.Reason, paths ...string) {
+func (h *host) wantListsFail(t *testing.T, want cacheapi.Reason, paths ...string) {
 	t.Helper()
 	for _, path := range paths {
 		_, err := fetch(t, h.direct, path+"/@v/list")
-		if rejected := rejectedEntries(t, h.direct); cache.ReasonOf(err) != want || (len(rejected) > 0) != (want == cache.Denied) {
+		if rejected := rejectedEntries(t, h.direct); cacheapi.ReasonOf(err) != want || (len(rejected) > 0) != (want == cacheapi.Denied) {
 			t.Errorf("%s: got %v and the rejected entries %q, want %v", path, err, rejected, want)
 		}
 	}
@@ -58,9 +58,9 @@ func TestEachVendorReportsAbsenceOnlyToAcceptedCredentials(t *testing.T) {
 				t.Parallel()
 				h := guardedHost(t, gitserver.Profile{Manner: vendor}, login)
 				mustFetch(t, h.direct, team+"/@v/list")
-				h.wantListsFail(t, cache.NotFound, "git.example.com", "git.example.com/team", inSubgroup)
+				h.wantListsFail(t, cacheapi.NotFound, "git.example.com", "git.example.com/team", inSubgroup)
 				h.Guard("git.example.com", "me", "replaced")
-				h.wantListsFail(t, cache.Denied, inSubgroup, team, team+"/nested", team+".git")
+				h.wantListsFail(t, cacheapi.Denied, inSubgroup, team, team+"/nested", team+".git")
 			})
 		}
 	}
@@ -69,7 +69,7 @@ func TestEachVendorReportsAbsenceOnlyToAcceptedCredentials(t *testing.T) {
 func TestGitLabTokenThatMayOnlyCloneFindsProjectsInSubgroups(t *testing.T) {
 	t.Parallel()
 	h := guardedHost(t, gitserver.Profile{Manner: gitserver.GitLab, Token: gitserver.TokenCloneOnly}, loginKinds(t)["entry"])
-	h.wantListsFail(t, cache.NotFound, "git.example.com", "git.example.com/team")
+	h.wantListsFail(t, cacheapi.NotFound, "git.example.com", "git.example.com/team")
 	if got := h.Requests(); len(got) != 2 {
 		t.Errorf("got %v, want one request for each prefix", got)
 	}
@@ -77,10 +77,10 @@ func TestGitLabTokenThatMayOnlyCloneFindsProjectsInSubgroups(t *testing.T) {
 	for _, path := range []string{team, inSubgroup + "/z", inSubgroup} {
 		mustFetch(t, h.direct, path+"/@v/v1.0.0.mod")
 	}
-	if _, err := fetch(t, h.direct, inSubgroup+"/pkg/@v/v1.0.0.info"); cache.ReasonOf(err) != cache.NotFound {
+	if _, err := fetch(t, h.direct, inSubgroup+"/pkg/@v/v1.0.0.info"); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 		t.Errorf("a package: got %v, want NotFound", err)
 	}
-	h.wantListsFail(t, cache.NotFound, "git.example.com/team/sub", "git.example.com/team/sub/mistyped")
+	h.wantListsFail(t, cacheapi.NotFound, "git.example.com/team/sub", "git.example.com/team/sub/mistyped")
 }
 
 func TestSignInPageIsARejection(t *testing.T) {
@@ -100,7 +100,7 @@ func TestSignInPageIsARejection(t *testing.T) {
 					portal(w, r)
 				}
 			})
-			h.wantListsFail(t, cache.Denied, team, "git.example.com/vanity", team+".git")
+			h.wantListsFail(t, cacheapi.Denied, team, "git.example.com/vanity", team+".git")
 		})
 	}
 }
@@ -120,7 +120,7 @@ func TestPagesOfOwnersAndPackagesAreAbsentIfGitAcceptsTheLogin(t *testing.T) {
 			next.ServeHTTP(w, r)
 		}
 	})
-	h.wantListsFail(t, cache.NotFound, "git.example.com/team", team+"/pkg")
+	h.wantListsFail(t, cacheapi.NotFound, "git.example.com/team", team+"/pkg")
 }
 
 func TestRejectionByGitOverridesTheMissingPageOfAVanityPath(t *testing.T) {
@@ -130,5 +130,5 @@ func TestRejectionByGitOverridesTheMissingPageOfAVanityPath(t *testing.T) {
 	h.Name(vanity, team)
 	mustFetch(t, h.direct, vanity+"/@v/list")
 	h.Guard("git.example.com", "me", "replaced")
-	h.wantListsFail(t, cache.Denied, vanity)
+	h.wantListsFail(t, cacheapi.Denied, vanity)
 }

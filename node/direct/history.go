@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/node/direct/internal/clone"
 	"github.com/ringmod/ringmod/node/direct/internal/refs"
@@ -83,7 +83,7 @@ func (a *attempt) findCommit(ctx context.Context, prefix string) (refs.Ref, erro
 		return refs.Ref{}, unsearched
 	}
 	head, err := a.head(ctx) // it may be on no branch
-	if cache.ReasonOf(err).Absent() || (err == nil && !strings.HasPrefix(head.Commit, prefix)) {
+	if cacheapi.ReasonOf(err).Absent() || (err == nil && !strings.HasPrefix(head.Commit, prefix)) {
 		err = notFound("unknown revision " + prefix)
 	}
 	return head, err

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/polite"
@@ -64,14 +64,14 @@ func (r *request) withSlot(ctx context.Context, host *polite.Host, resource stri
 func (r *request) recordOutcome(ctx context.Context, host *polite.Host, began time.Time, pause time.Duration, err error) {
 	// The host repeats these errors for other modules, so they have only the phrase that was recognized.
 	switch e, ok := errors.AsType[*hostError](err); {
-	case err == nil, ok && (e.reason.Absent() || e.reason == cache.Denied):
+	case err == nil, ok && (e.reason.Absent() || e.reason == cacheapi.Denied):
 		host.Answered()
 	case !ok, ctx.Err() != nil:
 		host.Dropped()
-	case e.reason == cache.Busy:
+	case e.reason == cacheapi.Busy:
 		e.throttled, e.retryAfter = host.Name(), host.Refused(pause, pause > 0, "the host is refusing requests: "+e.matched)
 	case e.unreachable && !r.lacksHost(ctx, e):
-		host.Failed(r.target.String(), began, false, &cache.Error{Reason: e.reason, Source: source, Text: "cannot reach " + host.Name() + ": " + e.matched})
+		host.Failed(r.target.String(), began, false, &cacheapi.Error{Reason: e.reason, Source: source, Text: "cannot reach " + host.Name() + ": " + e.matched})
 	default:
 		host.Dropped()
 	}

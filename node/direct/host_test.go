@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/direct"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
@@ -48,7 +48,7 @@ func TestHostThatRespondsOnlyOverSSHIsNotMarkedDown(t *testing.T) {
 		var err error
 		for i := range 4 {
 			_, err = fetch(t, d, fmt.Sprintf("git.example.com/x%d.git/@v/list", i))
-			if cache.ReasonOf(err) != cache.Broken || !strings.Contains(err.Error(), test.want) {
+			if cacheapi.ReasonOf(err) != cacheapi.Broken || !strings.Contains(err.Error(), test.want) {
 				t.Errorf("got %v, want %q", err, test.want)
 			}
 		}
@@ -63,7 +63,7 @@ func TestThrottledVanityHostDoesNotThrottleTheCodeHost(t *testing.T) {
 	s, _ := vanityHost(t)
 	d, _ := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
 	s.Answer("go.example.com", page(http.StatusTooManyRequests, "text/plain", ""))
-	if _, err := fetch(t, d, vanityLib+"/@v/v1.0.0.info"); cache.ReasonOf(err) != cache.Busy || !strings.Contains(err.Error(), "go.example.com") {
+	if _, err := fetch(t, d, vanityLib+"/@v/v1.0.0.info"); cacheapi.ReasonOf(err) != cacheapi.Busy || !strings.Contains(err.Error(), "go.example.com") {
 		t.Errorf("got %v", err)
 	}
 	mustFetch(t, d, "code.example.com/lib/@v/v1.0.0.info")

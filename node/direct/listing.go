@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
@@ -94,10 +94,10 @@ func (r *request) repositoryKey(loc location) string {
 // listing returns the refs of the repository at loc, as of notBefore or later.
 func (r *request) listing(ctx context.Context, loc location, notBefore time.Time) (listing, error) {
 	if !goimport.AllowsGit(r.getenv("GOVCS"), loc.Prefix, privacy.Patterns(r.cfg.Private).Match(loc.Prefix)) {
-		return listing{}, &cache.Error{Reason: cache.Denied, Source: source, Text: notAllowed + " git for this module; see 'go help vcs'"}
+		return listing{}, &cacheapi.Error{Reason: cacheapi.Denied, Source: source, Text: notAllowed + " git for this module; see 'go help vcs'"}
 	}
 	if err := r.checkGit(); err != nil {
-		return listing{}, &cache.Error{Reason: cache.Broken, Text: err.Error() + "; ask the proxy operator to install it"}
+		return listing{}, &cacheapi.Error{Reason: cacheapi.Broken, Text: err.Error() + "; ask the proxy operator to install it"}
 	}
 	if err := r.checkRobots(ctx, loc); err != nil {
 		return listing{}, err
@@ -122,11 +122,11 @@ func (r *request) listing(ctx context.Context, loc location, notBefore time.Time
 // hash, without fetching the commits. path is the module that url is claimed to contain.
 //
 // url is not trusted, because a module proxy could name a host on the internal network. The error has the
-// reason cache.Broken if path's repository is at another URL, and NotFound or Gone if it is missing.
+// reason cacheapi.Broken if path's repository is at another URL, and NotFound or Gone if it is missing.
 func (d *Direct) RefsWith(ctx context.Context, path, url string, o call.Options) (map[string]string, error) {
 	list, err := target.ForModule(path, target.List)
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 	}
 	r, err := d.newRequest(ctx, list, o)
 	if err != nil {
@@ -141,7 +141,7 @@ func (d *Direct) RefsWith(ctx context.Context, path, url string, o call.Options)
 		r.storeImport(ctx, loc, true)
 	}
 	if loc.VCS != "git" || !slices.Contains(loc.urls(r.isInsecure(path)), strings.TrimPrefix(url, "git+")) && loc.URL != url {
-		return nil, &cache.Error{Reason: cache.Broken, Source: source, Text: "the module has moved to another repository or is not in a git repository"}
+		return nil, &cacheapi.Error{Reason: cacheapi.Broken, Source: source, Text: "the module has moved to another repository or is not in a git repository"}
 	}
 	l, err := r.listing(ctx, loc, r.began)
 	if err != nil {

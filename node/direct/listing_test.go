@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/direct"
 )
@@ -69,7 +69,7 @@ func TestCommitThatNoRefReachesIsNotFoundAlthoughTheCloneHasIt(t *testing.T) {
 	secret := h.repo.Commit(filesOf("secret"))
 	mustFetch(t, h.direct, team+"/@v/"+secret+".info")
 	h.repo.Git("reset", "--hard", "v1.0.0")
-	if _, err := fetch(t, h.direct, team+"/@v/"+secret+".info"); cache.ReasonOf(err) != cache.NotFound {
+	if _, err := fetch(t, h.direct, team+"/@v/"+secret+".info"); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 		t.Errorf("got %v, want NotFound", err)
 	}
 }
@@ -89,7 +89,7 @@ func TestMaintenancePageIsAFailureAndNotAnEmptyRepository(t *testing.T) {
 	var invalidated time.Time
 	h := newHost(t, func(cfg *direct.Config) { cfg.Invalidated = func(string) time.Time { return invalidated } })
 	h.Repo("git.example.com/empty")
-	if _, err := fetch(t, h.direct, "git.example.com/empty/@v/list"); cache.ReasonOf(err) != cache.NotFound {
+	if _, err := fetch(t, h.direct, "git.example.com/empty/@v/list"); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 		t.Errorf("an empty repository: got %v, want NotFound", err)
 	}
 	mustFetch(t, h.direct, team+"/@v/list")

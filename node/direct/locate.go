@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/node/direct/internal/shared"
@@ -109,7 +109,7 @@ func (r *request) discover(ctx context.Context, notBefore time.Time) (location, 
 	case notBefore.Before(r.began): // one of the pages may be outdated
 		return r.discover(ctx, r.began)
 	}
-	return location{}, &hostError{verdict: verdict{reason: cache.NotFound}, discovery: true, output: "the path and its prefix disagree about the go-import tag"}
+	return location{}, &hostError{verdict: verdict{reason: cacheapi.NotFound}, discovery: true, output: "the path and its prefix disagree about the go-import tag"}
 }
 
 // pageKey identifies a page. Its content can depend on the credentials.
@@ -135,7 +135,7 @@ func (r *request) tagOn(ctx context.Context, path string, notBefore time.Time) (
 	tag, err := goimport.Select(p.tags, r.target.Path)
 	if err != nil {
 		r.pages.Remove(key) // the module may be added at any moment
-		return location{}, &hostError{verdict: verdict{reason: cache.NotFound}, discovery: true, hasLogin: p.hasLogin, output: err.Error()}
+		return location{}, &hostError{verdict: verdict{reason: cacheapi.NotFound}, discovery: true, hasLogin: p.hasLogin, output: err.Error()}
 	}
 	return location{Tag: tag, seen: seen}, nil
 }

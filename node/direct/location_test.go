@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/direct"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
@@ -59,10 +59,10 @@ func TestLastKnownRepositoryIsUsedWhileTheVanityHostIsDown(t *testing.T) {
 			t.Errorf("%s: got %.200q, want %q", name, got, want)
 		}
 	}
-	if _, err := fetch(t, d, vanityLib+"/pkg/@v/list"); cache.ReasonOf(err) != cache.NotFound {
+	if _, err := fetch(t, d, vanityLib+"/pkg/@v/list"); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 		t.Errorf("a package: got %v, want NotFound", err)
 	}
-	if _, err := fetch(t, d, "go.example.com/other/@v/list"); cache.ReasonOf(err).Absent() || err == nil {
+	if _, err := fetch(t, d, "go.example.com/other/@v/list"); cacheapi.ReasonOf(err).Absent() || err == nil {
 		t.Errorf("a module that was never fetched: got %v, want an upstream failure", err)
 	}
 }
@@ -82,7 +82,7 @@ func TestLastKnownRepositoryIsUsedWhileTheVanityHostHangs(t *testing.T) {
 	if got := mustFetch(t, d, vanityLib+"/@v/list"); got != "v1.0.0\n" {
 		t.Errorf("got %q", got)
 	}
-	if _, err := fetch(t, d, "go.example.com/other/@v/list"); cache.ReasonOf(err) != cache.Slow {
+	if _, err := fetch(t, d, "go.example.com/other/@v/list"); cacheapi.ReasonOf(err) != cacheapi.Slow {
 		t.Errorf("a module that was never fetched: got %v, want Slow", err)
 	}
 }
@@ -108,7 +108,7 @@ func TestRepositoryLocationIsLearnedFromOtherNodes(t *testing.T) {
 	s.Down("go.example.com")
 	others := []grpc.ClientConnInterface{peerConn{direct.New(direct.Config{Dir: t.TempDir()})}, peerConn{peer}}
 	d, _ := newDirect(t, nil, withServer(s, func(cfg *direct.Config) { cfg.Others = func() []grpc.ClientConnInterface { return others } }))
-	if _, err := fetch(t, d, vanityLib+"/pkg/@v/list"); cache.ReasonOf(err) != cache.NotFound {
+	if _, err := fetch(t, d, vanityLib+"/pkg/@v/list"); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 		t.Errorf("a package: got %v, want NotFound", err)
 	}
 	others = nil
@@ -145,7 +145,7 @@ func TestMovedCallbackRunsWhenTheGoImportTagDisappearsAndReturns(t *testing.T) {
 	mustFetch(t, d, vanityLib+"/@v/v1.0.0.info")
 	s.Answer("go.example.com", html("<html><head><title>go.example.com is for sale</title></head></html>"))
 	for _, path := range []string{vanityLib + "/pkg", vanityLib, vanityLib} {
-		if _, err := fetch(t, d, path+"/@v/list"); cache.ReasonOf(err) != cache.NotFound {
+		if _, err := fetch(t, d, path+"/@v/list"); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 			t.Errorf("%s: got %v, want NotFound", path, err)
 		}
 	}

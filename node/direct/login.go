@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -35,7 +35,7 @@ func (r *request) withCredentials(ctx context.Context, repository string, send f
 			return err
 		}
 		r.recognizeRejection(failure)
-		if refused := failure.rejected || failure.ambiguous || failure.reason == cache.Denied; !refused {
+		if refused := failure.rejected || failure.ambiguous || failure.reason == cacheapi.Denied; !refused {
 			return err
 		}
 		switch isNew, retry := r.cfg.Credentials.AwaitNewToken(ctx, e, sent); {

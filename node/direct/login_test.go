@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/direct"
@@ -49,7 +49,7 @@ func TestRejectedCredentialsAreReportedUntilTheyWork(t *testing.T) {
 		h := newHost(t, withEntry(t, "git.example.com/team: {login: me, password: first}"))
 		h.Guard(guarded, "me", "second")
 		_, err := fetch(t, h.direct, team+"/@v/list")
-		if got := rejectedEntries(t, h.direct); cache.ReasonOf(err) != cache.Denied || !slices.Equal(got, []string{"git.example.com/team"}) {
+		if got := rejectedEntries(t, h.direct); cacheapi.ReasonOf(err) != cacheapi.Denied || !slices.Equal(got, []string{"git.example.com/team"}) {
 			t.Errorf("%s: got %v and the rejected entries %q", guarded, err, got)
 		}
 		h.Guard(guarded, "me", "first")

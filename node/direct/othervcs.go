@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/credentials"
@@ -48,7 +48,7 @@ func (r *request) fetchWithGo(ctx context.Context, loc location) (*upstream.Resp
 	if err == nil {
 		return resp, nil
 	}
-	if err = r.explain(ctx, err); !cache.ReasonOf(err).Absent() {
+	if err = r.explain(ctx, err); !cacheapi.ReasonOf(err).Absent() {
 		modCache.Discard()
 	}
 	return nil, err

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/node/credentials"
@@ -126,7 +126,7 @@ func (r *request) authenticatedPage(ctx context.Context, path string) (p page, e
 	// The go command calls helpers only after a denial. But GitLab responds to an anonymous request for a
 	// private subgroup by naming the wrong repository.
 	err = get(r.private)
-	if e, ok := errors.AsType[*hostError](err); ok && e.reason == cache.Denied && !r.private && r.hasHelpers(ctx) {
+	if e, ok := errors.AsType[*hostError](err); ok && e.reason == cacheapi.Denied && !r.private && r.hasHelpers(ctx) {
 		err = get(true)
 	}
 	return p, err
@@ -193,26 +193,26 @@ func pageFailure(err error) error {
 	e := &hostError{verdict: matchVerdict(err.Error()), discovery: true, output: "cannot read the go-import page: " + err.Error()}
 	switch {
 	case errors.Is(err, errInsecureRedirect):
-		e.reason = cache.NotFound
+		e.reason = cacheapi.NotFound
 	case errors.Is(err, context.DeadlineExceeded):
-		e.verdict = verdict{reason: cache.Slow, unreachable: true, matched: "timed out"}
+		e.verdict = verdict{reason: cacheapi.Slow, unreachable: true, matched: "timed out"}
 	case e.reason.Absent():
-		e.reason = cache.Broken
+		e.reason = cacheapi.Broken
 	}
 	return e
 }
 
 func verdictOfStatus(status int) verdict {
-	v := verdict{reason: cache.Broken, matched: fmt.Sprint(status, " ", http.StatusText(status))}
+	v := verdict{reason: cacheapi.Broken, matched: fmt.Sprint(status, " ", http.StatusText(status))}
 	switch status {
 	case http.StatusNotFound, http.StatusBadRequest, http.StatusUnavailableForLegalReasons:
-		v.reason = cache.NotFound
+		v.reason = cacheapi.NotFound
 	case http.StatusGone:
-		v.reason = cache.Gone
+		v.reason = cacheapi.Gone
 	case http.StatusUnauthorized, http.StatusForbidden:
-		v.reason, v.rejected = cache.Denied, status == http.StatusUnauthorized
+		v.reason, v.rejected = cacheapi.Denied, status == http.StatusUnauthorized
 	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
-		v.reason = cache.Busy
+		v.reason = cacheapi.Busy
 	}
 	return v
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/direct"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
@@ -64,12 +64,12 @@ func TestFetchInterpretsGoImportPagesAsTheGoCommandDoes(t *testing.T) {
 		tag            = `<meta name="go-import" content="go.example.com/lib git https://code.example.com/lib.git">`
 		sub            = `<meta name="go-import" content="go.example.com/deep git https://code.example.com/mono.git go/deep">`
 		code           = `<script>if (a < b && c) { x = '</' + y }</script>`
-		exists, absent = cache.Internal, cache.NotFound
+		exists, absent = cacheapi.Internal, cacheapi.NotFound
 	)
 	for _, tt := range []struct {
 		name, version string
 		page          http.HandlerFunc
-		want          cache.Reason
+		want          cacheapi.Reason
 	}{
 		{"govanityurls", lib, html("<!DOCTYPE html>\n<html>\n<head>\n<meta http-equiv=\"Content-Type\" content=\"text/html; charset=utf-8\"/>\n" + tag +
 			"\n<meta name=\"go-source\" content=\"go.example.com/lib _ _ _\">\n</head>\n<body>\nNothing to see here\n</body>\n</html>"), exists},
@@ -92,8 +92,8 @@ func TestFetchInterpretsGoImportPagesAsTheGoCommandDoes(t *testing.T) {
 		{"a login page", lib, redirectTo("https://sso.example.com/login?go-get=1"), absent},
 		{"a redirect to http", lib, redirectTo("http://go.example.com/lib?go-get=1"), absent},
 		{"a server that rejects the query", lib, page(http.StatusBadRequest, "text/html", "<html></html>"), absent},
-		{"a CDN error page", lib, page(522, "text/html", "<html><head><title>522</title></head></html>"), cache.Broken},
-		{"a challenge for browsers", lib, page(http.StatusForbidden, "text/html", "<html><head><title>Just a moment...</title></head></html>"), cache.Denied},
+		{"a CDN error page", lib, page(522, "text/html", "<html><head><title>522</title></head></html>"), cacheapi.Broken},
+		{"a challenge for browsers", lib, page(http.StatusForbidden, "text/html", "<html><head><title>Just a moment...</title></head></html>"), cacheapi.Denied},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -106,7 +106,7 @@ func TestFetchInterpretsGoImportPagesAsTheGoCommandDoes(t *testing.T) {
 			d, _ := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
 			path, version, _ := strings.Cut(tt.version, "@")
 			data, err := fetch(t, d, path+"/@v/"+version+".info")
-			if want := goListOrigin(t, s, tt.version); (err == nil) != (want != nil) || err != nil && cache.ReasonOf(err) != tt.want {
+			if want := goListOrigin(t, s, tt.version); (err == nil) != (want != nil) || err != nil && cacheapi.ReasonOf(err) != tt.want {
 				t.Fatalf("got %s, %v, want reason %v; the go command reports %s", data, err, tt.want, want)
 			} else if err != nil {
 				return

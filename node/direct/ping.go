@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/sys/command"
@@ -80,7 +80,7 @@ func (r *request) siteHangs(ctx context.Context) bool {
 }
 
 func (d *Direct) isThrottled(ctx context.Context, host string) bool {
-	return cache.ReasonOf(d.cfg.Hosts.Host(host, polite.Repository).PassWith(ctx, time.Now(), call.Options{})) == cache.Busy
+	return cacheapi.ReasonOf(d.cfg.Hosts.Host(host, polite.Repository).PassWith(ctx, time.Now(), call.Options{})) == cacheapi.Busy
 }
 
 // pingWeb fails unless an HTTPS server sends any response.
@@ -110,7 +110,7 @@ func (r *request) pingRepository(ctx context.Context, loc location) (timedOut bo
 		if e, ok := errors.AsType[*hostError](err); err == nil || ok && !e.unreachable && e.pattern != nil {
 			responded.Store(true)
 			stop()
-		} else if ctx.Err() != nil || ok && e.reason == cache.Slow {
+		} else if ctx.Err() != nil || ok && e.reason == cacheapi.Slow {
 			waited.Store(true)
 		}
 	}

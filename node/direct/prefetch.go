@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/node/polite"
 )
@@ -28,14 +28,14 @@ func (d *Direct) admitPrefetch(ctx context.Context, path string, o call.Options)
 	case <-o.Demand.Done():
 		return func() {}, nil
 	case <-ctx.Done():
-		return nil, &cache.Error{Reason: cache.Busy, Source: source, Text: "too many prefetches", Err: ctx.Err()}
+		return nil, &cacheapi.Error{Reason: cacheapi.Busy, Source: source, Text: "too many prefetches", Err: ctx.Err()}
 	case slots <- struct{}{}:
 	}
 	if _, loc := d.knownLocation(ctx, path); loc.URL != "" { // the host must have room for a prefetch too
 		leaveHost, err := d.cfg.Hosts.Host(loc.hostname(), polite.Repository).EnterWith(ctx, false, time.Now(), o)
 		if err != nil {
 			<-slots
-			return nil, &cache.Error{Reason: cache.Busy, Source: source, Text: "the host accepts no prefetches", Err: err}
+			return nil, &cacheapi.Error{Reason: cacheapi.Busy, Source: source, Text: "the host accepts no prefetches", Err: err}
 		}
 		leaveHost()
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -64,7 +64,7 @@ func (d *Direct) moved(ctx context.Context, root, before, now string) {
 // longer serves a recorded go-import tag. Only list requests are checked, because one node
 // handles all of them for a given module.
 func (d *Direct) detectLostTag(ctx context.Context, t target.Target, err error) {
-	if t.Kind != target.List || !errors.Is(err, errDiscovery) || !cache.ReasonOf(err).Absent() {
+	if t.Kind != target.List || !errors.Is(err, errDiscovery) || !cacheapi.ReasonOf(err).Absent() {
 		return
 	}
 	d.syncRecords(ctx, t.Path)
@@ -125,13 +125,13 @@ func (d *Direct) lastLocation(path string) (p goimport.Location, guessed bool) {
 // failed with err. It returns err unless that repository has the file or reports it missing.
 func (r *request) fetchFromLastLocation(ctx context.Context, err error) (*upstream.Response, error) {
 	path := r.target.Path
-	if cache.ReasonOf(err).Absent() {
+	if cacheapi.ReasonOf(err).Absent() {
 		if gitErr := r.contradiction(ctx); gitErr != nil {
 			return nil, gitErr
 		}
 	}
 	r.detectLostTag(ctx, r.target, err)
-	if !cache.IsOutage(err) || ctx.Err() != nil {
+	if !cacheapi.IsOutage(err) || ctx.Err() != nil {
 		return nil, err
 	}
 	r.syncRecords(ctx, path)
@@ -152,7 +152,7 @@ func (r *request) fetchFromLastLocation(ctx context.Context, err error) (*upstre
 	if fallbackErr == nil {
 		return resp, nil
 	}
-	if fallbackErr = r.explain(ctx, fallbackErr); cache.ReasonOf(fallbackErr).Absent() {
+	if fallbackErr = r.explain(ctx, fallbackErr); cacheapi.ReasonOf(fallbackErr).Absent() {
 		return nil, fallbackErr
 	}
 	log.WarnContext(ctx, "last known repository also failed", "err", fallbackErr)

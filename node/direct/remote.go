@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/node/credentials"
@@ -48,7 +48,7 @@ func (r *request) runConfiguredGit(ctx context.Context, loc location, url, confi
 		if loc.unconfirmed && !r.private {
 			guard, err := r.startGuard(ctx, url)
 			if err != nil {
-				return &cache.Error{Reason: cache.Broken, Source: source, Text: err.Error(), Err: err}
+				return &cacheapi.Error{Reason: cacheapi.Broken, Source: source, Text: err.Error(), Err: err}
 			}
 			defer guard.close()
 			env = slices.Concat(env, guard.environ())
@@ -125,13 +125,13 @@ func (r *request) listRefs(ctx context.Context, loc location, preferred string) 
 		for _, url := range urls {
 			l, err = r.listRefsAt(ctx, loc, url)
 			e, failed := errors.AsType[*hostError](err)
-			if !failed || e.reason == cache.Busy {
+			if !failed || e.reason == cacheapi.Busy {
 				return err
 			}
 			failures = append(failures, e)
 		}
 		e := mostTelling(failures)
-		if e.reason == cache.Broken { // any of the protocols may work next time
+		if e.reason == cacheapi.Broken { // any of the protocols may work next time
 			for _, other := range failures {
 				e.transience = max(e.transience, other.transience)
 			}
@@ -154,7 +154,7 @@ func mostTelling(failures []*hostError) *hostError {
 	}
 	e := failures[i]
 	scheme, _, _ := strings.Cut(e.url, "://")
-	e.reason, e.output = cache.Broken, "the host is unreachable over other protocols, and "+strings.ToUpper(scheme)+" failed with: "+e.output
+	e.reason, e.output = cacheapi.Broken, "the host is unreachable over other protocols, and "+strings.ToUpper(scheme)+" failed with: "+e.output
 	return e
 }
 
@@ -205,7 +205,7 @@ func (r *request) advertisement(ctx context.Context, url string) (moved string, 
 		case isSignIn(resp):
 			pageErr = signInError(url, logins.covers(withoutScheme(url)))
 		case resp.StatusCode == http.StatusOK && contentType != "":
-			pageErr = &hostError{verdict: verdict{reason: cache.Broken}, url: url, output: "the host sent a web page instead of the repository's refs"}
+			pageErr = &hostError{verdict: verdict{reason: cacheapi.Broken}, url: url, output: "the host sent a web page instead of the repository's refs"}
 		}
 		return resp.Body.Close()
 	})

@@ -3,7 +3,7 @@ package direct
 import (
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -69,6 +69,6 @@ func (r *request) planRetry(host *outcomes.Record, large bool, e *hostError, ear
 	default:
 		return dropBackoff.Delay(earlier), true
 	}
-	host.Note(outcomes.Event{Kind: outcomes.Errors, Subject: workload(large), Module: r.target.Path, Err: &cache.Error{Reason: e.reason, Text: e.matched}})
+	host.Note(outcomes.Event{Kind: outcomes.Errors, Subject: workload(large), Module: r.target.Path, Err: &cacheapi.Error{Reason: e.reason, Text: e.matched}})
 	return min(max(time.Since(outage.First), minOverloadPause), maxOverloadPause), false
 }

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
 
@@ -56,7 +56,7 @@ func TestHostThatStaysOverloadedIsThrottled(t *testing.T) {
 	h := newHost(t)
 	h.setProfile(t, gitserver.Profile{Manner: gitserver.GitLab, Overloads: 3})
 	_, err := fetch(t, h.direct, team+"/@v/v1.0.0.mod")
-	if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.Busy || e.RetryAfter <= 0 {
+	if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.Busy || e.RetryAfter <= 0 {
 		t.Errorf("got %v, want Busy with a delay", err)
 	}
 }
@@ -99,7 +99,7 @@ func TestBranchesThatMoveBetweenAnyTwoConnectionsAreFetchedByName(t *testing.T) 
 		t.Errorf("got %s", got)
 	}
 	h.wantCommit(t, old, old)
-	if _, err := fetch(t, h.direct, team+"/@v/0123456.info"); cache.ReasonOf(err) != cache.NotFound {
+	if _, err := fetch(t, h.direct, team+"/@v/0123456.info"); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 		t.Errorf("an unknown hash: got %v, want NotFound", err)
 	}
 }
@@ -160,7 +160,7 @@ func TestFailedLoginIsARejectionWhateverTheHostAdds(t *testing.T) {
 	} {
 		d := failingDirect(t, inClone+output, withEntry(t, "git.example.com: {token: hunter2}"))
 		_, err := fetch(t, d, team+"/@v/list")
-		if got := rejectedEntries(t, d); cache.ReasonOf(err) != cache.Denied || len(got) != want {
+		if got := rejectedEntries(t, d); cacheapi.ReasonOf(err) != cacheapi.Denied || len(got) != want {
 			t.Errorf("%q: got %v and the rejected entries %q, want %d", output, err, got, want)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 var (
@@ -29,7 +29,7 @@ func isSignIn(resp *http.Response) bool {
 
 // signInError is the failure of a request for the repository at url that has led to a sign-in page.
 func signInError(url string, hasLogin bool) *hostError {
-	return &hostError{verdict: verdict{reason: cache.Denied, rejected: true}, url: url, hasLogin: hasLogin, output: "the host responded with its sign-in page"}
+	return &hostError{verdict: verdict{reason: cacheapi.Denied, rejected: true}, url: url, hasLogin: hasLogin, output: "the host responded with its sign-in page"}
 }
 
 // recognizeRejection corrects the verdict for the rejections that git does not report as such.

@@ -4,12 +4,12 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // verdict is a rule that classifies the error output matching its pattern.
 type verdict struct {
-	reason  cache.Reason
+	reason  cacheapi.Reason
 	pattern *regexp.Regexp
 	// ambiguous marks messages that hosts use both for missing repositories and for hidden ones.
 	ambiguous   bool
@@ -71,27 +71,27 @@ var (
 // for a host failure, nor a host failure for a missing module.
 var verdicts = []verdict{
 	// Problems on this node.
-	{reason: cache.Broken, pattern: anyOf(`No user exists for uid (\d+)`), hint: "ssh requires a user name for UID $1 on this node: " +
+	{reason: cacheapi.Broken, pattern: anyOf(`No user exists for uid (\d+)`), hint: "ssh requires a user name for UID $1 on this node: " +
 		"ask the proxy operator to add it to /etc/passwd or to use a token instead of the SSH key"},
-	{reason: cache.Broken, pattern: anyOf(
+	{reason: cacheapi.Broken, pattern: anyOf(
 		`exec: "(\S+)": executable file not found`, `cannot run (\S+): No such file`, `\b(ssh|git|hg): (?:command )?not found`, `'(remote-\w+)' is not a git command`,
 	), hint: "$1$2$3$4 is not installed on this node; ask the proxy operator to install it"},
-	{reason: cache.Broken, pattern: anyOf(diskFull.String(), `[Rr]ead-only file system`), hint: "this node cannot write to its --data-dir"},
-	{reason: cache.Broken, pattern: anyOf(
+	{reason: cacheapi.Broken, pattern: anyOf(diskFull.String(), `[Rr]ead-only file system`), hint: "this node cannot write to its --data-dir"},
+	{reason: cacheapi.Broken, pattern: anyOf(
 		`[Tt]oo many open files`, `(unable to|cannot) fork`, `fork/exec \S+: resource temporarily unavailable`, `[Cc]annot allocate memory`,
 	), hint: "this node ran out of file descriptors, processes or memory; ask the proxy operator to raise its limits"},
-	{reason: cache.Broken, pattern: anyOf(`requires (go >= \S+) \(running`), hint: "this module is not in a git repository and requires $1 on this node; ask the proxy operator to upgrade Go"},
-	{reason: cache.Broken, pattern: anyOf(
+	{reason: cacheapi.Broken, pattern: anyOf(`requires (go >= \S+) \(running`), hint: "this module is not in a git repository and requires $1 on this node; ask the proxy operator to upgrade Go"},
+	{reason: cacheapi.Broken, pattern: anyOf(
 		`CONNECT tunnel failed`, `from proxy after CONNECT`, `Could not resolve proxy`, `proxyconnect tcp`, `Proxy Authentication Required`,
 	), hint: "this node cannot reach the host through its forward proxy (HTTPS_PROXY)"},
 
 	// Denied access and rate limiting.
-	{reason: cache.Denied, pattern: anyOf(notAllowed)},
-	{reason: cache.Denied, rejected: true, pattern: anyOf(`HOST IDENTIFICATION HAS CHANGED`), hint: "the SSH host key has changed; ask the proxy operator to verify the new key " +
+	{reason: cacheapi.Denied, pattern: anyOf(notAllowed)},
+	{reason: cacheapi.Denied, rejected: true, pattern: anyOf(`HOST IDENTIFICATION HAS CHANGED`), hint: "the SSH host key has changed; ask the proxy operator to verify the new key " +
 		"against the host's published keys and replace it in known-hosts in the --credentials file or in ~/.ssh/known_hosts"},
-	{reason: cache.Denied, pattern: anyOf(hostUnknown), hint: "unknown SSH host key; ask the proxy operator to verify the output of 'ssh-keyscan HOST' " +
+	{reason: cacheapi.Denied, pattern: anyOf(hostUnknown), hint: "unknown SSH host key; ask the proxy operator to verify the output of 'ssh-keyscan HOST' " +
 		"against the host's published keys and add it to known-hosts in the --credentials file or to ~/.ssh/known_hosts"},
-	{reason: cache.Denied, ambiguous: true, pattern: anyOf(
+	{reason: cacheapi.Denied, ambiguous: true, pattern: anyOf(
 		`could not read (Username|Password)`, `terminal prompts disabled`, // no credentials were sent; GitHub also prompts for nonexistent repositories
 		`could not be found or you don't have permission`, `GitLab: The project you were looking for could not be found`, // GitLab
 		`TF401019`, `TF200016`, `do not have permissions? `, // Azure DevOps, Bitbucket Data Center
@@ -99,35 +99,35 @@ var verdicts = []verdict{
 		`does not exist or you do not have access`, `Cannot find repository`, // Gogs, Gitea, Forgejo
 		`DENIED by fallthru`, `access denied or repository not exported`, // gitolite, git daemon
 	)},
-	{reason: cache.Busy, pattern: anyOf(`429 Too Many Requests`, `returned error: 429`, `HTTP Error 429`, `[Rr]ate limit`)},
-	{reason: cache.Busy, transience: overloaded, pattern: anyOf(
+	{reason: cacheapi.Busy, pattern: anyOf(`429 Too Many Requests`, `returned error: 429`, `HTTP Error 429`, `[Rr]ate limit`)},
+	{reason: cacheapi.Busy, transience: overloaded, pattern: anyOf(
 		`503 Service Unavailable`, `returned error: 503`, `HTTP Error 503`, `unable to handle this request due to load`, // the last is GitLab's
 		`(?i:(is|are|currently) (overloaded|too busy)|server is busy|under heavy load|too many (concurrent|connections)|maximum (queue size|time in concurrency queue))`,
 	)},
-	{reason: cache.Denied, rejected: true, pattern: loginRejected},
-	{reason: cache.Denied, pattern: anyOf(`Access denied`, `not authorized to`, `returned error: 403`, `403 Forbidden`, `HTTP Error 403`, `http authorization required`)},
+	{reason: cacheapi.Denied, rejected: true, pattern: loginRejected},
+	{reason: cacheapi.Denied, pattern: anyOf(`Access denied`, `not authorized to`, `returned error: 403`, `403 Forbidden`, `HTTP Error 403`, `http authorization required`)},
 
 	// Network and server failures.
-	{reason: cache.Slow, unreachable: true, pattern: anyOf(`i/o timeout`, `[Cc]onnection timed out`, `Timeout was reached`, `TLS handshake timeout`, `Operation timed out`)},
-	{reason: cache.Slow, pattern: anyOf(`timed out`, `deadline exceeded`, `Operation too slow`)},
-	{reason: cache.Broken, unreachable: true, pattern: anyOf(
+	{reason: cacheapi.Slow, unreachable: true, pattern: anyOf(`i/o timeout`, `[Cc]onnection timed out`, `Timeout was reached`, `TLS handshake timeout`, `Operation timed out`)},
+	{reason: cacheapi.Slow, pattern: anyOf(`timed out`, `deadline exceeded`, `Operation too slow`)},
+	{reason: cacheapi.Broken, unreachable: true, pattern: anyOf(
 		`Could not resolve host`, `no such host`, `server misbehaving`, `[Cc]onnection refused`, `Failed to connect`, `Couldn't connect`,
 		`\w* ?is unreachable`, `No route to host`, `no route to host`, `[Cc]onnection reset`, `Connection closed by `, loginCut.String(),
 	)},
-	{reason: cache.Broken, pattern: anyOf(
+	{reason: cacheapi.Broken, pattern: anyOf(
 		interrupted.String(), hashRefused.String(), `RPC failed`,
 		`x509: `, `SSL certificate`, `certificate verif`, `tls: `, `TLS handshake`, `gnutls_handshake`,
 		`SSL_(ERROR|connect)`, `returned error: 5`, `HTTP Error 5`, `50\d (Internal Server Error|Bad Gateway|Gateway Time-?out)`,
 	)},
 
 	// Missing repositories and modules.
-	{reason: cache.Gone, pattern: anyOf(`410 Gone`)},
-	{reason: cache.Gone, ambiguous: true, rejected: true, pattern: anyOf(`returned error: 410`)}, // Bitbucket, for a retired app password
-	{reason: cache.NotFound, pattern: anyOf(
+	{reason: cacheapi.Gone, pattern: anyOf(`410 Gone`)},
+	{reason: cacheapi.Gone, ambiguous: true, rejected: true, pattern: anyOf(`returned error: 410`)}, // Bitbucket, for a retired app password
+	{reason: cacheapi.NotFound, pattern: anyOf(
 		`404 Not Found`, `no go-import meta tag`, `XML syntax error`, `can't decode XML`, `go-get=1: (400|451) `, `returned error: 451`, `create zip: `, `zip file too large`,
 	)},
-	{reason: cache.NotFound, ambiguous: true, pattern: anyOf(`' not found`, `epository not found`, `returned error: 404`, `HTTP Error 404`, `does not appear to be a git repository`)},
-	{reason: cache.Denied, ambiguous: true, pattern: anyOf(`correct access rights`)}, // git's generic SSH error, with no further detail
+	{reason: cacheapi.NotFound, ambiguous: true, pattern: anyOf(`' not found`, `epository not found`, `returned error: 404`, `HTTP Error 404`, `does not appear to be a git repository`)},
+	{reason: cacheapi.Denied, ambiguous: true, pattern: anyOf(`correct access rights`)}, // git's generic SSH error, with no further detail
 }
 
 const (
@@ -159,7 +159,7 @@ func isVerdictOfGo(output string) bool {
 // matchGoVerdict classifies the output of a go command that has contacted a host.
 func matchGoVerdict(output string) verdict {
 	if invalidModule.MatchString(output) {
-		return verdict{reason: cache.NotFound, pattern: invalidModule}
+		return verdict{reason: cacheapi.NotFound, pattern: invalidModule}
 	}
 	return matchVerdict(output)
 }
@@ -176,13 +176,13 @@ func matchVerdict(output string) verdict {
 			v.hint = string(v.pattern.ExpandString(nil, v.hint, text, match))
 			v.matched = text[match[0]:match[1]]
 			v.rejected = v.rejected || (v.ambiguous && loginRejected.MatchString(output))
-			if v.reason == cache.Broken && v.hint == "" {
+			if v.reason == cacheapi.Broken && v.hint == "" {
 				v.transience = transienceOf(output)
 			}
 			return v
 		}
 	}
-	return verdict{reason: cache.Broken}
+	return verdict{reason: cacheapi.Broken}
 }
 
 func transienceOf(output string) transience {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/direct"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -21,15 +21,15 @@ import (
 func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 	t.Parallel()
 	const (
-		invalid, absent, denied  = cache.NotFound, cache.NotFound, cache.Denied
-		broken, slow, busy, gone = cache.Broken, cache.Slow, cache.Busy, cache.Gone
+		invalid, absent, denied  = cacheapi.NotFound, cacheapi.NotFound, cacheapi.Denied
+		broken, slow, busy, gone = cacheapi.Broken, cacheapi.Slow, cacheapi.Busy, cacheapi.Gone
 		git                      = inClone
 		ssh                      = "\n\tfatal: Could not read from remote repository.\n\t\n\tPlease make sure you have the correct access rights\n\tand the repository exists."
 		discovery                = "unrecognized import path \"git.example.com/team/x\": "
 	)
 	for _, test := range []struct {
 		output          string
-		public, private cache.Reason
+		public, private cacheapi.Reason
 	}{
 		{"invalid version: go.mod is missing module path at revision v1.0.0", invalid, invalid},
 		{"invalid version: sub/go.mod has malformed module path \"503 Service Unavailable\" at revision sub/v1.0.0", invalid, invalid},
@@ -113,7 +113,7 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 		{discovery + "https fetch: Get \"https://git.example.com/team/x?go-get=1\": dial tcp 192.0.2.1:443: connect: connection refused", broken, broken},
 		{discovery + "https fetch: Get \"https://git.example.com/team/x?go-get=1\": net/http: TLS handshake timeout", slow, slow},
 	} {
-		for private, want := range map[string]cache.Reason{"": test.public, "git.example.com": test.private} {
+		for private, want := range map[string]cacheapi.Reason{"": test.public, "git.example.com": test.private} {
 			t.Run("", func(t *testing.T) {
 				t.Parallel() // transient failures are repeated after pauses
 				d := failingDirect(t, test.output, func(cfg *direct.Config) {
@@ -126,12 +126,12 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 					}
 				})
 				_, err := fetch(t, d, "git.example.com/team/x/@v/v1.0.0.mod")
-				e, ok := errors.AsType[*cache.Error](err)
+				e, ok := errors.AsType[*cacheapi.Error](err)
 				if strings.Contains(test.output, "remote: ") && ok && e.Source == "" {
 					t.Errorf("%q: a host's failure is attributed to this node: %v", test.output, err)
 				}
 				if !ok || e.Reason != want || strings.Contains(e.Text, "\n") || strings.Contains(e.Text, "/mod/cache/vcs") {
-					t.Errorf("private %q: %q: got %v (%v), want %v", private, test.output, err, cache.ReasonOf(err), want)
+					t.Errorf("private %q: %q: got %v (%v), want %v", private, test.output, err, cacheapi.ReasonOf(err), want)
 				}
 			})
 		}
@@ -147,14 +147,14 @@ func TestNodeWithoutCredentialsDistinguishesDeniedAccessFromAMissingRepository(t
 	for _, test := range []struct {
 		output, private string
 		page            int
-		want            cache.Reason
+		want            cacheapi.Reason
 		text            string
 	}{
-		{login, "git.example.com", 404, cache.Denied, "this node has no credentials"},
-		{login, "", 404, cache.NotFound, "add git.example.com/team to --private"},
-		{login, "", 200, cache.Denied, "add git.example.com/team to --private"},
-		{login, "", 0, cache.Denied, "add git.example.com/team to --private"},
-		{absent, "git.example.com", 404, cache.NotFound, "no credentials were sent"},
+		{login, "git.example.com", 404, cacheapi.Denied, "this node has no credentials"},
+		{login, "", 404, cacheapi.NotFound, "add git.example.com/team to --private"},
+		{login, "", 200, cacheapi.Denied, "add git.example.com/team to --private"},
+		{login, "", 0, cacheapi.Denied, "add git.example.com/team to --private"},
+		{absent, "git.example.com", 404, cacheapi.NotFound, "no credentials were sent"},
 	} {
 		d := failingDirect(t, inClone+test.output, func(cfg *direct.Config) {
 			cfg.Private = test.private
@@ -166,8 +166,8 @@ func TestNodeWithoutCredentialsDistinguishesDeniedAccessFromAMissingRepository(t
 			}
 		})
 		_, err := fetch(t, d, "git.example.com/team/x/@v/list")
-		if cache.ReasonOf(err) != test.want || !strings.Contains(err.Error(), test.text) {
-			t.Errorf("private %q, page %d: %q: got %v (%v), want %v with %q", test.private, test.page, test.output, err, cache.ReasonOf(err), test.want, test.text)
+		if cacheapi.ReasonOf(err) != test.want || !strings.Contains(err.Error(), test.text) {
+			t.Errorf("private %q, page %d: %q: got %v (%v), want %v with %q", test.private, test.page, test.output, err, cacheapi.ReasonOf(err), test.want, test.text)
 		}
 	}
 }

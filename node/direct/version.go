@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/gitobj"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -78,7 +78,7 @@ func (a *attempt) respond(ctx context.Context) (*upstream.Response, error) {
 	// The time for which the listing was reused counts toward the lifetime of the result.
 	age := max(0, a.began.Sub(a.listed.began))
 	if isInvalid(err) {
-		return nil, &cache.Error{Reason: cache.NotFound, Source: source, Text: err.Error(), RetryAfter: notFoundLifetime - age}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: source, Text: err.Error(), RetryAfter: notFoundLifetime - age}
 	}
 	if err != nil {
 		return nil, err

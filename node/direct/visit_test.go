@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/direct"
 )
@@ -184,7 +184,7 @@ func TestAuthenticationErrorsGiveAdviceWithoutSecrets(t *testing.T) {
 	} {
 		d, dir := directWithCredentials(t, "echo \"example.com: "+test.output+" $(cat $HOME/store $HOME/netrc 2>/dev/null)\" >&2; exit 1")
 		_, err := fetch(t, d, test.module+".hg/@v/v1.0.0.info")
-		e, ok := errors.AsType[*cache.Error](err)
+		e, ok := errors.AsType[*cacheapi.Error](err)
 		if !ok || !strings.Contains(e.Text, test.want) || len(e.Text) > 560 {
 			t.Errorf("%s: got %v, want %q in at most 560 bytes", test.module, err, test.want)
 		}

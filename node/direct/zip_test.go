@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/mod/sumdb/dirhash"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/direct"
 )
@@ -226,8 +226,8 @@ func TestZipOfAModuleWithInvalidFilesIsReportedAsNotFound(t *testing.T) {
 		r.commit(map[string]string{"a.go": "package a\n", test.file: test.content}, version)
 		d, dir := newDirect(t, r, nil)
 		_, err := fetch(t, d, repo+"/@v/"+version+".zip")
-		if cache.ReasonOf(err) != cache.NotFound || !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "\n") {
-			t.Errorf("%s: got %v (%v), want %q", test.file, err, cache.ReasonOf(err), test.want)
+		if cacheapi.ReasonOf(err) != cacheapi.NotFound || !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%s: got %v (%v), want %q", test.file, err, cacheapi.ReasonOf(err), test.want)
 		}
 		if left, err := os.ReadDir(filepath.Join(dir, "visits")); err != nil || len(left) > 0 {
 			t.Errorf("%s: left behind: %v, %v", test.file, left, err)

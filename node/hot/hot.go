@@ -25,7 +25,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
@@ -53,14 +53,14 @@ const (
 
 // Nodes provides access to the other nodes. It is implemented by *conns.Set.
 type Nodes interface {
-	Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error)
+	Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error)
 	Usable(id string) bool
 }
 
 // Node is the local node. It is implemented by *node.Node.
 type Node interface {
 	// TakeHot verifies another node's object, stores it as a hot copy and closes its body.
-	TakeHot(ctx context.Context, t target.Target, obj *cache.Object) error
+	TakeHot(ctx context.Context, t target.Target, obj *cacheapi.Object) error
 }
 
 // Config configures Keys.

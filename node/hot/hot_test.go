@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -146,8 +146,8 @@ type fakeNodes struct {
 
 func (f *fakeNodes) Usable(string) bool { return true }
 
-func (f *fakeNodes) Get(_ context.Context, id string, req cache.Request, _ wire.Options) (*cache.Object, error) {
-	if req.Mode != cache.Peek {
+func (f *fakeNodes) Get(_ context.Context, id string, req cacheapi.Request, _ wire.Options) (*cacheapi.Object, error) {
+	if req.Mode != cacheapi.Peek {
 		f.t.Errorf("request to %s has mode %d, want Peek, the only mode that never fetches", id, req.Mode)
 	}
 	f.mu.Lock()
@@ -159,12 +159,12 @@ func (f *fakeNodes) Get(_ context.Context, id string, req cache.Request, _ wire.
 		panic("a bad answer")
 	}
 	if !slices.Contains(f.holders, id) {
-		return nil, &cache.Error{Reason: cache.NotCached}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 	}
-	return &cache.Object{Body: io.NopCloser(bytes.NewReader(nil))}, nil
+	return &cacheapi.Object{Body: io.NopCloser(bytes.NewReader(nil))}, nil
 }
 
-func (f *fakeNodes) TakeHot(_ context.Context, t target.Target, obj *cache.Object) error {
+func (f *fakeNodes) TakeHot(_ context.Context, t target.Target, obj *cacheapi.Object) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.stored[t.String()]++

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -92,7 +92,7 @@ func (k *Keys) pull(ctx context.Context, t target.Target) {
 	_, err := fanout.Any(ctx, ids, fanout.Call[struct{}]{
 		Timeout: pullTimeout, Logger: k.log,
 		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (struct{}, error) {
-			obj, err := k.cfg.Nodes.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{})
+			obj, err := k.cfg.Nodes.Get(ctx, id, cacheapi.Request{Target: t, Mode: cacheapi.Peek, Hops: 1}, wire.Options{})
 			if err == nil {
 				err = k.node.Get().TakeHot(ctx, t, obj)
 			}

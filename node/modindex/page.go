@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -22,7 +22,7 @@ const (
 	maxDiskPages = 64 // maximum number of batches of pageSize entries read from disk for one response
 )
 
-// ModuleIndex implements CacheService.ModuleIndex. Disk errors are returned as *cache.Error.
+// ModuleIndex implements CacheService.ModuleIndex. Disk errors are returned as *cacheapi.Error.
 func (k *Keeper) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
 	end := int64(maxTime)
 	if len(k.peers.Others()) > 0 {
@@ -33,7 +33,7 @@ func (k *Keeper) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequ
 	for range maxDiskPages {
 		batch, next, err := k.index.read(resp.GetNext(), end)
 		if err != nil {
-			return nil, &cache.Error{Reason: cache.Internal, Text: "cannot read the module index on this node", Err: err}
+			return nil, &cacheapi.Error{Reason: cacheapi.Internal, Text: "cannot read the module index on this node", Err: err}
 		}
 		for _, f := range batch {
 			if n := len(resp.GetVersions()); n >= limit && f.Time > resp.GetVersions()[n-1].GetTime() {

@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/testing/memconn"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -176,7 +176,7 @@ func (w *world) checkFetch(set *conns.Set, id, name string) {
 }
 
 func fetch(ctx context.Context, set *conns.Set, id string, t target.Target) ([]byte, error) {
-	obj, err := set.Get(ctx, id, cache.Request{Target: t}, wire.Options{})
+	obj, err := set.Get(ctx, id, cacheapi.Request{Target: t}, wire.Options{})
 	if err != nil {
 		return nil, err
 	}
@@ -201,11 +201,11 @@ func (o *origin) Fetch(ctx context.Context, t target.Target, _ upstream.Validato
 	o.fetched[t.String()]++
 	o.mu.Unlock()
 	if err := wait(ctx, o.pause); err != nil {
-		return nil, &cache.Error{Reason: cache.Slow, Source: "origin", Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Slow, Source: "origin", Err: err}
 	}
 	data, ok := o.files[t.String()]
 	if !ok {
-		return nil, &cache.Error{Reason: cache.NotFound, Source: "origin", Text: "404"}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "origin", Text: "404"}
 	}
 	size := int64(len(data))
 	if rand.IntN(2) == 0 {
@@ -228,7 +228,7 @@ type slowReader struct {
 
 func (d *slowReader) Read(p []byte) (int, error) {
 	if err := wait(d.ctx, d.pause); err != nil {
-		return 0, &cache.Error{Reason: cache.Slow, Source: "origin", Err: err}
+		return 0, &cacheapi.Error{Reason: cacheapi.Slow, Source: "origin", Err: err}
 	}
 	return d.data.Read(p[:min(len(p), 64<<10)])
 }

@@ -3,8 +3,8 @@ package peer
 import (
 	"context"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/sumdb"
 )
@@ -12,7 +12,7 @@ import (
 // PeekFormerHomes calls PeekFormerHomesWith with the options in ctx, which are normally zero.
 //
 // Deprecated: ringmod no longer uses it. It keeps working.
-func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Object, error) {
+func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
 	return p.PeekFormerHomesWith(ctx, t, call.FromContext(ctx))
 }
 

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -40,7 +40,7 @@ func TestClusterFetchesEachObjectFromUpstreamOnce(t *testing.T) {
 				}
 				if tgt := target.MustParse(name); tgt.Kind.Immutable() {
 					callers.Go(func() {
-						obj, err := gateway.Get(t.Context(), m.ID, cache.Request{Target: tgt, Ahead: true, Whole: true}, wire.Options{})
+						obj, err := gateway.Get(t.Context(), m.ID, cacheapi.Request{Target: tgt, Ahead: true, Whole: true}, wire.Options{})
 						if err != nil {
 							t.Errorf("prefetching %s from %s: %v", name, m.ID, err)
 							return
@@ -275,7 +275,7 @@ func TestOfflineRegionFetchesThroughAnOnlineRegion(t *testing.T) {
 			w.checkFetch(gateway, "a-2", name)
 		}
 		_, err := fetch(t.Context(), gateway, "a-1", target.MustParse("example.com/m9/@v/v1.0.0.mod"))
-		if cache.ReasonOf(err) != cache.NotCached {
+		if cacheapi.ReasonOf(err) != cacheapi.NotCached {
 			t.Errorf("uncached object: %v, want NotCached", err)
 		}
 	})
@@ -323,7 +323,7 @@ func TestVersionListKeepsItsAgeAcrossNodes(t *testing.T) {
 		homes := view.Next().Homes(partition)
 		ids := []string{homes[0] + "-1", homes[1] + "-1", homes[2] + "-1"}
 		get := func(id string) (string, time.Duration, bool) {
-			obj, err := w.nodes[id].Get(t.Context(), cache.Request{Target: target.MustParse(list)})
+			obj, err := w.nodes[id].Get(t.Context(), cacheapi.Request{Target: target.MustParse(list)})
 			if err != nil {
 				t.Fatal(err)
 			}

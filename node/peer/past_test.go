@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node/peer"
@@ -58,8 +58,8 @@ func TestPeekQueriesFormerReplicasFor30Minutes(t *testing.T) {
 		before, after := ringtest.View(t, nodesOf(24)...), ringtest.View(t, nodesOf(30)...)
 		name, former := findMovedObject(t, before, after)
 		nodes := newNodes(t)
-		nodes.respond = func(context.Context, string) (*cache.Object, error) {
-			return nil, &cache.Error{Reason: cache.NotCached}
+		nodes.respond = func(context.Context, string) (*cacheapi.Object, error) {
+			return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 		}
 		view := before
 		p := peer.New(peer.Config{Self: "a-01", Region: "a", View: func() *ring.View { return view }, Nodes: nodes})

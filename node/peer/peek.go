@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -15,15 +15,15 @@ import (
 )
 
 // Peek implements route.Peers.
-func (p *Peers) Peek(ctx context.Context, t target.Target) (*cache.Object, error) {
+func (p *Peers) Peek(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
 	return p.peek(ctx, t, target.Target{}, anyCopy)
 }
 
-func anyCopy(*cache.Object) bool { return true }
+func anyCopy(*cacheapi.Object) bool { return true }
 
 // PeekFormerHomesWith is like Peek, but searches the other regions that may have fetched t before this
 // node became the coordinator for t.
-func (p *Peers) PeekFormerHomesWith(ctx context.Context, t target.Target, o call.Options) (*cache.Object, error) {
+func (p *Peers) PeekFormerHomesWith(ctx context.Context, t target.Target, o call.Options) (*cacheapi.Object, error) {
 	return p.peekAt(ctx, t, anyCopy, func() (near, far []string) { return nil, p.formerHomes(t, o.Searched) })
 }
 
@@ -54,18 +54,18 @@ func (p *Peers) formerHomes(t target.Target, searched string) []string {
 }
 
 // PeekSame is like Peek, but accepts only a copy whose SHA-256 is sum.
-func (p *Peers) PeekSame(ctx context.Context, t target.Target, sum [32]byte) (*cache.Object, error) {
-	return p.peek(ctx, t, target.Target{}, func(obj *cache.Object) bool { return obj.SHA256 == sum })
+func (p *Peers) PeekSame(ctx context.Context, t target.Target, sum [32]byte) (*cacheapi.Object, error) {
+	return p.peek(ctx, t, target.Target{}, func(obj *cacheapi.Object) bool { return obj.SHA256 == sum })
 }
 
 // peek queries the nodes that may have t. lookup is as in call.Options.
-func (p *Peers) peek(ctx context.Context, t, lookup target.Target, accept func(*cache.Object) bool) (*cache.Object, error) {
+func (p *Peers) peek(ctx context.Context, t, lookup target.Target, accept func(*cacheapi.Object) bool) (*cacheapi.Object, error) {
 	return p.peekAt(ctx, t, accept, func() (near, far []string) { return p.holders(t, lookup), p.remoteHolders(t, false) })
 }
 
 // peekAt concurrently queries the selected nodes of this region (near) and of others (far). It
 // returns the first acceptable copy of an immutable object, or the most recent copy of a document.
-func (p *Peers) peekAt(ctx context.Context, t target.Target, accept func(*cache.Object) bool, selectNodes func() (near, far []string)) (*cache.Object, error) {
+func (p *Peers) peekAt(ctx context.Context, t target.Target, accept func(*cacheapi.Object) bool, selectNodes func() (near, far []string)) (*cacheapi.Object, error) {
 	near, far := selectNodes()
 	start, ids := time.Now(), slices.Concat(near, far)
 	maxTimeout := peekTimeout
@@ -105,15 +105,15 @@ func (p *Peers) peekAt(ctx context.Context, t target.Target, accept func(*cache.
 		return p.peekAt(ctx, t, accept, selectNodes) // this process was suspended, and other nodes may have fetched t in the meantime
 	}
 	if best == nil {
-		return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node in the region has " + t.Describe()}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "no other node in the region has " + t.Describe()}
 	}
-	best.obj.Body = &cache.ReleasingBody{ReadCloser: best.obj.Body, Done: best.cancel}
+	best.obj.Body = &cacheapi.ReleasingBody{ReadCloser: best.obj.Body, Done: best.cancel}
 	return best.obj, nil
 }
 
 type peekResult struct {
 	cancel context.CancelFunc
-	obj    *cache.Object
+	obj    *cacheapi.Object
 	err    error
 }
 
@@ -128,9 +128,9 @@ func (a *peekResult) discard() {
 	a.cancel()
 }
 
-func (p *Peers) peekNode(ctx context.Context, id string, t target.Target, timeout time.Duration) (obj *cache.Object, err error) {
+func (p *Peers) peekNode(ctx context.Context, id string, t target.Target, timeout time.Duration) (obj *cacheapi.Object, err error) {
 	defer work.Recover(ctx, p.cfg.Logger, "peeking at a node", &err, "key", t.String(), "peer", id)
-	return p.cfg.Nodes.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{First: timeout})
+	return p.cfg.Nodes.Get(ctx, id, cacheapi.Request{Target: t, Mode: cacheapi.Peek, Hops: 1}, wire.Options{First: timeout})
 }
 
 // holders returns the region's other usable nodes that may have t:

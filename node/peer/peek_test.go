@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
@@ -27,7 +27,7 @@ func TestPeekInOtherRegionsIsRepeatedIfTheProcessWasSuspended(t *testing.T) {
 		view := ringtest.View(t, self, member("b-1", ring.Active))
 		var resumed atomic.Bool
 		nodes := newNodes(t)
-		nodes.respond = func(context.Context, string) (*cache.Object, error) {
+		nodes.respond = func(context.Context, string) (*cacheapi.Object, error) {
 			if resumed.Swap(true) {
 				return object("zip", 0), nil
 			}

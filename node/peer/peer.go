@@ -19,7 +19,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/work"
@@ -41,7 +41,7 @@ const (
 // Nodes sends requests to other nodes. *conns.Set implements it.
 type Nodes interface {
 	// Get sends req to the node with this ID, like wire.Get.
-	Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error)
+	Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error)
 	// Usable reports whether the node is up and its circuit breaker is not open.
 	Usable(id string) bool
 	// Answers reports whether the node promptly passes a health check.
@@ -143,6 +143,6 @@ func (p *Peers) Answers(ctx context.Context, id string) bool { return p.cfg.Node
 func (p *Peers) Usable(id string) bool { return p.cfg.Nodes.Usable(id) }
 
 // Coordinate implements route.Peers.
-func (p *Peers) Coordinate(ctx context.Context, id string, req cache.Request) (*cache.Object, error) {
+func (p *Peers) Coordinate(ctx context.Context, id string, req cacheapi.Request) (*cacheapi.Object, error) {
 	return p.cfg.Nodes.Get(ctx, id, req, wire.Options{})
 }

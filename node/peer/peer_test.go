@@ -14,7 +14,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -37,10 +37,10 @@ func member(id string, state ring.State) ring.Member {
 }
 
 // fakeNodes implements peer.Nodes with a response function set by the test. It checks that every
-// request is a valid cache.Peek request and that all bodies are closed.
+// request is a valid cacheapi.Peek request and that all bodies are closed.
 type fakeNodes struct {
 	t       *testing.T
-	respond func(ctx context.Context, id string) (*cache.Object, error)
+	respond func(ctx context.Context, id string) (*cacheapi.Object, error)
 
 	mu      sync.Mutex
 	down    []string
@@ -73,7 +73,7 @@ func (f *fakeNodes) setDown(ids ...string) {
 	f.down = ids
 }
 
-func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
+func (f *fakeNodes) Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error) {
 	f.mu.Lock()
 	f.queried = append(f.queried, id)
 	f.mu.Unlock()
@@ -81,7 +81,7 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 	if !strings.HasPrefix(id, "a-") { // all tests that call Peek do so from region "a"
 		limit = 2 * time.Second
 	}
-	if req.Mode != cache.Peek || req.Hops != 1 || o.First != limit {
+	if req.Mode != cacheapi.Peek || req.Hops != 1 || o.First != limit {
 		f.t.Errorf("%s got request %+v with a timeout of %v", id, req, o.First)
 	}
 	obj, err := f.respond(ctx, id)
@@ -118,8 +118,8 @@ func (c *trackedBody) Close() error {
 	return c.ReadCloser.Close()
 }
 
-func object(data string, age time.Duration) *cache.Object {
-	return &cache.Object{Size: int64(len(data)), SHA256: [32]byte{1}, Age: age, Body: io.NopCloser(bytes.NewReader([]byte(data)))}
+func object(data string, age time.Duration) *cacheapi.Object {
+	return &cacheapi.Object{Size: int64(len(data)), SHA256: [32]byte{1}, Age: age, Body: io.NopCloser(bytes.NewReader([]byte(data)))}
 }
 
 func wait(ctx context.Context, d time.Duration) error {
@@ -213,18 +213,18 @@ func TestCoordinatorsAreUpToTwoUsableNodesPerRegionWithTheHomeRegionFirst(t *tes
 	if got := viewless.Coordinators(name); got != nil {
 		t.Errorf("without a view: %v", got)
 	}
-	if _, err := viewless.Peek(t.Context(), name); cache.ReasonOf(err) != cache.NotCached {
+	if _, err := viewless.Peek(t.Context(), name); cacheapi.ReasonOf(err) != cacheapi.NotCached {
 		t.Errorf("without a view: %v, want NotCached", err)
 	}
 }
 
 func TestPeekReturnsTheFirstZipToArriveOrTheNewestVersionList(t *testing.T) {
 	t.Parallel()
-	absent := &cache.Error{Reason: cache.NotCached}
+	absent := &cacheapi.Error{Reason: cacheapi.NotCached}
 	unresponsive := &wire.PeerError{Code: codes.Unavailable, Err: wire.ErrSilent}
 	type response struct {
 		after time.Duration
-		obj   *cache.Object
+		obj   *cacheapi.Object
 		err   error
 	}
 	for _, test := range []struct {
@@ -245,7 +245,7 @@ func TestPeekReturnsTheFirstZipToArriveOrTheNewestVersionList(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				nodes := newNodes(t)
 				nodes.down = []string{"a-5"}
-				nodes.respond = func(ctx context.Context, id string) (*cache.Object, error) {
+				nodes.respond = func(ctx context.Context, id string) (*cacheapi.Object, error) {
 					s := test.responses[id]
 					if err := wait(ctx, s.after); err != nil {
 						return nil, err
@@ -265,7 +265,7 @@ func TestPeekReturnsTheFirstZipToArriveOrTheNewestVersionList(t *testing.T) {
 					t.Errorf("queried %v, want %v", nodes.queried, want)
 				}
 				if test.want == "" {
-					if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.NotCached {
+					if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.NotCached {
 						t.Errorf("got %v, %v, want NotCached", obj, err)
 					}
 					return
@@ -288,8 +288,8 @@ func TestPeekQueriesARecoveredRegionFor30Minutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newNodes(t)
-		nodes.respond = func(context.Context, string) (*cache.Object, error) {
-			return nil, &cache.Error{Reason: cache.NotCached}
+		nodes.respond = func(context.Context, string) (*cacheapi.Object, error) {
+			return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 		}
 		view := ringtest.View(t, member("a-1", ring.Active), member("a-2", ring.Active), member("b-1", ring.Active), member("c-1", ring.Active), member("c-2", ring.Active))
 		p := peer.New(peer.Config{Self: "a-1", Region: "a", View: func() *ring.View { return view }, Nodes: nodes})
@@ -299,7 +299,7 @@ func TestPeekQueriesARecoveredRegionFor30Minutes(t *testing.T) {
 		checkQueried := func(when string, want ...string) {
 			t.Helper()
 			nodes.queried = nil
-			if _, err := p.Peek(ctx, target.MustParse(zipName)); cache.ReasonOf(err) != cache.NotCached {
+			if _, err := p.Peek(ctx, target.MustParse(zipName)); cacheapi.ReasonOf(err) != cacheapi.NotCached {
 				t.Errorf("%s: %v, want NotCached", when, err)
 			}
 			slices.Sort(nodes.queried)
@@ -332,9 +332,9 @@ func TestReadOnlyNodeLooksForCopiesInOtherRegions(t *testing.T) {
 	self.ReadOnly = true
 	view := ringtest.View(t, self, member("a-2", ring.Active), member("b-1", ring.Active), member("c-1", ring.Active))
 	nodes := newNodes(t)
-	nodes.respond = func(_ context.Context, id string) (*cache.Object, error) {
+	nodes.respond = func(_ context.Context, id string) (*cacheapi.Object, error) {
 		if id != "c-1" {
-			return nil, &cache.Error{Reason: cache.NotCached}
+			return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 		}
 		return object("c", 0), nil
 	}
@@ -352,7 +352,7 @@ func TestReadOnlyNodeLooksForCopiesInOtherRegions(t *testing.T) {
 func TestPeekSucceedsIfTheCallToOneNodePanics(t *testing.T) {
 	t.Parallel()
 	nodes := newNodes(t)
-	nodes.respond = func(_ context.Context, id string) (*cache.Object, error) {
+	nodes.respond = func(_ context.Context, id string) (*cacheapi.Object, error) {
 		if id == "a-2" {
 			panic("unexpected")
 		}

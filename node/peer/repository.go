@@ -5,8 +5,8 @@ import (
 	"errors"
 	"io"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
@@ -29,19 +29,19 @@ func (p *Peers) repositoryOwners(url string, t target.Target) (ids []string) {
 }
 
 // FromRepository requests t from the node that clones the repository at url, so that a region needs only one
-// clone. handled is false if this node should fetch t itself. refresh is as in cache.Request.
+// clone. handled is false if this node should fetch t itself. refresh is as in cacheapi.Request.
 func (p *Peers) FromRepository(ctx context.Context, url string, t target.Target, refresh uint64, o call.Options) (_ *upstream.Response, handled bool, _ error) {
-	req := cache.Request{Target: t, Mode: cache.Peek, Hops: 1, Refresh: refresh, FromRepository: true, Revalidate: o.Revalidate}
+	req := cacheapi.Request{Target: t, Mode: cacheapi.Peek, Hops: 1, Refresh: refresh, FromRepository: true, Revalidate: o.Revalidate}
 	for _, id := range p.repositoryOwners(url, t) {
 		resp, err := p.receive(ctx, id, req)
-		if err == nil || ctx.Err() != nil || cache.ReasonOf(err).Missing() {
+		if err == nil || ctx.Err() != nil || cacheapi.ReasonOf(err).Missing() {
 			return resp, true, err
 		}
 		p.cfg.Logger.DebugContext(ctx, "repository request failed", "key", t.String(), "peer", id, "err", err)
-		if e, ok := errors.AsType[*cache.Error](err); ok && !e.SourceIsNode && e.Reason != cache.NotCached {
+		if e, ok := errors.AsType[*cacheapi.Error](err); ok && !e.SourceIsNode && e.Reason != cacheapi.NotCached {
 			// The host has failed. This node has its own route and credentials, but must not wait a second
 			// time, or add to a rate limit with a clone of its own.
-			return nil, e.Reason == cache.Busy || e.Reason == cache.Slow && !e.Unreachable, err
+			return nil, e.Reason == cacheapi.Busy || e.Reason == cacheapi.Slow && !e.Unreachable, err
 		}
 	}
 	return nil, false, nil
@@ -50,19 +50,19 @@ func (p *Peers) FromRepository(ctx context.Context, url string, t target.Target,
 var errOlderRelease = errors.New("the node runs a release that does not share its clones")
 
 // receive reads a whole response, so that another node can take over if the sender fails halfway.
-func (p *Peers) receive(ctx context.Context, id string, req cache.Request) (*upstream.Response, error) {
+func (p *Peers) receive(ctx context.Context, id string, req cacheapi.Request) (*upstream.Response, error) {
 	obj, err := p.Coordinate(ctx, id, req)
 	if err != nil {
 		return nil, err
 	}
 	defer obj.Body.Close()
-	if obj.Source != cache.Upstream {
+	if obj.Source != cacheapi.Upstream {
 		return nil, errOlderRelease
 	}
 	resp, limit := &upstream.Response{Size: obj.Size, Age: obj.Age, Source: "direct"}, upstream.Limit(req.Target.Kind)
-	if req.Target.Kind != target.Zip || obj.Size <= cache.MaxSmallZip {
+	if req.Target.Kind != target.Zip || obj.Size <= cacheapi.MaxSmallZip {
 		data, err := obj.ReadAll(limit)
-		resp.Body = cache.NewBytesBody(data)
+		resp.Body = cacheapi.NewBytesBody(data)
 		return resp, err
 	}
 	file, size, err := sysfile.CopyToTemp(io.LimitReader(obj.Body, limit))

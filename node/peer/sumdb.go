@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/sumdb"
@@ -34,24 +34,24 @@ func (p *Peers) FetchLookup(ctx context.Context, t target.Target, o call.Options
 		data, err = p.forward(ctx, c.ID, t, o)
 		return err
 	})
-	if reason := cache.ReasonOf(err); err == nil || reason.Missing() || reason == cache.Busy {
+	if reason := cacheapi.ReasonOf(err); err == nil || reason.Missing() || reason == cacheapi.Busy {
 		return data, err
 	}
-	return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node could serve " + t.Describe()}
+	return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "no other node could serve " + t.Describe()}
 }
 
 // forward sends a lookup to a coordinator with the priority in o. If a client starts to wait for
 // a prefetched lookup, forward resends the lookup so that the coordinator raises its priority.
 func (p *Peers) forward(ctx context.Context, id string, t target.Target, o call.Options) ([]byte, error) {
 	send := func(ctx context.Context, prefetch bool) ([]byte, error) {
-		obj, err := p.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Ahead: prefetch})
-		return cache.ReadAtMost(obj, err, upstream.Limit(t.Kind))
+		obj, err := p.Coordinate(ctx, id, cacheapi.Request{Target: t, Mode: cacheapi.Coordinate, Hops: 1, Ahead: prefetch})
+		return cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 	}
 	prefetchCtx, cancel := o.UntilClientWaits(ctx)
 	defer cancel()
 	if o.IsPrefetch() {
 		data, err := send(prefetchCtx, true)
-		unsupported := cache.ReasonOf(err) == cache.NotCached // older releases reject prefetched lookups
+		unsupported := cacheapi.ReasonOf(err) == cacheapi.NotCached // older releases reject prefetched lookups
 		if err == nil || o.IsPrefetch() && !unsupported {
 			return data, err
 		}
@@ -80,9 +80,9 @@ func (r copies) fetch(ctx context.Context, t target.Target, o call.Options) (dat
 	if t.Kind == target.SumdbLookup || o.Relay || o.Import != nil {
 		data, err = r.direct(ctx, t, o)
 		mayPeek := !o.Relay && (o.Import == nil || t.Kind == target.SumdbTile)
-		if cache.ReasonOf(err) == cache.NotCached && mayPeek { // offline, but another region may have imported it
+		if cacheapi.ReasonOf(err) == cacheapi.NotCached && mayPeek { // offline, but another region may have imported it
 			if obj, err := r.peers.peekAt(ctx, t, anyCopy, func() (near, far []string) { return nil, r.peers.remoteHolders(t, true) }); err == nil {
-				return cache.ReadAtMost(obj, nil, upstream.Limit(t.Kind))
+				return cacheapi.ReadAtMost(obj, nil, upstream.Limit(t.Kind))
 			}
 		}
 		return data, err
@@ -96,8 +96,8 @@ func (r copies) fetch(ctx context.Context, t target.Target, o call.Options) (dat
 			data, err = r.direct(ctx, t, o)
 			return err
 		}
-		obj, err := r.peers.Coordinate(ctx, c.ID, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1})
-		data, err = cache.ReadAtMost(obj, err, upstream.Limit(t.Kind))
+		obj, err := r.peers.Coordinate(ctx, c.ID, cacheapi.Request{Target: t, Mode: cacheapi.Coordinate, Hops: 1})
+		data, err = cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 		return err
 	})
 	return data, err
@@ -105,6 +105,6 @@ func (r copies) fetch(ctx context.Context, t target.Target, o call.Options) (dat
 
 func (p *Peers) copyOf(ctx context.Context, t target.Target, o call.Options) ([]byte, bool) {
 	obj, err := p.peek(ctx, t, o.Lookup, anyCopy)
-	data, err := cache.ReadAtMost(obj, err, upstream.Limit(t.Kind))
+	data, err := cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 	return data, err == nil
 }

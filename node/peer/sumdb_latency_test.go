@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -131,12 +131,12 @@ type olderNodes struct{ peer.Nodes }
 
 func (olderNodes) Usable(string) bool { return true }
 
-func (olderNodes) Get(_ context.Context, id string, req cache.Request, _ wire.Options) (*cache.Object, error) {
+func (olderNodes) Get(_ context.Context, id string, req cacheapi.Request, _ wire.Options) (*cacheapi.Object, error) {
 	switch {
-	case req.Mode == cache.Peek:
+	case req.Mode == cacheapi.Peek:
 		return nil, fault.NotCached(req.Target)
 	case req.Ahead:
 		return nil, fault.NotPrefetchable(req.Target)
 	}
-	return &cache.Object{Size: int64(len(id)), Body: io.NopCloser(strings.NewReader(id))}, nil
+	return &cacheapi.Object{Size: int64(len(id)), Body: io.NopCloser(strings.NewReader(id))}, nil
 }

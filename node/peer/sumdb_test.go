@@ -15,7 +15,7 @@ import (
 	xsumdb "golang.org/x/mod/sumdb"
 	"golang.org/x/mod/sumdb/note"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node"
@@ -61,12 +61,12 @@ func (d *database) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
 		d.observe(ctx, t.Rest)
 	}
 	if err := wait(ctx, roundTrip); err != nil {
-		return nil, &cache.Error{Reason: cache.Slow, Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Slow, Err: err}
 	}
 	rec := httptest.NewRecorder()
 	d.server.ServeHTTP(rec, httptest.NewRequest(http.MethodGet, "/"+t.Rest, nil))
 	if rec.Code != http.StatusOK {
-		return nil, &cache.Error{Reason: cache.NotFound, Source: dbName, Text: rec.Body.String()}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: dbName, Text: rec.Body.String()}
 	}
 	return rec.Body.Bytes(), nil
 }

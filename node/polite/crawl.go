@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -44,7 +44,7 @@ type robotsState struct {
 // background request needs a robots.txt that allows it or does not exist (4xx), and
 // waits for the Crawl-delay, which applies to the cluster as a whole.
 //
-// The error is ctx.Err() or a *cache.Error. The latter has reason Denied and wraps ErrDisallowed if
+// The error is ctx.Err() or a *cacheapi.Error. The latter has reason Denied and wraps ErrDisallowed if
 // the path is forbidden. It has reason Busy if robots.txt cannot be read (429, 5xx or no response),
 // or if the delay would outlast the deadline of ctx.
 func (h *Host) CrawlWith(ctx context.Context, path string, o call.Options) error {
@@ -63,11 +63,11 @@ func (h *Host) CrawlWith(ctx context.Context, path string, o call.Options) error
 	deadline, limited := ctx.Deadline()
 	switch {
 	case c.rules == nil:
-		return &cache.Error{Reason: cache.Busy, Source: h.name, RetryAfter: robotsRetry, Text: "cannot read robots.txt, so background requests are paused"}
+		return &cacheapi.Error{Reason: cacheapi.Busy, Source: h.name, RetryAfter: robotsRetry, Text: "cannot read robots.txt, so background requests are paused"}
 	case !c.rules.Allow(path):
-		return &cache.Error{Reason: cache.Denied, Source: h.name, Text: "robots.txt disallows background requests for " + path, Err: ErrDisallowed}
+		return &cacheapi.Error{Reason: cacheapi.Denied, Source: h.name, Text: "robots.txt disallows background requests for " + path, Err: ErrDisallowed}
 	case limited && c.next.After(deadline):
-		return &cache.Error{Reason: cache.Busy, Source: h.name, RetryAfter: wait, Text: fmt.Sprintf("robots.txt requires %v between background requests", c.rules.Delay)}
+		return &cacheapi.Error{Reason: cacheapi.Busy, Source: h.name, RetryAfter: wait, Text: fmt.Sprintf("robots.txt requires %v between background requests", c.rules.Delay)}
 	}
 	if err := work.Sleep(ctx, wait); err != nil {
 		return err

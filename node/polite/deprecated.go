@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 )
 
 // Enter calls EnterWith with the options in ctx, which are normally zero.

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -39,8 +39,8 @@ var ErrLeftAlone = errors.New("backing off from the host")
 type Hold struct {
 	Host  string
 	State State
-	Left  time.Duration // remaining backoff; if zero, the host may be tried
-	Error *cache.Error  // returned for requests to the host; has reason Busy if the host is throttled, and is nil if State is OK
+	Left  time.Duration   // remaining backoff; if zero, the host may be tried
+	Error *cacheapi.Error // returned for requests to the host; has reason Busy if the host is throttled, and is nil if State is OK
 }
 
 // Host holds the limits and state shared by all of a process's requests to one host.
@@ -57,10 +57,10 @@ type Host struct {
 	lastUsed time.Time // guarded by set.mu
 
 	mu         sync.Mutex
-	throttled  *cache.Error // set from a throttling response until a normal one after the delay
-	until      time.Time    // end of that delay
-	throttles  int          // consecutive throttling periods; determines the default delay
-	labelled   bool         // the host has its own metric label
+	throttled  *cacheapi.Error // set from a throttling response until a normal one after the delay
+	until      time.Time       // end of that delay
+	throttles  int             // consecutive throttling periods; determines the default delay
+	labelled   bool            // the host has its own metric label
 	prefetches prefetchBan
 
 	requests    uint64
@@ -89,11 +89,11 @@ func (h *Host) backoffError(now, deadline time.Time, prefetch bool) error {
 		e.RetryAfter, e.Err = max(reach.RetryAt.Sub(now), outcomes.MinBackoff), ErrLeftAlone
 		e.Text += fmt.Sprintf(" (last failed %s ago, not retried yet)", now.Sub(reach.LastErrorAt).Round(time.Second))
 		if prefetch {
-			e.Reason = cache.Busy
+			e.Reason = cacheapi.Busy
 		}
 		return &e
 	case prefetch && now.Before(h.prefetches.until):
-		return &cache.Error{Reason: cache.Busy, Err: ErrLeftAlone, Text: h.name + " has recently throttled prefetches"}
+		return &cacheapi.Error{Reason: cacheapi.Busy, Err: ErrLeftAlone, Text: h.name + " has recently throttled prefetches"}
 	}
 	return nil
 }
@@ -130,7 +130,7 @@ func (h *Host) announceRecovery(was State) {
 	h.set.markChanged(h.name)
 }
 
-func (h *Host) logBackoff(state State, until time.Time, err *cache.Error) {
+func (h *Host) logBackoff(state State, until time.Time, err *cacheapi.Error) {
 	h.set.log.Warn("backing off from upstream host", "upstream", h.name, "state", state.String(), "duration_ms", time.Until(until).Milliseconds(), "err", err)
 }
 
@@ -167,7 +167,7 @@ func (h *Host) Refused(d time.Duration, hasDelay bool, text string) time.Duratio
 // Failed records that all attempts of a request failed; began is when the last one started. Only
 // failures to connect (connected is false) count toward marking the host down. Other requests then
 // fail with the text of such an error, so it must not name a module.
-func (h *Host) Failed(request string, began time.Time, connected bool, err *cache.Error) {
+func (h *Host) Failed(request string, began time.Time, connected bool, err *cacheapi.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.until.After(time.Now()) {
@@ -187,7 +187,7 @@ func (h *Host) Failed(request string, began time.Time, connected bool, err *cach
 }
 
 // Unreachable is like Failed for a connection failure, with began as the request's identifier.
-func (h *Host) Unreachable(began time.Time, err *cache.Error) {
+func (h *Host) Unreachable(began time.Time, err *cacheapi.Error) {
 	h.Failed(began.String(), began, false, err)
 }
 
@@ -196,7 +196,7 @@ func (h *Host) Dropped() { h.record().Trying(false) }
 
 // throttle holds requests back until the given time. h.mu must be held.
 func (h *Host) throttle(until time.Time, text string) {
-	err := &cache.Error{Reason: cache.Busy, Source: h.name, Text: text}
+	err := &cacheapi.Error{Reason: cacheapi.Busy, Source: h.name, Text: text}
 	if h.throttled == nil {
 		h.logBackoff(Held, until, err)
 	}

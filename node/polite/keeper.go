@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -183,13 +183,13 @@ func decode(all []*ringmodv1.HostHold, sameRegion bool) []Hold {
 }
 
 // holdError converts the error that a peer reported for a host. It never yields NotFound or Gone.
-func holdError(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
-	e := &cache.Error{Reason: cache.Broken, Source: hold.Host, Text: wire.Line(detail.GetText())}
+func holdError(hold Hold, detail *ringmodv1.ErrorDetail) *cacheapi.Error {
+	e := &cacheapi.Error{Reason: cacheapi.Broken, Source: hold.Host, Text: wire.Line(detail.GetText())}
 	switch {
 	case hold.State == Held:
-		e.Reason = cache.Busy
+		e.Reason = cacheapi.Busy
 	case detail.GetReason() == ringmodv1.Reason_REASON_UPSTREAM_SLOW:
-		e.Reason = cache.Slow
+		e.Reason = cacheapi.Slow
 	}
 	return e
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -151,12 +151,12 @@ func TestReportThatAHostIsDownSpreadsOnlyWithinTheRegion(t *testing.T) {
 		v := newTestCluster(t)
 		v.nodes["a3"].hosts.Host("x", Proxy).Answered()
 		x := v.nodes["a1"].hosts.Host("x", Proxy)
-		markDown(x, &cache.Error{Reason: cache.Slow, Source: "x", Text: "no answer"})
+		markDown(x, &cacheapi.Error{Reason: cacheapi.Slow, Source: "x", Text: "no answer"})
 		time.Sleep(20 * time.Millisecond)
 		if got, want := v.states(), "a1 down 1s; a2 down 1s; a3 ok 0s; b1 ok 0s; "; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
-		if err := v.nodes["a2"].hosts.Host("x", Proxy).Turn(t.Context(), soon()); cache.ReasonOf(err) != cache.Slow {
+		if err := v.nodes["a2"].hosts.Host("x", Proxy).Turn(t.Context(), soon()); cacheapi.ReasonOf(err) != cacheapi.Slow {
 			t.Errorf("Turn on a2 returned %v, want the error that a1 reported", err)
 		}
 		x.Answered()

@@ -39,7 +39,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
@@ -213,8 +213,8 @@ func (s *Hosts) Learn(at time.Time, holds []Hold) {
 
 // Heed handles an error from a node. If e is Busy with a retry delay and s tracks the host
 // e.Source, Heed marks that host as throttled. Nodes report throttling to gateways only this way.
-func (s *Hosts) Heed(e *cache.Error) {
-	if e.Reason != cache.Busy || e.RetryAfter <= 0 {
+func (s *Hosts) Heed(e *cacheapi.Error) {
+	if e.Reason != cacheapi.Busy || e.RetryAfter <= 0 {
 		return
 	}
 	s.mu.Lock()

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/ring"
@@ -32,11 +32,11 @@ func wantTurn(t *testing.T, h *Host) {
 
 // wantRefusal fails the test unless a request to h is rejected immediately with the given reason,
 // text and retry delay.
-func wantRefusal(t *testing.T, h *Host, reason cache.Reason, text string, left time.Duration) {
+func wantRefusal(t *testing.T, h *Host, reason cacheapi.Reason, text string, left time.Duration) {
 	t.Helper()
 	start := time.Now()
 	err := h.Turn(t.Context(), soon())
-	e, ok := errors.AsType[*cache.Error](err)
+	e, ok := errors.AsType[*cacheapi.Error](err)
 	if !ok || e.Reason != reason || e.Source != h.Name() || !strings.Contains(e.Text, text) || e.RetryAfter != left || time.Since(start) > 0 {
 		t.Fatalf("got %#v after %v, want an immediate %v with %q and RetryAfter %v", err, time.Since(start), reason, text, left)
 	}
@@ -53,8 +53,8 @@ func TestRequestsPauseWhileThrottledAndResumeWithoutABurst(t *testing.T) {
 			t.Errorf("throttled for %v, want 30s", got)
 		}
 		h.Answered() // a response to a request that was already in flight
-		wantRefusal(t, h, cache.Busy, "429 Too Many Requests", 30*time.Second)
-		if _, err := h.Enter(t.Context(), false, soon()); cache.ReasonOf(err) != cache.Busy {
+		wantRefusal(t, h, cacheapi.Busy, "429 Too Many Requests", 30*time.Second)
+		if _, err := h.Enter(t.Context(), false, soon()); cacheapi.ReasonOf(err) != cacheapi.Busy {
 			t.Errorf("Enter on a throttled host returned %v", err)
 		}
 		time.Sleep(25 * time.Second)
@@ -81,7 +81,7 @@ func TestShorterRetryAfterDoesNotShortenThrottling(t *testing.T) {
 		h := New(Config{}).Host("a", Proxy)
 		h.Refused(time.Minute, true, "long")
 		h.Refused(time.Second, true, "short")
-		wantRefusal(t, h, cache.Busy, "long", time.Minute)
+		wantRefusal(t, h, cacheapi.Busy, "long", time.Minute)
 		if got := h.Refused(48*time.Hour, true, "longer"); got != maxRetryAfter {
 			t.Errorf("throttled for %v, want %v", got, maxRetryAfter)
 		}
@@ -111,7 +111,7 @@ func TestThrottlingWithoutRetryAfterBacksOffExponentially(t *testing.T) {
 }
 
 // markDown reports enough connection failures to mark h down.
-func markDown(h *Host, err *cache.Error) {
+func markDown(h *Host, err *cacheapi.Error) {
 	for _, request := range []string{"a", "b", "c"} {
 		h.Failed(request, time.Now(), false, err)
 	}
@@ -119,7 +119,7 @@ func markDown(h *Host, err *cache.Error) {
 
 func TestHostIsDownAfterThreeDifferentRequestsFailToConnect(t *testing.T) {
 	t.Parallel()
-	connErr := &cache.Error{Reason: cache.Broken, Source: "a", Text: "connection refused"}
+	connErr := &cacheapi.Error{Reason: cacheapi.Broken, Source: "a", Text: "connection refused"}
 	fail := func(request string, connected bool) func(*Host) {
 		return func(h *Host) { h.Failed(request, time.Now(), connected, connErr) }
 	}
@@ -150,7 +150,7 @@ func TestHostIsDownAfterThreeDifferentRequestsFailToConnect(t *testing.T) {
 }
 
 func pause(*Host)     { time.Sleep(time.Minute) }
-func unnamed(h *Host) { h.Unreachable(time.Now(), &cache.Error{Reason: cache.Broken}) }
+func unnamed(h *Host) { h.Unreachable(time.Now(), &cacheapi.Error{Reason: cacheapi.Broken}) }
 
 // Host.Pass is used to follow a proxy's redirect to an object store. The original request has
 // already been counted against the proxy's rate limit.
@@ -163,8 +163,8 @@ func TestHostPassSkipsTheRateLimitButNotTheBackoff(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		markDown(h, &cache.Error{Reason: cache.Broken, Source: "store", Text: "connection refused"})
-		if err := h.Pass(t.Context(), soon()); cache.ReasonOf(err) != cache.Broken {
+		markDown(h, &cacheapi.Error{Reason: cacheapi.Broken, Source: "store", Text: "connection refused"})
+		if err := h.Pass(t.Context(), soon()); cacheapi.ReasonOf(err) != cacheapi.Broken {
 			t.Errorf("Pass on a host that is down returned %v", err)
 		}
 		time.Sleep(outcomes.MinBackoff)
@@ -173,7 +173,7 @@ func TestHostPassSkipsTheRateLimitButNotTheBackoff(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if h.Refused(time.Minute, true, "503 Slow Down"); cache.ReasonOf(h.Pass(t.Context(), soon())) != cache.Busy {
+		if h.Refused(time.Minute, true, "503 Slow Down"); cacheapi.ReasonOf(h.Pass(t.Context(), soon())) != cacheapi.Busy {
 			t.Error("Pass on a throttled host did not return Busy")
 		}
 	})
@@ -183,19 +183,19 @@ func TestDownHostIsProbedByOneRequestAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{}).Host("a", Proxy)
-		connErr := &cache.Error{Reason: cache.Broken, Source: "a", Text: "connection refused"}
+		connErr := &cacheapi.Error{Reason: cacheapi.Broken, Source: "a", Text: "connection refused"}
 		wantTurn(t, h)
 		markDown(h, connErr)
 		h.Failed("d", time.Now(), false, connErr) // a concurrent request must not advance the backoff
 		for _, seconds := range []int{1, 2, 4, 8, 16, 30, 30} {
 			left := time.Duration(seconds) * time.Second
-			wantRefusal(t, h, cache.Broken, "connection refused", left)
+			wantRefusal(t, h, cacheapi.Broken, "connection refused", left)
 			time.Sleep(left)
 			wantTurn(t, h)
 			if h.Patient() {
 				t.Error("requests to a host that is down are retried")
 			}
-			wantRefusal(t, h, cache.Broken, "connection refused", outcomes.MinBackoff) // while the probe is in flight
+			wantRefusal(t, h, cacheapi.Broken, "connection refused", outcomes.MinBackoff) // while the probe is in flight
 			time.Sleep(3 * time.Second)
 			h.Failed("a", time.Now().Add(-3*time.Second), false, connErr)
 		}
@@ -220,7 +220,7 @@ func TestFailuresDoNotMarkAHostDownIfItRespondedMeanwhile(t *testing.T) {
 		h.Answered()
 		time.Sleep(10 * time.Second)
 		for _, request := range []string{"a", "b", "c"} {
-			h.Failed(request, began, false, &cache.Error{Reason: cache.Slow, Text: "no connection within 20s"})
+			h.Failed(request, began, false, &cacheapi.Error{Reason: cacheapi.Slow, Text: "no connection within 20s"})
 		}
 		wantTurn(t, h)
 	})
@@ -331,8 +331,8 @@ func TestEnterStopsWaitingForASlotWhenItsContextExpires(t *testing.T) {
 
 func TestHostStatesReportedByPeersAreMergedWithTheLocalState(t *testing.T) {
 	t.Parallel()
-	throttled := Hold{Host: "a", State: Held, Left: time.Minute, Error: &cache.Error{Reason: cache.Busy, Source: "a", Text: "429"}}
-	down := Hold{Host: "a", State: Down, Left: time.Minute, Error: &cache.Error{Reason: cache.Broken, Source: "a", Text: "refused"}}
+	throttled := Hold{Host: "a", State: Held, Left: time.Minute, Error: &cacheapi.Error{Reason: cacheapi.Busy, Source: "a", Text: "429"}}
+	down := Hold{Host: "a", State: Down, Left: time.Minute, Error: &cacheapi.Error{Reason: cacheapi.Broken, Source: "a", Text: "refused"}}
 	for name, test := range map[string]struct {
 		before  func(h *Host)
 		reports []Hold
@@ -388,7 +388,7 @@ func TestFailingHostsAreReportedBeforeTheBusiestHosts(t *testing.T) {
 				wantTurn(t, h)
 			}
 		}
-		markDown(s.Host("down", Proxy), &cache.Error{Reason: cache.Broken, Source: "down", Text: "refused"})
+		markDown(s.Host("down", Proxy), &cacheapi.Error{Reason: cacheapi.Broken, Source: "down", Text: "refused"})
 		var got []string
 		for _, r := range s.Reports(2) {
 			got = append(got, fmt.Sprintf("%s %v %d %.1f %q", r.Host, r.State, r.Requests, r.Rate, r.Trouble))

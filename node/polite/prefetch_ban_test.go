@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 )
 
 func TestThrottlingAfterAPrefetchStopsPrefetchesButNotClients(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 )
 
@@ -18,7 +18,7 @@ func TestPrefetchIsRejectedWhileAHostIsThrottledOrDown(t *testing.T) {
 		"throttled": func(h *Host) { h.Refused(time.Second, true, "429") },
 		"down": func(h *Host) {
 			for range outcomes.FailureThreshold {
-				h.Unreachable(time.Now(), &cache.Error{Reason: cache.Broken, Text: "refused"})
+				h.Unreachable(time.Now(), &cacheapi.Error{Reason: cacheapi.Broken, Text: "refused"})
 				time.Sleep(time.Millisecond)
 			}
 		},
@@ -28,11 +28,11 @@ func TestPrefetchIsRejectedWhileAHostIsThrottledOrDown(t *testing.T) {
 				h := New(Config{}).Host("a", Proxy)
 				setup(h)
 				prefetch := call.NewContext(t.Context(), call.Options{Demand: t.Context()})
-				if _, err := h.Enter(prefetch, false, soon()); cache.ReasonOf(err) != cache.Busy {
-					t.Errorf("Enter returned %v, want %v", err, cache.Busy)
+				if _, err := h.Enter(prefetch, false, soon()); cacheapi.ReasonOf(err) != cacheapi.Busy {
+					t.Errorf("Enter returned %v, want %v", err, cacheapi.Busy)
 				}
-				if err := h.Turn(prefetch, soon()); cache.ReasonOf(err) != cache.Busy {
-					t.Errorf("Turn returned %v, want %v", err, cache.Busy)
+				if err := h.Turn(prefetch, soon()); cacheapi.ReasonOf(err) != cacheapi.Busy {
+					t.Errorf("Turn returned %v, want %v", err, cacheapi.Busy)
 				}
 			})
 		})

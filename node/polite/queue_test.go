@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
@@ -127,10 +127,10 @@ func TestQueueFailsOnlyIfTheHostStopsResponding(t *testing.T) {
 						if <-time.After(70 * time.Second); responds {
 							h.Answered()
 						} else {
-							h.Failed(fmt.Sprint(i), began, true, &cache.Error{Reason: cache.Slow})
+							h.Failed(fmt.Sprint(i), began, true, &cacheapi.Error{Reason: cacheapi.Slow})
 						}
 					})
-					if cache.ReasonOf(err) == cache.Slow {
+					if cacheapi.ReasonOf(err) == cacheapi.Slow {
 						failed.Add(1)
 					}
 				})
@@ -156,7 +156,7 @@ func TestQueueOutlastsOnlyABriefOutage(t *testing.T) {
 						if <-time.After(time.Second); time.Since(start) > outage {
 							h.Answered()
 						} else {
-							h.Failed(fmt.Sprint(i), time.Now(), false, &cache.Error{Reason: cache.Broken})
+							h.Failed(fmt.Sprint(i), time.Now(), false, &cacheapi.Error{Reason: cacheapi.Broken})
 						}
 					})
 					if err != nil {

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func TestParseRobotsExtractsThePathRulesAndCrawlDelayForRingmod(t *testing.T) {
@@ -92,16 +92,16 @@ func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		site   site
-		reason cache.Reason
+		reason cacheapi.Reason
 		ok     bool
 	}{
 		"none":        {site: site{status: 404}, ok: true},
 		"forbidden":   {site: site{status: 403}, ok: true},
 		"allows":      {site: site{status: 200, body: "User-agent: *\nDisallow: /other"}, ok: true},
-		"opted out":   {site: site{status: 200, body: "User-agent: ringmod\nDisallow: /"}, reason: cache.Denied},
-		"fails":       {site: site{status: 500}, reason: cache.Busy},
-		"too many":    {site: site{status: 429}, reason: cache.Busy},
-		"no response": {site: site{err: errors.New("refused")}, reason: cache.Busy},
+		"opted out":   {site: site{status: 200, body: "User-agent: ringmod\nDisallow: /"}, reason: cacheapi.Denied},
+		"fails":       {site: site{status: 500}, reason: cacheapi.Busy},
+		"too many":    {site: site{status: 429}, reason: cacheapi.Busy},
+		"no response": {site: site{err: errors.New("refused")}, reason: cacheapi.Busy},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := New(Config{})
@@ -112,7 +112,7 @@ func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 			}
 			for range 3 {
 				err := h.Crawl(WithBackground(t.Context()), "/a/b")
-				if (err == nil) != test.ok || err != nil && cache.ReasonOf(err) != test.reason {
+				if (err == nil) != test.ok || err != nil && cacheapi.ReasonOf(err) != test.reason {
 					t.Errorf("%s: got %v, want an error: %v", name, err, !test.ok)
 				}
 			}
@@ -125,7 +125,7 @@ func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 			}
 		})
 	}
-	if err := New(Config{}).Host("a", Repository).Crawl(WithBackground(t.Context()), "/"); cache.ReasonOf(err) != cache.Busy {
+	if err := New(Config{}).Host("a", Repository).Crawl(WithBackground(t.Context()), "/"); cacheapi.ReasonOf(err) != cacheapi.Busy {
 		t.Errorf("without a way to get robots.txt: %v", err)
 	}
 }
@@ -147,7 +147,7 @@ func TestNodeWithHalfOfTheUpstreamLimitsWaitsTwiceTheCrawlDelay(t *testing.T) {
 			short, cancel := context.WithTimeout(ctx, 19*time.Second)
 			err := h.Crawl(short, "/b")
 			cancel()
-			if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.Busy || e.RetryAfter != 20*time.Second {
+			if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.Busy || e.RetryAfter != 20*time.Second {
 				t.Fatalf("with a shorter deadline: %#v, want Busy with RetryAfter 20s", err)
 			}
 			if err := h.Crawl(t.Context(), "/b"); err != nil {

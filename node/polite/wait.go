@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node/internal/gate"
@@ -81,7 +81,7 @@ func (h *Host) stallError(queued time.Time) error {
 	if !isStalled || time.Since(queued) < stalledAfter {
 		return nil
 	}
-	return &cache.Error{Reason: cache.Slow, Source: h.name, Err: ErrLeftAlone, Text: "the host did not respond to the requests that were queued before this one"}
+	return &cacheapi.Error{Reason: cacheapi.Slow, Source: h.name, Err: ErrLeftAlone, Text: "the host did not respond to the requests that were queued before this one"}
 }
 
 // IsStalling reports whether requests are queued for a host that has not responded for a while. A probe
@@ -94,7 +94,7 @@ func (h *Host) IsStalling() bool {
 
 // TurnWith waits until throttling and the rate limit allow a request, or until ctx is done. It returns
 // a Busy error if the wait would outlast deadline or a prefetch is refused. If the host is down and
-// no probe is due, it returns the last connection error. Both are *cache.Error values.
+// no probe is due, it returns the last connection error. Both are *cacheapi.Error values.
 //
 // The requests of a node's or gateway's clients take turns for the rate limit, however long that takes.
 // For them, deadline limits only the wait for a host that is throttled.
@@ -208,13 +208,13 @@ func (h *Host) begin(reportsOutcome bool) bool {
 
 func (h *Host) rateError(wait time.Duration) error {
 	perSecond, _ := h.set.cfg.rate(h.queue.kind(), h.queue.limits)
-	return &cache.Error{
-		Reason: cache.Busy, Source: h.name, RetryAfter: wait,
+	return &cacheapi.Error{
+		Reason: cacheapi.Busy, Source: h.name, RetryAfter: wait,
 		Text: fmt.Sprintf("the cluster's rate limit for this host is exceeded (%.3g requests per second)", perSecond/h.set.cfg.share()),
 	}
 }
 
 // prefetchLimitError returns the error for a process whose limits are too low for any prefetch.
 func (h *Host) prefetchLimitError() error {
-	return &cache.Error{Reason: cache.Busy, Source: h.name, Text: "this node's share of the host's limits is too small for prefetching (--host-rate, --host-requests)"}
+	return &cacheapi.Error{Reason: cacheapi.Busy, Source: h.name, Text: "this node's share of the host's limits is too small for prefetching (--host-rate, --host-requests)"}
 }

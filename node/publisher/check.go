@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -19,11 +19,11 @@ import (
 const maxLine = 400 // maximum bytes of an error message for the client
 
 func malformed(format string, args ...any) error {
-	return &cache.Error{Reason: cache.Malformed, Text: textfmt.Line(fmt.Sprintf(format, args...), maxLine)}
+	return &cacheapi.Error{Reason: cacheapi.Malformed, Text: textfmt.Line(fmt.Sprintf(format, args...), maxLine)}
 }
 
 // Check returns an error if no upload, whatever its content, could be published as m. Errors are
-// *cache.Error or the context's error.
+// *cacheapi.Error or the context's error.
 func (p *Publisher) Check(ctx context.Context, m module.Version) error {
 	if err := p.checkEnabled(ctx); err != nil {
 		return err
@@ -60,7 +60,7 @@ func (p *Publisher) prepare(ctx context.Context, m module.Version, content io.Re
 		return nil, err
 	}
 	content, _, size = v.content.Outer() // unwrap the file, so that the verifier can read it by name instead of copying it
-	if v.h1, err = p.cfg.Verifier.ZipWith(ctx, m, content, size, call.Options{}); cache.ReasonOf(err) == cache.Broken {
+	if v.h1, err = p.cfg.Verifier.ZipWith(ctx, m, content, size, call.Options{}); cacheapi.ReasonOf(err) == cacheapi.Broken {
 		err = malformed("%v", err)
 	}
 	if err == nil {
@@ -84,10 +84,10 @@ func (p *Publisher) checkSumDB(ctx context.Context, v *version) error {
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	reason, problem := cache.Denied, "does not confirm this version, so clients would reject it"
-	if cacheErr, _ := errors.AsType[*cache.Error](err); cacheErr == nil || cacheErr.Reason != cache.Mismatch && !cache.ReasonOf(cacheErr.Err).Missing() {
-		reason, problem = cache.Busy, "is unavailable"
+	reason, problem := cacheapi.Denied, "does not confirm this version, so clients would reject it"
+	if cacheErr, _ := errors.AsType[*cacheapi.Error](err); cacheErr == nil || cacheErr.Reason != cacheapi.Mismatch && !cacheapi.ReasonOf(cacheErr.Err).Missing() {
+		reason, problem = cacheapi.Busy, "is unavailable"
 	}
-	return &cache.Error{Reason: reason, Err: err, Text: textfmt.Line(fmt.Sprintf(
+	return &cacheapi.Error{Reason: reason, Err: err, Text: textfmt.Line(fmt.Sprintf(
 		"the module is not private, and the checksum database %s: add %s to --private on all nodes and gateways (%v)", problem, v.Path, err), maxLine)}
 }

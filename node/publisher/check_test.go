@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/archive/archivetest"
 	"github.com/ringmod/ringmod/node/verify"
@@ -49,7 +49,7 @@ func TestInvalidModuleZipIsRejected(t *testing.T) {
 			w := newFixture(t)
 			p, _ := w.publisher()
 			resp, err := publish(t.Context(), p, lib, tt.zip)
-			if cache.ReasonOf(err) != cache.Malformed || !strings.Contains(err.Error(), tt.want) {
+			if cacheapi.ReasonOf(err) != cacheapi.Malformed || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got %v, %v, want a Malformed error with %q", resp, err, tt.want)
 			}
 			w.wantArchived(nil)
@@ -113,21 +113,21 @@ func TestCheckRejectsInvalidAndPurgedVersions(t *testing.T) {
 	for _, tt := range []struct {
 		module.Version
 
-		reason cache.Reason
+		reason cacheapi.Reason
 		want   string
 	}{
-		{module.Version{Path: "example.com/lib", Version: "v1"}, cache.Malformed, "v1"},
-		{module.Version{Path: "example.com/lib", Version: "main"}, cache.Malformed, "main"},
-		{module.Version{Path: "example.com/lib", Version: ""}, cache.Malformed, ""},
-		{module.Version{Path: "example.com/lib", Version: "v1.0.0+build"}, cache.Malformed, "v1.0.0+build"},
-		{module.Version{Path: "example.com/lib", Version: "v2.0.0"}, cache.Malformed, "v2.0.0"},
-		{module.Version{Path: "example.com/lib/v2", Version: "v1.0.0"}, cache.Malformed, "v1.0.0"},
-		{module.Version{Path: "example.com/lib", Version: "v2.0.0+incompatible"}, cache.Malformed, "the module path ends in /v2"},
-		{module.Version{Path: "lib", Version: "v1.0.0"}, cache.Malformed, "lib"},
-		{module.Version{Path: "../lib", Version: "v1.0.0"}, cache.Malformed, "lib"},
-		{purged, cache.Purged, "a secret"},
+		{module.Version{Path: "example.com/lib", Version: "v1"}, cacheapi.Malformed, "v1"},
+		{module.Version{Path: "example.com/lib", Version: "main"}, cacheapi.Malformed, "main"},
+		{module.Version{Path: "example.com/lib", Version: ""}, cacheapi.Malformed, ""},
+		{module.Version{Path: "example.com/lib", Version: "v1.0.0+build"}, cacheapi.Malformed, "v1.0.0+build"},
+		{module.Version{Path: "example.com/lib", Version: "v2.0.0"}, cacheapi.Malformed, "v2.0.0"},
+		{module.Version{Path: "example.com/lib/v2", Version: "v1.0.0"}, cacheapi.Malformed, "v1.0.0"},
+		{module.Version{Path: "example.com/lib", Version: "v2.0.0+incompatible"}, cacheapi.Malformed, "the module path ends in /v2"},
+		{module.Version{Path: "lib", Version: "v1.0.0"}, cacheapi.Malformed, "lib"},
+		{module.Version{Path: "../lib", Version: "v1.0.0"}, cacheapi.Malformed, "lib"},
+		{purged, cacheapi.Purged, "a secret"},
 	} {
-		if err := p.Check(t.Context(), tt.Version); cache.ReasonOf(err) != tt.reason || !strings.Contains(err.Error(), tt.want) {
+		if err := p.Check(t.Context(), tt.Version); cacheapi.ReasonOf(err) != tt.reason || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: got %v, want %v and %q", tt.Version, err, tt.reason, tt.want)
 		}
 	}
@@ -151,7 +151,7 @@ func TestPublishingRequiresAnArchiveWithConditionalWrites(t *testing.T) {
 		if err := p.Run(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if err := p.Check(t.Context(), lib); cache.ReasonOf(err) != cache.Denied || !strings.Contains(err.Error(), want) {
+		if err := p.Check(t.Context(), lib); cacheapi.ReasonOf(err) != cacheapi.Denied || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want a Denied error with %q", err, want)
 		}
 	}
@@ -161,12 +161,12 @@ func TestPublicModuleIsRejectedIfTheChecksumDatabaseDoesNotConfirmIt(t *testing.
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		vetErr error
-		want   cache.Reason
+		want   cacheapi.Reason
 	}{
-		"unknown":       {&cache.Error{Reason: cache.Broken, Err: &cache.Error{Reason: cache.NotFound}}, cache.Denied},
-		"hash mismatch": {&cache.Error{Reason: cache.Mismatch}, cache.Denied},
-		"down":          {&cache.Error{Reason: cache.Broken, Err: errors.New("connection refused")}, cache.Busy},
-		"slow":          {&cache.Error{Reason: cache.Slow}, cache.Busy},
+		"unknown":       {&cacheapi.Error{Reason: cacheapi.Broken, Err: &cacheapi.Error{Reason: cacheapi.NotFound}}, cacheapi.Denied},
+		"hash mismatch": {&cacheapi.Error{Reason: cacheapi.Mismatch}, cacheapi.Denied},
+		"down":          {&cacheapi.Error{Reason: cacheapi.Broken, Err: errors.New("connection refused")}, cacheapi.Busy},
+		"slow":          {&cacheapi.Error{Reason: cacheapi.Slow}, cacheapi.Busy},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -174,7 +174,7 @@ func TestPublicModuleIsRejectedIfTheChecksumDatabaseDoesNotConfirmIt(t *testing.
 			w.vet = func() error { return tt.vetErr }
 			p, _ := w.publisher()
 			resp, err := publish(t.Context(), p, lib, sampleZip(t, lib, ""))
-			if cache.ReasonOf(err) != tt.want || !strings.Contains(err.Error(), "--private") {
+			if cacheapi.ReasonOf(err) != tt.want || !strings.Contains(err.Error(), "--private") {
 				t.Errorf("got %v, %v, want %v and --private", resp, err, tt.want)
 			}
 			w.wantArchived(nil)

@@ -10,13 +10,13 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 	"github.com/ringmod/ringmod/node/verify"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -27,7 +27,7 @@ type attempt struct {
 	*version
 
 	purgedAt     time.Time // time of the version's last purge or lift before the attempt began
-	refresh      uint64    // sent as cache.Request.Refresh, so that nodes ignore a cached 404
+	refresh      uint64    // sent as cacheapi.Request.Refresh, so that nodes ignore a cached 404
 	writeStarted bool      // a write of the zip was started, and may have succeeded even if it returned an error
 	created      bool
 }
@@ -67,7 +67,7 @@ func (a *attempt) run(ctx context.Context) (*ringmodv1.PublishResponse, error) {
 // the hash of the version's zip, which may differ from that of the upload.
 func (a *attempt) create(ctx context.Context) (h1 string, err error) {
 	h1, err = a.files.Hash(ctx, a.zip)
-	damaged := errors.Is(err, archivefile.ErrDamaged)
+	damaged := errors.Is(err, writeonce.ErrDamaged)
 	if err != nil && !damaged {
 		return "", err
 	}
@@ -79,17 +79,17 @@ func (a *attempt) create(ctx context.Context) (h1 string, err error) {
 		}
 	}
 	if damaged {
-		return "", &cache.Error{Reason: cache.Denied, Text: "the archive has a damaged zip of this version and no record of its hash: " +
+		return "", &cacheapi.Error{Reason: cacheapi.Denied, Text: "the archive has a damaged zip of this version and no record of its hash: " +
 			"restore " + a.zip.String() + " from a backup, or purge the version, lift the purge and publish again"}
 	}
 	if ours, _ := verify.Mod(a.zip, a.mod); h1 == "" && existing[target.Mod] != "" && existing[target.Mod] != ours {
-		return "", &cache.Error{Reason: cache.Denied, Text: "this version has already been served with a different go.mod: publish a new version"}
+		return "", &cacheapi.Error{Reason: cacheapi.Denied, Text: "this version has already been served with a different go.mod: publish a new version"}
 	}
 	published := time.Now()
 	if h1 == "" || h1 == a.h1 {
 		retried := a.writeStarted
 		a.writeStarted = a.writeStarted || h1 == ""
-		result, err := a.files.Put(ctx, archivefile.File{Target: a.zip, Content: a.content, H1: a.h1})
+		result, err := a.files.Put(ctx, writeonce.File{Target: a.zip, Content: a.content, H1: a.h1})
 		a.created = a.created || result.Created || retried && result.H1 == a.h1
 		if err != nil {
 			return "", err
@@ -127,8 +127,8 @@ func (a *attempt) file(kind target.Kind) target.Target {
 	return t
 }
 
-func (a *attempt) get(ctx context.Context, kind target.Kind) (*cache.Object, error) {
-	return a.cfg.Node.Get(ctx, cache.Request{Target: a.file(kind), Whole: true, Refresh: a.refresh})
+func (a *attempt) get(ctx context.Context, kind target.Kind) (*cacheapi.Object, error) {
+	return a.cfg.Node.Get(ctx, cacheapi.Request{Target: a.file(kind), Whole: true, Refresh: a.refresh})
 }
 
 // adopt archives the existing files of a version that a node or upstream already has, and returns
@@ -154,7 +154,7 @@ var errAbsent = errors.New("no source has the file")
 // set, and returns its hash. It returns errAbsent if no source has the file.
 func (a *attempt) archiveExisting(ctx context.Context, kind target.Kind) (h1 string, err error) {
 	obj, err := a.get(ctx, kind)
-	if err != nil && cache.ReasonOf(err).Absent() {
+	if err != nil && cacheapi.ReasonOf(err).Absent() {
 		return "", errAbsent
 	}
 	if err == nil {
@@ -165,7 +165,7 @@ func (a *attempt) archiveExisting(ctx context.Context, kind target.Kind) (h1 str
 		}
 	}
 	if err != nil {
-		return "", fmt.Errorf("reading the existing version: %v", err) //nolint:errorlint // a wrapped *cache.Error would not be retried
+		return "", fmt.Errorf("reading the existing version: %v", err) //nolint:errorlint // a wrapped *cacheapi.Error would not be retried
 	}
 	return h1, nil
 }
@@ -179,7 +179,7 @@ func (a *attempt) complete(ctx context.Context, h1 string, existing map[target.K
 			}
 			continue
 		}
-		file := archivefile.File{Target: a.file(kind), Cached: true}
+		file := writeonce.File{Target: a.file(kind), Cached: true}
 		data := fmt.Appendf(nil, `{"Version":%q,"Time":%q,"Origin":{"VCS":%q}}`, a.zip.Version, published.UTC().Format(time.RFC3339), verify.Published)
 		if kind == target.Mod {
 			if data = a.goModOf(ctx, h1); data == nil {
@@ -209,7 +209,7 @@ func (a *attempt) goModOf(ctx context.Context, h1 string) []byte {
 		return nil
 	}
 	defer theirs.Body.Close()
-	content, ok := cache.RandomAccess(theirs.Body)
+	content, ok := cacheapi.RandomAccess(theirs.Body)
 	if !ok {
 		return nil
 	}
@@ -221,7 +221,7 @@ func (a *attempt) goModOf(ctx context.Context, h1 string) []byte {
 func (a *attempt) checkPurged() error {
 	err := a.cfg.Purges.CheckVersion(a.Version)
 	if err == nil && !a.lastPurge(a.Version).Equal(a.purgedAt) {
-		err = &cache.Error{Reason: cache.Purged, Text: "the version was purged while it was being published"}
+		err = &cacheapi.Error{Reason: cacheapi.Purged, Text: "the version was purged while it was being published"}
 	}
 	return err
 }
@@ -231,7 +231,7 @@ func (a *attempt) checkPurged() error {
 func (a *attempt) remove(ctx context.Context) error {
 	if a.cfg.Purges.CheckVersion(a.Version) == nil {
 		h1, err := a.files.Hash(ctx, a.zip)
-		if err != nil && !errors.Is(err, archivefile.ErrDamaged) || h1 != "" && (h1 != a.h1 || !a.writeStarted) {
+		if err != nil && !errors.Is(err, writeonce.ErrDamaged) || h1 != "" && (h1 != a.h1 || !a.writeStarted) {
 			return err
 		}
 	}

@@ -21,13 +21,13 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/sync/singleflight"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/verify"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -44,7 +44,7 @@ const (
 
 // Node is the node on which the publisher runs. *node.Node implements it.
 type Node interface {
-	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
+	Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error)
 	// Vet checks h1 against the checksum database that covers t, if there is one.
 	Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error)
 }
@@ -82,14 +82,14 @@ type Config struct {
 	Guarded archive.Store
 	// Secure archives a cached file immediately; see archiver.Keeper.Secure. If Secure is nil, the
 	// file is archived later.
-	Secure   func(ctx context.Context, t target.Target, obj *cache.Object) error
+	Secure   func(ctx context.Context, t target.Target, obj *cacheapi.Object) error
 	ReadOnly bool // the archive must not be written
 }
 
 // Publisher publishes versions on one node. Its methods are safe for concurrent use.
 type Publisher struct {
 	cfg       Config
-	files     archivefile.Files
+	files     writeonce.Files
 	lastPurge func(module.Version) time.Time // or when the purge was lifted
 	locks     work.KeyLock                   // by zip name, so that concurrent Publish calls for a version write only one zip
 
@@ -104,9 +104,9 @@ type verdict struct{ err error }
 
 // New returns a Publisher. It does no I/O.
 func New(cfg Config) *Publisher {
-	p := &Publisher{cfg: cfg, files: archivefile.Files{Store: cmp.Or(cfg.Guarded, cfg.Archive), Verifier: cfg.Verifier}, prefetches: make(chan target.Target, maxPrefetches)}
+	p := &Publisher{cfg: cfg, files: writeonce.Files{Store: cmp.Or(cfg.Guarded, cfg.Archive), Verifier: cfg.Verifier}, prefetches: make(chan target.Target, maxPrefetches)}
 	if cfg.ReadOnly {
-		p.verdict.Store(&verdict{&cache.Error{Reason: cache.Denied, Text: "publishing is disabled: the archive is read-only (--archive-read-only)"}})
+		p.verdict.Store(&verdict{&cacheapi.Error{Reason: cacheapi.Denied, Text: "publishing is disabled: the archive is read-only (--archive-read-only)"}})
 	}
 	p.lastPurge = func(module.Version) time.Time { return time.Time{} }
 	if purges, ok := cfg.Purges.(purgeHistory); ok {
@@ -139,7 +139,7 @@ func (p *Publisher) prefetch(ctx context.Context, zip target.Target) {
 		if err != nil {
 			return
 		}
-		if err := cache.Discard(p.cfg.Node.Get(ctx, cache.Request{Target: t, Whole: true, Refresh: refresh.Number()})); err != nil {
+		if err := cacheapi.Discard(p.cfg.Node.Get(ctx, cacheapi.Request{Target: t, Whole: true, Refresh: refresh.Number()})); err != nil {
 			p.cfg.Logger.DebugContext(ctx, "failed to cache published version", "key", t.String(), "err", err)
 			return
 		}
@@ -149,7 +149,7 @@ func (p *Publisher) prefetch(ctx context.Context, zip target.Target) {
 // checkEnabled fails if publishing is not possible, probing the archive if that is not yet known.
 func (p *Publisher) checkEnabled(ctx context.Context) error {
 	if p.cfg.Archive == nil {
-		return &cache.Error{Reason: cache.Denied, Text: "publishing is disabled: the nodes have no archive (--archive)"}
+		return &cacheapi.Error{Reason: cacheapi.Denied, Text: "publishing is disabled: the nodes have no archive (--archive)"}
 	}
 	if v := p.verdict.Load(); v != nil {
 		return v.err
@@ -169,8 +169,8 @@ func (p *Publisher) probe(ctx context.Context) error {
 	}
 	if err != nil {
 		p.cfg.Logger.WarnContext(ctx, "archive does not support conditional writes, publishing is disabled", "err", err)
-		err = &cache.Error{
-			Reason: cache.Denied, Err: err,
+		err = &cacheapi.Error{
+			Reason: cacheapi.Denied, Err: err,
 			Text: "publishing is disabled: the archive ignores If-None-Match, so a published version could be overwritten: use another store or a directory",
 		}
 	}
@@ -179,10 +179,10 @@ func (p *Publisher) probe(ctx context.Context) error {
 }
 
 func archiveUnavailable(err error) error {
-	return &cache.Error{Reason: cache.Busy, Source: "archive", Text: err.Error(), RetryAfter: 5 * time.Second, Err: err}
+	return &cacheapi.Error{Reason: cacheapi.Busy, Source: "archive", Text: err.Error(), RetryAfter: 5 * time.Second, Err: err}
 }
 
-// Publish publishes the first size bytes of zip as m. Errors are *cache.Error, the context's error
+// Publish publishes the first size bytes of zip as m. Errors are *cacheapi.Error, the context's error
 // or a local disk error. The error's reason is Malformed if zip is not a valid module zip for m.
 func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
 	if err := p.Check(ctx, m); err != nil {
@@ -212,7 +212,7 @@ func (p *Publisher) createWithRetries(ctx context.Context, v *version) (*ringmod
 	a := &attempt{Publisher: p, version: v, purgedAt: p.lastPurge(v.Version)}
 	for firstFailure := (time.Time{}); ; {
 		resp, err := runDetached(ctx, p, archive.Patience(v.content.Size()), a.run)
-		if _, final := errors.AsType[*cache.Error](err); err == nil || final || ctx.Err() != nil {
+		if _, final := errors.AsType[*cacheapi.Error](err); err == nil || final || ctx.Err() != nil {
 			return resp, err
 		}
 		if firstFailure.IsZero() {

@@ -20,7 +20,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/archive"
@@ -100,11 +100,11 @@ type fakeNode struct {
 	archive archive.Store
 }
 
-func (n *fakeNode) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (n *fakeNode) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	name := req.Target.String()
-	notFound := &cache.Error{Reason: cache.NotFound}
+	notFound := &cacheapi.Error{Reason: cacheapi.NotFound}
 	if n.absent[name] && req.Refresh == 0 {
 		return nil, notFound
 	}
@@ -116,10 +116,10 @@ func (n *fakeNode) Get(ctx context.Context, req cache.Request) (*cache.Object, e
 			return nil, notFound
 		}
 	} else if err != nil {
-		return nil, &cache.Error{Reason: cache.Broken, Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Broken, Err: err}
 	}
 	n.served = append(n.served, name)
-	obj := &cache.Object{Size: int64(len(data)), Body: struct {
+	obj := &cacheapi.Object{Size: int64(len(data)), Body: struct {
 		io.ReaderAt
 		io.ReadCloser
 	}{bytes.NewReader(data), io.NopCloser(bytes.NewReader(data))}}
@@ -351,7 +351,7 @@ func TestNextPublisherCompletesAPartlyPublishedVersion(t *testing.T) {
 			}
 			return nil
 		})
-		if resp, err := publish(t.Context(), dying, lib, first); cache.ReasonOf(err) != cache.Busy {
+		if resp, err := publish(t.Context(), dying, lib, first); cacheapi.ReasonOf(err) != cacheapi.Busy {
 			t.Errorf("the first publisher got %v, %v", resp, err)
 		}
 		next, _ := w.publisher()
@@ -425,7 +425,7 @@ func TestPublishTimesOutIfTheArchiveHangs(t *testing.T) {
 		faulty.Is(onceAt(point, func() error { <-wake; return nil }))
 		began := time.Now()
 		resp, err := publish(t.Context(), p, lib, first)
-		if took := time.Since(began); cache.ReasonOf(err) != cache.Busy || took > time.Minute {
+		if took := time.Since(began); cacheapi.ReasonOf(err) != cacheapi.Busy || took > time.Minute {
 			t.Errorf("got %v, %v after %v, want a Busy error within a minute", resp, err, took)
 		}
 		close(wake)
@@ -445,7 +445,7 @@ func TestProbeOfAHungArchiveTimesOutAndIsRetried(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 20 {
 			wg.Go(func() {
-				if err := p.Check(t.Context(), lib); cache.ReasonOf(err) != cache.Busy {
+				if err := p.Check(t.Context(), lib); cacheapi.ReasonOf(err) != cacheapi.Busy {
 					t.Errorf("got %v, want a Busy error", err)
 				}
 			})
@@ -507,7 +507,7 @@ func TestVersionPurgedDuringPublishIsRemoved(t *testing.T) {
 			stays := sampleZip(t, other, "stays")
 			w.wantPublish(p, other, stays, created, stays)
 			faulty.Is(onceAt(point, func() error { w.purge(lib); return nil }))
-			if resp, err := publish(t.Context(), p, lib, sampleZip(t, lib, "")); cache.ReasonOf(err) != cache.Purged {
+			if resp, err := publish(t.Context(), p, lib, sampleZip(t, lib, "")); cacheapi.ReasonOf(err) != cacheapi.Purged {
 				t.Errorf("got %v, %v, want a Purged error", resp, err)
 			}
 			w.wantArchived(map[string][]byte{other.Version: stays})

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -58,7 +58,7 @@ func TestPurgeAndLiftReachAllNodes(t *testing.T) {
 		}
 		for _, k := range all {
 			wantStored(t, k, good)
-			if err := k.set.Check(bad); cache.ReasonOf(err) != cache.Purged {
+			if err := k.set.Check(bad); cacheapi.ReasonOf(err) != cacheapi.Purged {
 				t.Errorf("%s: Check returned %v, want a Purged error", k.id, err)
 			}
 		}
@@ -72,7 +72,7 @@ func TestPurgeAndLiftReachAllNodes(t *testing.T) {
 			t.Error("it is still purged")
 		}
 		_, err := all[0].Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), true, "")
-		if cache.ReasonOf(err) != cache.Malformed {
+		if cacheapi.ReasonOf(err) != cacheapi.Malformed {
 			t.Errorf("lifting a version that is not purged: %v", err)
 		}
 	})
@@ -351,7 +351,7 @@ func TestInvalidTombstonesAndInvalidPurgeRequestsAreRejected(t *testing.T) {
 			t.Errorf("valid tombstone: %v, set has %d", err, a.set.Len())
 		}
 		for _, all := range [][]purge.Name{{{}}, {{Name: "sumdb/x/latest"}}, {{Name: "x", Prefix: true}}} {
-			if _, err := a.Purge(t.Context(), all, false, ""); cache.ReasonOf(err) != cache.Malformed {
+			if _, err := a.Purge(t.Context(), all, false, ""); cacheapi.ReasonOf(err) != cacheapi.Malformed {
 				t.Errorf("Purge(%v): %v", all, err)
 			}
 		}

@@ -27,7 +27,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -114,12 +114,12 @@ func (t Tombstone) compare(o Tombstone) int {
 
 func (t Tombstone) hasExpired() bool { return ageOf(t.Made) >= tombstoneTTL }
 
-func (t Tombstone) err() *cache.Error {
+func (t Tombstone) err() *cacheapi.Error {
 	text := "purged by an operator of this cache"
 	if t.Text != "" {
 		text += ": " + t.Text
 	}
-	return &cache.Error{Reason: cache.Purged, Text: text}
+	return &cacheapi.Error{Reason: cacheapi.Purged, Text: text}
 }
 
 // CleanText reduces a purge's reason to one line of printable text of at most MaxText bytes.

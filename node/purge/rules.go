@@ -79,7 +79,7 @@ func (r *rules) purged(name string) bool { return r.find(name) != nil }
 // Purged reports whether a target is blocked by a purge.
 func (s *Set) Purged(name string) bool { return s.rules.Load().purged(name) }
 
-// Check returns a *cache.Error with the reason Purged if a target is purged, and nil otherwise.
+// Check returns a *cacheapi.Error with the reason Purged if a target is purged, and nil otherwise.
 func (s *Set) Check(name string) error {
 	if t := s.rules.Load().find(name); t != nil {
 		return t.err()

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -127,7 +127,7 @@ func union(a, b *ringmodv1.HeldVersions) *ringmodv1.HeldVersions {
 // view. It returns when each node has confirmed, failed or timed out. The operator's identity is
 // taken from ctx. If force is set, a purge is lifted even if the archive may still have its files.
 //
-// Errors are of type *cache.Error, are worded for the operator, and mean that nothing was written.
+// Errors are of type *cacheapi.Error, are worded for the operator, and mean that nothing was written.
 func (k *Keeper) PurgeWith(ctx context.Context, names []Name, lift bool, text string, force bool) (*ringmodv1.PurgeResponse, error) {
 	if err := k.check(names, lift); err != nil {
 		return nil, err
@@ -154,7 +154,7 @@ func (k *Keeper) PurgeWith(ctx context.Context, names []Name, lift bool, text st
 	for range maxWrites {
 		var err error
 		if all, err = k.cfg.Set.WriteFor(identity.OperatorOf(ctx), names, lift, text); err != nil {
-			return nil, &cache.Error{Reason: cache.Busy, Text: err.Error(), Err: err}
+			return nil, &cacheapi.Error{Reason: cacheapi.Busy, Text: err.Error(), Err: err}
 		}
 		k.recordAdded(ctx, all)
 		outcomes = k.broadcast(ctx, all, outcomes)
@@ -187,7 +187,7 @@ func (k *Keeper) liftArchived(ctx context.Context, names []Name) error {
 		}
 	}
 	if err := k.cfg.LiftArchived(ctx, purges); err != nil {
-		return &cache.Error{Reason: cache.Busy, Err: err, Text: "the purge was not lifted, because the archive may still contain the purged files (" +
+		return &cacheapi.Error{Reason: cacheapi.Busy, Err: err, Text: "the purge was not lifted, because the archive may still contain the purged files (" +
 			CleanText(err.Error()) + "): fix the archive and try again, or use --force to serve those files again"}
 	}
 	return nil
@@ -238,7 +238,7 @@ func (k *Keeper) check(names []Name, lift bool) error {
 	inForce := false
 	for _, n := range names {
 		if err := n.Check(); err != nil {
-			return &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
+			return &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 		}
 		t, known := k.cfg.Set.Get(n)
 		inForce = inForce || known && !t.Lifted && !t.hasExpired()
@@ -248,10 +248,10 @@ func (k *Keeper) check(names []Name, lift bool) error {
 	}
 	for _, n := range names {
 		if t, purged := k.cfg.Set.Find(n.Name); purged {
-			return &cache.Error{Reason: cache.Malformed, Text: fmt.Sprintf("covered by the purge of prefix %q: lift that purge instead", t.Name.Name)}
+			return &cacheapi.Error{Reason: cacheapi.Malformed, Text: fmt.Sprintf("covered by the purge of prefix %q: lift that purge instead", t.Name.Name)}
 		}
 	}
-	return &cache.Error{Reason: cache.Malformed, Text: "not purged, so nothing was lifted; run 'ringmod purge --list' to see the purges"}
+	return &cacheapi.Error{Reason: cacheapi.Malformed, Text: "not purged, so nothing was lifted; run 'ringmod purge --list' to see the purges"}
 }
 
 // broadcast applies tombstones on all nodes and returns the outcomes by node ID. On a retry, the

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -110,7 +110,7 @@ func TestSetBlocksTheSameNamesAsALinearScanOfItsTombstones(t *testing.T) {
 			if got := s.Purged(name); got != want {
 				t.Fatalf("seed %d: Purged(%q) = %v, want %v; %v", seed, name, got, want, live)
 			}
-			if err := s.Check(name); (cache.ReasonOf(err) == cache.Purged) != want {
+			if err := s.Check(name); (cacheapi.ReasonOf(err) == cacheapi.Purged) != want {
 				t.Fatalf("seed %d: Check(%q) = %v", seed, name, err)
 			}
 		}
@@ -184,7 +184,7 @@ func TestVersionListOmitsExactlyThePurgedVersions(t *testing.T) {
 	write(t, s, "example.com/M", "", false)
 	check("")
 	for _, name := range []string{"example.com/!m/@latest", "example.com/!m/@v/list", "example.com/!m/@v/master.info"} {
-		if err := s.Check(name); cache.ReasonOf(err) != cache.Purged || !strings.Contains(err.Error(), "because") {
+		if err := s.Check(name); cacheapi.ReasonOf(err) != cacheapi.Purged || !strings.Contains(err.Error(), "because") {
 			t.Errorf("Check(%s) = %v", name, err)
 		}
 	}

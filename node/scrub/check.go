@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
@@ -168,7 +168,7 @@ func (p *pass) checkSumdb(ctx context.Context, o store.Stale) error {
 		return nil //nolint:nilerr // a name that is not a target has no record to look up
 	}
 	_, err = p.cfg.Node.Vet(ctx, t, o.H1)
-	if cache.ReasonOf(err) != cache.Mismatch {
+	if cacheapi.ReasonOf(err) != cacheapi.Mismatch {
 		return nil
 	}
 	if err := p.cfg.Disk.SetAside(ctx, o.Name, err); err != nil {

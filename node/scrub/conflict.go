@@ -8,7 +8,7 @@ import (
 	"io/fs"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -108,7 +108,7 @@ func (s *Scrubber) decide(ctx context.Context, c conflict) (end string, err erro
 // replaceMod replaces the .mod of a zip that has just come from holder.
 func (s *Scrubber) replaceMod(ctx context.Context, zip target.Target, holder string) error {
 	mod, _ := zip.Sibling(target.Mod) // zip is valid
-	obj, err := s.cfg.Nodes.Get(ctx, holder, cache.Request{Target: mod, Mode: cache.Peek, Hops: 1}, wire.Options{})
+	obj, err := s.cfg.Nodes.Get(ctx, holder, cacheapi.Request{Target: mod, Mode: cacheapi.Peek, Hops: 1}, wire.Options{})
 	if err != nil {
 		return s.cfg.Disk.SetAside(ctx, mod.String(), errors.New("its zip was replaced"))
 	}
@@ -121,7 +121,7 @@ func (s *Scrubber) peerWins(ctx context.Context, t target.Target, ours store.Ent
 	var confirmed [2]bool
 	for i, h1 := range []string{ours.H1, c.h1} {
 		var err error
-		if confirmed[i], err = s.cfg.Node.Vet(ctx, t, h1); err != nil && cache.ReasonOf(err) != cache.Mismatch {
+		if confirmed[i], err = s.cfg.Node.Vet(ctx, t, h1); err != nil && cacheapi.ReasonOf(err) != cacheapi.Mismatch {
 			return false, err
 		}
 	}
@@ -140,7 +140,7 @@ func (s *Scrubber) peerWins(ctx context.Context, t target.Target, ours store.Ent
 }
 
 func (s *Scrubber) replaceWithPeerCopy(ctx context.Context, t target.Target, c conflict) error {
-	obj, err := s.cfg.Nodes.Get(ctx, c.holder, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{})
+	obj, err := s.cfg.Nodes.Get(ctx, c.holder, cacheapi.Request{Target: t, Mode: cacheapi.Peek, Hops: 1}, wire.Options{})
 	if err != nil {
 		return err
 	}
@@ -154,7 +154,7 @@ func (s *Scrubber) replaceWithPeerCopy(ctx context.Context, t target.Target, c c
 // modHashInZip returns the hash of the go.mod in this node's zip of mod's version, or else in that of holder, or "".
 func (s *Scrubber) modHashInZip(ctx context.Context, mod target.Target, holder string) string {
 	zip, _ := mod.Sibling(target.Zip) // mod is valid
-	req := cache.Request{Target: zip, Mode: cache.Peek, Hops: 1}
+	req := cacheapi.Request{Target: zip, Mode: cacheapi.Peek, Hops: 1}
 	obj, err := s.cfg.Node.Get(store.Unused(ctx), req)
 	if err != nil {
 		obj, err = s.cfg.Nodes.Get(ctx, holder, req, wire.Options{})

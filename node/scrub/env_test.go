@@ -15,7 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/scrub"
@@ -54,15 +54,15 @@ func (w *testEnv) putOnPeer(node, name string, data []byte) {
 	w.peers[node][name] = data
 }
 
-func object(data []byte) *cache.Object {
-	return &cache.Object{
+func object(data []byte) *cacheapi.Object {
+	return &cacheapi.Object{
 		Size: int64(len(data)), SHA256: sha256.Sum256(data), H1: hash(data), Verified: true, Body: io.NopCloser(bytes.NewReader(data)),
 	}
 }
 
 // peek returns a peer's copy of t for which the match function returns true. It tries node n2
 // before n3.
-func (w *testEnv) peek(t target.Target, match func([]byte) bool) (*cache.Object, error) {
+func (w *testEnv) peek(t target.Target, match func([]byte) bool) (*cacheapi.Object, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, node := range []string{"n2", "n3"} {
@@ -70,19 +70,19 @@ func (w *testEnv) peek(t target.Target, match func([]byte) bool) (*cache.Object,
 			return object(data), nil
 		}
 	}
-	return nil, &cache.Error{Reason: cache.NotCached}
+	return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 }
 
-func (w *testEnv) Peek(_ context.Context, t target.Target) (*cache.Object, error) {
+func (w *testEnv) Peek(_ context.Context, t target.Target) (*cacheapi.Object, error) {
 	return w.peek(t, func([]byte) bool { return true })
 }
 
-func (w *testEnv) PeekSame(_ context.Context, t target.Target, sum [32]byte) (*cache.Object, error) {
+func (w *testEnv) PeekSame(_ context.Context, t target.Target, sum [32]byte) (*cacheapi.Object, error) {
 	return w.peek(t, func(data []byte) bool { return sha256.Sum256(data) == sum })
 }
 
 // Take stores obj unless the object already exists, as a real node does.
-func (w *testEnv) Take(_ context.Context, t target.Target, obj *cache.Object) error {
+func (w *testEnv) Take(_ context.Context, t target.Target, obj *cacheapi.Object) error {
 	data, err := io.ReadAll(obj.Body)
 	if _, statErr := w.disk.Stat(t.String()); statErr == nil || err != nil {
 		return err
@@ -90,7 +90,7 @@ func (w *testEnv) Take(_ context.Context, t target.Target, obj *cache.Object) er
 	return w.disk.put(t.String(), data, store.Proof{H1: obj.H1, Verified: obj.Verified})
 }
 
-func (w *testEnv) Replace(ctx context.Context, t target.Target, obj *cache.Object) error {
+func (w *testEnv) Replace(ctx context.Context, t target.Target, obj *cacheapi.Object) error {
 	confirmed, err := w.Vet(ctx, t, obj.H1)
 	if err != nil {
 		return err
@@ -113,19 +113,19 @@ func (w *testEnv) Vet(_ context.Context, _ target.Target, h1 string) (bool, erro
 	case w.confirmed[h1]:
 		return true, nil
 	default:
-		return false, &cache.Error{Reason: cache.Mismatch, Text: "the checksum database says otherwise"}
+		return false, &cacheapi.Error{Reason: cacheapi.Mismatch, Text: "the checksum database says otherwise"}
 	}
 }
 
 // nodes implements scrub.Nodes with the fake peers.
 type nodes struct{ *testEnv }
 
-func (n nodes) Get(ctx context.Context, id string, req cache.Request, _ wire.Options) (*cache.Object, error) {
+func (n nodes) Get(ctx context.Context, id string, req cacheapi.Request, _ wire.Options) (*cacheapi.Object, error) {
 	if id == "hung" {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	if req.Mode != cache.Peek {
+	if req.Mode != cacheapi.Peek {
 		n.t.Errorf("the request to %s is not a peek", id)
 	}
 	n.mu.Lock()
@@ -133,12 +133,12 @@ func (n nodes) Get(ctx context.Context, id string, req cache.Request, _ wire.Opt
 	if data, ok := n.peers[id][req.Target.String()]; ok {
 		return object(data), nil
 	}
-	return nil, &cache.Error{Reason: cache.NotCached}
+	return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 }
 
 // Get simulates a fill from upstream. It fails the test if a peer could have supplied the lost
 // content instead.
-func (w *testEnv) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (w *testEnv) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	name := req.Target.String()
 	if obj, err := w.Peek(ctx, req.Target); err == nil {
 		if l, err := w.disk.Lost(name); err == nil && l.SHA256 == obj.SHA256 {
@@ -150,7 +150,7 @@ func (w *testEnv) Get(ctx context.Context, req cache.Request) (*cache.Object, er
 	w.fetched = append(w.fetched, name)
 	w.mu.Unlock()
 	if !ok {
-		return nil, &cache.Error{Reason: cache.NotCached, Text: "offline"}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "offline"}
 	}
 	_ = w.disk.put(name, data, store.Proof{H1: hash(data)}) // a fill serves the content even if the store rejects it
 	return object(data), nil

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 )
@@ -189,7 +189,7 @@ func (f *finding) finalize() bool {
 	switch err := f.repair.err; {
 	case err == nil:
 		f.Repaired = true
-	case cache.ReasonOf(err) == cache.NotCached:
+	case cacheapi.ReasonOf(err) == cacheapi.NotCached:
 		f.Text += "; no other node has a copy, and it was not fetched from upstream"
 	default:
 		f.Text += "; " + err.Error()

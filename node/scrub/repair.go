@@ -7,8 +7,8 @@ import (
 	"io/fs"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/sys/crcfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
@@ -173,7 +173,7 @@ func (s *Scrubber) restore(ctx context.Context, l store.Loss) (origin string, er
 
 // restoreFromPeer stores a peer's copy, which must match l's hash if t has fixed content.
 func (s *Scrubber) restoreFromPeer(ctx context.Context, t target.Target, l store.Loss) bool {
-	var obj *cache.Object
+	var obj *cacheapi.Object
 	var err error
 	if t.Kind.HasFixedContent() {
 		obj, err = s.cfg.Copies.PeekSame(ctx, t, l.SHA256)
@@ -230,12 +230,12 @@ func (s *Scrubber) adoptDifferentCopy(ctx context.Context, t target.Target, l st
 // be repairing the object too. The store rejects content that differs from the recorded hash.
 func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) error {
 	var sum [32]byte
-	obj, err := s.cfg.Node.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
+	obj, err := s.cfg.Node.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill})
 	if err == nil {
 		defer obj.Body.Close()
-		sum, err = verified.SHA256(obj.Body)
+		sum, err = crcfile.SHA256(obj.Body)
 	}
-	if err != nil && cache.ReasonOf(err) != cache.Mismatch {
+	if err != nil && cacheapi.ReasonOf(err) != cacheapi.Mismatch {
 		return err
 	}
 	if err != nil || t.Kind.HasFixedContent() && sum != l.SHA256 {

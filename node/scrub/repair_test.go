@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/scrub"
 	"github.com/ringmod/ringmod/node/store"
@@ -133,7 +133,7 @@ func TestConflictIsDecidedByTheChecksumDatabaseOrElseForTheOlderCopy(t *testing.
 		{name: "both are confirmed, theirs is older", confirmed: map[string]bool{hash(ours): true}, theirs: sameH1, age: 2 * time.Hour, want: "replaced"},
 		{name: "unknown to the database, ours is older", age: 30 * time.Minute, want: "kept"},
 		{name: "unknown to the database, theirs is older", age: 90 * time.Minute, want: "replaced"},
-		{name: "the database is unavailable", sumdbErr: &cache.Error{Reason: cache.Broken}, age: 2 * time.Hour, want: "undecided"},
+		{name: "the database is unavailable", sumdbErr: &cacheapi.Error{Reason: cacheapi.Broken}, age: 2 * time.Hour, want: "undecided"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()

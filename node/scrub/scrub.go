@@ -28,7 +28,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
@@ -66,25 +66,25 @@ type Losses interface {
 type Node interface {
 	Taker
 
-	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
+	Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error)
 	Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error)
 }
 
 // Taker stores objects received from other nodes. Its methods close the object's body.
 type Taker interface {
-	Take(ctx context.Context, t target.Target, obj *cache.Object) error
-	Replace(ctx context.Context, t target.Target, obj *cache.Object) error
+	Take(ctx context.Context, t target.Target, obj *cacheapi.Object) error
+	Replace(ctx context.Context, t target.Target, obj *cacheapi.Object) error
 }
 
 // Copies finds copies on other nodes in the region. *peer.Peers implements it.
 type Copies interface {
-	Peek(ctx context.Context, t target.Target) (*cache.Object, error)
-	PeekSame(ctx context.Context, t target.Target, sum [32]byte) (*cache.Object, error)
+	Peek(ctx context.Context, t target.Target) (*cacheapi.Object, error)
+	PeekSame(ctx context.Context, t target.Target, sum [32]byte) (*cacheapi.Object, error)
 }
 
 // Nodes requests an object from a specific node. *conns.Set implements it.
 type Nodes interface {
-	Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error)
+	Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error)
 }
 
 // Config configures a Scrubber.

@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 	"sync"
 
-	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/sys/crcfile"
 	"github.com/ringmod/ringmod/internal/table"
 )
 
@@ -27,11 +27,11 @@ const (
 	objectVersion   = 2
 )
 
-const chunkSize = verified.ChunkSize
+const chunkSize = crcfile.ChunkSize
 
 var errCodec = errors.New("invalid index entry")
 
-func castagnoli() *crc32.Table { return verified.Table() }
+func castagnoli() *crc32.Table { return crcfile.Table() }
 
 // record is an object's full index entry.
 type record struct {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
-	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/sys/crcfile"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 )
 
@@ -76,7 +76,7 @@ func (h *HotArea) Open(ctx context.Context, name string) (*Object, error) {
 		h.drop(name, o)
 	}
 	if err = h.check(ctx, f, o); err == nil {
-		return &Object{Entry: o.record.Entry, File: &verifiedFile{verified.NewReader(f, o.record, corrupt), f}}, nil
+		return &Object{Entry: o.record.Entry, File: &verifiedFile{crcfile.NewReader(f, o.record, corrupt), f}}, nil
 	}
 	f.Close() //nolint:errcheck // read-only file
 	if ctx.Err() != nil {

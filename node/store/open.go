@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -158,7 +158,7 @@ func (d *Disk) openSmall(c checkedFile, path string) *Object {
 		}
 		d.small.add(c.Name, smallFile{c.id, data})
 	}
-	return &Object{Entry: c.Entry, File: cache.NewBytesBody(data)}
+	return &Object{Entry: c.Entry, File: cacheapi.NewBytesBody(data)}
 }
 
 // openUnchecked opens a file and verifies it against its index entry or, if it has none, inspects

@@ -5,23 +5,23 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/sys/crcfile"
 )
 
-// At implements verified.Checksums.
+// At implements crcfile.Checksums.
 func (r *record) At(off int64) (size int64, sum uint32) {
-	return r.Size, verified.SumAt(r.sums, r.Size, off)
+	return r.Size, crcfile.SumAt(r.sums, r.Size, off)
 }
 
 // verifiedFile is a File that returns only bytes that match the checksum of their chunk.
 type verifiedFile struct {
-	*verified.Reader
+	*crcfile.Reader
 
 	file *os.File
 }
 
-func (d *Disk) verified(name string, f *os.File, want verified.Checksums) *verifiedFile {
-	return &verifiedFile{verified.NewReader(f, want, func(cause error) { d.quarantineOpen(name, f, cause) }), f}
+func (d *Disk) verified(name string, f *os.File, want crcfile.Checksums) *verifiedFile {
+	return &verifiedFile{crcfile.NewReader(f, want, func(cause error) { d.quarantineOpen(name, f, cause) }), f}
 }
 
 // quarantineOpen quarantines the object whose open file f failed verification, unless the object

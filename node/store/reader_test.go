@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 const readerName = "example.com/a/@v/v1.0.0.zip"
@@ -118,7 +118,7 @@ func TestReadOfBytesCorruptedAfterOpenReturnsErrCorrupt(t *testing.T) {
 				}
 				got := make([]byte, test.size)
 				n, err := f.ReadAt(got, int64(test.offset))
-				if !errors.Is(err, cache.ErrCorrupt) || errors.Is(err, fs.ErrNotExist) || !strings.HasPrefix(data[test.offset:], string(got[:n])) {
+				if !errors.Is(err, cacheapi.ErrCorrupt) || errors.Is(err, fs.ErrNotExist) || !strings.HasPrefix(data[test.offset:], string(got[:n])) {
 					t.Errorf("ReadAt = %d, %v, want correct bytes and ErrCorrupt", n, err)
 				}
 				if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
@@ -140,7 +140,7 @@ func TestReadErrorOnAReplacedOrClosedFileKeepsTheCurrentCopy(t *testing.T) {
 	flip(t, path, 0, 1)
 	closed, _ := openers["stored"](t, d, data)
 	closed.Close()
-	for f, wantErr := range map[File]error{replaced: cache.ErrCorrupt, closed: fs.ErrClosed} {
+	for f, wantErr := range map[File]error{replaced: cacheapi.ErrCorrupt, closed: fs.ErrClosed} {
 		if _, err := io.ReadAll(f); !errors.Is(err, wantErr) {
 			t.Errorf("read: %v, want %v", err, wantErr)
 		}

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/sys/crcfile"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/hashicorp/golang-lru/v2/simplelru"
@@ -26,14 +26,14 @@ func (e *badCopyError) Unwrap() error { return e.err }
 
 var (
 	errChanging = errors.New("file is being modified by another process")
-	errSize     = verified.ErrSize
-	errSum      = verified.ErrSum
+	errSize     = crcfile.ErrSize
+	errSum      = crcfile.ErrSum
 )
 
 type hasher struct {
 	size   int64
 	sha256 hash.Hash
-	chunks verified.Growing
+	chunks crcfile.Growing
 }
 
 func newHasher() *hasher { return &hasher{sha256: sha256.New()} }
@@ -54,8 +54,8 @@ func (s *hasher) record(name string, proof Proof) *record {
 
 // readChunks calls visit for each chunk of f's first size bytes. Read errors become a *badCopyError.
 func readChunks(ctx context.Context, f *os.File, size int64, visit func(i int, chunk []byte) error) error {
-	buf := verified.Buffer()
-	defer verified.Recycle(buf)
+	buf := crcfile.Buffer()
+	defer crcfile.Recycle(buf)
 	progress := Progress(ctx)
 	for i := range int(chunks(size)) {
 		if err := ctx.Err(); err != nil {

@@ -18,7 +18,7 @@ import (
 	xsumdb "golang.org/x/mod/sumdb"
 	"golang.org/x/mod/sumdb/note"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/sumdb"
 )
@@ -70,7 +70,7 @@ func (db *database) grow(t testing.TB, from, to int) {
 func (db *database) get(rest string) (data []byte, err error) {
 	defer func() { // the test server panics on tiles outside the tree
 		if e := recover(); e != nil {
-			err = &cache.Error{Reason: cache.Broken, Source: "fake", Text: fmt.Sprint(e)}
+			err = &cacheapi.Error{Reason: cacheapi.Broken, Source: "fake", Text: fmt.Sprint(e)}
 		}
 	}()
 	rec := httptest.NewRecorder()
@@ -79,9 +79,9 @@ func (db *database) get(rest string) (data []byte, err error) {
 	case http.StatusOK:
 		return rec.Body.Bytes(), nil
 	case http.StatusNotFound:
-		return nil, &cache.Error{Reason: cache.NotFound, Source: "fake", Text: "404 Not Found"}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "fake", Text: "404 Not Found"}
 	default:
-		return nil, &cache.Error{Reason: cache.Broken, Source: "fake", Text: rec.Body.String()}
+		return nil, &cacheapi.Error{Reason: cacheapi.Broken, Source: "fake", Text: rec.Body.String()}
 	}
 }
 
@@ -128,7 +128,7 @@ func (r *remote) requests(prefix string) int {
 	return n
 }
 
-var errDown = &cache.Error{Reason: cache.Broken, Source: "fake", Text: "connection refused"}
+var errDown = &cacheapi.Error{Reason: cacheapi.Broken, Source: "fake", Text: "connection refused"}
 
 func down(string, []byte, error) ([]byte, error) { return nil, errDown }
 

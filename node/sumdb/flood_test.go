@@ -9,14 +9,14 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func TestPanicInLookupIsReturnedAsAnInternalError(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.remote.set(func(string, []byte, error) ([]byte, error) { panic("parser bug") })
-	if _, err := r.Lookup(t.Context(), mod(1)); err == nil || cache.ReasonOf(err) != cache.Internal {
+	if _, err := r.Lookup(t.Context(), mod(1)); err == nil || cacheapi.ReasonOf(err) != cacheapi.Internal {
 		t.Errorf("got %v, want an internal error", err)
 	}
 }
@@ -37,8 +37,8 @@ func TestLookupFailsWithBusyWhileTooManyAbandonedLookupsAreRunning(t *testing.T)
 		synctest.Wait()
 		start := time.Now()
 		_, err := r.Lookup(t.Context(), mod(1))
-		if took := time.Since(start); cache.ReasonOf(err) != cache.Busy || took > 0 {
-			t.Errorf("got %v after %v, want %v immediately while %d others wait", err, took, cache.Busy, limit)
+		if took := time.Since(start); cacheapi.ReasonOf(err) != cacheapi.Busy || took > 0 {
+			t.Errorf("got %v after %v, want %v immediately while %d others wait", err, took, cacheapi.Busy, limit)
 		}
 		close(gate)
 		synctest.Wait()

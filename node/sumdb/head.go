@@ -10,8 +10,8 @@ import (
 	"golang.org/x/mod/sumdb/note"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 )
 
 // maxRecords keeps tree arithmetic far from overflow. The public database has about 10^8 records.
@@ -35,7 +35,7 @@ func (d *DB) LatestWith(ctx context.Context, o call.Options) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if refreshErr != nil && (newest.msg == nil || cache.ReasonOf(refreshErr) == cache.Mismatch) {
+	if refreshErr != nil && (newest.msg == nil || cacheapi.ReasonOf(refreshErr) == cacheapi.Mismatch) {
 		return nil, refreshErr
 	}
 	return newest.msg, nil
@@ -137,7 +137,7 @@ func (d *DB) current(ctx context.Context) (*head, error) {
 	}
 	msg, err := d.cfg.Heads.Head(d.name)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, &cache.Error{Reason: cache.Internal, Text: "failed to read the stored tree head of " + d.name, Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Internal, Text: "failed to read the stored tree head of " + d.name, Err: err}
 	}
 	h := &head{}
 	h.Hash, _ = tlog.TreeHash(0, nil) // cannot fail for the empty tree

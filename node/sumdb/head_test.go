@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func TestLatestTreeHeadIsFetchedOnceAMinuteAndNeverRolledBack(t *testing.T) {
@@ -15,7 +15,7 @@ func TestLatestTreeHeadIsFetchedOnceAMinuteAndNeverRolledBack(t *testing.T) {
 		r := newRig(t)
 		r.remote.set(down)
 		_, err := r.Latest(t.Context())
-		checkReason(t, "down from the start", err, cache.Broken)
+		checkReason(t, "down from the start", err, cacheapi.Broken)
 		r.remote.set(nil)
 		time.Sleep(time.Second)
 		var old []byte

@@ -3,7 +3,7 @@ package sumdb
 import (
 	"context"
 
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 )
 
 // importHead verifies the head that an import supplies, and keeps it if it is newer. Unlike refresh, it

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -27,7 +27,7 @@ func TestLookupTriesMembersBeforeTheDatabase(t *testing.T) {
 		name    string
 		members func(db *database, rest string) ([]byte, error)
 		lookups int // expected lookups at the database
-		reason  cache.Reason
+		reason  cacheapi.Reason
 	}{
 		{"good", func(db *database, rest string) ([]byte, error) { return db.get(rest) }, 0, 0},
 		{"record of another module", func(db *database, _ string) ([]byte, error) { return db.get("lookup/example.com/m1@v1.0.0") }, 1, 0},
@@ -36,9 +36,9 @@ func TestLookupTriesMembersBeforeTheDatabase(t *testing.T) {
 			data, err := db.get(rest)
 			return bytes.Replace(data, []byte("h1:zip"), []byte("h1:evil"), 1), err
 		}, 1, 0},
-		{"members unavailable", func(*database, string) ([]byte, error) { return nil, &cache.Error{Reason: cache.NotCached} }, 1, 0},
-		{"broken", func(*database, string) ([]byte, error) { return nil, &cache.Error{Reason: cache.Broken} }, 1, 0},
-		{"absent", func(*database, string) ([]byte, error) { return nil, &cache.Error{Reason: cache.NotFound} }, 0, cache.NotFound},
+		{"members unavailable", func(*database, string) ([]byte, error) { return nil, &cacheapi.Error{Reason: cacheapi.NotCached} }, 1, 0},
+		{"broken", func(*database, string) ([]byte, error) { return nil, &cacheapi.Error{Reason: cacheapi.Broken} }, 1, 0},
+		{"absent", func(*database, string) ([]byte, error) { return nil, &cacheapi.Error{Reason: cacheapi.NotFound} }, 0, cacheapi.NotFound},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -49,7 +49,7 @@ func TestLookupTriesMembersBeforeTheDatabase(t *testing.T) {
 			got, err := r.Lookup(t.Context(), mod(0))
 			want, _ := r.db.get("lookup/example.com/m0@v1.0.0")
 			if test.reason != 0 {
-				if cache.ReasonOf(err) != test.reason {
+				if cacheapi.ReasonOf(err) != test.reason {
 					t.Errorf("got %v, want reason %v", err, test.reason)
 				}
 			} else if err != nil || string(got) != string(want) {

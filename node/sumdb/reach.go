@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/work/task"
 )
 
@@ -31,7 +31,7 @@ func (d *DB) Unreachable() (since time.Time, why string) {
 }
 
 // Run probes the database until ctx is done, to keep the result of Unreachable current. It requests
-// the head after a lookup fails with cache.Broken or cache.Slow, and periodically during an outage.
+// the head after a lookup fails with cacheapi.Broken or cacheapi.Slow, and periodically during an outage.
 func (d *DB) Run(ctx context.Context) error {
 	tick := time.Tick(probeInterval)
 	passes := task.Periodic(ctx, "sumdb-probe/"+d.name)
@@ -51,18 +51,18 @@ func (d *DB) Run(ctx context.Context) error {
 }
 
 func (d *DB) triggerProbe(err error) {
-	if reason := cache.ReasonOf(err); reason == cache.Broken || reason == cache.Slow {
+	if reason := cacheapi.ReasonOf(err); reason == cacheapi.Broken || reason == cacheapi.Slow {
 		d.probe.Notify()
 	}
 }
 
-// record updates r with the result of a request for the head. cache.Mismatch counts as a success.
+// record updates r with the result of a request for the head. cacheapi.Mismatch counts as a success.
 // Rate limiting, offline mode and local errors leave r unchanged. DB.mu must be held.
 func (r *reachability) record(err error) {
-	switch reason := cache.ReasonOf(err); {
-	case err == nil || reason == cache.Mismatch:
+	switch reason := cacheapi.ReasonOf(err); {
+	case err == nil || reason == cacheapi.Mismatch:
 		*r = reachability{lastSuccess: time.Now()}
-	case reason == cache.Busy || reason == cache.NotCached || reason == cache.Internal:
+	case reason == cacheapi.Busy || reason == cacheapi.NotCached || reason == cacheapi.Internal:
 	default:
 		if r.firstFailure.IsZero() {
 			r.firstFailure = time.Now()

@@ -7,12 +7,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func TestDatabaseIsReportedUnreachableOnlyDuringAnOutage(t *testing.T) {
 	t.Parallel()
-	rateLimited := func(string, []byte, error) ([]byte, error) { return nil, &cache.Error{Reason: cache.Busy} }
+	rateLimited := func(string, []byte, error) ([]byte, error) { return nil, &cacheapi.Error{Reason: cacheapi.Busy} }
 	lookupsFail := func(rest string, data []byte, err error) ([]byte, error) {
 		if strings.HasPrefix(rest, "lookup/") {
 			return nil, errDown

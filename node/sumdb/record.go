@@ -12,8 +12,8 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
@@ -48,7 +48,7 @@ func (d *DB) LookupDirectWith(ctx context.Context, m module.Version, o call.Opti
 func (d *DB) lookupBy(ctx context.Context, m module.Version, members FetchFunc, o call.Options) ([]byte, error) {
 	t, err := target.ForLookup(d.name, m)
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 	}
 	rest := t.Rest
 	if _, ok := d.verified.Get(rest); ok {
@@ -70,7 +70,7 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members FetchFunc, 
 		forwarded := o
 		forwarded.Lookup = t
 		isFinal := func(err error) bool {
-			return err == nil || cache.ReasonOf(err).Missing() || cache.ReasonOf(err) == cache.Busy
+			return err == nil || cacheapi.ReasonOf(err).Missing() || cacheapi.ReasonOf(err) == cacheapi.Busy
 		}
 		data, err := d.lookup(ctx, members, m, rest, forwarded)
 		if isFinal(err) || ctx.Err() != nil {
@@ -78,7 +78,7 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members FetchFunc, 
 		}
 		d.log.DebugContext(ctx, "checksum lookup failed on all peers", "key", d.file(rest), "err", err)
 		data, err = d.LookupDirectWith(ctx, m, o)
-		if cache.IsUnreachable(err) { // this node has just found the database unreachable, so a retry may be routed to a member that can reach it
+		if cacheapi.IsUnreachable(err) { // this node has just found the database unreachable, so a retry may be routed to a member that can reach it
 			if data, err := d.lookup(ctx, members, m, rest, forwarded); isFinal(err) {
 				return data, err
 			}
@@ -211,7 +211,7 @@ func (d *DB) recheckStored(ctx context.Context, rest string, rec record, o call.
 		return true
 	}
 	d.log.WarnContext(ctx, "failed to verify stored checksum record", "key", d.file(rest), "err", err)
-	if cache.ReasonOf(err) == cache.Mismatch {
+	if cacheapi.ReasonOf(err) == cacheapi.Mismatch {
 		return false
 	}
 	d.mu.Lock()
@@ -225,10 +225,10 @@ func (d *DB) recheckStored(ctx context.Context, rest string, rec record, o call.
 const IfPrivate = "; if the module is private, list it with --private"
 
 // CheckWith compares h1, the hash of m's zip or go.mod file as selected by kind, with the database's
-// record. A different or missing hash is cache.Mismatch. A .info file has no hash, so for that kind
+// record. A different or missing hash is cacheapi.Mismatch. A .info file has no hash, so for that kind
 // Check only verifies that the record exists.
 //
-// A version without a record is cache.Broken rather than "not found", because the content exists
+// A version without a record is cacheapi.Broken rather than "not found", because the content exists
 // but cannot be trusted. Other errors are those of Lookup.
 func (d *DB) CheckWith(ctx context.Context, m module.Version, kind target.Kind, h1 string, o call.Options) error {
 	version := m.Version
@@ -237,17 +237,17 @@ func (d *DB) CheckWith(ctx context.Context, m module.Version, kind target.Kind, 
 	case target.Mod:
 		version += "/go.mod"
 	default:
-		return &cache.Error{Reason: cache.Internal, Text: kind.String() + " has no hash in a checksum database"}
+		return &cacheapi.Error{Reason: cacheapi.Internal, Text: kind.String() + " has no hash in a checksum database"}
 	}
 	text, err := d.text(ctx, m, o)
-	if cache.ReasonOf(err).Missing() {
+	if cacheapi.ReasonOf(err).Missing() {
 		status := "404 Not Found" // release tools retry if they see this
-		if cache.ReasonOf(err) == cache.Gone {
+		if cacheapi.ReasonOf(err) == cacheapi.Gone {
 			status = "410 Gone"
 		}
-		return &cache.Error{
-			Reason: cache.Broken, Err: err, Text: fmt.Sprintf("checksum database %s has no record of %s (%s); if the version is new, try again in a minute"+IfPrivate, d.name, m, status),
-			MissingProof: cache.MissingProof{Database: d.name, Part: cache.ProofUnknownVersion},
+		return &cacheapi.Error{
+			Reason: cacheapi.Broken, Err: err, Text: fmt.Sprintf("checksum database %s has no record of %s (%s); if the version is new, try again in a minute"+IfPrivate, d.name, m, status),
+			MissingProof: cacheapi.MissingProof{Database: d.name, Part: cacheapi.ProofUnknownVersion},
 		}
 	}
 	if err != nil || kind == target.Info {
@@ -261,7 +261,7 @@ func (d *DB) CheckWith(ctx context.Context, m module.Version, kind target.Kind, 
 	if len(known) == 0 {
 		detail = "has no hash for its " + kind.String()
 	}
-	return d.mismatch(fmt.Sprintf("%s@%s: downloaded content has hash %s, but the checksum database %s", m.Path, version, h1, detail), cache.ErrWrongHash)
+	return d.mismatch(fmt.Sprintf("%s@%s: downloaded content has hash %s, but the checksum database %s", m.Path, version, h1, detail), cacheapi.ErrWrongHash)
 }
 
 func (d *DB) text(ctx context.Context, m module.Version, o call.Options) ([]byte, error) {

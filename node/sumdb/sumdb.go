@@ -13,7 +13,7 @@
 //
 // Stored data is still served when the network is down. Corrupt stored data is treated as missing.
 // An inconsistent response (a fork, a bad signature, or a record that is not in the tree) is logged
-// and returned as cache.Mismatch. An outdated tree head is ignored without an error. Neither is
+// and returned as cacheapi.Mismatch. An outdated tree head is ignored without an error. Neither is
 // stored, and DB.State reports both.
 //
 // Unlike golang.org/x/mod/sumdb.Client, a DB does not cache failed lookups, preserves the identity
@@ -36,8 +36,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 	"golang.org/x/sync/singleflight"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
@@ -59,7 +59,7 @@ const (
 )
 
 // FetchFunc returns the body of t, which is a checksum database target. It must limit the size and
-// duration of the response. Errors are of type *cache.Error.
+// duration of the response. Errors are of type *cacheapi.Error.
 type FetchFunc func(ctx context.Context, t target.Target, o call.Options) ([]byte, error)
 
 // Files stores verified responses under their target names, such as
@@ -169,7 +169,7 @@ func New(cfg Config) (*DB, error) {
 		name:        cfg.Spec.Name,
 		verifiers:   note.VerifierList(verifier),
 		log:         cfg.Logger.With("sumdb", cfg.Spec.Name),
-		backlog:     gate.Backlog{Limit: maxWork, Refusal: &cache.Error{Reason: cache.Busy, Text: "too many queued requests to " + cfg.Spec.Name, RetryAfter: busyRetryAfter}},
+		backlog:     gate.Backlog{Limit: maxWork, Refusal: &cacheapi.Error{Reason: cacheapi.Busy, Text: "too many queued requests to " + cfg.Spec.Name, RetryAfter: busyRetryAfter}},
 		probe:       work.NewSignal(),
 		tiles:       newLRU[tilePos, []byte](tileCacheSize),
 		pending:     newLRU[tlog.Tile, []byte](pendingCacheSize),
@@ -206,7 +206,7 @@ func (d *DB) shared(ctx context.Context, key string, o call.Options, do gate.Sha
 }
 
 // sharedLimited is like d.shared for the keys that clients choose, whose operations must not pile up. A queued
-// operation ends when its last caller leaves, and those beyond maxWork fail with cache.Busy.
+// operation ends when its last caller leaves, and those beyond maxWork fail with cacheapi.Busy.
 func (d *DB) sharedLimited(ctx context.Context, key string, o call.Options, do gate.SharedFunc) ([]byte, error) {
 	return d.coalesce(ctx, key, o, func(ctx context.Context, o call.Options) (data []byte, err error) {
 		defer d.backlog.Add(queuing.From(ctx))()
@@ -229,10 +229,10 @@ func (d *DB) coalesce(ctx context.Context, key string, o call.Options, do gate.S
 		defer cancel()
 		defer work.Recover(ctx, d.log, "asking "+d.name, &err, "work", key)
 		data, err = do(ctx, o)
-		if _, known := errors.AsType[*cache.Error](err); err != nil && !known && ctx.Err() != nil {
-			err = &cache.Error{Reason: cache.Slow, Source: d.name, Text: "no response within " + workTimeout.String(), Err: err}
+		if _, known := errors.AsType[*cacheapi.Error](err); err != nil && !known && ctx.Err() != nil {
+			err = &cacheapi.Error{Reason: cacheapi.Slow, Source: d.name, Text: "no response within " + workTimeout.String(), Err: err}
 		}
-		if cache.ReasonOf(err) == cache.Mismatch && !d.readsImport(ctx, o) {
+		if cacheapi.ReasonOf(err) == cacheapi.Mismatch && !d.readsImport(ctx, o) {
 			d.recordMismatch(ctx, key, err)
 		}
 		return data, err
@@ -243,7 +243,7 @@ func (d *DB) coalesce(ctx context.Context, key string, o call.Options, do gate.S
 func (d *DB) fetch(ctx context.Context, r FetchFunc, rest string, o call.Options) ([]byte, error) {
 	t, err := target.ForSumdb(d.name, rest)
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 	}
 	return r(ctx, t, o)
 }
@@ -275,10 +275,10 @@ func (d *DB) save(ctx context.Context, rest string, data []byte, o call.Options)
 
 // broken returns the error for a malformed response.
 func (d *DB) broken(format string, args ...any) error {
-	return &cache.Error{Reason: cache.Broken, Source: d.name, Text: fmt.Sprintf(format, args...)}
+	return &cacheapi.Error{Reason: cacheapi.Broken, Source: d.name, Text: fmt.Sprintf(format, args...)}
 }
 
 // mismatch returns the error for a response that contradicts the database's signed state.
 func (d *DB) mismatch(text string, err error) error {
-	return &cache.Error{Reason: cache.Mismatch, Source: d.name, Text: text, Err: err}
+	return &cacheapi.Error{Reason: cacheapi.Mismatch, Source: d.name, Text: text, Err: err}
 }

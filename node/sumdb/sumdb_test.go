@@ -13,14 +13,14 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-func checkReason(t *testing.T, what string, err error, want cache.Reason) {
+func checkReason(t *testing.T, what string, err error, want cacheapi.Reason) {
 	t.Helper()
-	if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != want {
-		t.Errorf("%s: %v (%v), want %v", what, err, cache.ReasonOf(err), want)
+	if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != want {
+		t.Errorf("%s: %v (%v), want %v", what, err, cacheapi.ReasonOf(err), want)
 	}
 	if err != nil && strings.Contains(err.Error(), "\n") {
 		t.Errorf("%s: text %q has more than one line", what, err)
@@ -65,7 +65,7 @@ func TestLookupEscapesUppercaseLettersAndRejectsVersionQueries(t *testing.T) {
 		t.Errorf("requests: %v", r.remote.counts)
 	}
 	_, err := r.Lookup(t.Context(), module.Version{Path: "example.com/m", Version: "master"})
-	checkReason(t, "query", err, cache.Malformed)
+	checkReason(t, "query", err, cacheapi.Malformed)
 }
 
 func TestCheckAcceptsOnlyRecordedVersionsAndHashes(t *testing.T) {
@@ -77,26 +77,26 @@ func TestCheckAcceptsOnlyRecordedVersionsAndHashes(t *testing.T) {
 		m    module.Version
 		kind target.Kind
 		h1   string
-		want cache.Reason
+		want cacheapi.Reason
 		text string
 	}{
 		{"zip", m, target.Zip, "h1:zipexample.com/m3", 0, ""},
 		{"go.mod", m, target.Mod, "h1:modexample.com/m3", 0, ""},
 		{
-			"zip differs", m, target.Zip, "h1:other", cache.Mismatch,
+			"zip differs", m, target.Zip, "h1:other", cacheapi.Mismatch,
 			"example.com/m3@v1.0.0: downloaded content has hash h1:other, but the checksum database has h1:zipexample.com/m3",
 		},
 		{
-			"go.mod differs", m, target.Mod, "h1:zipexample.com/m3", cache.Mismatch,
+			"go.mod differs", m, target.Mod, "h1:zipexample.com/m3", cacheapi.Mismatch,
 			"example.com/m3@v1.0.0/go.mod: downloaded content has hash h1:zipexample.com/m3, but the checksum database has h1:modexample.com/m3",
 		},
 		{
-			"unknown", private, target.Zip, "h1:x", cache.Broken,
+			"unknown", private, target.Zip, "h1:x", cacheapi.Broken,
 			"checksum database sum.example.com/db has no record of private.org/x@v1.0.0 (404 Not Found); if the version is new, try again in a minute; if the module is private, list it with --private",
 		},
 		{"info", m, target.Info, "", 0, ""},
-		{"info of an unknown version", private, target.Info, "", cache.Broken, "has no record of private.org/x@v1.0.0"},
-		{"no hash of that kind", m, target.List, "h1:x", cache.Internal, "list"},
+		{"info of an unknown version", private, target.Info, "", cacheapi.Broken, "has no record of private.org/x@v1.0.0"},
+		{"no hash of that kind", m, target.List, "h1:x", cacheapi.Internal, "list"},
 	}
 	for _, test := range tests {
 		err := r.Check(t.Context(), test.m, test.kind, test.h1)
@@ -136,23 +136,23 @@ func TestTamperedResponsesAreRejectedAndNotStored(t *testing.T) {
 	tests := []struct {
 		name      string
 		intercept func(rest string, data []byte, err error) ([]byte, error)
-		want      cache.Reason
+		want      cacheapi.Reason
 	}{
-		{"record altered", only("lookup/", replaced("h1:zip", "h1:bad")), cache.Mismatch},
-		{"record under another id", only("lookup/", replaced("777\n", "776\n")), cache.Mismatch},
-		{"negative id", only("lookup/", replaced("777\n", "-1\n")), cache.Broken},
-		{"id beyond its own tree", only("lookup/", replaced("777\n", "7777777\n")), cache.Broken},
-		{"record of another module", only("lookup/", replaced("example.com/m777 v1.0.0 ", "example.com/m776 v1.0.0 ")), cache.Mismatch},
-		{"record of another version", only("lookup/", func(d []byte) []byte { return bytes.ReplaceAll(d, []byte("v1.0.0"), []byte("v1.0.1")) }), cache.Broken},
-		{"signature of another key", func(rest string, _ []byte, _ error) ([]byte, error) { return other.get(rest) }, cache.Mismatch},
-		{"tree head altered", only("lookup/", replaced("database tree\n", "database tree\n1")), cache.Mismatch},
-		{"html", only("lookup/", func([]byte) []byte { return []byte("<html>") }), cache.Broken},
-		{"cut", only("lookup/", func(d []byte) []byte { return d[:len(d)-20] }), cache.Broken},
-		{"empty", only("lookup/", func([]byte) []byte { return nil }), cache.Broken},
-		{"tile flipped", only("tile/", flip), cache.Mismatch},
-		{"tile cut", only("tile/", func(d []byte) []byte { return d[:len(d)-1] }), cache.Broken},
-		{"tile empty", only("tile/", func([]byte) []byte { return nil }), cache.Broken},
-		{"down", down, cache.Broken},
+		{"record altered", only("lookup/", replaced("h1:zip", "h1:bad")), cacheapi.Mismatch},
+		{"record under another id", only("lookup/", replaced("777\n", "776\n")), cacheapi.Mismatch},
+		{"negative id", only("lookup/", replaced("777\n", "-1\n")), cacheapi.Broken},
+		{"id beyond its own tree", only("lookup/", replaced("777\n", "7777777\n")), cacheapi.Broken},
+		{"record of another module", only("lookup/", replaced("example.com/m777 v1.0.0 ", "example.com/m776 v1.0.0 ")), cacheapi.Mismatch},
+		{"record of another version", only("lookup/", func(d []byte) []byte { return bytes.ReplaceAll(d, []byte("v1.0.0"), []byte("v1.0.1")) }), cacheapi.Broken},
+		{"signature of another key", func(rest string, _ []byte, _ error) ([]byte, error) { return other.get(rest) }, cacheapi.Mismatch},
+		{"tree head altered", only("lookup/", replaced("database tree\n", "database tree\n1")), cacheapi.Mismatch},
+		{"html", only("lookup/", func([]byte) []byte { return []byte("<html>") }), cacheapi.Broken},
+		{"cut", only("lookup/", func(d []byte) []byte { return d[:len(d)-20] }), cacheapi.Broken},
+		{"empty", only("lookup/", func([]byte) []byte { return nil }), cacheapi.Broken},
+		{"tile flipped", only("tile/", flip), cacheapi.Mismatch},
+		{"tile cut", only("tile/", func(d []byte) []byte { return d[:len(d)-1] }), cacheapi.Broken},
+		{"tile empty", only("tile/", func([]byte) []byte { return nil }), cacheapi.Broken},
+		{"down", down, cacheapi.Broken},
 	}
 	for _, warm := range []bool{false, true} {
 		for _, test := range tests {
@@ -195,9 +195,9 @@ func TestForkedDatabaseIsRejectedWithoutChangingStorage(t *testing.T) {
 		fork.grow(t, 0, size)
 		r.remote.set(func(rest string, _ []byte, _ error) ([]byte, error) { return fork.get(rest) })
 		_, err := r.Lookup(t.Context(), mod(200))
-		checkReason(t, "Lookup", err, cache.Mismatch)
+		checkReason(t, "Lookup", err, cacheapi.Mismatch)
 		_, err = r.Latest(t.Context())
-		checkReason(t, "Latest", err, cache.Mismatch)
+		checkReason(t, "Latest", err, cacheapi.Mismatch)
 		if after := r.storage.snapshot(); len(after) != len(before) {
 			t.Errorf("fork of %d: %d files stored, want %d", size, len(after), len(before))
 		}
@@ -240,7 +240,7 @@ func TestLookupReturnsRemoteErrorsUnchangedAndDoesNotCacheThem(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	_, err := r.Lookup(t.Context(), module.Version{Path: "private.org/x", Version: "v1.0.0"})
-	checkReason(t, "unknown", err, cache.NotFound)
+	checkReason(t, "unknown", err, cacheapi.NotFound)
 	r.lookup(1)
 	r.remote.set(down)
 	_, err = r.Lookup(t.Context(), mod(2))
@@ -255,7 +255,7 @@ func TestLookupReturnsRemoteErrorsUnchangedAndDoesNotCacheThem(t *testing.T) {
 	r.restart()
 	r.lookup(1)
 	_, err = r.Lookup(t.Context(), mod(3))
-	checkReason(t, "heads unreadable", err, cache.Internal)
+	checkReason(t, "heads unreadable", err, cacheapi.Internal)
 }
 
 func TestLookupRecoversFromCorruptRecordsAndTiles(t *testing.T) {

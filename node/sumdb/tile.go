@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -55,7 +55,7 @@ func (d *DB) TileWith(ctx context.Context, t target.Target, o call.Options) ([]b
 func (d *DB) tile(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
 	tile, err := tlog.ParseTilePath(t.Rest)
 	if err != nil || t.Kind != target.SumdbTile || t.DB != d.name {
-		return nil, &cache.Error{Reason: cache.Malformed, Text: t.Describe() + " is not a tile of " + d.name}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: t.Describe() + " is not a tile of " + d.name}
 	}
 	if tile.L > maxLevel || tile.N > maxRecords>>tileHeight {
 		return nil, d.tooFar(tile)
@@ -114,14 +114,14 @@ func (d *DB) covering(ctx context.Context, tile tlog.Tile, o call.Options) (_ tl
 			return tlog.Tree{}, d.tooFar(tile)
 		}
 	}
-	return tlog.Tree{}, &cache.Error{
-		Reason: cache.Broken, Source: d.name, RetryAfter: minRefreshInterval,
+	return tlog.Tree{}, &cacheapi.Error{
+		Reason: cacheapi.Broken, Source: d.name, RetryAfter: minRefreshInterval,
 		Text: tile.Path() + " is not complete in the latest tree head known to this proxy",
 	}
 }
 
 func (d *DB) tooFar(tile tlog.Tile) error {
-	return &cache.Error{Reason: cache.NotFound, Source: d.name, Text: tile.Path() + " is outside the tree"}
+	return &cacheapi.Error{Reason: cacheapi.NotFound, Source: d.name, Text: tile.Path() + " is outside the tree"}
 }
 
 // stored returns a hash tile from memory or storage, or nil. It may use a wider tile's prefix.
@@ -283,7 +283,7 @@ func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool, o call
 func (d *DB) fetchWide(ctx context.Context, tile tlog.Tile, o call.Options) ([]byte, tlog.Tile, error) {
 	data, err := d.fetch(ctx, d.cfg.Fetch, tile.Path(), o)
 	full := posOf(tile).at(fullWidth)
-	if reason := cache.ReasonOf(err); err == nil || tile == full || !reason.Absent() && reason != cache.Denied {
+	if reason := cacheapi.ReasonOf(err); err == nil || tile == full || !reason.Absent() && reason != cacheapi.Denied {
 		return data, tile, err
 	}
 	if data, fullErr := d.fetch(ctx, d.cfg.Fetch, full.Path(), o); fullErr == nil {

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -78,7 +78,7 @@ func TestMissingPartialTileIsDerivedFromTheFullTile(t *testing.T) {
 		case rest == "latest":
 			return frozen, nil
 		case parseErr == nil && tile.N == 0 && tile.W < 256 && tile.L <= 0:
-			return nil, &cache.Error{Reason: cache.NotFound}
+			return nil, &cacheapi.Error{Reason: cacheapi.NotFound}
 		}
 		return data, err
 	})
@@ -114,11 +114,11 @@ func TestRequestsForTilesBeyondTheTreeFetchTheTreeHeadAtMostOncePerSecond(t *tes
 		start, before := time.Now(), r.remote.requests("latest")
 		for range 10 {
 			_, err := r.tile("tile/8/0/002.p/90")
-			checkReason(t, "tile just beyond the tree", err, cache.Broken)
+			checkReason(t, "tile just beyond the tree", err, cacheapi.Broken)
 			_, err = r.tile("tile/8/0/999")
-			checkReason(t, "tile far beyond the tree", err, cache.NotFound)
+			checkReason(t, "tile far beyond the tree", err, cacheapi.NotFound)
 			_, err = r.tile("tile/8/data/002.p/90")
-			checkReason(t, "data tile just beyond the tree", err, cache.Broken)
+			checkReason(t, "data tile just beyond the tree", err, cacheapi.Broken)
 			time.Sleep(100 * time.Millisecond)
 		}
 		if got := r.remote.requests("latest") - before; time.Duration(got)*time.Second > time.Since(start) {
@@ -127,7 +127,7 @@ func TestRequestsForTilesBeyondTheTreeFetchTheTreeHeadAtMostOncePerSecond(t *tes
 		for _, rest := range []string{"tile/8/63/000", "tile/8/8/000.p/1", "tile/8/0/x999/x999/x999/x999/x999/999"} {
 			before := r.remote.requests("")
 			_, err := r.tile(rest)
-			checkReason(t, rest, err, cache.NotFound)
+			checkReason(t, rest, err, cacheapi.NotFound)
 			if got := r.remote.requests(""); got != before {
 				t.Errorf("%s: %d requests, want none", rest, got-before)
 			}
@@ -137,7 +137,7 @@ func TestRequestsForTilesBeyondTheTreeFetchTheTreeHeadAtMostOncePerSecond(t *tes
 			t.Fatal(err)
 		}
 		_, err = r.Tile(t.Context(), other)
-		checkReason(t, "another database", err, cache.Malformed)
+		checkReason(t, "another database", err, cacheapi.Malformed)
 		time.Sleep(time.Minute)
 		r.remote.set(down)
 		if _, err := r.tile("tile/8/0/002.p/90"); err != errDown { //nolint:errorlint // the error must not be wrapped
@@ -152,13 +152,13 @@ func TestTamperedDataTileIsRejectedAndNotStored(t *testing.T) {
 	r.db.grow(t, 0, 300)
 	tests := map[string]struct {
 		tamper func([]byte) []byte
-		want   cache.Reason
+		want   cacheapi.Reason
 	}{
-		"altered": {func(d []byte) []byte { return bytes.Replace(d, []byte("h1:zip"), []byte("h1:bad"), 1) }, cache.Mismatch},
-		"cut":     {func(d []byte) []byte { return d[:len(d)-1] }, cache.Broken},
-		"doubled": {func(d []byte) []byte { return append(d, d...) }, cache.Broken},
-		"empty":   {func([]byte) []byte { return nil }, cache.Broken},
-		"newline": {func(d []byte) []byte { return append([]byte("\n\n"), d...) }, cache.Broken},
+		"altered": {func(d []byte) []byte { return bytes.Replace(d, []byte("h1:zip"), []byte("h1:bad"), 1) }, cacheapi.Mismatch},
+		"cut":     {func(d []byte) []byte { return d[:len(d)-1] }, cacheapi.Broken},
+		"doubled": {func(d []byte) []byte { return append(d, d...) }, cacheapi.Broken},
+		"empty":   {func([]byte) []byte { return nil }, cacheapi.Broken},
+		"newline": {func(d []byte) []byte { return append([]byte("\n\n"), d...) }, cacheapi.Broken},
 	}
 	for name, test := range tests {
 		r.remote.set(func(rest string, data []byte, err error) ([]byte, error) {

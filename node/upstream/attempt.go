@@ -17,8 +17,8 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/config/authcmd"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
@@ -112,7 +112,7 @@ type request struct {
 }
 
 type failure struct {
-	err           *cache.Error
+	err           *cacheapi.Error
 	retry         bool         // another attempt may succeed
 	unavailable   bool         // no response, or a 503 without Retry-After
 	connected     bool         // a connection was established
@@ -122,7 +122,7 @@ type failure struct {
 
 // send requests r with the extra header fields, retrying transient failures. The response has
 // status 200, 206 (for a range request) or 304 (for a conditional one). Errors from send are
-// *cache.Error values, but errors from reading the body are not. Reading fails if the transfer
+// *cacheapi.Error values, but errors from reading the body are not. Reading fails if the transfer
 // stalls.
 func (c *Client) send(ctx context.Context, r request, header http.Header) (*http.Response, error) {
 	h := r.src.host
@@ -217,13 +217,13 @@ func (c *Client) attempt(ctx context.Context, r request, header http.Header) (*h
 func (c *Client) classify(ctx context.Context, r request, resp *http.Response, header http.Header, auth string, helped bool) *failure {
 	hop, _ := c.transport.hop(resp.Request)
 	f := checkResponse(r, hop, resp, header)
-	if f == nil || !f.unavailable && f.err.Reason != cache.Busy {
+	if f == nil || !f.unavailable && f.err.Reason != cacheapi.Busy {
 		hop.host.Answered()
 	}
 	if f == nil {
 		return nil
 	}
-	if f.err.Reason == cache.Denied && hop.from == "" {
+	if f.err.Reason == cacheapi.Denied && hop.from == "" {
 		c.explainDenial(ctx, f, r.src, resp.StatusCode, auth, helped)
 	}
 	return hop.attributeResponse(f, resp.StatusCode)
@@ -254,7 +254,7 @@ func checkResponse(r request, last *hop, resp *http.Response, header http.Header
 		return nil
 	default:
 		f := statusError(name, resp)
-		if f.err.Reason == cache.Busy {
+		if f.err.Reason == cacheapi.Busy {
 			// The body may name the module, so other requests get only the status.
 			f.err.RetryAfter = last.host.Refused(f.err.RetryAfter, f.hasRetryAfter, statusLine(resp.StatusCode))
 		}

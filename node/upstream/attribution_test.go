@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/testing/memconn"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -44,7 +44,7 @@ func TestFailuresOfOneModuleDoNotBlockOtherModulesOnTheSameHost(t *testing.T) {
 				t.Helper()
 				c := client(t, upstream.Config{List: s.URL, Dial: dial, Timeouts: timeouts})
 				for _, version := range []string{"v1.0.0", "v1.0.1", "v1.0.2", "v1.0.3", "v1.0.4"} {
-					if _, err := read(t, c, "example.com/bad/@v/"+version+".zip"); err == nil || cache.ReasonOf(err).Absent() {
+					if _, err := read(t, c, "example.com/bad/@v/"+version+".zip"); err == nil || cacheapi.ReasonOf(err).Absent() {
 						t.Fatalf("got %v, want an upstream failure", err)
 					}
 				}
@@ -108,7 +108,7 @@ func TestFailureAfterARedirectIsAttributedToTheDestinationHost(t *testing.T) {
 		s := upstreamtest.New(t, mods...)
 		s.Fault("", upstreamtest.Fault{Status: 302, Header: http.Header{"Location": {test.to + "/x?token=secret"}}})
 		_, err := read(t, client(t, upstream.Config{List: s.URL, Timeouts: upstream.Timeouts{Retry: 100 * time.Millisecond}}), zip)
-		e := checkError(t, err, cache.Broken, test.text+" (redirected from "+hostOf(t, s.URL)+")")
+		e := checkError(t, err, cacheapi.Broken, test.text+" (redirected from "+hostOf(t, s.URL)+")")
 		if e.Source != hostOf(t, test.to) {
 			t.Errorf("%s: source %q, want %q", name, e.Source, hostOf(t, test.to))
 		}
@@ -125,7 +125,7 @@ func TestRedirectWithinAHostIsNotMentionedInTheError(t *testing.T) {
 		http.Error(w, "sign in", http.StatusUnauthorized)
 	})
 	_, err := read(t, client(t, upstream.Config{List: base}), mod)
-	if e := checkError(t, err, cache.Denied, ""); e.Text != "401 Unauthorized: sign in (no netrc entry for "+hostOf(t, base)+")" {
+	if e := checkError(t, err, cacheapi.Denied, ""); e.Text != "401 Unauthorized: sign in (no netrc entry for "+hostOf(t, base)+")" {
 		t.Errorf("got %q", e.Text)
 	}
 }
@@ -202,7 +202,7 @@ func TestDialErrorIncludesTheLastAddressTried(t *testing.T) {
 		},
 	})
 	_, err := read(t, c, mod)
-	if e := checkError(t, err, cache.Broken, "192.0.2.2:443 (last of 2 addresses tried): connection refused"); e.Source != "mirror.test" {
+	if e := checkError(t, err, cacheapi.Broken, "192.0.2.2:443 (last of 2 addresses tried): connection refused"); e.Source != "mirror.test" {
 		t.Errorf("source %q", e.Source)
 	}
 }
@@ -242,9 +242,9 @@ func TestForwardProxyFailuresAreAttributedToTheProxy(t *testing.T) {
 		"503 from the proxy or the upstream": {"http", refuse(503), "", "503 Service Unavailable: <html> (via forward proxy 127.0.0.1:"},
 	} {
 		timeouts := upstream.Timeouts{Connect: 20 * time.Second, TLS: 20 * time.Second, Retry: 50 * time.Millisecond}
-		reason := cache.Broken
+		reason := cacheapi.Broken
 		if name == "mute" {
-			timeouts.Connect, timeouts.TLS, reason = 100*time.Millisecond, 100*time.Millisecond, cache.Slow
+			timeouts.Connect, timeouts.TLS, reason = 100*time.Millisecond, 100*time.Millisecond, cacheapi.Slow
 		}
 		c := client(t, upstream.Config{List: test.scheme + "://mirror.test", Timeouts: timeouts, Proxy: func(*http.Request) (*url.URL, error) {
 			return url.Parse(test.proxy)
@@ -274,5 +274,5 @@ func TestFilesAndNotFoundResponsesPassThroughAForwardProxy(t *testing.T) {
 		t.Error(err)
 	}
 	_, err = read(t, c, "example.com/none/@v/list")
-	checkError(t, err, cache.NotFound, "")
+	checkError(t, err, cacheapi.NotFound, "")
 }

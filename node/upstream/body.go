@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -36,7 +36,7 @@ func Limit(kind target.Kind) int64 {
 	}
 }
 
-func tooLarge(source string, kind target.Kind) *cache.Error {
+func tooLarge(source string, kind target.Kind) *cacheapi.Error {
 	return broken(source, nil, "response exceeds the %d MiB limit for %v files", Limit(kind)>>20, kind)
 }
 
@@ -78,7 +78,7 @@ func rangeValidator(resp *http.Response) string {
 	return resp.Header.Get("Last-Modified")
 }
 
-// Read implements io.Reader. An error is io.EOF or a *cache.Error, and later reads repeat it.
+// Read implements io.Reader. An error is io.EOF or a *cacheapi.Error, and later reads repeat it.
 func (b *body) Read(p []byte) (int, error) {
 	for b.err == nil {
 		n, err := b.rc.Read(p)
@@ -178,7 +178,7 @@ func (b *body) resume(err error) error {
 	_ = b.rc.Close()
 	resp, err := b.requestRest(err) //nolint:bodyclose // the body becomes b.rc, which b.fail closes
 	if err != nil {
-		if e := asError(err); e.Reason.Absent() || e.Reason == cache.Denied { // the file existed a moment ago, so this must not be reported as "not found" or "denied"
+		if e := asError(err); e.Reason.Absent() || e.Reason == cacheapi.Denied { // the file existed a moment ago, so this must not be reported as "not found" or "denied"
 			err = broken(e.Source, e, "file changed during the download: %s", e.Text)
 		}
 		b.fail(err)

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -75,21 +75,21 @@ func TestResumeFailsIfTheFileChangedOrIsUnavailable(t *testing.T) {
 		name   string
 		first  upstreamtest.Fault
 		then   upstreamtest.Fault
-		reason cache.Reason
+		reason cacheapi.Reason
 		text   string
 	}{
-		{"prefix differs", upstreamtest.Fault{}, upstreamtest.Fault{NoRange: true, Corrupt: flip(999)}, cache.Broken, "file changed during the download"},
-		{"length differs", upstreamtest.Fault{}, upstreamtest.Fault{NoRange: true, Corrupt: func(b []byte) []byte { return append(b, 0) }}, cache.Broken, "file changed during the download"},
-		{"shorter, chunked", upstreamtest.Fault{Chunked: true}, upstreamtest.Fault{NoRange: true, Chunked: true, Corrupt: func(b []byte) []byte { return b[:10] }}, cache.Broken, "file changed during the download"},
-		{"other ETag in 206", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Etag": {`"other"`}}}, cache.Broken, "file changed during the download"},
-		{"other total", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Content-Range": {"bytes 1000-20300/99999"}}}, cache.Broken, "file changed during the download"},
-		{"other start", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Content-Range": {"bytes 999-20300/20301"}}}, cache.Broken, "file changed during the download"},
-		{"no Content-Range", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Content-Range": nil}}, cache.Broken, "file changed during the download"},
-		{"404", upstreamtest.Fault{}, upstreamtest.Fault{Status: 404}, cache.Broken, "file changed during the download: Not Found"},
-		{"410", upstreamtest.Fault{}, upstreamtest.Fault{Status: 410}, cache.Broken, "file changed during the download"},
-		{"403", upstreamtest.Fault{}, upstreamtest.Fault{Status: 403}, cache.Broken, "file changed during the download"},
-		{"416", upstreamtest.Fault{}, upstreamtest.Fault{Status: 416}, cache.Broken, "416"},
-		{"busy", upstreamtest.Fault{}, upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"99"}}}, cache.Busy, "429"},
+		{"prefix differs", upstreamtest.Fault{}, upstreamtest.Fault{NoRange: true, Corrupt: flip(999)}, cacheapi.Broken, "file changed during the download"},
+		{"length differs", upstreamtest.Fault{}, upstreamtest.Fault{NoRange: true, Corrupt: func(b []byte) []byte { return append(b, 0) }}, cacheapi.Broken, "file changed during the download"},
+		{"shorter, chunked", upstreamtest.Fault{Chunked: true}, upstreamtest.Fault{NoRange: true, Chunked: true, Corrupt: func(b []byte) []byte { return b[:10] }}, cacheapi.Broken, "file changed during the download"},
+		{"other ETag in 206", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Etag": {`"other"`}}}, cacheapi.Broken, "file changed during the download"},
+		{"other total", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Content-Range": {"bytes 1000-20300/99999"}}}, cacheapi.Broken, "file changed during the download"},
+		{"other start", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Content-Range": {"bytes 999-20300/20301"}}}, cacheapi.Broken, "file changed during the download"},
+		{"no Content-Range", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Content-Range": nil}}, cacheapi.Broken, "file changed during the download"},
+		{"404", upstreamtest.Fault{}, upstreamtest.Fault{Status: 404}, cacheapi.Broken, "file changed during the download: Not Found"},
+		{"410", upstreamtest.Fault{}, upstreamtest.Fault{Status: 410}, cacheapi.Broken, "file changed during the download"},
+		{"403", upstreamtest.Fault{}, upstreamtest.Fault{Status: 403}, cacheapi.Broken, "file changed during the download"},
+		{"416", upstreamtest.Fault{}, upstreamtest.Fault{Status: 416}, cacheapi.Broken, "416"},
+		{"busy", upstreamtest.Fault{}, upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"99"}}}, cacheapi.Busy, "429"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -201,7 +201,7 @@ func TestCancellationFailsTheReadAndReleasesTheHostConcurrencySlot(t *testing.T)
 	}
 	cancel()
 	_, err = resp.Body.Read(make([]byte, 100))
-	checkError(t, err, cache.Slow, "canceled")
+	checkError(t, err, cacheapi.Slow, "canceled")
 	if !errors.Is(err, context.Canceled) {
 		t.Errorf("%v does not match context.Canceled", err)
 	}
@@ -222,7 +222,7 @@ func TestReadingAClosedResponseBodyFails(t *testing.T) {
 		t.Error(err)
 	}
 	_, err = resp.Body.Read(make([]byte, 1))
-	checkError(t, err, cache.Broken, "read after close")
+	checkError(t, err, cacheapi.Broken, "read after close")
 }
 
 // The first resumption gets the whole file again and must skip the bytes that were already read.

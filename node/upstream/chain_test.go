@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -23,42 +23,42 @@ func TestGOPROXYListFallsThroughLikeTheGoCommand(t *testing.T) {
 	tests := []struct {
 		list, statuses string // statuses of A, B, C
 		requested      string
-		reason         cache.Reason // expected reason; ignored if the text field is empty, which means success
+		reason         cacheapi.Reason // expected reason; ignored if the text field is empty, which means success
 		text           string
 	}{
 		{"A,B", "200 200", "A", 0, ""},
 		{"A,B", "404 200", "AB", 0, ""},
 		{"A,B", "410 200", "AB", 0, ""},
 		{"A|B", "404 200", "AB", 0, ""},
-		{"A,B", "500 200", "A", cache.Broken, "500"},
+		{"A,B", "500 200", "A", cacheapi.Broken, "500"},
 		{"A|B", "500 200", "AB", 0, ""},
 		{"A|B", "403 200", "AB", 0, ""},
-		{"A,B", "403 200", "A", cache.Denied, "403"},
-		{"A,B", "404 404", "AB", cache.NotFound, "B says 404"},
-		{"A,B", "410 404", "AB", cache.Gone, "A says 410"},
-		{"A,B", "404 410", "AB", cache.Gone, "B says 410"},
-		{"A,B", "404 500", "AB", cache.Broken, "500"},
-		{"A|B", "500 404", "AB", cache.Broken, "A says 500"},
-		{"A|B", "403 500", "AB", cache.Broken, "B says 500"},
-		{"A|B", "500 403", "AB", cache.Denied, "B says 403"},
-		{"A|B,C", "500 404 404", "ABC", cache.Broken, "A says 500"},
-		{"A|B,C", "500 403 200", "AB", cache.Denied, "B says 403"},
+		{"A,B", "403 200", "A", cacheapi.Denied, "403"},
+		{"A,B", "404 404", "AB", cacheapi.NotFound, "B says 404"},
+		{"A,B", "410 404", "AB", cacheapi.Gone, "A says 410"},
+		{"A,B", "404 410", "AB", cacheapi.Gone, "B says 410"},
+		{"A,B", "404 500", "AB", cacheapi.Broken, "500"},
+		{"A|B", "500 404", "AB", cacheapi.Broken, "A says 500"},
+		{"A|B", "403 500", "AB", cacheapi.Broken, "B says 500"},
+		{"A|B", "500 403", "AB", cacheapi.Denied, "B says 403"},
+		{"A|B,C", "500 404 404", "ABC", cacheapi.Broken, "A says 500"},
+		{"A|B,C", "500 403 200", "AB", cacheapi.Denied, "B says 403"},
 		{"A|B,C", "500 404 200", "ABC", 0, ""},
-		{"A,off", "404", "A", cache.NotFound, "A says 404"},
-		{"A|off", "500", "A", cache.Broken, "A says 500"},
-		{"off", "", "", cache.NotCached, "upstream is off"},
-		{"", "", "", cache.NotCached, "upstream is off"},
-		{"off,A", "200", "", cache.NotCached, "upstream is off"},
-		{"direct", "", "", cache.Broken, "requires a node"},
-		{"direct,A", "200", "", cache.Broken, "requires a node"},
-		{"A,direct", "404", "A", cache.NotFound, "A says 404 (\"direct\" was not tried)"},
-		{"A,direct", "410", "A", cache.Gone, "was not tried"},
-		{"A,direct", "500", "A", cache.Broken, "A says 500"},
-		{"A|direct", "500", "A", cache.Broken, "A says 500"},
+		{"A,off", "404", "A", cacheapi.NotFound, "A says 404"},
+		{"A|off", "500", "A", cacheapi.Broken, "A says 500"},
+		{"off", "", "", cacheapi.NotCached, "upstream is off"},
+		{"", "", "", cacheapi.NotCached, "upstream is off"},
+		{"off,A", "200", "", cacheapi.NotCached, "upstream is off"},
+		{"direct", "", "", cacheapi.Broken, "requires a node"},
+		{"direct,A", "200", "", cacheapi.Broken, "requires a node"},
+		{"A,direct", "404", "A", cacheapi.NotFound, "A says 404 (\"direct\" was not tried)"},
+		{"A,direct", "410", "A", cacheapi.Gone, "was not tried"},
+		{"A,direct", "500", "A", cacheapi.Broken, "A says 500"},
+		{"A|direct", "500", "A", cacheapi.Broken, "A says 500"},
 		{"F,A", "200", "A", 0, ""},
-		{"F,A", "404", "A", cache.NotFound, "A says 404"},
-		{"F", "", "", cache.NotFound, "not found: " + mod},
-		{"M,A", "200", "", cache.Broken, "directory does not exist"},
+		{"F,A", "404", "A", cacheapi.NotFound, "A says 404"},
+		{"F", "", "", cacheapi.NotFound, "not found: " + mod},
+		{"M,A", "200", "", cacheapi.Broken, "directory does not exist"},
 		{"M|A", "200", "A", 0, ""},
 		{" A , B ", "404 200", "AB", 0, ""},
 		{"A,,B", "404 200", "AB", 0, ""},
@@ -141,16 +141,16 @@ func TestPrivateModulePathsAreNotSentToProxiesByDefault(t *testing.T) {
 	tests := []struct {
 		list   string
 		target string
-		reason cache.Reason
+		reason cacheapi.Reason
 		text   string
 	}{
-		{"P", mod, cache.Broken, "example.com/a from version control: this requires a node"},
-		{"P|P", zip, cache.Broken, "requires a node"},
-		{"P,direct", list, cache.Broken, "requires a node"},
-		{"P,off", mod, cache.NotCached, "upstream is off"},
-		{"P,F", mod, cache.NotFound, "was not tried"},
-		{"F,P", "example.com/a/@latest", cache.NotFound, "was not tried"},
-		{"P", "sumdb/" + s.SumdbName() + "/lookup/example.com/a@v1.0.0", cache.Denied, "is private"},
+		{"P", mod, cacheapi.Broken, "example.com/a from version control: this requires a node"},
+		{"P|P", zip, cacheapi.Broken, "requires a node"},
+		{"P,direct", list, cacheapi.Broken, "requires a node"},
+		{"P,off", mod, cacheapi.NotCached, "upstream is off"},
+		{"P,F", mod, cacheapi.NotFound, "was not tried"},
+		{"F,P", "example.com/a/@latest", cacheapi.NotFound, "was not tried"},
+		{"P", "sumdb/" + s.SumdbName() + "/lookup/example.com/a@v1.0.0", cacheapi.Denied, "is private"},
 	}
 	for _, test := range tests {
 		list := strings.NewReplacer("P", s.URL, "F", "file://"+dir).Replace(test.list)
@@ -173,14 +173,14 @@ func TestOnlyPrivateModulesAreFetchedFromThePrivateUpstream(t *testing.T) {
 		private string
 		fault   int
 		vcs     bool // whether version control is used
-		reason  cache.Reason
+		reason  cacheapi.Reason
 	}{
 		{"P", 0, false, 0},
-		{"P", 404, false, cache.NotFound},
+		{"P", 404, false, cacheapi.NotFound},
 		{"P,direct", 404, true, 0},
-		{"P,direct", 502, false, cache.Broken},
+		{"P,direct", 502, false, cacheapi.Broken},
 		{"direct", 0, true, 0},
-		{"off", 0, false, cache.NotCached},
+		{"off", 0, false, cacheapi.NotCached},
 	} {
 		public, own, v := upstreamtest.New(t, mods...), upstreamtest.New(t, mods...), &fakeVCS{}
 		if test.fault != 0 {
@@ -188,7 +188,7 @@ func TestOnlyPrivateModulesAreFetchedFromThePrivateUpstream(t *testing.T) {
 		}
 		c := client(t, upstream.Config{List: public.URL, PrivateList: strings.ReplaceAll(test.private, "P", own.URL), Private: "example.com/a", Direct: v})
 		_, err := read(t, c, mod)
-		if e, _ := errors.AsType[*cache.Error](err); (err != nil) != (test.reason != 0) || e != nil && e.Reason != test.reason {
+		if e, _ := errors.AsType[*cacheapi.Error](err); (err != nil) != (test.reason != 0) || e != nil && e.Reason != test.reason {
 			t.Errorf("%+v: %v", test, err)
 		}
 		if got := public.Requests(); len(got) > 0 || len(v.requests) > 0 != test.vcs {
@@ -225,11 +225,11 @@ func TestFileURLUpstreamServesFilesAndClassifiesErrors(t *testing.T) {
 	if got, err := read(t, c, "example.com/!big/@v/v1.0.0-!r!c1.mod"); err != nil || got != "module example.com/Big\n" {
 		t.Errorf("escaped: %q, %v", got, err)
 	}
-	for name, want := range map[string]cache.Reason{
-		mod:                            cache.NotFound,
-		"example.com/b/@v/list":        cache.NotFound,
-		list:                           cache.Broken,
-		"example.com/a/@v/v1.1.0.info": cache.Broken,
+	for name, want := range map[string]cacheapi.Reason{
+		mod:                            cacheapi.NotFound,
+		"example.com/b/@v/list":        cacheapi.NotFound,
+		list:                           cacheapi.Broken,
+		"example.com/a/@v/v1.1.0.info": cacheapi.Broken,
 	} {
 		_, err := read(t, c, name)
 		e := checkError(t, err, want, "")
@@ -272,7 +272,7 @@ func TestReadFailsIfALocalUpstreamFileIsTruncated(t *testing.T) {
 	for err == nil {
 		n, err = resp.Body.Read(buf)
 	}
-	checkError(t, err, cache.Broken, "truncated")
+	checkError(t, err, cacheapi.Broken, "truncated")
 	_ = n
 }
 
@@ -315,7 +315,7 @@ func TestFetchAndFetchSumdbRejectEachOthersTargets(t *testing.T) {
 	s := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL})
 	_, err := c.Fetch(t.Context(), target.MustParse("sumdb/x.test/latest"), upstream.Validators{})
-	checkError(t, err, cache.Malformed, "not a module file")
+	checkError(t, err, cacheapi.Malformed, "not a module file")
 	_, err = c.FetchSumdb(context.Background(), target.MustParse(mod), nil) //nolint:usetesting // no request is sent
-	checkError(t, err, cache.Malformed, "not a checksum database request")
+	checkError(t, err, cacheapi.Malformed, "not a checksum database request")
 }

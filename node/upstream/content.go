@@ -15,8 +15,8 @@ import (
 	"golang.org/x/mod/semver"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/verify"
@@ -25,7 +25,7 @@ import (
 // checkContent rejects and closes a body that cannot be the file t, such as a login page. To check
 // a file other than a zip or tile, it reads the file into memory. It also filters version lists
 // with versionLines.
-func checkContent(t target.Target, resp *Response) (*Response, *cache.Error) {
+func checkContent(t target.Target, resp *Response) (*Response, *cacheapi.Error) {
 	var err error
 	switch {
 	case resp.NotModified, t.Kind == target.SumdbSupported, t.Kind == target.SumdbTile:
@@ -134,7 +134,7 @@ func (h *prefixedBody) Close() error {
 }
 
 // decode decompresses gzip, which some CDNs send unrequested, and rejects other encodings.
-func decode(source string, resp *http.Response) *cache.Error {
+func decode(source string, resp *http.Response) *cacheapi.Error {
 	encoding := strings.ToLower(strings.TrimSpace(resp.Header.Get("Content-Encoding")))
 	switch encoding {
 	case "", "identity":
@@ -164,7 +164,7 @@ type decodedBody struct {
 }
 
 // encodingError returns an error only if err shows that the body is not valid gzip.
-func encodingError(source string, err error) *cache.Error {
+func encodingError(source string, err error) *cacheapi.Error {
 	_, corrupt := errors.AsType[flate.CorruptInputError](err)
 	if !corrupt && !errors.Is(err, gzip.ErrHeader) && !errors.Is(err, gzip.ErrChecksum) {
 		return nil
@@ -175,7 +175,7 @@ func encodingError(source string, err error) *cache.Error {
 // latestFromList derives @latest from the version list, as the go command would, because proxies
 // need not support @latest. If no version can be selected, it returns fetchErr, the error from the
 // request for @latest.
-func (c *Client) latestFromList(ctx context.Context, e entry, path string, fetchErr *cache.Error, o call.Options) (*Response, *cache.Error) {
+func (c *Client) latestFromList(ctx context.Context, e entry, path string, fetchErr *cacheapi.Error, o call.Options) (*Response, *cacheapi.Error) {
 	list, ok := c.readFile(ctx, e, path, "", target.List, o)
 	if !ok {
 		return nil, fetchErr

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
@@ -32,7 +32,7 @@ func TestInvalidBodyInA200ResponseCountsAsAnUpstreamFailure(t *testing.T) {
 			s := upstreamtest.New(t, mods...)
 			s.Fault("", fault)
 			_, err := read(t, client(t, upstream.Config{List: s.URL + "," + good.URL}), target)
-			if e := checkError(t, err, cache.Broken, ""); e.Source != hostOf(t, s.URL) {
+			if e := checkError(t, err, cacheapi.Broken, ""); e.Source != hostOf(t, s.URL) {
 				t.Errorf("%s for %s: source %q, want %q", name, target, e.Source, hostOf(t, s.URL))
 			}
 			if target == "example.com/a/@v/main.info" {
@@ -51,7 +51,7 @@ func TestInvalidSumdbDataIsAttributedToTheProxy(t *testing.T) {
 	s.Fault("", upstreamtest.Fault{Body: "welcome\n"})
 	for _, name := range []string{lookup, "sumdb/sum.upstream.test/latest"} {
 		_, err := read(t, client(t, upstream.Config{List: s.URL}), name)
-		if e := checkError(t, err, cache.Broken, "checksum database sum.upstream.test: response is not valid checksum database data"); e.Source != hostOf(t, s.URL) {
+		if e := checkError(t, err, cacheapi.Broken, "checksum database sum.upstream.test: response is not valid checksum database data"); e.Source != hostOf(t, s.URL) {
 			t.Errorf("source %q", e.Source)
 		}
 	}
@@ -126,7 +126,7 @@ func TestMissingOrInvalidLatestResponseIsDerivedFromTheVersionList(t *testing.T)
 		got, err := read(t, client(t, upstream.Config{List: serveFiles(t, files)}), "example.com/a/@latest")
 		switch {
 		case test.want == "":
-			checkError(t, err, cache.NotFound, "404")
+			checkError(t, err, cacheapi.NotFound, "404")
 		case err != nil || got != info:
 			t.Errorf("%s: got %q, %v, want %q", name, got, err, info)
 		}
@@ -171,7 +171,7 @@ func TestNotFoundResponseWithAFailureMessageCountsAsAnUpstreamFailure(t *testing
 			s := upstreamtest.New(t, mods...)
 			s.Fault("", upstreamtest.Fault{Status: status, Body: text})
 			_, err := read(t, client(t, upstream.Config{List: s.URL}), mod)
-			if got := !cache.ReasonOf(err).Absent(); err == nil || got != isFailure {
+			if got := !cacheapi.ReasonOf(err).Absent(); err == nil || got != isFailure {
 				t.Errorf("%d %q: %v, want a failure: %v", status, text, err, isFailure)
 			}
 			if _, err := read(t, client(t, upstream.Config{List: s.URL + "," + good.URL}), mod); err != nil {
@@ -182,7 +182,7 @@ func TestNotFoundResponseWithAFailureMessageCountsAsAnUpstreamFailure(t *testing
 	s, empty := upstreamtest.New(t, mods...), upstreamtest.New(t)
 	s.Fault("", upstreamtest.Fault{Status: 404, Body: "not found: fetch timed out"})
 	_, err := read(t, client(t, upstream.Config{List: s.URL + "," + empty.URL}), mod)
-	if e := checkError(t, err, cache.Broken, "404 Not Found: not found: fetch timed out"); e.Source != hostOf(t, s.URL) {
+	if e := checkError(t, err, cacheapi.Broken, "404 Not Found: not found: fetch timed out"); e.Source != hostOf(t, s.URL) {
 		t.Errorf("source %q", e.Source)
 	}
 }
@@ -205,7 +205,7 @@ func TestErrorQuotesTheMessageFromATextHTMLOrJSONBody(t *testing.T) {
 			_, _ = w.Write([]byte(test.body))
 		})
 		_, err := read(t, client(t, upstream.Config{List: base}), mod)
-		if e := checkError(t, err, cache.Denied, ""); e.Text != test.want {
+		if e := checkError(t, err, cacheapi.Denied, ""); e.Text != test.want {
 			t.Errorf("%q as %q: got %q, want %q", test.body, test.contentType, e.Text, test.want)
 		}
 	}

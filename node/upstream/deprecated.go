@@ -5,8 +5,8 @@ import (
 	"io"
 	"net/url"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -56,7 +56,7 @@ func WithBundle(ctx context.Context, b Source) context.Context {
 		return call.NewContext(ctx, o)
 	}
 	prover, ok := b.(interface{ HasProofs() bool })
-	files := &cache.Import{HasProofs: !ok || prover.HasProofs(), Open: func(ctx context.Context, t target.Target) (io.ReadCloser, int64, error) {
+	files := &cacheapi.Import{HasProofs: !ok || prover.HasProofs(), Open: func(ctx context.Context, t target.Target) (io.ReadCloser, int64, error) {
 		resp, err := b.Fetch(ctx, t)
 		if err != nil {
 			return nil, 0, err

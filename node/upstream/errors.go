@@ -20,7 +20,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/authcmd"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/polite"
@@ -45,7 +45,7 @@ type redirectError string
 
 func (e redirectError) Error() string { return string(e) }
 
-func contextError(ctx context.Context, source string) *cache.Error {
+func contextError(ctx context.Context, source string) *cacheapi.Error {
 	text := "request canceled before a response arrived"
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) || errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		text = "no response before the request deadline"
@@ -55,15 +55,15 @@ func contextError(ctx context.Context, source string) *cache.Error {
 
 // broken returns an error with reason Broken. It replaces io.EOF with io.ErrUnexpectedEOF so that a
 // lost connection cannot be mistaken for the end of the body.
-func broken(source string, err error, format string, args ...any) *cache.Error {
+func broken(source string, err error, format string, args ...any) *cacheapi.Error {
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
 	}
-	return &cache.Error{Reason: cache.Broken, Source: source, Text: fmt.Sprintf(format, args...), Err: err}
+	return &cacheapi.Error{Reason: cacheapi.Broken, Source: source, Text: fmt.Sprintf(format, args...), Err: err}
 }
 
-func slow(source string, err error, text string) *cache.Error {
-	return &cache.Error{Reason: cache.Slow, Source: source, Text: text, Err: err}
+func slow(source string, err error, text string) *cacheapi.Error {
+	return &cacheapi.Error{Reason: cacheapi.Slow, Source: source, Text: text, Err: err}
 }
 
 // requestFailure classifies an error that http.Client.Do returned for a request to host. cause is
@@ -78,7 +78,7 @@ func requestFailure(host *polite.Host, err, cause error) *failure {
 		failed.PartlyAbsent = errors.Is(err, authcmd.ErrAfterNotFound) // the token may still work for the module that has this package
 		return &failure{err: failed, host: host, connected: true}
 	}
-	if backoffErr, ok := errors.AsType[*cache.Error](err); ok { // the request was held back because a redirect target or forward proxy is in backoff
+	if backoffErr, ok := errors.AsType[*cacheapi.Error](err); ok { // the request was held back because a redirect target or forward proxy is in backoff
 		return &failure{err: backoffErr, host: host}
 	}
 	f := transportError(host.Name(), err, cause)
@@ -143,7 +143,7 @@ func dnsError(source string, dns *net.DNSError, err error) *failure {
 }
 
 // tlsError describes a TLS error. It returns nil for other errors.
-func tlsError(source string, err error) *cache.Error {
+func tlsError(source string, err error) *cacheapi.Error {
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		if _, unknown := errors.AsType[x509.UnknownAuthorityError](e.Err); unknown {
 			return broken("the connection to "+source, err, "certificate is signed by untrusted CA %q: set SSL_CERT_FILE on the cache to a file that contains this CA", issuerName(e.UnverifiedCertificates))
@@ -181,19 +181,19 @@ func statusError(source string, resp *http.Response) *failure {
 	if line != "" && !strings.Contains(text, line) {
 		text += ": " + line
 	}
-	e := &cache.Error{Reason: cache.Broken, Source: source, Text: text}
+	e := &cacheapi.Error{Reason: cacheapi.Broken, Source: source, Text: text}
 	var retry, unavailable bool
 	after, hasRetryAfter := parseRetryAfter(resp.Header.Get("Retry-After"), time.Now())
 	switch status := resp.StatusCode; status {
 	case http.StatusNotFound:
-		e.Reason = cache.NotFound
+		e.Reason = cacheapi.NotFound
 	case http.StatusGone:
-		e.Reason = cache.Gone
+		e.Reason = cacheapi.Gone
 	case http.StatusTooManyRequests:
-		e.Reason, e.RetryAfter, retry = cache.Busy, after, true
+		e.Reason, e.RetryAfter, retry = cacheapi.Busy, after, true
 	case http.StatusServiceUnavailable:
 		if hasRetryAfter {
-			e.Reason, e.RetryAfter = cache.Busy, after
+			e.Reason, e.RetryAfter = cacheapi.Busy, after
 		}
 		retry, unavailable = true, !hasRetryAfter
 	case http.StatusRequestTimeout, http.StatusBadGateway, http.StatusGatewayTimeout:
@@ -201,11 +201,11 @@ func statusError(source string, resp *http.Response) *failure {
 	case http.StatusProxyAuthRequired:
 	default:
 		if status >= 400 && status < 500 { // a retry would get the same response
-			e.Reason = cache.Denied
+			e.Reason = cacheapi.Denied
 		}
 	}
 	if failed := failureLine(body); e.Reason.Absent() && failed != "" {
-		e.Reason, e.Err, e.Text = cache.Broken, errFalseNotFound, fmt.Sprintf("%d %s: %s", resp.StatusCode, http.StatusText(resp.StatusCode), failed)
+		e.Reason, e.Err, e.Text = cacheapi.Broken, errFalseNotFound, fmt.Sprintf("%d %s: %s", resp.StatusCode, http.StatusText(resp.StatusCode), failed)
 	}
 	if e.Reason.Absent() && line != "" {
 		e.Text = line // omit the status, which the reason already conveys

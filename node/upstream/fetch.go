@@ -12,10 +12,10 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/absence"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/polite"
@@ -30,7 +30,7 @@ import (
 // also fail with NotCached, except that a probe returns an earlier entry's error if there is one.
 func (c *Client) FetchWith(ctx context.Context, t target.Target, v Validators, o call.Options) (*Response, error) {
 	if t.Kind.Sumdb() || t.Path == "" {
-		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a module file: " + t.String()}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: "not a module file: " + t.String()}
 	}
 	if b := o.Import; b != nil {
 		return fetchImported(ctx, b, t)
@@ -43,7 +43,7 @@ func (c *Client) FetchWith(ctx context.Context, t target.Target, v Validators, o
 		return nil, cmp.Or(best, offError())
 	}
 	if vcs && o.IsPrefetch() && t.Kind.Immutable() {
-		return nil, &cache.Error{Reason: cache.NotCached, Text: "modules are not prefetched from version control"}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "modules are not prefetched from version control"}
 	}
 	if vcs {
 		return c.fromVCS(ctx, best, t, o)
@@ -102,7 +102,7 @@ func (c *Client) isUnproxied(path string) bool {
 
 // walk tries the GOPROXY entries in order until one returns the file or ends the search. The result
 // vcs is true if it reached "direct". On failure, best is the most relevant error.
-func (c *Client) walk(ctx context.Context, t target.Target, v Validators, o call.Options) (resp *Response, vcs bool, best *cache.Error) {
+func (c *Client) walk(ctx context.Context, t target.Target, v Validators, o call.Options) (resp *Response, vcs bool, best *cacheapi.Error) {
 	entries := c.listFor(t.Path)
 	if v.ETag != "" || len(entries) > 1 && entries[1].kind != directEntry {
 		v.LastModified = "" // omit Last-Modified if an ETag makes it redundant, or if the value may come from another GOPROXY entry and match by accident
@@ -123,7 +123,7 @@ func (c *Client) walk(ctx context.Context, t target.Target, v Validators, o call
 		if err == nil {
 			return resp, false, nil
 		}
-		if isPrefetch && err.Reason == cache.Busy { // the entry may serve a client, whose request would not reach the next one
+		if isPrefetch && err.Reason == cacheapi.Busy { // the entry may serve a client, whose request would not reach the next one
 			return nil, false, err
 		}
 		best = worse(best, err)
@@ -135,14 +135,14 @@ func (c *Client) walk(ctx context.Context, t target.Target, v Validators, o call
 }
 
 // isNotFoundStatus reports whether err is a 404 or 410, including one whose body reports a failure.
-func isNotFoundStatus(err *cache.Error) bool {
+func isNotFoundStatus(err *cacheapi.Error) bool {
 	return err.Reason.Absent() || errors.Is(err, errFalseNotFound)
 }
 
 // fetchEntry fetches t from e. Unless e is a sumdbEntry, it rejects implausible content.
-func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Validators, o call.Options) (*Response, *cache.Error) {
+func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Validators, o call.Options) (*Response, *cacheapi.Error) {
 	var resp *Response
-	var err *cache.Error
+	var err *cacheapi.Error
 	o.Group, o.Urgent = t.Path, t.Kind.Sumdb() && t.Kind != target.SumdbLookup
 	switch e.kind {
 	case fileEntry:
@@ -166,7 +166,7 @@ func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Val
 }
 
 // get fetches r. It holds one of the host's concurrency slots until the body ends or is closed.
-func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *cache.Error) {
+func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *cacheapi.Error) {
 	release := func() {}
 	if !r.options.Probe { // route probes take no slot, because stalled requests may hold them all
 		var err error
@@ -225,27 +225,29 @@ func (c *Client) Robots(ctx context.Context, host string) (status int, body []by
 }
 
 // worse returns the error for the earlier entries of the list, which may be nil, and one more.
-func worse(best, err *cache.Error) *cache.Error {
+func worse(best, err *cacheapi.Error) *cacheapi.Error {
 	if best == nil {
 		return err
 	}
 	return absence.Combine(err, best)
 }
 
-func offError() *cache.Error { return &cache.Error{Reason: cache.NotCached, Text: "upstream is off"} }
+func offError() *cacheapi.Error {
+	return &cacheapi.Error{Reason: cacheapi.NotCached, Text: "upstream is off"}
+}
 
-func asError(err error) *cache.Error {
-	if e, ok := err.(*cache.Error); ok { //nolint:errorlint // only the outermost error is of interest
+func asError(err error) *cacheapi.Error {
+	if e, ok := err.(*cacheapi.Error); ok { //nolint:errorlint // only the outermost error is of interest
 		return e
 	}
-	return &cache.Error{Reason: cache.Internal, Err: err}
+	return &cacheapi.Error{Reason: cacheapi.Internal, Err: err}
 }
 
 // ErrNotBrought is wrapped by a bundle's error for a checksum database file that it does not
 // contain. A Client that is not offline then requests the file from the database.
 var ErrNotBrought = errors.New("not included in the bundle")
 
-func fetchImported(ctx context.Context, from *cache.Import, t target.Target) (*Response, error) {
+func fetchImported(ctx context.Context, from *cacheapi.Import, t target.Target) (*Response, error) {
 	body, size, err := from.Open(ctx, t)
 	if err != nil {
 		return nil, err

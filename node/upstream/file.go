@@ -9,14 +9,14 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
 // openFile opens t in the directory of a file:// entry. A missing file is NotFound only if the
 // directory exists, because an unmounted directory does not prove that the file is absent.
-func openFile(e entry, t target.Target, v Validators) (*Response, *cache.Error) {
+func openFile(e entry, t target.Target, v Validators) (*Response, *cacheapi.Error) {
 	name, dir := e.name, sysfile.FromURL(e.base.Path)
 	path := filepath.Join(dir, filepath.FromSlash(t.String()))
 	info, err := os.Stat(path)
@@ -40,7 +40,7 @@ func openFile(e entry, t target.Target, v Validators) (*Response, *cache.Error) 
 	return &Response{Body: &fileBody{f, info.Size(), name}, Size: info.Size(), Source: name, Validators: modified}, nil
 }
 
-func fileError(name, dir string, t target.Target, err error) *cache.Error {
+func fileError(name, dir string, t target.Target, err error) *cacheapi.Error {
 	reason := err
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		reason = pathErr.Err // omit the path: the error's source already names the directory
@@ -51,7 +51,7 @@ func fileError(name, dir string, t target.Target, err error) *cache.Error {
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return broken(name, err, "directory does not exist")
 	}
-	return &cache.Error{Reason: cache.NotFound, Source: name, Text: "not found: " + t.String(), Err: err}
+	return &cacheapi.Error{Reason: cacheapi.NotFound, Source: name, Text: "not found: " + t.String(), Err: err}
 }
 
 // fileBody reads as many bytes as the file had when it was opened, and fails if it has fewer.

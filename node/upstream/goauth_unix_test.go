@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
@@ -23,16 +23,16 @@ func TestGOAUTHCommandSuppliesCredentialsAndRevealsNone(t *testing.T) {
 	for name, test := range map[string]struct {
 		script string
 		denial int
-		reason cache.Reason
+		reason cacheapi.Reason
 		text   string
 	}{
 		"first invocation":  {script: `grant secret-good`},
 		"second invocation": {script: `read -r _ status _; [ "$2 $status" = "$base/` + mod + ` 401" ] && grant secret-good`},
-		"rejected":          {script: `grant secret-bad`, reason: cache.Denied, text: "using the credentials from --upstream-auth"},
-		"no output":         {reason: cache.Denied, text: "--upstream-auth printed no credentials"},
-		"failure":           {script: `echo secret; echo secret >&2; exit 3`, denial: 404, reason: cache.Broken, text: "command sh failed: exit status 3"},
-		"bare token":        {script: `echo secret`, reason: cache.Broken, text: "go help goauth"},
-		"endless output":    {script: `yes secret`, reason: cache.Broken, text: "size limit"},
+		"rejected":          {script: `grant secret-bad`, reason: cacheapi.Denied, text: "using the credentials from --upstream-auth"},
+		"no output":         {reason: cacheapi.Denied, text: "--upstream-auth printed no credentials"},
+		"failure":           {script: `echo secret; echo secret >&2; exit 3`, denial: 404, reason: cacheapi.Broken, text: "command sh failed: exit status 3"},
+		"bare token":        {script: `echo secret`, reason: cacheapi.Broken, text: "go help goauth"},
+		"endless output":    {script: `yes secret`, reason: cacheapi.Broken, text: "size limit"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			files := upstreamtest.NewUnstarted(t, mods...)
@@ -59,7 +59,7 @@ func TestGOAUTHCommandSuppliesCredentialsAndRevealsNone(t *testing.T) {
 			} else if err != nil {
 				t.Error(err)
 			}
-			if got := cache.Details(err).PartlyAbsent; got != (test.denial == http.StatusNotFound) {
+			if got := cacheapi.Details(err).PartlyAbsent; got != (test.denial == http.StatusNotFound) {
 				t.Errorf("PartlyAbsent is %v", got)
 			}
 			if text := fmt.Sprint(err, log.String()); strings.Contains(text, "secret") {

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/config/authcmd"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -55,7 +55,7 @@ func (c *Client) recordOf(e entry) *outcomes.Record {
 
 // fetchRecorded is like fetchEntry, but records the outcome. If hasNext is set, it does not repeat
 // a request that has just produced wrong content.
-func (c *Client) fetchRecorded(ctx context.Context, e entry, hasNext bool, t target.Target, v Validators, o call.Options) (*Response, *cache.Error) {
+func (c *Client) fetchRecorded(ctx context.Context, e entry, hasNext bool, t target.Target, v Validators, o call.Options) (*Response, *cacheapi.Error) {
 	delivery := &outcomes.Delivery{Record: c.recordOf(e), File: e.id + " " + t.String(), HasAlternative: hasNext}
 	if err := delivery.Skip(); err != nil {
 		return nil, err
@@ -66,14 +66,14 @@ func (c *Client) fetchRecorded(ctx context.Context, e entry, hasNext bool, t tar
 	}
 	if err == nil {
 		resp.Delivery = delivery
-	} else if errors.Is(err, errNotAFile) && !probe.Possible(t) { // some servers have a web page for each path that is no module
+	} else if errors.Is(err, errNotAFile) && !pkgpath.Possible(t) { // some servers have a web page for each path that is no module
 		delivery.Refuse(broken(err.Source, nil, "%s: %s", t.Describe(), err.Text))
 	}
 	return resp, err
 }
 
 // record notes the result of a request to the proxy e. A probe is for a module that does not exist.
-func (c *Client) record(e entry, t target.Target, err *cache.Error, isProbe bool) {
+func (c *Client) record(e entry, t target.Target, err *cacheapi.Error, isProbe bool) {
 	r := c.recordOf(e)
 	if err == nil || err.Reason.Missing() {
 		r.Clear(outcomes.Errors, "")
@@ -90,7 +90,7 @@ func (c *Client) record(e entry, t target.Target, err *cache.Error, isProbe bool
 	case isLoginFailure(err) && !isProbe:
 		// A 403 may also come from a policy for one module.
 		r.Note(outcomes.Event{Kind: outcomes.LoginRejected, Subject: e.id, Route: string(e.route), Module: t.Path, Certain: !errors.Is(err, errLoginForbidden)})
-	case err.Reason == cache.Broken, err.Reason == cache.Slow:
+	case err.Reason == cacheapi.Broken, err.Reason == cacheapi.Slow:
 		r.Note(outcomes.Event{Kind: outcomes.Errors, Module: t.Path, Certain: isProbe, Err: err})
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -29,11 +29,11 @@ func TestRetryAfterHeaderAlsoBlocksLaterRequestsToTheHost(t *testing.T) {
 	c := client(t, upstream.Config{List: s.URL + "|" + other.URL})
 	single := client(t, upstream.Config{List: s.URL})
 	_, err := read(t, single, mod)
-	if e := checkError(t, err, cache.Busy, "503 Service Unavailable: maintenance"); e.RetryAfter != 30*time.Second {
+	if e := checkError(t, err, cacheapi.Busy, "503 Service Unavailable: maintenance"); e.RetryAfter != 30*time.Second {
 		t.Errorf("RetryAfter %v, want 30s", e.RetryAfter)
 	}
 	_, err = read(t, single, zip)
-	if e := checkError(t, err, cache.Busy, "503 Service Unavailable"); e.RetryAfter <= 25*time.Second || e.RetryAfter > 30*time.Second {
+	if e := checkError(t, err, cacheapi.Busy, "503 Service Unavailable"); e.RetryAfter <= 25*time.Second || e.RetryAfter > 30*time.Second {
 		t.Errorf("remembered RetryAfter %v, want a little under 30s", e.RetryAfter)
 	}
 	if got := len(s.Requests()); got != 1 {
@@ -91,7 +91,7 @@ func TestClientBacksOffFromADownHostUntilItRecovers(t *testing.T) {
 	for range 10 {
 		for _, name := range []string{mod, zip, list} {
 			_, err := read(t, c, name)
-			checkError(t, err, cache.Broken, "connection refused")
+			checkError(t, err, cacheapi.Broken, "connection refused")
 		}
 	}
 	if got := dials.Load(); got > 3*4+2 {
@@ -176,7 +176,7 @@ func TestContextDeadlineEndsTheWaitForAHostConcurrencySlot(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 		_, err = readCtx(ctx, t, c, name)
 		cancel()
-		checkError(t, err, cache.Slow, "deadline")
+		checkError(t, err, cacheapi.Slow, "deadline")
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%v does not match context.DeadlineExceeded", err)
 		}
@@ -204,7 +204,7 @@ func TestContextDeadlineEndsTheWaitForAHeaderARetryOrABody(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 				defer cancel()
 				_, err := readCtx(ctx, t, c, zip)
-				checkError(t, err, cache.Slow, "no response before the request deadline")
+				checkError(t, err, cacheapi.Slow, "no response before the request deadline")
 				if got := len(s.Requests()); got != 1 {
 					t.Errorf("%d requests, want 1", got)
 				}
@@ -221,7 +221,7 @@ func TestHungConnectionAttemptTimesOut(t *testing.T) {
 	}
 	c := client(t, upstream.Config{List: "https://a.test", Dial: hang, Timeouts: upstream.Timeouts{Connect: 50 * time.Millisecond, Retry: 300 * time.Millisecond}})
 	_, err := read(t, c, mod)
-	checkError(t, err, cache.Slow, "failed to connect within 50ms")
+	checkError(t, err, cacheapi.Slow, "failed to connect within 50ms")
 }
 
 func TestSlowTLSHandshakeTimesOut(t *testing.T) {
@@ -231,7 +231,7 @@ func TestSlowTLSHandshakeTimesOut(t *testing.T) {
 	addr := listenAndHold(t, block)
 	c := client(t, upstream.Config{List: "https://" + addr, Timeouts: upstream.Timeouts{TLS: 50 * time.Millisecond, Retry: 300 * time.Millisecond}})
 	_, err := read(t, c, mod)
-	checkError(t, err, cache.Slow, "TLS handshake did not complete within 50ms")
+	checkError(t, err, cacheapi.Slow, "TLS handshake did not complete within 50ms")
 }
 
 func TestObserverReceivesTheStatusOfEachRequestAttempt(t *testing.T) {
@@ -264,9 +264,9 @@ func TestThrottlingResponseBodyIsNotRepeatedForOtherModules(t *testing.T) {
 		s.Fault("", upstreamtest.Fault{Status: status, Body: "cannot fetch " + private, Header: http.Header{"Retry-After": {"60"}}})
 		c := client(t, upstream.Config{List: s.URL})
 		_, err := read(t, c, private+"/@v/list")
-		_ = checkError(t, err, cache.Busy, private)
+		_ = checkError(t, err, cacheapi.Busy, private)
 		_, err = read(t, c, mod)
-		if e := checkError(t, err, cache.Busy, http.StatusText(status)); strings.Contains(e.Error(), private) {
+		if e := checkError(t, err, cacheapi.Busy, http.StatusText(status)); strings.Contains(e.Error(), private) {
 			t.Errorf("the error names another module: %v", e)
 		}
 	}

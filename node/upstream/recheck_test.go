@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/testing/memconn"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -76,7 +76,7 @@ func TestRequestBehindHangingFilesOfAHealthyProxyIsSent(t *testing.T) {
 			go func() { _, _ = read(t, c, fmt.Sprintf("example.com/hanging%d/@v/list", i)) }()
 		}
 		synctest.Wait()
-		if _, err := read(t, c, list); cache.ReasonOf(err) != cache.NotFound {
+		if _, err := read(t, c, list); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 			t.Errorf("got %v, want the proxy's 404", err)
 		}
 	})

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
@@ -66,7 +66,7 @@ func TestCredentialsComeFromTheURLOrTheNetrcFile(t *testing.T) {
 		if test.ok && err != nil {
 			t.Errorf("%s: %v", test.name, err)
 		} else if !test.ok {
-			checkError(t, err, cache.Denied, "401 Unauthorized: sign in")
+			checkError(t, err, cacheapi.Denied, "401 Unauthorized: sign in")
 		}
 	}
 	if _, err := upstream.New(upstream.Config{List: "off", Netrc: filepath.Join(t.TempDir(), "none")}); err != nil {
@@ -96,10 +96,10 @@ func TestNetrcChangesApplyWithoutARestart(t *testing.T) {
 	})
 	c := client(t, upstream.Config{List: base, Netrc: file})
 	_, err := read(t, c, mod)
-	checkError(t, err, cache.Denied, "401 Unauthorized: sign in (no netrc entry for 127.0.0.1:")
+	checkError(t, err, cacheapi.Denied, "401 Unauthorized: sign in (no netrc entry for 127.0.0.1:")
 	write("machine 127.0.0.1 login me password old-secret")
 	_, err = read(t, c, mod)
-	checkError(t, err, cache.Denied, "401 Unauthorized: sign in (using the credentials in the netrc file)")
+	checkError(t, err, cacheapi.Denied, "401 Unauthorized: sign in (using the credentials in the netrc file)")
 	onDenied = func() { write("machine 127.0.0.1 login me password secret") }
 	if _, err := read(t, c, mod); err != nil {
 		t.Errorf("with credentials rotated during the request: %v", err)
@@ -171,7 +171,7 @@ func TestRedirectsAreLimitedAndDoNotLeakCredentials(t *testing.T) {
 		t.Errorf("credentials went to another host: %v", r.Header)
 	}
 	_, err := read(t, client(t, upstream.Config{List: redirectTo("/x")}), mod)
-	checkError(t, err, cache.Broken, "stopped after 10 redirects")
+	checkError(t, err, cacheapi.Broken, "stopped after 10 redirects")
 }
 
 // tlsConfig returns a configuration that trusts the same CAs as c.
@@ -199,13 +199,13 @@ func TestUnknownCAOrRedirectFromHTTPSToHTTPIsRejected(t *testing.T) {
 	s.Heal()
 	s.Fault(mod, upstreamtest.Fault{WrongLength: true})
 	_, err := read(t, c, mod)
-	checkError(t, err, cache.Broken, "")
+	checkError(t, err, cacheapi.Broken, "")
 	s.Heal()
 	s.Fault("", upstreamtest.Fault{Status: 302, Header: http.Header{"Location": {"http://127.0.0.1:1/"}}})
 	_, err = read(t, c, mod)
-	checkError(t, err, cache.Broken, "redirect from https to http")
+	checkError(t, err, cacheapi.Broken, "redirect from https to http")
 	_, err = read(t, client(t, upstream.Config{List: s.URL, TLS: &tls.Config{RootCAs: x509.NewCertPool()}}), mod)
-	checkError(t, err, cache.Broken, "certificate is signed by")
+	checkError(t, err, cacheapi.Broken, "certificate is signed by")
 }
 
 func TestSequentialRequestsReuseOneConnection(t *testing.T) {

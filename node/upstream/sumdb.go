@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -47,13 +47,13 @@ func (c *Client) FetchSumdbWith(ctx context.Context, t target.Target, direct *ur
 		direct = &url.URL{Scheme: "https", Host: t.DB}
 	}
 	routed := false
-	resp, err := c.fetchSumdb(ctx, t, func() (entry, *cache.Error) {
+	resp, err := c.fetchSumdb(ctx, t, func() (entry, *cacheapi.Error) {
 		route, err := c.routeTo(ctx, t.DB, direct, o)
 		routed = err == nil
 		return route, err
 	}, o)
 	canceled := ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded)
-	if routed && err != nil && !cache.ReasonOf(err).Absent() && !canceled {
+	if routed && err != nil && !cacheapi.ReasonOf(err).Absent() && !canceled {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.dbs[t.DB].failed.Store(true)
@@ -64,10 +64,10 @@ func (c *Client) FetchSumdbWith(ctx context.Context, t target.Target, direct *ur
 // FetchSumdbFromWith fetches t directly from the checksum database at base, bypassing the upstream
 // proxies, as the go command does with GOSUMDB="KEY URL" (go/modfetch/sumdb.go, initBase).
 func (c *Client) FetchSumdbFromWith(ctx context.Context, t target.Target, base *url.URL, o call.Options) (*Response, error) {
-	return c.fetchSumdb(ctx, t, func() (entry, *cache.Error) { return c.databaseEntry(base), nil }, o)
+	return c.fetchSumdb(ctx, t, func() (entry, *cacheapi.Error) { return c.databaseEntry(base), nil }, o)
 }
 
-func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (entry, *cache.Error), o call.Options) (*Response, error) {
+func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (entry, *cacheapi.Error), o call.Options) (*Response, error) {
 	if b := o.Import; b != nil {
 		if resp, err := fetchImported(ctx, b, t); c.Offline() || !errors.Is(err, ErrNotBrought) {
 			return resp, err
@@ -75,11 +75,11 @@ func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (e
 	}
 	switch {
 	case !t.Kind.Sumdb():
-		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a checksum database request: " + t.String()}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: "not a checksum database request: " + t.String()}
 	case c.Offline():
 		return nil, offError()
 	case t.Path != "" && privacy.Patterns(c.cfg.Private).Match(t.Path):
-		return nil, &cache.Error{Reason: cache.Denied, Text: t.Path + " is private, so it is not looked up in a checksum database"}
+		return nil, &cacheapi.Error{Reason: cacheapi.Denied, Text: t.Path + " is private, so it is not looked up in a checksum database"}
 	}
 	var resp *Response
 	route, err := find()
@@ -97,7 +97,7 @@ func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (e
 	return resp, nil
 }
 
-func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o call.Options) (route entry, routeErr *cache.Error) {
+func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o call.Options) (route entry, routeErr *cacheapi.Error) {
 	c.mu.Lock()
 	d := c.dbs[db]
 	if d == nil {
@@ -125,12 +125,12 @@ func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o call
 }
 
 // findRoute chooses the source of db's files. cacheable is false if any entry failed.
-func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL, o call.Options) (route entry, cacheable bool, routeErr *cache.Error) {
+func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL, o call.Options) (route entry, cacheable bool, routeErr *cacheapi.Error) {
 	supported, err := target.ForSumdb(db, "supported")
 	if err != nil {
-		return route, false, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
+		return route, false, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 	}
-	var refusal *cache.Error
+	var refusal *cacheapi.Error
 	for _, e := range c.entries {
 		if e.kind == directEntry {
 			return c.databaseEntry(direct), routeErr == nil, nil
@@ -143,7 +143,7 @@ func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL, o ca
 			_ = resp.Body.Close()
 			return e, routeErr == nil, nil
 		}
-		if err.Reason == cache.Denied { // as from a repository manager that does not proxy the database
+		if err.Reason == cacheapi.Denied { // as from a repository manager that does not proxy the database
 			refusal = new(*err)
 			refusal.Text += "; if this proxy does not serve the database, set --sumdb '" + db + " " + direct.Redacted() + "' to use it directly"
 		} else if !err.Reason.Absent() {

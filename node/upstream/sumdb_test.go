@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -28,7 +28,7 @@ func TestSumdbSourceIsChosenAsInTheGoCommand(t *testing.T) {
 	tests := []struct {
 		list, statuses string
 		requests       string // requests made by two lookups, in order: A or B for /supported at that proxy, a or b for a lookup there, d for a lookup at the database itself
-		reason         cache.Reason
+		reason         cacheapi.Reason
 		text           string
 	}{
 		{"A,B", "200 200", "Aaa", 0, ""},
@@ -37,14 +37,14 @@ func TestSumdbSourceIsChosenAsInTheGoCommand(t *testing.T) {
 		{"A,direct", "404", "Add", 0, ""},
 		{"A,off", "404", "Add", 0, ""},
 		{"A,direct", "400", "Add", 0, ""},
-		{"A,B", "403 404", "ABAB", cache.Denied, "--sumdb"},
+		{"A,B", "403 404", "ABAB", cacheapi.Denied, "--sumdb"},
 		{"direct", "", "dd", 0, ""},
-		{"A,B", "500 200", "AA", cache.Broken, "A says 500"},
+		{"A,B", "500 200", "AA", cacheapi.Broken, "A says 500"},
 		{"A|B", "500 200", "ABbABb", 0, ""},
-		{"A|B", "500 404", "ABAB", cache.Broken, "A says 500"},
+		{"A|B", "500 404", "ABAB", cacheapi.Broken, "A says 500"},
 		{"A|direct", "500", "AdAd", 0, ""},
-		{"A|off", "500", "AA", cache.Broken, "A says 500"},
-		{"off", "", "", cache.NotCached, "upstream is off"},
+		{"A|off", "500", "AA", cacheapi.Broken, "A says 500"},
+		{"off", "", "", cacheapi.NotCached, "upstream is off"},
 		{"F,A", "200", "Aaa", 0, ""},
 	}
 	for _, test := range tests {
@@ -115,7 +115,7 @@ func TestFetchSumdbSupportsEveryEndpoint(t *testing.T) {
 		t.Errorf("tile: %d bytes, %v", len(got), err)
 	}
 	_, err := read(t, c, "sumdb/sum.upstream.test/lookup/example.com/none@v1.0.0")
-	checkError(t, err, cache.NotFound, "")
+	checkError(t, err, cacheapi.NotFound, "")
 	if got := s.Count("/supported"); got != 1 {
 		t.Errorf("%d requests for /supported, want 1", got)
 	}
@@ -126,7 +126,7 @@ func TestSumdbIsContactedOverHTTPSByDefault(t *testing.T) {
 	t.Parallel()
 	c := client(t, upstream.Config{List: "direct", Timeouts: upstream.Timeouts{Retry: time.Millisecond}})
 	_, err := read(t, c, "sumdb/sum.upstream.test/latest")
-	checkError(t, err, cache.Broken, "refusing to connect to sum.upstream.test:443")
+	checkError(t, err, cacheapi.Broken, "refusing to connect to sum.upstream.test:443")
 }
 
 func TestConcurrentLookupsCheckForSumdbSupportOnce(t *testing.T) {

@@ -7,7 +7,7 @@
 //     file. Package verify checks its content.
 //   - As in cmd/go (go/modfetch/proxy.go, TryProxies), 404 and 410 fall through to the next entry,
 //     and other errors only after "|". A file is absent only if every entry tried reported that.
-//   - Errors, including those of a body, are *cache.Error values with a one-line message and no
+//   - Errors, including those of a body, are *cacheapi.Error values with a one-line message and no
 //     credentials. If the context ends, the reason is Slow and the error wraps ctx.Err().
 //   - An implausible response, such as a login page or a 404 whose body reports a failure, is an
 //     error of that entry. If a source lacks @latest, its version list is used instead.
@@ -38,7 +38,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/config/authcmd"
@@ -111,7 +111,7 @@ var ErrNoHost = errors.New("the host of the module does not exist")
 
 // Source provides files from version control (*direct.Direct) or a bundle.
 type Source interface {
-	// Fetch returns the file t. Errors are *cache.Error values.
+	// Fetch returns the file t. Errors are *cacheapi.Error values.
 	Fetch(ctx context.Context, t target.Target) (*Response, error)
 }
 
@@ -232,7 +232,7 @@ type Validators struct{ ETag, LastModified string }
 // Response is a file returned by a source. The caller must close Body.
 type Response struct {
 	// Body is the content. Reading fails if it exceeds Limit for the target's kind. An interrupted
-	// download resumes automatically or fails with a *cache.Error, never with an early io.EOF.
+	// download resumes automatically or fails with a *cacheapi.Error, never with an early io.EOF.
 	Body   io.ReadCloser
 	Size   int64  // in bytes; -1 if unknown
 	Source string // name of the source, such as a proxy's host or a directory's file:// URL

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -80,11 +80,11 @@ func readCtx(ctx context.Context, t testing.TB, c *upstream.Client, name string)
 	return string(data), err
 }
 
-// checkError checks that err is a *cache.Error with the given reason and a message that contains
+// checkError checks that err is a *cacheapi.Error with the given reason and a message that contains
 // text. The message must also be one short line without secrets, and err must not match io.EOF.
-func checkError(t *testing.T, err error, reason cache.Reason, text string) *cache.Error {
+func checkError(t *testing.T, err error, reason cacheapi.Reason, text string) *cacheapi.Error {
 	t.Helper()
-	e, ok := errors.AsType[*cache.Error](err)
+	e, ok := errors.AsType[*cacheapi.Error](err)
 	if !ok {
 		t.Fatalf("got %v, want a *cache.Error with reason %v", err, reason)
 	}
@@ -166,53 +166,53 @@ func TestEachUpstreamFaultCausesTheExpectedErrorAndNumberOfRequests(t *testing.T
 		name     string
 		target   string
 		fault    upstreamtest.Fault
-		reason   cache.Reason
+		reason   cacheapi.Reason
 		text     string
 		requests int
 	}{
-		{"404", mod, upstreamtest.Fault{Status: 404, Body: "not found: x: unknown revision\nmore"}, cache.NotFound, "not found: x: unknown revision", 1},
-		{"404 of git", mod, upstreamtest.Fault{Status: 404, Body: "not found: x: git ls-remote: exit status 128:\n\tfatal: could not read Username for 'https://x': terminal prompts disabled\nConfirm the import path"}, cache.NotFound, "exit status 128: fatal: could not read Username for 'https://x': terminal prompts disabled; if the module is private, ask the proxy operator to add it to --private", 1},
-		{"404 html", mod, upstreamtest.Fault{Status: 404, Body: "<html>", ContentType: "text/html"}, cache.NotFound, "404 Not Found", 1},
-		{"404 latin", mod, upstreamtest.Fault{Status: 404, Body: "caf\xe9", ContentType: "text/plain; charset=iso-8859-1"}, cache.NotFound, "404 Not Found", 1},
-		{"404 long", mod, upstreamtest.Fault{Status: 404, Body: strings.Repeat("é", long)}, cache.NotFound, "éé…", 1},
-		{"404 control", mod, upstreamtest.Fault{Status: 404, Body: "\n \x1b[31mred\x07\xff\tx\x00\n"}, cache.NotFound, "[31mred x", 1},
-		{"404 endless", mod, upstreamtest.Fault{Status: 404, Body: "gone\n", Endless: true}, cache.NotFound, "gone", 1},
-		{"410", zip, upstreamtest.Fault{Status: 410, Body: "removed"}, cache.Gone, "removed", 1},
-		{"401", mod, upstreamtest.Fault{Status: 401}, cache.Denied, "401 Unauthorized", 1},
-		{"403", zip, upstreamtest.Fault{Status: 403, Body: "policy 7"}, cache.Denied, "403 Forbidden: policy 7", 1},
-		{"400", mod, upstreamtest.Fault{Status: 400}, cache.Denied, "400 Bad Request", 1},
-		{"408", mod, upstreamtest.Fault{Status: 408}, cache.Broken, "408 Request Timeout", 4},
-		{"422", mod, upstreamtest.Fault{Status: 422, Body: "bad version"}, cache.Denied, "422 Unprocessable Entity: bad version", 1},
-		{"451", zip, upstreamtest.Fault{Status: 451}, cache.Denied, "451 Unavailable For Legal Reasons", 1},
-		{"204", mod, upstreamtest.Fault{Status: 204}, cache.Broken, "204 No Content", 1},
-		{"unsolicited 206", mod, upstreamtest.Fault{Status: 206}, cache.Broken, "206 Partial Content", 1},
-		{"unsolicited 304", mod, upstreamtest.Fault{Status: 304}, cache.Broken, "304 Not Modified", 1},
-		{"429", mod, upstreamtest.Fault{Status: 429}, cache.Busy, "429 Too Many Requests", 1},
-		{"429 later", mod, upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"60"}}}, cache.Busy, "429 Too Many Requests", 1},
-		{"429 now", mod, upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"0"}}}, cache.Busy, "429 Too Many Requests", 4},
-		{"500", mod, upstreamtest.Fault{Status: 500, Body: "oops"}, cache.Broken, "500 Internal Server Error: oops", 1},
-		{"502", mod, upstreamtest.Fault{Status: 502}, cache.Broken, "502 Bad Gateway", 4},
-		{"503", list, upstreamtest.Fault{Status: 503}, cache.Broken, "503 Service Unavailable", 4},
-		{"503 later", list, upstreamtest.Fault{Status: 503, Header: http.Header{"Retry-After": {"60"}}}, cache.Busy, "503 Service Unavailable", 1},
-		{"504", zip, upstreamtest.Fault{Status: 504}, cache.Broken, "504 Gateway Timeout", 4},
-		{"unknown status", mod, upstreamtest.Fault{Status: 599}, cache.Broken, "599", 1},
-		{"html", list, upstreamtest.Fault{Body: "<html>", ContentType: "text/html; charset=utf-8"}, cache.Broken, "unexpected HTML response", 1},
-		{"login page", list, upstreamtest.Fault{Body: "<title>Sign in</title>", ContentType: "text/html"}, cache.Broken, "unexpected HTML response: Sign in", 1},
-		{"zip with wrong Content-Encoding", zip, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"gzip"}}}, cache.Broken, "does not match its Content-Encoding", 1},
-		{"mod with wrong Content-Encoding", mod, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"gzip"}}}, cache.Broken, "does not match its Content-Encoding", 1},
-		{"encoded", zip, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"br"}}}, cache.Broken, `content encoding "br"`, 1},
-		{"drop", mod, upstreamtest.Fault{Drop: true}, cache.Broken, "connection reset", 4},
-		{"no response", mod, upstreamtest.Fault{DelayHeader: time.Hour}, cache.Slow, "no response within 300ms", 1},
-		{"stalled error body", mod, upstreamtest.Fault{Status: 404, Body: "half of it", StallAfter: 4}, cache.NotFound, "half", 1},
-		{"large list", list, upstreamtest.Fault{Body: strings.Repeat("x", 16<<20+1)}, cache.Broken, "16 MiB limit for list", 1},
-		{"large mod, no length", mod, upstreamtest.Fault{Chunked: true, Body: strings.Repeat("x", 16<<20+1)}, cache.Broken, "16 MiB limit", 1},
-		{"large info", "example.com/a/@v/v1.0.0.info", upstreamtest.Fault{Body: strings.Repeat("x", 1<<20+1)}, cache.Broken, "1 MiB limit", 1},
-		{"endless latest", "example.com/a/@latest", upstreamtest.Fault{Endless: true}, cache.Broken, "1 MiB limit", 1},
-		{"zip announced too large", zip, upstreamtest.Fault{Header: http.Header{"Content-Length": {"524288001"}}}, cache.Broken, "500 MiB limit", 1},
-		{"stalled body", zip, upstreamtest.Fault{StallAfter: 100}, cache.Slow, "no data received for 300ms after", 0},
-		{"body cut each time", zip, upstreamtest.Fault{CutAfter: 100, NoRange: true}, cache.Broken, "connection lost after 100 of ", 0},
-		{"wrong length", zip, upstreamtest.Fault{WrongLength: true}, cache.Broken, "", 0},
-		{"chunks cut each time", list, upstreamtest.Fault{CutAfter: 3, Chunked: true, NoRange: true}, cache.Broken, "connection lost after 3 bytes", 0},
+		{"404", mod, upstreamtest.Fault{Status: 404, Body: "not found: x: unknown revision\nmore"}, cacheapi.NotFound, "not found: x: unknown revision", 1},
+		{"404 of git", mod, upstreamtest.Fault{Status: 404, Body: "not found: x: git ls-remote: exit status 128:\n\tfatal: could not read Username for 'https://x': terminal prompts disabled\nConfirm the import path"}, cacheapi.NotFound, "exit status 128: fatal: could not read Username for 'https://x': terminal prompts disabled; if the module is private, ask the proxy operator to add it to --private", 1},
+		{"404 html", mod, upstreamtest.Fault{Status: 404, Body: "<html>", ContentType: "text/html"}, cacheapi.NotFound, "404 Not Found", 1},
+		{"404 latin", mod, upstreamtest.Fault{Status: 404, Body: "caf\xe9", ContentType: "text/plain; charset=iso-8859-1"}, cacheapi.NotFound, "404 Not Found", 1},
+		{"404 long", mod, upstreamtest.Fault{Status: 404, Body: strings.Repeat("é", long)}, cacheapi.NotFound, "éé…", 1},
+		{"404 control", mod, upstreamtest.Fault{Status: 404, Body: "\n \x1b[31mred\x07\xff\tx\x00\n"}, cacheapi.NotFound, "[31mred x", 1},
+		{"404 endless", mod, upstreamtest.Fault{Status: 404, Body: "gone\n", Endless: true}, cacheapi.NotFound, "gone", 1},
+		{"410", zip, upstreamtest.Fault{Status: 410, Body: "removed"}, cacheapi.Gone, "removed", 1},
+		{"401", mod, upstreamtest.Fault{Status: 401}, cacheapi.Denied, "401 Unauthorized", 1},
+		{"403", zip, upstreamtest.Fault{Status: 403, Body: "policy 7"}, cacheapi.Denied, "403 Forbidden: policy 7", 1},
+		{"400", mod, upstreamtest.Fault{Status: 400}, cacheapi.Denied, "400 Bad Request", 1},
+		{"408", mod, upstreamtest.Fault{Status: 408}, cacheapi.Broken, "408 Request Timeout", 4},
+		{"422", mod, upstreamtest.Fault{Status: 422, Body: "bad version"}, cacheapi.Denied, "422 Unprocessable Entity: bad version", 1},
+		{"451", zip, upstreamtest.Fault{Status: 451}, cacheapi.Denied, "451 Unavailable For Legal Reasons", 1},
+		{"204", mod, upstreamtest.Fault{Status: 204}, cacheapi.Broken, "204 No Content", 1},
+		{"unsolicited 206", mod, upstreamtest.Fault{Status: 206}, cacheapi.Broken, "206 Partial Content", 1},
+		{"unsolicited 304", mod, upstreamtest.Fault{Status: 304}, cacheapi.Broken, "304 Not Modified", 1},
+		{"429", mod, upstreamtest.Fault{Status: 429}, cacheapi.Busy, "429 Too Many Requests", 1},
+		{"429 later", mod, upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"60"}}}, cacheapi.Busy, "429 Too Many Requests", 1},
+		{"429 now", mod, upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"0"}}}, cacheapi.Busy, "429 Too Many Requests", 4},
+		{"500", mod, upstreamtest.Fault{Status: 500, Body: "oops"}, cacheapi.Broken, "500 Internal Server Error: oops", 1},
+		{"502", mod, upstreamtest.Fault{Status: 502}, cacheapi.Broken, "502 Bad Gateway", 4},
+		{"503", list, upstreamtest.Fault{Status: 503}, cacheapi.Broken, "503 Service Unavailable", 4},
+		{"503 later", list, upstreamtest.Fault{Status: 503, Header: http.Header{"Retry-After": {"60"}}}, cacheapi.Busy, "503 Service Unavailable", 1},
+		{"504", zip, upstreamtest.Fault{Status: 504}, cacheapi.Broken, "504 Gateway Timeout", 4},
+		{"unknown status", mod, upstreamtest.Fault{Status: 599}, cacheapi.Broken, "599", 1},
+		{"html", list, upstreamtest.Fault{Body: "<html>", ContentType: "text/html; charset=utf-8"}, cacheapi.Broken, "unexpected HTML response", 1},
+		{"login page", list, upstreamtest.Fault{Body: "<title>Sign in</title>", ContentType: "text/html"}, cacheapi.Broken, "unexpected HTML response: Sign in", 1},
+		{"zip with wrong Content-Encoding", zip, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"gzip"}}}, cacheapi.Broken, "does not match its Content-Encoding", 1},
+		{"mod with wrong Content-Encoding", mod, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"gzip"}}}, cacheapi.Broken, "does not match its Content-Encoding", 1},
+		{"encoded", zip, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"br"}}}, cacheapi.Broken, `content encoding "br"`, 1},
+		{"drop", mod, upstreamtest.Fault{Drop: true}, cacheapi.Broken, "connection reset", 4},
+		{"no response", mod, upstreamtest.Fault{DelayHeader: time.Hour}, cacheapi.Slow, "no response within 300ms", 1},
+		{"stalled error body", mod, upstreamtest.Fault{Status: 404, Body: "half of it", StallAfter: 4}, cacheapi.NotFound, "half", 1},
+		{"large list", list, upstreamtest.Fault{Body: strings.Repeat("x", 16<<20+1)}, cacheapi.Broken, "16 MiB limit for list", 1},
+		{"large mod, no length", mod, upstreamtest.Fault{Chunked: true, Body: strings.Repeat("x", 16<<20+1)}, cacheapi.Broken, "16 MiB limit", 1},
+		{"large info", "example.com/a/@v/v1.0.0.info", upstreamtest.Fault{Body: strings.Repeat("x", 1<<20+1)}, cacheapi.Broken, "1 MiB limit", 1},
+		{"endless latest", "example.com/a/@latest", upstreamtest.Fault{Endless: true}, cacheapi.Broken, "1 MiB limit", 1},
+		{"zip announced too large", zip, upstreamtest.Fault{Header: http.Header{"Content-Length": {"524288001"}}}, cacheapi.Broken, "500 MiB limit", 1},
+		{"stalled body", zip, upstreamtest.Fault{StallAfter: 100}, cacheapi.Slow, "no data received for 300ms after", 0},
+		{"body cut each time", zip, upstreamtest.Fault{CutAfter: 100, NoRange: true}, cacheapi.Broken, "connection lost after 100 of ", 0},
+		{"wrong length", zip, upstreamtest.Fault{WrongLength: true}, cacheapi.Broken, "", 0},
+		{"chunks cut each time", list, upstreamtest.Fault{CutAfter: 3, Chunked: true, NoRange: true}, cacheapi.Broken, "connection lost after 3 bytes", 0},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -260,6 +260,6 @@ func TestTransportFailuresHaveDescriptiveErrors(t *testing.T) {
 		if !ok {
 			t.Errorf("no row for %q", b.Name)
 		}
-		checkError(t, err, cache.Broken, want)
+		checkError(t, err, cacheapi.Broken, want)
 	}
 }

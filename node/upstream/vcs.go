@@ -4,14 +4,14 @@ import (
 	"context"
 	"errors"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// VCS fetches from version control. *direct.Direct implements it. Errors are *cache.Error values.
+// VCS fetches from version control. *direct.Direct implements it. Errors are *cacheapi.Error values.
 type VCS interface {
 	// FetchWith returns the module file t.
 	FetchWith(ctx context.Context, t target.Target, o call.Options) (*Response, error)
@@ -31,11 +31,11 @@ func (c *Client) RefsWith(ctx context.Context, path, url string, o call.Options)
 }
 
 func noRefsError() error {
-	return &cache.Error{Reason: cache.Broken, Source: "direct", Text: "listing repository tags is not supported by this process"}
+	return &cacheapi.Error{Reason: cacheapi.Broken, Source: "direct", Text: "listing repository tags is not supported by this process"}
 }
 
 // fromVCS fetches t from version control. best is the error from the preceding entries, or nil.
-func (c *Client) fromVCS(ctx context.Context, best *cache.Error, t target.Target, o call.Options) (*Response, error) {
+func (c *Client) fromVCS(ctx context.Context, best *cacheapi.Error, t target.Target, o call.Options) (*Response, error) {
 	if c.cfg.VCS == nil {
 		return nil, noDirectError(best, t)
 	}
@@ -52,10 +52,10 @@ func (c *Client) fromVCS(ctx context.Context, best *cache.Error, t target.Target
 	}
 }
 
-func noDirectError(best *cache.Error, t target.Target) *cache.Error {
+func noDirectError(best *cacheapi.Error, t target.Target) *cacheapi.Error {
 	switch {
 	case best == nil:
-		return &cache.Error{Reason: cache.Broken, Source: "direct", Text: "cannot fetch " + t.Path +
+		return &cacheapi.Error{Reason: cacheapi.Broken, Source: "direct", Text: "cannot fetch " + t.Path +
 			" from version control: this requires a node, and none is available"}
 	case best.Reason.Absent():
 		e := *best

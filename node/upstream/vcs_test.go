@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -15,7 +15,7 @@ import (
 
 // fakeVCS fakes version control. It returns err or, if err is nil, a fixed file.
 type fakeVCS struct {
-	err      *cache.Error
+	err      *cacheapi.Error
 	requests []string
 }
 
@@ -33,32 +33,32 @@ func (v *fakeVCS) Fetch(_ context.Context, t target.Target) (*upstream.Response,
 func TestVersionControlIsTriedOnlyWhenTheGoCommandWouldTryIt(t *testing.T) {
 	t.Parallel()
 	const tried = true
-	no := func(reason cache.Reason) *cache.Error {
-		return &cache.Error{Reason: reason, Source: "direct", Text: "vcs says no"}
+	no := func(reason cacheapi.Reason) *cacheapi.Error {
+		return &cacheapi.Error{Reason: reason, Source: "direct", Text: "vcs says no"}
 	}
-	noHost := &cache.Error{Reason: cache.Broken, Source: "direct", Text: "vcs says no", Err: fmt.Errorf("dns: %w", upstream.ErrNoHost)}
+	noHost := &cacheapi.Error{Reason: cacheapi.Broken, Source: "direct", Text: "vcs says no", Err: fmt.Errorf("dns: %w", upstream.ErrNoHost)}
 	for _, test := range []struct {
 		list, private string
 		fault         upstreamtest.Fault
-		vcs           *cache.Error
+		vcs           *cacheapi.Error
 		tried         bool
-		reason        cache.Reason // if this is zero and the text field is empty, the fetch must succeed
+		reason        cacheapi.Reason // if this is zero and the text field is empty, the fetch must succeed
 		text          string
 	}{
 		{"direct", "", upstreamtest.Fault{}, nil, tried, 0, ""},
 		{"P,direct", "", upstreamtest.Fault{}, nil, !tried, 0, ""},
 		{"P,direct", "", upstreamtest.Fault{Status: 404}, nil, tried, 0, ""},
-		{"P,direct", "", upstreamtest.Fault{Status: 410}, no(cache.NotFound), tried, cache.Gone, ""},
-		{"P,direct", "", upstreamtest.Fault{Status: 404}, no(cache.Denied), tried, cache.Denied, "vcs says no"},
-		{"P,direct", "", upstreamtest.Fault{Status: 404}, noHost, tried, cache.NotFound, "Not Found"},
-		{"P,direct", "", upstreamtest.Fault{Status: 403}, nil, !tried, cache.Denied, "403"},
+		{"P,direct", "", upstreamtest.Fault{Status: 410}, no(cacheapi.NotFound), tried, cacheapi.Gone, ""},
+		{"P,direct", "", upstreamtest.Fault{Status: 404}, no(cacheapi.Denied), tried, cacheapi.Denied, "vcs says no"},
+		{"P,direct", "", upstreamtest.Fault{Status: 404}, noHost, tried, cacheapi.NotFound, "Not Found"},
+		{"P,direct", "", upstreamtest.Fault{Status: 403}, nil, !tried, cacheapi.Denied, "403"},
 		{"P|direct", "", upstreamtest.Fault{Status: 403}, nil, tried, 0, ""},
-		{"P|direct", "", upstreamtest.Fault{Status: 403}, noHost, tried, cache.Broken, "vcs says no"},
-		{"P|direct", "", upstreamtest.Fault{Status: 403}, no(cache.NotFound), tried, cache.Denied, "403"},
-		{"direct", "", upstreamtest.Fault{}, noHost, tried, cache.Broken, "vcs says no"},
+		{"P|direct", "", upstreamtest.Fault{Status: 403}, noHost, tried, cacheapi.Broken, "vcs says no"},
+		{"P|direct", "", upstreamtest.Fault{Status: 403}, no(cacheapi.NotFound), tried, cacheapi.Denied, "403"},
+		{"direct", "", upstreamtest.Fault{}, noHost, tried, cacheapi.Broken, "vcs says no"},
 		{"P", "example.com/a", upstreamtest.Fault{}, nil, tried, 0, ""}, // GOPRIVATE implies direct
-		{"P,direct", "example.com/a", upstreamtest.Fault{}, no(cache.NotFound), tried, cache.NotFound, "vcs says no"},
-		{"P,off", "example.com/a", upstreamtest.Fault{}, nil, !tried, cache.NotCached, "off"},
+		{"P,direct", "example.com/a", upstreamtest.Fault{}, no(cacheapi.NotFound), tried, cacheapi.NotFound, "vcs says no"},
+		{"P,off", "example.com/a", upstreamtest.Fault{}, nil, !tried, cacheapi.NotCached, "off"},
 	} {
 		s := upstreamtest.New(t, mods...)
 		if test.fault.Status != 0 {
@@ -77,7 +77,7 @@ func TestVersionControlIsTriedOnlyWhenTheGoCommandWouldTryIt(t *testing.T) {
 			}
 			continue
 		}
-		if e, ok := err.(*cache.Error); !ok || e.Reason != test.reason || !strings.Contains(e.Text, test.text) { //nolint:errorlint // the error must not be wrapped
+		if e, ok := err.(*cacheapi.Error); !ok || e.Reason != test.reason || !strings.Contains(e.Text, test.text) { //nolint:errorlint // the error must not be wrapped
 			t.Errorf("%s: got %v, want %v with %q", name, err, test.reason, test.text)
 		}
 		if test.private != "" && len(s.Requests()) > 0 {

@@ -10,7 +10,7 @@ import (
 
 	modzip "golang.org/x/mod/zip"
 
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/work"
 )
 

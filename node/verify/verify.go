@@ -8,7 +8,7 @@
 // to the uncompressed size. A zip entry may not exceed its declared size, declared sizes may total
 // at most 500 MiB, and the central directory is limited to 32 MiB.
 //
-// Invalid content yields a *cache.Error with reason Broken. Local I/O errors have reason Internal.
+// Invalid content yields a *cacheapi.Error with reason Broken. Local I/O errors have reason Internal.
 package verify
 
 import (
@@ -21,7 +21,7 @@ import (
 	"golang.org/x/mod/semver"
 	modzip "golang.org/x/mod/zip"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -104,5 +104,5 @@ func Form(t target.Target, data []byte) error {
 }
 
 func broken(err error, format string, args ...any) error {
-	return &cache.Error{Reason: cache.Broken, Text: textfmt.Line(fmt.Sprintf(format, args...), maxText), Err: err}
+	return &cacheapi.Error{Reason: cacheapi.Broken, Text: textfmt.Line(fmt.Sprintf(format, args...), maxText), Err: err}
 }

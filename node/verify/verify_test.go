@@ -9,12 +9,12 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// checkBroken checks that err is a single-line cache.Broken error that contains want. If want is
+// checkBroken checks that err is a single-line cacheapi.Broken error that contains want. If want is
 // empty, err must be nil.
 func checkBroken(t *testing.T, what string, err error, want string) {
 	t.Helper()
@@ -24,8 +24,8 @@ func checkBroken(t *testing.T, what string, err error, want string) {
 		}
 		return
 	}
-	if err == nil || cache.ReasonOf(err) != cache.Broken || !strings.Contains(err.Error(), want) {
-		t.Errorf("%s: %v (%v), want %v with %q", what, err, cache.ReasonOf(err), cache.Broken, want)
+	if err == nil || cacheapi.ReasonOf(err) != cacheapi.Broken || !strings.Contains(err.Error(), want) {
+		t.Errorf("%s: %v (%v), want %v with %q", what, err, cacheapi.ReasonOf(err), cacheapi.Broken, want)
 	}
 	if err != nil && strings.ContainsAny(err.Error(), "\n\r\x00\x1b") {
 		t.Errorf("%s: text %q is not one clean line", what, err)

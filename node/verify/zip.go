@@ -20,8 +20,8 @@ import (
 	"golang.org/x/mod/module"
 	modzip "golang.org/x/mod/zip"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/internal/gate"
 )
@@ -83,7 +83,7 @@ func New(workers int) *Verifier {
 // if f has Name and Stat methods (like *os.File), is exactly size bytes long, and has not been
 // renamed or removed.
 //
-// The error is ctx.Err() or a *cache.Error with reason Broken (the zip is invalid), Malformed (m is
+// The error is ctx.Err() or a *cacheapi.Error with reason Broken (the zip is invalid), Malformed (m is
 // not a valid module version) or Internal (f cannot be read or copied).
 func (v *Verifier) ZipWith(ctx context.Context, m module.Version, f io.ReaderAt, size int64, o call.Options) (h1 string, err error) {
 	d := v.FollowWith(ctx, f, o)
@@ -95,7 +95,7 @@ func (v *Verifier) ZipWith(ctx context.Context, m module.Version, f io.ReaderAt,
 // passed to FollowWith, and must be called at most once.
 func (d *Download) Zip(m module.Version, size int64) (h1 string, err error) {
 	if err := module.Check(m.Path, m.Version); err != nil {
-		return "", &cache.Error{Reason: cache.Malformed, Text: textfmt.Line(err.Error(), maxText), Err: err}
+		return "", &cacheapi.Error{Reason: cacheapi.Malformed, Text: textfmt.Line(err.Error(), maxText), Err: err}
 	}
 	if size > modzip.MaxZipFile {
 		return "", broken(nil, "zip for %s is too large (%d bytes, limit %d)", m, size, modzip.MaxZipFile)
@@ -198,7 +198,7 @@ func (s *source) classify(ctx context.Context, m module.Version, err error) erro
 		err = *failed
 	}
 	if _, ok := errors.AsType[*fs.PathError](err); ok || s.failed.Load() != nil {
-		return &cache.Error{Reason: cache.Internal, Text: "failed to read the local copy of the zip for " + m.String(), Err: err}
+		return &cacheapi.Error{Reason: cacheapi.Internal, Text: "failed to read the local copy of the zip for " + m.String(), Err: err}
 	}
 	return broken(err, "zip for %s is invalid: %v", m, err)
 }
@@ -238,5 +238,5 @@ func isAt(f namedFile, name string, size int64) bool {
 }
 
 func copyError(err error) error {
-	return &cache.Error{Reason: cache.Internal, Text: "failed to copy the zip to a temporary file", Err: err}
+	return &cacheapi.Error{Reason: cacheapi.Internal, Text: "failed to copy the zip to a temporary file", Err: err}
 }

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/mod/sumdb/dirhash"
 	modzip "golang.org/x/mod/zip"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/node/verify"
 )
 
@@ -140,8 +140,8 @@ func TestInvalidModuleZipsAreRejected(t *testing.T) {
 	_, err := v.Zip(t.Context(), testModule, bytes.NewReader(nil), modzip.MaxZipFile+1)
 	checkBroken(t, "large", err, "limit 524288000")
 	_, err = v.Zip(t.Context(), module.Version{Path: "example.com/m", Version: "v2.0.0"}, bytes.NewReader(good), int64(len(good)))
-	if got := cache.ReasonOf(err); got != cache.Malformed {
-		t.Errorf("version that does not fit: %v, want %v", err, cache.Malformed)
+	if got := cacheapi.ReasonOf(err); got != cacheapi.Malformed {
+		t.Errorf("version that does not fit: %v, want %v", err, cacheapi.Malformed)
 	}
 }
 
@@ -174,8 +174,8 @@ func (failingReader) ReadAt([]byte, int64) (int, error) { return 0, errors.New("
 func TestZipVerificationReportsReadFailuresAsInternalErrors(t *testing.T) {
 	t.Parallel()
 	_, err := verify.New(1).Zip(t.Context(), testModule, failingReader{}, 1000)
-	if got := cache.ReasonOf(err); err == nil || got != cache.Internal {
-		t.Errorf("Zip = %v (%v), want %v", err, got, cache.Internal)
+	if got := cacheapi.ReasonOf(err); err == nil || got != cacheapi.Internal {
+		t.Errorf("Zip = %v (%v), want %v", err, got, cacheapi.Internal)
 	}
 }
 

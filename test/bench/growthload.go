@@ -13,7 +13,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	recording "github.com/ringmod/ringmod/internal/catalog/usage"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/store"
@@ -85,7 +85,7 @@ func commitVersion(ctx context.Context, disk *store.Disk, v growthVersion) (tabl
 			return table.Change{}, err
 		}
 	}
-	found, err := license.Detect(ctx, bytes.NewReader(data), entry.Size, v.module(), nil) // there is no text to scan
+	found, err := licensescan.Detect(ctx, bytes.NewReader(data), entry.Size, v.module(), nil) // there is no text to scan
 	if err != nil {
 		return table.Change{}, err
 	}

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache/probe"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -93,7 +93,7 @@ func (u *remote) open(r *http.Request) (io.ReadSeekCloser, int, error) {
 		}
 		return memBody{strings.NewReader("not found: the bench knows no such file")}, http.StatusNotFound, nil
 	}
-	if t, err := target.Parse(r.URL.Path[1:]); err == nil && u.latest != nil && probe.Possible(t) {
+	if t, err := target.Parse(r.URL.Path[1:]); err == nil && u.latest != nil && pkgpath.Possible(t) {
 		return u.resolve(r.Context(), t)
 	}
 	return u.mirror.open(r.Context(), r.URL.Path)

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
@@ -139,7 +139,7 @@ func (f *freezeTest) read(ctx context.Context, name string, want [32]byte, pause
 	if err != nil {
 		return 0, err
 	}
-	obj, err := f.front.Get(ctx, cache.Request{Target: parsed})
+	obj, err := f.front.Get(ctx, cacheapi.Request{Target: parsed})
 	took = time.Since(start)
 	if err != nil {
 		return took, err

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
@@ -109,7 +109,7 @@ func fetchFromFront(ctx context.Context, front *cluster.Cluster, name string, wa
 	if err != nil {
 		return err
 	}
-	obj, err := front.Get(ctx, cache.Request{Target: parsed})
+	obj, err := front.Get(ctx, cacheapi.Request{Target: parsed})
 	if err != nil {
 		return err
 	}

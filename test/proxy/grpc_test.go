@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -35,7 +35,7 @@ func TestProcessServesModulesOverGRPC(t *testing.T) {
 		t.Errorf("health: %v, %v", health, err)
 	}
 	zip := target.MustParse("example.com/m/@v/v1.0.0.zip")
-	obj, err := wire.Get(t.Context(), conn, cache.Request{Target: zip}, wire.Options{Node: p.GRPC, Pool: pool})
+	obj, err := wire.Get(t.Context(), conn, cacheapi.Request{Target: zip}, wire.Options{Node: p.GRPC, Pool: pool})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,8 +44,8 @@ func TestProcessServesModulesOverGRPC(t *testing.T) {
 	if want := fake.Zip("example.com/m", "v1.0.0"); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("got %d bytes, %v, want the %d of upstream", len(got), err, len(want))
 	}
-	_, err = wire.Get(t.Context(), conn, cache.Request{Target: target.MustParse("example.com/m/@v/v1.9.0.mod")}, wire.Options{Node: p.GRPC, Pool: pool})
-	if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.NotFound {
-		t.Errorf("an absent version: %v, want reason %v", err, cache.NotFound)
+	_, err = wire.Get(t.Context(), conn, cacheapi.Request{Target: target.MustParse("example.com/m/@v/v1.9.0.mod")}, wire.Options{Node: p.GRPC, Pool: pool})
+	if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.NotFound {
+		t.Errorf("an absent version: %v, want reason %v", err, cacheapi.NotFound)
 	}
 }

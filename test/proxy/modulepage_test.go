@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -37,7 +37,7 @@ func TestViewingAModulePageNeitherFetchesNorMarksTheModuleAsUsed(t *testing.T) {
 	// node indexes such a file when it first reads it.
 	for _, file := range c.Place(fake, m) {
 		for _, node := range nodes {
-			obj, err := wire.Get(t.Context(), node.Conn(), cache.Request{Target: target.MustParse(file), Mode: cache.Peek}, wire.Options{})
+			obj, err := wire.Get(t.Context(), node.Conn(), cacheapi.Request{Target: target.MustParse(file), Mode: cacheapi.Peek}, wire.Options{})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -17,8 +17,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/oidc/oidctest"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -173,7 +173,7 @@ func newRulesMatrix(t *testing.T, nodes ...string) *rulesMatrix {
 		for _, version := range []string{deniedVersion, allowedVersion} {
 			mod := upstreamtest.Module{Path: m.path(), Version: version, Files: map[string]string{"p.go": "package p\n"}}
 			if m.place == inSpool {
-				mod.Pad = cache.MaxSmallZip
+				mod.Pad = cacheapi.MaxSmallZip
 			}
 			// The denied version has an unlisted license, an unrecognized one or none, depending on its place.
 			if text := map[string]string{inMemory: "https://www.opensource.org/licenses/gpl-3.0", inSpool: "All rights reserved."}[m.place]; m.kind == "license" && version == allowedVersion {
@@ -409,7 +409,7 @@ func TestLicenseRuleHoldsOnEveryRouteWithANodeDown(t *testing.T) {
 		got[path.Base(d.GetModule())+"@"+d.GetVersion()] = d.GetLicenseStatus()
 	}
 	want := map[string]ringmodv1.LicenseStatus{
-		inMemory + "@" + deniedVersion: license.Recognized, inSpool + "@" + deniedVersion: license.Unrecognized, notCached + "@" + deniedVersion: license.None,
+		inMemory + "@" + deniedVersion: licensescan.Recognized, inSpool + "@" + deniedVersion: licensescan.Unrecognized, notCached + "@" + deniedVersion: licensescan.None,
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("rules check: got %v, want %v", got, want)

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -195,10 +195,10 @@ func (l *ledger) fetch(t target.Target) ([]byte, error) {
 	})
 	switch {
 	case failing:
-		return nil, upstreamError(cache.Broken, "answered 500")
+		return nil, upstreamError(cacheapi.Broken, "answered 500")
 	case data == nil:
 		l.recordMiss(l.upstreamMisses, t.String())
-		return nil, upstreamError(cache.NotFound, "404")
+		return nil, upstreamError(cacheapi.NotFound, "404")
 	}
 	return data, nil
 }

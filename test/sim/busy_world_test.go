@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/member/membertest"
@@ -215,7 +215,7 @@ func (g *fakeGit) FetchWith(ctx context.Context, t target.Target, o call.Options
 
 // RefsWith implements upstream.VCS.
 func (g *fakeGit) RefsWith(context.Context, string, string, call.Options) (map[string]string, error) {
-	return nil, upstreamError(cache.Broken, "is not audited")
+	return nil, upstreamError(cacheapi.Broken, "is not audited")
 }
 
 // run mirrors withHost in node/direct.
@@ -236,11 +236,11 @@ func (g *fakeGit) run(ctx context.Context, t target.Target, o call.Options) (*up
 	g.world.serve(workday.PrivateHost, g.member, rec, httptest.NewRequestWithContext(ctx, http.MethodGet, "/"+t.String(), http.NoBody))
 	if ctx.Err() != nil {
 		host.Dropped()
-		return nil, &cache.Error{Reason: cache.Slow, Source: "direct", Text: "git did not finish", Err: ctx.Err()}
+		return nil, &cacheapi.Error{Reason: cacheapi.Slow, Source: "direct", Text: "git did not finish", Err: ctx.Err()}
 	}
 	host.Answered()
 	if rec.Code != http.StatusOK {
-		return nil, &cache.Error{Reason: cache.NotFound, Source: "direct", Text: "unknown revision"}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "direct", Text: "unknown revision"}
 	}
 	return &upstream.Response{Source: "direct", Size: int64(rec.Body.Len()), Body: io.NopCloser(rec.Body)}, nil
 }

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
@@ -45,8 +45,8 @@ func licenseOf(m module.Version) string {
 }
 
 // scanLicense replaces the worker process.
-func scanLicense(_ context.Context, text []byte) (license.Match, error) {
-	return license.Match{IDs: []string{string(text)}, Recognized: true}, nil
+func scanLicense(_ context.Context, text []byte) (licensescan.Match, error) {
+	return licensescan.Match{IDs: []string{string(text)}, Recognized: true}, nil
 }
 
 // contentOf returns the correct content of one file of version m.

@@ -11,7 +11,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	downloads "github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/query/coverage"
@@ -121,7 +121,7 @@ func TestNodeThatRebuildsItsIndexOverlooksNoFile(t *testing.T) {
 		if !slices.ContainsFunc(health.Judge(status, time.Now()).GetReasons(), func(r *ringmodv1.HealthReason) bool { return r.GetCode() == "index-rebuilding" }) {
 			w.t.Errorf("the health is %v", health.Judge(status, time.Now()))
 		}
-		if err := n1.running.NodeRole.Scrubber.ScrubNow(w.t.Context(), 0, true, func(scrub.Progress) error { return nil }); cache.ReasonOf(err) != cache.Busy {
+		if err := n1.running.NodeRole.Scrubber.ScrubNow(w.t.Context(), 0, true, func(scrub.Progress) error { return nil }); cacheapi.ReasonOf(err) != cacheapi.Busy {
 			w.t.Errorf("the scrub ends with %v", err)
 		}
 

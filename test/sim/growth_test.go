@@ -27,7 +27,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	downloads "github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/daemon"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
@@ -138,7 +138,7 @@ func commitGrown(disk *store.Disk, n int) error {
 			return err
 		}
 	}
-	result, err := licenses.Record(entries[0].SHA256, entries[0].Name, &ringmodv1.Licenses{Status: license.None})
+	result, err := licenses.Record(entries[0].SHA256, entries[0].Name, &ringmodv1.Licenses{Status: licensescan.None})
 	if n%2 == 0 {
 		list := store.Document{Body: []byte(versionOf(0) + "\n" + versionOf(1) + "\n"), Fetched: time.Now()}
 		err = errors.Join(err, disk.PutDocument(m.Path+"/@v/list", list))

@@ -17,8 +17,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -236,12 +236,12 @@ func (w *statusWorld) variantsAt(node *machine, m module.Version) (variants [2]i
 	for i, kind := range []target.Kind{target.Mod, target.Zip} {
 		t, _ := target.ForVersion(m, kind)
 		var data []byte
-		obj, err := wire.Get(w.t.Context(), w.conn(node), cache.Request{Target: t}, wire.Options{})
+		obj, err := wire.Get(w.t.Context(), w.conn(node), cacheapi.Request{Target: t}, wire.Options{})
 		if err == nil {
 			data, err = io.ReadAll(obj.Body)
 			_ = obj.Body.Close()
 		}
-		if cache.ReasonOf(err).Absent() {
+		if cacheapi.ReasonOf(err).Absent() {
 			w.t.Errorf("%s: %v", t, err)
 		}
 		variants[i] = slices.IndexFunc([]int{0, 1}, func(v int) bool { return err == nil && bytes.Equal(data, privateContent(m, v)[kind]) })

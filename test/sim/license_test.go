@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/ringmod/ringmod/internal/daemon"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/sys/worker"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -47,9 +47,9 @@ func withLicenseWorld(t *testing.T, test func(*licenseWorld)) {
 			if !o.Node && p.m.id != "g2" {
 				o.RulesFile = rules
 			}
-			m.ScanLicense = func(ctx context.Context, text []byte) (license.Match, error) {
+			m.ScanLicense = func(ctx context.Context, text []byte) (licensescan.Match, error) {
 				if w.scans.Add(1); w.failing.Load() {
-					return license.Match{}, worker.ErrLowMemory
+					return licensescan.Match{}, worker.ErrLowMemory
 				}
 				return scanLicense(ctx, text)
 			}
@@ -101,7 +101,7 @@ func (w *licenseWorld) wrongListings() (wrong []string) {
 	}
 	for _, v := range resp.GetVersions() {
 		want := licenseOf(module.Version{Path: v.GetModule(), Version: v.GetVersion()})
-		if got := license.Summary(v.GetLicenses()); v.GetReplicas() > 0 && !slices.Equal(got, []string{want}) {
+		if got := licensescan.Summary(v.GetLicenses()); v.GetReplicas() > 0 && !slices.Equal(got, []string{want}) {
 			wrong = append(wrong, fmt.Sprint(v.GetModule(), "@", v.GetVersion(), got))
 		}
 	}

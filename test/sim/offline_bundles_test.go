@@ -17,8 +17,8 @@ import (
 	modsumdb "golang.org/x/mod/sumdb"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/consistency/treelink"
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/target"
@@ -37,7 +37,7 @@ type airGappedSource struct{ daemon.Upstream }
 
 func (airGappedSource) FetchSumdbWith(ctx context.Context, t target.Target, _ *url.URL, o call.Options) (*upstream.Response, error) {
 	if o.Import == nil {
-		return nil, &cache.Error{Reason: cache.NotCached, Text: "offline"}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "offline"}
 	}
 	body, size, err := o.Import.Open(ctx, t)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -106,7 +106,7 @@ func TestGatewayKeepsItsPrivateNamesFromANodeThatRestartsWithoutThePattern(t *te
 		w.wantResponse(g, 0, http.StatusOK)
 		w.wantCodes("n1", "gateway-errors", "private-differs")
 
-		_, err := wire.Get(w.t.Context(), w.conn(n), cache.Request{Target: file(1, 0, ".mod"), Private: true}, wire.Options{})
+		_, err := wire.Get(w.t.Context(), w.conn(n), cacheapi.Request{Target: file(1, 0, ".mod"), Private: true}, wire.Options{})
 		if !errors.Is(err, privacy.ErrOtherNode) {
 			t.Errorf("a request with outdated evidence: %v", err)
 		}

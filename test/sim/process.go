@@ -11,7 +11,7 @@ import (
 
 	grpcpeer "google.golang.org/grpc/peer"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -221,7 +221,7 @@ type meteredNodes struct {
 }
 
 // Get implements copies.Nodes.
-func (m meteredNodes) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
+func (m meteredNodes) Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error) {
 	obj, err := m.Nodes.Get(ctx, id, req, o)
 	if err == nil {
 		obj.Body = &meteredBody{obj.Body, m.process}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -118,7 +118,7 @@ func throttled(r response, fetches []fetch) bool {
 	})
 }
 
-func isLimited(f fetch) bool { return f.err != nil && cache.ReasonOf(f.err) == cache.Busy }
+func isLimited(f fetch) bool { return f.err != nil && cacheapi.ReasonOf(f.err) == cacheapi.Busy }
 
 // fetcherFor returns a node that could have fetched r's target, or "". From the given time until r
 // ended, the node's route must have been no worse than the given state.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -45,7 +45,7 @@ func (h *regionHistory) drained(id string, holders ...string) {
 
 func TestRegionChecksDetectViolations(t *testing.T) {
 	t.Parallel()
-	limited := upstreamError(cache.Busy, "429")
+	limited := upstreamError(cacheapi.Busy, "429")
 	late := func(r *response) { r.end = r.start.Add(maxHealthyLatency + time.Second) }
 	const publishedMod, absentMod = "example.com/m1/@v/v1.0.0.mod", "example.com/m1/@v/v1.99.0.mod"
 	const absentZip = "example.com/m1/@v/v1.99.0.zip"

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // routeProbe is the module whose list a node requests to test its route. These requests do not
@@ -149,14 +149,14 @@ func (s *source) connect(ctx context.Context, host upstreamHosts) error {
 		return err
 	}
 	if s.unreachable() {
-		return s.failAfter(ctx, upstreamDialTimeout, cache.Broken, "cannot be reached")
+		return s.failAfter(ctx, upstreamDialTimeout, cacheapi.Broken, "cannot be reached")
 	}
 	f, err := s.awaitRoute(ctx, host, func(f *routeFault) time.Duration { return f.delay })
 	switch {
 	case f == nil:
 		return err
 	case f.state == routeLimited:
-		return &cache.Error{Reason: cache.Busy, Source: "upstream.test", RetryAfter: retryAfter, Text: "429 Too Many Requests"}
+		return &cacheapi.Error{Reason: cacheapi.Busy, Source: "upstream.test", RetryAfter: retryAfter, Text: "429 Too Many Requests"}
 	default:
 		return s.pause(ctx, f.delay)
 	}
@@ -183,9 +183,9 @@ func (s *source) awaitRoute(ctx context.Context, host upstreamHosts, timeout fun
 		case f == nil || f.state < routeRefused:
 			return f, nil
 		case f.state == routeRefused:
-			return nil, upstreamError(cache.Broken, "connection refused")
+			return nil, upstreamError(cacheapi.Broken, "connection refused")
 		case time.Since(began) >= timeout(f):
-			return nil, upstreamError(cache.Slow, "timed out")
+			return nil, upstreamError(cacheapi.Slow, "timed out")
 		}
 		if err := s.pause(ctx, retransmit); err != nil {
 			return nil, err

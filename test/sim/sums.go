@@ -17,8 +17,8 @@ import (
 	modsumdb "golang.org/x/mod/sumdb"
 	"golang.org/x/mod/sumdb/note"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -110,8 +110,8 @@ func (s *source) querySumdb(ctx context.Context, t target.Target) ([]byte, error
 	case http.StatusOK:
 		return bytes.Clone(rec.Body.Bytes()), nil
 	case http.StatusNotFound:
-		return nil, upstreamError(cache.NotFound, "404")
+		return nil, upstreamError(cacheapi.NotFound, "404")
 	default:
-		return nil, upstreamError(cache.Broken, rec.Result().Status)
+		return nil, upstreamError(cacheapi.Broken, rec.Result().Status)
 	}
 }

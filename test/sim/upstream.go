@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/member/membertest"
@@ -168,12 +168,12 @@ func (s *source) Hosts() []string { return nil }
 // FetchListedWith implements audit.Source. It always fails, because the simulation does not cover
 // audits.
 func (s *source) FetchListedWith(context.Context, target.Target, call.Options) (*upstream.Response, bool, error) {
-	return nil, false, upstreamError(cache.Broken, "is not audited")
+	return nil, false, upstreamError(cacheapi.Broken, "is not audited")
 }
 
 // RefsWith implements audit.Source.
 func (s *source) RefsWith(context.Context, string, string, call.Options) (map[string]string, error) {
-	return nil, upstreamError(cache.Broken, "is not audited")
+	return nil, upstreamError(cacheapi.Broken, "is not audited")
 }
 
 // FetchWith implements node.Source. It returns the same kinds of errors as node/upstream.
@@ -207,13 +207,13 @@ func (s *source) fetch(ctx context.Context, t target.Target, v upstream.Validato
 			return nil, err
 		}
 	case upstreamHangs:
-		return nil, s.failAfter(ctx, upstreamHeaderTimeout, cache.Slow, "does not answer")
+		return nil, s.failAfter(ctx, upstreamHeaderTimeout, cacheapi.Slow, "does not answer")
 	case upstreamFails:
-		return nil, upstreamError(cache.Broken, "answered 500")
+		return nil, upstreamError(cacheapi.Broken, "answered 500")
 	}
 	data := s.origin.lookup(t)
 	if data == nil || state == upstreamNotFound {
-		return nil, upstreamError(cache.NotFound, "404")
+		return nil, upstreamError(cacheapi.NotFound, "404")
 	}
 	return s.respond(ctx, t, v, state, data), nil
 }
@@ -273,32 +273,32 @@ func (s *source) pause(ctx context.Context, d time.Duration) error {
 	case <-ctx.Done():
 		return canceledError(ctx)
 	case <-s.dead:
-		return upstreamError(cache.Broken, "the member is dead")
+		return upstreamError(cacheapi.Broken, "the member is dead")
 	}
 	for thawed := s.origin.net.Frozen(s.host); thawed != nil; thawed = s.origin.net.Frozen(s.host) {
 		select {
 		case <-thawed:
 		case <-s.dead:
-			return upstreamError(cache.Broken, "the member is dead")
+			return upstreamError(cacheapi.Broken, "the member is dead")
 		}
 	}
 	return nil
 }
 
 // failAfter returns an upstream error after a delay.
-func (s *source) failAfter(ctx context.Context, after time.Duration, reason cache.Reason, text string) error {
+func (s *source) failAfter(ctx context.Context, after time.Duration, reason cacheapi.Reason, text string) error {
 	if err := s.pause(ctx, after); err != nil {
 		return err
 	}
 	return upstreamError(reason, text)
 }
 
-func upstreamError(reason cache.Reason, text string) error {
-	return &cache.Error{Reason: reason, Source: "upstream.test", Text: text}
+func upstreamError(reason cacheapi.Reason, text string) error {
+	return &cacheapi.Error{Reason: reason, Source: "upstream.test", Text: text}
 }
 
 func canceledError(ctx context.Context) error {
-	return &cache.Error{Reason: cache.Slow, Source: "upstream.test", Text: "gave up waiting", Err: context.Cause(ctx)}
+	return &cacheapi.Error{Reason: cacheapi.Slow, Source: "upstream.test", Text: "gave up waiting", Err: context.Cause(ctx)}
 }
 
 // pacedBody is a response body that pauses before each read and limits the size of each read.
@@ -319,7 +319,7 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	if b.source.unreachable() {
-		return 0, b.source.failAfter(b.ctx, upstreamStallTimeout, cache.Slow, "stalled")
+		return 0, b.source.failAfter(b.ctx, upstreamStallTimeout, cacheapi.Slow, "stalled")
 	}
 	if err := b.source.transfer(b.ctx); err != nil {
 		return 0, err
@@ -332,9 +332,9 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 func (b *pacedBody) finalError() error {
 	switch b.ending {
 	case upstreamStalls:
-		return b.source.failAfter(b.ctx, upstreamStallTimeout, cache.Slow, "stalled")
+		return b.source.failAfter(b.ctx, upstreamStallTimeout, cacheapi.Slow, "stalled")
 	case upstreamTruncates:
-		return upstreamError(cache.Broken, "broke off")
+		return upstreamError(cacheapi.Broken, "broke off")
 	default:
 		return io.EOF
 	}

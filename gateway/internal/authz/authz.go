@@ -104,7 +104,7 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 
 // Viewer returns the permissions by which a handler filters its results. Without a token file, every
 // client is an admin. A token that is not accepted gets the anonymous permissions and an error, which
-// is a *cache.Error with the reason Busy if the token could not be verified.
+// is a *cacheapi.Error with the reason Busy if the token could not be verified.
 func (a *Authorizer) Viewer(ctx context.Context, h http.Header) (viewer.Viewer, error) {
 	if a.Tokens == nil {
 		return viewer.Unrestricted(), nil

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/gateway/access"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -61,7 +61,7 @@ func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {
 
 // rejection returns the error for a token that was not accepted, or nil.
 func rejection(v access.Verdict) error {
-	switch _, isStatus := errors.AsType[*cache.Error](v.Err); {
+	switch _, isStatus := errors.AsType[*cacheapi.Error](v.Err); {
 	case isStatus: // becomes 403 or 503
 		return v.Err
 	case v.Err != nil:

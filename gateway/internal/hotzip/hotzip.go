@@ -18,7 +18,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -41,7 +41,7 @@ type Config struct {
 	Limit    int64 // in bytes
 	MaxFiles int
 	// Open returns a complete zip.
-	Open   func(context.Context, target.Target, cache.Mode) (*cache.Object, error)
+	Open   func(context.Context, target.Target, cacheapi.Mode) (*cacheapi.Object, error)
 	Logger *slog.Logger
 }
 
@@ -72,8 +72,8 @@ type entry struct {
 // zip is a sealed and verified file.
 type zip struct {
 	file *os.File
-	meta cache.Object // Body is nil
-	refs int          // the readers, plus one while it is resident; guarded by Cache.mu
+	meta cacheapi.Object // Body is nil
+	refs int             // the readers, plus one while it is resident; guarded by Cache.mu
 }
 
 // New returns a Cache, which must be closed. It fails if the system has no sealed memory files.
@@ -125,7 +125,7 @@ func (b *Body) Close() error {
 }
 
 // Get returns the zip, with a *Body, and counts the request. It returns nil if the zip is not in memory.
-func (c *Cache) Get(t target.Target) *cache.Object {
+func (c *Cache) Get(t target.Target) *cacheapi.Object {
 	z := c.acquire(t)
 	if z == nil {
 		return nil

@@ -15,7 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -29,7 +29,7 @@ type fixture struct {
 
 	sourceMu sync.Mutex
 	opens    int
-	edit     func(*cache.Object) // if set, changes what the source returns
+	edit     func(*cacheapi.Object) // if set, changes what the source returns
 }
 
 func run(t *testing.T, test func(f *fixture)) {
@@ -59,18 +59,18 @@ func zipOf(n int) target.Target {
 
 func content(t target.Target) []byte { return bytes.Repeat([]byte(t.String()), zipSize)[:zipSize] }
 
-func (f *fixture) open(_ context.Context, t target.Target, _ cache.Mode) (*cache.Object, error) {
+func (f *fixture) open(_ context.Context, t target.Target, _ cacheapi.Mode) (*cacheapi.Object, error) {
 	f.sourceMu.Lock()
 	defer f.sourceMu.Unlock()
 	f.opens++
-	obj := &cache.Object{Size: zipSize, SHA256: sha256.Sum256(content(t)), Body: io.NopCloser(bytes.NewReader(content(t)))}
+	obj := &cacheapi.Object{Size: zipSize, SHA256: sha256.Sum256(content(t)), Body: io.NopCloser(bytes.NewReader(content(t)))}
 	if f.edit != nil {
 		f.edit(obj)
 	}
 	return obj, nil
 }
 
-func (f *fixture) setEdit(edit func(*cache.Object)) {
+func (f *fixture) setEdit(edit func(*cacheapi.Object)) {
 	f.sourceMu.Lock()
 	defer f.sourceMu.Unlock()
 	f.edit = edit
@@ -100,7 +100,7 @@ func (f *fixture) request(n, times int) (hit bool) {
 	return hit
 }
 
-func (f *fixture) checkBody(n int, obj *cache.Object) {
+func (f *fixture) checkBody(n int, obj *cacheapi.Object) {
 	f.t.Helper()
 	defer obj.Body.Close()
 	if got, err := io.ReadAll(obj.Body); err != nil || !bytes.Equal(got, content(zipOf(n))) || obj.SHA256 != sha256.Sum256(got) {
@@ -223,15 +223,15 @@ func writeToMemoryFiles() (written int) {
 
 //nolint:paralleltest // it writes to the memory files of the whole process
 func TestOnlyAnIntactVerifiedAndUnpurgedCopyIsKept(t *testing.T) {
-	damage := func(obj *cache.Object) { obj.Body = afterRead{obj.Body, func() { writeToMemoryFiles() }} }
+	damage := func(obj *cacheapi.Object) { obj.Body = afterRead{obj.Body, func() { writeToMemoryFiles() }} }
 	run(t, func(f *fixture) {
-		for name, edit := range map[string]func(*cache.Object){
-			"unverified":             func(obj *cache.Object) { obj.Unverified = true },
-			"other digest":           func(obj *cache.Object) { obj.SHA256[0]++ },
-			"short":                  func(obj *cache.Object) { obj.Body = io.NopCloser(io.LimitReader(obj.Body, 100)) },
+		for name, edit := range map[string]func(*cacheapi.Object){
+			"unverified":             func(obj *cacheapi.Object) { obj.Unverified = true },
+			"other digest":           func(obj *cacheapi.Object) { obj.SHA256[0]++ },
+			"short":                  func(obj *cacheapi.Object) { obj.Body = io.NopCloser(io.LimitReader(obj.Body, 100)) },
 			"damaged before sealing": damage,
-			"no digest":              func(obj *cache.Object) { obj.SHA256 = [32]byte{} },
-			"purged while loading": func(obj *cache.Object) {
+			"no digest":              func(obj *cacheapi.Object) { obj.SHA256 = [32]byte{} },
+			"purged while loading": func(obj *cacheapi.Object) {
 				obj.Body = afterRead{obj.Body, func() { f.Drop(func(string) bool { return true }) }}
 			},
 		} {
@@ -242,7 +242,7 @@ func TestOnlyAnIntactVerifiedAndUnpurgedCopyIsKept(t *testing.T) {
 			}
 			f.checkFreed()
 		}
-		f.setEdit(func(*cache.Object) {})
+		f.setEdit(func(*cacheapi.Object) {})
 		if f.request(1, 3); writeToMemoryFiles() != 0 || !f.request(1, 1) {
 			f.t.Error("a zip in memory can be changed, or was not kept")
 		}
@@ -257,7 +257,7 @@ func TestZipInUseIsLookedUpEachMinuteAndEvictedIfItsSourceDiffers(t *testing.T) 
 		if !f.request(1, 10) || f.openCount() != 2 {
 			f.t.Errorf("the source was opened %d times, want 2", f.openCount())
 		}
-		f.setEdit(func(obj *cache.Object) { obj.SHA256[0]++ })
+		f.setEdit(func(obj *cacheapi.Object) { obj.SHA256[0]++ })
 		time.Sleep(recheckAfter)
 		if f.request(1, 2) {
 			f.t.Error("the old content is still served")

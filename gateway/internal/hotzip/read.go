@@ -9,8 +9,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/sys/crcfile"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -24,7 +24,7 @@ var (
 
 // read copies a zip of the given size from its source into a sealed file.
 func (c *Cache) read(ctx context.Context, t target.Target, size int64) (*zip, error) {
-	obj, err := c.cfg.Open(ctx, t, cache.OnlyIfCached)
+	obj, err := c.cfg.Open(ctx, t, cacheapi.OnlyIfCached)
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func (c *Cache) read(ctx context.Context, t target.Target, size int64) (*zip, er
 	case obj.Unverified:
 		return nil, errUnverified
 	case obj.Size >= 0 && obj.Size != size:
-		return nil, cache.ErrLength
+		return nil, cacheapi.ErrLength
 	}
 	file, err := sysfile.CreateMemory(fileLabel)
 	if err != nil {
@@ -43,16 +43,16 @@ func (c *Cache) read(ctx context.Context, t target.Target, size int64) (*zip, er
 		_ = file.Close()
 		return nil, err
 	}
-	return &zip{file: file, refs: 1, meta: cache.Object{
+	return &zip{file: file, refs: 1, meta: cacheapi.Object{
 		Size: size, SHA256: obj.SHA256, ModTime: cmp.Or(obj.ModTime, time.Now()),
-		H1: obj.H1, Verified: obj.Verified, Private: obj.Private, Source: cache.Memory,
+		H1: obj.H1, Verified: obj.Verified, Private: obj.Private, Source: cacheapi.Memory,
 	}}, nil
 }
 
 // currentDigest returns the digest of a zip at its source. It makes a source that has lost the zip fetch
 // it again, because no client's request would.
 func (c *Cache) currentDigest(ctx context.Context, t target.Target) (digest [sha256.Size]byte, err error) {
-	obj, err := c.cfg.Open(ctx, t, cache.AllowFill)
+	obj, err := c.cfg.Open(ctx, t, cacheapi.AllowFill)
 	if err != nil {
 		return digest, err
 	}
@@ -63,16 +63,16 @@ func (c *Cache) currentDigest(ctx context.Context, t target.Target) (digest [sha
 	case obj.SHA256 != [sha256.Size]byte{}:
 		return obj.SHA256, nil
 	}
-	return verified.SHA256(obj.Body) // the header of a fill has no digest
+	return crcfile.SHA256(obj.Body) // the header of a fill has no digest
 }
 
 // copySealed writes obj to file and seals it. Only then does it verify the content, so that no
 // change can go unnoticed.
-func copySealed(file *os.File, obj *cache.Object, size int64) error {
+func copySealed(file *os.File, obj *cacheapi.Object, size int64) error {
 	sysfile.UseHugePages(file, size)
-	n, err := verified.Copy(file, io.LimitReader(obj.Body, size+1))
+	n, err := crcfile.Copy(file, io.LimitReader(obj.Body, size+1))
 	if err == nil && n != size {
-		err = cache.ErrLength
+		err = cacheapi.ErrLength
 	}
 	if err == nil {
 		err = sysfile.Seal(file)
@@ -80,7 +80,7 @@ func copySealed(file *os.File, obj *cache.Object, size int64) error {
 	if err != nil {
 		return err
 	}
-	digest, err := verified.SHA256(io.NewSectionReader(file, 0, size+1))
+	digest, err := crcfile.SHA256(io.NewSectionReader(file, 0, size+1))
 	if err == nil && digest != obj.SHA256 {
 		return errDigest
 	}

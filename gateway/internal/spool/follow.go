@@ -7,9 +7,9 @@ import (
 	"os"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sys/crcfile"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )
@@ -20,7 +20,7 @@ type spool struct {
 	state
 
 	key       key
-	sums      verified.Growing // of the file; needs no lock
+	sums      crcfile.Growing // of the file; needs no lock
 	cancel    context.CancelFunc
 	changed   chan struct{} // closed and replaced at each change of state
 	clients   int
@@ -32,9 +32,9 @@ type spool struct {
 
 // state is a snapshot of a spool. obj is nil until the response header has arrived.
 type state struct {
-	obj     *cache.Object // metadata only; Body is nil
-	data    []byte        // content of a small zip, which needs no file
-	stream  io.ReadCloser // body of a zip that is streamed directly to its only client, without a file
+	obj     *cacheapi.Object // metadata only; Body is nil
+	data    []byte           // content of a small zip, which needs no file
+	stream  io.ReadCloser    // body of a zip that is streamed directly to its only client, without a file
 	file    *os.File
 	written int64
 	done    bool  // the download has completed or failed, or the client now owns the stream
@@ -89,7 +89,7 @@ type follower struct {
 	ss     *Spools
 	spool  *spool
 	ctx    context.Context //nolint:containedctx // the client's context, which limits waits in Read and WriteTo
-	file   *verified.Reader
+	file   *crcfile.Reader
 	rest   func(size int64, at Position) (io.ReadCloser, error)
 	leave  func()
 	offset int64
@@ -111,7 +111,7 @@ func (f *follower) Read(p []byte) (n int, err error) {
 	} else if err == nil {
 		return 0, io.EOF
 	}
-	if retry := errors.Is(err, errSpool) || errors.Is(err, cache.ErrCorrupt) || errors.Is(err, errPurged) && f.offset == 0; !retry {
+	if retry := errors.Is(err, errSpool) || errors.Is(err, cacheapi.ErrCorrupt) || errors.Is(err, errPurged) && f.offset == 0; !retry {
 		return 0, err
 	}
 	if err := f.detach(st.obj); err != nil {
@@ -122,10 +122,10 @@ func (f *follower) Read(p []byte) (n int, err error) {
 
 // detach requests the rest of the zip, starting at f.offset. Without a digest, it must identify the
 // bytes before that offset by their hash. If those are damaged too, it waits for the digest.
-func (f *follower) detach(obj *cache.Object) error {
+func (f *follower) detach(obj *cacheapi.Object) error {
 	at := Position{Offset: f.offset}
 	if obj.SHA256 == [32]byte{} {
-		sum, err := verified.SHA256(io.NewSectionReader(f.file, 0, f.offset))
+		sum, err := crcfile.SHA256(io.NewSectionReader(f.file, 0, f.offset))
 		if err != nil {
 			st, _ := f.ss.await(f.ctx, f.spool, func(state) bool { return false }) // after an error, there is no digest
 			if obj = st.obj; obj.SHA256 == [32]byte{} {
@@ -145,7 +145,7 @@ func (f *follower) detach(obj *cache.Object) error {
 }
 
 // WriteTo copies bytes to w as they arrive.
-func (f *follower) WriteTo(w io.Writer) (int64, error) { return verified.Copy(w, f) }
+func (f *follower) WriteTo(w io.Writer) (int64, error) { return crcfile.Copy(w, f) }
 
 // Close releases the spool.
 func (f *follower) Close() error {

@@ -19,8 +19,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/sys/crcfile"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
@@ -48,7 +48,7 @@ var errPurged = errors.New("the zip was purged during the download")
 type Source struct {
 	// Open requests the object on behalf of all clients. slow is set if the body may be streamed
 	// directly to a single client, which could read it slowly.
-	Open func(ctx context.Context, slow bool) (*cache.Object, error)
+	Open func(ctx context.Context, slow bool) (*cacheapi.Object, error)
 	// Rest requests the remaining content from the given position, on behalf of one client.
 	Rest func(size int64, at Position) (io.ReadCloser, error)
 }
@@ -76,7 +76,7 @@ type Spools struct {
 
 type key struct {
 	name string
-	mode cache.Mode
+	mode cacheapi.Mode
 }
 
 // New returns Spools that use at most limit bytes in dir, or in the default temporary directory if
@@ -94,7 +94,7 @@ func (ss *Spools) Used() (size int64, files int) {
 
 // Get serves req from a spool, starting one from src unless it can join an existing one. If no
 // spool can be used, obj and err are both nil, and the caller must request the zip directly.
-func (ss *Spools) Get(ctx context.Context, req cache.Request, src Source) (obj *cache.Object, joined bool, err error) {
+func (ss *Spools) Get(ctx context.Context, req cacheapi.Request, src Source) (obj *cacheapi.Object, joined bool, err error) {
 	s, joined := ss.join(ctx, req, &src)
 	if s == nil {
 		return nil, false, nil
@@ -105,7 +105,7 @@ func (ss *Spools) Get(ctx context.Context, req cache.Request, src Source) (obj *
 		return ss.newObject(ctx, s, st, joined, src), joined, nil
 	}
 	ss.leave(s)
-	if _, fromSource := errors.AsType[*cache.Error](err); fromSource {
+	if _, fromSource := errors.AsType[*cacheapi.Error](err); fromSource {
 		return nil, joined, err
 	}
 	return nil, joined, ctx.Err() // nil if the spool itself failed
@@ -113,7 +113,7 @@ func (ss *Spools) Get(ctx context.Context, req cache.Request, src Source) (obj *
 
 // Whole waits for an existing spool to complete and serves req from it. A nil object without an
 // error means that there is no spool, or that it failed.
-func (ss *Spools) Whole(ctx context.Context, req cache.Request, src Source) (*cache.Object, error) {
+func (ss *Spools) Whole(ctx context.Context, req cacheapi.Request, src Source) (*cacheapi.Object, error) {
 	s, _ := ss.join(ctx, req, nil)
 	if s == nil {
 		return nil, nil
@@ -128,25 +128,25 @@ func (ss *Spools) Whole(ctx context.Context, req cache.Request, src Source) (*ca
 }
 
 // newObject returns the object for one client. Closing its body makes the client leave the spool.
-func (ss *Spools) newObject(ctx context.Context, s *spool, st state, joined bool, src Source) *cache.Object {
+func (ss *Spools) newObject(ctx context.Context, s *spool, st state, joined bool, src Source) *cacheapi.Object {
 	obj := *st.obj
 	leave := sync.OnceFunc(func() { ss.leave(s) })
 	if st.stream != nil {
 		stop := context.AfterFunc(ctx, s.cancel)
-		obj.Body = &cache.ReleasingBody{ReadCloser: st.stream, Done: func() { stop(); leave() }}
+		obj.Body = &cacheapi.ReleasingBody{ReadCloser: st.stream, Done: func() { stop(); leave() }}
 		return &obj
 	}
 	switch {
 	case joined && st.done:
-		obj.Source = cache.Memory
-	case joined && (obj.Source == cache.Upstream || obj.Source == cache.Archive):
-		obj.Source = cache.Inflight
+		obj.Source = cacheapi.Memory
+	case joined && (obj.Source == cacheapi.Upstream || obj.Source == cacheapi.Archive):
+		obj.Source = cacheapi.Inflight
 	}
 	if st.data != nil {
 		obj.Body = &MemoryBody{bytes.NewReader(st.data), leave}
 		return &obj
 	}
-	file := verified.NewReader(st.file, &s.sums, func(cause error) { ss.discard(ctx, s, cause) })
+	file := crcfile.NewReader(st.file, &s.sums, func(cause error) { ss.discard(ctx, s, cause) })
 	f := &follower{ss: ss, spool: s, ctx: ctx, file: file, rest: src.Rest, leave: leave}
 	obj.Body = f
 	if st.done {
@@ -167,11 +167,11 @@ func (ss *Spools) discard(ctx context.Context, s *spool, cause error) {
 
 // join adds a client to the spool for req. If there is none, it starts one, or returns nil if src
 // is nil or there is no room. A download continues until its last client leaves.
-func (ss *Spools) join(ctx context.Context, req cache.Request, src *Source) (s *spool, joined bool) {
+func (ss *Spools) join(ctx context.Context, req cacheapi.Request, src *Source) (s *spool, joined bool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	name := req.Target.String()
-	for _, mode := range [...]cache.Mode{cache.AllowFill, req.Mode} {
+	for _, mode := range [...]cacheapi.Mode{cacheapi.AllowFill, req.Mode} {
 		if s := ss.all[key{name, mode}]; s != nil {
 			s.clients++
 			s.shared = true
@@ -216,7 +216,7 @@ func (ss *Spools) mayPass(name string) bool {
 
 // pass hands the stream directly to the only client of s, if that is allowed, and reports whether
 // it did. If so, no other client can join s.
-func (ss *Spools) pass(s *spool, meta *cache.Object, stream io.ReadCloser) bool {
+func (ss *Spools) pass(s *spool, meta *cacheapi.Object, stream io.ReadCloser) bool {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	if s.shared || s.clients == 0 || !ss.mayPass(s.key.name) {
@@ -341,7 +341,7 @@ func (ss *Spools) reserve(s *spool, size int64) bool {
 }
 
 // create gives s an unlinked file, whose disk space is freed even if the process crashes.
-func (ss *Spools) create(s *spool, meta *cache.Object) error {
+func (ss *Spools) create(s *spool, meta *cacheapi.Object) error {
 	if !ss.reserve(s, max(meta.Size, reserveStep)) {
 		return errSpool
 	}
@@ -427,7 +427,7 @@ func (ss *Spools) fill(ctx context.Context, s *spool, src Source, slow bool) err
 	case err != nil:
 		return err
 	case obj.Size >= 0 && n != obj.Size:
-		return cache.ErrLength
+		return cacheapi.ErrLength
 	}
 	// The header of a fill has no digest and may have no size. Ranges and resumed transfers need them.
 	complete := meta

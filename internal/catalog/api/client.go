@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
@@ -45,7 +45,7 @@ type Client struct {
 	Conns fanout.Conns
 	// Policy is the gateway's rules engine, and Get its cache, which does not apply the rules.
 	Policy *engine.Engine
-	Get    func(context.Context, cache.Request) (*cache.Object, error)
+	Get    func(context.Context, cacheapi.Request) (*cacheapi.Object, error)
 	// VulnDB loads the vulnerability database.
 	VulnDB func(context.Context) (*vulndb.Snapshot, error)
 	// Private holds the modules that the cluster treats as private. It may be nil.

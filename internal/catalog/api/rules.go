@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
@@ -163,7 +163,7 @@ func (c *ruleCheck) withholds(path string) bool {
 // reports whether a denial was among them.
 func (c *ruleCheck) dropUnknown(resp *ringmodv1.CheckRulesResponse) (denial bool) {
 	resp.Decisions = slices.DeleteFunc(resp.GetDecisions(), func(d *ringmodv1.PolicyDecision) bool {
-		unknown := (policy.IsUndated(d) || d.GetLicenseStatus() == license.Failed) && c.withholds(d.GetModule())
+		unknown := (policy.IsUndated(d) || d.GetLicenseStatus() == licensescan.Failed) && c.withholds(d.GetModule())
 		denial = denial || unknown && d.GetDenied()
 		return unknown
 	})

@@ -6,8 +6,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -17,7 +17,7 @@ import (
 type Archive struct {
 	// Owns reports whether this node is the one in its region that examines t.
 	Owns func(t target.Target) bool
-	Open func(ctx context.Context, t target.Target, patient bool) (*cache.Object, error)
+	Open func(ctx context.Context, t target.Target, patient bool) (*cacheapi.Object, error)
 }
 
 // archivedKey replaces the hash of an archived zip, which a node does not know.
@@ -38,7 +38,7 @@ func (d *Detector) detectArchived(ctx context.Context) {
 	for work.Await(ctx, d.archived.urgent) {
 		for _, name := range d.archived.take() {
 			t, key := target.MustParse(name), archivedKey(name)
-			if ctx.Err() != nil || license.IsFinal(d.results.get(key).GetStatus()) {
+			if ctx.Err() != nil || licensescan.IsFinal(d.results.get(key).GetStatus()) {
 				continue
 			}
 			obj, err := d.cfg.Archive.Open(ctx, t, false)

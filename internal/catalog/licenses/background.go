@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/work"
@@ -120,7 +120,7 @@ func (d *Detector) pass(ctx context.Context) error {
 		}
 		return pacer.Pause(ctx) == nil
 	}
-	log := changes.Reader{DB: d.cfg.Disk.Tables(), Name: resultsTable, Revision: strconv.Itoa(license.Revision)}
+	log := changes.Reader{DB: d.cfg.Disk.Tables(), Name: resultsTable, Revision: strconv.Itoa(licensescan.Revision)}
 	err := log.CatchUp(ctx, func(names []string) error {
 		for _, name := range names {
 			if !examine(name) {
@@ -131,7 +131,7 @@ func (d *Detector) pass(ctx context.Context) error {
 	}, func() error {
 		sweep = math.MaxInt64 / 2
 		err := d.cfg.Disk.Walk(ctx, "", func(e store.Entry) bool {
-			if strings.HasSuffix(e.Name, ".zip") && license.IsFinal(d.results.get(e.SHA256).GetStatus()) { // without touching the file
+			if strings.HasSuffix(e.Name, ".zip") && licensescan.IsFinal(d.results.get(e.SHA256).GetStatus()) { // without touching the file
 				return pacer.Pause(ctx) == nil
 			}
 			return examine(e.Name)

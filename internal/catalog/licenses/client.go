@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -65,7 +65,7 @@ func NewClient(cfg ClientConfig) *Client {
 func (c *Client) Close() { c.close() }
 
 // Get returns the licenses of a version. The caller must not modify them. If ctx ends first, they
-// are pending, and the lookup continues. An error is a *cache.Error like that of a download.
+// are pending, and the lookup continues. An error is a *cacheapi.Error like that of a download.
 func (c *Client) Get(ctx context.Context, q policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error) {
 	// Without a checksum record, a purge or an eviction can give the version other content.
 	m := module.Version{Path: q.Path, Version: q.Version}
@@ -83,7 +83,7 @@ func (c *Client) Get(ctx context.Context, q policy.LicenseQuery) (*ringmodv1.Get
 			}
 		}
 	}
-	return &ringmodv1.GetLicensesResponse{Licenses: &ringmodv1.Licenses{Status: license.Pending}}, nil
+	return &ringmodv1.GetLicensesResponse{Licenses: &ringmodv1.Licenses{Status: licensescan.Pending}}, nil
 }
 
 // detectionError is a node's report of a failed detection, which another node may complete.
@@ -98,7 +98,7 @@ func (c *Client) fetch(ctx context.Context, q policy.LicenseQuery) (*ringmodv1.G
 	m := module.Version{Path: q.Path, Version: q.Version}
 	t, err := target.ForVersion(m, target.Zip)
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 	}
 	req := &ringmodv1.GetLicensesRequest{Module: q.Path, Version: q.Version, CachedOnly: q.CachedOnly, Peek: q.Peek, Client: uint64(queuing.From(ctx).Client())}
 	var failures lookupFailures
@@ -116,7 +116,7 @@ func (c *Client) fetch(ctx context.Context, q policy.LicenseQuery) (*ringmodv1.G
 				return nil, err
 			case err != nil:
 				return nil, wire.FromStatus(err, id)
-			case !license.IsFinal(resp.GetLicenses().GetStatus()):
+			case !licensescan.IsFinal(resp.GetLicenses().GetStatus()):
 				return nil, detectionError{resp}
 			}
 			return resp, nil
@@ -133,8 +133,8 @@ func (c *Client) fetch(ctx context.Context, q policy.LicenseQuery) (*ringmodv1.G
 // lookupFailures collects the errors of the nodes in one lookup.
 type lookupFailures struct {
 	detection   *ringmodv1.GetLicensesResponse
-	reported    *cache.Error // the last error other than NotCached that a node reported
-	failed      int          // number of those two kinds
+	reported    *cacheapi.Error // the last error other than NotCached that a node reported
+	failed      int             // number of those two kinds
 	notCached   error
 	old         bool // a node runs a release without licenses
 	unreachable bool
@@ -143,7 +143,7 @@ type lookupFailures struct {
 // add records an error, and reports whether the lookup should end.
 func (f *lookupFailures) add(err error) bool {
 	detection, detected := errors.AsType[detectionError](err)
-	reported, ok := errors.AsType[*cache.Error](err)
+	reported, ok := errors.AsType[*cacheapi.Error](err)
 	switch {
 	case detected:
 		f.detection = detection.GetLicensesResponse
@@ -152,12 +152,12 @@ func (f *lookupFailures) add(err error) bool {
 		f.old = true
 	case !ok:
 		f.unreachable = true
-	case reported.Reason == cache.NotCached:
+	case reported.Reason == cacheapi.NotCached:
 		f.notCached = reported
 	default:
 		f.reported = reported
 		f.failed++
-		if reported.Reason != cache.Internal && reported.Reason != cache.Busy { // every node would report the same
+		if reported.Reason != cacheapi.Internal && reported.Reason != cacheapi.Busy { // every node would report the same
 			return true
 		}
 	}
@@ -169,7 +169,7 @@ func (f *lookupFailures) result(m module.Version) (*ringmodv1.GetLicensesRespons
 	switch {
 	case f.detection != nil:
 		return f.detection, nil
-	case f.reported != nil && f.reported.Reason != cache.Internal:
+	case f.reported != nil && f.reported.Reason != cacheapi.Internal:
 		return nil, f.reported
 	case f.reported != nil:
 		cause = "the nodes failed; see their logs"
@@ -178,5 +178,5 @@ func (f *lookupFailures) result(m module.Version) (*ringmodv1.GetLicensesRespons
 	case f.old:
 		cause = "the nodes run a release without license detection; upgrade them"
 	}
-	return nil, &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: "cannot determine the licenses of " + m.String() + ": " + cause, Err: fanout.ErrNoNode}
+	return nil, &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: 5 * time.Second, Text: "cannot determine the licenses of " + m.String() + ": " + cause, Err: fanout.ErrNoNode}
 }

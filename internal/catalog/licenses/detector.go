@@ -15,8 +15,8 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/sys/worker"
@@ -51,8 +51,8 @@ type Disk interface {
 type Config struct {
 	Disk Disk
 	// Get is the node's cache.
-	Get     func(context.Context, cache.Request) (*cache.Object, error)
-	Scan    license.ScanFunc
+	Get     func(context.Context, cacheapi.Request) (*cacheapi.Object, error)
+	Scan    licensescan.ScanFunc
 	Archive *Archive     // may be nil
 	Logger  *slog.Logger // may be nil
 }
@@ -79,19 +79,19 @@ func NewDetector(cfg Config) *Detector {
 func (d *Detector) GetLicenses(ctx context.Context, req *ringmodv1.GetLicensesRequest) (*ringmodv1.GetLicensesResponse, error) {
 	t, err := target.ForVersion(module.Version{Path: req.GetModule(), Version: req.GetVersion()}, target.Zip)
 	if err != nil {
-		return nil, wire.Status(&cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err})
+		return nil, wire.Status(&cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err})
 	}
 	if known := d.stored(ctx, t); known != nil {
 		return known, nil
 	}
-	mode := cache.AllowFill
+	mode := cacheapi.AllowFill
 	if req.GetPeek() {
-		ctx, mode = store.Unused(ctx), cache.Peek
+		ctx, mode = store.Unused(ctx), cacheapi.Peek
 	} else if req.GetCachedOnly() {
-		mode = cache.OnlyIfCached
+		mode = cacheapi.OnlyIfCached
 	}
 	ctx, _ = queuing.Start(ctx, queuing.Client(req.GetClient()), nil)
-	obj, err := d.cfg.Get(ctx, cache.Request{Target: t, Mode: mode, Whole: true})
+	obj, err := d.cfg.Get(ctx, cacheapi.Request{Target: t, Mode: mode, Whole: true})
 	if err != nil {
 		return nil, wire.Status(err)
 	}
@@ -128,7 +128,7 @@ func (d *Detector) stored(ctx context.Context, t target.Target) *ringmodv1.GetLi
 // known returns the response for a stored zip that has a final result, or nil.
 func (d *Detector) known(t target.Target) *ringmodv1.GetLicensesResponse {
 	entry, err := d.cfg.Disk.Stat(t.String())
-	if found := d.results.get(entry.SHA256); err == nil && license.IsFinal(found.GetStatus()) {
+	if found := d.results.get(entry.SHA256); err == nil && licensescan.IsFinal(found.GetStatus()) {
 		return &ringmodv1.GetLicensesResponse{Licenses: found, H1: entry.H1, Verified: entry.Verified}
 	}
 	return nil
@@ -147,11 +147,11 @@ func (d *Detector) Summary(m module.Version) *ringmodv1.Licenses {
 
 func (d *Detector) summary(q *queue, t target.Target, sum [32]byte) *ringmodv1.Licenses {
 	found := d.results.get(sum)
-	if !license.IsFinal(found.GetStatus()) {
+	if !licensescan.IsFinal(found.GetStatus()) {
 		q.add(t.String())
 		q.hurry()
 	}
-	return &ringmodv1.Licenses{Status: cmp.Or(found.GetStatus(), license.Pending), Ids: found.GetIds(), Failure: found.GetFailure()}
+	return &ringmodv1.Licenses{Status: cmp.Or(found.GetStatus(), licensescan.Pending), Ids: found.GetIds(), Failure: found.GetFailure()}
 }
 
 // detectStored detects the licenses of a zip on the disk, unless they are known.
@@ -180,7 +180,7 @@ func (d *Detector) detect(ctx context.Context, t target.Target, sum [32]byte, bo
 		return d.failure(ctx, t, err)
 	}
 	defer release()
-	if found := d.results.get(sum); license.IsFinal(found.GetStatus()) || d.results.failedRecently(sum) {
+	if found := d.results.get(sum); licensescan.IsFinal(found.GetStatus()) || d.results.failedRecently(sum) {
 		return found
 	}
 	found, err := d.read(ctx, t, body, size)
@@ -201,23 +201,23 @@ func (d *Detector) read(ctx context.Context, t target.Target, body io.Reader, si
 		return nil, err
 	}
 	defer d.slots.Release(1)
-	if seeker, ok := cache.Seekable(body); ok {
-		return license.Detect(ctx, cache.SeekingReader{ReadSeeker: seeker}, size, t.Module(), d.cfg.Scan)
+	if seeker, ok := cacheapi.Seekable(body); ok {
+		return licensescan.Detect(ctx, cacheapi.SeekingReader{ReadSeeker: seeker}, size, t.Module(), d.cfg.Scan)
 	}
 	// The zip comes from another node, and this one does not store it.
-	if size >= 0 && size <= cache.MaxText {
+	if size >= 0 && size <= cacheapi.MaxText {
 		data, err := io.ReadAll(body)
 		if err != nil {
 			return nil, err
 		}
-		return license.Detect(ctx, bytes.NewReader(data), size, t.Module(), d.cfg.Scan)
+		return licensescan.Detect(ctx, bytes.NewReader(data), size, t.Module(), d.cfg.Scan)
 	}
 	file, size, err := sysfile.CopyToTemp(body)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = file.Close() }()
-	return license.Detect(ctx, file, size, t.Module(), d.cfg.Scan)
+	return licensescan.Detect(ctx, file, size, t.Module(), d.cfg.Scan)
 }
 
 // failure logs the cause of a failed detection, and returns a result without its details.
@@ -228,13 +228,13 @@ func (d *Detector) failure(ctx context.Context, t target.Target, err error) *rin
 		})
 	}
 	switch {
-	case errors.Is(err, license.ErrTooMany):
-		return license.Failure(err.Error())
+	case errors.Is(err, licensescan.ErrTooMany):
+		return licensescan.Failure(err.Error())
 	case errors.Is(err, worker.ErrLowMemory):
-		return license.Failure("the node has too little free memory")
+		return licensescan.Failure("the node has too little free memory")
 	case errors.Is(err, worker.ErrTimeout), errors.Is(err, context.DeadlineExceeded):
-		return license.Failure("the node did not finish in time")
+		return licensescan.Failure("the node did not finish in time")
 	default:
-		return license.Failure("the node's log has the cause")
+		return licensescan.Failure("the node's log has the cause")
 	}
 }

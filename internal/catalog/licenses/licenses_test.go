@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/table"
@@ -29,7 +29,7 @@ import (
 func TestRowFormatIsStable(t *testing.T) {
 	t.Parallel()
 	const row = "\x02a.com/m/@v/v1.0.0.zip\n\x08\x01\x12\x03MIT"
-	want := &ringmodv1.Licenses{Status: license.Recognized, Ids: []string{"MIT"}}
+	want := &ringmodv1.Licenses{Status: licensescan.Recognized, Ids: []string{"MIT"}}
 	if name, got := decodeRow([]byte(row)); name != "a.com/m/@v/v1.0.0.zip" || !proto.Equal(got, want) {
 		t.Errorf("got %q, %v", name, got)
 	}
@@ -64,16 +64,16 @@ func TestResultsFollowTheContentOfAStreamedZip(t *testing.T) {
 	scans := 0
 	k := NewDetector(Config{
 		Disk: disk,
-		Get: func(context.Context, cache.Request) (*cache.Object, error) {
-			return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), Body: io.NopCloser(bytes.NewBuffer(data))}, nil
+		Get: func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+			return &cacheapi.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), Body: io.NopCloser(bytes.NewBuffer(data))}, nil
 		},
-		Scan: func(_ context.Context, text []byte) (license.Match, error) {
+		Scan: func(_ context.Context, text []byte) (licensescan.Match, error) {
 			scans++
-			return license.Match{IDs: []string{string(text)}, Recognized: true}, nil
+			return licensescan.Match{IDs: []string{string(text)}, Recognized: true}, nil
 		},
 	})
 	for i, id := range []string{"MIT", "ISC", "MIT"} {
-		m := upstreamtest.Module{Path: "a.com/m", Version: "v1.0.0", Pad: int64(i%2) * cache.MaxText, Files: map[string]string{"LICENSE": id}}
+		m := upstreamtest.Module{Path: "a.com/m", Version: "v1.0.0", Pad: int64(i%2) * cacheapi.MaxText, Files: map[string]string{"LICENSE": id}}
 		if data, err = m.File(".zip"); err != nil {
 			t.Fatal(err)
 		}
@@ -146,10 +146,10 @@ func (n fakeNode) Invoke(_ context.Context, _ string, _, reply any, _ ...grpc.Ca
 	if !ok {
 		return nil // a health check
 	}
-	resp.Licenses = map[string]*ringmodv1.Licenses{"works": {Status: license.None}, "fails": license.Failure("no memory")}[n.name]
+	resp.Licenses = map[string]*ringmodv1.Licenses{"works": {Status: licensescan.None}, "fails": licensescan.Failure("no memory")}[n.name]
 	return map[string]error{
 		"old": status.Error(codes.Unimplemented, ""), "down": status.Error(codes.Unavailable, ""),
-		"lacks": wire.Status(&cache.Error{Reason: cache.NotCached}), "404": wire.Status(&cache.Error{Reason: cache.NotFound}),
+		"lacks": wire.Status(&cacheapi.Error{Reason: cacheapi.NotCached}), "404": wire.Status(&cacheapi.Error{Reason: cacheapi.NotFound}),
 	}[n.name]
 }
 
@@ -162,20 +162,20 @@ func TestClientTriesOtherNodesAndNeverMistakesAnOutageForAbsence(t *testing.T) {
 	for _, c := range []struct {
 		nodes  []string
 		status ringmodv1.LicenseStatus
-		reason cache.Reason // if status is 0
+		reason cacheapi.Reason // if status is 0
 	}{
-		{nodes: []string{"old", "down", "fails", "lacks", "works"}, status: license.None},
-		{nodes: []string{"fails", "down"}, status: license.Failed},
-		{nodes: []string{"404", "works"}, reason: cache.NotFound},
-		{nodes: []string{"lacks", "lacks"}, reason: cache.NotCached},
-		{nodes: []string{"lacks", "down"}, reason: cache.Busy},
-		{nodes: []string{"old", "lacks"}, reason: cache.Busy},
-		{nodes: []string{"old"}, reason: cache.Busy},
-		{reason: cache.Busy},
+		{nodes: []string{"old", "down", "fails", "lacks", "works"}, status: licensescan.None},
+		{nodes: []string{"fails", "down"}, status: licensescan.Failed},
+		{nodes: []string{"404", "works"}, reason: cacheapi.NotFound},
+		{nodes: []string{"lacks", "lacks"}, reason: cacheapi.NotCached},
+		{nodes: []string{"lacks", "down"}, reason: cacheapi.Busy},
+		{nodes: []string{"old", "lacks"}, reason: cacheapi.Busy},
+		{nodes: []string{"old"}, reason: cacheapi.Busy},
+		{reason: cacheapi.Busy},
 	} {
 		client := NewClient(ClientConfig{Nodes: func(target.Target) []string { return c.nodes }, Conns: fakeConns{}})
 		resp, err := client.Get(t.Context(), policy.LicenseQuery{Path: "a.com/m", Version: "v1.0.0"})
-		if client.Close(); resp.GetLicenses().GetStatus() != c.status || c.status == 0 && cache.ReasonOf(err) != c.reason {
+		if client.Close(); resp.GetLicenses().GetStatus() != c.status || c.status == 0 && cacheapi.ReasonOf(err) != c.reason {
 			t.Errorf("%q: got %v, %v", c.nodes, resp, err)
 		}
 	}
@@ -203,17 +203,17 @@ func TestOutdatedAndArchivedResultsAreDetectedInTheBackground(t *testing.T) {
 		must(errors.Join(err, disk.Tables().Apply(table.Put(resultsTable, string(entry.SHA256[:]), []byte("\x01"+name+"\n\x08\x01\x12\x03Old")))))
 		k := NewDetector(Config{
 			Disk: disk,
-			Scan: func(context.Context, []byte) (license.Match, error) {
-				return license.Match{IDs: []string{"New"}, Recognized: true}, nil
+			Scan: func(context.Context, []byte) (licensescan.Match, error) {
+				return licensescan.Match{IDs: []string{"New"}, Recognized: true}, nil
 			},
-			Archive: &Archive{Owns: func(target.Target) bool { return true }, Open: func(context.Context, target.Target, bool) (*cache.Object, error) {
-				return &cache.Object{Size: int64(len(data)), Body: io.NopCloser(bytes.NewReader(data))}, nil
+			Archive: &Archive{Owns: func(target.Target) bool { return true }, Open: func(context.Context, target.Target, bool) (*cacheapi.Object, error) {
+				return &cacheapi.Object{Size: int64(len(data)), Body: io.NopCloser(bytes.NewReader(data))}, nil
 			}},
 		})
 		want := func(stored, archived string) {
 			resp, err := k.GetLicenses(t.Context(), &ringmodv1.GetLicensesRequest{Module: m.Path, Version: m.Version})
 			synctest.Wait()
-			got := slices.Concat(license.Summary(resp.GetLicenses()), license.Summary(k.ArchivedSummary(target.MustParse(name).Module())))
+			got := slices.Concat(licensescan.Summary(resp.GetLicenses()), licensescan.Summary(k.ArchivedSummary(target.MustParse(name).Module())))
 			if err != nil || !slices.Equal(got, []string{stored, archived}) {
 				t.Errorf("got %q, %v, want %s and %s", got, err, stored, archived)
 			}

@@ -11,12 +11,12 @@ import (
 	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/table"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// resultsTable maps the SHA-256 hash of a zip to one byte for license.Revision, the name of the
+// resultsTable maps the SHA-256 hash of a zip to one byte for licensescan.Revision, the name of the
 // zip, a newline and a ringmodv1.Licenses message with a final status.
 const resultsTable = "licenses"
 
@@ -63,16 +63,16 @@ func (r *results) get(sum [32]byte) *ringmodv1.Licenses {
 // outdated returns the result of an earlier revision, or nil.
 func (r *results) outdated(sum [32]byte) *ringmodv1.Licenses {
 	values, err := r.db.Get(resultsTable, string(sum[:]))
-	if err != nil || len(values[0]) == 0 || values[0][0] >= license.Revision {
+	if err != nil || len(values[0]) == 0 || values[0][0] >= licensescan.Revision {
 		return nil
 	}
-	_, found := decodeRow(append([]byte{license.Revision}, values[0][1:]...))
+	_, found := decodeRow(append([]byte{licensescan.Revision}, values[0][1:]...))
 	return found
 }
 
 func (r *results) failedRecently(sum [32]byte) bool {
 	recent, _ := r.recent.Peek(sum)
-	return recent.licenses.GetStatus() == license.Failed && time.Since(recent.time) < retryAfter
+	return recent.licenses.GetStatus() == licensescan.Failed && time.Since(recent.time) < retryAfter
 }
 
 // put records a result. It reaches the table with the next call of save.
@@ -83,7 +83,7 @@ func (r *results) put(sum [32]byte, name string, found *ringmodv1.Licenses) {
 	r.recent.Add(sum, recentResult{found, time.Now()})
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if change, err := Record(sum, name, found); err == nil && license.IsFinal(found.GetStatus()) && len(r.unsaved) < maxRecent {
+	if change, err := Record(sum, name, found); err == nil && licensescan.IsFinal(found.GetStatus()) && len(r.unsaved) < maxRecent {
 		r.unsaved[sum] = change
 	}
 }
@@ -120,15 +120,15 @@ func Record(sum [32]byte, name string, found *ringmodv1.Licenses) (table.Change,
 }
 
 func encodeRow(name string, found *ringmodv1.Licenses) ([]byte, error) {
-	return proto.MarshalOptions{}.MarshalAppend(append([]byte{license.Revision}, name+"\n"...), found)
+	return proto.MarshalOptions{}.MarshalAppend(append([]byte{licensescan.Revision}, name+"\n"...), found)
 }
 
 // decodeRow returns nil licenses if the row is invalid or from another revision.
 func decodeRow(row []byte) (name string, found *ringmodv1.Licenses) {
-	row, current := bytes.CutPrefix(row, []byte{license.Revision})
+	row, current := bytes.CutPrefix(row, []byte{licensescan.Revision})
 	before, message, _ := bytes.Cut(row, []byte("\n"))
 	found = &ringmodv1.Licenses{}
-	if !current || proto.Unmarshal(message, found) != nil || !license.IsFinal(found.GetStatus()) {
+	if !current || proto.Unmarshal(message, found) != nil || !licensescan.IsFinal(found.GetStatus()) {
 		return "", nil
 	}
 	return string(before), found

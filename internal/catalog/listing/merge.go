@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -157,10 +157,10 @@ func combine(v, o *ringmodv1.InventoryVersion) {
 
 // completeness ranks the results of replicas. One that is pending may still succeed where another has failed.
 func completeness(l *ringmodv1.Licenses) int {
-	if license.IsFinal(l.GetStatus()) {
+	if licensescan.IsFinal(l.GetStatus()) {
 		return 3
 	}
-	return 1 + slices.Index([]ringmodv1.LicenseStatus{license.Failed, license.Pending}, l.GetStatus())
+	return 1 + slices.Index([]ringmodv1.LicenseStatus{licensescan.Failed, licensescan.Pending}, l.GetStatus())
 }
 
 // latestReaders keeps the last day of each reader, most recent first.

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/table"
@@ -33,16 +33,18 @@ const (
 // link is a node's route to upstream.
 type link struct {
 	latency time.Duration
-	rate    int          // bytes per second; 0 is unlimited
-	err     *cache.Error // after the latency
+	rate    int             // bytes per second; 0 is unlimited
+	err     *cacheapi.Error // after the latency
 }
 
-func refused() link { return link{err: &cache.Error{Reason: cache.Broken, Err: egress.ErrUnreachable}} }
-func dropped() link { return link{latency: never, err: &cache.Error{Reason: cache.Slow}} }
+func refused() link {
+	return link{err: &cacheapi.Error{Reason: cacheapi.Broken, Err: egress.ErrUnreachable}}
+}
+func dropped() link { return link{latency: never, err: &cacheapi.Error{Reason: cacheapi.Slow}} }
 
 func (l link) open(ctx context.Context, size int) (io.ReadCloser, error) {
 	if work.Sleep(ctx, l.latency) != nil {
-		return nil, &cache.Error{Reason: cache.Slow, Err: ctx.Err()}
+		return nil, &cacheapi.Error{Reason: cacheapi.Slow, Err: ctx.Err()}
 	}
 	if l.err != nil {
 		return nil, l.err
@@ -53,7 +55,7 @@ func (l link) open(ctx context.Context, size int) (io.ReadCloser, error) {
 			return 0, io.EOF
 		}
 		if l.rate > 0 && work.Sleep(ctx, time.Duration(n)*time.Second/time.Duration(l.rate)) != nil {
-			return 0, &cache.Error{Reason: cache.Slow, Err: ctx.Err()}
+			return 0, &cacheapi.Error{Reason: cacheapi.Slow, Err: ctx.Err()}
 		}
 		return n, nil
 	})), nil

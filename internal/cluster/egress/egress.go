@@ -19,8 +19,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -82,7 +82,7 @@ type Config struct {
 	Outcomes *outcomes.Table
 	// SourceOf returns the source that this node would fetch a target from.
 	SourceOf func(target.Target) Source
-	// Probe requests a small file from a source, and returns a *cache.Error if that fails. For a
+	// Probe requests a small file from a source, and returns a *cacheapi.Error if that fails. For a
 	// repository host, module is one that could not be fetched.
 	Probe func(ctx context.Context, source Source, module string, o call.Options) error
 
@@ -209,10 +209,10 @@ func (m *Monitor) route(source Source) *route {
 
 // IsOffline reports whether the cluster behind get is known to have no upstream. Nodes do not report
 // that setting, so it requests a module that cannot exist.
-func IsOffline(ctx context.Context, get func(context.Context, cache.Request) (*cache.Object, error)) bool {
+func IsOffline(ctx context.Context, get func(context.Context, cacheapi.Request) (*cacheapi.Object, error)) bool {
 	probe, _ := target.ForModule(PublicProbe, target.List)
-	err := cache.Discard(get(ctx, cache.Request{Target: probe, Mode: cache.AllowFill}))
-	return cache.ReasonOf(err) == cache.NotCached
+	err := cacheapi.Discard(get(ctx, cacheapi.Request{Target: probe, Mode: cacheapi.AllowFill}))
+	return cacheapi.ReasonOf(err) == cacheapi.NotCached
 }
 
 // Modules that probes request from the proxies. They cannot exist, so the expected response is 404.

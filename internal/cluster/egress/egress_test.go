@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
@@ -27,7 +27,7 @@ func TestBrokenRouteIsSharedAndRecovers(t *testing.T) {
 	stalled := link{rate: 1}
 	for name, fault := range map[string]struct{ fetch, probe link }{
 		"refused": {refused(), refused()}, "dropped": {dropped(), dropped()}, "dropped during a download": {stalled, dropped()},
-		"geoblocked": {link{err: &cache.Error{Reason: cache.Denied}}, link{err: &cache.Error{Reason: cache.Denied}}},
+		"geoblocked": {link{err: &cacheapi.Error{Reason: cacheapi.Denied}}, link{err: &cacheapi.Error{Reason: cacheapi.Denied}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -35,7 +35,7 @@ func TestBrokenRouteIsSharedAndRecovers(t *testing.T) {
 				c := newCluster(t, "eu-1", "us-1", "us-2")
 				c.setLink(fault.probe, "us-1")
 				c.setLink(dropped(), "us-2")
-				if took, err := c.fetchOver(fault.fetch, "us-1", publicZip, 1000); !cache.IsUnreachable(err) || took > 5*time.Second {
+				if took, err := c.fetchOver(fault.fetch, "us-1", publicZip, 1000); !cacheapi.IsUnreachable(err) || took > 5*time.Second {
 					t.Errorf("got %v after %v, want an unreachable upstream within 5s", err, took)
 				}
 				time.Sleep(4 * time.Second)
@@ -58,8 +58,8 @@ func TestBrokenRouteIsSharedAndRecovers(t *testing.T) {
 func TestTroubleWithOneFileIsNotTheRoute(t *testing.T) {
 	t.Parallel()
 	for name, file := range map[string]link{
-		"late": {latency: 40 * time.Second}, "timeout": dropped(), "502": {err: &cache.Error{Reason: cache.Broken}},
-		"403": {err: &cache.Error{Reason: cache.Denied}}, "429": {err: &cache.Error{Reason: cache.Busy}},
+		"late": {latency: 40 * time.Second}, "timeout": dropped(), "502": {err: &cacheapi.Error{Reason: cacheapi.Broken}},
+		"403": {err: &cacheapi.Error{Reason: cacheapi.Denied}}, "429": {err: &cacheapi.Error{Reason: cacheapi.Busy}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -81,11 +81,11 @@ func TestRequestIsKeptIfNoNodeDoesBetter(t *testing.T) {
 	for name, test := range map[string]struct {
 		mode     ring.FetchMode
 		own, its link
-		want     cache.Reason // Internal stands for success
+		want     cacheapi.Reason // Internal stands for success
 	}{
-		"upstream is slow everywhere":    {ring.FetchShared, link{latency: 20 * time.Second}, link{latency: 20 * time.Second}, cache.Internal},
-		"the other region is local":      {ring.FetchLocal, link{latency: 20 * time.Second}, link{}, cache.Internal},
-		"the credentials are all denied": {ring.FetchShared, link{err: &cache.Error{Reason: cache.Denied}}, link{err: &cache.Error{Reason: cache.Denied}}, cache.Denied},
+		"upstream is slow everywhere":    {ring.FetchShared, link{latency: 20 * time.Second}, link{latency: 20 * time.Second}, cacheapi.Internal},
+		"the other region is local":      {ring.FetchLocal, link{latency: 20 * time.Second}, link{}, cacheapi.Internal},
+		"the credentials are all denied": {ring.FetchShared, link{err: &cacheapi.Error{Reason: cacheapi.Denied}}, link{err: &cacheapi.Error{Reason: cacheapi.Denied}}, cacheapi.Denied},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -94,7 +94,7 @@ func TestRequestIsKeptIfNoNodeDoesBetter(t *testing.T) {
 				c.start("eu-1", test.mode)
 				c.setLink(test.own, "us-1")
 				c.setLink(test.its, "eu-1")
-				if _, err := c.fetch("us-1", publicZip, 1); cache.ReasonOf(err) != test.want || (err == nil) != (test.want == cache.Internal) {
+				if _, err := c.fetch("us-1", publicZip, 1); cacheapi.ReasonOf(err) != test.want || (err == nil) != (test.want == cacheapi.Internal) {
 					t.Errorf("got %v, want reason %v", err, test.want)
 				}
 			})
@@ -141,7 +141,7 @@ func TestSlowRouteIsFoundBehindAnAllowlist(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "eu-1", "us-1")
 		_, _ = c.fetch("eu-1", publicZip, 1)
-		c.setLink(link{latency: 500 * time.Millisecond, err: &cache.Error{Reason: cache.Denied}}, "us-1")
+		c.setLink(link{latency: 500 * time.Millisecond, err: &cacheapi.Error{Reason: cacheapi.Denied}}, "us-1")
 		_, _ = c.fetchOver(link{latency: 500 * time.Millisecond}, "us-1", publicZip, 1)
 		time.Sleep(time.Minute)
 		c.want(publicZip, egress.Slow, "us-1")
@@ -255,7 +255,7 @@ func TestStuckDownloadMovesToTheLastRegionThatWorks(t *testing.T) {
 					t.Errorf("before another region is known to work: %v", err)
 				}
 				_, _ = c.fetch("eu-1", test.file, 1)
-				if took, err := c.fetchOver(test.stuck, "us-1", test.file, 1<<20); !cache.IsUnreachable(err) || took > 25*time.Second {
+				if took, err := c.fetchOver(test.stuck, "us-1", test.file, 1<<20); !cacheapi.IsUnreachable(err) || took > 25*time.Second {
 					t.Errorf("got %v after %v, want an unreachable upstream within 25s", err, took)
 				}
 				c.want(test.file, egress.Slow, "us-1")
@@ -274,7 +274,7 @@ func TestUnreachableCodeHostAffectsOnlyItsModules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "eu-1", "us-1")
 		c.setLink(refused(), "us-1")
-		if _, err := c.fetch("us-1", privateZip, 1); !cache.IsUnreachable(err) {
+		if _, err := c.fetch("us-1", privateZip, 1); !cacheapi.IsUnreachable(err) {
 			t.Errorf("got %v, want an unreachable host", err)
 		}
 		c.want(privateZip, egress.Failing, "us-1")
@@ -393,7 +393,7 @@ func TestFailureOfOneModuleIsNotRepeatedForAnother(t *testing.T) {
 				if _, err := c.fetch("b-1", name, 1); err != nil {
 					t.Fatal(err)
 				}
-				if _, err := c.fetchOver(l, "a-1", name, 1); !cache.IsUnreachable(err) || strings.Contains(err.Error(), "hush") {
+				if _, err := c.fetchOver(l, "a-1", name, 1); !cacheapi.IsUnreachable(err) || strings.Contains(err.Error(), "hush") {
 					t.Errorf("%s: got %v, want a route failure without the other module", name, err)
 				}
 			}
@@ -439,7 +439,7 @@ func TestQueuedRequestMovesOnlyIfItsRouteKeepsFailing(t *testing.T) {
 			_, _ = c.fetch("eu-1", publicZip, 1)
 			<-time.After(outage)
 			c.setLink(link{}, "us-1")
-			if err := <-result; cache.IsUnreachable(err) != moves {
+			if err := <-result; cacheapi.IsUnreachable(err) != moves {
 				t.Errorf("outage of %v: got %v", outage, err)
 			}
 		})

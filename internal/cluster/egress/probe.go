@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -31,14 +31,14 @@ func (m *Monitor) sendProbe(ctx context.Context, tasks *sync.WaitGroup, r *route
 		return ctx.Err() != nil, err
 	}
 	timedOut, err = send(timeout)
-	e, ok := errors.AsType[*cache.Error](err)
+	e, ok := errors.AsType[*cacheapi.Error](err)
 	if !ok || !timedOut {
 		return false, err
 	}
 	if r.failure() == nil && timeout < outcomes.PingTimeout {
 		tasks.Go(func() { _, _ = send(outcomes.PingTimeout) })
 	}
-	return true, &cache.Error{Reason: cache.Slow, Source: e.Source, Text: fmt.Sprintf("no response within %v", timeout.Round(time.Second)), Err: ErrUnreachable}
+	return true, &cacheapi.Error{Reason: cacheapi.Slow, Source: e.Source, Text: fmt.Sprintf("no response within %v", timeout.Round(time.Second)), Err: ErrUnreachable}
 }
 
 func (m *Monitor) probe(ctx context.Context, tasks *sync.WaitGroup, r *route, module string) {
@@ -76,7 +76,7 @@ func (m *Monitor) probe(ctx context.Context, tasks *sync.WaitGroup, r *route, mo
 	case timedOut && took.low < timeout/2: // this process, not upstream, used up the time
 		r.probeWanted = true
 	default:
-		r.record().MarkDown(cache.Details(err))
+		r.record().MarkDown(cacheapi.Details(err))
 	}
 	if r.state != OK {
 		r.probes++
@@ -95,14 +95,14 @@ const (
 )
 
 func (s Source) classify(err error) outcome {
-	switch reason := cache.ReasonOf(err); {
+	switch reason := cacheapi.ReasonOf(err); {
 	case err == nil, reason.Missing():
 		return responded
-	case !s.isRepository() && cache.Details(err).PartlyAbsent && cache.Details(err).Source == "direct": // the route is that to the proxies
+	case !s.isRepository() && cacheapi.Details(err).PartlyAbsent && cacheapi.Details(err).Source == "direct": // the route is that to the proxies
 		return responded
-	case reason == cache.Denied:
+	case reason == cacheapi.Denied:
 		return denied
-	case reason == cache.Broken, reason == cache.Slow:
+	case reason == cacheapi.Broken, reason == cacheapi.Slow:
 		return failed
 	}
 	return inconclusive

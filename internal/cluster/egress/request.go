@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
@@ -33,9 +33,9 @@ type request struct {
 	cancel  context.CancelFunc
 	watch   queuing.Stopwatch
 
-	waiting instant       // since when it has been blocked on upstream; zero if it is not
-	aborted *cache.Error  // why the monitor canceled it
-	body    io.ReadCloser // nil until the response has arrived
+	waiting instant         // since when it has been blocked on upstream; zero if it is not
+	aborted *cacheapi.Error // why the monitor canceled it
+	body    io.ReadCloser   // nil until the response has arrived
 
 	size, receivedBefore int64         // bytes of this response, and of the route when it arrived
 	arrived              time.Time     // when the response began
@@ -47,7 +47,7 @@ type request struct {
 
 // Fetch calls open, which requests t from upstream, and observes the request and its body.
 //
-// If the route is at fault, errors are a *cache.Error with Unreachable set. A request that is
+// If the route is at fault, errors are a *cacheapi.Error with Unreachable set. A request that is
 // stuck on a failing route is canceled as soon as another node is known to have a working one.
 func (m *Monitor) Fetch(ctx context.Context, t target.Target, open func(context.Context) (io.ReadCloser, error)) (io.ReadCloser, error) {
 	source := m.cfg.SourceOf(t)
@@ -71,7 +71,7 @@ func (m *Monitor) Fetch(ctx context.Context, t target.Target, open func(context.
 	if outcome == responded {
 		r.record().Responded()
 		r.measure(took, best.promptLimit())
-	} else if e, ok := errors.AsType[*cache.Error](err); ok && source.isRepository() && errors.Is(err, ErrUnreachable) {
+	} else if e, ok := errors.AsType[*cacheapi.Error](err); ok && source.isRepository() && errors.Is(err, ErrUnreachable) {
 		r.module = t.Path
 		r.record().MarkDown(e)
 	}
@@ -102,7 +102,7 @@ func (req *request) suspicious(now instant, promptLimit time.Duration, prompt ti
 	return !req.waiting.IsZero() && now.Sub(prompt) > promptLimit && req.waited(now).low > promptLimit
 }
 
-func (req *request) abortIfStalled(now instant, cause *cache.Error) {
+func (req *request) abortIfStalled(now instant, cause *cacheapi.Error) {
 	if now.Sub(req.route.failedAt()) < queueGrace && req.watch.Queued() > stallTimeout {
 		return
 	}
@@ -111,7 +111,7 @@ func (req *request) abortIfStalled(now instant, cause *cache.Error) {
 	}
 }
 
-func (req *request) abort(cause *cache.Error) {
+func (req *request) abort(cause *cacheapi.Error) {
 	req.aborted = cause
 	req.cancel()
 }
@@ -141,7 +141,7 @@ func (req *request) explain(err error) error {
 	m, r, start, outcome := req.monitor, req.route, time.Now(), req.route.source.classify(err)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	e, _ := errors.AsType[*cache.Error](err)
+	e, _ := errors.AsType[*cacheapi.Error](err)
 	switch {
 	case req.ctx.Err() != nil:
 		return err
@@ -170,11 +170,11 @@ func (req *request) explain(err error) error {
 	return unreachable(e)
 }
 
-func unreachable(cause *cache.Error) error {
+func unreachable(cause *cacheapi.Error) error {
 	e := *cause
 	e.Unreachable = true
-	if e.Reason != cache.Slow {
-		e.Reason = cache.Broken
+	if e.Reason != cacheapi.Slow {
+		e.Reason = cacheapi.Broken
 	}
 	return &e
 }

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
@@ -120,7 +120,7 @@ func (r *route) record() *outcomes.Record { return r.outcomes.Of(string(r.source
 func (r *route) responded() time.Time { return r.record().Reach().Responded }
 
 // failure is nil unless the route is failing. That of a repository host may name a module, so clients never get it.
-func (r *route) failure() *cache.Error {
+func (r *route) failure() *cacheapi.Error {
 	_, cause := r.record().Reach().Failure()
 	return cause
 }
@@ -284,7 +284,7 @@ func (m *Monitor) checkProgress(r *route, now instant) {
 	for req := range r.requests {
 		if cause := req.stuck(now); cause != "" && m.hasAlternative(r) {
 			r.stuck, r.stuckAt = cause, now.Time
-			req.abort(&cache.Error{Reason: cache.Slow, Source: string(r.source), Text: cause})
+			req.abort(&cacheapi.Error{Reason: cacheapi.Slow, Source: string(r.source), Text: cause})
 		}
 	}
 }

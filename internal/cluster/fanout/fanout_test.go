@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 )
 
@@ -104,7 +104,7 @@ func TestAllReturnsAResultPerNodeWithinOneTimeout(t *testing.T) {
 		if !slices.Equal(got[:5], want) || time.Since(start) != time.Second {
 			t.Errorf("got %v after %v, want %v after 1s", got[:5], time.Since(start), want)
 		}
-		if e, ok := errors.AsType[*cache.Error](got[5].Err); !ok || e.Reason != cache.Internal || e.Err.Error() != "panic: panics" {
+		if e, ok := errors.AsType[*cacheapi.Error](got[5].Err); !ok || e.Reason != cacheapi.Internal || e.Err.Error() != "panic: panics" {
 			t.Errorf("the call that panicked returned %v", got[5].Err)
 		}
 	})
@@ -146,7 +146,7 @@ func TestPanicsAreLoggedWithTheirStack(t *testing.T) {
 		c.Timeout, c.Logger = time.Minute, slog.New(slog.NewTextHandler(&log, nil))
 		c.Local = func(context.Context) (string, error) { panic("local") }
 		_, err := fanout.Any(t.Context(), []string{id}, c)
-		if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.Internal || !strings.Contains(log.String(), "fanout_test.go") {
+		if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.Internal || !strings.Contains(log.String(), "fanout_test.go") {
 			t.Errorf("%s: got %v and log %q", id, err, &log)
 		}
 	}

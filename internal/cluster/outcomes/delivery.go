@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // skipFor is how long a file is not requested again from a source that sent it wrong, if there is another.
@@ -31,7 +31,7 @@ func (d *Delivery) Accept() {
 }
 
 // Refuse records that the file has failed verification, and reports whether another request would go to another source.
-func (d *Delivery) Refuse(err *cache.Error) (retry bool) {
+func (d *Delivery) Refuse(err *cacheapi.Error) (retry bool) {
 	if d == nil {
 		return false
 	}
@@ -40,7 +40,7 @@ func (d *Delivery) Refuse(err *cache.Error) (retry bool) {
 }
 
 // Skip returns the error of a recent Refuse if the file should be requested from the alternative instead, or else nil.
-func (d *Delivery) Skip() *cache.Error {
+func (d *Delivery) Skip() *cacheapi.Error {
 	if d == nil || !d.HasAlternative {
 		return nil
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
@@ -39,7 +39,7 @@ type Event struct {
 	Module  string
 	// Certain marks an event that proves the problem. Otherwise that takes FailureThreshold unrelated modules.
 	Certain bool
-	Err     *cache.Error // may be nil
+	Err     *cacheapi.Error // may be nil
 	// Route is the egress.Source whose failure the problem explains, or "".
 	Route string
 	// Obsolete, if set, reports whether the cause has since been removed.

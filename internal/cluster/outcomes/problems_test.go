@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 )
 
@@ -33,7 +33,7 @@ func TestWrongContentCountsUntilThatFileIsRightOrAnHourHasPassed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		record := outcomes.NewTable().Of("mirror")
 		bad, other := &outcomes.Delivery{Record: record, File: "a"}, &outcomes.Delivery{Record: record, File: "b"}
-		refuse := func() { bad.Refuse(&cache.Error{Reason: cache.Mismatch}) }
+		refuse := func() { bad.Refuse(&cacheapi.Error{Reason: cacheapi.Mismatch}) }
 		for i, step := range []struct {
 			do      func()
 			suspect bool

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -27,7 +27,7 @@ type Reach struct {
 	Failures  int           // distinct requests that got none since; at most FailureThreshold
 	PingTime  time.Duration // how long the last answered ping or probe took
 
-	Down      *cache.Error // why the source is down, or nil
+	Down      *cacheapi.Error // why the source is down, or nil
 	DownSince time.Time
 	RetryAt   time.Time // when the next request may try a source that is down
 	Trying    bool      // that request is under way
@@ -41,10 +41,10 @@ type Reach struct {
 // Hangs reports whether the source neither responds nor refuses connections.
 func (r Reach) Hangs() bool { return !r.HangsSince.IsZero() }
 
-var errHangs = &cache.Error{Reason: cache.Slow, Source: "upstream", Text: "no response, even to a ping"}
+var errHangs = &cacheapi.Error{Reason: cacheapi.Slow, Source: "upstream", Text: "no response, even to a ping"}
 
 // Failure returns why and since when the source is down or hangs, or nil.
-func (r Reach) Failure() (since time.Time, cause *cache.Error) {
+func (r Reach) Failure() (since time.Time, cause *cacheapi.Error) {
 	if r.Down == nil && r.Hangs() {
 		return r.HangsSince, errHangs
 	}
@@ -96,7 +96,7 @@ func (r *Record) Pinged(took time.Duration) { r.update(func(s *Reach) { s.PingTi
 
 // Failed records a request that got no response; began is when its last attempt started. Only failures
 // to connect count toward marking the source down. It reports whether a backoff has begun or ended.
-func (r *Record) Failed(request string, began time.Time, connected bool, err *cache.Error) (changed bool) {
+func (r *Record) Failed(request string, began time.Time, connected bool, err *cacheapi.Error) (changed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now, wasDown := time.Now(), r.reach.Down != nil
@@ -118,7 +118,7 @@ func (r *Record) Failed(request string, began time.Time, connected bool, err *ca
 		return false
 	}
 	pause := work.Backoff{Min: MinBackoff, Max: MaxBackoff}.Ceiling(r.failedTrials)
-	r.markDown(&cache.Error{Reason: err.Reason, Source: err.Source, Text: err.Text}, pause)
+	r.markDown(&cacheapi.Error{Reason: err.Reason, Source: err.Source, Text: err.Text}, pause)
 	return true
 }
 
@@ -130,7 +130,7 @@ func addDistinct(requests []string, request string) []string {
 }
 
 // MarkDown records a failure that proves the source unreachable, such as that of a probe.
-func (r *Record) MarkDown(err *cache.Error) { r.update(func(*Reach) { r.markDown(err, 0) }) }
+func (r *Record) MarkDown(err *cacheapi.Error) { r.update(func(*Reach) { r.markDown(err, 0) }) }
 
 // MarkUp ends an outage without counting as a response.
 func (r *Record) MarkUp() { r.update(func(*Reach) { r.markUp() }) }
@@ -144,7 +144,7 @@ func (r *Record) NoteError(text string) {
 }
 
 // LearnDown applies another node's report that the source is down, unless this process knows better.
-func (r *Record) LearnDown(err *cache.Error, pause time.Duration) {
+func (r *Record) LearnDown(err *cacheapi.Error, pause time.Duration) {
 	r.update(func(s *Reach) {
 		if s.Down == nil && time.Since(s.Responded) > recentResponse {
 			s.LastError, s.LastErrorAt = err.Error(), time.Now()
@@ -166,7 +166,7 @@ func (r *Record) clearDown() {
 	r.reach.Down, r.reach.RetryAt, r.reach.Trying = nil, time.Time{}, false
 }
 
-func (r *Record) markDown(err *cache.Error, pause time.Duration) {
+func (r *Record) markDown(err *cacheapi.Error, pause time.Duration) {
 	if r.reach.Down == nil {
 		r.reach.DownSince = time.Now()
 	}

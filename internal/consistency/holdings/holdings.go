@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -27,7 +27,7 @@ const completeHoldingsTimeout = 10 * time.Second
 // Conns calls other nodes. Its Conn fails immediately for a node that is not usable.
 type Conns interface {
 	fanout.Conns
-	Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error)
+	Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error)
 }
 
 // Cluster is a node's access to what the others store.
@@ -77,7 +77,7 @@ func (c *Cluster) Holdings(ctx context.Context, complete bool, files ...target.T
 
 func mayConflict(silent []string) error {
 	slices.Sort(silent)
-	return &cache.Error{Reason: cache.Busy, Text: "cannot check that the cluster has no other content for this version: no response from " +
+	return &cacheapi.Error{Reason: cacheapi.Busy, Text: "cannot check that the cluster has no other content for this version: no response from " +
 		textfmt.List(silent) + "; try again when all nodes are up, or remove lost ones with 'ringmod forget'"}
 }
 
@@ -105,6 +105,6 @@ func (c *Cluster) IsMissUncertain(t target.Target) bool {
 }
 
 // Peek opens another node's copy of t.
-func (c *Cluster) Peek(ctx context.Context, node string, t target.Target) (*cache.Object, error) {
-	return c.Conns.Get(ctx, node, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{})
+func (c *Cluster) Peek(ctx context.Context, node string, t target.Target) (*cacheapi.Object, error) {
+	return c.Conns.Get(ctx, node, cacheapi.Request{Target: t, Mode: cacheapi.Peek, Hops: 1}, wire.Options{})
 }

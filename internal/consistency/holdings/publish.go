@@ -9,7 +9,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/modules/content"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node"
@@ -50,7 +50,7 @@ func (n PublishingNode) CheckCopies(ctx context.Context, zip target.Target, h1, 
 	for id, files := range holdings {
 		for i, want := range []string{h1, modH1} {
 			if cached := files[i].GetCopy().GetH1(); cached != "" && cached != want {
-				err = &cache.Error{Reason: cache.Denied, Text: "node " + id + " has this version with a different go.mod or zip: publish a new version"}
+				err = &cacheapi.Error{Reason: cacheapi.Denied, Text: "node " + id + " has this version with a different go.mod or zip: publish a new version"}
 			}
 		}
 	}
@@ -61,7 +61,7 @@ func (n PublishingNode) CheckCopies(ctx context.Context, zip target.Target, h1, 
 	if archived, _ := n.Archive.Hash(ctx, zip); archived != "" {
 		return nil
 	}
-	if obj, getErr := n.Node.Get(ctx, cache.Request{Target: zip, Whole: true}); getErr == nil { // the publisher compares with it
+	if obj, getErr := n.Node.Get(ctx, cacheapi.Request{Target: zip, Whole: true}); getErr == nil { // the publisher compares with it
 		return obj.Body.Close()
 	}
 	return err
@@ -74,7 +74,7 @@ func (n PublishingNode) checkRecord(ctx context.Context, t target.Target, h1 str
 		return err
 	}
 	if content.Accept(content.Evidence{Kind: t.Kind, Origin: content.Imported, Hash: h1, Record: content.Record{Hashes: hashes, Hash: h1}}) != content.Accepted {
-		return &cache.Error{Reason: cache.Denied, Text: "the cluster has served this version with a different go.mod or zip: " +
+		return &cacheapi.Error{Reason: cacheapi.Denied, Text: "the cluster has served this version with a different go.mod or zip: " +
 			"publish a new version, or purge this one and lift the purge"}
 	}
 	return nil

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
@@ -57,7 +57,7 @@ func (q Quorum) Holdings(ctx context.Context, complete bool, files ...target.Tar
 		return all, noMajority(without(others, responded))
 	}
 	if i := slices.IndexFunc(silent, func(id string) bool { return slices.Contains(importers, id) }); i >= 0 {
-		return all, &cache.Error{Reason: cache.Busy, Text: "node " + silent[i] + " began to import this version and does not respond: try again in a minute"}
+		return all, &cacheapi.Error{Reason: cacheapi.Busy, Text: "node " + silent[i] + " began to import this version and does not respond: try again in a minute"}
 	}
 	if !q.recordsSuffice(ctx, zip, mod) {
 		return all, err
@@ -135,6 +135,6 @@ func without(ids, excluded []string) []string {
 }
 
 func noMajority(silent []string) error {
-	return &cache.Error{Reason: cache.Busy, Text: "more than half of the nodes must confirm this version's content: no confirmation from " +
+	return &cacheapi.Error{Reason: cacheapi.Busy, Text: "more than half of the nodes must confirm this version's content: no confirmation from " +
 		textfmt.List(silent) + "; start them, or remove lost ones with 'ringmod forget', and repeat the import"}
 }

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -90,7 +90,7 @@ func (c *Cluster) Locate(ctx context.Context, path string, enough func(resolve.I
 func (c *Cluster) Read(ctx context.Context, t target.Target) ([]byte, time.Duration, error) {
 	type content struct {
 		data []byte
-		*cache.Object
+		*cacheapi.Object
 	}
 	var newest content
 	err := fanout.ErrNoNode
@@ -99,7 +99,7 @@ func (c *Cluster) Read(ctx context.Context, t target.Target) ([]byte, time.Durat
 		Logger:  c.Logger,
 		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (content, error) {
 			obj, err := c.Peek(ctx, id, t)
-			data, err := cache.ReadAtMost(obj, err, upstream.Limit(t.Kind))
+			data, err := cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 			return content{data, obj}, err
 		},
 	}) {

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/table"
@@ -154,7 +154,7 @@ func (l *Log) load(ctx context.Context) error {
 	}
 	f.size, f.lines, f.checkpointLines, f.used = c.offset, c.lines, c.lines, c.used
 	corrupt, err := l.readFile(ctx)
-	if ctx.Err() != nil || cache.ReasonOf(err) == cache.Busy { // the file is not at fault
+	if ctx.Err() != nil || cacheapi.ReasonOf(err) == cacheapi.Busy { // the file is not at fault
 		return cmp.Or(err, ctx.Err())
 	}
 	f.intact, f.unread = complete && !f.failed && corrupt == 0 && err == nil, err != nil && !errors.Is(err, fs.ErrNotExist)

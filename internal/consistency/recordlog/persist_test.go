@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/table"
@@ -116,7 +116,7 @@ func TestReadsFailWhileLostRowsAreRestored(t *testing.T) {
 			a := c.start("a")
 			c.importSightings(a, numbered(0, manySightings))
 			lose(c.tables["a"])
-			if _, err := a.Zips([]module.Version{{Path: privatePath, Version: "v1.0.0"}}); cache.ReasonOf(err) != cache.Busy {
+			if _, err := a.Zips([]module.Version{{Path: privatePath, Version: "v1.0.0"}}); cacheapi.ReasonOf(err) != cacheapi.Busy {
 				t.Errorf("got %v, want busy", err)
 			}
 			c.pass(time.Minute)

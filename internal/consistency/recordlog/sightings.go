@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/table"
@@ -31,12 +31,12 @@ const (
 )
 
 var (
-	errLoading = &cache.Error{Reason: cache.Busy, Text: "the node is reading the recorded hashes and ages from its disk; retry in a minute"}
-	errUnsaved = &cache.Error{Reason: cache.Busy, Text: "the node cannot store new hashes and ages; check its disk"}
+	errLoading = &cacheapi.Error{Reason: cacheapi.Busy, Text: "the node is reading the recorded hashes and ages from its disk; retry in a minute"}
+	errUnsaved = &cacheapi.Error{Reason: cacheapi.Busy, Text: "the node cannot store new hashes and ages; check its disk"}
 )
 
 func unreadableError(err error) error {
-	return &cache.Error{Reason: cache.Busy, Text: "the node cannot read the recorded hashes and ages; check its disk", Err: err}
+	return &cacheapi.Error{Reason: cacheapi.Busy, Text: "the node cannot read the recorded hashes and ages; check its disk", Err: err}
 }
 
 // Row is the sightings of one key, one per content. It is replaced, never modified.

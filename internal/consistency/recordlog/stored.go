@@ -6,7 +6,7 @@ import (
 	"io"
 	"slices"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
@@ -73,7 +73,7 @@ func (l *Log) read(ctx context.Context, name string) ([]byte, error) {
 		return nil, err
 	}
 	defer func() { _ = obj.File.Close() }()
-	return io.ReadAll(io.LimitReader(obj.File, cache.MaxText))
+	return io.ReadAll(io.LimitReader(obj.File, cacheapi.MaxText))
 }
 
 // storedZips returns the hashes and storage times of this node's zips of the keys' versions.

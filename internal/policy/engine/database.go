@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
@@ -70,7 +70,7 @@ func (e *Engine) awaitDatabase(ctx context.Context) error {
 			break
 		}
 		if time.Since(start) >= retryFor || work.Sleep(ctx, retryInterval) != nil {
-			return &cache.Error{Reason: cache.Busy, Text: "cannot apply the rules: " + err.Error(), RetryAfter: 5 * time.Second}
+			return &cacheapi.Error{Reason: cacheapi.Busy, Text: "cannot apply the rules: " + err.Error(), RetryAfter: 5 * time.Second}
 		}
 	}
 	return nil
@@ -110,7 +110,7 @@ func (e *Engine) lacksInitialSource(s *state) bool {
 	return s.database.LacksInitialSource() || s.lacksDatabase() && e.hasSources.Load()
 }
 
-var errNeverRead = &cache.Error{
-	Reason: cache.Busy, RetryAfter: 5 * time.Second, Err: vulndb.ErrNeverRead,
+var errNeverRead = &cacheapi.Error{
+	Reason: cacheapi.Busy, RetryAfter: 5 * time.Second, Err: vulndb.ErrNeverRead,
 	Text: "cannot apply the rules: the cluster has never read one of its vulnerability sources (--vulndb); the proxy operator can find it with 'ringmod status'",
 }

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/policy"
 )
 
@@ -33,7 +33,7 @@ type Query struct {
 }
 
 // Decide returns one decision per version, and records nothing. If an enforced rule needs an age or
-// the vulnerability database and cannot get it, the error is a *cache.Error.
+// the vulnerability database and cannot get it, the error is a *cacheapi.Error.
 func (e *Engine) Decide(ctx context.Context, q Query) ([]policy.Decision, error) {
 	ev, err := e.evaluate(ctx, q, policy.AgeQuery{NoWait: q.Offer})
 	if err != nil {
@@ -149,8 +149,8 @@ func (ev *evaluation) withoutAges(undated []int, err error) error {
 	for _, i := range undated {
 		d := &ev.decisions[i]
 		if d.Denied {
-			if cache.ReasonOf(err) == cache.Internal {
-				return &cache.Error{Reason: cache.Busy, Text: "cannot determine the age of the version", Err: err}
+			if cacheapi.ReasonOf(err) == cacheapi.Internal {
+				return &cacheapi.Error{Reason: cacheapi.Busy, Text: "cannot determine the age of the version", Err: err}
 			}
 			return err
 		}

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/time/rate"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
@@ -46,7 +46,7 @@ type Config struct {
 	// Licenses looks up the licenses of a version; see licenses.Client.Get. If nil, every lookup fails.
 	Licenses func(context.Context, policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error)
 	// Get reads go.mod files. If nil, no version has requirements.
-	Get func(ctx context.Context, req cache.Request) (*cache.Object, error)
+	Get func(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error)
 	// Stored lists the versions of modules that the cluster stores. With an error, the list is partial.
 	Stored func(ctx context.Context, paths []string) ([]module.Version, error)
 	// VulnDB provides the vulnerability database. If nil, there is none.
@@ -102,7 +102,7 @@ func New(cfg Config) (*Engine, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Licenses == nil {
 		cfg.Licenses = func(context.Context, policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error) {
-			return nil, &cache.Error{Reason: cache.Busy, Text: "license detection is unavailable"}
+			return nil, &cacheapi.Error{Reason: cacheapi.Busy, Text: "license detection is unavailable"}
 		}
 	}
 	e := &Engine{cfg: cfg, metrics: newMetrics(), recent: newRecent(), listing: make(chan struct{}, 1), warnMissing: rate.Sometimes{Interval: time.Hour}}

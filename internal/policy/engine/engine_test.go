@@ -15,7 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
@@ -107,7 +107,7 @@ func want(t *testing.T, e *engine.Engine, result string) {
 	t.Helper()
 	got := "allowed"
 	if v, err := e.CheckZip(t.Context(), zip, false, nil); err != nil {
-		got = cache.ReasonOf(err).String()
+		got = cacheapi.ReasonOf(err).String()
 	} else if v != nil {
 		got = v.Result()
 	}
@@ -207,7 +207,7 @@ func TestFailedAgeLookupFailsOnlyRequestsThatDependOnIt(t *testing.T) {
 		denyOther:       "allowed",
 		deny + strings.TrimPrefix(minAge, "rules:\n"): "denied",
 	} {
-		e, _ := open(t, rules, engine.Config{Ages: &ages{err: &cache.Error{Reason: cache.Busy}}})
+		e, _ := open(t, rules, engine.Config{Ages: &ages{err: &cacheapi.Error{Reason: cacheapi.Busy}}})
 		want(t, e, result)
 	}
 	e, _ := open(t, minAge, engine.Config{Ages: &ages{err: os.ErrClosed}, Private: privacy.New(path)})

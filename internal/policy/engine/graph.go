@@ -8,7 +8,7 @@ import (
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/gomod"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -97,16 +97,16 @@ func (e *Engine) requirements(ctx context.Context, m module.Version, cachedOnly 
 }
 
 // ReadText returns a list or go.mod, or nil if it is unavailable.
-func ReadText(ctx context.Context, get func(context.Context, cache.Request) (*cache.Object, error), t target.Target, cachedOnly bool) []byte {
+func ReadText(ctx context.Context, get func(context.Context, cacheapi.Request) (*cacheapi.Object, error), t target.Target, cachedOnly bool) []byte {
 	if get == nil {
 		return nil
 	}
-	req := cache.Request{Target: t}
+	req := cacheapi.Request{Target: t}
 	if cachedOnly {
-		req.Mode = cache.OnlyIfCached
+		req.Mode = cacheapi.OnlyIfCached
 	}
 	obj, err := get(ctx, req)
-	data, err := cache.ReadAtMost(obj, err, cache.MaxText)
+	data, err := cacheapi.ReadAtMost(obj, err, cacheapi.MaxText)
 	if err != nil || obj.Unverified {
 		return nil
 	}

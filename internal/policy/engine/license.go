@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -58,10 +58,10 @@ func (e *Engine) checkZipLicenses(ctx context.Context, ev *evaluation, held stri
 		return nil, err
 	}
 	found := licensesOf(resp, err)
-	if enforced || found.GetStatus() != license.Pending { // a dry run reports the zip once the result has arrived
+	if enforced || found.GetStatus() != licensescan.Pending { // a dry run reports the zip once the result has arrived
 		*d = ev.rules.DecideLicenses(version, ev.base, *d, found)
 	}
-	if !license.IsFinal(found.GetStatus()) {
+	if !licensescan.IsFinal(found.GetStatus()) {
 		d.Recheck = policy.Earliest(d.Recheck, time.Now().Add(provisionalFor))
 		return nil, nil // nothing is known about the content
 	}
@@ -70,16 +70,16 @@ func (e *Engine) checkZipLicenses(ctx context.Context, ev *evaluation, held stri
 
 // licensesOf turns the error of a lookup into a result. It omits the cause, which may name nodes.
 func licensesOf(resp *ringmodv1.GetLicensesResponse, err error) *ringmodv1.Licenses {
-	switch reason := cache.ReasonOf(err); {
+	switch reason := cacheapi.ReasonOf(err); {
 	case err == nil:
 		return resp.GetLicenses()
-	case reason == cache.NotCached:
-		return license.Failure("the cluster does not store the zip")
+	case reason == cacheapi.NotCached:
+		return licensescan.Failure("the cluster does not store the zip")
 	case reason.Absent():
-		return license.Failure("the version does not exist or was purged")
+		return licensescan.Failure("the version does not exist or was purged")
 	case errors.Is(err, fanout.ErrNoNode):
-		return license.Failure("no reachable node could examine the zip; the nodes may be down or run an older release")
+		return licensescan.Failure("no reachable node could examine the zip; the nodes may be down or run an older release")
 	default:
-		return license.Failure("the cluster could not fetch the zip; download it to see why")
+		return licensescan.Failure("the cluster could not fetch the zip; download it to see why")
 	}
 }

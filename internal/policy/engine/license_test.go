@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -27,9 +27,9 @@ type detector struct {
 
 func (d *detector) get(context.Context, policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error) {
 	d.lookups++
-	found := license.Failure("no memory")
+	found := licensescan.Failure("no memory")
 	if d.id != "" {
-		found = &ringmodv1.Licenses{Status: license.Recognized, Files: []*ringmodv1.LicenseFile{{Name: "LICENSE", Ids: []string{d.id}, Recognized: true}}}
+		found = &ringmodv1.Licenses{Status: licensescan.Recognized, Files: []*ringmodv1.LicenseFile{{Name: "LICENSE", Ids: []string{d.id}, Recognized: true}}}
 	}
 	return &ringmodv1.GetLicensesResponse{Licenses: found, H1: "h1:" + d.id, Verified: !d.unverified}, d.err
 }
@@ -56,15 +56,15 @@ func TestAllowedLicenseIsLookedUpOncePerContent(t *testing.T) {
 func TestUnknownLicenseFailsOnlyAnEnforcedRuleAndIsAlwaysReported(t *testing.T) {
 	t.Parallel()
 	const exception = "exceptions: [{modules: example.com/m, reason: X, expires: 2100-01-01}]\n"
-	down := &cache.Error{Reason: cache.Busy}
+	down := &cacheapi.Error{Reason: cacheapi.Busy}
 	for name, c := range map[string]struct {
 		rules           string
 		err             error
 		during, healthy string
 	}{
 		"failed detection":          {onlyMIT, nil, "denied", "allowed"},
-		"no node":                   {onlyMIT, down, cache.Busy.String(), "allowed"},
-		"no such version":           {onlyMIT, &cache.Error{Reason: cache.NotFound}, cache.NotFound.String(), "allowed"},
+		"no node":                   {onlyMIT, down, cacheapi.Busy.String(), "allowed"},
+		"no such version":           {onlyMIT, &cacheapi.Error{Reason: cacheapi.NotFound}, cacheapi.NotFound.String(), "allowed"},
 		"dry run, failed detection": {onlyMIT + dryRun, nil, "dry_run", "allowed"},
 		"dry run, no node":          {onlyMIT + dryRun, down, "dry_run", "allowed"},
 		"exception, no node":        {onlyMIT + exception, down, "exception", "allowed"},
@@ -113,8 +113,8 @@ func TestAdviceSelectsTheFirstReleaseThatPassesWithItsRequirements(t *testing.T)
 			Licenses: func(ctx context.Context, q policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error) {
 				return (&detector{id: map[bool]string{true: "GPL-3.0", false: "MIT"}[q.Version == "v1.2.0"]}).get(ctx, q)
 			},
-			Get: func(_ context.Context, req cache.Request) (*cache.Object, error) {
-				return &cache.Object{Size: -1, Body: io.NopCloser(strings.NewReader(files[req.Target.String()]))}, nil
+			Get: func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+				return &cacheapi.Object{Size: -1, Body: io.NopCloser(strings.NewReader(files[req.Target.String()]))}, nil
 			},
 		})
 		if v, err := e.CheckZip(t.Context(), zip, false, nil); err != nil || v.Fixed != want || v.FixRequiresDenied != (want == "v1.1.0") {

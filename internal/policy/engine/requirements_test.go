@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
@@ -56,18 +56,18 @@ func (c *cluster) Ages(_ context.Context, q policy.AgeQuery) (all []policy.Age, 
 	return all, nil
 }
 
-func (c *cluster) get(_ context.Context, req cache.Request) (*cache.Object, error) {
+func (c *cluster) get(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.calls++
-	if req.Mode != cache.OnlyIfCached {
+	if req.Mode != cacheapi.OnlyIfCached {
 		c.fetched = append(c.fetched, req.Target.Path)
 	}
 	var text strings.Builder
 	for name := range strings.FieldsSeq(c.requires[nameOf(req.Target.Module())]) {
 		fmt.Fprintln(&text, "require", versionOf(name).Path, versionOf(name).Version)
 	}
-	return &cache.Object{Size: -1, Body: io.NopCloser(strings.NewReader(text.String()))}, nil
+	return &cacheapi.Object{Size: -1, Body: io.NopCloser(strings.NewReader(text.String()))}, nil
 }
 
 // gateway returns a new Engine. Its database knows lib@v1.0.1 as a fix, and evil as malware.

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
@@ -74,7 +74,7 @@ func (c *call) end(result string, err error) {
 	}
 }
 
-// Values of the result label in metrics. For a *cache.Error, the label is the name of its Reason.
+// Values of the result label in metrics. For a *cacheapi.Error, the label is the name of its Reason.
 const (
 	resultOK       = "ok"
 	resultBusy     = "overloaded"
@@ -87,7 +87,7 @@ func resultOf(err error) string {
 	if err == nil || errors.Is(err, io.EOF) {
 		return resultOK
 	}
-	if e, ok := errors.AsType[*cache.Error](err); ok {
+	if e, ok := errors.AsType[*cacheapi.Error](err); ok {
 		return e.Reason.String()
 	}
 	e, isPeerErr := errors.AsType[*wire.PeerError](err)

@@ -11,7 +11,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
@@ -32,10 +32,10 @@ func TestBreakerOpensOnPeerFailuresButNotOnOverloadOrCacheErrors(t *testing.T) {
 		{"invalid responses", play(nil), 20},
 		{"overload without detail", play(status.Error(codes.ResourceExhausted, "")), 0},
 		{"overload in mid-body", play(status.Error(codes.ResourceExhausted, ""), headerOf(nil), chunk(0, 1000)), 0},
-		{"busy", play(wire.Status(&cache.Error{Reason: cache.Busy})), 0},
-		{"upstream broken", play(wire.Status(&cache.Error{Reason: cache.Broken})), 0},
-		{"internal with detail", play(wire.Status(&cache.Error{Reason: cache.Internal})), 0},
-		{"not cached", play(wire.Status(&cache.Error{Reason: cache.NotCached})), 0},
+		{"busy", play(wire.Status(&cacheapi.Error{Reason: cacheapi.Busy})), 0},
+		{"upstream broken", play(wire.Status(&cacheapi.Error{Reason: cacheapi.Broken})), 0},
+		{"internal with detail", play(wire.Status(&cacheapi.Error{Reason: cacheapi.Internal})), 0},
+		{"not cached", play(wire.Status(&cacheapi.Error{Reason: cacheapi.NotCached})), 0},
 		{"success", serveData(), 0},
 		{"inline", inline(), 0},
 	}

@@ -19,7 +19,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -174,11 +174,11 @@ func TestLatencyIsSampledOnlyForLocalLookupsOnOpenConnections(t *testing.T) {
 	}{
 		{"disk", from(ringmodv1.Source_SOURCE_DISK), 70 * time.Millisecond},
 		{"memory", from(ringmodv1.Source_SOURCE_MEMORY), 70 * time.Millisecond},
-		{"not cached", play(wire.Status(&cache.Error{Reason: cache.NotCached})), 70 * time.Millisecond},
+		{"not cached", play(wire.Status(&cacheapi.Error{Reason: cacheapi.NotCached})), 70 * time.Millisecond},
 		{"upstream", from(ringmodv1.Source_SOURCE_UPSTREAM), 0},
 		{"another fill", from(ringmodv1.Source_SOURCE_INFLIGHT), 0},
 		{"another node", from(ringmodv1.Source_SOURCE_PEER), 0},
-		{"not found", play(wire.Status(&cache.Error{Reason: cache.NotFound})), 0},
+		{"not found", play(wire.Status(&cacheapi.Error{Reason: cacheapi.NotFound})), 0},
 		{"broken", play(status.Error(codes.Unavailable, "")), 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -219,7 +219,7 @@ func TestCallResultsAndBreakerStateAreExportedAsMetrics(t *testing.T) {
 		reg := prometheus.NewPedanticRegistry()
 		s := start(t, conns.Config{View: newView(entry("n1")), Dial: w.dial, Metrics: reg})
 		_, _ = fetch(t.Context(), t, s, "n1")
-		n.setHandler(play(wire.Status(&cache.Error{Reason: cache.NotCached})))
+		n.setHandler(play(wire.Status(&cacheapi.Error{Reason: cacheapi.NotCached})))
 		_, _ = fetch(t.Context(), t, s, "n1")
 		n.setHandler(play(status.Error(codes.ResourceExhausted, "")))
 		_, _ = fetch(t.Context(), t, s, "n1")

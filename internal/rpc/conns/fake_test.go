@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -117,13 +117,13 @@ func start(t *testing.T, cfg conns.Config) *conns.Set {
 	return s
 }
 
-func request(t testing.TB) cache.Request {
+func request(t testing.TB) cacheapi.Request {
 	t.Helper()
 	parsed, err := target.Parse("example.com/m/@v/v1.0.0.zip")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return cache.Request{Target: parsed, Mode: cache.OnlyIfCached}
+	return cacheapi.Request{Target: parsed, Mode: cacheapi.OnlyIfCached}
 }
 
 // fetch requests an object from id and reads its whole body.

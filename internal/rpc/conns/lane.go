@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -27,8 +27,8 @@ type laneState struct {
 
 // LaneResult is the result of Set.TryLane. It is zero if no request was sent.
 type LaneResult struct {
-	Object *cache.Object // non-nil for a hit; its body is in memory
-	Fanout uint32        // from the header of a hit
+	Object *cacheapi.Object // non-nil for a hit; its body is in memory
+	Fanout uint32           // from the header of a hit
 	// Started is the request, if it missed or is still pending. The caller should continue it with
 	// Set.Get and wire.Options.Started, and must finally abandon it.
 	Started *wire.LaneRequest
@@ -36,7 +36,7 @@ type LaneResult struct {
 
 // TryLane requests a small object over a connected member's lane, and waits for at most limit, even
 // if ctx ends. A hit counts as a successful Get. Anything else has no outcome yet.
-func (s *Set) TryLane(ctx context.Context, id string, req cache.Request, limit time.Duration) LaneResult {
+func (s *Set) TryLane(ctx context.Context, id string, req cacheapi.Request, limit time.Duration) LaneResult {
 	p := s.current(id)
 	if p == nil {
 		return LaneResult{}
@@ -69,7 +69,7 @@ func (s *Set) TryLane(ctx context.Context, id string, req cache.Request, limit t
 
 // laneFor returns l's lane, or nil if there is none or the request is not eligible. Traced requests
 // are not, because a lane does not propagate the trace context.
-func (p *peer) laneFor(ctx context.Context, l *link, req cache.Request, o wire.Options) *wire.Lane {
+func (p *peer) laneFor(ctx context.Context, l *link, req cacheapi.Request, o wire.Options) *wire.Lane {
 	if !wire.CanUseLane(req, o) || p.instance.region != p.set.cfg.Region || spans.Sampled(ctx) {
 		return nil
 	}
@@ -127,5 +127,5 @@ func (s *Set) spawn(work func()) bool {
 
 // Lanes is the part of a Set that its wrappers must keep for small objects to be fast.
 type Lanes interface {
-	TryLane(ctx context.Context, id string, req cache.Request, limit time.Duration) LaneResult
+	TryLane(ctx context.Context, id string, req cacheapi.Request, limit time.Duration) LaneResult
 }

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -52,7 +52,7 @@ func getMod(t *testing.T, s *conns.Set) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	obj, err := s.Get(t.Context(), "n1", cache.Request{Target: parsed, Mode: cache.AllowFill}, wire.Options{})
+	obj, err := s.Get(t.Context(), "n1", cacheapi.Request{Target: parsed, Mode: cacheapi.AllowFill}, wire.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

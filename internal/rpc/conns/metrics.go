@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
 
@@ -15,7 +15,7 @@ func newMetrics(reg prometheus.Registerer, s *Set) (requests, probes *prometheus
 	to.Add(promutil.Live(s.collectPeers))
 	probes = to.Counters("ringmod_peer_probes_total", "Health checks of unresponsive peers, by result: ok, failed.", "result", resultOK, resultFailed)
 	requests = to.Counters("ringmod_peer_requests_total", "Object requests to peers, by result: ok, failed, flawed, overloaded, canceled or the peer's error reason.",
-		"result", append(cache.Reasons(), resultOK, resultFailed, resultFlaw, resultBusy, resultCanceled)...)
+		"result", append(cacheapi.Reasons(), resultOK, resultFailed, resultFlaw, resultBusy, resultCanceled)...)
 	return requests, probes
 }
 

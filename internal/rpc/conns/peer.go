@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/ring"
@@ -146,7 +146,7 @@ func (p *peer) connected() *link {
 }
 
 // get requests an object and records the latency and outcome. o must come from Set.completeOptions.
-func (p *peer) get(ctx context.Context, req cache.Request, o wire.Options) (*cache.Object, error) {
+func (p *peer) get(ctx context.Context, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error) {
 	l := pick(&p.links)
 	if o.Narrow {
 		l = pick(&p.narrow)
@@ -181,8 +181,8 @@ func (p *peer) get(ctx context.Context, req cache.Request, o wire.Options) (*cac
 }
 
 // request tries l's wire.Lane if the request is eligible, and falls back to a Get call.
-func (p *peer) request(ctx context.Context, l *link, req cache.Request, o wire.Options) (*cache.Object, error) {
-	var obj *cache.Object
+func (p *peer) request(ctx context.Context, l *link, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error) {
+	var obj *cacheapi.Object
 	p.laneCalls.Add(1)
 	if o.Started != nil {
 		obj = o.Started.Object(ctx, o)
@@ -207,11 +207,11 @@ func isShortTimeout(err error, connected bool, took time.Duration) bool {
 }
 
 // isLocalLookup reports whether the peer responded from its own storage, without awaiting a fill.
-func isLocalLookup(obj *cache.Object, err error) bool {
+func isLocalLookup(obj *cacheapi.Object, err error) bool {
 	if err != nil {
-		return cache.ReasonOf(err) == cache.NotCached
+		return cacheapi.ReasonOf(err) == cacheapi.NotCached
 	}
-	return obj.Source == cache.Memory || obj.Source == cache.Disk
+	return obj.Source == cacheapi.Memory || obj.Source == cacheapi.Disk
 }
 
 func (p *peer) stats() Stats {

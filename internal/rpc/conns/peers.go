@@ -11,7 +11,7 @@
 //
 // Each Get has one outcome, which is recorded when its body ends:
 //
-//   - Success: the object, any *cache.Error, or a body that the caller closes early.
+//   - Success: the object, any *cacheapi.Error, or a body that the caller closes early.
 //   - Flaw: a *wire.PeerError with DataLoss, for a corrupt copy or an invalid response.
 //   - Neutral: overload (ResourceExhausted, wire.ErrStreamLimit) or a canceled context.
 //   - Failure: any other *wire.PeerError.
@@ -45,7 +45,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -85,7 +85,7 @@ type Config struct {
 	// shows that this process has a different view. OnView must not block.
 	OnView func(id string, digest, seq uint64)
 	// Guard, if set, receives each Get, and calls send unless it refuses the request.
-	Guard func(ctx context.Context, id string, req cache.Request, o wire.Options, send GetFunc) (*cache.Object, error)
+	Guard func(ctx context.Context, id string, req cacheapi.Request, o wire.Options, send GetFunc) (*cacheapi.Object, error)
 	// RTT, if set, returns the round-trip time to a member as measured by gossip, or 0 if unknown.
 	RTT     func(id string) time.Duration
 	Tracers trace.TracerProvider  // traces Get calls; optional
@@ -94,7 +94,7 @@ type Config struct {
 }
 
 // GetFunc is the type of Set.Get.
-type GetFunc func(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error)
+type GetFunc func(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error)
 
 // Stats describes a peer's load and latency. A zero duration means unknown.
 type Stats struct {
@@ -138,14 +138,14 @@ func New(cfg Config) *Set {
 
 // Get is like wire.Get, but records the outcome in the breaker, and sets the node name, pool, view
 // and region in o. The caller must close the body, which is a *Body if it is streamed.
-func (s *Set) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
+func (s *Set) Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error) {
 	if s.cfg.Guard != nil {
 		return s.cfg.Guard(ctx, id, req, o, s.send)
 	}
 	return s.send(ctx, id, req, o)
 }
 
-func (s *Set) send(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
+func (s *Set) send(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error) {
 	p, err := s.peer(id)
 	if err != nil {
 		return nil, err

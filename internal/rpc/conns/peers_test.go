@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -86,7 +86,7 @@ func TestGetAddsViewAndRegionToACopyOfTheRequestTemplate(t *testing.T) {
 		})
 		template := &ringmodv1.GetRequest{RequestId: "r1", CallerRegion: "x"}
 		req := request(t)
-		req.Mode, req.Hops = cache.Coordinate, 1
+		req.Mode, req.Hops = cacheapi.Coordinate, 1
 		obj, err := s.Get(t.Context(), "n1", req, wire.Options{Template: template})
 		if err != nil {
 			t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -178,10 +178,10 @@ func TestOneCallToAFrozenPeerOpensTheBreaker(t *testing.T) {
 	})
 }
 
-func fillRequest(t *testing.T) cache.Request {
+func fillRequest(t *testing.T) cacheapi.Request {
 	t.Helper()
 	req := request(t)
-	req.Mode = cache.AllowFill
+	req.Mode = cacheapi.AllowFill
 	return req
 }
 

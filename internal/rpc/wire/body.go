@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/grpc/mem"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 func newHash() hash.Cloner { return sha256.New().(hash.Cloner) } //nolint:errcheck // all standard library hashes implement hash.Cloner
@@ -19,7 +19,7 @@ func newHash() hash.Cloner { return sha256.New().(hash.Cloner) } //nolint:errche
 // Body streams an object from a node. Only one goroutine may read it, but any may close it.
 //
 // io.EOF means that all bytes were verified and the stream ended normally. Other errors are a
-// *cache.Error from the node, a *PeerError, the context's error or fs.ErrClosed, and are permanent.
+// *cacheapi.Error from the node, a *PeerError, the context's error or fs.ErrClosed, and are permanent.
 type Body struct {
 	stream *stream
 	pool   *Pool
@@ -39,7 +39,7 @@ type Body struct {
 	verified bool
 }
 
-func newBody(s *stream, obj *cache.Object, from Resume, pool *Pool) *Body {
+func newBody(s *stream, obj *cacheapi.Object, from Resume, pool *Pool) *Body {
 	return &Body{
 		stream: s, pool: pool, size: obj.Size, sum: obj.SHA256,
 		offset: from.Offset, received: from.Offset, hash: cloneOf(from.hash), h1: obj.H1, verified: obj.Verified,
@@ -249,7 +249,7 @@ func (b *Body) digest() [32]byte {
 
 // inline returns a body for data that was sent in the header. It first verifies the data and checks
 // that no other message follows.
-func (s *stream) inline(obj *cache.Object, data []byte, from Resume) (io.ReadCloser, error) {
+func (s *stream) inline(obj *cacheapi.Object, data []byte, from Resume) (io.ReadCloser, error) {
 	h := cloneOf(from.hash)
 	if h == nil && from.Offset == 0 { // inline data has no CRC, but is cheap to hash
 		h = newHash()
@@ -277,7 +277,7 @@ func (s *stream) inline(obj *cache.Object, data []byte, from Resume) (io.ReadClo
 	if from.Offset > 0 {
 		return io.NopCloser(bytes.NewReader(data)), nil
 	}
-	return cache.NewBytesBody(data), nil
+	return cacheapi.NewBytesBody(data), nil
 }
 
 // Resumable is a body whose transfer another node can continue.

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -19,29 +19,29 @@ import (
 // maxText is the maximum length in bytes of an ErrorDetail's text and source (error.proto).
 const maxText = 512
 
-// reasons maps each cache.Reason to its wire value and gRPC code (error.proto).
+// reasons maps each cacheapi.Reason to its wire value and gRPC code (error.proto).
 var reasons = [...]struct {
 	wire ringmodv1.Reason
 	code codes.Code
 }{
-	cache.Internal:  {ringmodv1.Reason_REASON_INTERNAL, codes.Internal},
-	cache.NotFound:  {ringmodv1.Reason_REASON_NOT_FOUND, codes.NotFound},
-	cache.Gone:      {ringmodv1.Reason_REASON_GONE, codes.NotFound},
-	cache.NotCached: {ringmodv1.Reason_REASON_NOT_CACHED, codes.NotFound},
-	cache.Malformed: {ringmodv1.Reason_REASON_MALFORMED, codes.InvalidArgument},
-	cache.Denied:    {ringmodv1.Reason_REASON_DENIED, codes.PermissionDenied},
-	cache.Busy:      {ringmodv1.Reason_REASON_BUSY, codes.ResourceExhausted},
-	cache.Broken:    {ringmodv1.Reason_REASON_UPSTREAM_BROKEN, codes.Unavailable},
-	cache.Slow:      {ringmodv1.Reason_REASON_UPSTREAM_SLOW, codes.DeadlineExceeded},
-	cache.Mismatch:  {ringmodv1.Reason_REASON_CHECKSUM_MISMATCH, codes.FailedPrecondition},
-	cache.Purged:    {ringmodv1.Reason_REASON_PURGED, codes.NotFound},
+	cacheapi.Internal:  {ringmodv1.Reason_REASON_INTERNAL, codes.Internal},
+	cacheapi.NotFound:  {ringmodv1.Reason_REASON_NOT_FOUND, codes.NotFound},
+	cacheapi.Gone:      {ringmodv1.Reason_REASON_GONE, codes.NotFound},
+	cacheapi.NotCached: {ringmodv1.Reason_REASON_NOT_CACHED, codes.NotFound},
+	cacheapi.Malformed: {ringmodv1.Reason_REASON_MALFORMED, codes.InvalidArgument},
+	cacheapi.Denied:    {ringmodv1.Reason_REASON_DENIED, codes.PermissionDenied},
+	cacheapi.Busy:      {ringmodv1.Reason_REASON_BUSY, codes.ResourceExhausted},
+	cacheapi.Broken:    {ringmodv1.Reason_REASON_UPSTREAM_BROKEN, codes.Unavailable},
+	cacheapi.Slow:      {ringmodv1.Reason_REASON_UPSTREAM_SLOW, codes.DeadlineExceeded},
+	cacheapi.Mismatch:  {ringmodv1.Reason_REASON_CHECKSUM_MISMATCH, codes.FailedPrecondition},
+	cacheapi.Purged:    {ringmodv1.Reason_REASON_PURGED, codes.NotFound},
 }
 
-func knownReason(r cache.Reason) cache.Reason {
+func knownReason(r cacheapi.Reason) cacheapi.Reason {
 	if int(r) < len(reasons) {
 		return r
 	}
-	return cache.Internal
+	return cacheapi.Internal
 }
 
 // Errors that a PeerError may wrap instead of a gRPC status.
@@ -79,14 +79,14 @@ func (e *PeerError) Error() string {
 // Unwrap returns the cause.
 func (e *PeerError) Unwrap() error { return e.Err }
 
-// Status converts err to the gRPC status that a handler returns. A *cache.Error is attached as an
+// Status converts err to the gRPC status that a handler returns. A *cacheapi.Error is attached as an
 // ErrorDetail, a *PeerError becomes Unavailable, and context errors and statuses keep their code.
 // Any other error becomes Internal, and its text is not sent.
 func Status(err error) error {
 	if err == nil {
 		return nil
 	}
-	if e, ok := errors.AsType[*cache.Error](err); ok {
+	if e, ok := errors.AsType[*cacheapi.Error](err); ok {
 		return withDetail(e)
 	}
 	if e, ok := errors.AsType[*PeerError](err); ok {
@@ -101,10 +101,10 @@ func Status(err error) error {
 	if st, ok := status.FromError(err); ok {
 		return st.Err()
 	}
-	return withDetail(&cache.Error{Reason: cache.Internal})
+	return withDetail(&cacheapi.Error{Reason: cacheapi.Internal})
 }
 
-func withDetail(e *cache.Error) error {
+func withDetail(e *cacheapi.Error) error {
 	detail := Detail(e)
 	st := status.New(reasons[knownReason(e.Reason)].code, e.Reason.String()+": "+detail.GetText())
 	if detailed, err := st.WithDetails(detail); err == nil {
@@ -114,7 +114,7 @@ func withDetail(e *cache.Error) error {
 }
 
 // Detail converts e to its wire form.
-func Detail(e *cache.Error) *ringmodv1.ErrorDetail {
+func Detail(e *cacheapi.Error) *ringmodv1.ErrorDetail {
 	text := e.Text
 	if text == "" && e.Err != nil {
 		text = e.Err.Error()
@@ -122,7 +122,7 @@ func Detail(e *cache.Error) *ringmodv1.ErrorDetail {
 	detail := &ringmodv1.ErrorDetail{Reason: reasons[knownReason(e.Reason)].wire, Source: Line(e.Source), Text: Line(text), Unreachable: e.Unreachable || e.Uncertain}
 	detail.SourceIsNode, detail.PrivateOnOtherNode = e.SourceIsNode, errors.Is(e.Err, privacy.ErrOtherNode)
 	detail.MissingProof, detail.MissingProofDatabase = ringmodv1.ProofPart(e.MissingProof.Part), Line(e.MissingProof.Database)
-	detail.Conclusive = e.Reason == cache.NotCached && !e.Uncertain
+	detail.Conclusive = e.Reason == cacheapi.NotCached && !e.Uncertain
 	detail.Assumed, detail.PartlyAbsent = e.Assumed, e.PartlyAbsent
 	if e.RetryAfter > 0 {
 		detail.RetryAfter = durationpb.New(e.RetryAfter)
@@ -130,7 +130,7 @@ func Detail(e *cache.Error) *ringmodv1.ErrorDetail {
 	return detail
 }
 
-// FromStatus converts the error of a gRPC call to a *cache.Error if it has a valid ErrorDetail, and
+// FromStatus converts the error of a gRPC call to a *cacheapi.Error if it has a valid ErrorDetail, and
 // otherwise to a *PeerError. It does not recognize cancellation of the caller's own context, so
 // check that first. node names the peer and may be empty.
 func FromStatus(err error, node string) error {
@@ -149,9 +149,9 @@ func FromStatus(err error, node string) error {
 	return &PeerError{Node: node, Code: st.Code(), Err: err}
 }
 
-// fromDetail converts d to a *cache.Error, or returns nil if its reason contradicts the gRPC code.
+// fromDetail converts d to a *cacheapi.Error, or returns nil if its reason contradicts the gRPC code.
 func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
-	e := &cache.Error{Reason: cache.Internal, Source: cmp.Or(Line(d.GetSource()), node), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
+	e := &cacheapi.Error{Reason: cacheapi.Internal, Source: cmp.Or(Line(d.GetSource()), node), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
 	e.SourceIsNode, e.MissingProof = e.Source == node || d.GetSourceIsNode(), MissingProof(d)
 	e.Assumed, e.PartlyAbsent = d.GetAssumed(), d.GetPartlyAbsent()
 	if d.GetReason() == ringmodv1.Reason_REASON_NOT_CACHED {
@@ -164,7 +164,7 @@ func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	}
 	for reason, row := range reasons {
 		if row.wire == d.GetReason() {
-			e.Reason = cache.Reason(reason)
+			e.Reason = cacheapi.Reason(reason)
 			if row.code != code {
 				return nil
 			}
@@ -174,8 +174,8 @@ func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 }
 
 // MissingProof returns the part of a checksum proof that d reports as missing, if any.
-func MissingProof(d *ringmodv1.ErrorDetail) cache.MissingProof {
-	return cache.MissingProof{Database: Line(d.GetMissingProofDatabase()), Part: cache.ProofPart(d.GetMissingProof())}
+func MissingProof(d *ringmodv1.ErrorDetail) cacheapi.MissingProof {
+	return cacheapi.MissingProof{Database: Line(d.GetMissingProofDatabase()), Part: cacheapi.ProofPart(d.GetMissingProof())}
 }
 
 // Line reduces text to one printable line that fits into an ErrorDetail.

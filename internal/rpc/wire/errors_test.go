@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -21,11 +21,11 @@ import (
 func TestEveryErrorReasonSurvivesConversionToAStatusAndBack(t *testing.T) {
 	t.Parallel()
 	seen := 0
-	for reason := cache.Reason(0); reason.String() != "unknown"; reason++ {
+	for reason := cacheapi.Reason(0); reason.String() != "unknown"; reason++ {
 		seen++
-		want := &cache.Error{Reason: reason, Source: "proxy.example", Text: "says so", RetryAfter: 7 * time.Second}
+		want := &cacheapi.Error{Reason: reason, Source: "proxy.example", Text: "says so", RetryAfter: 7 * time.Second}
 		sent := wire.Status(fmt.Errorf("filling: %w", want))
-		got, ok := errors.AsType[*cache.Error](wire.FromStatus(sent, "n1"))
+		got, ok := errors.AsType[*cacheapi.Error](wire.FromStatus(sent, "n1"))
 		if !ok || got.Reason != want.Reason || got.Source != want.Source || got.Text != want.Text || got.RetryAfter != want.RetryAfter {
 			t.Errorf("%v: got %+v, want %+v", reason, got, want)
 		}
@@ -45,17 +45,17 @@ func TestErrorsAreMappedToGRPCStatusCodes(t *testing.T) {
 		want codes.Code
 	}{
 		{nil, codes.OK},
-		{&cache.Error{Reason: cache.NotFound}, codes.NotFound},
-		{&cache.Error{Reason: cache.Gone}, codes.NotFound},
-		{&cache.Error{Reason: cache.NotCached}, codes.NotFound},
-		{&cache.Error{Reason: cache.Malformed}, codes.InvalidArgument},
-		{&cache.Error{Reason: cache.Denied}, codes.PermissionDenied},
-		{&cache.Error{Reason: cache.Busy}, codes.ResourceExhausted},
-		{&cache.Error{Reason: cache.Broken}, codes.Unavailable},
-		{&cache.Error{Reason: cache.Slow}, codes.DeadlineExceeded},
-		{&cache.Error{Reason: cache.Mismatch}, codes.FailedPrecondition},
-		{&cache.Error{Reason: cache.Internal}, codes.Internal},
-		{&cache.Error{Reason: 200}, codes.Internal},
+		{&cacheapi.Error{Reason: cacheapi.NotFound}, codes.NotFound},
+		{&cacheapi.Error{Reason: cacheapi.Gone}, codes.NotFound},
+		{&cacheapi.Error{Reason: cacheapi.NotCached}, codes.NotFound},
+		{&cacheapi.Error{Reason: cacheapi.Malformed}, codes.InvalidArgument},
+		{&cacheapi.Error{Reason: cacheapi.Denied}, codes.PermissionDenied},
+		{&cacheapi.Error{Reason: cacheapi.Busy}, codes.ResourceExhausted},
+		{&cacheapi.Error{Reason: cacheapi.Broken}, codes.Unavailable},
+		{&cacheapi.Error{Reason: cacheapi.Slow}, codes.DeadlineExceeded},
+		{&cacheapi.Error{Reason: cacheapi.Mismatch}, codes.FailedPrecondition},
+		{&cacheapi.Error{Reason: cacheapi.Internal}, codes.Internal},
+		{&cacheapi.Error{Reason: 200}, codes.Internal},
 		{context.Canceled, codes.Canceled},
 		{fmt.Errorf("waiting: %w", context.DeadlineExceeded), codes.DeadlineExceeded},
 		{status.Error(codes.DataLoss, "bad copy"), codes.DataLoss},
@@ -90,7 +90,7 @@ func TestGRPCStatusWithoutAValidErrorDetailBecomesAPeerError(t *testing.T) {
 	for _, err := range tests {
 		got := wire.FromStatus(err, "n1")
 		peer, ok := errors.AsType[*wire.PeerError](got)
-		if !ok || peer.Node != "n1" || cache.ReasonOf(got).Absent() {
+		if !ok || peer.Node != "n1" || cacheapi.ReasonOf(got).Absent() {
 			t.Errorf("FromStatus(%v) = %#v, want a *PeerError", err, got)
 		}
 		if err != fs.ErrNotExist && errors.Is(got, fs.ErrNotExist) { //nolint:errorlint // skips the case whose input is this exact error
@@ -106,8 +106,8 @@ func TestUnknownErrorReasonBecomesAnInternalError(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, ok := errors.AsType[*cache.Error](wire.FromStatus(st.Err(), "n1"))
-		if !ok || got.Reason != cache.Internal || got.Source != "n1" {
+		got, ok := errors.AsType[*cacheapi.Error](wire.FromStatus(st.Err(), "n1"))
+		if !ok || got.Reason != cacheapi.Internal || got.Source != "n1" {
 			t.Errorf("reason %d: got %+v, want Internal from n1", reason, got)
 		}
 	}
@@ -115,14 +115,14 @@ func TestUnknownErrorReasonBecomesAnInternalError(t *testing.T) {
 
 func TestRelayedPrivatePatternErrorIsAttributedToItsNodeInsteadOfUpstream(t *testing.T) {
 	t.Parallel()
-	detail := wire.Detail(&cache.Error{Reason: cache.Busy, Source: "n2"})
+	detail := wire.Detail(&cacheapi.Error{Reason: cacheapi.Busy, Source: "n2"})
 	detail.PrivateOnOtherNode = true
-	st, err := status.New(status.Code(wire.Status(&cache.Error{Reason: cache.Busy})), "").WithDetails(detail)
+	st, err := status.New(status.Code(wire.Status(&cacheapi.Error{Reason: cacheapi.Busy})), "").WithDetails(detail)
 	if err != nil {
 		t.Fatal(err)
 	}
 	got := wire.FromStatus(st.Err(), "n1")
-	if e, ok := errors.AsType[*cache.Error](got); !ok || e.Source != "n2" || !e.SourceIsNode {
+	if e, ok := errors.AsType[*cacheapi.Error](got); !ok || e.Source != "n2" || !e.SourceIsNode {
 		t.Errorf("got %#v, want an error of node n2 itself", got)
 	}
 }
@@ -130,8 +130,8 @@ func TestRelayedPrivatePatternErrorIsAttributedToItsNodeInsteadOfUpstream(t *tes
 func TestErrorTextIsReducedToOnePrintableLine(t *testing.T) {
 	t.Parallel()
 	nasty := "a\x1b[31m\r\nb\u202e\xff" + strings.Repeat("é", 1000)
-	sent := wire.Status(&cache.Error{Reason: cache.Broken, Source: nasty, Text: nasty})
-	got, ok := errors.AsType[*cache.Error](wire.FromStatus(sent, ""))
+	sent := wire.Status(&cacheapi.Error{Reason: cacheapi.Broken, Source: nasty, Text: nasty})
+	got, ok := errors.AsType[*cacheapi.Error](wire.FromStatus(sent, ""))
 	if !ok {
 		t.Fatalf("got %v, want the error", wire.FromStatus(sent, ""))
 	}
@@ -145,11 +145,11 @@ func TestErrorTextIsReducedToOnePrintableLine(t *testing.T) {
 func TestMissOfAnOlderNodeDoesNotRuleOutOtherCopies(t *testing.T) {
 	t.Parallel()
 	older, err := status.New(codes.NotFound, "").WithDetails(&ringmodv1.ErrorDetail{Reason: ringmodv1.Reason_REASON_NOT_CACHED})
-	if err != nil || !cache.Details(wire.FromStatus(older.Err(), "n1")).Uncertain {
+	if err != nil || !cacheapi.Details(wire.FromStatus(older.Err(), "n1")).Uncertain {
 		t.Errorf("an older node's miss is conclusive (%v)", err)
 	}
 	for _, want := range []bool{false, true} {
-		if got := cache.Details(wire.FromStatus(wire.Status(&cache.Error{Reason: cache.NotCached, Uncertain: want}), "n1")).Uncertain; got != want {
+		if got := cacheapi.Details(wire.FromStatus(wire.Status(&cacheapi.Error{Reason: cacheapi.NotCached, Uncertain: want}), "n1")).Uncertain; got != want {
 			t.Errorf("Uncertain = %t, want %t", got, want)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -162,7 +162,7 @@ func TestErrorStatusAtAnyPointInTheStreamFailsTheRead(t *testing.T) {
 		err  error
 		want func(error) bool
 	}{
-		{"mismatch", wire.Status(&cache.Error{Reason: cache.Mismatch}), func(err error) bool { return cache.ReasonOf(err) == cache.Mismatch }},
+		{"mismatch", wire.Status(&cacheapi.Error{Reason: cacheapi.Mismatch}), func(err error) bool { return cacheapi.ReasonOf(err) == cacheapi.Mismatch }},
 		{"no detail", status.Error(codes.Unavailable, "gone"), isPeer(codes.Unavailable)},
 		{"bad copy", status.Error(codes.DataLoss, "bad"), isPeer(codes.DataLoss)},
 		{"not found without detail", status.Error(codes.NotFound, "?"), isPeer(codes.NotFound)},

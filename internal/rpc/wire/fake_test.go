@@ -12,7 +12,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/testing/memconn"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -72,9 +72,9 @@ func mustParse(t testing.TB, name string) target.Target {
 	return parsed
 }
 
-func zipRequest(t testing.TB) cache.Request {
+func zipRequest(t testing.TB) cacheapi.Request {
 	t.Helper()
-	return cache.Request{Target: mustParse(t, zipName)}
+	return cacheapi.Request{Target: mustParse(t, zipName)}
 }
 
 // pattern returns n deterministic bytes that vary with their offset.

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -26,7 +26,7 @@ import (
 type Options struct {
 	Node string // name of the peer, for error messages
 	Pool *Pool  // buffers for Body.WriteTo; if nil, the call uses its own pool
-	// Template supplies the request fields that cache.Request lacks: view, request ID, region and
+	// Template supplies the request fields that cacheapi.Request lacks: view, request ID, region and
 	// freshness. Its other fields are ignored.
 	Template *ringmodv1.GetRequest
 	// Resume continues an interrupted stream. If nil, the object is read from the start.
@@ -69,8 +69,8 @@ type Resume struct {
 //
 // The operation of ctx counts as queued while the node reports that the request is.
 //
-// The error is a *cache.Error, a *PeerError or ctx.Err(). Canceling ctx also aborts the body.
-func Get(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o Options) (*cache.Object, error) {
+// The error is a *cacheapi.Error, a *PeerError or ctx.Err(). Canceling ctx also aborts the body.
+func Get(ctx context.Context, cc grpc.ClientConnInterface, req cacheapi.Request, o Options) (*cacheapi.Object, error) {
 	o.Silence = cmp.Or(o.Silence, Silence)
 	o.First = cmp.Or(o.First, o.Silence)
 	if o.Pool == nil {
@@ -93,7 +93,7 @@ func Get(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o 
 	return obj, nil
 }
 
-func request(req cache.Request, o Options) *ringmodv1.GetRequest {
+func request(req cacheapi.Request, o Options) *ringmodv1.GetRequest {
 	t := o.Template // copied field by field, because proto.Clone would double the cost
 	r := &ringmodv1.GetRequest{
 		ViewDigest: t.GetViewDigest(), ViewSeq: t.GetViewSeq(), RequestId: t.GetRequestId(), CallerRegion: t.GetCallerRegion(),
@@ -112,13 +112,13 @@ func request(req cache.Request, o Options) *ringmodv1.GetRequest {
 	return r
 }
 
-func modeOf(m cache.Mode) ringmodv1.Mode {
+func modeOf(m cacheapi.Mode) ringmodv1.Mode {
 	switch m {
-	case cache.AllowFill:
+	case cacheapi.AllowFill:
 		return ringmodv1.Mode_MODE_ALLOW_FILL
-	case cache.Coordinate:
+	case cacheapi.Coordinate:
 		return ringmodv1.Mode_MODE_COORDINATE
-	case cache.Peek:
+	case cacheapi.Peek:
 		return ringmodv1.Mode_MODE_PEEK
 	default:
 		return ringmodv1.Mode_MODE_ONLY_IF_CACHED
@@ -245,7 +245,7 @@ func (s *stream) protocolError(format string, args ...any) error {
 	return &PeerError{Node: s.node, Code: codes.DataLoss, Err: fmt.Errorf("%w: "+format, append([]any{ErrProtocol}, args...)...)}
 }
 
-func (s *stream) object(o Options) (*cache.Object, error) {
+func (s *stream) object(o Options) (*cacheapi.Object, error) {
 	header, err := s.header()
 	if err != nil {
 		return nil, err
@@ -293,8 +293,8 @@ func (s *stream) header() (*ringmodv1.Header, error) {
 	}
 }
 
-func (s *stream) parseHeader(h *ringmodv1.Header) (*cache.Object, error) {
-	obj := &cache.Object{
+func (s *stream) parseHeader(h *ringmodv1.Header) (*cacheapi.Object, error) {
+	obj := &cacheapi.Object{
 		Size: -1, Age: duration(h.GetAge()), TTL: duration(h.GetTtl()), Stale: h.GetStale(), Private: h.GetPrivate(), Single: h.GetSingle(),
 		H1: h.GetH1(), Verified: h.GetVerified(), Source: sourceOf(h.GetSource()),
 	}
@@ -320,11 +320,11 @@ func (s *stream) parseHeader(h *ringmodv1.Header) (*cache.Object, error) {
 	return obj, nil
 }
 
-func sourceOf(s ringmodv1.Source) cache.Source {
+func sourceOf(s ringmodv1.Source) cacheapi.Source {
 	if s <= ringmodv1.Source_SOURCE_UNSPECIFIED || s > ringmodv1.Source_SOURCE_ARCHIVE {
-		return cache.Upstream
+		return cacheapi.Upstream
 	}
-	return cache.Source(s)
+	return cacheapi.Source(s)
 }
 
 // GetView returns a node's settings and view, without purges. The caller must cancel ctx afterward.

@@ -17,13 +17,13 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // drain requests an object and reads its whole body with io.Copy.
-func drain(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o wire.Options) ([]byte, *cache.Object, error) {
+func drain(ctx context.Context, cc grpc.ClientConnInterface, req cacheapi.Request, o wire.Options) ([]byte, *cacheapi.Object, error) {
 	obj, err := wire.Get(ctx, cc, req, o)
 	if err != nil {
 		return nil, nil, err
@@ -49,7 +49,7 @@ func TestGetReassemblesChunksAndSkipsHeartbeats(t *testing.T) {
 	if err != nil || !bytes.Equal(got, data) {
 		t.Errorf("WriteTo: %d bytes, %v, want %d", len(got), err, len(data))
 	}
-	if obj.Size != int64(len(data)) || obj.Source != cache.Disk {
+	if obj.Size != int64(len(data)) || obj.Source != cacheapi.Disk {
 		t.Errorf("got %+v", obj)
 	}
 	obj, err = wire.Get(t.Context(), cc, zipRequest(t), wire.Options{})
@@ -173,30 +173,30 @@ func TestRequestAndOptionsAreEncodedInGetRequest(t *testing.T) {
 	got := make(chan *ringmodv1.GetRequest, 1)
 	cc, _ := serve(t, func(req *ringmodv1.GetRequest, _ getStream) error {
 		got <- req
-		return wire.Status(&cache.Error{Reason: cache.NotCached})
+		return wire.Status(&cacheapi.Error{Reason: cacheapi.NotCached})
 	})
 	tests := []struct {
 		name string
-		req  cache.Request
+		req  cacheapi.Request
 		o    wire.Options
 		want *ringmodv1.GetRequest
 	}{
-		{"plain", cache.Request{}, wire.Options{}, &ringmodv1.GetRequest{Mode: ringmodv1.Mode_MODE_ALLOW_FILL, MaxInline: wire.MaxInline, Hops: 2}},
+		{"plain", cacheapi.Request{}, wire.Options{}, &ringmodv1.GetRequest{Mode: ringmodv1.Mode_MODE_ALLOW_FILL, MaxInline: wire.MaxInline, Hops: 2}},
 		{
 			"peek",
-			cache.Request{Mode: cache.Peek, Whole: true, Hops: 2},
+			cacheapi.Request{Mode: cacheapi.Peek, Whole: true, Hops: 2},
 			wire.Options{},
 			&ringmodv1.GetRequest{Mode: ringmodv1.Mode_MODE_PEEK, Whole: true, MaxInline: wire.MaxInline},
 		},
 		{
 			"resume",
-			cache.Request{Mode: cache.OnlyIfCached, Hops: 99},
+			cacheapi.Request{Mode: cacheapi.OnlyIfCached, Hops: 99},
 			wire.Options{Resume: &wire.Resume{Offset: 5, SHA256: [32]byte{1}}},
 			&ringmodv1.GetRequest{Mode: ringmodv1.Mode_MODE_ONLY_IF_CACHED, Offset: 5, WantSha256: append([]byte{1}, make([]byte, 31)...)},
 		},
 		{
 			"template",
-			cache.Request{Mode: cache.Coordinate, Hops: 1},
+			cacheapi.Request{Mode: cacheapi.Coordinate, Hops: 1},
 			wire.Options{Template: &ringmodv1.GetRequest{Target: "x", Mode: ringmodv1.Mode_MODE_PEEK, Offset: 9, Hops: 7, RequestId: "r", ViewSeq: 3}},
 			&ringmodv1.GetRequest{Mode: ringmodv1.Mode_MODE_COORDINATE, MaxInline: wire.MaxInline, Hops: 1, RequestId: "r", ViewSeq: 3},
 		},
@@ -204,7 +204,7 @@ func TestRequestAndOptionsAreEncodedInGetRequest(t *testing.T) {
 	for _, test := range tests {
 		test.req.Target = mustParse(t, zipName)
 		test.want.Target = zipName
-		if _, err := wire.Get(t.Context(), cc, test.req, test.o); cache.ReasonOf(err) != cache.NotCached {
+		if _, err := wire.Get(t.Context(), cc, test.req, test.o); cacheapi.ReasonOf(err) != cacheapi.NotCached {
 			t.Errorf("%s: %v, want NotCached", test.name, err)
 		}
 		if req := <-got; req.String() != test.want.String() {

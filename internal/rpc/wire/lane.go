@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -43,9 +43,9 @@ func NewLane(node string) *Lane {
 }
 
 // CanUseLane reports whether a request may be sent over a Lane.
-func CanUseLane(req cache.Request, o Options) bool {
+func CanUseLane(req cacheapi.Request, o Options) bool {
 	k := req.Target.Kind
-	return k.Immutable() && k != target.Zip && (req.Mode == cache.OnlyIfCached || req.Mode == cache.AllowFill) &&
+	return k.Immutable() && k != target.Zip && (req.Mode == cacheapi.OnlyIfCached || req.Mode == cacheapi.AllowFill) &&
 		o.Resume == nil
 }
 
@@ -137,7 +137,7 @@ type LaneRequest struct {
 
 // Send queues a request, which must satisfy CanUseLane. It returns nil if the lane is closed,
 // cooling down or full. Unless the response arrives, the caller must call Object or Abandon.
-func (l *Lane) Send(req cache.Request, o Options) *LaneRequest {
+func (l *Lane) Send(req cacheapi.Request, o Options) *LaneRequest {
 	r := &LaneRequest{Sent: time.Now(), lane: l, done: make(chan struct{})}
 	r.msg.Get = request(req, o)
 	l.mu.Lock()
@@ -156,7 +156,7 @@ func (l *Lane) Send(req cache.Request, o Options) *LaneRequest {
 
 // Wait waits for at most limit, and never beyond the lane's timeout. It returns the object and its
 // header, or nils if the node lacks the object or has not responded yet. The request stays pending.
-func (r *LaneRequest) Wait(limit time.Duration) (*cache.Object, *ringmodv1.Header) {
+func (r *LaneRequest) Wait(limit time.Duration) (*cacheapi.Object, *ringmodv1.Header) {
 	if !r.wait(nil, min(limit, laneTimeout)) {
 		return nil, nil
 	}
@@ -168,7 +168,7 @@ func (r *LaneRequest) Wait(limit time.Duration) (*cache.Object, *ringmodv1.Heade
 
 // Object waits for the rest of the lane's timeout and returns the object. If it returns nil, the
 // caller must fall back to Get.
-func (r *LaneRequest) Object(ctx context.Context, o Options) *cache.Object {
+func (r *LaneRequest) Object(ctx context.Context, o Options) *cacheapi.Object {
 	if !r.wait(ctx.Done(), laneTimeout-time.Since(r.Sent)) {
 		if ctx.Err() == nil {
 			r.lane.pause()
@@ -218,7 +218,7 @@ func (l *Lane) pause() {
 
 // Get sends a request and returns the object, or nil if the caller must fall back to the
 // package-level function Get. The request must satisfy CanUseLane.
-func (l *Lane) Get(ctx context.Context, req cache.Request, o Options) *cache.Object {
+func (l *Lane) Get(ctx context.Context, req cacheapi.Request, o Options) *cacheapi.Object {
 	if r := l.Send(req, o); r != nil {
 		return r.Object(ctx, o)
 	}
@@ -226,7 +226,7 @@ func (l *Lane) Get(ctx context.Context, req cache.Request, o Options) *cache.Obj
 }
 
 // object returns the object that is inlined in h, or nil if it is absent or invalid.
-func (l *Lane) object(h *ringmodv1.Header) *cache.Object {
+func (l *Lane) object(h *ringmodv1.Header) *cacheapi.Object {
 	if h == nil || h.Inline == nil || len(h.GetInline()) > MaxInline {
 		return nil
 	}
@@ -234,6 +234,6 @@ func (l *Lane) object(h *ringmodv1.Header) *cache.Object {
 	if err != nil || obj.Size != int64(len(h.GetInline())) || obj.SHA256 != sha256.Sum256(h.GetInline()) {
 		return nil
 	}
-	obj.Body = cache.NewBytesBody(h.GetInline())
+	obj.Body = cacheapi.NewBytesBody(h.GetInline())
 	return obj
 }

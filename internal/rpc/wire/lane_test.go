@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -49,13 +49,13 @@ const modName = "example.com/m/@v/v1.0.0.mod"
 // laneGet requests a go.mod over lane and returns its content, or nil if Lane.Get returns nil.
 func laneGet(t *testing.T, lane *wire.Lane) []byte {
 	t.Helper()
-	obj := lane.Get(t.Context(), cache.Request{Target: mustParse(t, modName), Mode: cache.OnlyIfCached}, wire.Options{})
+	obj := lane.Get(t.Context(), cacheapi.Request{Target: mustParse(t, modName), Mode: cacheapi.OnlyIfCached}, wire.Options{})
 	if obj == nil {
 		return nil
 	}
 	defer obj.Body.Close()
 	got, err := io.ReadAll(obj.Body)
-	if _, whole := obj.Body.(io.ReadSeeker); err != nil || !whole || obj.Size != int64(len(got)) || obj.Source != cache.Disk {
+	if _, whole := obj.Body.(io.ReadSeeker); err != nil || !whole || obj.Size != int64(len(got)) || obj.Source != cacheapi.Disk {
 		t.Errorf("got %+v, %v, want all of it", obj, err)
 	}
 	return got
@@ -182,7 +182,7 @@ func TestLaneTemporarilyRejectsRequestsAfterATimeout(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if obj := lane.Get(ctx, cache.Request{Target: mustParse(t, modName)}, wire.Options{}); obj != nil {
+		if obj := lane.Get(ctx, cacheapi.Request{Target: mustParse(t, modName)}, wire.Options{}); obj != nil {
 			obj.Body.Close()
 		}
 	})
@@ -241,21 +241,21 @@ func TestOnlySmallImmutableReadsCanUseALane(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string
-		mode cache.Mode
+		mode cacheapi.Mode
 		o    wire.Options
 		want bool
 	}{
-		{modName, cache.OnlyIfCached, wire.Options{}, true},
-		{modName, cache.AllowFill, wire.Options{}, true},
-		{"sumdb/sum.example.com/tile/8/0/000", cache.OnlyIfCached, wire.Options{}, true},
-		{modName, cache.Peek, wire.Options{}, false},
-		{modName, cache.Coordinate, wire.Options{}, false},
-		{modName, cache.OnlyIfCached, wire.Options{Resume: &wire.Resume{}}, false},
-		{zipName, cache.OnlyIfCached, wire.Options{}, false},
-		{"example.com/m/@v/list", cache.OnlyIfCached, wire.Options{}, false},
-		{"example.com/m/@v/master.info", cache.OnlyIfCached, wire.Options{}, false},
+		{modName, cacheapi.OnlyIfCached, wire.Options{}, true},
+		{modName, cacheapi.AllowFill, wire.Options{}, true},
+		{"sumdb/sum.example.com/tile/8/0/000", cacheapi.OnlyIfCached, wire.Options{}, true},
+		{modName, cacheapi.Peek, wire.Options{}, false},
+		{modName, cacheapi.Coordinate, wire.Options{}, false},
+		{modName, cacheapi.OnlyIfCached, wire.Options{Resume: &wire.Resume{}}, false},
+		{zipName, cacheapi.OnlyIfCached, wire.Options{}, false},
+		{"example.com/m/@v/list", cacheapi.OnlyIfCached, wire.Options{}, false},
+		{"example.com/m/@v/master.info", cacheapi.OnlyIfCached, wire.Options{}, false},
 	} {
-		req := cache.Request{Target: mustParse(t, test.name), Mode: test.mode}
+		req := cacheapi.Request{Target: mustParse(t, test.name), Mode: test.mode}
 		if got := wire.CanUseLane(req, test.o); got != test.want {
 			t.Errorf("%s, %v, %+v: got %v, want %v", test.name, test.mode, test.o, got, test.want)
 		}

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
@@ -50,7 +50,7 @@ func TestHitDoesNotWaitForTheStreamsOfMisses(t *testing.T) {
 			return play(nil, headerOf(data), chunk(0, data), trailerOf(data))(req, stream)
 		})
 		miss, hit := zipRequest(t), zipRequest(t)
-		miss.Mode, hit.Mode = cache.AllowFill, cache.OnlyIfCached
+		miss.Mode, hit.Mode = cacheapi.AllowFill, cacheapi.OnlyIfCached
 		for range 2000 {
 			go func() { _, _ = wire.Get(t.Context(), cc, miss, wire.Options{}) }()
 		}

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/webui/page"
@@ -93,7 +93,7 @@ func (h *Handler) fragment(ctx context.Context, v *view) (*fragment, error) {
 		return nil, err
 	}
 	zipKey := contentKey(t, v.Zip)
-	open := func() (*cache.Object, error) {
+	open := func() (*cacheapi.Object, error) {
 		obj, err := h.cfg.Store.Open(ctx, t)
 		if err == nil && obj.SHA256 != v.Zip.SHA256 {
 			obj.Body.Close()

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/gomod"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
@@ -111,7 +111,7 @@ func (h *Handler) goMod(ctx context.Context, m module.Version) (*goMod, error) {
 	}
 	defer obj.Body.Close()
 	return h.goMods.get(ctx, contentKey(t, obj), func() (*goMod, error) {
-		data, err := obj.ReadAll(cache.MaxText)
+		data, err := obj.ReadAll(cacheapi.MaxText)
 		if err != nil {
 			return nil, err
 		}
@@ -120,6 +120,6 @@ func (h *Handler) goMod(ctx context.Context, m module.Version) (*goMod, error) {
 }
 
 // contentKey identifies a file by name and content, which can change after a purge is lifted.
-func contentKey(t target.Target, obj *cache.Object) string {
+func contentKey(t target.Target, obj *cacheapi.Object) string {
 	return t.String() + " " + string(obj.SHA256[:])
 }

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -55,7 +55,7 @@ func (h *Handler) loadLatest(ctx context.Context, v *view) {
 // readRecent returns a stored file. It returns nil if the file cannot be read or is an old document.
 func (h *Handler) readRecent(ctx context.Context, t target.Target) []byte {
 	obj, err := h.cfg.Store.Open(ctx, t)
-	data, err := cache.ReadAtMost(obj, err, maxLatestFile)
+	data, err := cacheapi.ReadAtMost(obj, err, maxLatestFile)
 	if err != nil || !t.Kind.Immutable() && obj.Age > maxDocumentAge {
 		return nil
 	}

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/query/coverage"
@@ -152,7 +152,7 @@ func (h *Handler) loadLicenses(ctx context.Context, v *view) {
 	resp, err := h.cfg.Licenses(ctx, policy.LicenseQuery{Path: v.Path, Version: v.Version, CachedOnly: true, Peek: true})
 	v.Licenses = resp.GetLicenses()
 	if err != nil {
-		v.Licenses = license.Failure("no node that stores the zip could examine it")
+		v.Licenses = licensescan.Failure("no node that stores the zip could examine it")
 	}
 }
 

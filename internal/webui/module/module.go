@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/query/coverage"
@@ -46,9 +46,9 @@ type Inventory interface {
 // Store reads what the nodes store. No method contacts upstream or the archive, or counts as a use.
 type Store interface {
 	// Open returns a stored file. The error matches fs.ErrNotExist if no node has it.
-	Open(context.Context, target.Target) (*cache.Object, error)
+	Open(context.Context, target.Target) (*cacheapi.Object, error)
 	// Stat is like Open, but the object has no body.
-	Stat(context.Context, target.Target) (*cache.Object, error)
+	Stat(context.Context, target.Target) (*cacheapi.Object, error)
 	// Changes returns the upstream audit's open findings for a module. If some nodes did not
 	// respond, it returns the findings of the others with an error.
 	Changes(ctx context.Context, path string) ([]*ringmodv1.AuditFinding, error)

@@ -24,9 +24,9 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/patterns"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/query/coverage"
@@ -86,7 +86,7 @@ func newWorld(t *testing.T) *world {
 		},
 		Purged: func(m module.Version) error {
 			if slices.Contains(w.purged, m.String()) {
-				return &cache.Error{Reason: cache.Purged, Text: "leaked a key"}
+				return &cacheapi.Error{Reason: cacheapi.Purged, Text: "leaked a key"}
 			}
 			return nil
 		},
@@ -128,21 +128,21 @@ func (*world) Uses(context.Context, *ringmodv1.UsesRequest) (coverage.Result[*ri
 	}), nil
 }
 
-func (w *world) Stat(_ context.Context, t target.Target) (*cache.Object, error) {
+func (w *world) Stat(_ context.Context, t target.Target) (*cacheapi.Object, error) {
 	data, ok := w.files[t.String()]
 	if !ok {
-		return nil, &cache.Error{Reason: cache.NotCached}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 	}
 	obj := objectOf(data)
 	obj.Age = w.age
 	return obj, nil
 }
 
-func objectOf(data string) *cache.Object {
-	return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256([]byte(data)), Body: io.NopCloser(strings.NewReader(data))}
+func objectOf(data string) *cacheapi.Object {
+	return &cacheapi.Object{Size: int64(len(data)), SHA256: sha256.Sum256([]byte(data)), Body: io.NopCloser(strings.NewReader(data))}
 }
 
-func (w *world) Open(ctx context.Context, t target.Target) (*cache.Object, error) {
+func (w *world) Open(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
 	if t.Kind == target.Zip {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -267,7 +267,7 @@ func TestPurgesAndDenialsApplyToCachedPages(t *testing.T) {
 		},
 		"license unknown": {
 			func(w *world) {
-				w.decisions["v1.0.0"] = policy.Decision{Denied: true, Kind: policy.License, Licenses: license.Pending}
+				w.decisions["v1.0.0"] = policy.Decision{Denied: true, Kind: policy.License, Licenses: licensescan.Pending}
 			}, 503, []string{"!" + content},
 		},
 		"rules fail": {func(w *world) { w.rulesErr = errors.New("node-7") }, 503, []string{"!" + content, "!node-7"}},
@@ -291,7 +291,7 @@ func TestPageShowsLicensesAndLinksToTheirFiles(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.add(lib, "v1.0.0", "")
-	w.licenses = &ringmodv1.Licenses{Status: license.Unrecognized, Ids: []string{"MIT"}, Files: []*ringmodv1.LicenseFile{
+	w.licenses = &ringmodv1.Licenses{Status: licensescan.Unrecognized, Ids: []string{"MIT"}, Files: []*ringmodv1.LicenseFile{
 		{Name: "LICENSE", Ids: []string{"MIT"}, Recognized: true}, {Name: "a/LICENSE.<b>"},
 	}}
 	w.want(t, lib+"@v1.0.0", 200, `id="license">MIT, unrecognized<`, "v1.0.0/LICENSE?tab=source", "!LICENSE.<b>")

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/query/viewer"
@@ -24,7 +24,7 @@ type notice struct {
 
 func purgedNotice(err error) *notice {
 	n := &notice{status: http.StatusGone, Title: "This version was purged", Text: "An operator removed it from the cache."}
-	if e, ok := errors.AsType[*cache.Error](err); ok && e.Text != "" {
+	if e, ok := errors.AsType[*cacheapi.Error](err); ok && e.Text != "" {
 		n.Text = page.Sentence(e.Text)
 	}
 	return n
@@ -72,7 +72,7 @@ func noZipNotice(v *view) *notice {
 func (h *Handler) failureNotice(ctx context.Context, v *view, err error) *notice {
 	n := &notice{status: http.StatusServiceUnavailable, Title: "The content is unavailable"}
 	switch {
-	case cache.ReasonOf(err) == cache.Purged:
+	case cacheapi.ReasonOf(err) == cacheapi.Purged:
 		return purgedNotice(err)
 	case errors.Is(err, errNoName):
 		return &notice{status: http.StatusNotFound, Title: "Not found in this version", Text: v.Path + "@" + v.Version + " has no " + v.nameKind() + " named " + v.Name + "."}

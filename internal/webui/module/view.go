@@ -11,8 +11,8 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/webui/page"
@@ -38,8 +38,8 @@ type view struct {
 	Latest    string // the version for @latest, or "" if it is unknown
 	HasLatest bool   // Latest is in All
 
-	GoMod *goMod        // of Current; nil if it cannot be read
-	Zip   *cache.Object // of Current, without a body; nil if it cannot be read
+	GoMod *goMod           // of Current; nil if it cannot be read
+	Zip   *cacheapi.Object // of Current, without a body; nil if it cannot be read
 	// Licenses are those of Current, or nil if its zip is not stored.
 	Licenses *ringmodv1.Licenses
 	// Authority is the version whose go.mod file provides the retractions and the deprecation.
@@ -216,7 +216,7 @@ func pageFuncs(private func(path string) bool) template.FuncMap {
 		"sources":        security.Sources,
 		"zipSize":        func(n uint32) string { return formatSize(int64(n)) },
 		"join":           func(s []string) string { return strings.Join(s, ", ") },
-		"licenseSummary": license.Summary,
+		"licenseSummary": licensescan.Summary,
 		"commit":         func(hash string) string { return hash[:min(len(hash), 12)] },
 		"before":         func(d *durationpb.Duration) time.Time { return time.Now().Add(-d.AsDuration()) },
 	}

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/webui/render"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -79,7 +79,7 @@ func (c *zipCache) removeOrphans() {
 }
 
 // with calls use with the path of a copy of a zip. If there is no copy, it makes one from open.
-func (c *zipCache) with(ctx context.Context, key string, size int64, open func() (*cache.Object, error), use func(path string) error) error {
+func (c *zipCache) with(ctx context.Context, key string, size int64, open func() (*cacheapi.Object, error), use func(path string) error) error {
 	z, err := c.acquire(ctx, key, size, open)
 	if err != nil {
 		return err
@@ -88,7 +88,7 @@ func (c *zipCache) with(ctx context.Context, key string, size int64, open func()
 	return use(z.path)
 }
 
-func (c *zipCache) acquire(ctx context.Context, key string, size int64, open func() (*cache.Object, error)) (*zipFile, error) {
+func (c *zipCache) acquire(ctx context.Context, key string, size int64, open func() (*cacheapi.Object, error)) (*zipFile, error) {
 	if size > c.maxFile {
 		return nil, errZipTooLarge
 	}
@@ -149,7 +149,7 @@ func (c *zipCache) reserve(z *zipFile) bool {
 	return true
 }
 
-func (c *zipCache) fill(z *zipFile, open func() (*cache.Object, error)) (err error) {
+func (c *zipCache) fill(z *zipFile, open func() (*cacheapi.Object, error)) (err error) {
 	if z.file, err = os.CreateTemp(c.dir, zipPrefix+"*.zip"); err != nil {
 		return fmt.Errorf("%w: %w", errTempFile, err)
 	}

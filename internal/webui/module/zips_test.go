@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/webui/render"
 )
 
@@ -17,7 +17,7 @@ func TestZipCacheEvictsOnlyUnusedFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newZipCache(t.TempDir(), 4, 8)
 		with := func(data string, use func() error) error {
-			return c.with(t.Context(), data, 4, func() (*cache.Object, error) { return objectOf(data), nil }, func(path string) error {
+			return c.with(t.Context(), data, 4, func() (*cacheapi.Object, error) { return objectOf(data), nil }, func(path string) error {
 				err := use()
 				if got, _ := os.ReadFile(path); string(got) != data {
 					t.Errorf("got %q, want %q", got, data)
@@ -50,7 +50,7 @@ func TestZipCacheRejectsCorruptCopy(t *testing.T) {
 	c := newZipCache(t.TempDir(), 4, 8)
 	obj := objectOf("aaaa")
 	obj.SHA256[0]++
-	err := c.with(t.Context(), "a", 4, func() (*cache.Object, error) { return obj, nil }, func(string) error { return nil })
+	err := c.with(t.Context(), "a", 4, func() (*cacheapi.Object, error) { return obj, nil }, func(string) error { return nil })
 	if !errors.Is(err, errZipChanged) || len(c.files) > 0 {
 		t.Errorf("got %v and %d files", err, len(c.files))
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/health"
-	"github.com/ringmod/ringmod/internal/webui/cluster"
+	"github.com/ringmod/ringmod/internal/webui/clusterpage"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -39,7 +39,7 @@ type Source struct {
 }
 
 // Status returns a recent status from a node, or else the local one.
-func (s *Source) Status(ctx context.Context) cluster.Status {
+func (s *Source) Status(ctx context.Context) clusterpage.Status {
 	if status, ok := s.recent.get(ctx, s.fetch); ok {
 		return status
 	}
@@ -54,12 +54,12 @@ func (s *Source) Health(ctx context.Context) *ringmodv1.Health {
 	return health.JudgePublic(status.Response, status.Time)
 }
 
-func (s *Source) local() cluster.Status {
-	return cluster.Status{Response: s.Local(), Time: time.Now(), Local: true}
+func (s *Source) local() clusterpage.Status {
+	return clusterpage.Status{Response: s.Local(), Time: time.Now(), Local: true}
 }
 
 // fetch returns the status from the first node that responds, or else the local status.
-func (s *Source) fetch(ctx context.Context) cluster.Status {
+func (s *Source) fetch(ctx context.Context) clusterpage.Status {
 	ctx, cancel := context.WithTimeout(ctx, statusDeadline)
 	defer cancel()
 	response, err := fanout.Any(ctx, s.Nodes(), fanout.Call[*ringmodv1.StatusResponse]{
@@ -70,7 +70,7 @@ func (s *Source) fetch(ctx context.Context) cluster.Status {
 		Remote:  fanout.Unary(ringmodv1.NewAdminServiceClient, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{}),
 	})
 	if err == nil {
-		return cluster.Status{Response: response, Time: time.Now()}
+		return clusterpage.Status{Response: response, Time: time.Now()}
 	}
 	status := s.local()
 	if !s.HasNode && ctx.Err() == nil {
@@ -89,16 +89,16 @@ func markNodesDown(r *ringmodv1.StatusResponse, view *ring.View) {
 	}
 }
 
-type recentStatus struct{ work.Memo[cluster.Status] }
+type recentStatus struct{ work.Memo[clusterpage.Status] }
 
 // get returns a recent status, calling fetch if the cached one has expired. It returns false if
 // fetch is slow and there is no recent status. The fetch then keeps running for later callers.
-func (r *recentStatus) get(ctx context.Context, fetch func(context.Context) cluster.Status) (cluster.Status, bool) {
+func (r *recentStatus) get(ctx context.Context, fetch func(context.Context) clusterpage.Status) (clusterpage.Status, bool) {
 	wait := firstWait
 	if _, at := r.Last(); time.Since(at) < statusMaxAge-refreshWait {
 		wait = refreshWait
 	}
-	work.AwaitFor(ctx, r.Refresh(statusTTL, func() cluster.Status { return fetch(context.WithoutCancel(ctx)) }), wait)
+	work.AwaitFor(ctx, r.Refresh(statusTTL, func() clusterpage.Status { return fetch(context.WithoutCancel(ctx)) }), wait)
 	status, at := r.Last()
 	return status, time.Since(at) <= statusMaxAge
 }

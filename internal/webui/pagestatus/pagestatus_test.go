@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
-	"github.com/ringmod/ringmod/internal/webui/cluster"
+	"github.com/ringmod/ringmod/internal/webui/clusterpage"
 )
 
 func TestPageViewsShareOneStatusRequest(t *testing.T) {
@@ -19,10 +19,10 @@ func TestPageViewsShareOneStatusRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c recentStatus
 		var calls atomic.Int32
-		fetch := func(context.Context) cluster.Status {
+		fetch := func(context.Context) clusterpage.Status {
 			calls.Add(1)
 			time.Sleep(refreshWait / 2)
-			return cluster.Status{Time: time.Now()}
+			return clusterpage.Status{Time: time.Now()}
 		}
 		for round := range int32(3) {
 			var views sync.WaitGroup
@@ -47,11 +47,11 @@ func TestPageViewsWaitOnlyBrieflyForAHungStatusRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var c recentStatus
-		c.Set(cluster.Status{Time: time.Now()})
+		c.Set(clusterpage.Status{Time: time.Now()})
 		time.Sleep(statusTTL)
-		hung := func(context.Context) cluster.Status {
+		hung := func(context.Context) clusterpage.Status {
 			<-t.Context().Done()
-			return cluster.Status{}
+			return clusterpage.Status{}
 		}
 		start := time.Now()
 		if _, ok := c.get(t.Context(), hung); !ok || time.Since(start) != refreshWait {

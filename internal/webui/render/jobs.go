@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/webui/render/fileview"
 	"github.com/ringmod/ringmod/internal/webui/render/godoc"
 	"github.com/ringmod/ringmod/internal/webui/render/markdown"
-	"github.com/ringmod/ringmod/internal/webui/render/source"
 	"github.com/ringmod/ringmod/internal/webui/render/ziptree"
 )
 
@@ -81,7 +81,7 @@ func (j *job) run(file *os.File) error {
 	case j.View == packageView && d != nil:
 		return j.documentation(d)
 	case j.View == sourceView && d != nil:
-		j.send(result{Source: source.List(d, j.Links)})
+		j.send(result{Source: fileview.List(d, j.Links)})
 		return nil
 	case j.View == sourceView && f != nil:
 		return j.file(f)
@@ -132,7 +132,7 @@ func (j *job) finish(res result, formatReadme func()) {
 }
 
 func (j *job) file(f *ziptree.File) error {
-	plain, err := source.File(f, false)
+	plain, err := fileview.File(f, false)
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (j *job) file(f *ziptree.File) error {
 	}
 	plain.Limit = strings.TrimSpace(limitPlain + " " + plain.Limit)
 	j.send(result{Source: plain})
-	highlighted, err := source.File(f, true)
+	highlighted, err := fileview.File(f, true)
 	if err == nil {
 		j.send(result{Source: highlighted})
 	}
@@ -160,8 +160,8 @@ func (j *job) readme(d *ziptree.Dir) (readme *Readme, format func(), err error) 
 	if err != nil {
 		return nil, nil, err
 	}
-	text := source.Normalize(data)
-	readme = &Readme{Name: source.VisibleName(f.Name), URL: j.Links.Source(f.Name), HTML: source.Preformatted(text)}
+	text := fileview.Normalize(data)
+	readme = &Readme{Name: fileview.VisibleName(f.Name), URL: j.Links.Source(f.Name), HTML: fileview.Preformatted(text)}
 	if f.Size > maxReadme {
 		readme.Limit = limitReadmeSize
 	} else if isMarkdown {

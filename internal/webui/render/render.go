@@ -17,22 +17,22 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/sys/worker"
-	"github.com/ringmod/ringmod/internal/webui/render/content"
-	"github.com/ringmod/ringmod/internal/webui/render/source"
+	"github.com/ringmod/ringmod/internal/webui/render/fileview"
+	"github.com/ringmod/ringmod/internal/webui/render/rendered"
 )
 
-// The arguments and results of a Renderer; see package content.
+// The arguments and results of a Renderer; see package rendered.
 //
 //nolint:revive // the types are documented where they are declared
 type (
-	Links    = content.Links
-	Overview = content.Overview
-	Summary  = content.Summary
-	Readme   = content.Readme
-	Package  = content.Package
-	Decl     = content.Decl
-	Example  = content.Example
-	Source   = content.Source
+	Links    = rendered.Links
+	Overview = rendered.Overview
+	Summary  = rendered.Summary
+	Readme   = rendered.Readme
+	Package  = rendered.Package
+	Decl     = rendered.Decl
+	Example  = rendered.Example
+	Source   = rendered.Source
 )
 
 // ErrBusy reports that the queue is full or that a job waited in it for too long.
@@ -98,7 +98,7 @@ func (r *Renderer) Package(ctx context.Context, zipPath string, m module.Version
 	if err != nil {
 		return nil, err
 	}
-	name := source.VisibleName(dir)
+	name := fileview.VisibleName(dir)
 	out := cmp.Or(res.Package, &Package{Summary: Summary{Dir: name, ImportPath: path.Join(m.Path, name), URL: l.Package(dir)}, Limit: limitNothing})
 	out.Transient = transient
 	return out, nil
@@ -110,7 +110,7 @@ func (r *Renderer) Source(ctx context.Context, zipPath string, m module.Version,
 	if err != nil {
 		return nil, err
 	}
-	out := cmp.Or(res.Source, &Source{Name: source.VisibleName(name), Limit: limitNothing})
+	out := cmp.Or(res.Source, &Source{Name: fileview.VisibleName(name), Limit: limitNothing})
 	out.Transient = transient
 	return out, nil
 }

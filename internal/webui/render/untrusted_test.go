@@ -12,9 +12,9 @@ import (
 
 	"golang.org/x/net/html"
 
+	"github.com/ringmod/ringmod/internal/webui/render/fileview"
 	"github.com/ringmod/ringmod/internal/webui/render/godoc"
 	"github.com/ringmod/ringmod/internal/webui/render/markdown"
-	"github.com/ringmod/ringmod/internal/webui/render/source"
 	"github.com/ringmod/ringmod/internal/webui/render/ziptree"
 )
 
@@ -211,11 +211,11 @@ func FuzzOutputIsInert(f *testing.F) {
 	}
 	f.Add("\nfunc (T[K]) M(a, b io.Reader) {}\nvar V = T{F: func() {}}\n/* a\r\nb */ 'x")
 	f.Fuzz(func(t *testing.T, text string) {
-		text = source.Normalize([]byte(text))
+		text = fileview.Normalize([]byte(text))
 		if out, err := markdown.Render(text, "", testLinks.Source); err == nil {
 			checkHTML(t, string(out))
 		}
-		for line := range strings.Lines(string(source.Highlight(text, nil))) {
+		for line := range strings.Lines(string(fileview.Highlight(text, nil))) {
 			checkHTML(t, line)
 		}
 		data := string(zipOf(t, files{"a.go": goFileWith(text), "b.go": "package m\n" + text, "a_test.go": "package m\nfunc Example() {" + text + "}"}))

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/node/store"
 )
@@ -63,7 +63,7 @@ func (s Source) page(ctx context.Context, prefix, from string, before time.Time)
 }
 
 // ErrRebuilding means that a pass may have missed objects.
-var ErrRebuilding = &cache.Error{Reason: cache.Busy, Text: "the node is rebuilding its index; retry when 'ringmod status' no longer reports index-rebuilding"}
+var ErrRebuilding = &cacheapi.Error{Reason: cacheapi.Busy, Text: "the node is rebuilding its index; retry when 'ringmod status' no longer reports index-rebuilding"}
 
 // Each visits the objects with a prefix that were last checked before a time, in pages that may be empty.
 func (s Source) Each(ctx context.Context, prefix string, before time.Time, visit func([]store.Stale) error) error {

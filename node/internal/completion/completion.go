@@ -20,7 +20,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/target"
@@ -172,8 +172,8 @@ func (c *Completer) fetch(ctx context.Context, files []target.Target) (final boo
 }
 
 func isFinal(err error) bool {
-	reason := cache.ReasonOf(err)
-	return err == nil || reason.Missing() || reason == cache.Purged || reason == cache.Mismatch
+	reason := cacheapi.ReasonOf(err)
+	return err == nil || reason.Missing() || reason == cacheapi.Purged || reason == cacheapi.Mismatch
 }
 
 // findIncomplete adds the incomplete versions among the changed objects to the table.

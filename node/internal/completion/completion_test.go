@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/local"
@@ -53,9 +53,9 @@ func (f *fixture) fetch(_ context.Context, t target.Target) error {
 	f.mu.Unlock()
 	switch host, _, _ := strings.Cut(t.Path, "/"); host {
 	case "down.example":
-		return &cache.Error{Reason: cache.Broken}
+		return &cacheapi.Error{Reason: cacheapi.Broken}
 	case "gone.example":
-		return &cache.Error{Reason: cache.NotFound}
+		return &cacheapi.Error{Reason: cacheapi.NotFound}
 	}
 	f.put(t.String())
 	return nil

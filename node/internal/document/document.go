@@ -16,17 +16,17 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/jobs"
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -52,13 +52,13 @@ type Config struct {
 	Jobs   *jobs.Jobs
 	Routes *route.Routes
 	Purges Purges
-	Object func(ctx context.Context, req cache.Request) (*cache.Object, error) // serves immutable objects
+	Object func(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) // serves immutable objects
 	Log    *slog.Logger
 
-	Inventories Inventories            // may be nil
-	Regions     Regions                // may be nil
-	Hangs       Hangs                  // may be nil
-	Archived    *archivefile.Documents // may be nil
+	Inventories Inventories          // may be nil
+	Regions     Regions              // may be nil
+	Hangs       Hangs                // may be nil
+	Archived    *writeonce.Documents // may be nil
 	// IndexedBelow, if set, reports whether the module index has a module below a path.
 	IndexedBelow func(path string) bool
 	// NewLatest, if set, is called when upstream lists a new latest version of a stored module. It must not block.
@@ -72,7 +72,7 @@ type Documents struct {
 	replaceLock work.KeyLock // per document; held while replacing it
 	listLock    work.KeyLock // per module; held while adding a version to its list
 
-	zips            probe.Zips
+	zips            pkgpath.Zips
 	importRefreshes *lru.Cache[string, time.Time] // by module: when Name last requested its list
 	compared        *lru.Cache[string, time.Time] // by document: when newest last asked the other nodes
 	mu              sync.Mutex
@@ -87,7 +87,7 @@ func New(cfg Config) *Documents {
 	importRefreshes, _ := lru.New[string, time.Time](maxImportRefreshes)
 	compared, _ := lru.New[string, time.Time](maxCompared)
 	return &Documents{
-		Config: cfg, zips: probe.Zips{Log: cfg.Log}, importRefreshes: importRefreshes, compared: compared, unclaimed: map[string]*prefetched{},
+		Config: cfg, zips: pkgpath.Zips{Log: cfg.Log}, importRefreshes: importRefreshes, compared: compared, unclaimed: map[string]*prefetched{},
 		refreshes: map[key]*flight{}, failures: map[string]failure{}, renewed: map[string]uint64{},
 	}
 }
@@ -96,21 +96,21 @@ func New(cfg Config) *Documents {
 type response struct {
 	store.Document
 
-	source cache.Source
+	source cacheapi.Source
 	stale  bool
 }
 
 // Get serves a list, @latest or query, omitting purged versions.
-func (d *Documents) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (d *Documents) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	a, err := d.getFiltered(ctx, req)
-	forClient := req.Mode != cache.Coordinate && !req.Ahead
+	forClient := req.Mode != cacheapi.Coordinate && !req.Ahead
 	if isPurgedLatest(req.Target, err) && forClient {
 		a, err = d.nextLatest(ctx, req, err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if req.Target.Kind == target.Latest && !a.Fetched.IsZero() && forClient && req.Mode != cache.Peek {
+	if req.Target.Kind == target.Latest && !a.Fetched.IsZero() && forClient && req.Mode != cacheapi.Peek {
 		a = d.supersede(ctx, req, a)
 	}
 	d.Jobs.Metrics.Answered(req.Target.Kind, a.source)
@@ -129,7 +129,7 @@ func (d *Documents) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 
 // getFiltered returns the document for req without purged versions. It fails if the module or the
 // selected version is purged.
-func (d *Documents) getFiltered(ctx context.Context, req cache.Request) (response, error) {
+func (d *Documents) getFiltered(ctx context.Context, req cacheapi.Request) (response, error) {
 	t := req.Target
 	a, err := d.getUnfiltered(ctx, req)
 	if err == nil {
@@ -144,11 +144,11 @@ func (d *Documents) getFiltered(ctx context.Context, req cache.Request) (respons
 
 // getUnfiltered returns the document for req, including purged versions. If it is a stale list,
 // newly cached or archived versions are added to it, except in Peek mode.
-func (d *Documents) getUnfiltered(ctx context.Context, req cache.Request) (response, error) {
+func (d *Documents) getUnfiltered(ctx context.Context, req cacheapi.Request) (response, error) {
 	if req.Ahead {
 		return d.prefetch(ctx, req)
 	}
-	if req.Mode == cache.Peek {
+	if req.Mode == cacheapi.Peek {
 		return d.peek(ctx, req)
 	}
 	a, err := d.getOrRefresh(ctx, req)
@@ -159,16 +159,16 @@ func (d *Documents) getUnfiltered(ctx context.Context, req cache.Request) (respo
 }
 
 // peek returns the stored document. Peers accept no locally resolved response, but replicate a sourceless list.
-func (d *Documents) peek(ctx context.Context, req cache.Request) (response, error) {
+func (d *Documents) peek(ctx context.Context, req cacheapi.Request) (response, error) {
 	doc := d.stored(ctx, req.Target)
 	if d.isUsable(doc) || (req.Hops > 0 && isSourceless(doc)) {
-		return response{doc, cache.Disk, !d.isFresh(req.Target, doc)}, nil
+		return response{doc, cacheapi.Disk, !d.isFresh(req.Target, doc)}, nil
 	}
 	return response{}, fault.NotCached(req.Target)
 }
 
 // getOrRefresh returns the stored document, a refreshed one, or one resolved without upstream.
-func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (response, error) {
+func (d *Documents) getOrRefresh(ctx context.Context, req cacheapi.Request) (response, error) {
 	t := req.Target
 	doc := d.stored(ctx, t)
 	fresh, usable := d.isFresh(t, doc), d.isUsable(doc)
@@ -182,10 +182,10 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (respon
 		fresh, offline = false, fault.Offline(t)
 	}
 	switch {
-	case req.Scope == cache.Downloadable:
+	case req.Scope == cacheapi.Downloadable:
 		return d.withoutUpstream(ctx, req, doc, fault.NotCached(t))
 	case fresh && (age < refreshAfter || !mayFetch || backingOff):
-		return response{doc, cache.Disk, false}, nil
+		return response{doc, cacheapi.Disk, false}, nil
 	case !mayFetch:
 		return d.withoutUpstream(ctx, req, doc, offline)
 	case backingOff && usable && !isSourceless(doc):
@@ -196,8 +196,8 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (respon
 	}
 	r, started, err := d.refresh(ctx, req, doc)
 	switch {
-	case fresh && (r == nil || req.Mode != cache.Coordinate): // the refresh continues in the background
-		return response{doc, cache.Disk, false}, nil
+	case fresh && (r == nil || req.Mode != cacheapi.Coordinate): // the refresh continues in the background
+		return response{doc, cacheapi.Disk, false}, nil
 	case err != nil:
 		return d.withoutUpstream(ctx, req, doc, err)
 	case d.await(ctx, t, r, refreshWait(req, usable, r), req.Mode):
@@ -207,7 +207,7 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (respon
 	case offline != nil && !doc.Fetched.IsZero():
 		return d.withoutUpstream(ctx, req, doc, offline)
 	case usable:
-		return response{doc, cache.Disk, true}, nil
+		return response{doc, cacheapi.Disk, true}, nil
 	case d.isPublished(ctx, t):
 		return d.withoutUpstream(ctx, req, doc, nil)
 	default: // the wait timed out, or Abandon ended it after a disk failure
@@ -218,7 +218,7 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (respon
 // await waits up to limit for r and reports whether it finished. Except in Coordinate mode, it
 // stops early if the module was added by 'ringmod publish'. It checks that repeatedly, because a
 // busy archive may not respond the first time.
-func (d *Documents) await(ctx context.Context, t target.Target, r *flight, limit time.Duration, mode cache.Mode) bool {
+func (d *Documents) await(ctx context.Context, t target.Target, r *flight, limit time.Duration, mode cacheapi.Mode) bool {
 	leave := r.op.Join(ctx)
 	defer func() {
 		if ctx.Err() == nil { // if this client gets a stale response, the next one should not
@@ -226,7 +226,7 @@ func (d *Documents) await(ctx context.Context, t target.Target, r *flight, limit
 		}
 		leave()
 	}()
-	for pause := publishedWait; mode != cache.Coordinate && pause < limit; pause *= 3 {
+	for pause := publishedWait; mode != cacheapi.Coordinate && pause < limit; pause *= 3 {
 		if r.waitFor(ctx, pause-r.waited.Elapsed()) {
 			return true
 		}
@@ -253,10 +253,10 @@ func (d *Documents) stored(ctx context.Context, t target.Target) store.Document 
 // refreshWait returns how long a request waits for r before it gets the stored document. A source that is
 // merely slow is awaited, because the go command would silently select an outdated version. Another node
 // has no use for this node's stale copy. See also DespiteOutage, which ends the wait for a source that hangs.
-func refreshWait(req cache.Request, usable bool, r *flight) time.Duration {
+func refreshWait(req cacheapi.Request, usable bool, r *flight) time.Duration {
 	isBranch := req.Target.Kind == target.Query && !resolve.CanQuery(req.Target.Version)
 	switch {
-	case !usable, req.Mode == cache.Coordinate:
+	case !usable, req.Mode == cacheapi.Coordinate:
 		return 2 * refreshTimeout
 	case r.followsSlowFailure:
 		return retryWait
@@ -268,8 +268,8 @@ func refreshWait(req cache.Request, usable bool, r *flight) time.Duration {
 }
 
 // refreshed returns the result of the finished refresh r, or a fallback if it failed.
-func (d *Documents) refreshed(ctx context.Context, req cache.Request, old store.Document, r *flight, started bool) (response, error) {
-	source := cache.Inflight
+func (d *Documents) refreshed(ctx context.Context, req cacheapi.Request, old store.Document, r *flight, started bool) (response, error) {
+	source := cacheapi.Inflight
 	if started {
 		source = r.source
 	}
@@ -278,14 +278,14 @@ func (d *Documents) refreshed(ctx context.Context, req cache.Request, old store.
 		return d.getOrRefresh(ctx, req)
 	case errors.Is(r.err, jobs.ErrTooMany), errors.Is(r.err, fault.ErrStopping): // the source has not failed, so a fallback could hide a version
 		return response{}, r.err
-	case req.Mode == cache.Coordinate && cache.IsUnreachable(r.err): // fail, so that the calling node tries the next coordinator instead of getting a stale response
+	case req.Mode == cacheapi.Coordinate && cacheapi.IsUnreachable(r.err): // fail, so that the calling node tries the next coordinator instead of getting a stale response
 		return response{}, r.err
-	case cache.ReasonOf(r.err) == cache.NotCached: // no node has an upstream
+	case cacheapi.ReasonOf(r.err) == cacheapi.NotCached: // no node has an upstream
 		return d.withoutUpstream(ctx, req, d.stored(ctx, req.Target), r.err)
 	case r.err != nil:
 		return d.withoutUpstream(ctx, req, old, r.err)
 	case r.doc.Fetched.IsZero() && r.stale && d.isUsable(old):
-		return response{old, cache.Disk, true}, nil
+		return response{old, cacheapi.Disk, true}, nil
 	default:
 		return response{r.doc, source, r.stale}, nil
 	}

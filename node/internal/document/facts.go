@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/route"
@@ -71,7 +71,7 @@ func (f *facts) available() resolve.Inventory {
 
 // module converts f to the resolver's input. Its Read function starts a fill only if mode allows
 // one, and only for a file that some node has cached, unless fetch is set.
-func (f *facts) module(ctx context.Context, mode cache.Mode, fetch bool) *resolve.Module {
+func (f *facts) module(ctx context.Context, mode cacheapi.Mode, fetch bool) *resolve.Module {
 	deadline := time.Now().Add(readTimeout)
 	return &resolve.Module{
 		Path: f.path, Listed: f.listed, Available: f.available(),
@@ -87,7 +87,7 @@ func (f *facts) module(ctx context.Context, mode cache.Mode, fetch bool) *resolv
 }
 
 // read returns a .info or .mod from the first source that has it, local disk first, or nil.
-func (f *facts) read(ctx context.Context, version string, file resolve.Files, mode cache.Mode, fetch bool) []byte {
+func (f *facts) read(ctx context.Context, version string, file resolve.Files, mode cacheapi.Mode, fetch bool) []byte {
 	t, err := file.Target(f.path, version)
 	cached := f.cached.Has(version, file)
 	if err != nil || ctx.Err() != nil {
@@ -108,9 +108,9 @@ func (f *facts) read(ctx context.Context, version string, file resolve.Files, mo
 		}
 	}
 	if err != nil && route.MayFill(mode) && (cached || fetch) {
-		obj, err = f.Object(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Whole: true})
+		obj, err = f.Object(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill, Whole: true})
 	}
-	if data, err := cache.ReadAtMost(obj, err, upstream.Limit(t.Kind)); err == nil {
+	if data, err := cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind)); err == nil {
 		return data
 	}
 	return nil

@@ -7,13 +7,13 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/absence"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -21,17 +21,17 @@ import (
 // reason, or nil if upstream was not contacted. If upstream is off or no longer has the module, the
 // response is normally computed from the cached and archived versions. During an outage, the source's last
 // response is repeated. Without one the request fails, so that no client silently gets an older version.
-func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc store.Document, cause error) (response, error) {
+func (d *Documents) withoutUpstream(ctx context.Context, req cacheapi.Request, doc store.Document, cause error) (response, error) {
 	t, f := req.Target, &fallback{req: req, cause: cause}
 	if f.needsSource() {
 		doc = d.newest(ctx, t, doc)
 	}
 	usable := d.isUsable(doc)
 	switch {
-	case cache.ReasonOf(cause) == cache.Purged, f.offline() && req.Mode == cache.Coordinate: // if this node is offline, defer to the calling node, which may have an upstream
+	case cacheapi.ReasonOf(cause) == cacheapi.Purged, f.offline() && req.Mode == cacheapi.Coordinate: // if this node is offline, defer to the calling node, which may have an upstream
 		return response{}, cause
 	case usable && d.prefersStored(f):
-		return response{doc, cache.Disk, true}, nil
+		return response{doc, cacheapi.Disk, true}, nil
 	case t.Kind == target.Query && !resolve.CanQuery(t.Version):
 		return response{}, f.failure()
 	}
@@ -39,7 +39,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	f.facts = d.factsOf(ctx, t.Path, f.list.Body)
 	f.readArchive(ctx, !usable)
 	if usable && !f.archiveKnown {
-		return response{doc, cache.Disk, true}, nil
+		return response{doc, cacheapi.Disk, true}, nil
 	}
 	var indexed []string
 	if !f.offline() {
@@ -47,7 +47,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	}
 	if f.needsSource() && f.archive.Done {
 		if doc = d.orArchived(ctx, t, doc); d.isUsable(doc) {
-			return response{doc, cache.Archive, true}, nil
+			return response{doc, cacheapi.Archive, true}, nil
 		}
 	}
 	if f.needsSource() && f.wouldGuess(ctx) {
@@ -64,7 +64,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 type fallback struct {
 	*facts
 
-	req          cache.Request
+	req          cacheapi.Request
 	cause        error
 	list         store.Document // the module's version list
 	archive      *route.ArchiveRead
@@ -72,14 +72,14 @@ type fallback struct {
 }
 
 // final reports whether upstream is off or lacks the module, so that a retry would not help.
-func (f *fallback) final() bool { return cache.ReasonOf(f.cause).Absent() }
+func (f *fallback) final() bool { return cacheapi.ReasonOf(f.cause).Absent() }
 
-func (f *fallback) offline() bool { return cache.ReasonOf(f.cause) == cache.NotCached }
+func (f *fallback) offline() bool { return cacheapi.ReasonOf(f.cause) == cacheapi.NotCached }
 
 func (f *fallback) outage() bool { return f.cause != nil && !f.final() }
 
 // needsSource reports whether the request covers versions that only the source knows.
-func (f *fallback) needsSource() bool { return !f.final() && f.req.Scope == cache.AllVersions }
+func (f *fallback) needsSource() bool { return !f.final() && f.req.Scope == cacheapi.AllVersions }
 
 func (f *fallback) failure() error { return cmp.Or(f.cause, fault.NotCached(f.req.Target)) }
 
@@ -92,7 +92,7 @@ func (d *Documents) prefersStored(f *fallback) bool {
 // readArchive adds the archived versions to the facts.
 func (f *fallback) readArchive(ctx context.Context, retry bool) {
 	f.archive = &route.ArchiveRead{}
-	if f.req.Scope != cache.Downloadable { // a Downloadable request lists only versions that need no fill, which excludes the archive
+	if f.req.Scope != cacheapi.Downloadable { // a Downloadable request lists only versions that need no fill, which excludes the archive
 		f.archive = f.Routes.ReadArchiveVersions(ctx, f.req.Target, true, f.archived)
 	}
 	useCatalogs := f.cause != nil && !f.offline()
@@ -131,7 +131,7 @@ func (f *fallback) wasPublished(ctx context.Context) bool {
 	}
 	f.locate(ctx, f.indexed(ctx, f.path), resolve.Info)
 	versions := f.available().With(resolve.Info)
-	return len(versions) > 0 && archivefile.IsPublished(f.module(ctx, cache.OnlyIfCached, false).Read(slices.MaxFunc(versions, resolve.CompareLatest), resolve.Info))
+	return len(versions) > 0 && writeonce.IsPublished(f.module(ctx, cacheapi.OnlyIfCached, false).Read(slices.MaxFunc(versions, resolve.CompareLatest), resolve.Info))
 }
 
 // readPeers adds other nodes' files to the facts, and reports whether they are complete.
@@ -148,7 +148,7 @@ func (f *fallback) readPeers(ctx context.Context, indexed []string) bool {
 func (f *fallback) compute(ctx context.Context, peersKnown bool) (response, error) {
 	m := f.module(ctx, f.req.Mode, false)
 	unreachable := slices.DeleteFunc(m.Available.With(resolve.Unreachable), func(v string) bool { return m.Available.Has(v, resolve.Zip) || m.Excluded(v) })
-	if f.req.Scope != cache.Downloadable { // keep offering them, so that no client silently gets an older version
+	if f.req.Scope != cacheapi.Downloadable { // keep offering them, so that no client silently gets an older version
 		m.Available.Merge(resolve.CompleteInventory(unreachable...))
 	}
 	if m.Offline = f.final(); !m.Offline { // upstream may be only temporarily down, so list all versions that are known to exist
@@ -158,21 +158,21 @@ func (f *fallback) compute(ctx context.Context, peersKnown bool) (response, erro
 		}
 	}
 	uncertain := f.maySelectWrongVersion(m)
-	a := response{source: cache.Disk, stale: !f.final() || !f.archiveKnown || !peersKnown || len(unreachable) > 0 || uncertain}
+	a := response{source: cacheapi.Disk, stale: !f.final() || !f.archiveKnown || !peersKnown || len(unreachable) > 0 || uncertain}
 	if f.archive.Done {
-		a.source = cache.Archive
+		a.source = cacheapi.Archive
 	}
 	var selected string
 	switch a.Body, selected = bodyOf(m, f.req.Target); {
-	case a.Body != nil && uncertain && f.req.Scope == cache.AllVersions:
-		return response{}, cache.UnreachableCopy()
+	case a.Body != nil && uncertain && f.req.Scope == cacheapi.AllVersions:
+		return response{}, cacheapi.UnreachableCopy()
 	case a.Body != nil:
 		return a, nil
 	case len(unreachable) > 0 && !f.outage():
-		return response{}, absence.Combine(f.failure(), cache.UnreachableCopy())
+		return response{}, absence.Combine(f.failure(), cacheapi.UnreachableCopy())
 	case m.Available.Has(selected, resolve.Complete):
-		return response{}, &cache.Error{Reason: cache.Busy, RetryAfter: shortTTL, Text: "cannot read the .info file of the selected version of " + f.path}
-	case f.req.Scope == cache.AnyFile && len(m.Available) > 0:
+		return response{}, &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: shortTTL, Text: "cannot read the .info file of the selected version of " + f.path}
+	case f.req.Scope == cacheapi.AnyFile && len(m.Available) > 0:
 		a.Body = resolve.FormatList(nil)
 		return a, nil
 	case !f.archiveKnown:

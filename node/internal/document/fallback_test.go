@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fill"
@@ -54,18 +54,18 @@ func fallbackCases() []fallbackCase {
 // fallbackResult is a response, or the reason and the source of an error.
 type fallbackResult struct {
 	body         string
-	source       cache.Source
+	source       cacheapi.Source
 	stale, dated bool
 
-	reason cache.Reason
+	reason cacheapi.Reason
 	blamed string
 }
 
 var fallbackCauses = map[string]error{
-	"outage":    &cache.Error{Reason: cache.Slow, Source: "cause"},
-	"offline":   &cache.Error{Reason: cache.NotCached, Source: "cause"},
-	"not found": &cache.Error{Reason: cache.NotFound, Source: "cause"},
-	"purged":    &cache.Error{Reason: cache.Purged, Source: "cause"},
+	"outage":    &cacheapi.Error{Reason: cacheapi.Slow, Source: "cause"},
+	"offline":   &cacheapi.Error{Reason: cacheapi.NotCached, Source: "cause"},
+	"not found": &cacheapi.Error{Reason: cacheapi.NotFound, Source: "cause"},
+	"purged":    &cacheapi.Error{Reason: cacheapi.Purged, Source: "cause"},
 }
 
 func TestResponseWithoutUpstreamFollowsTheDecisionTable(t *testing.T) {
@@ -96,8 +96,8 @@ type fallbackRow struct {
 
 func (c fallbackCase) documentRows() []fallbackRow {
 	usable, offline := c.stored == "usable", c.cause == "offline"
-	stored := fallbackResult{body: bodyWith(c.target(), inStoredDocument), source: cache.Disk, stale: true, dated: true}
-	remote := fallbackResult{body: bodyWith(c.target(), inOtherRegion, inRemoteDocument), source: cache.Disk, stale: true, dated: true}
+	stored := fallbackResult{body: bodyWith(c.target(), inStoredDocument), source: cacheapi.Disk, stale: true, dated: true}
+	remote := fallbackResult{body: bodyWith(c.target(), inOtherRegion, inRemoteDocument), source: cacheapi.Disk, stale: true, dated: true}
 	knowsList := c.cluster == "version, list" || (c.stored == "sourceless" && c.file == "@v/list")
 	return []fallbackRow{
 		{"a purge is final", c.cause == "purged", c.failure()},
@@ -114,9 +114,9 @@ func (c fallbackCase) documentRows() []fallbackRow {
 
 func (c fallbackCase) computedRows() []fallbackRow {
 	versions := c.available()
-	empty := fallbackResult{source: cache.Disk, stale: c.temporary() || c.archiveUnknown() || strings.HasPrefix(c.cluster, "unresponsive")}
+	empty := fallbackResult{source: cacheapi.Disk, stale: c.temporary() || c.archiveUnknown() || strings.HasPrefix(c.cluster, "unresponsive")}
 	if c.archived() {
-		empty.source = cache.Archive
+		empty.source = cacheapi.Archive
 	}
 	computed := empty
 	computed.body = bodyWith(c.target(), versions...)
@@ -124,10 +124,10 @@ func (c fallbackCase) computedRows() []fallbackRow {
 	mayDowngrade := newerIsListed || c.file == "@v/v1.info" && c.temporary()
 	unreadable := c.file != "@v/list" && c.cluster == "version, unreadable"
 	return []fallbackRow{
-		{"an unreadable version is not skipped", unreadable && !mayDowngrade, fallbackResult{reason: cache.Busy}},
+		{"an unreadable version is not skipped", unreadable && !mayDowngrade, fallbackResult{reason: cacheapi.Busy}},
 		{"available versions are served, unless that may be a downgrade", len(versions) > 0 && !mayDowngrade, computed},
 		{"any file proves that the module exists", c.request == "any file" && (c.disk != "empty" || len(versions) > 0), empty},
-		{"an unread archive rules out a 404", c.cause != "outage" && c.archiveUnknown(), fallbackResult{reason: cache.Broken, blamed: "archive"}},
+		{"an unread archive rules out a 404", c.cause != "outage" && c.archiveUnknown(), fallbackResult{reason: cacheapi.Broken, blamed: "archive"}},
 		{"otherwise the cause stands", true, c.failure()},
 	}
 }
@@ -142,9 +142,9 @@ func (c fallbackCase) needsSource() bool {
 
 func (c fallbackCase) failure() fallbackResult {
 	if c.cause == "not contacted" {
-		return fallbackResult{reason: cache.NotCached}
+		return fallbackResult{reason: cacheapi.NotCached}
 	}
-	return fallbackResult{reason: cache.ReasonOf(fallbackCauses[c.cause]), blamed: "cause"}
+	return fallbackResult{reason: cacheapi.ReasonOf(fallbackCauses[c.cause]), blamed: "cause"}
 }
 
 // archived reports whether the archive's version is found. Only a request without a usable document waits for it.
@@ -199,12 +199,12 @@ func (c fallbackCase) run(t *testing.T, d *Documents) fallbackResult {
 	default:
 		d.Routes.Peers, d.Regions, d.Inventories = route.AdaptPeers(emptyPeers{}), cluster, cluster.inventory
 	}
-	req := map[string]cache.Request{
-		"fill": {Mode: cache.AllowFill}, "coordinate": {Mode: cache.Coordinate},
-		"downloadable": {Mode: cache.OnlyIfCached, Scope: cache.Downloadable}, "any file": {Mode: cache.OnlyIfCached, Scope: cache.AnyFile},
+	req := map[string]cacheapi.Request{
+		"fill": {Mode: cacheapi.AllowFill}, "coordinate": {Mode: cacheapi.Coordinate},
+		"downloadable": {Mode: cacheapi.OnlyIfCached, Scope: cacheapi.Downloadable}, "any file": {Mode: cacheapi.OnlyIfCached, Scope: cacheapi.AnyFile},
 	}[c.request]
 	req.Target = c.target()
-	d.Object = func(context.Context, cache.Request) (*cache.Object, error) { return nil, fs.ErrNotExist }
+	d.Object = func(context.Context, cacheapi.Request) (*cacheapi.Object, error) { return nil, fs.ErrNotExist }
 	if age, ok := map[string]time.Duration{"usable": 365 * 24 * time.Hour, "sourceless": sourcelessAge}[c.stored]; ok {
 		doc := store.Document{Body: []byte(bodyWith(req.Target, inStoredDocument)), Fetched: time.Now().Add(-age)}
 		if err := d.Store.PutDocument(req.Target.String(), doc); err != nil {
@@ -212,7 +212,7 @@ func (c fallbackCase) run(t *testing.T, d *Documents) fallbackResult {
 		}
 	}
 	r, err := d.withoutUpstream(t.Context(), req, d.stored(t.Context(), req.Target), fallbackCauses[c.cause])
-	if e, ok := errors.AsType[*cache.Error](err); ok {
+	if e, ok := errors.AsType[*cacheapi.Error](err); ok {
 		return fallbackResult{reason: e.Reason, blamed: e.Source}
 	}
 	return fallbackResult{body: string(r.Body), source: r.source, stale: r.stale, dated: !r.Fetched.IsZero()}
@@ -259,7 +259,7 @@ type fallbackCluster struct {
 
 type emptyPeers struct{ route.Peers }
 
-func (emptyPeers) Peek(context.Context, target.Target) (*cache.Object, error) {
+func (emptyPeers) Peek(context.Context, target.Target) (*cacheapi.Object, error) {
 	return nil, fs.ErrNotExist
 }
 

@@ -7,8 +7,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/completion"
@@ -110,7 +110,7 @@ func (d *Documents) Keep(ctx context.Context, t, zip target.Target) (doc store.D
 	if err := d.Purges.Check(t.String()); err != nil {
 		return doc, false, err
 	}
-	coordinator := d.Routes.First(cache.Request{Target: zip})
+	coordinator := d.Routes.First(cacheapi.Request{Target: zip})
 	if doc = d.findNearby(ctx, t, coordinator); doc.Fetched.IsZero() && !coordinator.Self && d.isJustStored(zip) {
 		_ = work.Sleep(ctx, coordinatorLead)
 		doc = d.findNearby(ctx, t, coordinator)
@@ -165,7 +165,7 @@ func (d *Documents) firstInRegion(t target.Target) route.Coordinator {
 func (d *Documents) Coordinates(zip target.Target) bool { return d.firstInRegion(zip).Self }
 
 // peekInRegion opens the copy of t on another node of the region. That usually takes one call.
-func (d *Documents) peekInRegion(ctx context.Context, t target.Target) (*cache.Object, error) {
+func (d *Documents) peekInRegion(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
 	if c := d.firstInRegion(t); !c.Self && d.Regions != nil {
 		if obj, err := d.Regions.Peek(ctx, c.ID, t); err == nil {
 			return obj, nil
@@ -176,7 +176,7 @@ func (d *Documents) peekInRegion(ctx context.Context, t target.Target) (*cache.O
 
 // IsInRegion implements completion.Modules.
 func (d *Documents) IsInRegion(ctx context.Context, t target.Target) bool {
-	return d.Routes.Peers != nil && cache.Discard(d.peekInRegion(ctx, t)) == nil
+	return d.Routes.Peers != nil && cacheapi.Discard(d.peekInRegion(ctx, t)) == nil
 }
 
 func (d *Documents) isJustStored(t target.Target) bool {
@@ -206,7 +206,7 @@ func (d *Documents) fetchToKeep(ctx context.Context, t target.Target, old store.
 			d.save(ctx, t, expired(doc))
 		}
 	} else {
-		_, err = d.getOrRefresh(ctx, cache.Request{Target: t})
+		_, err = d.getOrRefresh(ctx, cacheapi.Request{Target: t})
 	}
 	if isDropped(t, err) {
 		d.save(ctx, t, sourceless(nil))
@@ -221,5 +221,5 @@ var errNotKept = errors.New("the response was not stored")
 
 // isDropped reports whether err, the result of a request for t, proves that no source has the module.
 func isDropped(t target.Target, err error) bool {
-	return t.Kind == target.List && cache.ReasonOf(err).Missing() && !cache.Details(err).Assumed
+	return t.Kind == target.List && cacheapi.ReasonOf(err).Missing() && !cacheapi.Details(err).Assumed
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -13,10 +13,10 @@ import (
 // coordinator passes this error on, so that the calling node can pick the next version, which may
 // be cached only in the caller's region.
 func isPurgedLatest(t target.Target, err error) bool {
-	return t.Kind == target.Latest && cache.ReasonOf(err) == cache.Purged
+	return t.Kind == target.Latest && cacheapi.ReasonOf(err) == cacheapi.Purged
 }
 
-func (d *Documents) list(ctx context.Context, req cache.Request) (_ response, err error) {
+func (d *Documents) list(ctx context.Context, req cacheapi.Request) (_ response, err error) {
 	if req.Target, err = target.ForModule(req.Target.Path, target.List); err != nil {
 		return response{}, err
 	}
@@ -25,7 +25,7 @@ func (d *Documents) list(ctx context.Context, req cache.Request) (_ response, er
 
 // nextLatest replaces a purged @latest with the best listed version. If there is none, it returns
 // the original error, which is passed as cause.
-func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause error) (response, error) {
+func (d *Documents) nextLatest(ctx context.Context, req cacheapi.Request, cause error) (response, error) {
 	a, err := d.list(ctx, req)
 	if err != nil {
 		return response{}, cause
@@ -40,7 +40,7 @@ func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause err
 			return response{}, cause
 		}
 		info, err := d.Object(ctx, req)
-		if a.Body, err = cache.ReadAtMost(info, err, cache.MaxText); cache.ReasonOf(err) != cache.Purged {
+		if a.Body, err = cacheapi.ReadAtMost(info, err, cacheapi.MaxText); cacheapi.ReasonOf(err) != cacheapi.Purged {
 			return a, err
 		}
 		purgedElsewhere[version] = true
@@ -49,7 +49,7 @@ func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause err
 
 // supersede replaces the version in an @latest response if the go command would select a later one
 // that only the cluster has. It requests the module's list only if there is such a version.
-func (d *Documents) supersede(ctx context.Context, req cache.Request, a response) response {
+func (d *Documents) supersede(ctx context.Context, req cacheapi.Request, a response) response {
 	upstream := target.VersionOf(a.Body)
 	f := d.factsOf(ctx, req.Target.Path, d.storedList(ctx, req.Target.Path).Body)
 	d.Routes.ReadArchiveVersions(ctx, req.Target, false, f.archived)

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -83,7 +83,7 @@ func (d *Documents) Name(ctx context.Context, m module.Version) {
 	}
 	// If upstream lacks the module, the request examines all of its files, so do not repeat it for each version.
 	if last, _ := d.importRefreshes.Get(m.Path); !d.Routes.Upstream.Offline() && (old.Fetched.IsZero() || time.Since(last) >= FreshFor) {
-		_, _ = d.untilHanging(ctx, cache.Request{Target: t}, func(ctx context.Context, req cache.Request) (*cache.Object, error) {
+		_, _ = d.untilHanging(ctx, cacheapi.Request{Target: t}, func(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 			_, err := d.getFiltered(ctx, req) // stores upstream's list, if it has one
 			return nil, err
 		})
@@ -150,5 +150,5 @@ func (d *Documents) hasZip(ctx context.Context, m module.Version) bool {
 	if d.Files.Has(store.Unused(ctx), zip) {
 		return true
 	}
-	return d.Routes.Peers != nil && cache.Discard(d.Routes.Peers.Peek(ctx, zip)) == nil
+	return d.Routes.Peers != nil && cacheapi.Discard(d.Routes.Peers.Peek(ctx, zip)) == nil
 }

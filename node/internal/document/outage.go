@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/absence"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/absence"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -35,19 +35,19 @@ type Hangs interface {
 	ServedStale(t target.Target)
 }
 
-var errHanging = &cache.Error{Reason: cache.Slow, Source: "upstream", Text: "the module's source does not respond"}
+var errHanging = &cacheapi.Error{Reason: cacheapi.Slow, Source: "upstream", Text: "the module's source does not respond"}
 
 // DespiteOutage serves a client's request by calling get. If the source fails or hangs, it gives the
-// response that lets the go command go on with the stored modules; see package probe.
-func (d *Documents) DespiteOutage(ctx context.Context, req cache.Request, get getter) (*cache.Object, error) {
-	if req.Mode == cache.OnlyIfCached && req.Target.Kind == target.Info { // it may join the fill that an earlier probe has left
+// response that lets the go command go on with the stored modules; see package pkgpath.
+func (d *Documents) DespiteOutage(ctx context.Context, req cacheapi.Request, get getter) (*cacheapi.Object, error) {
+	if req.Mode == cacheapi.OnlyIfCached && req.Target.Kind == target.Info { // it may join the fill that an earlier probe has left
 		obj, err := d.untilHanging(ctx, req, get)
 		if errors.Is(err, hang.ErrHangs) {
 			err = fault.NotCached(req.Target)
 		}
 		return obj, err
 	}
-	if req.Mode != cache.AllowFill || req.Hops > 0 || req.Ahead || req.Import != nil || !probe.Possible(req.Target) {
+	if req.Mode != cacheapi.AllowFill || req.Hops > 0 || req.Ahead || req.Import != nil || !pkgpath.Possible(req.Target) {
 		return get(ctx, req)
 	}
 	t, start := req.Target, time.Now()
@@ -58,7 +58,7 @@ func (d *Documents) DespiteOutage(ctx context.Context, req cache.Request, get ge
 	if err == nil {
 		d.noteIfStale(ctx, t, obj)
 	}
-	if err == nil || ctx.Err() != nil || !isSourceFailure(cache.Details(err)) {
+	if err == nil || ctx.Err() != nil || !isSourceFailure(cacheapi.Details(err)) {
 		return obj, err
 	}
 	failure := d.evidence(ctx, t, err).Err()
@@ -69,7 +69,7 @@ func (d *Documents) DespiteOutage(ctx context.Context, req cache.Request, get ge
 	return nil, failure
 }
 
-func (d *Documents) noteIfStale(ctx context.Context, t target.Target, obj *cache.Object) {
+func (d *Documents) noteIfStale(ctx context.Context, t target.Target, obj *cacheapi.Object) {
 	repeatsSource := obj.Stale && obj.Age > 0 && !d.Routes.Upstream.Offline()
 	if repeatsSource && d.Hangs != nil && !d.isPublished(ctx, t) {
 		d.Hangs.ServedStale(t)
@@ -87,12 +87,12 @@ func (d *Documents) isInvalidated(ctx context.Context, t target.Target) bool {
 }
 
 // isSourceFailure is false for a failure of this node, because the gateway tries another.
-func isSourceFailure(e *cache.Error) bool {
-	return e.Reason == cache.Broken || e.Reason == cache.Slow || e.Reason == cache.Denied || e.Reason == cache.Busy && (e.Source != "" || e.PartlyAbsent)
+func isSourceFailure(e *cacheapi.Error) bool {
+	return e.Reason == cacheapi.Broken || e.Reason == cacheapi.Slow || e.Reason == cacheapi.Denied || e.Reason == cacheapi.Busy && (e.Source != "" || e.PartlyAbsent)
 }
 
 // untilHanging calls get, but fails with hang.ErrHangs if waiting for it is pointless.
-func (d *Documents) untilHanging(ctx context.Context, req cache.Request, get getter) (*cache.Object, error) {
+func (d *Documents) untilHanging(ctx context.Context, req cacheapi.Request, get getter) (*cacheapi.Object, error) {
 	t, start := req.Target, time.Now()
 	if d.Hangs != nil && d.Hangs.Known(ctx, t) && !d.isInvalidated(ctx, t) {
 		return nil, hang.ErrHangs
@@ -108,14 +108,14 @@ func (d *Documents) untilHanging(ctx context.Context, req cache.Request, get get
 		return hangs && !d.isInvalidated(ctx, t)
 	}
 	// The body of a document or .info stays readable after the context has ended.
-	return hang.Call(ctx, d.Log, isPointless, func(ctx context.Context) (*cache.Object, error) { return get(ctx, req) })
+	return hang.Call(ctx, d.Log, isPointless, func(ctx context.Context) (*cacheapi.Object, error) { return get(ctx, req) })
 }
 
 // whileHanging responds without the source. It calls get only if the client cannot do without the file.
-func (d *Documents) whileHanging(ctx context.Context, req cache.Request, start time.Time, get getter) (*cache.Object, error) {
+func (d *Documents) whileHanging(ctx context.Context, req cacheapi.Request, start time.Time, get getter) (*cacheapi.Object, error) {
 	t := req.Target
 	if !t.Kind.Immutable() {
-		if obj, err := d.getStale(ctx, req); !cache.IsOutage(err) && cache.ReasonOf(err) != cache.NotCached {
+		if obj, err := d.getStale(ctx, req); !cacheapi.IsOutage(err) && cacheapi.ReasonOf(err) != cacheapi.NotCached {
 			return obj, err
 		}
 	}
@@ -130,7 +130,7 @@ func (d *Documents) whileHanging(ctx context.Context, req cache.Request, start t
 		return nil, errHanging
 	}
 	stillHangs := func(ctx context.Context) bool { return time.Since(start) > unknownListDelay && d.Hangs.Known(ctx, t) }
-	obj, err := hang.Call(ctx, d.Log, stillHangs, func(ctx context.Context) (*cache.Object, error) { return get(ctx, req) })
+	obj, err := hang.Call(ctx, d.Log, stillHangs, func(ctx context.Context) (*cacheapi.Object, error) { return get(ctx, req) })
 	if errors.Is(err, hang.ErrHangs) {
 		return nil, errHanging
 	}
@@ -138,8 +138,8 @@ func (d *Documents) whileHanging(ctx context.Context, req cache.Request, start t
 }
 
 // getStale returns the document that a client would get after the source has timed out.
-func (d *Documents) getStale(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	req.Mode = cache.OnlyIfCached
+func (d *Documents) getStale(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	req.Mode = cacheapi.OnlyIfCached
 	return d.Get(ctx, req)
 }
 

@@ -6,9 +6,9 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/absence"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/absence"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
@@ -24,23 +24,23 @@ func (d *Documents) evidence(ctx context.Context, t target.Target, failure error
 		return e
 	}
 	stored := func(withArchive bool) func(string) []string {
-		return func(parent string) []string { return probe.Candidates(t, d.zipVersions(ctx, parent, withArchive)) }
+		return func(parent string) []string { return pkgpath.Candidates(t, d.zipVersions(ctx, parent, withArchive)) }
 	}
 	inParentZip := func() bool {
 		return d.zips.HaveDirectory(ctx, t.Path, stored(false), d.openStored) ||
 			(d.Routes.Archive != nil && d.zips.HaveDirectory(ctx, t.Path, stored(true), d.openStored)) ||
-			(cache.Details(failure).PartlyAbsent && d.isInFetchedParent(ctx, t))
+			(cacheapi.Details(failure).PartlyAbsent && d.isInFetchedParent(ctx, t))
 	}
 	e.Path = absence.Gather(inParentZip, func() absence.Answer { return d.isModule(ctx, t) })
 	return e
 }
 
-// Examine implements probe.Paths.
+// Examine implements pkgpath.Paths.
 func (d *Documents) Examine(ctx context.Context, t target.Target, accept func(context.Context, string) bool) absence.Path {
 	var searched string
 	selected := func(parent string) []string {
 		searched = parent
-		versions := probe.Candidates(t, d.zipVersions(ctx, parent, false))
+		versions := pkgpath.Candidates(t, d.zipVersions(ctx, parent, false))
 		return versions[:min(len(versions), 1)]
 	}
 	return absence.Gather(
@@ -49,13 +49,13 @@ func (d *Documents) Examine(ctx context.Context, t target.Target, accept func(co
 	)
 }
 
-// WasListed implements probe.Paths.
+// WasListed implements pkgpath.Paths.
 func (d *Documents) WasListed(ctx context.Context, path string) bool {
 	list := d.storedList(ctx, path)
 	return len(list.Body) > 0 && !isSourceless(list)
 }
 
-// IsStored implements probe.Paths.
+// IsStored implements pkgpath.Paths.
 func (d *Documents) IsStored(path string) bool {
 	if d.Regions == nil {
 		return false
@@ -72,14 +72,14 @@ func (d *Documents) IsAboveModule(t target.Target) bool {
 // isNearStored reports whether the cluster may be able to respond to t without its source.
 func (d *Documents) isNearStored(ctx context.Context, t target.Target) bool {
 	hasZips := func(path string) bool { return len(d.zipVersions(ctx, path, true)) > 0 }
-	if d.IsAboveModule(t) || slices.ContainsFunc(slices.Collect(probe.Parents(t.Path)), hasZips) {
+	if d.IsAboveModule(t) || slices.ContainsFunc(slices.Collect(pkgpath.Parents(t.Path)), hasZips) {
 		return true
 	}
 	return !t.Kind.Immutable() && (d.isUsable(d.stored(ctx, t)) || d.isModule(ctx, t) != absence.No)
 }
 
 func (d *Documents) hasPublishedParent(ctx context.Context, t target.Target) bool {
-	return slices.ContainsFunc(slices.Collect(probe.Parents(t.Path)), func(parent string) bool { return d.publishedVersion(ctx, parent) != "" })
+	return slices.ContainsFunc(slices.Collect(pkgpath.Parents(t.Path)), func(parent string) bool { return d.publishedVersion(ctx, parent) != "" })
 }
 
 // isModuleHere reports whether this node knows a version of path. Some proxies have an empty list for any directory.
@@ -112,7 +112,7 @@ func (d *Documents) zipVersions(ctx context.Context, path string, withArchive bo
 }
 
 // openStored opens a zip on any node or in the archive.
-func (d *Documents) openStored(ctx context.Context, t target.Target) (*cache.Object, error) {
+func (d *Documents) openStored(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
 	obj, err := d.Files.Open(store.Unused(ctx), t)
 	if err != nil && d.Routes.Peers != nil {
 		obj, err = d.Routes.Peers.Peek(ctx, t)
@@ -134,7 +134,7 @@ func (d *Documents) openStored(ctx context.Context, t target.Target) (*cache.Obj
 // isInFetchedParent fetches the parents' zips, which the go command needs too. That is worthwhile if
 // one source lacks t and another has failed, because the first may have a parent.
 func (d *Documents) isInFetchedParent(ctx context.Context, t target.Target) bool {
-	fetch := func(ctx context.Context, file target.Target) (*cache.Object, error) {
+	fetch := func(ctx context.Context, file target.Target) (*cacheapi.Object, error) {
 		if d.Files.IsPrivate(file) != d.Files.IsPrivate(t) { // no part of a private name may go to a public host
 			return nil, fault.NotCached(file)
 		}
@@ -142,9 +142,9 @@ func (d *Documents) isInFetchedParent(ctx context.Context, t target.Target) bool
 			return nil, err
 		}
 		if file.Kind.Immutable() {
-			return d.Object(ctx, cache.Request{Target: file, Whole: true})
+			return d.Object(ctx, cacheapi.Request{Target: file, Whole: true})
 		}
-		return d.Get(ctx, cache.Request{Target: file})
+		return d.Get(ctx, cacheapi.Request{Target: file})
 	}
-	return d.zips.HaveDirectory(ctx, t.Path, func(parent string) []string { return probe.Resolve(ctx, t, parent, fetch) }, fetch)
+	return d.zips.HaveDirectory(ctx, t.Path, func(parent string) []string { return pkgpath.Resolve(ctx, t, parent, fetch) }, fetch)
 }

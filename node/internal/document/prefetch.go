@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/route"
@@ -32,20 +32,20 @@ type prefetched struct {
 
 // prefetch returns a fresh document for a request that no client is waiting for. It refreshes
 // the document at low priority, and has no fallback if the source fails.
-func (d *Documents) prefetch(ctx context.Context, req cache.Request) (response, error) {
+func (d *Documents) prefetch(ctx context.Context, req cacheapi.Request) (response, error) {
 	t := req.Target
 	if !route.MayFill(req.Mode) || d.Routes.Isolated() || d.Routes.Upstream.Offline() && d.Routes.First(req).Self {
 		return response{}, fault.NotPrefetchable(t)
 	}
 	doc := d.stored(ctx, t)
 	if d.isFresh(t, doc) && !d.Routes.Upstream.Offline() {
-		return response{doc, cache.Disk, false}, nil
+		return response{doc, cacheapi.Disk, false}, nil
 	}
 	if err := d.Jobs.CachedNotFound(t); err != nil {
 		return response{}, err
 	}
 	if p := d.findUnclaimed(t, false); p != nil {
-		return response{p.doc, cache.Disk, false}, p.cachedErr()
+		return response{p.doc, cacheapi.Disk, false}, p.cachedErr()
 	}
 	if _, backingOff := d.backoffState(t); backingOff || d.Hangs != nil && d.Hangs.Known(ctx, t) {
 		return response{}, fault.NotPrefetchable(t)
@@ -62,7 +62,7 @@ func (d *Documents) prefetch(ctx context.Context, req cache.Request) (response, 
 	case <-ctx.Done():
 		return response{}, ctx.Err()
 	}
-	source := cache.Inflight
+	source := cacheapi.Inflight
 	if started {
 		source = r.source
 	}
@@ -83,7 +83,7 @@ func (p *prefetched) cachedErr() error {
 	if p.err == nil {
 		return nil
 	}
-	e := *cache.Details(p.err)
+	e := *cacheapi.Details(p.err)
 	e.RetryAfter = max(shortTTL, min(cmp.Or(e.RetryAfter, FreshFor), FreshFor)-claimTime)
 	return &e
 }
@@ -108,7 +108,7 @@ func (d *Documents) claimOrFetch(ctx context.Context, t target.Target, old store
 	p := r.prefetched // if a client has joined just after the response
 	if p == nil && !r.options.IsPrefetch() {
 		if p = d.findUnclaimed(t, true); p != nil {
-			r.source = cache.Disk
+			r.source = cacheapi.Disk
 		}
 	}
 	if p != nil {
@@ -121,7 +121,7 @@ func (d *Documents) claimOrFetch(ctx context.Context, t target.Target, old store
 		return p.cachedErr()
 	}
 	err := d.fetch(ctx, t, old, r)
-	if r.options.IsPrefetch() && cache.ReasonOf(err).Missing() {
+	if r.options.IsPrefetch() && cacheapi.ReasonOf(err).Missing() {
 		r.prefetched = &prefetched{err: err, order: r.order, from: r.first}
 		return nil
 	}
@@ -149,7 +149,7 @@ func (d *Documents) setResult(ctx context.Context, t target.Target, r *flight, d
 
 // setPriority prepares a new flight for req. The time that a prefetch has run does not count
 // against the first client's wait, so that readahead never causes a stale response.
-func (r *flight) setPriority(req cache.Request) {
+func (r *flight) setPriority(req cacheapi.Request) {
 	if !req.Ahead {
 		r.waited, r.demand = r.op.Stopwatch(), func() {}
 		return
@@ -168,8 +168,8 @@ func (d *Documents) endPrefetch(r *flight, err error) (retry bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	p, name := r.prefetched, r.name
-	if reason := cache.ReasonOf(err); !r.options.IsPrefetch() {
-		return p != nil || err != nil && (r.incomplete || reason == cache.Busy || reason == cache.NotCached)
+	if reason := cacheapi.ReasonOf(err); !r.options.IsPrefetch() {
+		return p != nil || err != nil && (r.incomplete || reason == cacheapi.Busy || reason == cacheapi.NotCached)
 	}
 	if d.refreshes[r.key] == r {
 		delete(d.refreshes, r.key)

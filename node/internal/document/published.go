@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 )
 
 // publishedVersion returns the latest archived version if 'ringmod publish' added it, or else "".
@@ -13,7 +13,7 @@ func (d *Documents) publishedVersion(ctx context.Context, modulePath string) str
 	if err != nil || d.Routes.Archive == nil {
 		return ""
 	}
-	if info := d.Routes.Archive.Text(ctx, latest, d.Jobs.Orders.Latest(modulePath).Given); archivefile.IsPublished(info) {
+	if info := d.Routes.Archive.Text(ctx, latest, d.Jobs.Orders.Latest(modulePath).Given); writeonce.IsPublished(info) {
 		return target.VersionOf(info)
 	}
 	return ""

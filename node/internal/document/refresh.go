@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
@@ -67,7 +67,7 @@ type flight struct {
 	// The result, which is valid once done is closed.
 	doc    store.Document // Fetched is zero if a node computed the document from cached and archived versions
 	stale  bool           // no node could get a fresh document
-	source cache.Source
+	source cacheapi.Source
 	err    error
 
 	prefetched *prefetched // the result of a prefetch, instead of doc
@@ -76,13 +76,13 @@ type flight struct {
 
 // refresh joins the running refresh for req, or starts one if there is none or it predates the
 // latest refresh order. A request from another node joins only a refresh that contacts upstream.
-func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Document) (r *flight, started bool, err error) {
+func (d *Documents) refresh(ctx context.Context, req cacheapi.Request, old store.Document) (r *flight, started bool, err error) {
 	t, first := req.Target, d.Routes.First(req)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	order := d.Jobs.Orders.Latest(t.Path).Number
 	for _, direct := range []bool{true, false} {
-		if r := d.refreshes[key{t.String(), direct}]; r != nil && r.order >= order && (direct || req.Mode != cache.Coordinate) {
+		if r := d.refreshes[key{t.String(), direct}]; r != nil && r.order >= order && (direct || req.Mode != cacheapi.Coordinate) {
 			r.forwards = r.forwards || route.MayForward(req)
 			if !req.Ahead {
 				r.demand()
@@ -94,7 +94,7 @@ func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Do
 	r = &flight{
 		followsSlowFailure: last.slow && time.Since(last.at) < FreshFor,
 		key:                key{t.String(), first.Self}, first: first, forwards: route.MayForward(req), order: order,
-		done: make(chan struct{}), abandoned: make(chan struct{}), source: cache.Upstream,
+		done: make(chan struct{}), abandoned: make(chan struct{}), source: cacheapi.Upstream,
 	}
 	ctx, r.op = queuing.Share(ctx, nil)
 	r.setPriority(req)
@@ -132,7 +132,7 @@ func (d *Documents) finish(r *flight, err error, haveOld bool) {
 	if err == nil && !r.stale {
 		d.markRenewed(r.name, r.order)
 	}
-	if r.stale || err != nil && haveOld && !cache.ReasonOf(err).Absent() {
+	if r.stale || err != nil && haveOld && !cacheapi.ReasonOf(err).Absent() {
 		d.failures[r.name] = failure{time.Now(), r.waited.Active() > retryWait}
 	} else {
 		delete(d.failures, r.name)
@@ -197,7 +197,7 @@ func (d *Documents) fetch(ctx context.Context, t target.Target, old store.Docume
 		}
 		return d.Routes.Forward(ctx, t, c, call.Options{}, func(s *route.Supply) error { return d.receive(ctx, t, s, r) })
 	})
-	if err == nil || cache.ReasonOf(err).Missing() || cache.IsUnreachable(err) && !d.demote(r) {
+	if err == nil || cacheapi.ReasonOf(err).Missing() || cacheapi.IsUnreachable(err) && !d.demote(r) {
 		return err
 	}
 	if r.options.IsPrefetch() {
@@ -206,7 +206,7 @@ func (d *Documents) fetch(ctx context.Context, t target.Target, old store.Docume
 	}
 	// Another node in the region may have a newer document than this one.
 	found, regionErr := d.Routes.Region(ctx, t, func(s *route.Supply) error { return d.receive(ctx, t, s, r) })
-	if found && regionErr == nil && !cache.ReasonOf(err).Absent() && r.doc.Fetched.After(old.Fetched) && d.isUsable(r.doc) {
+	if found && regionErr == nil && !cacheapi.ReasonOf(err).Absent() && r.doc.Fetched.After(old.Fetched) && d.isUsable(r.doc) {
 		r.stale = true
 		return nil
 	}
@@ -275,7 +275,7 @@ func (d *Documents) demote(r *flight) bool {
 
 // joinDirect fetches from upstream on this node, in a separate flight that other nodes can join.
 func (d *Documents) joinDirect(ctx context.Context, t target.Target, old store.Document, r *flight) error {
-	direct, _, err := d.refresh(ctx, cache.Request{Target: t, Mode: cache.Coordinate}, old)
+	direct, _, err := d.refresh(ctx, cacheapi.Request{Target: t, Mode: cacheapi.Coordinate}, old)
 	if err != nil {
 		return err
 	}
@@ -317,7 +317,7 @@ func read(t target.Target, s *route.Supply) (store.Document, error) {
 }
 
 // Take stores another node's document, unless the stored one is newer.
-func (d *Documents) Take(ctx context.Context, t target.Target, obj *cache.Object) error {
+func (d *Documents) Take(ctx context.Context, t target.Target, obj *cacheapi.Object) error {
 	doc, err := read(t, route.NodeSupply(obj))
 	if err == nil {
 		d.save(ctx, t, doc)

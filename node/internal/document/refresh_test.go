@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
@@ -30,7 +30,7 @@ type unreachableUpstream struct{}
 func (unreachableUpstream) Offline() bool { return false }
 
 func (unreachableUpstream) Fetch(context.Context, target.Target, upstream.Validators) (*upstream.Response, error) {
-	return nil, &cache.Error{Reason: cache.Broken, Text: "connection refused"}
+	return nil, &cacheapi.Error{Reason: cacheapi.Broken, Text: "connection refused"}
 }
 
 type noPurges struct{ resolve.None }
@@ -55,7 +55,7 @@ func TestFailedFetchesOfUncachedListsLeaveNoBackoffEntries(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := d.Get(t.Context(), cache.Request{Target: list}); cache.ReasonOf(err) != cache.Broken {
+		if _, err := d.Get(t.Context(), cacheapi.Request{Target: list}); cacheapi.ReasonOf(err) != cacheapi.Broken {
 			t.Fatalf("got %v, want upstream's failure", err)
 		}
 	}
@@ -71,7 +71,7 @@ type hangingUpstream struct{ unreachableUpstream }
 
 func (hangingUpstream) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators) (*upstream.Response, error) {
 	<-ctx.Done()
-	return nil, &cache.Error{Reason: cache.Slow, Text: "no answer"}
+	return nil, &cacheapi.Error{Reason: cacheapi.Slow, Text: "no answer"}
 }
 
 // busyArchive has a published version, but returns nothing for the first two reads.
@@ -100,7 +100,7 @@ func TestPublishedModuleIsServedDespiteAHungUpstreamAndABusyArchive(t *testing.T
 			t.Fatal(err)
 		}
 		began := time.Now()
-		obj, err := d.Get(t.Context(), cache.Request{Target: latest})
+		obj, err := d.Get(t.Context(), cacheapi.Request{Target: latest})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -130,7 +130,7 @@ func (a textArchive) Text(_ context.Context, t target.Target, _ time.Time) []byt
 type emptyUpstream struct{ unreachableUpstream }
 
 func (emptyUpstream) Fetch(context.Context, target.Target, upstream.Validators) (*upstream.Response, error) {
-	return nil, &cache.Error{Reason: cache.NotFound, Text: "404"}
+	return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Text: "404"}
 }
 
 // The list must be served even though it is empty, because the go command does not request @latest
@@ -142,13 +142,13 @@ func TestListIsFoundIfTheArchiveHasOnlyPseudoVersions(t *testing.T) {
 		t.Fatal(err)
 	}
 	d := newDocuments(emptyUpstream{}, textArchive{texts: map[target.Kind]string{target.List: "", target.Latest: `{"Version":"v0.0.0-20260102030405-abcdefabcdef"}`}})
-	obj, err := d.Get(t.Context(), cache.Request{Target: list})
+	obj, err := d.Get(t.Context(), cacheapi.Request{Target: list})
 	if err != nil {
 		t.Fatal(err)
 	}
 	obj.Body.Close()
 	d = newDocuments(emptyUpstream{}, textArchive{texts: map[target.Kind]string{target.List: ""}}) // all versions have been purged
-	if _, err := d.Get(t.Context(), cache.Request{Target: list}); cache.ReasonOf(err) != cache.NotFound {
+	if _, err := d.Get(t.Context(), cacheapi.Request{Target: list}); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 		t.Errorf("got %v, want NotFound", err)
 	}
 }
@@ -183,8 +183,8 @@ func TestVersionsImportedDuringAnOutageAreListedAfterUpstreamRecovers(t *testing
 			}
 			d.Name(t.Context(), m)
 		}
-		list := cache.Request{Target: target.MustParse("example.com/m/@v/list")}
-		if _, err := d.Get(t.Context(), list); cache.ReasonOf(err) != cache.Broken {
+		list := cacheapi.Request{Target: target.MustParse("example.com/m/@v/list")}
+		if _, err := d.Get(t.Context(), list); cacheapi.ReasonOf(err) != cacheapi.Broken {
 			t.Errorf("got %v, want upstream's failure: the list is not known", err)
 		}
 		up.list = "v1.2.0\n"
@@ -192,7 +192,7 @@ func TestVersionsImportedDuringAnOutageAreListedAfterUpstreamRecovers(t *testing
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := cache.ReadAtMost(obj, nil, cache.MaxText); string(got) != "v1.2.0\nv1.0.0\nv1.1.0\n" {
+		if got, err := cacheapi.ReadAtMost(obj, nil, cacheapi.MaxText); string(got) != "v1.2.0\nv1.0.0\nv1.1.0\n" {
 			t.Errorf("%q, %v", got, err)
 		}
 	})

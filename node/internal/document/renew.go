@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
@@ -39,7 +39,7 @@ func (d *Documents) markRenewed(name string, number uint64) {
 	d.renewed[name] = number
 }
 
-type getter func(context.Context, cache.Request) (*cache.Object, error)
+type getter func(context.Context, cacheapi.Request) (*cacheapi.Object, error)
 
 // Renew makes t's coordinator fetch t again; see node.Node.Renew for the results. If this node is
 // the coordinator, the requests are passed to the self callback.
@@ -48,7 +48,7 @@ func (d *Documents) Renew(ctx context.Context, t target.Target, number uint64, s
 	err = failover.Run(ctx, t, failover.First(t), func(c route.Coordinator) (err error) {
 		get := self
 		if !c.Self {
-			get = func(ctx context.Context, req cache.Request) (*cache.Object, error) {
+			get = func(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 				return d.Routes.Peers.Coordinate(ctx, c.ID, req)
 			}
 		}
@@ -60,17 +60,17 @@ func (d *Documents) Renew(ctx context.Context, t target.Target, number uint64, s
 
 // renewAt makes a coordinator fetch t again, and compares its copies from before and after.
 func renewAt(ctx context.Context, t target.Target, number uint64, get getter) (body []byte, changed bool, err error) {
-	old, err := get(ctx, cache.Request{Target: t, Mode: cache.Peek, Hops: 1})
-	before, err := cache.ReadAtMost(old, err, upstream.Limit(t.Kind))
+	old, err := get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.Peek, Hops: 1})
+	before, err := cacheapi.ReadAtMost(old, err, upstream.Limit(t.Kind))
 	had := err == nil
 	if !had && t.Kind == target.Latest {
 		return nil, false, nil // an @latest that the coordinator has not cached needs no refresh
 	}
-	obj, err := get(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Refresh: number})
+	obj, err := get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.Coordinate, Hops: 1, Refresh: number})
 	if isPurgedLatest(t, err) { // not an error: a replacement for the purged version is chosen when a client requests @latest
 		return nil, false, nil
 	}
-	switch body, err = cache.ReadAtMost(obj, err, upstream.Limit(t.Kind)); {
+	switch body, err = cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind)); {
 	case err != nil:
 		return nil, false, err
 	case obj.Stale:
@@ -80,4 +80,4 @@ func renewAt(ctx context.Context, t target.Target, number uint64, get getter) (b
 	}
 }
 
-var errStillStale = &cache.Error{Reason: cache.Broken, Text: "failed to refresh from upstream; the cached data is kept and the next request will retry (see 'ringmod explain')"}
+var errStillStale = &cacheapi.Error{Reason: cacheapi.Broken, Text: "failed to refresh from upstream; the cached data is kept and the next request will retry (see 'ringmod explain')"}

@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -22,32 +22,32 @@ const DiskRetry = 30 * time.Second
 
 // NotCached returns the error for a cache miss in a request that may not fetch t.
 func NotCached(t target.Target) error {
-	return &cache.Error{Reason: cache.NotCached, Text: t.Describe() + " is not in the cache, and the request disables fetching"}
+	return &cacheapi.Error{Reason: cacheapi.NotCached, Text: t.Describe() + " is not in the cache, and the request disables fetching"}
 }
 
 // NotPrefetchable returns the error for a request to prefetch a target that is never prefetched.
 func NotPrefetchable(t target.Target) error {
-	return &cache.Error{Reason: cache.NotCached, Text: t.Describe() + " is not eligible for prefetching"}
+	return &cacheapi.Error{Reason: cacheapi.NotCached, Text: t.Describe() + " is not eligible for prefetching"}
 }
 
 // NoPrefetchSpace returns the error for a prefetch that the disk has no room for.
 func NoPrefetchSpace(err error) error {
-	return &cache.Error{Reason: cache.Busy, Text: "not enough disk space for prefetching", RetryAfter: DiskRetry, Err: err}
+	return &cacheapi.Error{Reason: cacheapi.Busy, Text: "not enough disk space for prefetching", RetryAfter: DiskRetry, Err: err}
 }
 
 // Offline returns the error for a cache miss when there is no source for t.
 func Offline(t target.Target) error {
-	return &cache.Error{Reason: cache.NotCached, Text: t.Describe() + " is not in the cache, which is offline (--offline or --upstream off)"}
+	return &cacheapi.Error{Reason: cacheapi.NotCached, Text: t.Describe() + " is not in the cache, which is offline (--offline or --upstream off)"}
 }
 
 // Stopping returns the error for a request that arrives during shutdown.
 func Stopping() error {
-	return &cache.Error{Reason: cache.Busy, Text: "the cache is shutting down", Err: ErrStopping}
+	return &cacheapi.Error{Reason: cacheapi.Busy, Text: "the cache is shutting down", Err: ErrStopping}
 }
 
 // Unreadable returns the error for a failed read from the local disk.
 func Unreadable(err error) error {
-	return &cache.Error{Reason: cache.Internal, Text: "the cache cannot read its disk", Err: err}
+	return &cacheapi.Error{Reason: cacheapi.Internal, Text: "the cache cannot read its disk", Err: err}
 }
 
 // Disk returns the error for a failed write to the local disk, or Stopping if the store is closed.
@@ -55,8 +55,8 @@ func Disk(err error) error {
 	if errors.Is(err, fs.ErrClosed) {
 		return Stopping()
 	}
-	return &cache.Error{
-		Reason: cache.Busy, Text: "the cache cannot write to its disk", RetryAfter: DiskRetry, Err: fmt.Errorf("%w: %w", ErrDisk, err),
+	return &cacheapi.Error{
+		Reason: cacheapi.Busy, Text: "the cache cannot write to its disk", RetryAfter: DiskRetry, Err: fmt.Errorf("%w: %w", ErrDisk, err),
 	}
 }
 
@@ -65,8 +65,8 @@ var ErrConcurrent = errors.New("another node is fetching this version")
 
 // Prefetch returns the error for a prefetch that has ended with err.
 func Prefetch(err error) error {
-	if _, ok := errors.AsType[*cache.Error](err); ok {
+	if _, ok := errors.AsType[*cacheapi.Error](err); ok {
 		return err
 	}
-	return &cache.Error{Reason: cache.Busy, Text: "the prefetch was abandoned", Err: err}
+	return &cacheapi.Error{Reason: cacheapi.Busy, Text: "the prefetch was abandoned", Err: err}
 }

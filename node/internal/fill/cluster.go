@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/route"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -16,7 +16,7 @@ type Cluster interface {
 	// It also returns an error if a node that did not respond may have one of them.
 	Holdings(ctx context.Context, complete bool, files ...target.Target) (map[string][]*ringmodv1.Holding, error)
 	// Peek opens a node's copy.
-	Peek(ctx context.Context, node string, t target.Target) (*cache.Object, error)
+	Peek(ctx context.Context, node string, t target.Target) (*cacheapi.Object, error)
 	// IsPublishing reports whether this node is publishing the zip t.
 	IsPublishing(t target.Target) bool
 	// WasPurged reports whether the version of t has ever been purged.
@@ -92,7 +92,7 @@ func (f *Fills) useAnyCopy(ctx context.Context, t target.Target, use func(*route
 			continue
 		}
 		if obj, err := f.Cluster.Peek(ctx, node, t); err == nil {
-			obj.Source = cache.Region
+			obj.Source = cacheapi.Region
 			err = use(route.NodeSupply(obj))
 			_ = obj.Body.Close()
 			if err == nil {

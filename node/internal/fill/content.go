@@ -7,7 +7,7 @@ import (
 	"path"
 	"slices"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -38,7 +38,7 @@ type findings struct {
 // checkContent refuses t, which has the hash h1 and comes from s, if the cluster has or had other
 // content for its version. It gathers the evidence, and content.Accept decides. See candidate for goMod.
 func (f *operation) checkContent(ctx context.Context, t target.Target, s *route.Supply, h1 string, goMod []byte) (err error) {
-	if s.Object == nil && (s.Source == cache.Archive || s.H1 != "") {
+	if s.Object == nil && (s.Source == cacheapi.Archive || s.H1 != "") {
 		if err := f.checkNotReplaced(ctx, t, h1); err != nil {
 			return err
 		}
@@ -78,7 +78,7 @@ func (f *operation) originOf(s *route.Supply) content.Origin {
 		return content.Forwarded
 	case f.options.Import != nil:
 		return content.Imported
-	case s.Source == cache.Archive:
+	case s.Source == cacheapi.Archive:
 		return content.Archived
 	}
 	return content.Fetched
@@ -144,35 +144,35 @@ func (found *findings) refusal(c candidate, verdict content.Verdict) error {
 	switch verdict {
 	case content.ConflictsWithCopy:
 		cached := found.Copies[slices.IndexFunc(found.Copies, func(h1 string) bool { return h1 != c.hash })]
-		err := &cache.Error{Reason: cache.Mismatch, Source: "import", Text: "it has hash " + c.hash + ", but the cluster already has this version with hash " + cached}
+		err := &cacheapi.Error{Reason: cacheapi.Mismatch, Source: "import", Text: "it has hash " + c.hash + ", but the cluster already has this version with hash " + cached}
 		if found.Origin == content.Imported {
 			return err
 		}
-		return &cache.Error{Reason: cache.Busy, Text: "the version has changed upstream, and its cached copy cannot be read: try again", Err: err}
+		return &cacheapi.Error{Reason: cacheapi.Busy, Text: "the version has changed upstream, and its cached copy cannot be read: try again", Err: err}
 	case content.ConflictsWithSibling:
-		reason := cache.Mismatch
-		if c.Source == cache.Archive { // a mismatch would mark the archived file as damaged
-			reason = cache.Broken
+		reason := cacheapi.Mismatch
+		if c.Source == cacheapi.Archive { // a mismatch would mark the archived file as damaged
+			reason = cacheapi.Broken
 		}
-		return &cache.Error{Reason: reason, Source: c.Name, Text: "its go.mod differs from that of the cached " + c.sibling.String() +
+		return &cacheapi.Error{Reason: reason, Source: c.Name, Text: "its go.mod differs from that of the cached " + c.sibling.String() +
 			", so the version has changed: use a new version, or purge this one and lift the purge"}
 	case content.ConflictsWithRecord:
 		return found.recordConflict(c)
 	case content.WriteInProgress:
-		return &cache.Error{Reason: cache.Busy, Text: fault.ErrConcurrent.Error() + ": run the import again", Err: fault.ErrConcurrent}
+		return &cacheapi.Error{Reason: cacheapi.Busy, Text: fault.ErrConcurrent.Error() + ": run the import again", Err: fault.ErrConcurrent}
 	case content.CopiesUnknown:
 		return found.copiesErr
 	case content.SiblingUnknown:
-		return &cache.Error{Reason: cache.Busy, Text: "cannot compare it with " + c.sibling.String() + ": " + found.siblingErr.Error(), Err: found.siblingErr}
+		return &cacheapi.Error{Reason: cacheapi.Busy, Text: "cannot compare it with " + c.sibling.String() + ": " + found.siblingErr.Error(), Err: found.siblingErr}
 	default:
-		return &cache.Error{Reason: cache.Busy, Text: fmt.Sprintf("cannot compare it with the recorded hash of %s: %v", found.recordOf, found.recordErr)}
+		return &cacheapi.Error{Reason: cacheapi.Busy, Text: fmt.Sprintf("cannot compare it with the recorded hash of %s: %v", found.recordOf, found.recordErr)}
 	}
 }
 
 func (found *findings) recordConflict(c candidate) error {
-	err, fix := &cache.Error{Reason: cache.Mismatch, Source: c.Name}, "restore or import the original"
+	err, fix := &cacheapi.Error{Reason: cacheapi.Mismatch, Source: c.Name}, "restore or import the original"
 	if unreachable := cmp.Or(found.copiesErr, found.siblingErr); unreachable != nil {
-		err, fix = &cache.Error{Reason: cache.Busy, Err: unreachable}, "start the nodes that 'ringmod status' reports as down"
+		err, fix = &cacheapi.Error{Reason: cacheapi.Busy, Err: unreachable}, "start the nodes that 'ringmod status' reports as down"
 	}
 	err.Text = fmt.Sprintf("the version has changed: its %s file has hash %s, but the cluster had %s; %s, or purge the version and lift the purge",
 		path.Ext(found.recordOf.String()), found.Record.Hash, textfmt.List(found.Record.Hashes), fix)
@@ -192,7 +192,7 @@ func (f *operation) checkNotReplaced(ctx context.Context, t target.Target, h1 st
 	case content.Accepted:
 		return nil
 	case content.ConflictsWithRecord:
-		return &cache.Error{Reason: cache.Broken, Source: "archive", Text: "it has content that was purged and replaced: restore a newer copy of the archive, " +
+		return &cacheapi.Error{Reason: cacheapi.Broken, Source: "archive", Text: "it has content that was purged and replaced: restore a newer copy of the archive, " +
 			"or purge the version, lift the purge and add the version again"}
 	default:
 		return found.refusal(candidate{}, verdict)

@@ -17,9 +17,9 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/absence"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
@@ -104,7 +104,7 @@ type operation struct {
 func (f *Fills) newOperation(o call.Options) *operation { return &operation{f, o, f.Jobs.NewSlot()} }
 
 // Get serves req by joining the running fill for its target or starting a new one.
-func (f *Fills) Get(ctx context.Context, req cache.Request) (obj *cache.Object, err error) {
+func (f *Fills) Get(ctx context.Context, req cacheapi.Request) (obj *cacheapi.Object, err error) {
 	for n := 0; n < maxAttempts; {
 		running, started, startErr := f.join(ctx, req)
 		if startErr != nil {
@@ -115,7 +115,7 @@ func (f *Fills) Get(ctx context.Context, req cache.Request) (obj *cache.Object, 
 		}
 		obj, err = f.follow(ctx, running, req, started)
 		// An import brings its own copy of the file, so it retries if a fill that it joined fails.
-		retryImport := err != nil && !started && req.Import != nil && cache.ReasonOf(err) != cache.Purged && ctx.Err() == nil
+		retryImport := err != nil && !started && req.Import != nil && cacheapi.ReasonOf(err) != cacheapi.Purged && ctx.Err() == nil
 		if retryImport || errors.Is(err, errUnstored) || errors.Is(err, store.ErrDead) && !f.Routes.HasWritablePeer(req.Target) {
 			n++
 		} else if ctx.Err() != nil || !running.needsRetry(req, err) {
@@ -144,16 +144,16 @@ func (f *Fills) Store(ctx context.Context, t target.Target) error {
 	if err := f.Purged(t.String()); err != nil {
 		return err
 	}
-	req := cache.Request{Target: t}
+	req := cacheapi.Request{Target: t}
 	running, started, err := f.join(ctx, req)
 	if err != nil {
 		return err
 	}
-	return cache.Discard(f.follow(ctx, running, req, started))
+	return cacheapi.Discard(f.follow(ctx, running, req, started))
 }
 
-func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, started bool, err error) {
-	t, direct := req.Target, req.Mode == cache.Coordinate
+func (f *Fills) join(ctx context.Context, req cacheapi.Request) (running *flight, started bool, err error) {
+	t, direct := req.Target, req.Mode == cacheapi.Coordinate
 	if running := f.findRunning(req); running != nil {
 		return running, false, nil
 	}
@@ -187,7 +187,7 @@ func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, s
 
 // findRunning returns the running fill for req's target, or nil. It ignores a fill that predates
 // the latest refresh order and has not yet received a response; that fill keeps running.
-func (f *Fills) findRunning(req cache.Request) *flight {
+func (f *Fills) findRunning(req cacheapi.Request) *flight {
 	if order := f.Jobs.Orders.Latest(req.Target.Path); order.Number > 0 {
 		f.flights.outdate(req.Target.String(), order.Given)
 	}
@@ -317,8 +317,8 @@ func (f *operation) fetchExternal(ctx context.Context, t target.Target, use func
 	if err == nil || ctx.Err() != nil || errors.Is(err, fault.ErrDisk) {
 		return err
 	}
-	reason := cache.ReasonOf(err)
-	hasUpstream := reason != cache.NotCached
+	reason := cacheapi.ReasonOf(err)
+	hasUpstream := reason != cacheapi.NotCached
 	if f.Routes.Archive != nil {
 		if err := f.acquireSearchSlot(ctx, t); err != nil {
 			return err
@@ -332,7 +332,7 @@ func (f *operation) fetchExternal(ctx context.Context, t target.Target, use func
 	}
 	var nodes error // after an offline miss, the gateway asks them
 	if reason.Missing() && !t.Kind.Sumdb() && f.mayHaveUnreachableCopy(ctx, t) {
-		nodes = cache.UnreachableCopy()
+		nodes = cacheapi.UnreachableCopy()
 	}
 	return absence.Combine(err, archive.Result(ctx, hasUpstream), nodes)
 }
@@ -427,15 +427,15 @@ func (f *Fills) replicate(ctx context.Context, t target.Target, fl *flight) {
 
 // JoinUnreplicated serves req from a running fill if there is a Copier, so that no client gets an
 // object before it is replicated. It returns nil, nil if the caller should read the disk instead.
-func (f *Fills) JoinUnreplicated(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	if f.Copier == nil || req.Mode == cache.Peek && req.Hops > 0 { // a replica's pull must read from the disk, because the fill is waiting for that pull
+func (f *Fills) JoinUnreplicated(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	if f.Copier == nil || req.Mode == cacheapi.Peek && req.Hops > 0 { // a replica's pull must read from the disk, because the fill is waiting for that pull
 		return nil, nil
 	}
 	running := f.findRunning(req)
 	switch {
 	case running == nil:
 		return nil, nil
-	case req.Mode == cache.Peek:
+	case req.Mode == cacheapi.Peek:
 		return nil, fault.NotCached(req.Target)
 	}
 	obj, err := f.follow(ctx, running, req, false)

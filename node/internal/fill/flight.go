@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node/internal/fault"
@@ -42,7 +42,7 @@ type flightKey struct {
 }
 
 // join returns the running fill that req may wait for, or nil.
-func (fs *flights) join(req cache.Request) *flight {
+func (fs *flights) join(req cacheapi.Request) *flight {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	return fs.findFor(req)
@@ -50,8 +50,8 @@ func (fs *flights) join(req cache.Request) *flight {
 
 // findFor is like fs.join, but fs.mu must be held. A request from another node joins only a direct
 // fill. Otherwise two nodes that each consider the other the coordinator would deadlock.
-func (fs *flights) findFor(req cache.Request) *flight {
-	f := fs.find(req.Target.String(), req.Mode == cache.Coordinate)
+func (fs *flights) findFor(req cacheapi.Request) *flight {
+	f := fs.find(req.Target.String(), req.Mode == cacheapi.Coordinate)
 	if f != nil && route.MayForward(req) {
 		f.forwards = true
 	}
@@ -81,7 +81,7 @@ func (fs *flights) outdate(name string, cutoff time.Time) {
 
 // start returns a running fill that req may join, or creates one that tries the given coordinator
 // first. If started is true, the caller must run the fill in f.ctx and then call fs.remove.
-func (fs *flights) start(ctx context.Context, req cache.Request, first route.Coordinator) (f *flight, started bool, err error) {
+func (fs *flights) start(ctx context.Context, req cacheapi.Request, first route.Coordinator) (f *flight, started bool, err error) {
 	name := req.Target.String()
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -185,19 +185,19 @@ func newFlight(name string) *flight {
 
 // state is a snapshot of a flight's progress.
 type state struct {
-	source         cache.Source  // zero until a source has responded
-	size           int64         // -1 while unknown
-	written        int64         // bytes written to the pending file; at most size, if that is known
-	generation     int           // 0 until there is a pending file; incremented whenever a source supplies different content
-	pending        store.Pending // the zip being written; nil until a source has responded
-	data           []byte        // a complete, verified .info or .mod file
-	verified       bool          // the zip is verified, so the whole pending file may be read
-	suspect        bool          // nothing may be read until the zip is verified
-	proof          store.Proof   // valid once verified or done is set
-	single         bool          // replication to a second node failed
-	next           *flight       // if set, the flight to which waiting requests switch
-	nextGeneration int           // the generation at which readers continue in the next flight
-	done           bool          // the fill has succeeded or failed
+	source         cacheapi.Source // zero until a source has responded
+	size           int64           // -1 while unknown
+	written        int64           // bytes written to the pending file; at most size, if that is known
+	generation     int             // 0 until there is a pending file; incremented whenever a source supplies different content
+	pending        store.Pending   // the zip being written; nil until a source has responded
+	data           []byte          // a complete, verified .info or .mod file
+	verified       bool            // the zip is verified, so the whole pending file may be read
+	suspect        bool            // nothing may be read until the zip is verified
+	proof          store.Proof     // valid once verified or done is set
+	single         bool            // replication to a second node failed
+	next           *flight         // if set, the flight to which waiting requests switch
+	nextGeneration int             // the generation at which readers continue in the next flight
+	done           bool            // the fill has succeeded or failed
 	err            error
 	changed        chan struct{} // closed when this snapshot becomes outdated
 }

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
@@ -17,7 +17,7 @@ import (
 func TestEndedFlightIgnoresItsLateResult(t *testing.T) {
 	t.Parallel()
 	fs := &flights{running: map[flightKey]*flight{}}
-	req := cache.Request{Target: target.Target{Path: "a"}, Mode: cache.Coordinate}
+	req := cacheapi.Request{Target: target.Target{Path: "a"}, Mode: cacheapi.Coordinate}
 	f, _, err := fs.start(t.Context(), req, route.Coordinator{Self: true})
 	if err != nil {
 		t.Fatal(err)

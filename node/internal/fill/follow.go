@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"sync"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/local"
@@ -16,7 +16,7 @@ import (
 
 // follow waits for fl and returns its object. A zip is returned as soon as part of it is readable,
 // unless req.Whole is set. started is true if req started the fill.
-func (f *Fills) follow(ctx context.Context, fl *flight, req cache.Request, started bool) (*cache.Object, error) {
+func (f *Fills) follow(ctx context.Context, fl *flight, req cacheapi.Request, started bool) (*cacheapi.Object, error) {
 	fl.enter()
 	defer fl.leave()
 	defer fl.op.Join(ctx)()
@@ -25,7 +25,7 @@ func (f *Fills) follow(ctx context.Context, fl *flight, req cache.Request, start
 	}
 	for {
 		s := fl.snapshot()
-		source := cache.Inflight
+		source := cacheapi.Inflight
 		if started && s.source != 0 {
 			source = s.source
 		}
@@ -60,14 +60,14 @@ var errUnstored = errors.New("not stored")
 
 // openCompleted opens the result of a finished fill. It prefers the flight's open zip file, which
 // is readable even if the zip could not be stored or has been evicted.
-func (f *Fills) openCompleted(ctx context.Context, fl *flight, t target.Target) (*cache.Object, error) {
+func (f *Fills) openCompleted(ctx context.Context, fl *flight, t target.Target) (*cacheapi.Object, error) {
 	fl.mu.Lock()
 	entry, file := fl.entry, fl.file
 	fl.mu.Unlock()
 	if file == nil {
 		obj, err := f.Files.Open(ctx, t)
 		if errors.Is(err, fs.ErrNotExist) {
-			err = &cache.Error{Reason: cache.Busy, Text: "the cache could not store " + t.Describe() + "; see its log", Err: errUnstored}
+			err = &cacheapi.Error{Reason: cacheapi.Busy, Text: "the cache could not store " + t.Describe() + "; see its log", Err: errUnstored}
 		}
 		return obj, err
 	}
@@ -75,7 +75,7 @@ func (f *Fills) openCompleted(ctx context.Context, fl *flight, t target.Target) 
 		return nil, err
 	}
 	fl.enter()
-	return &cache.Object{
+	return &cacheapi.Object{
 		Size: entry.Size, SHA256: entry.SHA256, ModTime: entry.Stored, H1: entry.H1, Verified: entry.Verified,
 		Private: f.Files.IsPrivate(t), Body: &sharedFile{io.NewSectionReader(file, 0, entry.Size), sync.OnceFunc(fl.leave)},
 	}, nil
@@ -96,19 +96,19 @@ func (s *sharedFile) Close() error {
 
 // openStreaming returns an object that reads the zip while it is being written, or nil if the file
 // cannot be opened, usually because it was just committed or aborted.
-func (f *Fills) openStreaming(ctx context.Context, fl *flight, s *state, t target.Target, source cache.Source) *cache.Object {
+func (f *Fills) openStreaming(ctx context.Context, fl *flight, s *state, t target.Target, source cacheapi.Source) *cacheapi.Object {
 	r := &fillReader{ctx: ctx, flight: fl, generation: s.generation}
 	if !r.switchTo(s.pending) {
 		return nil
 	}
 	fl.enter()
-	return &cache.Object{Size: s.size, Private: f.Files.IsPrivate(t), Source: source, Body: r}
+	return &cacheapi.Object{Size: s.size, Private: f.Files.IsPrivate(t), Source: source, Body: r}
 }
 
 var errContentChanged = errors.New("the download was interrupted and the next source has different content")
 
 func contentChanged() error {
-	return &cache.Error{Reason: cache.Broken, Text: errContentChanged.Error(), Err: errContentChanged}
+	return &cacheapi.Error{Reason: cacheapi.Broken, Text: errContentChanged.Error(), Err: errContentChanged}
 }
 
 // fillReader reads a zip while it is being written, up to the limit given by state.readable.

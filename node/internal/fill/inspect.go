@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/store"
@@ -68,7 +68,7 @@ func (i *Inspector) Inspect(name string, f *os.File) (store.Proof, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), i.lookupTimeout)
 	defer cancel()
 	err = public.db.CheckWith(ctx, t.Module(), t.Kind, h1, call.Options{})
-	if cache.ReasonOf(err) == cache.Mismatch {
+	if cacheapi.ReasonOf(err) == cacheapi.Mismatch {
 		return store.Proof{}, err
 	}
 	return store.Proof{H1: h1, Verified: err == nil}, nil

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/verified"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/sys/crcfile"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
@@ -58,7 +58,7 @@ type memoryZip struct {
 	file     *os.File
 	remove   func()
 	sum      hash.Hash
-	chunks   verified.Growing
+	chunks   crcfile.Growing
 	reserved int64
 	size     atomic.Int64
 	aborted  sync.Once
@@ -100,8 +100,8 @@ func memoryError(t target.Target, err error) error {
 	if !errors.Is(err, errSpoolTooLarge) {
 		return fault.Disk(err)
 	}
-	return &cache.Error{
-		Reason: cache.Busy, Text: "the cache cannot write to its disk, and " + t.Describe() + " is too large to serve from memory",
+	return &cacheapi.Error{
+		Reason: cacheapi.Busy, Text: "the cache cannot write to its disk, and " + t.Describe() + " is too large to serve from memory",
 		RetryAfter: fault.DiskRetry, Err: fmt.Errorf("%w: %w", fault.ErrDisk, err),
 	}
 }
@@ -149,7 +149,7 @@ func (s *memoryZip) Open() (store.File, error) {
 	}
 	s.refs++
 	corrupt := func(error) { s.memory.unstored.dropAll() } // so that the next request fetches the zip again
-	return &memoryReader{Reader: verified.NewReader(file, &s.chunks, corrupt), file: file, release: sync.OnceFunc(s.release)}, nil
+	return &memoryReader{Reader: crcfile.NewReader(file, &s.chunks, corrupt), file: file, release: sync.OnceFunc(s.release)}, nil
 }
 
 // Commit implements store.Pending. It stores nothing; the content lasts until its readers close.
@@ -176,7 +176,7 @@ func (s *memoryZip) release() {
 }
 
 type memoryReader struct {
-	*verified.Reader
+	*crcfile.Reader
 
 	file    *os.File
 	release func()

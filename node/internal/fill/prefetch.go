@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node/internal/route"
@@ -39,8 +39,8 @@ func (f *flight) prioritize() {
 
 // needsRetry reports whether req needs a new fill after f failed with err. It does if it came too late to keep f from
 // being dropped, or if it is a client's request and f was a prefetch, unless the object is missing upstream or purged.
-func (f *flight) needsRetry(req cache.Request, err error) bool {
-	if reason := cache.ReasonOf(err); err == nil || reason.Missing() || reason == cache.Purged {
+func (f *flight) needsRetry(req cacheapi.Request, err error) bool {
+	if reason := cacheapi.ReasonOf(err); err == nil || reason.Missing() || reason == cacheapi.Purged {
 		return false
 	}
 	return errors.Is(err, queuing.ErrDropped) || (f.wasPrefetch() && !req.Ahead)

@@ -9,13 +9,13 @@ import (
 	"io/fs"
 	"slices"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
 	"github.com/ringmod/ringmod/node/internal/modbody"
 	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/upstream"
 )
@@ -66,7 +66,7 @@ func (f *Fills) compareOwnSibling(ctx context.Context, c candidate) content.Sibl
 // if that is a zip without a go.mod.
 func (f *operation) storedMod(ctx context.Context, t target.Target, others []holding, useArchive bool) (data []byte, err error) {
 	ctx = store.Unused(ctx)
-	read := func(obj *cache.Object, err error) ([]byte, error) {
+	read := func(obj *cacheapi.Object, err error) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
@@ -83,7 +83,7 @@ func (f *operation) storedMod(ctx context.Context, t target.Target, others []hol
 		if peekErr == nil {
 			return data, nil
 		}
-		if cache.ReasonOf(peekErr) != cache.NotCached { // or else it has just been evicted
+		if cacheapi.ReasonOf(peekErr) != cacheapi.NotCached { // or else it has just been evicted
 			err = peekErr
 		}
 	}
@@ -92,7 +92,7 @@ func (f *operation) storedMod(ctx context.Context, t target.Target, others []hol
 	}
 	obj, err := f.Routes.Archive.Open(ctx, t, f.options.Import != nil)
 	data, err = read(obj, err)
-	damaged := errors.Is(err, archivefile.ErrDamaged) || errors.Is(err, zip.ErrFormat) || errors.Is(err, zip.ErrChecksum) ||
+	damaged := errors.Is(err, writeonce.ErrDamaged) || errors.Is(err, zip.ErrFormat) || errors.Is(err, zip.ErrChecksum) ||
 		err == nil && t.Kind == target.Mod && obj.H1 != "" && obj.H1 != modhash.Mod(data)
 	if damaged || errors.Is(err, fs.ErrNotExist) { // an import is the way to replace a damaged file
 		return nil, nil
@@ -103,8 +103,8 @@ func (f *operation) storedMod(ctx context.Context, t target.Target, others []hol
 // servesBoth reports whether the source of s has sibling with the stored go.mod. Some repositories generate
 // their .mod files, and their users have both hashes in go.sum.
 func (f *operation) servesBoth(ctx context.Context, s *route.Supply, sibling target.Target, stored []byte) bool {
-	if s.Source == cache.Archive { // its copy prevails over that of a node
-		return cache.Discard(f.Routes.Archive.Open(ctx, sibling, true)) == nil
+	if s.Source == cacheapi.Archive { // its copy prevails over that of a node
+		return cacheapi.Discard(f.Routes.Archive.Open(ctx, sibling, true)) == nil
 	}
 	body, err := f.fetchSibling(ctx, s, sibling)
 	if err != nil {

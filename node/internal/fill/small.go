@@ -3,7 +3,7 @@ package fill
 import (
 	"context"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/local"
@@ -13,7 +13,7 @@ import (
 )
 
 // ProofOf converts the result of obj.Proof.
-func ProofOf(obj *cache.Object) (p store.Proof) {
+func ProofOf(obj *cacheapi.Object) (p store.Proof) {
 	p.H1, p.Verified = obj.Proof()
 	return p
 }

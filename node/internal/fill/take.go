@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/fault"
@@ -15,7 +15,7 @@ import (
 
 // Take stores obj, another node's copy of t. As in a fill, obj is verified against the checksum
 // database unless that node has already done so. An existing copy is kept unless replace is set.
-func (f *Fills) Take(ctx context.Context, t target.Target, obj *cache.Object, replace bool) error {
+func (f *Fills) Take(ctx context.Context, t target.Target, obj *cacheapi.Object, replace bool) error {
 	if t.Kind == target.Zip {
 		return f.takeZip(ctx, t, obj, f.Files.Store, replace)
 	}
@@ -30,7 +30,7 @@ func (f *Fills) Take(ctx context.Context, t target.Target, obj *cache.Object, re
 }
 
 // TakeHot is like Take, but stores a hot copy. It closes obj.Body.
-func (f *Fills) TakeHot(ctx context.Context, t target.Target, obj *cache.Object) (err error) {
+func (f *Fills) TakeHot(ctx context.Context, t target.Target, obj *cacheapi.Object) (err error) {
 	defer work.Recover(ctx, f.Log, "fetching "+t.Describe(), &err, "key", t.String())
 	defer obj.Body.Close()
 	switch t.Kind {
@@ -48,7 +48,7 @@ func (f *Fills) TakeHot(ctx context.Context, t target.Target, obj *cache.Object)
 }
 
 // takeZip verifies and stores another node's zip, using a flight that no request can join.
-func (f *Fills) takeZip(ctx context.Context, t target.Target, obj *cache.Object, to local.Area, replace bool) error {
+func (f *Fills) takeZip(ctx context.Context, t target.Target, obj *cacheapi.Object, to local.Area, replace bool) error {
 	z := &zipFill{fills: f.newOperation(call.Options{}), target: t, flight: newFlight(t.String()), area: to, size: -1, replica: true, replace: replace}
 	defer z.cleanup()
 	if err := z.fillFrom(ctx, route.NodeSupply(obj)); err != nil {
@@ -63,7 +63,7 @@ func (f *Fills) takeZip(ctx context.Context, t target.Target, obj *cache.Object,
 
 // readSmallCopy reads and verifies another node's copy of a small object. For checksum database
 // files it checks only the format, because the node that fetched them has verified their proofs.
-func (f *Fills) readSmallCopy(ctx context.Context, t target.Target, obj *cache.Object) (local.Small, error) {
+func (f *Fills) readSmallCopy(ctx context.Context, t target.Target, obj *cacheapi.Object) (local.Small, error) {
 	s := route.NodeSupply(obj)
 	if !t.Kind.Sumdb() {
 		return f.newOperation(call.Options{}).readSmall(ctx, t, s)

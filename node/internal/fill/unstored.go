@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/local"
@@ -77,12 +77,12 @@ func (u *unstoredZips) get(name string) *flight {
 // OpenUnstored returns an object that could not be written to disk and is still in memory, or nil.
 // It serves only other nodes and requests that would otherwise fetch the object again. Other
 // requests get nil, so that they fail over to a node that can store the object.
-func (f *Fills) OpenUnstored(ctx context.Context, req cache.Request) *cache.Object {
+func (f *Fills) OpenUnstored(ctx context.Context, req cacheapi.Request) *cacheapi.Object {
 	if req.Hops == 0 && !route.MayFill(req.Mode) {
 		return nil
 	}
 	if o, ok := f.Files.Writes.Refused(req.Target.String()); ok {
-		return f.Files.Object(req.Target, o, cache.Disk)
+		return f.Files.Object(req.Target, o, cacheapi.Disk)
 	}
 	fl := f.memory.unstored.get(req.Target.String())
 	if fl == nil || !fl.snapshot().done {
@@ -94,6 +94,6 @@ func (f *Fills) OpenUnstored(ctx context.Context, req cache.Request) *cache.Obje
 	if err != nil {
 		return nil
 	}
-	obj.Source = cache.Disk
+	obj.Source = cacheapi.Disk
 	return obj
 }

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/mod/modfile"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/fault"
@@ -51,11 +51,11 @@ func (f *operation) fetchUpstream(ctx context.Context, t target.Target, h1 strin
 			return nil
 		case f.options.Import != nil, !f.isWrongContent(err):
 			return err
-		case cache.ReasonOf(err) == cache.Mismatch && resp.Source == "direct" && !attempt.options.Revalidate:
+		case cacheapi.ReasonOf(err) == cacheapi.Mismatch && resp.Source == "direct" && !attempt.options.Revalidate:
 			attempt.options.Revalidate = true // a moved tag may have been restored since the refs were read
 		default:
-			e := cache.Details(err)
-			if errors.Is(err, cache.ErrWrongHash) {
+			e := cacheapi.Details(err)
+			if errors.Is(err, cacheapi.ErrWrongHash) {
 				e.Text += " (" + e.Source + ")" // the database
 			}
 			e.Source = resp.Source
@@ -71,23 +71,23 @@ func (f *operation) fetchUpstream(ctx context.Context, t target.Target, h1 strin
 func useResponse(resp *upstream.Response, h1 string, use func(*route.Supply) error) error {
 	defer resp.Body.Close()
 	return use(&route.Supply{
-		Source: cache.Upstream, Name: resp.Source, Size: resp.Size, Body: resp.Body, Close: resp.Body.Close, H1: h1, Suspect: resp.Delivery.IsSuspect(),
+		Source: cacheapi.Upstream, Name: resp.Source, Size: resp.Size, Body: resp.Body, Close: resp.Body.Close, H1: h1, Suspect: resp.Delivery.IsSuspect(),
 	})
 }
 
 // isWrongContent reports whether err is the fault of the content, and not of its transfer or of the checksum database.
 func (f *Fills) isWrongContent(err error) bool {
-	e := cache.Details(err)
-	if e.Reason == cache.Mismatch {
-		return f.Database == nil || e.Source != f.Database.Name() || errors.Is(err, cache.ErrWrongHash)
+	e := cacheapi.Details(err)
+	if e.Reason == cacheapi.Mismatch {
+		return f.Database == nil || e.Source != f.Database.Name() || errors.Is(err, cacheapi.ErrWrongHash)
 	}
-	return e.Reason == cache.Broken && e.Source == "" && e.MissingProof.Part == 0
+	return e.Reason == cacheapi.Broken && e.Source == "" && e.MissingProof.Part == 0
 }
 
 // withFileName returns a copy of e that makes sense apart from the request.
-func withFileName(e *cache.Error, t target.Target) *cache.Error {
+func withFileName(e *cacheapi.Error, t target.Target) *cacheapi.Error {
 	named := *e
-	if !errors.Is(e, cache.ErrWrongHash) { // that error names the version
+	if !errors.Is(e, cacheapi.ErrWrongHash) { // that error names the version
 		named.Text = t.Describe() + ": " + e.Text
 	}
 	return &named
@@ -102,7 +102,7 @@ func (f *operation) fetchPrivateMod(ctx context.Context, t target.Target) {
 	}
 	if mod, _ := t.Sibling(target.Mod); !f.Files.Has(ctx, mod) {
 		f.Jobs.GoSubtask(ctx, mod, func(ctx context.Context) error {
-			return cache.Discard(f.Get(context.WithoutCancel(ctx), cache.Request{Target: mod}))
+			return cacheapi.Discard(f.Get(context.WithoutCancel(ctx), cacheapi.Request{Target: mod}))
 		})
 	}
 }
@@ -112,11 +112,11 @@ func (f *operation) fetchPrivateMod(ctx context.Context, t target.Target) {
 func (f *operation) checkDatabase(ctx context.Context, db *sumdb.DB, t target.Target, s *route.Supply, h1 string) error {
 	m := t.Module()
 	gaveUp, _ := f.unrecorded.Get(m)
-	isFetched := s.Object == nil && s.Source == cache.Upstream && f.options.Import == nil
+	isFetched := s.Object == nil && s.Source == cacheapi.Upstream && f.options.Import == nil
 	mayBeLate := isFetched && !f.options.IsPrefetch() && time.Since(gaveUp) > unrecordedFor
 	for n := 0; ; n++ {
 		err := db.CheckWith(ctx, m, t.Kind, h1, f.options)
-		if !mayBeLate || cache.Details(err).MissingProof.Part != cache.ProofUnknownVersion {
+		if !mayBeLate || cacheapi.Details(err).MissingProof.Part != cacheapi.ProofUnknownVersion {
 			return err
 		}
 		if n == len(lateRecordDelays) {
@@ -132,7 +132,7 @@ func (f *operation) checkDatabase(ctx context.Context, db *sumdb.DB, t target.Ta
 // checkNotEmpty refuses a proxy's zip without files if the version has a go.mod. No hash is known that could
 // refuse it, so it would become the version's content. A commit without files has only the .mod that the go command makes up.
 func (z *zipFill) checkNotEmpty(ctx context.Context, s *route.Supply) error {
-	isFromProxy := s.Object == nil && s.Source == cache.Upstream && s.Name != "direct"
+	isFromProxy := s.Object == nil && s.Source == cacheapi.Upstream && s.Name != "direct"
 	if !isFromProxy || z.fills.options.Import != nil {
 		return nil
 	}
@@ -151,5 +151,5 @@ func (z *zipFill) checkNotEmpty(ctx context.Context, s *route.Supply) error {
 			return nil
 		}
 	}
-	return &cache.Error{Reason: cache.Broken, Text: "the zip has no files, not even the version's go.mod"}
+	return &cacheapi.Error{Reason: cacheapi.Broken, Text: "the zip has no files, not even the version's go.mod"}
 }

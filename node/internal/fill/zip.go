@@ -8,7 +8,7 @@ import (
 	"io"
 	"io/fs"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -73,7 +73,7 @@ func (z *zipFill) cleanup() {
 func (z *zipFill) handOver(ctx context.Context, direct *flight) error {
 	generation := max(1, direct.snapshot().generation) // generation 0 means that the other flight has no content yet
 	if z.written > 0 {
-		obj, err := z.fills.follow(ctx, direct, cache.Request{Target: z.target}, false)
+		obj, err := z.fills.follow(ctx, direct, cacheapi.Request{Target: z.target}, false)
 		if err != nil {
 			return err
 		}
@@ -247,7 +247,7 @@ func (z *zipFill) receive(ctx context.Context, s *route.Supply) error {
 }
 
 func lengthMismatch(s *route.Supply, got int64) error {
-	return &cache.Error{Reason: cache.Broken, Source: s.Name, Text: fmt.Sprintf("received %d bytes, expected %d", got, s.Size)}
+	return &cacheapi.Error{Reason: cacheapi.Broken, Source: s.Name, Text: fmt.Sprintf("received %d bytes, expected %d", got, s.Size)}
 }
 
 // writeAt handles a chunk b that was read from s at offset. It compares the part that is already

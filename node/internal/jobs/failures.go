@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -42,7 +42,7 @@ func newFailureCache() failureCache {
 }
 
 type negative struct {
-	err       *cache.Error
+	err       *cacheapi.Error
 	requested time.Time
 	expires   time.Time
 }
@@ -58,9 +58,9 @@ func (j *Jobs) RecordFailure(t target.Target, err error, requested time.Time) {
 	if err == nil {
 		return
 	}
-	e, ok := errors.AsType[*cache.Error](err)
+	e, ok := errors.AsType[*cacheapi.Error](err)
 	if !ok {
-		e = &cache.Error{Reason: cache.Internal, Err: err}
+		e = &cacheapi.Error{Reason: cacheapi.Internal, Err: err}
 	}
 	now, failures := time.Now(), j.failures.lastErrors
 	if e.Reason.Absent() {

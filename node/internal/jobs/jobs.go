@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -26,7 +26,7 @@ import (
 const MaxQueued = 8192
 
 // ErrTooMany is the error for a request that exceeds a queue limit such as MaxQueued.
-var ErrTooMany error = &cache.Error{Reason: cache.Busy, Text: "too many queued fetches", RetryAfter: 30 * time.Second}
+var ErrTooMany error = &cacheapi.Error{Reason: cacheapi.Busy, Text: "too many queued fetches", RetryAfter: 30 * time.Second}
 
 // Jobs runs the fills and document fetches of one node.
 type Jobs struct {
@@ -128,16 +128,16 @@ func (j *Jobs) Do(ctx context.Context, t target.Target, o call.Options, timeout 
 	case errors.Is(cause, fault.ErrStopping):
 		return fault.Stopping()
 	}
-	if o.IsPrefetch() && err != nil && !cache.ReasonOf(err).Missing() {
+	if o.IsPrefetch() && err != nil && !cacheapi.ReasonOf(err).Missing() {
 		return err // a failed prefetch affects no client
 	}
 	j.RecordFailure(t, err, start)
-	_, isCacheErr := errors.AsType[*cache.Error](err)
+	_, isCacheErr := errors.AsType[*cacheapi.Error](err)
 	switch {
 	case err != nil && j.stopping.Err() != nil:
 		err = fault.Stopping()
 	case err != nil && !isCacheErr && ctx.Err() != nil:
-		err = &cache.Error{Reason: cache.Slow, Text: "the fetch timed out", Err: err}
+		err = &cacheapi.Error{Reason: cacheapi.Slow, Text: "the fetch timed out", Err: err}
 	}
 	took := time.Since(start)
 	j.Metrics.observeFill(t.Kind, err, took)
@@ -153,11 +153,11 @@ func (j *Jobs) logResult(ctx context.Context, t target.Target, o call.Options, e
 		return
 	}
 	level := slog.LevelWarn
-	reason := cache.ReasonOf(err)
+	reason := cacheapi.ReasonOf(err)
 	switch {
 	case reason.Absent(), errors.Is(err, polite.ErrLeftAlone), o.Import != nil:
 		level = slog.LevelDebug
-	case reason == cache.Mismatch || reason == cache.Internal:
+	case reason == cacheapi.Mismatch || reason == cacheapi.Internal:
 		level = slog.LevelError
 	}
 	j.log.Log(ctx, level, "fill failed", "key", t.String(), "reason", reason.String(), "err", err)

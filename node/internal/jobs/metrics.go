@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
@@ -58,9 +58,9 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 
 // initSeries creates counters at 0; otherwise PromQL's increase() would miss their first event.
 func (m *Metrics) initSeries() {
-	results := append(cache.Reasons(), "ok")
+	results := append(cacheapi.Reasons(), "ok")
 	for kind := target.List; kind <= target.SumdbTile; kind++ {
-		for source := cache.Disk; source <= cache.Archive; source++ {
+		for source := cacheapi.Disk; source <= cacheapi.Archive; source++ {
 			m.served.WithLabelValues(kind.String(), source.String())
 		}
 		for _, result := range results {
@@ -98,14 +98,14 @@ func (m *Metrics) SumdbRefused(db, reason string) {
 }
 
 // Answered counts a served object.
-func (m *Metrics) Answered(kind target.Kind, source cache.Source) {
+func (m *Metrics) Answered(kind target.Kind, source cacheapi.Source) {
 	m.served.WithLabelValues(kind.String(), source.String()).Inc()
 }
 
 func (m *Metrics) observeFill(kind target.Kind, err error, took time.Duration) {
 	result := "ok"
 	if err != nil {
-		result = cache.ReasonOf(err).String()
+		result = cacheapi.ReasonOf(err).String()
 	}
 	m.fills.WithLabelValues(kind.String(), result).Inc()
 	m.duration.WithLabelValues(kind.String()).Observe(took.Seconds())
@@ -114,12 +114,12 @@ func (m *Metrics) observeFill(kind target.Kind, err error, took time.Duration) {
 // Ahead counts a completed prefetch. It does not count one that failed after ctx was canceled.
 func (m *Metrics) Ahead(ctx context.Context, kind target.Kind, err error) {
 	result := "failed"
-	switch reason := cache.ReasonOf(err); {
+	switch reason := cacheapi.ReasonOf(err); {
 	case err == nil:
 		result = "ok"
 	case ctx.Err() != nil:
 		return
-	case reason == cache.Busy || reason == cache.NotCached:
+	case reason == cacheapi.Busy || reason == cacheapi.NotCached:
 		result = "refused"
 	}
 	m.ahead.WithLabelValues(kind.String(), result).Inc()
@@ -133,7 +133,7 @@ func (m *Metrics) Supplied(kind target.Kind, origin string) {
 // Forwarded counts the result of a request that was forwarded to a coordinator.
 func (m *Metrics) Forwarded(err error) {
 	result := "ok"
-	if e, responded := errors.AsType[*cache.Error](err); responded {
+	if e, responded := errors.AsType[*cacheapi.Error](err); responded {
 		result = e.Reason.String()
 	} else if err != nil {
 		result = "trouble"

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/node/internal/gate"
 )
 
@@ -36,7 +36,7 @@ func (s *Slot) Acquire(ctx context.Context, pool Pool, large bool, o call.Option
 	s.Release()
 	s.leave, err = s.jobs.pools[pool].Enter(ctx, large, o)
 	if errors.Is(err, gate.ErrNoPrefetchSlots) {
-		return &cache.Error{Reason: cache.Busy, Text: err.Error(), Err: err}
+		return &cacheapi.Error{Reason: cacheapi.Busy, Text: err.Error(), Err: err}
 	}
 	return err
 }

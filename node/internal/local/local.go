@@ -8,7 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
@@ -42,9 +42,9 @@ func (f *Files) IsPrivate(t target.Target) bool {
 }
 
 // Open returns t from the pending writes, the store or the hot copies, or else fs.ErrNotExist.
-func (f *Files) Open(ctx context.Context, t target.Target) (*cache.Object, error) {
+func (f *Files) Open(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
 	if data, proof, ok := f.Writes.Pending(t.String()); ok {
-		return f.Object(t, Small{data, proof}, cache.Disk), nil
+		return f.Object(t, Small{data, proof}, cacheapi.Disk), nil
 	}
 	defer BeginDiskWait(ctx)()
 	obj, err := f.Store.Open(ctx, t.String())
@@ -60,9 +60,9 @@ func (f *Files) Open(ctx context.Context, t target.Target) (*cache.Object, error
 		}
 		return nil, fault.Unreadable(err)
 	}
-	return &cache.Object{
+	return &cacheapi.Object{
 		Size: obj.Size, SHA256: obj.SHA256, ModTime: obj.Stored, H1: obj.H1, Verified: obj.Verified,
-		Private: f.IsPrivate(t), Source: cache.Disk, Body: obj.File,
+		Private: f.IsPrivate(t), Source: cacheapi.Disk, Body: obj.File,
 	}, nil
 }
 
@@ -79,11 +79,11 @@ func (f *Files) Has(ctx context.Context, t target.Target) bool {
 	return true
 }
 
-// Object returns a cache.Object that reads o from memory.
-func (f *Files) Object(t target.Target, o Small, source cache.Source) *cache.Object {
-	return &cache.Object{
+// Object returns a cacheapi.Object that reads o from memory.
+func (f *Files) Object(t target.Target, o Small, source cacheapi.Source) *cacheapi.Object {
+	return &cacheapi.Object{
 		Size: int64(len(o.Data)), SHA256: sha256.Sum256(o.Data), H1: o.H1, Verified: o.Verified,
-		Private: f.IsPrivate(t), Source: source, Body: cache.NewBytesBody(o.Data),
+		Private: f.IsPrivate(t), Source: source, Body: cacheapi.NewBytesBody(o.Data),
 	}
 }
 

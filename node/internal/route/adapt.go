@@ -4,12 +4,12 @@ import (
 	"context"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
 	"github.com/ringmod/ringmod/node/internal/fault"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -19,7 +19,7 @@ type Cluster interface {
 	Peers
 
 	// PeekFormerHomesWith is like Peek, but searches the other regions that may have fetched t earlier.
-	PeekFormerHomesWith(ctx context.Context, t target.Target, o call.Options) (*cache.Object, error)
+	PeekFormerHomesWith(ctx context.Context, t target.Target, o call.Options) (*cacheapi.Object, error)
 	// HasOtherMirror reports whether source is a proxy and this region uses different proxies.
 	HasOtherMirror(source string) bool
 	Usable(id string) bool
@@ -38,7 +38,7 @@ type plainPeers struct{ Peers }
 func (plainPeers) HasOtherMirror(string) bool { return false }
 func (plainPeers) Usable(string) bool         { return true }
 
-func (plainPeers) PeekFormerHomesWith(_ context.Context, t target.Target, _ call.Options) (*cache.Object, error) {
+func (plainPeers) PeekFormerHomesWith(_ context.Context, t target.Target, _ call.Options) (*cacheapi.Object, error) {
 	return nil, fault.NotCached(t)
 }
 
@@ -57,9 +57,9 @@ func AdaptArchive(a Archive) FullArchive {
 }
 
 // DocumentsOf returns the documents in an archive, or nil if it cannot keep any.
-func DocumentsOf(a Archive) *archivefile.Documents {
+func DocumentsOf(a Archive) *writeonce.Documents {
 	if keeper, ok := a.(interface{ Archive() archive.Store }); ok {
-		return &archivefile.Documents{Store: keeper.Archive()}
+		return &writeonce.Documents{Store: keeper.Archive()}
 	}
 	return nil
 }

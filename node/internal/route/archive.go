@@ -6,9 +6,9 @@ import (
 	"io/fs"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/archivefile"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -18,7 +18,7 @@ type Archive interface {
 	// Open returns an unverified immutable object, with its recorded hash in H1 if it has one.
 	// fs.ErrNotExist confirms that the object is absent; any other error leaves that unknown. If
 	// patient is set, Open waits and retries for longer.
-	Open(ctx context.Context, t target.Target, patient bool) (*cache.Object, error)
+	Open(ctx context.Context, t target.Target, patient bool) (*cacheapi.Object, error)
 	// Refuse reports that the bytes from Open failed verification.
 	Refuse(ctx context.Context, t target.Target, cause error)
 	// Text returns a version list or @latest that was read from the archive at or after the given
@@ -55,8 +55,8 @@ func (d *DamagedError) Error() string {
 		" from a backup, publish or import the same content again, or purge the version"
 }
 
-// Unwrap returns archivefile.ErrDamaged.
-func (d *DamagedError) Unwrap() error { return archivefile.ErrDamaged }
+// Unwrap returns writeonce.ErrDamaged.
+func (d *DamagedError) Unwrap() error { return writeonce.ErrDamaged }
 
 // ArchiveRead is a lookup of one file in the archive. Its outcome is found, absent or unknown.
 type ArchiveRead struct {
@@ -115,10 +115,10 @@ func (a *ArchiveRead) AllowsUpstream(ctx context.Context, private bool) (h1 stri
 
 // Failure returns Err as an error for clients. The result never reports the file as missing.
 func (a *ArchiveRead) Failure() error {
-	if e, ok := errors.AsType[*cache.Error](a.Err); ok && !e.Reason.Absent() {
+	if e, ok := errors.AsType[*cacheapi.Error](a.Err); ok && !e.Reason.Absent() {
 		return a.Err
 	}
-	return &cache.Error{Reason: cache.Broken, Source: "archive", Text: a.Err.Error()}
+	return &cacheapi.Error{Reason: cacheapi.Broken, Source: "archive", Text: a.Err.Error()}
 }
 
 // Result returns the archive's part of absence.Evidence, after a read that has not supplied the file. See Absent for useCatalogs.
@@ -165,7 +165,7 @@ func (r *Routes) useArchived(ctx context.Context, t target.Target, patient bool,
 	}
 	defer obj.Body.Close()
 	body := &errorRecorder{Reader: obj.Body}
-	err = use(&Supply{Source: cache.Archive, Name: "archive", Size: obj.Size, Body: body, H1: obj.H1})
+	err = use(&Supply{Source: cacheapi.Archive, Name: "archive", Size: obj.Size, Body: body, H1: obj.H1})
 	switch {
 	case err == nil:
 		r.Jobs.Metrics.Supplied(t.Kind, fromArchive)
@@ -182,6 +182,6 @@ func (r *Routes) useArchived(ctx context.Context, t target.Target, patient bool,
 // isInvalidContent reports whether err means that the content is invalid, as opposed to
 // unverifiable.
 func isInvalidContent(err error) bool {
-	e, ok := errors.AsType[*cache.Error](err)
-	return ok && (e.Reason == cache.Mismatch || e.Reason == cache.Broken && e.Source == "")
+	e, ok := errors.AsType[*cacheapi.Error](err)
+	return ok && (e.Reason == cacheapi.Mismatch || e.Reason == cacheapi.Broken && e.Source == "")
 }

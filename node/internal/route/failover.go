@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/absence"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -51,19 +51,19 @@ const (
 )
 
 func classify(ctx context.Context, c Coordinator, err error) failure {
-	e, responded := errors.AsType[*cache.Error](err)
+	e, responded := errors.AsType[*cacheapi.Error](err)
 	switch {
 	case err == nil, isLocal(ctx, err):
 		return final
 	case !responded && c.Self:
 		return final
-	case !responded, e.Reason == cache.NotCached, errors.Is(err, privacy.ErrOtherNode):
+	case !responded, e.Reason == cacheapi.NotCached, errors.Is(err, privacy.ErrOtherNode):
 		return nodeFailure
-	case !c.Self && (e.Reason == cache.Internal || e.Reason == cache.Busy && e.Source == c.ID):
+	case !c.Self && (e.Reason == cacheapi.Internal || e.Reason == cacheapi.Busy && e.Source == c.ID):
 		return nodeFailure
 	case e.Unreachable:
 		return routeFailure
-	case e.Reason == cache.Broken, e.Reason == cache.Slow, e.Reason == cache.Denied:
+	case e.Reason == cacheapi.Broken, e.Reason == cacheapi.Slow, e.Reason == cacheapi.Denied:
 		return fileFailure
 	}
 	return final
@@ -117,7 +117,7 @@ func (f Failover) Run(ctx context.Context, t target.Target, first Coordinator, t
 			return a.result()
 		}
 		kind := classify(ctx, c, err)
-		if kind == final && c.Far && cache.ReasonOf(err).Missing() {
+		if kind == final && c.Far && cacheapi.ReasonOf(err).Missing() {
 			return a.confirmAbsence(ctx, err, try)
 		}
 		if kind == final {
@@ -157,8 +157,8 @@ type attempts struct {
 	fileFailed   bool
 	fileTimeouts int
 	timedOut     bool // an upstream request has already timed out
-	upstreamErr  *cache.Error
-	regionErr    *cache.Error // the last upstream failure in this region
+	upstreamErr  *cacheapi.Error
+	regionErr    *cacheapi.Error // the last upstream failure in this region
 	ownErr       error
 }
 
@@ -186,7 +186,7 @@ func (a *attempts) next() (Coordinator, bool) {
 // confirmAbsence repeats a request in this region if another region's "not found" came from a mirror
 // that this region does not use.
 func (a *attempts) confirmAbsence(ctx context.Context, missing error, try func(Coordinator) error) error {
-	if e := cache.Details(missing); e.Assumed || !a.Peers.HasOtherMirror(e.Source) {
+	if e := cacheapi.Details(missing); e.Assumed || !a.Peers.HasOtherMirror(e.Source) {
 		return missing
 	}
 	for _, c := range a.list {
@@ -208,7 +208,7 @@ func (a *attempts) confirmAbsence(ctx context.Context, missing error, try func(C
 	return result
 }
 
-var errOwnMirror = &cache.Error{Reason: cache.Broken, Text: "another region's upstream does not have it, and that of this region cannot be reached"}
+var errOwnMirror = &cacheapi.Error{Reason: cacheapi.Broken, Text: "another region's upstream does not have it, and that of this region cannot be reached"}
 
 // isDown reports whether c has become unusable since it was listed.
 func (a *attempts) isDown(c Coordinator) bool {
@@ -233,13 +233,13 @@ func (a *attempts) record(ctx context.Context, c Coordinator, kind failure, err 
 		a.count()
 		a.Log.DebugContext(ctx, "coordinator request failed", "key", a.target.String(), "peer", c.ID, "err", err)
 	}
-	e, responded := errors.AsType[*cache.Error](err)
+	e, responded := errors.AsType[*cacheapi.Error](err)
 	if kind != nodeFailure {
-		a.regions[c.region()], a.timedOut = kind, a.timedOut || e.Reason == cache.Slow
+		a.regions[c.region()], a.timedOut = kind, a.timedOut || e.Reason == cacheapi.Slow
 		if !c.Far {
 			a.regionErr = e
 		}
-		if kind == fileFailure && e.Reason == cache.Slow {
+		if kind == fileFailure && e.Reason == cacheapi.Slow {
 			a.fileTimeouts++
 		}
 		if kind == fileFailure || !a.fileFailed {

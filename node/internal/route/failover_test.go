@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -21,14 +21,14 @@ func TestAbsenceAtAnotherRegionsMirrorIsFinalOnlyIfTheOwnMirrorAgrees(t *testing
 	t.Parallel()
 	file := target.MustParse("example.com/m/@v/v1.0.0.mod")
 	routes := Failover{Peers: twoMirrors{}, Log: slog.New(slog.DiscardHandler)}
-	for _, own := range []cache.Reason{cache.NotFound, cache.Broken, cache.Slow} {
+	for _, own := range []cacheapi.Reason{cacheapi.NotFound, cacheapi.Broken, cacheapi.Slow} {
 		err := routes.Run(t.Context(), file, twoMirrors{}.Coordinators(file)[0], func(c Coordinator) error {
 			if c.Far {
-				return &cache.Error{Reason: cache.NotFound, Source: "far.example.com"}
+				return &cacheapi.Error{Reason: cacheapi.NotFound, Source: "far.example.com"}
 			}
-			return &cache.Error{Reason: own, Source: "near.example.com"}
+			return &cacheapi.Error{Reason: own, Source: "near.example.com"}
 		})
-		if got := cache.ReasonOf(err); got != own {
+		if got := cacheapi.ReasonOf(err); got != own {
 			t.Errorf("the own mirror's response is %v, but the result is %v", own, err)
 		}
 	}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -23,14 +23,14 @@ type limitedSource struct {
 func (s limitedSource) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (resp *upstream.Response, err error) {
 	leave, err := s.slots.Enter(ctx, t.Kind == target.Zip, o)
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Busy, Text: err.Error(), Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Busy, Text: err.Error(), Err: err}
 	}
 	defer func() {
 		if resp == nil || err != nil {
 			leave()
 			return
 		}
-		resp.Body = &cache.ReleasingBody{ReadCloser: resp.Body, Done: sync.OnceFunc(leave)}
+		resp.Body = &cacheapi.ReleasingBody{ReadCloser: resp.Body, Done: sync.OnceFunc(leave)}
 	}()
 	return s.Source.FetchWith(ctx, t, v, o)
 }

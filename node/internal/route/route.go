@@ -13,14 +13,14 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/jobs"
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// Source fetches module files from outside the cluster. Errors are *cache.Error.
+// Source fetches module files from outside the cluster. Errors are *cacheapi.Error.
 type Source interface {
 	// FetchWith opens a module file. The caller must close the body. A truncated body yields an error.
 	FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error)
@@ -32,13 +32,13 @@ type Source interface {
 type Peers interface {
 	// Peek returns a stored copy of t from another node of the region, the newest one if t is mutable.
 	// It waits only briefly, so an error does not prove that there is no copy.
-	Peek(ctx context.Context, t target.Target) (*cache.Object, error)
+	Peek(ctx context.Context, t target.Target) (*cacheapi.Object, error)
 	// Coordinators returns the usable nodes that may fetch t from upstream, best first. They can
 	// include this node.
 	Coordinators(t target.Target) []Coordinator
-	// Coordinate sends req to a node. A *cache.Error is that node's response, with the node's ID as
+	// Coordinate sends req to a node. A *cacheapi.Error is that node's response, with the node's ID as
 	// Source unless it came from upstream. Any other error is a failure of the node or the network.
-	Coordinate(ctx context.Context, id string, req cache.Request) (*cache.Object, error)
+	Coordinate(ctx context.Context, id string, req cacheapi.Request) (*cacheapi.Object, error)
 	// Answers reports whether a node passes an immediate health check.
 	Answers(ctx context.Context, id string) bool
 }
@@ -63,14 +63,14 @@ type Routes struct {
 }
 
 // MayFill reports whether a request in mode m may start a fetch.
-func MayFill(m cache.Mode) bool { return m == cache.AllowFill || m == cache.Coordinate }
+func MayFill(m cacheapi.Mode) bool { return m == cacheapi.AllowFill || m == cacheapi.Coordinate }
 
 // MayForward reports whether req may be passed on to a coordinator. Requests from nodes may not,
 // which prevents loops.
-func MayForward(req cache.Request) bool { return req.Mode == cache.AllowFill && req.Hops == 0 }
+func MayForward(req cacheapi.Request) bool { return req.Mode == cacheapi.AllowFill && req.Hops == 0 }
 
 // First returns the coordinator to try first for req.
-func (r *Routes) First(req cache.Request) Coordinator {
+func (r *Routes) First(req cacheapi.Request) Coordinator {
 	if !MayForward(req) {
 		return Coordinator{Self: true}
 	}

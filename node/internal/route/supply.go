@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -26,13 +26,13 @@ const (
 
 // Supply is the content of an object from one source, starting at its first byte.
 type Supply struct {
-	Source cache.Source
+	Source cacheapi.Source
 	Name   string // name of the upstream or archive, for errors
 	Size   int64  // -1 if unknown
 	Body   io.Reader
-	Close  func() error  // set if the source is upstream; closes Body early
-	Object *cache.Object // set if the source is a node, which verifies what it sends
-	H1     string        // the hash that the archive requires for the object, or ""
+	Close  func() error     // set if the source is upstream; closes Body early
+	Object *cacheapi.Object // set if the source is a node, which verifies what it sends
+	H1     string           // the hash that the archive requires for the object, or ""
 	// Suspect is set if the source has recently sent wrong content.
 	Suspect bool
 }
@@ -42,13 +42,13 @@ func (s *Supply) Check(t target.Target, h1 string) error {
 	if s.H1 == "" || s.H1 == h1 {
 		return nil
 	}
-	return &cache.Error{Reason: cache.Mismatch, Source: s.Name, Text: fmt.Sprintf("%s has hash %s, but it was archived with hash %s", t.Describe(), h1, s.H1)}
+	return &cacheapi.Error{Reason: cacheapi.Mismatch, Source: s.Name, Text: fmt.Sprintf("%s has hash %s, but it was archived with hash %s", t.Describe(), h1, s.H1)}
 }
 
 // WithSource names source in err if that describes invalid content. Other processes would attribute it to this node.
 func WithSource(err error, source string) error {
-	e, ok := errors.AsType[*cache.Error](err)
-	if !ok || e.Reason != cache.Broken || e.Source != "" || e.MissingProof.Part != 0 {
+	e, ok := errors.AsType[*cacheapi.Error](err)
+	if !ok || e.Reason != cacheapi.Broken || e.Source != "" || e.MissingProof.Part != 0 {
 		return err
 	}
 	named := *e
@@ -58,11 +58,11 @@ func WithSource(err error, source string) error {
 
 // IsForwarded reports whether a node passes on what it fetched, or what is in another region.
 func (s *Supply) IsForwarded() bool {
-	return s.Object != nil && (s.Source == cache.Region || s.Source == cache.Upstream)
+	return s.Object != nil && (s.Source == cacheapi.Region || s.Source == cacheapi.Upstream)
 }
 
 // NodeSupply returns a Supply that reads another node's object.
-func NodeSupply(obj *cache.Object) *Supply {
+func NodeSupply(obj *cacheapi.Object) *Supply {
 	return &Supply{Source: obj.Source, Size: obj.Size, Body: obj.Body, Object: obj}
 }
 
@@ -72,7 +72,7 @@ func (r *Routes) Region(ctx context.Context, t target.Target, use func(*Supply) 
 	if r.Peers == nil {
 		return false, nil
 	}
-	return r.copies(ctx, t, r.Peers.Peek, cache.Peer, use)
+	return r.copies(ctx, t, r.Peers.Peek, cacheapi.Peer, use)
 }
 
 // FormerHomes is like Region, but searches the other regions that may have fetched t earlier.
@@ -80,15 +80,15 @@ func (r *Routes) FormerHomes(ctx context.Context, t target.Target, o call.Option
 	if r.Peers == nil {
 		return false, nil
 	}
-	peek := func(ctx context.Context, t target.Target) (*cache.Object, error) {
+	peek := func(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
 		return r.Peers.PeekFormerHomesWith(ctx, t, o)
 	}
-	return r.copies(ctx, t, peek, cache.Region, use)
+	return r.copies(ctx, t, peek, cacheapi.Region, use)
 }
 
-type peekFunc func(context.Context, target.Target) (*cache.Object, error)
+type peekFunc func(context.Context, target.Target) (*cacheapi.Object, error)
 
-func (r *Routes) copies(ctx context.Context, t target.Target, peek peekFunc, source cache.Source, use func(*Supply) error) (done bool, err error) {
+func (r *Routes) copies(ctx context.Context, t target.Target, peek peekFunc, source cacheapi.Source, use func(*Supply) error) (done bool, err error) {
 	for range maxPeeks {
 		obj, err := peek(ctx, t)
 		if err != nil {
@@ -118,10 +118,10 @@ func (r *Routes) Forward(ctx context.Context, t target.Target, c Coordinator, o 
 }
 
 // Request is the first half of Forward. The caller must close the object or pass it to UseResponse.
-func (r *Routes) Request(ctx context.Context, t target.Target, c Coordinator, o call.Options) (*cache.Object, error) {
-	req := cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Refresh: r.Jobs.Orders.Latest(t.Path).Number, Ahead: o.IsPrefetch()}
+func (r *Routes) Request(ctx context.Context, t target.Target, c Coordinator, o call.Options) (*cacheapi.Object, error) {
+	req := cacheapi.Request{Target: t, Mode: cacheapi.Coordinate, Hops: 1, Refresh: r.Jobs.Orders.Latest(t.Path).Number, Ahead: o.IsPrefetch()}
 	if req.Ahead && t.Kind.Immutable() { // Routes.Prefetch has already made c fetch t, so only read its copy
-		req.Mode, req.Ahead = cache.Peek, false
+		req.Mode, req.Ahead = cacheapi.Peek, false
 	}
 	obj, err := r.Peers.Coordinate(ctx, c.ID, req)
 	r.Jobs.Metrics.Forwarded(err)
@@ -129,23 +129,23 @@ func (r *Routes) Request(ctx context.Context, t target.Target, c Coordinator, o 
 		return nil, err
 	}
 	switch {
-	case obj.Source == cache.Upstream, obj.Source == cache.Archive:
-	case c.Far, obj.Source == cache.Region:
-		obj.Source = cache.Region
+	case obj.Source == cacheapi.Upstream, obj.Source == cacheapi.Archive:
+	case c.Far, obj.Source == cacheapi.Region:
+		obj.Source = cacheapi.Region
 	default:
-		obj.Source = cache.Peer
+		obj.Source = cacheapi.Peer
 	}
 	return obj, nil
 }
 
 // UseResponse is the second half of Forward.
-func (r *Routes) UseResponse(t target.Target, obj *cache.Object, use func(*Supply) error) error {
+func (r *Routes) UseResponse(t target.Target, obj *cacheapi.Object, use func(*Supply) error) error {
 	return r.use(t, fromHome, obj, use)
 }
 
 // use calls the callback with another node's object, and closes the object. It returns a
-// *cache.Error only if that node sent one or the local disk failed.
-func (r *Routes) use(t target.Target, origin string, obj *cache.Object, use func(*Supply) error) error {
+// *cacheapi.Error only if that node sent one or the local disk failed.
+func (r *Routes) use(t target.Target, origin string, obj *cacheapi.Object, use func(*Supply) error) error {
 	defer obj.Body.Close()
 	s, body := NodeSupply(obj), &errorRecorder{Reader: obj.Body}
 	s.Body = body
@@ -159,7 +159,7 @@ func (r *Routes) use(t target.Target, origin string, obj *cache.Object, use func
 	case body.err != nil:
 		return body.err
 	default:
-		return fmt.Errorf("invalid content: %v", err) //nolint:errorlint // a wrapped *cache.Error would be mistaken for that node's response
+		return fmt.Errorf("invalid content: %v", err) //nolint:errorlint // a wrapped *cacheapi.Error would be mistaken for that node's response
 	}
 }
 
@@ -183,7 +183,7 @@ func (s *Supply) ReadAll(t target.Target) ([]byte, error) {
 	limit := upstream.Limit(t.Kind)
 	data, err := io.ReadAll(io.LimitReader(s.Body, limit+1))
 	if err == nil && int64(len(data)) > limit {
-		err = &cache.Error{Reason: cache.Broken, Text: t.Describe() + " exceeds the size limit for kind " + t.Kind.String()}
+		err = &cacheapi.Error{Reason: cacheapi.Broken, Text: t.Describe() + " exceeds the size limit for kind " + t.Kind.String()}
 	}
 	return data, err
 }
@@ -194,9 +194,9 @@ func (r *Routes) Prefetch(ctx context.Context, t target.Target, c Coordinator) e
 	if obj, err := r.Peers.Peek(ctx, t); err == nil {
 		return obj.Body.Close()
 	}
-	obj, err := r.Peers.Coordinate(ctx, c.ID, cache.Request{
-		Target: t, Mode: cache.Coordinate, Hops: 1, Refresh: r.Jobs.Orders.Latest(t.Path).Number, Whole: true, Ahead: true,
+	obj, err := r.Peers.Coordinate(ctx, c.ID, cacheapi.Request{
+		Target: t, Mode: cacheapi.Coordinate, Hops: 1, Refresh: r.Jobs.Orders.Latest(t.Path).Number, Whole: true, Ahead: true,
 	})
 	r.Jobs.Metrics.Forwarded(err)
-	return cache.Discard(obj, err)
+	return cacheapi.Discard(obj, err)
 }

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -101,7 +101,7 @@ func (l *smallStream) header(ctx context.Context, req *ringmodv1.GetRequest) (h 
 		return nil
 	}
 	l.compareView(ctx, req.GetViewDigest(), req.GetViewSeq())
-	parsed.Mode = cache.Peek
+	parsed.Mode = cacheapi.Peek
 	obj, err := l.cfg.Cache.Get(ctx, parsed)
 	if err != nil {
 		return nil

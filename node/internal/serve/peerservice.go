@@ -25,7 +25,7 @@ type Purger interface {
 	Tombstones(req *ringmodv1.TombstonesRequest, stream grpc.ServerStreamingServer[ringmodv1.TombstonesResponse]) error
 }
 
-// Invalidator receives refresh orders from other nodes. Its errors are of type *cache.Error.
+// Invalidator receives refresh orders from other nodes. Its errors are of type *cacheapi.Error.
 type Invalidator interface {
 	Outdate(ctx context.Context, req *ringmodv1.OutdateRequest) (*ringmodv1.OutdateResponse, error)
 }

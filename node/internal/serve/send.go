@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -134,12 +134,12 @@ func (s *sender) trailer(size int64, sum []byte, p store.Proof) error {
 	})
 }
 
-func sendObject(out *sender, req *ringmodv1.GetRequest, kind target.Kind, obj *cache.Object) error {
+func sendObject(out *sender, req *ringmodv1.GetRequest, kind target.Kind, obj *cacheapi.Object) error {
 	complete := obj.SHA256 != [32]byte{} && obj.Size >= 0
 	offset := int64(req.GetOffset())
 	if want := req.GetWantSha256(); len(want) > 0 {
 		if !complete || obj.SHA256 != [32]byte(want) {
-			return &cache.Error{Reason: cache.NotCached, Text: "the copy on this node does not match the requested SHA-256"}
+			return &cacheapi.Error{Reason: cacheapi.NotCached, Text: "the copy on this node does not match the requested SHA-256"}
 		}
 		if req.GetOffset() > uint64(obj.Size) {
 			return invalid("offset %d is out of range for an object of %d bytes", req.GetOffset(), obj.Size)
@@ -163,7 +163,7 @@ func sendObject(out *sender, req *ringmodv1.GetRequest, kind target.Kind, obj *c
 	return sendComplete(out, obj, offset)
 }
 
-func headerOf(obj *cache.Object, kind target.Kind) *ringmodv1.Header {
+func headerOf(obj *cacheapi.Object, kind target.Kind) *ringmodv1.Header {
 	h := &ringmodv1.Header{
 		H1: obj.H1, Verified: obj.Verified, Stale: obj.Stale, Private: obj.Private, Single: obj.Single, Source: ringmodv1.Source(obj.Source),
 	}
@@ -186,7 +186,7 @@ func skip(body io.Reader, offset int64) error {
 	if offset == 0 {
 		return nil
 	}
-	if s, ok := cache.Seekable(body); ok {
+	if s, ok := cacheapi.Seekable(body); ok {
 		_, err := s.Seek(offset, io.SeekStart)
 		return err
 	}
@@ -194,7 +194,7 @@ func skip(body io.Reader, offset int64) error {
 	return err
 }
 
-func sendInline(out *sender, header *ringmodv1.Header, obj *cache.Object, offset int64) error {
+func sendInline(out *sender, header *ringmodv1.Header, obj *cacheapi.Object, offset int64) error {
 	header.Inline = make([]byte, obj.Size-offset)
 	if _, err := io.ReadFull(obj.Body, header.Inline); err != nil {
 		return readError(err)
@@ -202,7 +202,7 @@ func sendInline(out *sender, header *ringmodv1.Header, obj *cache.Object, offset
 	return out.header(header, false)
 }
 
-func sendComplete(out *sender, obj *cache.Object, offset int64) error {
+func sendComplete(out *sender, obj *cacheapi.Object, offset int64) error {
 	for offset < obj.Size {
 		buf := out.Pool.Get(int(min(wire.ChunkSize, obj.Size-offset)))
 		if _, err := io.ReadFull(obj.Body, *buf); err != nil {
@@ -218,7 +218,7 @@ func sendComplete(out *sender, obj *cache.Object, offset int64) error {
 }
 
 // sendFill streams an object while it is being filled.
-func sendFill(out *sender, header *ringmodv1.Header, obj *cache.Object) error {
+func sendFill(out *sender, header *ringmodv1.Header, obj *cacheapi.Object) error {
 	if err := out.header(header, true); err != nil {
 		return err
 	}
@@ -245,9 +245,9 @@ func sendFill(out *sender, header *ringmodv1.Header, obj *cache.Object) error {
 	}
 }
 
-// readError returns err if it is a *cache.Error, or else DataLoss, so that the caller fails over.
+// readError returns err if it is a *cacheapi.Error, or else DataLoss, so that the caller fails over.
 func readError(err error) error {
-	if e, ok := errors.AsType[*cache.Error](err); ok {
+	if e, ok := errors.AsType[*cacheapi.Error](err); ok {
 		return e
 	}
 	return status.Error(codes.DataLoss, "the copy on this node is corrupt")

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
@@ -27,7 +27,7 @@ import (
 
 // Cache supplies the objects that the service sends. *node.Node implements it.
 type Cache interface {
-	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
+	Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error)
 }
 
 // Holder describes cached objects without reading them. *node.Node implements it.
@@ -66,7 +66,7 @@ type Config struct {
 	Logger    *slog.Logger    // if nil, nothing is logged
 }
 
-// Index serves the module index. *modindex.Keeper implements it. Errors are *cache.Error.
+// Index serves the module index. *modindex.Keeper implements it. Errors are *cacheapi.Error.
 type Index interface {
 	ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error)
 }
@@ -110,10 +110,10 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	ctx, out := newSender(ctx, stream, &s.cfg)
 	defer out.stop()
 	ctx, _ = queuing.Start(ctx, queuing.Client(req.GetClient()), out.setQueued)
-	if parsed.Mode == cache.Peek { // copying an object to another node must not protect it from eviction
+	if parsed.Mode == cacheapi.Peek { // copying an object to another node must not protect it from eviction
 		ctx = store.Unused(ctx)
 	}
-	if parsed.Mode == cache.Coordinate {
+	if parsed.Mode == cacheapi.Coordinate {
 		parsed.Searched = req.GetCallerRegion()
 	}
 	obj, err := s.cfg.Cache.Get(ctx, parsed)
@@ -128,7 +128,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	if parsed.Ahead && parsed.Target.Kind == target.Zip { // the caller of a prefetch needs only the header, not the zip's bytes
 		return out.header(headerOf(obj, parsed.Target.Kind), false)
 	}
-	if s.cfg.Heat != nil && parsed.Mode != cache.Peek {
+	if s.cfg.Heat != nil && parsed.Mode != cacheapi.Peek {
 		out.fanout = uint32(s.cfg.Heat.Sent(parsed.Target, obj.Size-int64(req.GetOffset())))
 	}
 	err = sendObject(out, req, parsed.Target.Kind, obj)
@@ -139,8 +139,8 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 }
 
 // reportHotMiss notifies Config.Heat if err is a cache miss for a request that has a fanout.
-func (s *service) reportHotMiss(parsed cache.Request, req *ringmodv1.GetRequest, err error) {
-	if s.cfg.Heat != nil && req.GetFanout() > 0 && parsed.Mode == cache.OnlyIfCached && cache.ReasonOf(err) == cache.NotCached {
+func (s *service) reportHotMiss(parsed cacheapi.Request, req *ringmodv1.GetRequest, err error) {
+	if s.cfg.Heat != nil && req.GetFanout() > 0 && parsed.Mode == cacheapi.OnlyIfCached && cacheapi.ReasonOf(err) == cacheapi.NotCached {
 		s.cfg.Heat.Lacks(parsed.Target, int(req.GetFanout()))
 	}
 }
@@ -194,7 +194,7 @@ func (s *service) compareView(ctx context.Context, digest, seq uint64) {
 // toStatus converts *err to a gRPC status. Shutdown and a dead disk become a plain Unavailable,
 // which implies nothing about the object, so the caller tries the next rank.
 func (s *service) toStatus(ctx context.Context, method string, err *error) {
-	if _, known := errors.AsType[*cache.Error](*err); *err != nil && !known && ctx.Err() == nil {
+	if _, known := errors.AsType[*cacheapi.Error](*err); *err != nil && !known && ctx.Err() == nil {
 		s.cfg.Logger.WarnContext(ctx, "RPC failed", "method", method, "err", *err)
 	}
 	for _, nodeErr := range []error{fault.ErrStopping, store.ErrDead} {
@@ -205,24 +205,24 @@ func (s *service) toStatus(ctx context.Context, method string, err *error) {
 	*err = wire.Status(*err)
 }
 
-// parseGet validates req. Only an invalid target yields a *cache.Error. Other violations are
+// parseGet validates req. Only an invalid target yields a *cacheapi.Error. Other violations are
 // protocol errors between members and must not look like a result for the object.
-func parseGet(req *ringmodv1.GetRequest) (cache.Request, error) {
+func parseGet(req *ringmodv1.GetRequest) (cacheapi.Request, error) {
 	t, err := parseTarget(req.GetTarget())
 	if err != nil {
-		return cache.Request{}, err
+		return cacheapi.Request{}, err
 	}
 	switch n := len(req.GetWantSha256()); {
 	case n != 0 && n != sha256.Size:
-		return cache.Request{}, invalid("want_sha256 has %d bytes, must have 32", n)
+		return cacheapi.Request{}, invalid("want_sha256 has %d bytes, must have 32", n)
 	case n == 0 && req.GetOffset() != 0:
-		return cache.Request{}, invalid("offset requires want_sha256")
+		return cacheapi.Request{}, invalid("offset requires want_sha256")
 	case req.GetHops() > wire.MaxHops:
-		return cache.Request{}, invalid("hops is %d, which exceeds the limit", req.GetHops())
+		return cacheapi.Request{}, invalid("hops is %d, which exceeds the limit", req.GetHops())
 	case len(req.GetRequestId()) > wire.MaxRequestID:
-		return cache.Request{}, invalid("request_id is too long (%d bytes)", len(req.GetRequestId()))
+		return cacheapi.Request{}, invalid("request_id is too long (%d bytes)", len(req.GetRequestId()))
 	}
-	return cache.Request{
+	return cacheapi.Request{
 		Target: t, Mode: modeOf(req.GetMode()), Hops: wire.MaxHops - int(req.GetHops()), Refresh: req.GetRefresh(), Ahead: req.GetAhead(),
 		Scope: scopeOf(req.GetScope()), FromRepository: req.GetFromRepository(), Revalidate: req.GetRevalidate(), Private: req.GetPrivate(),
 		// A request for a specific SHA-256 must wait, because an unfinished fill has no digest yet.
@@ -233,7 +233,7 @@ func parseGet(req *ringmodv1.GetRequest) (cache.Request, error) {
 func parseTarget(name string) (target.Target, error) {
 	t, err := target.Parse(name)
 	if err != nil {
-		return t, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
+		return t, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 	}
 	return t, nil
 }
@@ -243,22 +243,22 @@ func invalid(format string, args ...any) error {
 }
 
 // modeOf converts a protocol mode. An unknown one becomes OnlyIfCached, which never fetches.
-func modeOf(m ringmodv1.Mode) cache.Mode {
+func modeOf(m ringmodv1.Mode) cacheapi.Mode {
 	switch m {
 	case ringmodv1.Mode_MODE_ALLOW_FILL:
-		return cache.AllowFill
+		return cacheapi.AllowFill
 	case ringmodv1.Mode_MODE_COORDINATE:
-		return cache.Coordinate
+		return cacheapi.Coordinate
 	case ringmodv1.Mode_MODE_PEEK:
-		return cache.Peek
+		return cacheapi.Peek
 	default:
-		return cache.OnlyIfCached
+		return cacheapi.OnlyIfCached
 	}
 }
 
-func scopeOf(s ringmodv1.Scope) cache.Scope {
+func scopeOf(s ringmodv1.Scope) cacheapi.Scope {
 	if s < 0 || s > ringmodv1.Scope_SCOPE_ANY_FILE {
-		return cache.AllVersions
+		return cacheapi.AllVersions
 	}
-	return cache.Scope(s)
+	return cacheapi.Scope(s)
 }

@@ -86,7 +86,7 @@ func (Mode) EnumDescriptor() ([]byte, []int) {
 }
 
 // Source identifies where the sender obtained an object. The numbers match the sources
-// in internal/cache.
+// in internal/cacheapi.
 type Source int32
 
 const (

@@ -23,7 +23,7 @@ const (
 )
 
 // Reason classifies a failure. Its values correspond one to one to the reasons in
-// internal/cache.
+// internal/cacheapi.
 //
 // A failed RPC carries the reason in an ErrorDetail and uses this gRPC status code:
 //

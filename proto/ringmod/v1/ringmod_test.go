@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -61,7 +61,7 @@ func largest(t *testing.T, field protoreflect.FieldDescriptor, limits map[protor
 	}
 }
 
-// The protobuf Reason enum must match cache.Reason, except that each protobuf value is one higher,
+// The protobuf Reason enum must match cacheapi.Reason, except that each protobuf value is one higher,
 // because 0 means unspecified.
 func TestWireReasonsMatchCacheReasons(t *testing.T) {
 	t.Parallel()
@@ -70,12 +70,12 @@ func TestWireReasonsMatchCacheReasons(t *testing.T) {
 			continue
 		}
 		got := strings.ToLower(strings.TrimPrefix(name, "REASON_"))
-		if want := cache.Reason(number - 1).String(); got != want {
-			t.Errorf("Reason %d is %q, want %q as in internal/cache", number, got, want)
+		if want := cacheapi.Reason(number - 1).String(); got != want {
+			t.Errorf("Reason %d is %q, want %q as in internal/cacheapi", number, got, want)
 		}
 	}
-	if next := cache.Reason(len(ringmodv1.Reason_name) - 1).String(); next != "unknown" {
-		t.Errorf("internal/cache has the reason %q, which Reason lacks", next)
+	if next := cacheapi.Reason(len(ringmodv1.Reason_name) - 1).String(); next != "unknown" {
+		t.Errorf("internal/cacheapi has the reason %q, which Reason lacks", next)
 	}
 }
 
@@ -86,11 +86,11 @@ func TestWireSourcesMatchCacheSources(t *testing.T) {
 			continue
 		}
 		got := strings.ToLower(strings.TrimPrefix(name, "SOURCE_"))
-		if want := cache.Source(number).String(); got != want {
-			t.Errorf("Source %d is %q, want %q as in internal/cache", number, got, want)
+		if want := cacheapi.Source(number).String(); got != want {
+			t.Errorf("Source %d is %q, want %q as in internal/cacheapi", number, got, want)
 		}
 	}
-	if next := cache.Source(len(ringmodv1.Source_name)).String(); next != "unknown" {
-		t.Errorf("internal/cache has the source %q, which Source lacks", next)
+	if next := cacheapi.Source(len(ringmodv1.Source_name)).String(); next != "unknown" {
+		t.Errorf("internal/cacheapi has the source %q, which Source lacks", next)
 	}
 }

@@ -27,7 +27,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -148,7 +148,7 @@ func (c *Client) Dial() (*Conn, error) {
 // Explain converts the error of a call into a one-line message, with a fix where possible.
 func (c *Conn) Explain(err error) error {
 	err = wire.FromStatus(err, "")
-	if cacheErr, ok := errors.AsType[*cache.Error](err); ok {
+	if cacheErr, ok := errors.AsType[*cacheapi.Error](err); ok {
 		return errors.New(cacheErr.Text)
 	}
 	peerErr, ok := errors.AsType[*wire.PeerError](err)

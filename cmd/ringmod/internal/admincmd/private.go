@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -44,7 +44,7 @@ func (c *Client) nodePatterns(ctx context.Context) (privacy.Patterns, error) {
 
 func (c *Client) isOffline(ctx context.Context) bool {
 	offline, _ := Call(ctx, c, func(ctx context.Context, conn *Conn) (bool, error) {
-		return egress.IsOffline(ctx, func(ctx context.Context, req cache.Request) (*cache.Object, error) {
+		return egress.IsOffline(ctx, func(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 			return wire.Get(ctx, conn, req, wire.Options{})
 		}), nil
 	})

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modfolder"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -190,7 +190,7 @@ func (i *dirImporter) importFiles(ctx context.Context, v *dirVersion) {
 			return
 		}
 		// A node that has only the zip's recorded hash, as after a restore, needs the zip to check the .mod.
-		if n == 0 && t.Kind == target.Mod && len(v.files) > 1 && cache.ReasonOf(err) == cache.Busy {
+		if n == 0 && t.Kind == target.Mod && len(v.files) > 1 && cacheapi.ReasonOf(err) == cacheapi.Busy {
 			v.files[0], v.files[1] = v.files[1], v.files[0]
 			i.importFiles(ctx, v)
 			return
@@ -237,7 +237,7 @@ func (i *dirImporter) importFile(ctx context.Context, v *dirVersion, t target.Ta
 	if err == nil && resp.GetError() != nil {
 		err = importError(resp.GetError())
 		if resp.GetError().GetReason() == ringmodv1.Reason_REASON_BUSY {
-			err = &cache.Error{Reason: cache.Busy, Err: err}
+			err = &cacheapi.Error{Reason: cacheapi.Busy, Err: err}
 		}
 	}
 	if i.unverified.add(t, resp.GetError()) {

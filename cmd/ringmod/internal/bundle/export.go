@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
@@ -208,7 +208,7 @@ func (b *bundler) addFile(ctx context.Context, nodes objectGetter, t target.Targ
 	if b.skip[t.String()] {
 		return 0, nil
 	}
-	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Whole: true})
+	obj, err := nodes.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill, Whole: true})
 	if err != nil {
 		return 0, err
 	}

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/consistency/treelink"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -36,7 +36,7 @@ func decodeHead(h *tar.Header) []byte {
 // readHead sets f.head. The content remains readable.
 func (f *file) readHead() error {
 	f.head = decodeHead(f.header)
-	if f.Kind != target.SumdbLookup || f.size > cache.MaxText {
+	if f.Kind != target.SumdbLookup || f.size > cacheapi.MaxText {
 		return nil
 	}
 	data, err := io.ReadAll(f.content)

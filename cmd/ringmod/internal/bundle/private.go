@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -22,15 +22,15 @@ type guardedGetter struct {
 }
 
 // Get implements objectGetter.
-func (g guardedGetter) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (g guardedGetter) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	refusal := g.guard(req.Target.Path)
 	if refusal == nil {
 		return g.nodes.Get(ctx, req)
 	}
-	req.Mode = cache.OnlyIfCached
+	req.Mode = cacheapi.OnlyIfCached
 	obj, err := g.nodes.Get(ctx, req)
-	if cache.ReasonOf(err) == cache.NotCached {
-		return nil, &cache.Error{Reason: cache.Denied, Text: refusal.Error()}
+	if cacheapi.ReasonOf(err) == cacheapi.NotCached {
+		return nil, &cacheapi.Error{Reason: cacheapi.Denied, Text: refusal.Error()}
 	}
 	return obj, err
 }

@@ -16,7 +16,7 @@ import (
 	modzip "golang.org/x/mod/zip"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modgraph"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
@@ -52,7 +52,7 @@ func (a *argument) locate(ctx context.Context, nodes objectGetter) {
 		}
 		candidate := argument{name: a.name}
 		candidate.err = candidate.inspect(ctx, nodes, prefix)
-		if candidate.kind != noPackages || cache.IsOutage(candidate.err) && (first || a.err != nil) {
+		if candidate.kind != noPackages || cacheapi.IsOutage(candidate.err) && (first || a.err != nil) {
 			*a = candidate
 			return
 		}
@@ -105,7 +105,7 @@ func (a *argument) addTo(todo *modlist.List, report *reporter) error {
 	switch {
 	case a.err != nil && a.module.Version == "":
 		return fmt.Errorf("%s: %w", a.name, a.err)
-	case cache.IsOutage(a.err):
+	case cacheapi.IsOutage(a.err):
 		report.fail(a.name.String(), a.err)
 		return nil
 	}
@@ -124,7 +124,7 @@ func classify(ctx context.Context, nodes objectGetter, m module.Version, dir str
 	if err != nil {
 		return noPackages, err
 	}
-	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
+	obj, err := nodes.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill})
 	if err != nil {
 		return noPackages, fmt.Errorf("%s: %w", t, err)
 	}

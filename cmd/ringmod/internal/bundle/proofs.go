@@ -13,7 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/consistency/treelink"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -152,14 +152,14 @@ func (x *Exporter) proofReader(ctx context.Context, nodes objectGetter) func(pat
 		if err != nil {
 			return nil, err
 		}
-		req := cache.Request{Target: t, Mode: cache.AllowFill}
+		req := cacheapi.Request{Target: t, Mode: cacheapi.AllowFill}
 		if timedOut.Load() {
-			req.Mode = cache.OnlyIfCached
+			req.Mode = cacheapi.OnlyIfCached
 		}
 		obj, err := nodes.Get(ctx, req)
-		if cache.ReasonOf(err) == cache.Slow {
+		if cacheapi.ReasonOf(err) == cacheapi.Slow {
 			timedOut.Store(true)
 		}
-		return cache.ReadAtMost(obj, err, cache.MaxText)
+		return cacheapi.ReadAtMost(obj, err, cacheapi.MaxText)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
@@ -117,7 +117,7 @@ func (r *reporter) setRequired(targets []target.Target, modules []module.Version
 // for the .info of a required version is fatal even if that file is optional.
 func (r *reporter) isRequired(t target.Target, err error) bool {
 	return r.required == nil || r.required[t.String()] ||
-		(t.Kind.Sumdb() || t.Kind == target.Info && cache.IsOutage(err)) && r.required[t.Module().String()]
+		(t.Kind.Sumdb() || t.Kind == target.Info && cacheapi.IsOutage(err)) && r.required[t.Module().String()]
 }
 
 // expect adds a bundle file to the totals. Proofs are counted separately, because the node may
@@ -193,8 +193,8 @@ func (r *reporter) fail(name string, err error) {
 // isIgnorable reports whether t is a checksum database lookup that failed because the module is
 // private (Denied) or the cluster does not serve the lookup (NotCached).
 func isIgnorable(t target.Target, err error) bool {
-	reason := cache.ReasonOf(err)
-	return t.Kind == target.SumdbLookup && (reason == cache.Denied || reason == cache.NotCached)
+	reason := cacheapi.ReasonOf(err)
+	return t.Kind == target.SumdbLookup && (reason == cacheapi.Denied || reason == cacheapi.NotCached)
 }
 
 // printResult prints a file's result as a JSON line. Without --json, it prints only errors.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
@@ -34,7 +34,7 @@ func addRetractions(ctx context.Context, nodes objectGetter, todo *modlist.List,
 		switch {
 		case err == nil && (todo.IsProgram(path) || resolve.Retracts(goMod)):
 			todo.WantOptional(latest, resolve.Info|resolve.Mod)
-		case err != nil && !cache.ReasonOf(err).Missing():
+		case err != nil && !cacheapi.ReasonOf(err).Missing():
 			unknown = append(unknown, path)
 		}
 	})
@@ -61,12 +61,12 @@ func listedVersions(ctx context.Context, nodes objectGetter, path string) (*reso
 func latestListed(ctx context.Context, nodes objectGetter, path string) (string, error) {
 	versions, err := listedVersions(ctx, nodes, path)
 	switch {
-	case cache.ReasonOf(err).Absent():
+	case cacheapi.ReasonOf(err).Absent():
 		return "", nil
 	case err != nil:
 		return "", err
 	case versions.Latest() == "" && versions.Authority() != "":
-		return "", &cache.Error{Reason: cache.NotFound, Text: "all listed versions of " + path + " are retracted: specify a version"}
+		return "", &cacheapi.Error{Reason: cacheapi.NotFound, Text: "all listed versions of " + path + " are retracted: specify a version"}
 	}
 	return versions.Latest(), nil
 }

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/consistency/treelink"
 	"github.com/ringmod/ringmod/internal/target"
@@ -73,9 +73,9 @@ func (e earlierFiles) mayHaveChanged(ctx context.Context, nodes objectGetter, t 
 	if len(digests) == 0 {
 		return false
 	}
-	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Whole: true})
+	obj, err := nodes.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill, Whole: true})
 	if err != nil {
-		return !cache.ReasonOf(err).Missing()
+		return !cacheapi.ReasonOf(err).Missing()
 	}
 	defer obj.Body.Close()
 	digest, err := digestOf(obj.Body)

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -51,7 +51,7 @@ func addToolchains(ctx context.Context, nodes objectGetter, todo *modlist.List, 
 			switch {
 			case err == nil:
 				todo.Want(m, true)
-			case requested && cache.IsOutage(err):
+			case requested && cacheapi.IsOutage(err):
 				return fmt.Errorf("toolchain %s for %s: %w; try again, or omit toolchains with --platform %s", toolchain.Name, platform, err, noPlatform)
 			default:
 				todo.Notef("toolchain %s for %s, required by %s, is not included: %v", toolchain.Name, platform, toolchain.RequiredBy, err)

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/consistency/treelink"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -105,21 +105,21 @@ func missingProofOf(e *ringmodv1.ErrorDetail) (missing missingProof, ok bool) {
 	if p.Part == 0 {
 		p = legacyMissingProof(e.GetText())
 	}
-	return missingProof{database: p.Database, record: p.Part == cache.ProofRecord, unknown: p.Part == cache.ProofUnknownVersion}, p.Part != 0
+	return missingProof{database: p.Database, record: p.Part == cacheapi.ProofRecord, unknown: p.Part == cacheapi.ProofUnknownVersion}, p.Part != 0
 }
 
 // legacyMissingProof reads the error text of nodes that predate ErrorDetail.missing_proof.
-func legacyMissingProof(text string) cache.MissingProof {
+func legacyMissingProof(text string) cacheapi.MissingProof {
 	if text, ok := strings.CutSuffix(text, sumdb.IfPrivate); ok {
 		database, _, _ := strings.Cut(strings.TrimPrefix(text, "checksum database "), " ")
-		return cache.MissingProof{Database: database, Part: cache.ProofUnknownVersion}
+		return cacheapi.MissingProof{Database: database, Part: cacheapi.ProofUnknownVersion}
 	}
 	if name, ok := strings.CutPrefix(text, admin.NotInBundle); ok {
 		if t, err := target.Parse(name); err == nil {
-			return cache.MissingFile(t)
+			return cacheapi.MissingFile(t)
 		}
 	}
-	return cache.MissingProof{}
+	return cacheapi.MissingProof{}
 }
 
 // add reports whether the error e rejects t because a proof is missing. If so, it records t's

@@ -21,7 +21,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/modules/modname"
@@ -214,16 +214,16 @@ func (w *Warmer) fetchProofs(ctx context.Context, s *sumdbReader, modules []modu
 }
 
 func warm(ctx context.Context, nodes objectGetter, t target.Target) (cached bool, size int64, err error) {
-	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
+	obj, err := nodes.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill})
 	if err != nil {
 		return false, 0, err
 	}
 	defer obj.Body.Close()
-	if obj.Source == cache.Disk || obj.Source == cache.Memory { // already cached, so the body need not be read
+	if obj.Source == cacheapi.Disk || obj.Source == cacheapi.Memory { // already cached, so the body need not be read
 		return true, max(0, obj.Size), nil
 	}
 	size, err = io.Copy(io.Discard, obj.Body)
-	return obj.Source == cache.Edge, size, err
+	return obj.Source == cacheapi.Edge, size, err
 }
 
 // readList reads the files among args, and parses the other arguments as PATH@VERSION.
@@ -281,7 +281,7 @@ func parseNames(words []string) ([]modname.Name, error) {
 func readVersion(ctx context.Context, nodes objectGetter, m module.Version, kind target.Kind) ([]byte, error) {
 	t, err := target.ForVersion(m, kind)
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Malformed, Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Err: err}
 	}
 	return readSmall(ctx, nodes, t)
 }

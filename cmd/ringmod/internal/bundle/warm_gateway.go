@@ -10,7 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
@@ -30,7 +30,7 @@ func (w *Warmer) connectGateway(ctx context.Context) (_ objectGetter, stop func(
 		return nil, nil, settings.Usagef("GOSUMDB, the default of --sumdb: %w", err)
 	}
 	if t, err := target.ForSumdb(w.spec.Name, "supported"); err == nil {
-		if _, err := readSmall(ctx, gateway, t); cache.ReasonOf(err).Absent() {
+		if _, err := readSmall(ctx, gateway, t); cacheapi.ReasonOf(err).Absent() {
 			w.Warn("the gateway does not serve the checksum database %s, so no proofs are included; see --sumdb", w.spec.Name)
 			w.spec = sumdb.Spec{}
 		}

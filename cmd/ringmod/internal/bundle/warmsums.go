@@ -11,7 +11,7 @@ import (
 	"golang.org/x/mod/sumdb"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	ownsumdb "github.com/ringmod/ringmod/node/sumdb"
 )
@@ -66,13 +66,13 @@ type sumdbReader struct {
 }
 
 type objectGetter interface {
-	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
+	Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error)
 }
 
 // readSmall reads up to 16 MiB of an object. It must not be used for zips.
 func readSmall(ctx context.Context, nodes objectGetter, t target.Target) ([]byte, error) {
-	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
-	return cache.ReadAtMost(obj, err, cache.MaxText)
+	obj, err := nodes.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill})
+	return cacheapi.ReadAtMost(obj, err, cacheapi.MaxText)
 }
 
 func (s *sumdbReader) read(ctx context.Context, t target.Target) ([]byte, error) {

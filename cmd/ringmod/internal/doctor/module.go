@@ -9,10 +9,10 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/cache/probe"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -89,7 +89,7 @@ func (c *checker) checkPackage(ctx context.Context, g *gateway, n modname.Name) 
 		parent.Version, _, _ = c.download(ctx, g, modname.Name{Path: path, Version: n.Version})
 		return strings.Fields(parent.Version)
 	}
-	open := func(ctx context.Context, zip target.Target) (*cache.Object, error) {
+	open := func(ctx context.Context, zip target.Target) (*cacheapi.Object, error) {
 		req, err := c.newRequest(ctx, g, zip.String())
 		if err != nil {
 			return nil, err
@@ -98,9 +98,9 @@ func (c *checker) checkPackage(ctx context.Context, g *gateway, n modname.Name) 
 		if err != nil {
 			return nil, err
 		}
-		return &cache.Object{Size: resp.ContentLength, Body: resp.Body}, nil
+		return &cacheapi.Object{Size: resp.ContentLength, Body: resp.Body}, nil
 	}
-	found := new(probe.Zips).HaveDirectory(ctx, n.Path, resolve, open)
+	found := new(pkgpath.Zips).HaveDirectory(ctx, n.Path, resolve, open)
 	if found {
 		c.checkLookup(ctx, g, modname.Name{Path: parent.Path, Version: n.Version}, parent.Version)
 	}

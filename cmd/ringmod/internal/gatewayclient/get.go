@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -17,11 +17,11 @@ func (c *Client) objectRequest(ctx context.Context, method string, t target.Targ
 	u.Path = strings.TrimSuffix(u.Path, "/") + "/" + t.String()
 	req, err := http.NewRequestWithContext(ctx, method, u.String(), http.NoBody)
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Malformed, Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Err: err}
 	}
 	if c.private.Match(t.Path) {
 		if t.Kind.Sumdb() {
-			return nil, &cache.Error{Reason: cache.Denied, Text: "the module is private"}
+			return nil, &cacheapi.Error{Reason: cacheapi.Denied, Text: "the module is private"}
 		}
 		req.Header.Set("Disable-Module-Fetch", "true")
 		req.Header.Set(privacy.Header, "true")
@@ -47,20 +47,20 @@ func (c *Client) IsStored(ctx context.Context, t target.Target) (bool, error) {
 	return resp.StatusCode == http.StatusOK, nil
 }
 
-// Get downloads an object as the go command does. Its errors are of type *cache.Error.
-func (c *Client) Get(ctx context.Context, r cache.Request) (*cache.Object, error) {
+// Get downloads an object as the go command does. Its errors are of type *cacheapi.Error.
+func (c *Client) Get(ctx context.Context, r cacheapi.Request) (*cacheapi.Object, error) {
 	req, err := c.objectRequest(ctx, http.MethodGet, r.Target)
 	if err != nil {
 		return nil, err
 	}
 	resp, err := c.Do(req)
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Broken, Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Broken, Err: err}
 	}
 	if resp.StatusCode == http.StatusOK {
-		obj := &cache.Object{Size: resp.ContentLength, Source: cache.Peer, Body: resp.Body}
+		obj := &cacheapi.Object{Size: resp.ContentLength, Source: cacheapi.Peer, Body: resp.Body}
 		if from := resp.Header.Get("Cache-Status"); strings.HasSuffix(from, "hit; detail=edge") || strings.HasSuffix(from, "hit; detail=memory") {
-			obj.Source = cache.Edge
+			obj.Source = cacheapi.Edge
 		}
 		return obj, nil
 	}
@@ -68,9 +68,9 @@ func (c *Client) Get(ctx context.Context, r cache.Request) (*cache.Object, error
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxMessage))
 	switch text := textfmt.Line(string(body), maxMessage); resp.StatusCode {
 	case http.StatusNotFound, http.StatusGone:
-		return nil, &cache.Error{Reason: cache.NotFound, Text: text}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Text: text}
 	case http.StatusForbidden:
-		return nil, &cache.Error{Reason: cache.Denied, Text: text}
+		return nil, &cacheapi.Error{Reason: cacheapi.Denied, Text: text}
 	}
-	return nil, &cache.Error{Reason: cache.Broken, Err: c.statusError(resp, body)}
+	return nil, &cacheapi.Error{Reason: cacheapi.Broken, Err: c.statusError(resp, body)}
 }

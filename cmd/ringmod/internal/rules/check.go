@@ -23,7 +23,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/config/textfile"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/query/coverage"
@@ -221,7 +221,7 @@ const maxStalledRounds = 6
 func (c *Checker) awaitLicenses(ctx context.Context, gateway *gatewayclient.Client, req *ringmodv1.CheckRulesRequest) (*ringmodv1.CheckRulesResponse, error) {
 	for fewest, stalled := math.MaxInt, 0; ; {
 		resp, err := c.call(ctx, gateway, req)
-		pending := sliceutil.Count(resp.GetDecisions(), func(d *ringmodv1.PolicyDecision) bool { return d.GetLicenseStatus() == license.Pending })
+		pending := sliceutil.Count(resp.GetDecisions(), func(d *ringmodv1.PolicyDecision) bool { return d.GetLicenseStatus() == licensescan.Pending })
 		stalled++
 		if pending < fewest {
 			fewest, stalled = pending, 0

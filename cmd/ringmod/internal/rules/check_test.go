@@ -21,11 +21,11 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/rules"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/modules/license"
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/query/coverage"
@@ -45,7 +45,7 @@ type ages struct{}
 
 func (ages) Ages(_ context.Context, q policy.AgeQuery) (all []policy.Age, err error) {
 	if q.Path == "a.example/broken" {
-		return nil, &cache.Error{Reason: cache.Broken, Source: "secret-node"}
+		return nil, &cacheapi.Error{Reason: cacheapi.Broken, Source: "secret-node"}
 	}
 	for _, v := range q.Versions {
 		since := time.Now().AddDate(-1, 0, 0)
@@ -57,16 +57,16 @@ func (ages) Ages(_ context.Context, q policy.AgeQuery) (all []policy.Age, err er
 	return all, nil
 }
 
-func get(_ context.Context, req cache.Request) (*cache.Object, error) {
+func get(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	text, ok := map[string]string{
 		"a.example/lib/@v/list":       "v1.0.0\nv1.9.0\nv1.1.0\nv1.10.0-rc.1\n",
 		"a.example/lib/@v/v1.9.0.mod": "module a.example/lib\nretract [v0.1.0, v1.0.0]\n",
 		"a.example/lib/@v/v1.1.0.mod": "module a.example/lib\nrequire (\na.example/young v1.9.0\na.example/old v1.0.0\nhidden.example/m v1.9.0\n)\n",
 	}[req.Target.String()]
 	if !ok {
-		return nil, &cache.Error{Reason: cache.NotFound}
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound}
 	}
-	return &cache.Object{Size: -1, Body: io.NopCloser(strings.NewReader(text))}, nil
+	return &cacheapi.Object{Size: -1, Body: io.NopCloser(strings.NewReader(text))}, nil
 }
 
 func writeRules(t *testing.T, text string) string {
@@ -87,11 +87,11 @@ func gateway(t *testing.T, text string) string {
 	var asked sync.Map
 	// No version has a license file. Its detection is pending at first, and fails for v1.9.0.
 	licenses := func(_ context.Context, q policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error) {
-		found := &ringmodv1.Licenses{Status: license.None}
+		found := &ringmodv1.Licenses{Status: licensescan.None}
 		if _, again := asked.LoadOrStore(q, true); !again {
-			found.Status = license.Pending
+			found.Status = licensescan.Pending
 		} else if q.Version == "v1.9.0" {
-			found.Status = license.Failed
+			found.Status = licensescan.Failed
 		}
 		return &ringmodv1.GetLicensesResponse{Licenses: found}, nil
 	}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/rules"
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
@@ -33,11 +33,11 @@ func (c emptyCluster) Ages(_ context.Context, q policy.AgeQuery) ([]policy.Age, 
 	return make([]policy.Age, len(q.Versions)), nil
 }
 
-func (c emptyCluster) get(_ context.Context, req cache.Request) (*cache.Object, error) {
-	if req.Mode != cache.OnlyIfCached {
+func (c emptyCluster) get(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	if req.Mode != cacheapi.OnlyIfCached {
 		c.t.Errorf("fetched %s", req.Target)
 	}
-	return nil, &cache.Error{Reason: cache.NotCached}
+	return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 }
 
 // emptyGateway serves the API for an emptyCluster. An old one rejects the field private.

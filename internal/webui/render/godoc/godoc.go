@@ -12,8 +12,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
-	"github.com/ringmod/ringmod/internal/webui/render/content"
-	"github.com/ringmod/ringmod/internal/webui/render/source"
+	"github.com/ringmod/ringmod/internal/webui/render/fileview"
+	"github.com/ringmod/ringmod/internal/webui/render/rendered"
 	"github.com/ringmod/ringmod/internal/webui/render/ziptree"
 )
 
@@ -22,7 +22,7 @@ const maxSignature = 300
 // Package is a directory whose files have been selected but not parsed.
 type Package struct {
 	tree  *ziptree.Tree
-	links content.Links
+	links rendered.Links
 	selection
 
 	// Set by Render.
@@ -33,27 +33,27 @@ type Package struct {
 }
 
 // Find selects the files of the package in d, if there is one.
-func Find(t *ziptree.Tree, d *ziptree.Dir, links content.Links) *Package {
+func Find(t *ziptree.Tree, d *ziptree.Dir, links rendered.Links) *Package {
 	return &Package{tree: t, links: links, selection: find(t, d, links, releaseTags(t), true)}
 }
 
 // Plain returns the list of files and the package comment as plain text.
-func (p *Package) Plain() *content.Package {
-	out := &content.Package{Summary: p.summary}
+func (p *Package) Plain() *rendered.Package {
+	out := &rendered.Package{Summary: p.summary}
 	for _, h := range p.files {
 		if h.isTest() {
 			continue
 		}
-		out.Files = append(out.Files, source.Entry(h.file, p.links))
+		out.Files = append(out.Files, fileview.Entry(h.file, p.links))
 		if out.Doc == "" && h.doc != "" {
-			out.Doc = source.Preformatted(h.doc)
+			out.Doc = fileview.Preformatted(h.doc)
 		}
 	}
 	return out
 }
 
 // Render returns the documentation. It omits files that cannot be parsed and names them in Limit.
-func (p *Package) Render() (*content.Package, error) {
+func (p *Package) Render() (*rendered.Package, error) {
 	out := p.Plain()
 	files, omitted := p.parse()
 	if omitted = append(omitted, p.unparsed...); len(omitted) > 0 {
@@ -109,11 +109,11 @@ func exported(fset *token.FileSet, files []*ast.File, importPath string) (*doc.P
 	return pkg, nil
 }
 
-func (p *Package) decl(node ast.Decl, text string) content.Decl {
+func (p *Package) decl(node ast.Decl, text string) rendered.Decl {
 	pos := p.fset.PositionFor(node.Pos(), false)
 	shorten(node)
-	return content.Decl{
-		Code:       addAttributes(source.Highlight(p.print(node), p.anchors(node, p.imports[pos.Filename]))),
+	return rendered.Decl{
+		Code:       addAttributes(fileview.Highlight(p.print(node), p.anchors(node, p.imports[pos.Filename]))),
 		Doc:        p.comment(text, false),
 		Deprecated: deprecated(text),
 		Line:       pos.Line,
@@ -121,7 +121,7 @@ func (p *Package) decl(node ast.Decl, text string) content.Decl {
 	}
 }
 
-func (p *Package) values(values []*doc.Value) (decls []content.Decl) {
+func (p *Package) values(values []*doc.Value) (decls []rendered.Decl) {
 	for _, v := range values {
 		d := p.decl(v.Decl, v.Doc)
 		d.Name = textfmt.Line(strings.Join(v.Names, ", "), maxSignature)
@@ -131,7 +131,7 @@ func (p *Package) values(values []*doc.Value) (decls []content.Decl) {
 	return decls
 }
 
-func (p *Package) funcs(idPrefix string, funcs []*doc.Func) (decls []content.Decl) {
+func (p *Package) funcs(idPrefix string, funcs []*doc.Func) (decls []rendered.Decl) {
 	oneLine := strings.NewReplacer("( ", "(", ", )", ")")
 	for _, f := range funcs {
 		d := p.decl(f.Decl, f.Doc)
@@ -145,7 +145,7 @@ func (p *Package) funcs(idPrefix string, funcs []*doc.Func) (decls []content.Dec
 
 var outputComment = regexp.MustCompile(`(?i)^\s*(unordered )?output:`)
 
-func (p *Package) examples(owner string, examples []*doc.Example) (list []content.Example) {
+func (p *Package) examples(owner string, examples []*doc.Example) (list []rendered.Example) {
 	for _, e := range examples {
 		node := &printer.CommentedNode{Node: e.Code}
 		node.Comments = sliceutil.Filter(e.Comments, func(c *ast.CommentGroup) bool { return !outputComment.MatchString(c.Text()) })
@@ -153,12 +153,12 @@ func (p *Package) examples(owner string, examples []*doc.Example) (list []conten
 		if _, ok := e.Code.(*ast.BlockStmt); ok {
 			code = unindent(strings.TrimSuffix(strings.TrimPrefix(code, "{"), "}"))
 		}
-		list = append(list, content.Example{
+		list = append(list, rendered.Example{
 			ID:     strings.TrimSuffix("example-"+owner+"-"+e.Suffix, "-"),
 			Suffix: e.Suffix,
 			Doc:    p.comment(e.Doc, false),
-			Code:   source.Highlight(strings.TrimSpace(code), nil),
-			Output: source.Visible(e.Output),
+			Code:   fileview.Highlight(strings.TrimSpace(code), nil),
+			Output: fileview.Visible(e.Output),
 		})
 	}
 	return list

@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/webui/render/content"
-	"github.com/ringmod/ringmod/internal/webui/render/source"
+	"github.com/ringmod/ringmod/internal/webui/render/fileview"
+	"github.com/ringmod/ringmod/internal/webui/render/rendered"
 )
 
 // standard lists the packages of the standard library, one per line. A path without a dot
@@ -103,25 +103,25 @@ func (p *Package) collectSymbols() {
 }
 
 // anchors returns the markup of each identifier in decl, in source order.
-func (p *Package) anchors(decl ast.Decl, imports map[string]string) (list []source.Anchor) {
-	known := map[*ast.Ident]source.Anchor{} // identifiers whose role a parent node determines
+func (p *Package) anchors(decl ast.Decl, imports map[string]string) (list []fileview.Anchor) {
+	known := map[*ast.Ident]fileview.Anchor{} // identifiers whose role a parent node determines
 	typeParams := map[string]bool{}
 	define := func(prefix string, names []*ast.Ident) {
 		for _, name := range names {
 			if name.IsExported() {
-				known[name] = source.Anchor{ID: prefix + name.Name}
+				known[name] = fileview.Anchor{ID: prefix + name.Name}
 			}
 		}
 	}
 	ast.Inspect(decl, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.FuncDecl:
-			known[n.Name] = source.Anchor{}
+			known[n.Name] = fileview.Anchor{}
 			for _, name := range append(fieldNames(n.Type.TypeParams), receiverTypeParams(n.Recv)...) {
 				typeParams[name.Name] = true
 			}
 		case *ast.TypeSpec:
-			known[n.Name] = source.Anchor{}
+			known[n.Name] = fileview.Anchor{}
 			for _, name := range fieldNames(n.TypeParams) {
 				typeParams[name.Name] = true
 			}
@@ -135,17 +135,17 @@ func (p *Package) anchors(decl ast.Decl, imports map[string]string) (list []sour
 			define("", n.Names)
 		case *ast.Field:
 			for _, name := range n.Names {
-				known[name] = source.Anchor{ID: known[name].ID}
+				known[name] = fileview.Anchor{ID: known[name].ID}
 			}
 		case *ast.KeyValueExpr:
 			if key, ok := n.Key.(*ast.Ident); ok { // usually a field name
-				known[key] = source.Anchor{}
+				known[key] = fileview.Anchor{}
 			}
 		case *ast.SelectorExpr:
-			known[n.Sel] = source.Anchor{}
+			known[n.Sel] = fileview.Anchor{}
 			if x, ok := n.X.(*ast.Ident); ok && imports[x.Name] != "" {
-				known[x] = source.Anchor{URL: p.symbolURL(imports[x.Name], "")}
-				known[n.Sel] = source.Anchor{URL: p.symbolURL(imports[x.Name], n.Sel.Name)}
+				known[x] = fileview.Anchor{URL: p.symbolURL(imports[x.Name], "")}
+				known[n.Sel] = fileview.Anchor{URL: p.symbolURL(imports[x.Name], n.Sel.Name)}
 			}
 		case *ast.Ident:
 			a, ok := known[n]
@@ -187,7 +187,7 @@ func (p *Package) comment(text string, headingIDs bool) template.HTML {
 	if text == "" {
 		return ""
 	}
-	parsed := p.doc.Parser().Parse(source.Visible(text))
+	parsed := p.doc.Parser().Parse(fileview.Visible(text))
 	removeInvalidLinks(parsed.Content)
 	printer := comment.Printer{HeadingLevel: 4, DocLinkURL: p.docLinkURL}
 	if !headingIDs {
@@ -201,7 +201,7 @@ func (p *Package) comment(text string, headingIDs bool) template.HTML {
 func addAttributes(html template.HTML) template.HTML {
 	s := strings.ReplaceAll(string(html), "<pre>", `<pre tabindex="0">`)
 	for _, scheme := range []string{"http", "mailto"} {
-		s = strings.ReplaceAll(s, `<a href="`+scheme, `<a rel="`+content.ExternalRel+`" href="`+scheme)
+		s = strings.ReplaceAll(s, `<a href="`+scheme, `<a rel="`+rendered.ExternalRel+`" href="`+scheme)
 	}
 	return template.HTML(s)
 }
@@ -231,7 +231,7 @@ func validLinks(texts []comment.Text) (valid []comment.Text) {
 			if !link.Auto {
 				link.Text = validLinks(link.Text)
 			}
-			if u, err := url.Parse(link.URL); err != nil || !content.IsExternal(u) {
+			if u, err := url.Parse(link.URL); err != nil || !rendered.IsExternal(u) {
 				valid = append(valid, link.Text...)
 				continue
 			}

@@ -21,8 +21,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/textfmt"
-	"github.com/ringmod/ringmod/internal/webui/render/content"
-	"github.com/ringmod/ringmod/internal/webui/render/source"
+	"github.com/ringmod/ringmod/internal/webui/render/fileview"
+	"github.com/ringmod/ringmod/internal/webui/render/rendered"
 	"github.com/ringmod/ringmod/internal/webui/render/ziptree"
 )
 
@@ -58,7 +58,7 @@ func releaseTags(t *ziptree.Tree) (tags []string) {
 
 // selection is the result of choosing the files of a directory's package.
 type selection struct {
-	summary  content.Summary
+	summary  rendered.Summary
 	files    []header
 	unparsed []string // describes the non-test files without a valid package clause
 	excluded []string // if no platform has a package, the names of the other non-test files
@@ -75,11 +75,11 @@ type header struct {
 func (h header) isTest() bool { return strings.HasSuffix(h.file.Name, "_test.go") }
 
 // List returns the packages in d and below, sorted by directory.
-func List(t *ziptree.Tree, d *ziptree.Dir, links content.Links) []content.Summary {
+func List(t *ziptree.Tree, d *ziptree.Dir, links rendered.Links) []rendered.Summary {
 	return list(t, d, links, releaseTags(t))
 }
 
-func list(t *ziptree.Tree, d *ziptree.Dir, links content.Links, tags []string) (packages []content.Summary) {
+func list(t *ziptree.Tree, d *ziptree.Dir, links rendered.Links, tags []string) (packages []rendered.Summary) {
 	if ignored(t, d.Name) {
 		return nil
 	}
@@ -105,11 +105,11 @@ func ignored(t *ziptree.Tree, dir string) bool {
 }
 
 // find returns the package in d and its files for the first platform that has any.
-func find(t *ziptree.Tree, d *ziptree.Dir, links content.Links, tags []string, tests bool) selection {
+func find(t *ziptree.Tree, d *ziptree.Dir, links rendered.Links, tags []string, tests bool) selection {
 	importPath := path.Join(t.Module.Path, d.Name)
-	s := content.Summary{
-		Dir:        source.VisibleName(d.Name),
-		ImportPath: source.VisibleName(importPath),
+	s := rendered.Summary{
+		Dir:        fileview.VisibleName(d.Name),
+		ImportPath: fileview.VisibleName(importPath),
 		URL:        links.Package(d.Name),
 		Internal:   slices.Contains(strings.Split(importPath, "/"), "internal"),
 	}
@@ -140,7 +140,7 @@ func find(t *ziptree.Tree, d *ziptree.Dir, links content.Links, tags []string, t
 	none := selection{summary: s, unparsed: unparsed}
 	for _, h := range headers {
 		if !h.isTest() {
-			none.excluded = append(none.excluded, source.VisibleName(path.Base(h.file.Name)))
+			none.excluded = append(none.excluded, fileview.VisibleName(path.Base(h.file.Name)))
 		}
 	}
 	return none
@@ -195,7 +195,7 @@ func readHeader(f *ziptree.File) (header, error) {
 	return header{}, cmp.Or(syntaxErr, errors.New("no package clause in the first 1 MiB"))
 }
 
-func commentText(c *ast.CommentGroup) string { return source.Visible(c.Text()) }
+func commentText(c *ast.CommentGroup) string { return fileview.Visible(c.Text()) }
 
 // builds reports whether the file's name and build constraints match a platform, with cgo enabled.
 func (h header) builds(platform string, tags []string) bool {

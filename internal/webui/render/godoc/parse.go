@@ -12,7 +12,7 @@ import (
 	"slices"
 
 	"github.com/ringmod/ringmod/internal/textfmt"
-	"github.com/ringmod/ringmod/internal/webui/render/source"
+	"github.com/ringmod/ringmod/internal/webui/render/fileview"
 	"github.com/ringmod/ringmod/internal/webui/render/ziptree"
 )
 
@@ -43,7 +43,7 @@ func describeOmitted(f *ziptree.File, err error) string {
 	if list, ok := errors.AsType[scanner.ErrorList](err); ok {
 		reason = fmt.Sprintf("line %d: %s", list[0].Pos.Line, list[0].Msg)
 	}
-	return source.VisibleName(path.Base(f.Name)) + " (" + textfmt.Line(reason, maxReason) + ")"
+	return fileview.VisibleName(path.Base(f.Name)) + " (" + textfmt.Line(reason, maxReason) + ")"
 }
 
 // parseFile returns neither a tree nor an error for a test file without examples.

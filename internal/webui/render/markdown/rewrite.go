@@ -12,8 +12,8 @@ import (
 	"golang.org/x/net/html"
 	"golang.org/x/net/html/atom"
 
-	"github.com/ringmod/ringmod/internal/webui/render/content"
-	"github.com/ringmod/ringmod/internal/webui/render/source"
+	"github.com/ringmod/ringmod/internal/webui/render/fileview"
+	"github.com/ringmod/ringmod/internal/webui/render/rendered"
 )
 
 // idPrefix keeps the IDs of a document apart from those of the page.
@@ -38,7 +38,7 @@ func (r *rewriter) children(parent *html.Node, inLink bool) {
 // rewrite returns n or its replacement.
 func (r *rewriter) rewrite(n *html.Node, inLink bool) *html.Node {
 	if n.Type == html.TextNode {
-		n.Data = source.Visible(n.Data)
+		n.Data = fileview.Visible(n.Data)
 		return n
 	}
 	name, _ := take(n, "name")
@@ -74,7 +74,7 @@ func (r *rewriter) rewrite(n *html.Node, inLink bool) *html.Node {
 	case atom.Code:
 		if _, isGo := take(n, "class"); isGo {
 			code := element(atom.Code)
-			code.AppendChild(&html.Node{Type: html.RawNode, Data: string(source.Highlight(textOf(n), nil))})
+			code.AppendChild(&html.Node{Type: html.RawNode, Data: string(fileview.Highlight(textOf(n), nil))})
 			return code
 		}
 	}
@@ -91,7 +91,7 @@ func (r *rewriter) image(img *html.Node, inLink bool) *html.Node {
 	}
 	label := element(atom.Span)
 	set(label, "class", "md-image")
-	label.AppendChild(textNode(source.Visible(cmp.Or(strings.TrimSpace(alt), "image"))))
+	label.AppendChild(textNode(fileview.Visible(cmp.Or(strings.TrimSpace(alt), "image"))))
 	link := element(atom.A)
 	if inLink || !r.setLink(link, src) {
 		return label
@@ -110,9 +110,9 @@ func (r *rewriter) setLink(a *html.Node, href string) bool {
 		u.Scheme = cmp.Or(u.Scheme, "https")
 	}
 	switch {
-	case content.IsExternal(u):
-		set(a, "href", source.VisibleName(u.String()))
-		set(a, "rel", content.ExternalRel)
+	case rendered.IsExternal(u):
+		set(a, "href", fileview.VisibleName(u.String()))
+		set(a, "rel", rendered.ExternalRel)
 	case u.Scheme != "":
 		return false
 	case u.Path == "":

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/version"
 )
@@ -53,10 +53,10 @@ type response struct {
 
 // requestToken returns a new token and its lifetime, which is at least twice expiryMargin. It looks
 // up the installation each time, because reinstalling an app changes the ID.
-func requestToken(ctx context.Context, client *http.Client, a account) (string, time.Duration, *cache.Error) {
+func requestToken(ctx context.Context, client *http.Client, a account) (string, time.Duration, *cacheapi.Error) {
 	jwt, signErr := a.app.sign()
 	if signErr != nil {
-		return "", 0, a.app.failure(cache.Internal, signErr.Error(), signErr)
+		return "", 0, a.app.failure(cacheapi.Internal, signErr.Error(), signErr)
 	}
 	s := &session{app: a.app, client: *client, jwt: jwt}
 	s.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
@@ -70,12 +70,12 @@ func requestToken(ctx context.Context, client *http.Client, a account) (string, 
 	}
 	lifetime := resp.ExpiresAt.Sub(resp.date())
 	if !validToken.MatchString(resp.Token) || lifetime < 2*expiryMargin {
-		return "", 0, a.app.failure(cache.Broken, "the response has no usable token", nil)
+		return "", 0, a.app.failure(cacheapi.Broken, "the response has no usable token", nil)
 	}
 	return resp.Token, lifetime, nil
 }
 
-func (s *session) installationID(ctx context.Context, owner string) (string, *cache.Error) {
+func (s *session) installationID(ctx context.Context, owner string) (string, *cacheapi.Error) {
 	if s.app.Installation != "" {
 		return s.app.Installation, nil
 	}
@@ -87,7 +87,7 @@ func (s *session) installationID(ctx context.Context, owner string) (string, *ca
 		case err != nil:
 			return "", err
 		case resp.ID == 0:
-			return "", s.app.failure(cache.Broken, "the response has no installation ID", nil)
+			return "", s.app.failure(cacheapi.Broken, "the response has no installation ID", nil)
 		}
 		return strconv.FormatUint(resp.ID, 10), nil
 	}
@@ -95,11 +95,11 @@ func (s *session) installationID(ctx context.Context, owner string) (string, *ca
 	if _, err := s.call(ctx, http.MethodGet, "/app", ""); err != nil {
 		return "", err
 	}
-	return "", s.app.failure(cache.Denied, errNotInstalled.Error(), errNotInstalled)
+	return "", s.app.failure(cacheapi.Denied, errNotInstalled.Error(), errNotInstalled)
 }
 
 // call sends a request. For an unsuccessful status, it returns both the response and an error.
-func (s *session) call(ctx context.Context, method, path, body string) (response, *cache.Error) {
+func (s *session) call(ctx context.Context, method, path, body string) (response, *cacheapi.Error) {
 	req, err := http.NewRequestWithContext(ctx, method, s.app.API+path, strings.NewReader(body))
 	if err != nil {
 		return response{}, s.transportError(err)
@@ -125,14 +125,14 @@ func (s *session) call(ctx context.Context, method, path, body string) (response
 	return resp, nil
 }
 
-func (s *session) transportError(err error) *cache.Error {
+func (s *session) transportError(err error) *cacheapi.Error {
 	if errors.Is(err, context.DeadlineExceeded) {
-		return s.app.failure(cache.Slow, "the API did not respond in time", nil)
+		return s.app.failure(cacheapi.Slow, "the API did not respond in time", nil)
 	}
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		err = e.Err // without the URL, which names an owner
 	}
-	return s.app.failure(cache.Broken, s.scrub(err.Error()), nil)
+	return s.app.failure(cacheapi.Broken, s.scrub(err.Error()), nil)
 }
 
 // rejections maps the statuses with which GitHub rejects an app to their fixes.
@@ -143,17 +143,17 @@ var rejections = map[int]string{
 	http.StatusUnprocessableEntity: "give the app read access to repository contents",
 }
 
-func (s *session) statusError(resp response) *cache.Error {
+func (s *session) statusError(resp response) *cacheapi.Error {
 	text := s.scrub(fmt.Sprintf("status %d %s", resp.status, resp.Message))
 	if delay, limited := resp.rateLimit(); limited {
-		err := s.app.failure(cache.Busy, text, nil)
+		err := s.app.failure(cacheapi.Busy, text, nil)
 		err.RetryAfter = min(delay, time.Hour)
 		return err
 	}
 	if fix, ok := rejections[resp.status]; ok {
-		return s.app.failure(cache.Denied, text+"; "+fix, ErrRejected)
+		return s.app.failure(cacheapi.Denied, text+"; "+fix, ErrRejected)
 	}
-	return s.app.failure(cache.Broken, text, nil)
+	return s.app.failure(cacheapi.Broken, text, nil)
 }
 
 func (s *session) scrub(text string) string {
@@ -183,7 +183,7 @@ func (r response) date() time.Time {
 	return time.Now()
 }
 
-func (a App) failure(reason cache.Reason, text string, cause error) *cache.Error {
+func (a App) failure(reason cacheapi.Reason, text string, cause error) *cacheapi.Error {
 	host, _, _ := strings.Cut(strings.TrimPrefix(a.API, "https://"), "/")
-	return &cache.Error{Reason: reason, Source: host, Text: "cannot get a GitHub App token: " + text, Err: cause}
+	return &cacheapi.Error{Reason: reason, Source: host, Text: "cannot get a GitHub App token: " + text, Err: cause}
 }

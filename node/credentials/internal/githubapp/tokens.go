@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
-	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -46,8 +46,8 @@ type installation struct {
 	token       string // the latest one, even if it has expired
 	usableUntil time.Time
 	renewAt     time.Time
-	renewing    chan struct{} // closed when the renewal in progress ends; nil if there is none
-	err         *cache.Error  // of the latest renewal
+	renewing    chan struct{}   // closed when the renewal in progress ends; nil if there is none
+	err         *cacheapi.Error // of the latest renewal
 	failures    int
 
 	firstUse      time.Time // of token
@@ -66,7 +66,7 @@ func NewTokens(log *slog.Logger) *Tokens {
 }
 
 // Get returns a token that can read the repositories of owner. After half of the token's lifetime,
-// it starts a renewal, but it waits only if it has no usable token. Errors are *cache.Error values.
+// it starts a renewal, but it waits only if it has no usable token. Errors are *cacheapi.Error values.
 func (t *Tokens) Get(ctx context.Context, client *http.Client, app App, owner string) (string, error) {
 	if app.Installation != "" {
 		owner = ""
@@ -77,7 +77,7 @@ func (t *Tokens) Get(ctx context.Context, client *http.Client, app App, owner st
 			return token, err
 		}
 		if !work.Await(ctx, renewing) {
-			return "", app.failure(cache.Slow, "the request ended first", ctx.Err())
+			return "", app.failure(cacheapi.Slow, "the request ended first", ctx.Err())
 		}
 	}
 }

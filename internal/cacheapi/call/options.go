@@ -1,0 +1,47 @@
+// Package call passes a caller's decisions, such as "this is a prefetch", to the components that act on them.
+//
+// [Options] is always a parameter or a field of a request. An exported method that was released
+// without that parameter has a counterpart with it, such as LookupWith for Lookup.
+package call
+
+import (
+	"context"
+
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+// Options are the decisions about one operation. The zero value is an ordinary request of a client.
+type Options struct {
+	Import *cacheapi.Import // supplies the files instead of upstream
+	// Demand marks a prefetch. Canceling it restores normal priority, when a client starts waiting.
+	Demand      context.Context //nolint:containedctx // only its cancellation is used
+	Probe       bool            // do not queue, retry or fall back to version control
+	Background  bool            // obey robots.txt
+	Completion  bool            // only a stored module causes the request, so its source may have dropped it long ago
+	Relay       bool            // another node has requested this checksum database file, so do not forward it again
+	Revalidate  bool            // do not reuse a repository's earlier refs
+	Delegated   bool            // another node has tried the module proxies, and leaves version control to this one
+	ProxiesLack bool            // the module proxies before "direct" have reported the file missing
+	// Lookup is the forwarded lookup that is being verified. Its coordinator has the tiles of the proof.
+	Lookup   target.Target
+	Searched string // see cacheapi.Request.Searched
+	Group    string // the repository or module, whose requests may hold only a part of a host's slots
+	Urgent   bool   // queue ahead of the client's other requests, because other clients may depend on the result
+}
+
+// IsPrefetch reports whether the operation is a prefetch for which no client is waiting yet.
+func (o Options) IsPrefetch() bool { return o.Demand != nil && o.Demand.Err() == nil }
+
+// UntilClientWaits returns a child of ctx that is canceled when a client starts waiting for the prefetch, if it is one.
+func (o Options) UntilClientWaits(ctx context.Context) (context.Context, context.CancelFunc) {
+	if !o.IsPrefetch() {
+		return context.WithCancel(ctx)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(o.Demand, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}

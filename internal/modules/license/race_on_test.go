@@ -1,5 +1,0 @@
-//go:build race
-
-package license_test
-
-const raceEnabled = true

@@ -1,0 +1,5 @@
+//go:build !race
+
+package licensescan_test
+
+const raceEnabled = false

@@ -1,0 +1,77 @@
+package writeonce
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/node/verify"
+)
+
+const documentTimeout = 5 * time.Second
+
+// Documents keeps the last list and @latest from each module's source. The archive's own lists name only
+// archived versions, so a restored cluster could not otherwise tell the latest version while the source fails.
+//
+// Neither a file's name nor its content reveals the module, so purges need not delete it.
+type Documents struct{ Store archive.Store }
+
+// document is the content of a file.
+type document struct {
+	Fetched time.Time
+	Body    string
+}
+
+func documentName(t target.Target) string {
+	return fmt.Sprintf(".ringmod-lists/%x", sha256.Sum256([]byte(t.String())))
+}
+
+// Put stores the response to t, unless the archive has the same or a newer one.
+func (d *Documents) Put(ctx context.Context, t target.Target, body []byte, fetched time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, documentTimeout)
+	defer cancel()
+	if t.Kind == target.Latest { // drop the repository's URL
+		var info struct {
+			Version string
+			Time    time.Time `json:",omitzero"`
+		}
+		err := json.Unmarshal(body, &info)
+		if err == nil {
+			body, err = json.Marshal(info)
+		}
+		if err != nil {
+			return fmt.Errorf("encoding %s: %w", t, err)
+		}
+	}
+	encoded, err := json.Marshal(document{fetched.UTC(), string(body)})
+	if err != nil {
+		return fmt.Errorf("encoding %s: %w", t, err)
+	}
+	return d.Store.Update(ctx, documentName(t), func(data []byte) []byte {
+		var old document
+		if json.Unmarshal(data, &old) == nil && (old.Body == string(body) || old.Fetched.After(fetched)) {
+			return data
+		}
+		return encoded
+	})
+}
+
+// Get returns the stored response to t, and when the source first gave it.
+func (d *Documents) Get(ctx context.Context, t target.Target) (body []byte, fetched time.Time, err error) {
+	ctx, cancel := context.WithTimeout(ctx, documentTimeout)
+	defer cancel()
+	data, err := archive.Read(ctx, d.Store, documentName(t), upstream.Limit(t.Kind))
+	if err != nil {
+		return nil, fetched, err
+	}
+	var doc document
+	if json.Unmarshal(data, &doc) != nil || doc.Fetched.IsZero() || verify.Form(t, []byte(doc.Body)) != nil {
+		return nil, fetched, ErrDamaged
+	}
+	return []byte(doc.Body), doc.Fetched, nil
+}
