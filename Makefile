@@ -8,7 +8,8 @@ MAKEFLAGS += --warn-undefined-variables --no-builtin-rules --no-print-directory
 .DEFAULT_GOAL := all
 
 BIN := .tmp/bin
-
+# Under the name default.pgo, the profile would make go run compile every package again after go test.
+PROFILE := cmd/ringmod/release.pgo
 # Duration of each fuzz target.
 FUZZTIME ?= 30s
 # Duration and seed of `make chaos`. The default seed is random.
@@ -37,9 +38,9 @@ help: ## list the targets
 all: build test lint ## build, test and lint (the default)
 
 .PHONY: build
-build: ## compile all packages and write a static binary to bin/
+build: ## compile all packages and write an optimized static binary to bin/
 	go build ./...
-	CGO_ENABLED=0 go build -trimpath -o bin/ringmod ./cmd/ringmod
+	CGO_ENABLED=0 go build -trimpath -pgo=$(PROFILE) -o bin/ringmod ./cmd/ringmod
 
 # make test and make test-system divide the short tests between them. What one selects with -run, the other
 # excludes with -skip and the same pattern, so no test is lost when it is renamed or added.
@@ -55,10 +56,9 @@ packages-with = $(addprefix ./,$(sort $(dir $(shell grep -rlE --include '*_test.
 # The tests that run the manual's commands, which include curl and zip.
 GUIDES = $(call tests-in,cmd/ringmod/guides_test.go)
 
-# -pgo=off avoids compiling everything a second time with cmd/ringmod/default.pgo. go vet runs in lint.
-# -shuffle disables the test cache, so only CI uses it.
+# go vet runs in lint. -shuffle disables the test cache, so only CI uses it.
 CI ?=
-SHORT = go test -pgo=off -vet=off -short -timeout 20m $(if $(filter true,$(CI)),-shuffle=on)
+SHORT = go test -vet=off -short -timeout 20m $(if $(filter true,$(CI)),-shuffle=on)
 # Unit tests, compilers and linters allocate quickly. With the default, they spend up to a quarter of their time in the collector.
 LESS_GC := GOGC=400
 
@@ -134,10 +134,10 @@ race-short: ## like race, but only for whole simulated clusters and the packages
 .PHONY: precompile
 precompile: ## fill the build cache for compat and race-short
 	@$(LESS_GC) .ci/compat $(RELEASED) '$(EARLIER_RELEASES)' $(BIN) build
-	CGO_ENABLED=1 $(LESS_GC) go list -race -pgo=off -test -export $(DATA_PATH) ./test/sim >/dev/null
+	CGO_ENABLED=1 $(LESS_GC) go list -race -test -export $(DATA_PATH) ./test/sim >/dev/null
 
 # The long suites measure latency and memory, which the race detector would distort. The parts can run separately.
-LONG = go test -count=1 -pgo=off -vet=off -timeout 120m -skip '^TestReal'
+LONG = go test -count=1 -vet=off -timeout 120m -skip '^TestReal'
 .PHONY: test-long test-long-unit test-long-system test-long-sim
 test-long: test-long-unit test-long-system test-long-sim ## run all tests, including the long suites; needs no network
 
@@ -158,7 +158,7 @@ test-long-sim: ## the simulator's part of test-long, with a few seeds under the 
 CHROMIUM ?= chromium
 AXE := .tmp/axe/node_modules/axe-core/axe.min.js
 PROVIDER := .tmp/provider/node_modules/oidc-provider/package.json
-BROWSER_TEST = CHROMIUM='$(CHROMIUM)' go -C test/browser test -count=1 -pgo=off -vet=off
+BROWSER_TEST = CHROMIUM='$(CHROMIUM)' go -C test/browser test -count=1 -vet=off
 .PHONY: test-browser
 test-browser: $(AXE) $(PROVIDER) ## test the web UI in Chromium
 	@.ci/need '$(CHROMIUM)' chromium
@@ -196,11 +196,11 @@ WINE_WRONG = ^TestReadOfBytesCorruptedAfterOpenReturnsErrCorrupt$$/^opened_durin
 .PHONY: test-windows
 test-windows: ## run the Windows builds of platform-dependent tests under Wine
 	@.ci/need wine wine wine64
-	.ci/wine test -pgo=off -vet=off -short -timeout 20m -skip '$(WINE_SLOW)|$(WINE_WRONG)' $(WINDOWS)
+	.ci/wine test -vet=off -short -timeout 20m -skip '$(WINE_SLOW)|$(WINE_WRONG)' $(WINDOWS)
 
 .PHONY: e2e
 e2e: $(BIN)/govulncheck ## test the go command against the real upstream; fails under CI=true if it is unreachable
-	go test -count=1 -pgo=off -vet=off -timeout 30m -p 1 -run '^TestReal' $(call packages-with,^func TestReal)
+	go test -count=1 -vet=off -timeout 30m -p 1 -run '^TestReal' $(call packages-with,^func TestReal)
 
 # The test logs its seed first. CHAOSSEED=SEED repeats the same faults, but not their timing.
 # Every kind of fault occurs at least once, so a run takes at least two minutes.
@@ -220,10 +220,10 @@ bench: ## run the ring benchmarks, then compare ringmod with nginx
 	go run ./test/bench
 
 .PHONY: profile
-profile: ## regenerate cmd/ringmod/default.pgo, the profile for profile-guided optimization
+profile: ## regenerate the profile for profile-guided optimization
 	@.ci/need nginx nginx
 	@.ci/need wrk wrk
-	go run ./test/bench -rows cluster,fleet,projects -only prom/cold-25ms/ringmod -runs 2 -time 5s -profile cmd/ringmod/default.pgo
+	go run ./test/bench -rows cluster,fleet,projects -only prom/cold-25ms/ringmod -runs 2 -time 5s -profile $(PROFILE)
 
 .PHONY: observe
 observe: ## append the checksum database's current tree head to the shipped observations; needs the network
@@ -239,7 +239,7 @@ check: $(BIN)/buf ## check formatting, proto files and go.mod; compiles nothing
 
 # Each checkout needs its own cache. Cached findings keep the paths of the first one, which no exclusion matches.
 LINT_CACHE = "$${XDG_CACHE_HOME:-$$HOME/.cache}/golangci-lint-$$(pwd | cksum | cut -d ' ' -f 1)"
-LINT = $(LESS_GC) GOLANGCI_LINT_CACHE=$(LINT_CACHE) GOFLAGS="$$(go env GOFLAGS) -pgo=off" '$(CURDIR)/$(BIN)/golangci-lint' run
+LINT = $(LESS_GC) GOLANGCI_LINT_CACHE=$(LINT_CACHE) '$(CURDIR)/$(BIN)/golangci-lint' run
 .PHONY: lint
 lint: check $(BIN)/golangci-lint ## run check, then go vet, the style linters and the import rules
 	$(LINT)
@@ -255,7 +255,7 @@ fmt: $(BIN)/golangci-lint $(BIN)/buf ## format Go and proto files
 generate: $(BIN)/buf $(BIN)/protoc-gen-go $(BIN)/protoc-gen-go-grpc $(BIN)/helm ## generate the protobuf code, Kubernetes manifests and documentation tables
 	$(BIN)/buf generate
 	@.ci/manifests $(BIN)/helm
-	WRITE_DOCS=1 go test -count=1 -pgo=off -vet=off -run '^TestGeneratedTables$$' ./cmd/ringmod
+	WRITE_DOCS=1 go test -count=1 -vet=off -run '^TestGeneratedTables$$' ./cmd/ringmod
 
 .PHONY: checkgenerate
 checkgenerate: generate ## fail if generated files in proto/ or deploy/ are out of date
@@ -277,7 +277,7 @@ compat: $(BIN)/buf ## check backward compatibility with the latest release
 
 .PHONY: api
 api: ## update the listing of the public Go API
-	go test -count=1 -pgo=off -vet=off -run '^TestPublicAPIMatchesItsListing$$' ./test/compat -update-api
+	go test -count=1 -vet=off -run '^TestPublicAPIMatchesItsListing$$' ./test/compat -update-api
 
 .PHONY: breaking
 breaking: $(BIN)/buf ## check only the proto files for breaking changes
@@ -304,13 +304,13 @@ release-test: ## install, upgrade, run and remove the release artifacts for this
 	@.ci/need mmdebstrap mmdebstrap
 	@.ci/need systemd-nspawn systemd-container
 	@.ci/need rpm rpm
-	export GOTOOLCHAIN=$(RELEASE_GO); $(build-release) && go test -count=1 -pgo=off -v -timeout 60m ./test/release -tool '$(CURDIR)/$(BIN)/release'
+	export GOTOOLCHAIN=$(RELEASE_GO); $(build-release) && go test -count=1 -v -timeout 60m ./test/release -tool '$(CURDIR)/$(BIN)/release'
 
 .PHONY: kubernetes-test
 kubernetes-test: ## install, upgrade and scale the chart on a local Kubernetes cluster; needs root and micromamba
 	@.ci/need mmdebstrap mmdebstrap
 	export GOTOOLCHAIN=$(RELEASE_GO); $(build-release) && $(BIN)/release -out .tmp/images -platforms linux/$$(go env GOARCH) -parts 'image direct' -buildflags -pgo=off
-	IMAGES=$$(realpath .tmp/images/*_image*.tar) .ci/kubernetes go test -count=1 -pgo=off -v -timeout 30m ./test/kubernetes
+	IMAGES=$$(realpath .tmp/images/*_image*.tar) .ci/kubernetes go test -count=1 -v -timeout 30m ./test/kubernetes
 
 # go install cannot build Gitea, so it comes only from conda-forge.
 GITEA_VERSION := 1.25.5
@@ -318,7 +318,7 @@ GITEA := .tmp/conda/gitea-$(GITEA_VERSION)
 .PHONY: gitea-test
 gitea-test: $(GITEA)/bin/gitea ## fetch private modules from a real Gitea through three nodes; needs micromamba
 	@.ci/need git git ca-certificates -- ssh openssh-client
-	go test -count=1 -pgo=off -vet=off -timeout 20m ./test/gitea -gitea '$(CURDIR)/$<'
+	go test -count=1 -vet=off -timeout 20m ./test/gitea -gitea '$(CURDIR)/$<'
 
 $(GITEA)/bin/gitea:
 	micromamba create -qy -p $(GITEA) -c conda-forge gitea=$(GITEA_VERSION) >/dev/null

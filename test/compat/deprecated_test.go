@@ -37,7 +37,7 @@ func TestProductCompilesWithoutTheDeprecatedMethods(t *testing.T) {
 		t.Fatal(err)
 	}
 	// With several packages, go build does not link.
-	if out, err := exec.Command("go", "build", "-C", root, "-pgo=off", "-overlay", file, "./cmd/...").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-C", root, "-overlay", file, "./cmd/...").CombinedOutput(); err != nil {
 		t.Errorf("%v: call the method that takes call.Options instead:\n%s", err, out)
 	}
 }

@@ -67,7 +67,7 @@ func exportedBelow(t *testing.T, dir string) api {
 	t.Helper()
 	trackTree(t, dir)
 	all, err := packages.Load(&packages.Config{
-		Dir: dir, Mode: packages.NeedName | packages.NeedTypes, BuildFlags: []string{"-pgo=off"},
+		Dir: dir, Mode: packages.NeedName | packages.NeedTypes, BuildFlags: []string{"-pgo=off"}, // dir may be a release with a default.pgo
 		Env: append(os.Environ(), "GOOS=linux"), // so that the API is the same on every development machine
 	}, "./...")
 	if err != nil {

@@ -82,7 +82,7 @@ func raceEnabled() bool { return os.Getenv("RINGMODTEST_RACE") != "" }
 func raceFlag() string { return fmt.Sprint("-race=", raceEnabled()) }
 
 func build(dest string) error {
-	if out, err := exec.Command("go", "build", raceFlag(), "-pgo=off", "-ldflags=-w", "-o", dest, mainPackage).CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", raceFlag(), "-ldflags=-w", "-o", dest, mainPackage).CombinedOutput(); err != nil {
 		return fmt.Errorf("building ringmod: %w\n%s", err, out)
 	}
 	return nil
@@ -94,7 +94,7 @@ func build(dest string) error {
 func trackSources() error {
 	const format = `{{if and .Module .Module.Main}}{{println .Module.GoMod}}{{println .Dir}}` +
 		`{{range .EmbedFiles}}{{$.Dir}}/{{println .}}{{end}}{{end}}`
-	out, err := exec.Command("go", "list", "-pgo=off", "-deps", "-f", format, mainPackage).Output()
+	out, err := exec.Command("go", "list", "-deps", "-f", format, mainPackage).Output()
 	if err != nil {
 		return fmt.Errorf("listing the source of ringmod: %w", err)
 	}

@@ -205,7 +205,7 @@ cp "$CLONE/go.mod" "$TO/$VERSION.mod"`, "TO="+versions, "VERSION="+firstVersion,
 	}
 	modCache := strings.TrimSpace(run(t, "go env GOMODCACHE"))
 	g := harness.NewGo(t, "GOPROXY=file://"+proxy+",file://"+modCache+"/cache/download", "GOSUMDB=off",
-		"CGO_ENABLED=0", "GOFLAGS=-modcacherw -trimpath -pgo=off")
+		"CGO_ENABLED=0", "GOFLAGS=-modcacherw -trimpath")
 	g.Must("install", path.Path+"/cmd/ringmod@"+firstVersion)
 	if got := run(t, `"$BIN/ringmod" version`, "BIN="+filepath.Join(filepath.Dir(g.Dir), "bin")); !strings.HasPrefix(got, "ringmod "+firstVersion+" ") {
 		t.Errorf("got version %q, want %s", got, firstVersion)

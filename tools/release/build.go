@@ -16,7 +16,7 @@ import (
 // files.
 func (r *release) build() error {
 	for _, p := range r.platforms {
-		if err := r.compile(p, ".", r.binary(p), "./cmd/ringmod"); err != nil {
+		if err := r.compileRingmod(p); err != nil {
 			return err
 		}
 	}
@@ -34,10 +34,15 @@ func (p platform) suffix() string {
 	return ""
 }
 
+func (r *release) compileRingmod(p platform) error {
+	return r.compile(p, ".", r.binary(p), "./cmd/ringmod", "-pgo=cmd/ringmod/release.pgo")
+}
+
 // compile builds a package from the checkout or GOROOT. It overrides environment settings that
 // would make the output depend on the build machine.
-func (r *release) compile(p platform, dir, to, pkg string) error {
-	args := append([]string{"build", "-trimpath", "-buildvcs=true", "-ldflags=-s -w", "-o", to}, strings.Fields(r.buildFlags)...)
+func (r *release) compile(p platform, dir, to, pkg string, flags ...string) error {
+	args := append([]string{"build", "-trimpath", "-buildvcs=true", "-ldflags=-s -w", "-o", to}, flags...)
+	args = append(args, strings.Fields(r.buildFlags)...)
 	cmd := exec.Command("go", append(args, pkg)...)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "GOOS="+p.os, "GOARCH="+p.arch, "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off",
@@ -75,7 +80,7 @@ func (r *release) identify(binary string) error {
 func (r *release) generateFiles() error {
 	here := platform{runtime.GOOS, runtime.GOARCH}
 	if _, err := os.Stat(r.binary(here)); err != nil {
-		if err := r.compile(here, ".", r.binary(here), "./cmd/ringmod"); err != nil {
+		if err := r.compileRingmod(here); err != nil {
 			return err
 		}
 	}
