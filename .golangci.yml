@@ -66,23 +66,41 @@ linters:
             - pkg: github.com/ringmod/ringmod/cmd
               desc: the command is the top layer
         features:
-          files: ["${config-path}/internal/{catalog,webui}/**.go"]
+          files: ["${config-path}/internal/{age,backup,catalog,consistency,controlplane,edge,fallback,localnode,privateguard,source,webui}/**.go"]
           deny:
             - pkg: github.com/ringmod/ringmod/cmd
               desc: the command is the top layer
             - pkg: github.com/ringmod/ringmod/internal/daemon
               desc: the wiring layer is above the features
-        roles:
-          files: ["${config-path}/{gateway,node}/**.go"]
+        roles: # also for the cluster layer; a new directory in internal is a feature unless it is listed here
+          list-mode: lax
+          files:
+            - "${config-path}/{gateway,node}/**.go"
+            - "${config-path}/internal/{cluster,oidc,policy,rpc,telemetry,testing,vulndb}/**.go"
+          allow:
+            - github.com/ringmod/ringmod/internal/cacheapi
+            - github.com/ringmod/ringmod/internal/cluster
+            - github.com/ringmod/ringmod/internal/config
+            - github.com/ringmod/ringmod/internal/modules
+            - github.com/ringmod/ringmod/internal/oidc
+            - github.com/ringmod/ringmod/internal/policy
+            - github.com/ringmod/ringmod/internal/query
+            - github.com/ringmod/ringmod/internal/rpc
+            - github.com/ringmod/ringmod/internal/sliceutil
+            - github.com/ringmod/ringmod/internal/sys
+            - github.com/ringmod/ringmod/internal/table
+            - github.com/ringmod/ringmod/internal/target
+            - github.com/ringmod/ringmod/internal/telemetry
+            - github.com/ringmod/ringmod/internal/testing
+            - github.com/ringmod/ringmod/internal/textfmt
+            - github.com/ringmod/ringmod/internal/version
+            - github.com/ringmod/ringmod/internal/vulndb
+            - github.com/ringmod/ringmod/internal/work
           deny:
             - pkg: github.com/ringmod/ringmod/cmd
               desc: the command is the top layer
-            - pkg: github.com/ringmod/ringmod/internal/daemon
-              desc: the wiring layer is above the roles
-            - pkg: github.com/ringmod/ringmod/internal/catalog
-              desc: features are above the roles
-            - pkg: github.com/ringmod/ringmod/internal/webui
-              desc: features are above the roles
+            - pkg: github.com/ringmod/ringmod/internal
+              desc: features and wiring are above the roles and the cluster layer
         gateway:
           files: ["${config-path}/gateway/**.go"]
           deny:
@@ -94,16 +112,8 @@ linters:
             - pkg: github.com/ringmod/ringmod/gateway
               desc: nodes do not depend on gateways
         cluster:
-          files: ["${config-path}/internal/{cluster,rpc,telemetry,testing,policy,oidc}/**.go"]
+          files: ["${config-path}/internal/{cluster,oidc,policy,rpc,telemetry,testing,vulndb}/**.go"]
           deny:
-            - pkg: github.com/ringmod/ringmod/cmd
-              desc: the command is the top layer
-            - pkg: github.com/ringmod/ringmod/internal/daemon
-              desc: the wiring layer is above the cluster layer
-            - pkg: github.com/ringmod/ringmod/internal/catalog
-              desc: features are above the cluster layer
-            - pkg: github.com/ringmod/ringmod/internal/webui
-              desc: features are above the cluster layer
             - pkg: github.com/ringmod/ringmod/gateway
               desc: the cluster layer is shared by both roles
             - pkg: github.com/ringmod/ringmod/node
@@ -131,7 +141,7 @@ linters:
               desc: placement must be the same on every member
         foundation:
           list-mode: lax
-          files: ["${config-path}/internal/{cache,config,modules,query,sliceutil,sys,table,target,textfmt,version,vulndb,work}/**.go"]
+          files: ["${config-path}/internal/{cacheapi,config,modules,query,sliceutil,sys,table,target,textfmt,version,work}/**.go"]
           allow:
             - github.com/ringmod/ringmod/internal/cacheapi
             - github.com/ringmod/ringmod/internal/config
@@ -143,7 +153,6 @@ linters:
             - github.com/ringmod/ringmod/internal/target
             - github.com/ringmod/ringmod/internal/textfmt
             - github.com/ringmod/ringmod/internal/version
-            - github.com/ringmod/ringmod/internal/vulndb
             - github.com/ringmod/ringmod/internal/work
             - github.com/ringmod/ringmod/proto
           deny:

@@ -2,31 +2,18 @@ package daemon
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
 	"slices"
-	"sync/atomic"
-	"time"
 
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/sys/localaddr"
-	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/internal/work/task"
 )
 
-const addressCheckInterval = 2 * time.Second
-
 // ErrAddressChanged ends a Process whose machine has a new address. A new Process advertises that one.
-var ErrAddressChanged = errors.New("the advertised address has changed")
-
-// advertised is the state of the address at which other members reach a node.
-type advertised struct {
-	chosen bool        // by the node, not by a setting
-	lost   atomic.Bool // the machine no longer has it
-}
+var ErrAddressChanged = localaddr.ErrChanged
 
 // findAdvertiseAddr sets AdvertiseAddr for a node with a cluster key that listens on all addresses.
 func (b *base) findAdvertiseAddr(ctx context.Context, log *slog.Logger) error {
@@ -49,33 +36,16 @@ func (b *base) findAdvertiseAddr(ctx context.Context, log *slog.Logger) error {
 		}
 		return settings.Usagef("%w", err)
 	}
-	b.AdvertiseAddr, b.advertised.chosen = addr.String(), true
+	b.AdvertiseAddr, b.advertised.Chosen = addr.String(), true
 	log.InfoContext(ctx, "advertising this address to other members; --advertise-addr overrides it", "addr", b.AdvertiseAddr, "from", reason)
 	return nil
 }
 
 func (b *base) seedHosts() []string { return sliceutil.Map(b.Join, settings.Host) }
 
-// watchAddress notices when the machine loses the advertised address. It returns ErrAddressChanged if the
-// node can choose another one, because gossip cannot change its address while it runs.
 func (b *base) watchAddress(ctx context.Context) error {
-	network, addr := localaddr.System(), b.Membership.GossipAddr().Addr()
-	if b.machine.Listeners != nil || addr.IsLoopback() || !slices.Contains(network.Addrs(), addr) {
-		return nil // the address is simulated, constant or forwarded
+	if b.machine.Listeners != nil {
+		return nil // the address is simulated
 	}
-	passes := task.Periodic(ctx, "address-check")
-	for work.Sleep(ctx, addressCheckInterval) == nil {
-		all := network.Addrs()
-		lost := len(all) > 0 && !slices.Contains(all, addr)
-		switch before := b.advertised.lost.Swap(lost); {
-		case lost && !before:
-			b.log.WarnContext(ctx, "this machine no longer has the advertised address", "addr", addr.String())
-		case lost && b.advertised.chosen:
-			if next, _, err := network.Find(ctx, b.seedHosts()); err == nil && next != addr && next.IsGlobalUnicast() {
-				return ErrAddressChanged
-			}
-		}
-		passes.Succeeded()
-	}
-	return nil
+	return b.advertised.Watch(ctx, localaddr.System(), b.Membership.GossipAddr().Addr(), b.seedHosts(), b.log)
 }

@@ -15,12 +15,15 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/consistency/holdings"
 	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
+	"github.com/ringmod/ringmod/internal/controlplane/lockout"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/privateguard"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/source"
+	"github.com/ringmod/ringmod/internal/sys/localaddr"
+	"github.com/ringmod/ringmod/internal/telemetry/otlp"
 	"github.com/ringmod/ringmod/internal/work/task"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/member"
@@ -51,8 +54,8 @@ type base struct {
 	follower   *purge.Follower     // nil in a process with a node
 	state      *clusterstate.State // nil in a process with a node
 	patterns   *clusterstate.State // nil in a process without a node
-	lockout    lockout
-	advertised advertised
+	lockout    lockout.Tracker
+	advertised localaddr.Advertised
 	sync       *member.Syncer
 	conns      *conns.Set
 	peers      peersync.Cluster
@@ -104,7 +107,9 @@ func (b *base) openMember(ctx context.Context, log *slog.Logger, hooks memberHoo
 		return err
 	}
 	b.log = log.With("node", b.ID)
-	b.setUpTracing(ctx)
+	tracers, stopTracing := otlp.Start(ctx, b.ID, b.Region, b.log)
+	b.tracers = tracers
+	b.closers = append(b.closers, stopTracing)
 	if err := b.openMembership(ctx, hooks); err != nil {
 		return err
 	}

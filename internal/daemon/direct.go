@@ -89,8 +89,12 @@ func (n *NodeRole) addRepositories(r *ringmodv1.MemberReport) {
 // needsGit reports whether version control is the first source of some modules. The default list of
 // upstreams ends with "direct" too, but works without git.
 func (n *NodeRole) needsGit() bool {
-	isFirst := func(probe string) bool { return n.upstream.SourceOf(probe) == egress.Repository(probe) }
-	return !n.upstream.Offline() && (isFirst(egress.PublicProbe) || (n.Credentials != "" || n.GitConfig != "") && isFirst(egress.PrivateProbe))
+	if n.upstream.Offline() {
+		return false
+	}
+	isFirst := func(path string) bool { return n.upstream.SourceOf(path) == egress.Repository(path) }
+	hasLogins := n.Credentials != "" || n.GitConfig != ""
+	return isFirst(egress.PublicProbe) || (hasLogins && isFirst(egress.PrivateProbe))
 }
 
 // checkGit logs at startup if git is needed, but missing or too old.

@@ -43,7 +43,7 @@ func (b *base) openEdge(nodes *nodeClient, downloads *usage.Recorder, drop func(
 		Databases:        b.specs(),
 		Purges:           b.Purges,
 		Downloads:        downloads,
-		Trusted:          func() bool { return b.state.Known() == nil && b.lockout.refusal() == nil },
+		Trusted:          func() bool { return b.state.Known() == nil && b.lockout.Refusal() == nil },
 		Connected:        func() bool { return !b.state.Contact().IsZero() && nodes.cluster.Reachable() > 0 },
 		CompleteVersions: completesVersions(),
 		CanFetch:         nodes.fallback.CanFetch,
@@ -51,7 +51,7 @@ func (b *base) openEdge(nodes *nodeClient, downloads *usage.Recorder, drop func(
 		Metrics:          b.Metrics,
 		Logger:           b.log,
 	})
-	nodes.cache, b.lockout.expired = nodes.edge, b.state.Expired
+	nodes.cache, b.lockout.Expired = nodes.edge, b.state.Expired
 	b.run("disk-cache", nodes.edge.Run)
 	return nil
 }

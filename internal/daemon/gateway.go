@@ -10,9 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/sys/inflight"
-	"github.com/ringmod/ringmod/internal/version"
-
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway"
@@ -24,8 +21,12 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/controlplane/checkin"
+	"github.com/ringmod/ringmod/internal/controlplane/lockout"
+	"github.com/ringmod/ringmod/internal/privateguard"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/sys/inflight"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
+	"github.com/ringmod/ringmod/internal/version"
 	"github.com/ringmod/ringmod/internal/webui/pagestatus"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/admin"
@@ -42,7 +43,7 @@ type gatewayRole struct {
 	ages     *age.Client
 	usage    *usage.Recorder
 	server   *http.Server
-	checks   healthChecks
+	checks   inflight.HealthChecks
 	checkIn  *checkin.Client   // nil in a process with a node
 	requests *inflight.Handler // nil unless the listener is a sharedListener
 }
@@ -129,7 +130,7 @@ func (g *gatewayRole) newFrontend(
 		Ours:           g.isNodePseudonym,
 		Cache:          g.nodes.cache,
 		Access:         tokens,
-		Purges:         guardedPurges{g.Purges, &g.lockout},
+		Purges:         lockout.Purges{Set: g.Purges, Lockout: &g.lockout},
 		Refreshes:      g.refreshes,
 		PublicURL:      g.public,
 		TrustedProxies: g.trustedProxies,
@@ -163,7 +164,9 @@ func (g *gatewayRole) newFrontend(
 	}
 	g.closers = append(g.closers, front.Close)
 	patterns := g.private.Patterns()
-	g.run("private-changes", func(ctx context.Context) error { return dropReclassified(ctx, g.private, patterns, front.Drop) })
+	g.run("private-changes", func(ctx context.Context) error {
+		return privateguard.DropReclassified(ctx, g.private, patterns, front.Drop)
+	})
 	g.drops = append(g.drops, g.nodes.cluster.Drop, front.Drop)
 	return front, nil
 }
@@ -198,8 +201,8 @@ func (g *gatewayRole) serve() error {
 // drain stops the HTTP server and waits until active requests finish or ctx ends.
 func (g *gatewayRole) drain(ctx context.Context) {
 	listener, handsOver := g.Listeners.HTTP.(sharedListener)
-	if !handsOver && g.checks.areRegular() {
-		_ = work.Sleep(ctx, noticeTime)
+	if !handsOver && g.checks.AreRegular() {
+		_ = work.Sleep(ctx, inflight.NoticeTime)
 	}
 	var notice sync.WaitGroup
 	defer notice.Wait()
@@ -228,7 +231,7 @@ func (g *gatewayRole) ready() error {
 	if g.stopping.Load() {
 		return errStopping
 	}
-	if g.lockout.err() != nil {
+	if g.lockout.Err() != nil {
 		return errLockedOut
 	}
 	return g.nodes.cluster.Ready()

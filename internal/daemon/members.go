@@ -11,6 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
+	"github.com/ringmod/ringmod/internal/controlplane/seeds"
 	"github.com/ringmod/ringmod/internal/privateguard"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -117,9 +118,9 @@ func (b *base) openMembership(ctx context.Context, hooks memberHooks) (err error
 
 // openState restores the saved cluster state of a gateway without a node, and sets up its updates.
 func (b *base) openState(ctx context.Context) {
-	seeds, _ := b.seeds()
+	addrs, _ := b.seeds()
 	b.state = clusterstate.Open(ctx, clusterstate.Config{
-		Dir: b.CacheDir, Cluster: b.Cluster, Seeds: seeds, Gossip: b.Gossips(), HTTPAddr: b.HTTPAddr, Edge: b.isEdge(), Purges: b.Purges,
+		Dir: b.CacheDir, Cluster: b.Cluster, Seeds: addrs, Gossip: b.Gossips(), HTTPAddr: b.HTTPAddr, Edge: b.isEdge(), Purges: b.Purges,
 		Private: b.private, Logger: b.log,
 	})
 	b.follower = &purge.Follower{Set: b.Purges, Region: b.Region, Told: b.drop, Self: b.ID, Logger: b.log}
@@ -132,7 +133,9 @@ func (b *base) openState(ctx context.Context) {
 
 // followNodes adds the tasks that keep the cluster state current.
 func (b *base) followNodes() {
-	b.run("seed-check", b.checkSeedsRemain)
+	checker := seeds.Checker{Self: b.ID, Gossips: b.Gossips(), Members: b.members.Members, Usable: b.conns.Usable, Dial: b.machine.Dial, Logger: b.log}
+	checker.Seeds, checker.Flag = b.seeds()
+	b.run("seed-check", checker.Run)
 	b.run("gateway-state", func(ctx context.Context) error { return b.state.Save(ctx, b.members) })
 	b.run("settings-survey", func(ctx context.Context) error { return b.state.Survey(ctx, b.members, b.conns) })
 	if b.Membership == nil {
@@ -219,4 +222,15 @@ func (c usableConns) Conn(id string) (grpc.ClientConnInterface, error) {
 		return nil, fanout.ErrNoNode
 	}
 	return c.Set.Conn(id)
+}
+
+// seeds returns the addresses for discovering the cluster, and the flag that sets them.
+func (o *Options) seeds() (addrs []string, flag string) {
+	if o.Gossips() {
+		return o.Join, "--join"
+	}
+	if o.followsJoin {
+		return o.ViewFrom, "--join"
+	}
+	return o.ViewFrom, "--view-from"
 }

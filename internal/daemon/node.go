@@ -136,9 +136,6 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	roster := catalog.OpenRoster(b.ID, b.Membership, stored.disk.Tables())
 	b.run("roster", roster.Run)
 	b.run("address-check", b.watchAddress)
-	if b.creds != nil {
-		b.run("down-node-probe", b.probeDownNodes)
-	}
 	b.serveQueries(server.services, roster, stored.disk, later.writes.Get(), archived, downloads, vulnDB, later.licenses.Get())
 	b.serveAges(server.services, cached, sources.peers)
 	conflicts := holdings.Conflicts{Cluster: b.holdings, Own: cached.node.Holding, Resolve: later.scrubber.Get().Conflict, Suspects: cached.suspects}
@@ -176,7 +173,7 @@ func (n *NodeRole) ready() error {
 	if err := n.disk.Dead(); err != nil {
 		return err
 	}
-	if n.advertised.lost.Load() {
+	if n.advertised.Lost() {
 		return fmt.Errorf("this machine no longer has the advertised address %s: restore it, or correct --advertise-addr and restart",
 			n.Membership.GossipAddr().Addr())
 	}

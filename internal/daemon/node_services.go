@@ -7,10 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/modules/goimport"
-	"github.com/ringmod/ringmod/internal/rpc/tunnel"
-	"github.com/ringmod/ringmod/internal/version"
-
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 	grpchealth "google.golang.org/grpc/health"
@@ -24,11 +20,17 @@ import (
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/consistency/treelink"
 	"github.com/ringmod/ringmod/internal/controlplane/checkin"
+	"github.com/ringmod/ringmod/internal/controlplane/lockout"
 	"github.com/ringmod/ringmod/internal/controlplane/seeds"
+	"github.com/ringmod/ringmod/internal/localnode"
+	"github.com/ringmod/ringmod/internal/modules/goimport"
+	"github.com/ringmod/ringmod/internal/privateguard"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/inproc"
+	"github.com/ringmod/ringmod/internal/rpc/tunnel"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
+	"github.com/ringmod/ringmod/internal/version"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/antientropy"
@@ -119,7 +121,7 @@ func (n *NodeRole) servePeers(r replication) *admin.Refreshes {
 	})
 	n.run("host-limits", hosts.Run)
 	node.Register(n.server.services, node.ServiceConfig{
-		Cache:     guardedNode{n.node, n.handover},
+		Cache:     privateguard.Node{Node: n.node, Handover: n.handover},
 		Holder:    n.node,
 		Heat:      n.hot,
 		Index:     n.modules,
@@ -185,13 +187,13 @@ func (n *NodeRole) newReporter(replicas replication, r sources, a nodeArchive, d
 func (n *NodeRole) withStoredState(report func() *ringmodv1.MemberReport) func() *ringmodv1.MemberReport {
 	return func() *ringmodv1.MemberReport {
 		r := report()
-		r.RebuildingIndex, r.PurgeDigest, r.Rejections = n.disk.Tables().Stats().Rebuilding, new(n.Purges.Digest()), n.rejections()
+		r.RebuildingIndex, r.PurgeDigest, r.Rejections = n.disk.Tables().Stats().Rebuilding, new(n.Purges.Digest()), lockout.Report(n.creds.Rejections())
 		view := n.members.View()
 		outdated := slices.ContainsFunc(n.members.Members(), func(s member.Status) bool { // the view follows the member table with a delay
 			_, placed := view.Find(s.Entry.ID)
 			return placed != view.Spec().Places(s.Entry)
 		})
-		r.Comparing = outdated || r.GetComparing() && view.Next().Size(n.Region) > 1
+		r.Comparing = outdated || (r.GetComparing() && view.Next().Size(n.Region) > 1)
 		r.Watchers, r.CopyAll = n.Membership.Watchers(), n.regions.Report()
 		r.CaughtUp, r.CannotRefetch, r.PrivateOnlyOn = new(n.holdings.IsCaughtUp()), n.cannotRefetch(), n.patterns.OnlyOn(n.members.Members())
 		r.MissingSeeds, r.PrivateDigest = n.Membership.MissingSeeds(), new(n.private.OwnDigest())
@@ -203,8 +205,8 @@ func (n *NodeRole) withStoredState(report func() *ringmodv1.MemberReport) func()
 }
 
 // allConns returns connections to all nodes, including this one.
-func (n *NodeRole) allConns() localConns {
-	return localConns{n.conns, n.ID, n.node, n.hot, n.server.services}
+func (n *NodeRole) allConns() localnode.Conns {
+	return localnode.Conns{Set: n.conns, Self: n.ID, Node: n.node, Hot: n.hot, Services: n.server.services}
 }
 
 func (n *NodeRole) serveGateways() *checkin.Registry {

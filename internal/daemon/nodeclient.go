@@ -14,11 +14,14 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
+	"github.com/ringmod/ringmod/internal/controlplane/lockout"
 	"github.com/ringmod/ringmod/internal/edge"
 	"github.com/ringmod/ringmod/internal/fallback"
+	"github.com/ringmod/ringmod/internal/localnode"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb/vulnsync"
+	"github.com/ringmod/ringmod/internal/webui/storedfiles"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/sumdb"
@@ -77,7 +80,7 @@ func (b *base) localNodeClient(n *NodeRole) *nodeClient {
 	routing := b.newRouting(nodes, nil)
 	return &nodeClient{
 		cluster:   routing,
-		cache:     localFirst{n.node, b.Membership, routing},
+		cache:     localnode.Cache{Node: n.node, Members: b.Membership, Cluster: routing},
 		vulnDB:    n.vulnDB,
 		peers:     b.peers,
 		conns:     nodes,
@@ -131,7 +134,7 @@ func (b *base) peekRemote(ctx context.Context, id string, req cacheapi.Request) 
 	if err != nil {
 		return nil, err
 	}
-	return wire.Get(ctx, conn, req, wire.Options{Node: id, First: peekTimeout})
+	return wire.Get(ctx, conn, req, wire.Options{Node: id, First: storedfiles.PeekTimeout})
 }
 
 // ranked returns the usable nodes, starting with this region's nodes in t's rank order.
@@ -156,5 +159,5 @@ func (b *base) newFallback() *fallback.Cache {
 	for _, spec := range b.specs() {
 		specs[spec.Name] = spec
 	}
-	return &fallback.Cache{Upstream: b.upstream, Specs: specs, State: guardedState{b.state, &b.lockout}, Private: b.private}
+	return &fallback.Cache{Upstream: b.upstream, Specs: specs, State: lockout.ClusterState{State: b.state, Lockout: &b.lockout}, Private: b.private}
 }

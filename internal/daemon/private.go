@@ -11,11 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
-	"github.com/ringmod/ringmod/internal/privateguard"
 	"github.com/ringmod/ringmod/internal/table"
-	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node"
 )
 
 // learnPrivate makes a node follow the private patterns of the other nodes, also across restarts.
@@ -30,39 +26,6 @@ func (b *base) learnPrivate(ctx context.Context, tables table.DB) {
 
 // clusterState returns what the member has learned from the nodes.
 func (b *base) clusterState() *clusterstate.State { return cmp.Or(b.patterns, b.state) }
-
-// guardedNode is a node as other members reach it.
-type guardedNode struct {
-	*node.Node
-
-	handover *privateguard.Handover
-}
-
-// Get serves the requests that the handover admits.
-func (g guardedNode) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
-	if err := g.handover.Admit(req); err != nil {
-		return nil, err
-	}
-	return g.Node.Get(ctx, req)
-}
-
-// dropReclassified evicts the responses for modules that become private or public, because their
-// headers are stored with them. It runs until ctx ends.
-func dropReclassified(ctx context.Context, private *privacy.Modules, before privacy.Patterns, drop func(func(name string) bool)) error {
-	for {
-		changed := private.Changed()
-		if now := private.Patterns(); now != before {
-			drop(func(name string) bool {
-				t, err := target.Parse(name)
-				return err == nil && before.Match(t.Path) != now.Match(t.Path)
-			})
-			before = now
-		}
-		if !work.Await(ctx, changed) {
-			return nil
-		}
-	}
-}
 
 // newPublishHandler returns a handler that refuses a module that only the client treats as
 // private, because a node would look it up upstream and in the checksum database.

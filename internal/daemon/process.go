@@ -1,6 +1,7 @@
 // Package daemon assembles and runs one ringmod process: a node, a gateway or both.
 //
-// Apart from tests, only this package imports both node and gateway. A Process consists of shared
+// It validates the options, opens the listeners, builds the components, and starts and stops them in order. Readiness
+// and status reports combine the states of those components. A Process consists of shared
 // state (base) and a NodeRole, a gatewayRole or both. openNode and openGateway build the roles in
 // steps. Each step is a method of base that takes the components it needs and returns new ones.
 package daemon
@@ -93,7 +94,7 @@ func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Proce
 		return nil, err
 	}
 	if p.creds != nil {
-		p.run("lockout-check", p.watchLockout)
+		p.watchLockout()
 	}
 	p.Metrics.MustRegister(health.Metric(p.localStatus))
 	p.admin = gateway.Server(gateway.Admin(p.Metrics, p.ready), p.log)
@@ -213,7 +214,7 @@ func (p *Process) ready() error {
 	if p.stopping.Load() {
 		return errStopping
 	}
-	if err := p.lockout.err(); err != nil {
+	if err := p.lockout.Err(); err != nil {
 		return err
 	}
 	if p.gateway != nil {

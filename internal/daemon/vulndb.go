@@ -2,30 +2,22 @@ package daemon
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"path/filepath"
 	"strings"
 	"time"
 
-	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
-	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
-	"github.com/ringmod/ringmod/internal/sys/sysfile"
-	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/source"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/vulndb/vulnfeed"
 	"github.com/ringmod/ringmod/internal/vulndb/vulnhttp"
 	"github.com/ringmod/ringmod/internal/vulndb/vulnsync"
 	"github.com/ringmod/ringmod/node/sumdb"
-	"github.com/ringmod/ringmod/node/upstream"
-	"github.com/ringmod/ringmod/node/verify"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -42,7 +34,7 @@ func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vul
 	if err := b.checkVulnDB(); err != nil {
 		return nil, err
 	}
-	modules := uncachedModules{b.upstream, dbs, b.private.Own()}
+	modules := source.Uncached{Upstream: b.upstream, Databases: dbs, Private: b.private.Own()}
 	transport := b.machine.VulnDBTransport
 	if transport == nil {
 		transport = b.occasionalTransport()
@@ -52,7 +44,7 @@ func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vul
 		Upstream: strings.Join(b.upstream.Entries(), ","),
 		Offline:  b.upstream.Offline() || b.Offline,
 		Client:   &http.Client{Transport: transport},
-		Module:   vulnfeed.ModuleSource{Latest: modules.latest, Zip: modules.zip},
+		Module:   vulnfeed.ModuleSource{Latest: modules.Latest, Zip: modules.Zip},
 		Logger:   b.log,
 	})
 	keeper := vulnsync.NewUpdater(vulnsync.Config{
@@ -110,65 +102,4 @@ func (b *base) vulnDBHandler(source vulnDBSource) http.Handler {
 			return s, err
 		},
 	})
-}
-
-// uncachedModules downloads modules directly from upstream, bypassing the cache and the archive.
-type uncachedModules struct {
-	upstream Upstream
-	dbs      []*sumdb.DB
-	private  string
-}
-
-func (u uncachedModules) latest(ctx context.Context, path string) (string, time.Time, error) {
-	var info struct {
-		Version string
-		Time    time.Time
-	}
-	t, err := target.ForModule(path, target.Latest)
-	if err != nil {
-		return "", time.Time{}, err
-	}
-	resp, err := u.upstream.FetchWith(ctx, t, upstream.Validators{}, call.Options{})
-	if err != nil {
-		return "", time.Time{}, err
-	}
-	defer resp.Body.Close()
-	data, err := io.ReadAll(resp.Body)
-	if err == nil {
-		err = verify.Info(t, data)
-	}
-	if err == nil {
-		err = json.Unmarshal(data, &info)
-	}
-	return info.Version, info.Time, err
-}
-
-// zip downloads and verifies a module zip and passes it to the read function.
-func (u uncachedModules) zip(ctx context.Context, path, version string, read func(zip io.ReaderAt, size int64) error) error {
-	m := module.Version{Path: path, Version: version}
-	t, err := target.ForVersion(m, target.Zip)
-	if err != nil {
-		return err
-	}
-	resp, err := u.upstream.FetchWith(ctx, t, upstream.Validators{}, call.Options{})
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	file, size, err := sysfile.CopyToTemp(resp.Body)
-	if err != nil {
-		return fmt.Errorf("downloading %s: %w", m, err)
-	}
-	defer func() { _ = file.Close() }()
-	h1, err := verify.New(1).ZipWith(ctx, m, file, size, call.Options{})
-	if err != nil {
-		return err
-	}
-	// The path of a private module must not reach the checksum database.
-	if len(u.dbs) > 0 && !privacy.Patterns(u.private).Match(path) {
-		if err := u.dbs[0].CheckWith(ctx, m, target.Zip, h1, call.Options{}); err != nil {
-			return err
-		}
-	}
-	return read(file, size)
 }

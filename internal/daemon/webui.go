@@ -4,13 +4,12 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/ringmod/ringmod/internal/version"
-
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/config/setup"
 	"github.com/ringmod/ringmod/internal/oidc"
+	"github.com/ringmod/ringmod/internal/version"
 	"github.com/ringmod/ringmod/internal/webui/clusterpage"
 	"github.com/ringmod/ringmod/internal/webui/history"
 	"github.com/ringmod/ringmod/internal/webui/home"
@@ -20,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/webui/render"
 	"github.com/ringmod/ringmod/internal/webui/security"
 	"github.com/ringmod/ringmod/internal/webui/signin"
+	"github.com/ringmod/ringmod/internal/webui/storedfiles"
 )
 
 // webUI returns the handlers of the web UI by URL path.
@@ -41,7 +41,7 @@ func (b *base) webUI(
 	modules := module.New(module.Config{
 		Site:      site,
 		Inventory: inventory,
-		Store:     storedFiles{nodes, b.log},
+		Store:     storedfiles.Store{Conns: nodes.conns, Ranked: nodes.ranked, Preferred: nodes.preferred, Peek: nodes.peek, Logger: b.log},
 		Renderer:  renderer,
 		Decide:    inventory.Policy.Decide,
 		Licenses:  detected.Get,

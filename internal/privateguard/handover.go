@@ -11,6 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/node"
 )
 
 // probeTimeout limits the check whether a node is offline, which waits for upstream if it is not.
@@ -58,7 +59,9 @@ func (h *Handover) Get(ctx context.Context, id string, req cacheapi.Request, o w
 		cached := req
 		cached.Mode = cacheapi.OnlyIfCached
 		obj, err := send(ctx, id, cached, o)
-		if reason := cacheapi.ReasonOf(err); err == nil || reason != cacheapi.NotCached && !reason.Missing() {
+		reason := cacheapi.ReasonOf(err)
+		lacksFile := reason == cacheapi.NotCached || reason.Missing()
+		if err == nil || !lacksFile {
 			return obj, err
 		}
 		o.Started = nil // the call has used it
@@ -109,4 +112,19 @@ func lacksPattern(id string) error {
 		"ask the proxy operator to set the same --private on all members")
 	err.Source, err.SourceIsNode = id, true
 	return err
+}
+
+// Node is a node as other members reach it.
+type Node struct {
+	*node.Node
+
+	Handover *Handover
+}
+
+// Get serves the requests that the handover admits.
+func (g Node) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	if err := g.Handover.Admit(req); err != nil {
+		return nil, err
+	}
+	return g.Node.Get(ctx, req)
 }

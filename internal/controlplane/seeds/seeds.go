@@ -1,4 +1,5 @@
-// Package seeds extends 'ringmod forget' to the seeds that never became members.
+// Package seeds handles --join addresses that lead to no member: it warns of obsolete ones, and lets 'ringmod forget' remove
+// those that never joined.
 package seeds
 
 import (

@@ -1,8 +1,9 @@
-package daemon
+package seeds
 
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
+	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -20,36 +22,37 @@ const (
 	seedTimeout         = 3 * time.Second
 )
 
-// seeds returns the addresses for discovering the cluster, and the flag that sets them.
-func (o *Options) seeds() (addrs []string, flag string) {
-	if o.Gossips() {
-		return o.Join, "--join"
-	}
-	if o.followsJoin {
-		return o.ViewFrom, "--join"
-	}
-	return o.ViewFrom, "--view-from"
+// Checker watches the seeds of a gateway without a node.
+type Checker struct {
+	Self    string
+	Seeds   []string
+	Flag    string // the one that sets Seeds
+	Gossips bool   // Seeds are gossip addresses, not gRPC addresses
+	Members func() []member.Status
+	Usable  func(id string) bool
+	Dial    func(ctx context.Context, addr string) (net.Conn, error) // optional
+	Logger  *slog.Logger
 }
 
-// checkSeedsRemain periodically checks the seeds, and warns if none leads to a member any more.
-func (b *base) checkSeedsRemain(ctx context.Context) error {
-	seeds, flag := b.seeds()
+// Run periodically checks the seeds, and warns if none leads to a member any more.
+func (c Checker) Run(ctx context.Context) error {
 	var checked []string
 	var checkedAt time.Time
 	warned := false
 	passes := task.Periodic(ctx, "seed-check")
-	for len(seeds) > 0 && work.Sleep(ctx, seedCheckInterval) == nil {
-		addrs, example := b.memberAddresses()
+	for len(c.Seeds) > 0 && work.Sleep(ctx, seedCheckInterval) == nil {
+		addrs, example := c.memberAddresses()
 		passes.Succeeded()
-		if example == "" || slices.Equal(addrs, checked) && time.Since(checkedAt) < seedRecheckInterval {
+		checkedRecently := slices.Equal(addrs, checked) && time.Since(checkedAt) < seedRecheckInterval
+		if example == "" || checkedRecently {
 			continue
 		}
 		checked, checkedAt = addrs, time.Now()
-		obsolete := !slices.ContainsFunc(seeds, func(seed string) bool { return b.mayLeadTo(ctx, seed, addrs) })
+		obsolete := !slices.ContainsFunc(c.Seeds, func(seed string) bool { return c.mayLeadTo(ctx, seed, addrs) })
 		if obsolete && !warned && ctx.Err() == nil {
-			b.log.WarnContext(ctx,
-				"none of the seeds is a cluster member, so a new gateway cannot find the cluster: set "+flag+" to current nodes", //nolint:sloglint // only two values
-				"seed", strings.Join(seeds, ","), "addr", example)
+			c.Logger.WarnContext(ctx,
+				"none of the seeds is a cluster member, so a new gateway cannot find the cluster: set "+c.Flag+" to current nodes", //nolint:sloglint // only two values
+				"seed", strings.Join(c.Seeds, ","), "addr", example)
 		}
 		warned = obsolete
 	}
@@ -57,17 +60,17 @@ func (b *base) checkSeedsRemain(ctx context.Context) error {
 }
 
 // memberAddresses returns the addresses of all other members, and that of one usable node or "".
-func (b *base) memberAddresses() (all []string, up string) {
-	for _, m := range b.members.Members() {
+func (c Checker) memberAddresses() (all []string, up string) {
+	for _, m := range c.Members() {
 		addr := m.Entry.Addr
-		if b.Gossips() {
+		if c.Gossips {
 			addr = m.Gossip.String()
 		}
-		if m.Entry.State.IsTombstone() || m.Entry.ID == b.ID {
+		if m.Entry.State.IsTombstone() || m.Entry.ID == c.Self {
 			continue
 		}
 		all = append(all, addr)
-		if m.Entry.Role == ring.Node && b.conns.Usable(m.Entry.ID) {
+		if m.Entry.Role == ring.Node && c.Usable(m.Entry.ID) {
 			up = addr
 		}
 	}
@@ -75,13 +78,13 @@ func (b *base) memberAddresses() (all []string, up string) {
 }
 
 // mayLeadTo returns true unless seed matches none of addrs and is nonexistent or unreachable.
-func (b *base) mayLeadTo(ctx context.Context, seed string, addrs []string) bool {
+func (c Checker) mayLeadTo(ctx context.Context, seed string, addrs []string) bool {
 	ctx, cancel := context.WithTimeout(ctx, seedTimeout)
 	defer cancel()
 	if slices.Contains(addrs, seed) {
 		return true
 	}
-	host, port, _ := net.SplitHostPort(seed) // checkSeeds has validated it
+	host, port, _ := net.SplitHostPort(seed) // validated with the other options
 	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
 		dns, ok := errors.AsType[*net.DNSError](err)
@@ -91,7 +94,7 @@ func (b *base) mayLeadTo(ctx context.Context, seed string, addrs []string) bool 
 		return true
 	}
 	// The seed may be a load balancer, or another address of a member.
-	dial := b.machine.Dial
+	dial := c.Dial
 	if dial == nil {
 		dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", addr)

@@ -1,4 +1,4 @@
-package daemon
+package privateguard
 
 import (
 	"context"
@@ -17,7 +17,7 @@ func TestChangedPatternsEvictOnlyTheReclassifiedResponses(t *testing.T) {
 		defer cancel()
 		before := private.Patterns()
 		go func() {
-			_ = dropReclassified(ctx, private, before, func(matches func(name string) bool) {
+			_ = DropReclassified(ctx, private, before, func(matches func(name string) bool) {
 				for _, path := range []string{"own.example", "corp.example", "public.example"} {
 					if list, _ := target.ForModule(path, target.List); matches(list.String()) {
 						evicted[path]++

@@ -1,15 +1,15 @@
-package daemon
+// Package otlp exports traces to the collector that the OTEL_ variables name.
+package otlp
 
 import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"net/url"
 	"os"
 	"strings"
 	"time"
-
-	"github.com/ringmod/ringmod/internal/version"
 
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
@@ -18,40 +18,42 @@ import (
 	"go.opentelemetry.io/otel/sdk/resource"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
+	"go.opentelemetry.io/otel/trace"
 	"golang.org/x/time/rate"
+
+	"github.com/ringmod/ringmod/internal/version"
 )
 
 const traceFlushTimeout = 3 * time.Second
 
-// setUpTracing exports traces to the collector that the OTEL_ variables name, if any. Invalid
+// Start returns a member's tracers, or nil if tracing is off, and a function that flushes and stops them. Invalid
 // variables are logged and do not prevent startup.
-func (b *base) setUpTracing(ctx context.Context) {
+func Start(ctx context.Context, id, region string, log *slog.Logger) (_ trace.TracerProvider, stop func()) {
 	exporter, err := newExporter(ctx, os.Getenv)
 	if err != nil {
-		b.log.WarnContext(ctx, "tracing is disabled", "err", err)
+		log.WarnContext(ctx, "tracing is disabled", "err", err)
 	}
 	if exporter == nil {
-		return
+		return nil, func() {}
 	}
 	res, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithAttributes(
-		semconv.ServiceName("ringmod"), semconv.ServiceVersion(version.String()), semconv.ServiceInstanceID(b.ID), attribute.String("ringmod.region", b.Region),
+		semconv.ServiceName("ringmod"), semconv.ServiceVersion(version.String()), semconv.ServiceInstanceID(id), attribute.String("ringmod.region", region),
 	), resource.WithFromEnv()) // last, so that the environment overrides the attributes above
 	if err != nil {
-		b.log.WarnContext(ctx, "invalid OTEL_RESOURCE_ATTRIBUTES", "err", err)
+		log.WarnContext(ctx, "invalid OTEL_RESOURCE_ATTRIBUTES", "err", err)
 	}
 	logLimit := rate.Sometimes{Interval: time.Minute}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
-		logLimit.Do(func() { b.log.WarnContext(ctx, "cannot export traces", "err", err) })
+		logLimit.Do(func() { log.WarnContext(ctx, "cannot export traces", "err", err) })
 	}))
 	tracers := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(res))
-	b.tracers = tracers
-	b.closers = append(b.closers, func() {
+	return tracers, func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), traceFlushTimeout)
 		defer cancel()
 		if err := tracers.Shutdown(ctx); err != nil {
-			b.log.WarnContext(ctx, "cannot flush traces", "err", err)
+			log.WarnContext(ctx, "cannot flush traces", "err", err)
 		}
-	})
+	}
 }
 
 // newExporter returns the trace exporter that the OTEL_ variables select, or nil if tracing is off.
@@ -67,7 +69,7 @@ func newExporter(ctx context.Context, getenv func(string) string) (sdktrace.Span
 	case kind != "" && kind != "otlp":
 		return nil, fmt.Errorf("OTEL_TRACES_EXPORTER is %q; set it to otlp, or to none", kind)
 	}
-	if u, err := url.Parse(endpoint); endpoint != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
+	if endpoint != "" && !isHTTPURL(endpoint) {
 		return nil, fmt.Errorf("%s must be an http or https URL, such as http://127.0.0.1:4318", name)
 	}
 	protocol := cmp.Or(getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), getenv("OTEL_EXPORTER_OTLP_PROTOCOL"), "http/protobuf")
@@ -79,4 +81,12 @@ func newExporter(ctx context.Context, getenv func(string) string) (sdktrace.Span
 	default:
 		return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL is %q; set it to http/protobuf or grpc", protocol)
 	}
+}
+
+func isHTTPURL(text string) bool {
+	u, err := url.Parse(text)
+	if err != nil || u.Host == "" {
+		return false
+	}
+	return u.Scheme == "http" || u.Scheme == "https"
 }

@@ -1,31 +1,24 @@
-package daemon
+package api
 
 import (
 	"context"
-	"time"
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/query/viewer"
-	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
 
-// storedVersions lists the versions of modules in the cluster's inventory. If a version may be
+// StoredVersions lists the versions of modules in the cluster's inventory. If a version may be
 // missing, it returns the others together with an error.
-func (b *base) storedVersions(ctx context.Context, nodes *nodeClient, client *api.Client, paths []string) (versions []module.Version, _ error) {
-	if nodes.edge != nil && nodes.edge.Available() && nodes.cluster.Reachable() == 0 { // it can serve no others
-		return nodes.edge.Versions(ctx, paths...), nil
-	}
+func (c *Client) StoredVersions(ctx context.Context, view func() *ring.View, paths []string) (versions []module.Version, _ error) {
 	ctx = viewer.NewContext(ctx, viewer.Unrestricted()) // no client sees the result
 	req, covered := &ringmodv1.ListVersionsRequest{Modules: paths, PageSize: 1000}, coverage.New()
 	for {
-		result, err := client.ListVersions(ctx, req)
+		result, err := c.ListVersions(ctx, req)
 		if err != nil {
 			return versions, err
 		}
@@ -39,7 +32,7 @@ func (b *base) storedVersions(ctx context.Context, nodes *nodeClient, client *ap
 			break
 		}
 	}
-	if mayHideVersions(b.members.View(), covered.GetGaps()) {
+	if mayHideVersions(view(), covered.GetGaps()) {
 		return versions, coverage.Check(covered)
 	}
 	return versions, nil
@@ -62,13 +55,4 @@ func mayHideVersions(view *ring.View, gaps []*ringmodv1.Gap) bool {
 		}
 	}
 	return peersync.LacksReplicas(view, func(m ring.Member) bool { return !missing[m.ID] })
-}
-
-// knownVersions implements gateway.Config.KnownVersions.
-func (b *base) knownVersions(ctx context.Context, nodes *nodeClient, client *api.Client, path string) (versions []string, _ error) {
-	stored, err := b.storedVersions(ctx, nodes, client, []string{path})
-	if err != nil {
-		return nil, &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: 5 * time.Second, Text: "cannot list the cached versions", Err: err}
-	}
-	return sliceutil.Map(stored, func(m module.Version) string { return m.Version }), nil
 }

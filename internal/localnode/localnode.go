@@ -1,4 +1,5 @@
-package daemon
+// Package localnode lets a gateway read from the node in its own process, as in 'ringmod serve', without gRPC.
+package localnode
 
 import (
 	"context"
@@ -19,74 +20,77 @@ import (
 
 const discoveryPollInterval = 20 * time.Millisecond
 
-// localFirst serves an immutable object from the node in this process if that node has a copy, so
+// Cache serves an immutable object from the node in this process if that node has a copy, so
 // that the bytes go straight from file to socket. Other requests wait for member discovery, to
 // avoid fetching objects that other nodes have. Those requests then go to the cluster, or to the
-// local node if localFirst.alone returns true.
-type localFirst struct {
-	node    *node.Node
-	members *member.Membership
-	cluster gateway.Cache
+// local node if Cache.alone returns true.
+type Cache struct {
+	Node    *node.Node
+	Members *member.Membership
+	Cluster gateway.Cache
 }
 
 // Get implements gateway.Cache.
-func (l localFirst) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
-	if l.alone() && !l.members.Seeks() {
-		return l.node.Get(ctx, req)
+func (l Cache) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	if l.alone() && !l.Members.Seeks() {
+		return l.Node.Get(ctx, req)
 	}
 	if req.Target.Kind.Immutable() {
 		peek := req
 		peek.Mode = cacheapi.Peek
-		if obj, err := l.node.Get(ctx, peek); err == nil {
+		if obj, err := l.Node.Get(ctx, peek); err == nil {
 			return obj, nil
 		}
 	}
-	for l.members.Seeks() {
+	for l.Members.Seeks() {
 		if work.Sleep(ctx, discoveryPollInterval) != nil {
 			return nil, ctx.Err()
 		}
 	}
 	if l.alone() {
-		return l.node.Get(ctx, req)
+		return l.Node.Get(ctx, req)
 	}
-	return l.cluster.Get(ctx, req)
+	return l.Cluster.Get(ctx, req)
 }
 
 // alone reports whether this is the only known node, or joining failed and no node is active yet.
-func (l localFirst) alone() bool {
-	view := l.members.View()
-	return len(view.Members()) < 2 || len(view.Current().Regions()) == 0 && l.members.JoinError() != nil
+func (l Cache) alone() bool {
+	view := l.Members.View()
+	if len(view.Members()) < 2 {
+		return true
+	}
+	return len(view.Current().Regions()) == 0 && l.Members.JoinError() != nil
 }
 
-// localConns reaches the node in this process directly, and the others over the network.
-type localConns struct {
+// Conns reaches the node in this process directly, and the others over the network.
+type Conns struct {
 	*conns.Set
 
-	self     string
-	node     *node.Node
-	hot      *hot.Keys
-	services grpc.ClientConnInterface
+	Self     string
+	Node     *node.Node
+	Hot      *hot.Keys
+	Services grpc.ClientConnInterface
 }
 
-var _ conns.Lanes = localConns{}
+var _ conns.Lanes = Conns{}
 
 // Conn implements fanout.Conns.
-func (r localConns) Conn(id string) (grpc.ClientConnInterface, error) {
-	if id == r.self {
-		return r.services, nil
+func (r Conns) Conn(id string) (grpc.ClientConnInterface, error) {
+	if id == r.Self {
+		return r.Services, nil
 	}
 	return r.Set.Conn(id)
 }
 
 // Get implements cluster.Peers. The local node returns its open file instead of a stream.
-func (r localConns) Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error) {
-	if id != r.self {
+func (r Conns) Get(ctx context.Context, id string, req cacheapi.Request, o wire.Options) (*cacheapi.Object, error) {
+	if id != r.Self {
 		return r.Set.Get(ctx, id, req, o)
 	}
 	if o.Resume == nil {
-		obj, err := r.node.Get(ctx, req)
+		obj, err := r.Node.Get(ctx, req)
 		if o.Fanout > 0 && cacheapi.ReasonOf(err) == cacheapi.NotCached {
-			r.hot.Lacks(req.Target, o.Fanout)
+			r.Hot.Lacks(req.Target, o.Fanout)
 		}
 		return obj, err
 	}
@@ -94,9 +98,9 @@ func (r localConns) Get(ctx context.Context, id string, req cacheapi.Request, o 
 }
 
 // resume reads the rest of an object from the local node after another node's stream has failed.
-func (r localConns) resume(ctx context.Context, req cacheapi.Request, from *wire.Resume) (*cacheapi.Object, error) {
+func (r Conns) resume(ctx context.Context, req cacheapi.Request, from *wire.Resume) (*cacheapi.Object, error) {
 	req.Whole = true
-	obj, err := r.node.Get(ctx, req)
+	obj, err := r.Node.Get(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -113,10 +117,12 @@ func (r localConns) resume(ctx context.Context, req cacheapi.Request, from *wire
 	return obj, nil
 }
 
-func (r localConns) Answers(ctx context.Context, id string) bool {
-	return id == r.self || r.Set.Answers(ctx, id)
+// Answers implements cluster.Peers.
+func (r Conns) Answers(ctx context.Context, id string) bool {
+	return id == r.Self || r.Set.Answers(ctx, id)
 }
 
-func (r localConns) Usable(id string) bool {
-	return id == r.self || r.Set.Usable(id)
+// Usable implements cluster.Peers.
+func (r Conns) Usable(id string) bool {
+	return id == r.Self || r.Set.Usable(id)
 }
