@@ -247,7 +247,8 @@ func (n *Node) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object,
 		n.lastRequest.Store(time.Now().UnixNano())
 	}
 	forwardedLookup := t.Kind == target.SumdbLookup && req.Mode == cacheapi.Coordinate
-	if req.Ahead && !forwardedLookup && (t.Kind.Sumdb() || t.Kind == target.Query) {
+	prefetchable := forwardedLookup || (!t.Kind.Sumdb() && t.Kind != target.Query)
+	if req.Ahead && !prefetchable {
 		return nil, fault.NotPrefetchable(t)
 	}
 	if t.Kind.Sumdb() { // checksum database files are never purged
@@ -270,10 +271,18 @@ func (n *Node) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object,
 		return n.documents.DespiteOutage(ctx, req, n.documents.Get)
 	}
 	obj, err := n.getImmutable(ctx, req)
-	if db := n.fills.Database; err == nil && req.Import != nil && obj.Verified && obj.Source != cacheapi.Upstream && db != nil && n.cfg.Source.Offline() {
-		_, _ = db.LookupDirectWith(ctx, t.Module(), call.Options{Import: req.Import}) // restores a lost proof, if the import has it
+	if err == nil && req.Import != nil {
+		n.restoreProof(ctx, req, obj)
 	}
 	return obj, err
+}
+
+// restoreProof lets an offline node recover the lost checksum proof of obj from the import req, if that has it.
+func (n *Node) restoreProof(ctx context.Context, req cacheapi.Request, obj *cacheapi.Object) {
+	verifiedEarlier := obj.Verified && obj.Source != cacheapi.Upstream
+	if db := n.fills.Database; verifiedEarlier && db != nil && n.cfg.Source.Offline() {
+		_, _ = db.LookupDirectWith(ctx, req.Target.Module(), call.Options{Import: req.Import})
+	}
 }
 
 func (n *Node) getImmutable(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
@@ -291,10 +300,9 @@ func (n *Node) getImmutable(ctx context.Context, req cacheapi.Request) (*cacheap
 	if unstored := n.fills.OpenUnstored(ctx, req); unstored != nil {
 		return unstored, nil
 	}
-	// An unreadable copy must not be reported as missing, but it may be fetched again. If the disk
-	// is dead, leave the fetch to a node that can store the result.
+	// An unreadable copy must not be reported as missing.
 	unreadable := !errors.Is(err, fs.ErrNotExist)
-	if unreadable && (ctx.Err() != nil || !route.MayFill(req.Mode) || n.routes.Isolated() || errors.Is(err, store.ErrDead) && n.routes.HasWritablePeer(req.Target)) {
+	if unreadable && !n.mayRefetch(ctx, req, err) {
 		return nil, err
 	}
 	if req.Mode == cacheapi.Peek {
@@ -305,6 +313,15 @@ func (n *Node) getImmutable(ctx context.Context, req cacheapi.Request) (*cacheap
 		return nil, err
 	}
 	return obj, n.qualifyMiss(ctx, req, fillErr)
+}
+
+// mayRefetch reports whether this node may fetch an object again after failing to read its copy.
+func (n *Node) mayRefetch(ctx context.Context, req cacheapi.Request, readErr error) bool {
+	if ctx.Err() != nil || !route.MayFill(req.Mode) || n.routes.Isolated() {
+		return false
+	}
+	// If the disk is dead, leave the fetch to a node that can store the result.
+	return !errors.Is(readErr, store.ErrDead) || !n.routes.HasWritablePeer(req.Target)
 }
 
 // getFromRepository serves a coordinator that leaves version control to this node.
@@ -319,7 +336,8 @@ func (n *Node) getFromRepository(ctx context.Context, req cacheapi.Request) (*ca
 // qualifyMiss returns err, which it marks as Uncertain if it is a miss that does not speak for other nodes.
 func (n *Node) qualifyMiss(ctx context.Context, req cacheapi.Request, err error) error {
 	miss, ok := errors.AsType[*cacheapi.Error](err)
-	if !ok || miss.Reason != cacheapi.NotCached || req.Mode == cacheapi.Peek || n.fills.Cluster == nil {
+	isMiss := ok && miss.Reason == cacheapi.NotCached
+	if !isMiss || req.Mode == cacheapi.Peek || n.fills.Cluster == nil {
 		return err
 	}
 	defer local.BeginDiskWait(ctx)() // IsMissUncertain reads the index

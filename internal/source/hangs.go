@@ -138,7 +138,11 @@ func (h *Hangs) pingers(name string) (ids []string) {
 	table := h.peers.View().Current()
 	for _, region := range table.Regions() {
 		nodes := sliceutil.Filter(sliceutil.Map(table.Ranks(region, ring.OfModule(name)), table.Member), func(m ring.Member) bool {
-			return m.ID == h.peers.Self || h.peers.Nodes.Usable(m.ID) && (region == h.peers.Region || m.Fetch() != ring.FetchLocal)
+			if m.ID == h.peers.Self {
+				return true
+			}
+			fetchesForRegion := region == h.peers.Region || m.Fetch() != ring.FetchLocal
+			return h.peers.Nodes.Usable(m.ID) && fetchesForRegion
 		})
 		ids = append(ids, peersync.IDs(nodes[:min(len(nodes), pingersPerRegion)])...)
 	}

@@ -59,7 +59,8 @@ func (v *VCS) FetchWith(ctx context.Context, t target.Target, o call.Options) (*
 		return v.fetchAfterProxies(ctx, t, o)
 	}
 	resp, err := v.Direct.FetchWith(ctx, t, o)
-	if errors.Is(err, egress.ErrUnreachable) && pkgpath.Possible(t) && !v.HasLocation(ctx, t.Path) && v.paths().IsAboveModule(t) {
+	lookupUnreachable := errors.Is(err, egress.ErrUnreachable) && pkgpath.Possible(t)
+	if lookupUnreachable && !v.HasLocation(ctx, t.Path) && v.paths().IsAboveModule(t) {
 		e := cacheapi.Details(err) // a host that offers only SSH has no pages for these paths, so the route is not at fault
 		e.Err = nil
 		return nil, e

@@ -160,7 +160,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	for _, loop := range []func(context.Context){k.probe, k.scanLoop, k.catalog.persist, k.contents.persist, k.watchPurges} {
 		tasks.Go(func() { loop(ctx) })
 	}
-	if k.cfg.ReadOnly || k.cfg.Ready != nil && k.cfg.Ready(ctx) != nil {
+	if k.cfg.ReadOnly || (k.cfg.Ready != nil && k.cfg.Ready(ctx) != nil) {
 		return nil
 	}
 	for range writers {
@@ -227,7 +227,11 @@ func (k *Keeper) Store(s store.Store) store.Store { return store.Watch(s, k.onCo
 // are left to the periodic k.sweep. It does not queue checksum database files, because
 // they are written with their versions.
 func (k *Keeper) onCommit(e store.Entry) {
-	if t, err := target.Parse(e.Name); err == nil && !t.Kind.Sumdb() && !k.cfg.ReadOnly && (k.cfg.Mine(t) || k.problems.isDamaged(e.Name)) {
+	t, err := target.Parse(e.Name)
+	if err != nil || t.Kind.Sumdb() || k.cfg.ReadOnly {
+		return
+	}
+	if k.cfg.Mine(t) || k.problems.isDamaged(e.Name) {
 		k.queue.add(e, time.Now().Add(batchDelay), false)
 	}
 }

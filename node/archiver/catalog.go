@@ -164,5 +164,6 @@ func (k *Keeper) Presence(ctx context.Context, t target.Target) ringmodv1.Archiv
 // Annotate adds the archive status of t to h, without contacting the archive.
 func (k *Keeper) Annotate(t target.Target, h *ringmodv1.Holding) {
 	h.Archive = k.catalog.presence(t)
-	h.Unarchived = h.GetCopy() != nil && !k.cfg.ReadOnly && t.Kind.Immutable() && !t.Kind.Sumdb() && !k.cfg.Disk.IsArchived(t.String())
+	archivable := !k.cfg.ReadOnly && t.Kind.Immutable() && !t.Kind.Sumdb()
+	h.Unarchived = h.GetCopy() != nil && archivable && !k.cfg.Disk.IsArchived(t.String())
 }

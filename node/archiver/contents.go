@@ -157,7 +157,8 @@ func (c *Contents) add(file archive.Info, from provenance) (key string, unsaved 
 		return "", 0
 	}
 	t, err := target.Parse(file.Name)
-	if err != nil || t.Kind != target.Zip && t.Kind != target.Mod && t.Kind != target.Info {
+	isModuleFile := t.Kind == target.Zip || t.Kind == target.Mod || t.Kind == target.Info
+	if err != nil || !isModuleFile {
 		return "", 0
 	}
 	r := contentsRow{modified: file.Modified.Unix(), recorded: time.Now().UnixMicro()}

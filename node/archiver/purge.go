@@ -46,7 +46,9 @@ func (d *deletions) add(next deletion) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	old, ok := d.pending[next.tombstone.Name]
-	if !ok || old.tombstone.Epoch < next.tombstone.Epoch || old.tombstone.Epoch == next.tombstone.Epoch && next.local {
+	isNewer := old.tombstone.Epoch < next.tombstone.Epoch
+	winsTie := old.tombstone.Epoch == next.tombstone.Epoch && next.local
+	if !ok || isNewer || winsTie {
 		d.pending[next.tombstone.Name] = next
 		d.wake.Notify()
 	}
@@ -163,7 +165,7 @@ func (k *Keeper) isActive(t purge.Tombstone) bool {
 // file (see fenceName) is obsolete.
 func (k *Keeper) delete(ctx context.Context, t purge.Tombstone, local bool) error {
 	names, err := k.covered(ctx, t.Name)
-	if err != nil || k.cfg.ReadOnly && len(names) == 0 {
+	if err != nil || (k.cfg.ReadOnly && len(names) == 0) {
 		return err
 	}
 	// Read the fence after the listing. Lift writes it before any file can be republished, so if
@@ -225,7 +227,7 @@ func (k *Keeper) covered(ctx context.Context, n purge.Name) (names []string, err
 }
 
 func covers(n purge.Name, name string) bool {
-	return name == n.Name || n.Prefix && strings.HasPrefix(name, n.Name)
+	return name == n.Name || (n.Prefix && strings.HasPrefix(name, n.Name))
 }
 
 // fenceName returns the name of n's fence: a file that holds the epoch of its last lifted purge.

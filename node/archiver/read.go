@@ -147,7 +147,9 @@ func retry[T any](ctx context.Context, k *Keeper, limit time.Duration, attempts 
 			return value, errSlow
 		}
 		delay := readBackoff.Delay(n - 1)
-		if err == nil || errors.Is(err, fs.ErrNotExist) || n == attempts || time.Until(deadline) <= delay {
+		conclusive := err == nil || errors.Is(err, fs.ErrNotExist)
+		lastAttempt := n == attempts || time.Until(deadline) <= delay
+		if conclusive || lastAttempt {
 			return value, err
 		}
 		k.recheck.Notify()

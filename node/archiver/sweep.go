@@ -31,7 +31,11 @@ func (k *Keeper) sweep(ctx context.Context, urgent bool) error {
 	enqueue := func(entries []store.Entry) error {
 		for _, e := range entries {
 			t, err := target.Parse(e.Name)
-			if err == nil && (urgent || k.cfg.Mine(t) || time.Since(e.Stored) > takeoverDelay) && !k.queue.add(e, time.Now(), true) {
+			if err != nil {
+				continue
+			}
+			due := urgent || k.cfg.Mine(t) || time.Since(e.Stored) > takeoverDelay
+			if due && !k.queue.add(e, time.Now(), true) {
 				return errQueueFull
 			}
 		}

@@ -257,7 +257,8 @@ func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.En
 			return err
 		}
 		has, err := k.has(ctx, file, done)
-		if err == nil && !has && fetch && kind != target.Zip {
+		mayFetch := fetch && kind != target.Zip
+		if err == nil && !has && mayFetch {
 			has, err = k.ensureArchived(ctx, file)
 		}
 		if err != nil {

@@ -87,7 +87,8 @@ func parseRemote(text string) (remote, error) {
 		return remote{}, errRepositoryForm
 	}
 	r := remote{scheme: m[1], user: m[2], host: strings.ToLower(m[3]), path: m[4]}
-	if !hostPort.MatchString(r.host) || !urlPath.MatchString(r.path) || r.user != "" && !user.MatchString(r.user) {
+	invalidUser := r.user != "" && !user.MatchString(r.user)
+	if !hostPort.MatchString(r.host) || !urlPath.MatchString(r.path) || invalidUser {
 		return remote{}, errRepositoryForm
 	}
 	return r, nil

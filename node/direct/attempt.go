@@ -77,8 +77,9 @@ func recoveryFrom(err error) (retry, check bool) {
 		return retry, retry && (e.pattern == nil || damage.MatchString(remoteLines.ReplaceAllString(e.output, "")))
 	}
 	_, classified := errors.AsType[*cacheapi.Error](err)
-	final := classified || isInvalid(err) || errors.Is(err, command.ErrStalled) || errors.Is(err, command.ErrOutputTooLarge) ||
-		errors.Is(err, gitobj.ErrTooLarge) || errors.Is(err, shared.ErrStopped)
+	tooLarge := errors.Is(err, command.ErrOutputTooLarge) || errors.Is(err, gitobj.ErrTooLarge)
+	interrupted := errors.Is(err, command.ErrStalled) || errors.Is(err, shared.ErrStopped)
+	final := classified || isInvalid(err) || tooLarge || interrupted
 	return !final, !final
 }
 

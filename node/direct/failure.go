@@ -132,10 +132,11 @@ func (d *Direct) isMissing(ctx context.Context, url string) bool {
 func (r *request) advice(failure *hostError) string {
 	parts := strings.SplitN(r.target.Path, "/", 3)
 	pattern := strings.Join(parts[:min(2, len(parts))], "/") // the host and the first path element, usually a team
+	mayBeHidden := failure.reason == cacheapi.NotFound && (failure.ambiguous || failure.discovery)
 	switch {
 	case failure.hint != "":
 		return failure.hint
-	case failure.reason == cacheapi.NotFound && (failure.ambiguous || failure.discovery) && r.private && !r.authenticated(failure):
+	case mayBeHidden && r.private && !r.authenticated(failure):
 		return "no credentials were sent because the module has no entry in the --credentials file"
 	case failure.reason == cacheapi.NotFound && failure.ambiguous && !r.private:
 		return "repository not found or not visible; if it is private, ask the proxy operator to add " + pattern + " to --private"

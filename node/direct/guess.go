@@ -16,7 +16,10 @@ import (
 func (r *request) confirm(ctx context.Context, loc location) error {
 	path := r.target.Path
 	key := [2]any{path, loc.Tag}
-	if _, ok := r.confirmed.Load(key); ok || loc.Prefix == path && r.fetchedFrom(path, loc.URL) {
+	if _, ok := r.confirmed.Load(key); ok {
+		return nil
+	}
+	if loc.Prefix == path && r.fetchedFrom(path, loc.URL) {
 		return nil
 	}
 	return r.withRepository(ctx, loc, func(a *attempt) error {

@@ -49,7 +49,9 @@ func (r *request) findHiddenTags(ctx context.Context, path string, p page) ([]go
 	}
 	if p.hasLogin {
 		anonymous, err := r.requestPage(ctx, path, logins{})
-		if e, ok := errors.AsType[*hostError](err); err != nil && (!ok || !(e.reason.Absent() || e.reason == cacheapi.Denied)) {
+		e, ok := errors.AsType[*hostError](err)
+		hidden := ok && (e.reason.Absent() || e.reason == cacheapi.Denied)
+		if err != nil && !hidden {
 			return nil, err
 		}
 		if tag, err := goimport.Select(anonymous.tags, path); err == nil {
@@ -158,9 +160,13 @@ func (r *request) contradiction(ctx context.Context) error {
 		return nil
 	}
 	e, ok := errors.AsType[*hostError](err)
-	refused := errors.Is(err, credentials.ErrRejected) || (ok && (e.rejected || e.reason == cacheapi.Denied) && !e.isMissingRepository())
+	denied := ok && (e.rejected || e.reason == cacheapi.Denied)
+	refused := errors.Is(err, credentials.ErrRejected) || (denied && !e.isMissingRepository())
+	if r.private && refused {
+		return err
+	}
 	// A code host under maintenance may respond to everything with a page that has no tag.
-	if (r.private && refused) || (sameHost && cacheapi.IsOutage(r.explain(ctx, err))) {
+	if sameHost && cacheapi.IsOutage(r.explain(ctx, err)) {
 		return err
 	}
 	return nil

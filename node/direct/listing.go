@@ -140,7 +140,8 @@ func (d *Direct) RefsWith(ctx context.Context, path, url string, o call.Options)
 		}
 		r.storeImport(ctx, loc, true)
 	}
-	if loc.VCS != "git" || !slices.Contains(loc.urls(r.isInsecure(path)), strings.TrimPrefix(url, "git+")) && loc.URL != url {
+	isAtURL := loc.VCS == "git" && (slices.Contains(loc.urls(r.isInsecure(path)), strings.TrimPrefix(url, "git+")) || loc.URL == url)
+	if !isAtURL {
 		return nil, &cacheapi.Error{Reason: cacheapi.Broken, Source: source, Text: "the module has moved to another repository or is not in a git repository"}
 	}
 	l, err := r.listing(ctx, loc, r.began)

@@ -34,7 +34,8 @@ func (r *request) fetchWithGo(ctx context.Context, loc location) (*upstream.Resp
 		return nil, err
 	}
 	// The go command never checks a tag again, so an old cache cannot be trusted with a version.
-	if modCache.Created.Before(r.notBefore) || r.target.Kind.Immutable() && modCache.Created.Before(r.oldest(versionLifetime)) {
+	tooOldForVersion := r.target.Kind.Immutable() && modCache.Created.Before(r.oldest(versionLifetime))
+	if modCache.Created.Before(r.notBefore) || tooOldForVersion {
 		modCache.Discard()
 		modCache.Release()
 		if modCache, err = r.clones.Acquire(r.repositoryKey(loc)); err != nil {

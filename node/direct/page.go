@@ -126,7 +126,9 @@ func (r *request) authenticatedPage(ctx context.Context, path string) (p page, e
 	// The go command calls helpers only after a denial. But GitLab responds to an anonymous request for a
 	// private subgroup by naming the wrong repository.
 	err = get(r.private)
-	if e, ok := errors.AsType[*hostError](err); ok && e.reason == cacheapi.Denied && !r.private && r.hasHelpers(ctx) {
+	e, ok := errors.AsType[*hostError](err)
+	denied := ok && e.reason == cacheapi.Denied
+	if denied && !r.private && r.hasHelpers(ctx) {
 		err = get(true)
 	}
 	return p, err
@@ -170,7 +172,8 @@ func (r *request) readPage(ctx context.Context, path string, logins logins) (pag
 	}
 	_, _ = io.CopyN(io.Discard, resp.Body, 64<<10) // so that the connection can be reused
 	p := page{hasLogin: resp.Request.Header.Get("Authorization") != ""}
-	if len(tags) == 0 && r.private && resp.StatusCode/100 == 2 && isSignIn(resp) {
+	succeededWithoutTags := len(tags) == 0 && resp.StatusCode/100 == 2
+	if succeededWithoutTags && r.private && isSignIn(resp) {
 		return page{hasLogin: hadLogin(resp), signIn: true}, nil
 	}
 	if len(tags) == 0 && resp.StatusCode != http.StatusOK { // some static sites put the tags on their error page

@@ -107,10 +107,13 @@ func (r *request) pingRepository(ctx context.Context, loc location) (timedOut bo
 	defer stop()
 	var responded, waited atomic.Bool
 	note := func(err error) {
-		if e, ok := errors.AsType[*hostError](err); err == nil || ok && !e.unreachable && e.pattern != nil {
+		e, ok := errors.AsType[*hostError](err)
+		refusedByHost := ok && !e.unreachable && e.pattern != nil
+		slow := ok && e.reason == cacheapi.Slow
+		if err == nil || refusedByHost {
 			responded.Store(true)
 			stop()
-		} else if ctx.Err() != nil || ok && e.reason == cacheapi.Slow {
+		} else if ctx.Err() != nil || slow {
 			waited.Store(true)
 		}
 	}

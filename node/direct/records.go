@@ -37,7 +37,9 @@ func (d *Direct) logStoreError(ctx context.Context, path string, err error) {
 // records exist, it adds one only if isModule is set. If the repository has changed, it calls Config.Moved.
 func (r *request) storeImport(ctx context.Context, loc location, isModule bool) {
 	path := r.target.Path
-	if own, _ := r.records.Record(path); loc.seen.IsZero() || own.Tag == loc.Tag && own.Seen >= loc.seen.UnixMicro() {
+	own, _ := r.records.Record(path)
+	upToDate := own.Tag == loc.Tag && own.Seen >= loc.seen.UnixMicro()
+	if loc.seen.IsZero() || upToDate {
 		return
 	}
 	before, known := r.records.Record(loc.Prefix)
@@ -114,7 +116,12 @@ func (d *Direct) lastLocation(path string) (p goimport.Location, guessed bool) {
 	// may apply to path too.
 	for parent := range prefixes(path) {
 		r, ok := d.records.Record(parent)
-		if ok && len(parent) >= len(p.Root) && (known && r.Seen > own.Seen && r.Tag != own.Tag || !known && r.URL != p.URL) {
+		if !ok || len(parent) < len(p.Root) {
+			continue
+		}
+		supersedesRecord := known && r.Seen > own.Seen && r.Tag != own.Tag
+		contradictsGuess := !known && r.URL != p.URL
+		if supersedesRecord || contradictsGuess {
 			return goimport.Location{}, false
 		}
 	}

@@ -180,7 +180,9 @@ func (r *request) listRefsAt(ctx context.Context, loc location, url string) (lis
 	}
 	// Git takes any page without tabs for an empty repository.
 	e, failed := errors.AsType[*hostError](err)
-	mayBePage := (err == nil && len(l.refs) == 0) || (failed && strings.Contains(e.output, "is this a git repository"))
+	empty := err == nil && len(l.refs) == 0
+	unparsable := failed && strings.Contains(e.output, "is this a git repository")
+	mayBePage := empty || unparsable
 	if mayBePage && strings.HasPrefix(l.fetchURL, "https://") {
 		_, pageErr := r.advertisement(ctx, l.fetchURL)
 		err = cmp.Or(pageErr, err)

@@ -26,7 +26,8 @@ func (r *request) credentialsName(host string) string {
 // noteRejection records err if it means that a host has refused the credentials for a private module.
 func (r *request) noteRejection(host string, err error) {
 	e, ok := errors.AsType[*hostError](err)
-	refused := ok && e.rejected && r.private && (e.hasLogin || !e.discovery && r.authenticated(e))
+	sentCredentials := func() bool { return e.hasLogin || (!e.discovery && r.authenticated(e)) }
+	refused := ok && e.rejected && r.private && sentCredentials()
 	if !refused && !errors.Is(err, credentials.ErrRejected) {
 		return
 	}

@@ -47,5 +47,6 @@ func (r *request) recognizeRejection(failure *hostError) {
 
 // isMissingRepository reports whether the host has no repository for credentials that it did not reject.
 func (e *hostError) isMissingRepository() bool {
-	return (e.ambiguous || e.reason.Absent()) && !e.rejected && !prompted.MatchString(e.output)
+	looksMissing := e.ambiguous || e.reason.Absent()
+	return looksMissing && !e.rejected && !prompted.MatchString(e.output)
 }

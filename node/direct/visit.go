@@ -114,7 +114,8 @@ func (v *visit) decodeNetrc(file string) error {
 		return nil
 	}
 	text := textfile.Decode(data)
-	if err != nil || bytes.Equal(text, data) && runtime.GOOS != "windows" {
+	gitCanRead := bytes.Equal(text, data) && runtime.GOOS != "windows"
+	if err != nil || gitCanRead {
 		return err
 	}
 	v.env = append(v.env, "HOME="+v.dir)

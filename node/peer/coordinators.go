@@ -86,7 +86,8 @@ func (p *Peers) Coordinators(t target.Target) []route.Coordinator {
 // which is the same in all regions.
 func (p *Peers) HasOtherMirror(source string) bool {
 	self, _ := p.self(p.cfg.View())
-	return self.Fetch() != ring.FetchRemote && len(p.cfg.Upstreams) > 0 && source != "direct" && !slices.Contains(p.cfg.Upstreams, source)
+	usesMirrors := self.Fetch() != ring.FetchRemote && len(p.cfg.Upstreams) > 0
+	return usesMirrors && source != "direct" && !slices.Contains(p.cfg.Upstreams, source)
 }
 
 // ranked returns a region's usable, active nodes for a partition in rank order: first by view.Next,

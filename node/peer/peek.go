@@ -45,7 +45,8 @@ func (p *Peers) formerHomes(t target.Target, searched string) []string {
 		for _, node := range p.regionCoordinators(view, region, partition) {
 			state, shares := p.cfg.Egress.State(node, t), node.Fetch() == ring.FetchShared
 			replaced := precedes && (state == egress.Failing || state == egress.Slow)
-			if p.cfg.Egress.IsFormerHome(region) || shares && (replaced || bypassed) {
+			rerouted := shares && (replaced || bypassed)
+			if p.cfg.Egress.IsFormerHome(region) || rerouted {
 				ids = append(ids, node.ID)
 			}
 		}
@@ -91,7 +92,8 @@ func (p *Peers) peekAt(ctx context.Context, t target.Target, accept func(*cachea
 	for range ids {
 		a := <-results
 		worse := a
-		if a.err == nil && accept(a.obj) && (best == nil || a.obj.Age < best.obj.Age) {
+		acceptable := a.err == nil && accept(a.obj)
+		if acceptable && (best == nil || a.obj.Age < best.obj.Age) {
 			best, worse = a, best
 		}
 		worse.discard()
@@ -146,7 +148,8 @@ func (p *Peers) holders(t, lookup target.Target) []string {
 	partition, now := ring.OfTarget(t), time.Now()
 	var ids []string
 	add := func(m ring.Member) {
-		if m.Region == p.cfg.Region && m.ID != p.cfg.Self && !slices.Contains(ids, m.ID) && p.cfg.Nodes.Usable(m.ID) {
+		isRegionPeer := m.Region == p.cfg.Region && m.ID != p.cfg.Self
+		if isRegionPeer && !slices.Contains(ids, m.ID) && p.cfg.Nodes.Usable(m.ID) {
 			ids = append(ids, m.ID)
 		}
 	}
@@ -179,10 +182,12 @@ func (p *Peers) holders(t, lookup target.Target) []string {
 func (p *Peers) remoteHolders(t target.Target, everywhere bool) []string {
 	view := p.cfg.View()
 	self, _ := p.self(view)
-	everywhere = everywhere || self.ReadOnly || t.Kind.Immutable() && p.cfg.Egress.SearchesAllRegions()
+	if !everywhere {
+		everywhere = self.ReadOnly || (t.Kind.Immutable() && p.cfg.Egress.SearchesAllRegions())
+	}
 	var ids []string
 	for _, region := range view.Next().Regions() {
-		if region == p.cfg.Region || !everywhere && !p.wasUnreachable(region) {
+		if region == p.cfg.Region || (!everywhere && !p.wasUnreachable(region)) {
 			continue
 		}
 		for _, c := range p.regionCoordinators(view, region, ring.OfTarget(t)) {

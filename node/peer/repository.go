@@ -41,7 +41,8 @@ func (p *Peers) FromRepository(ctx context.Context, url string, t target.Target,
 		if e, ok := errors.AsType[*cacheapi.Error](err); ok && !e.SourceIsNode && e.Reason != cacheapi.NotCached {
 			// The host has failed. This node has its own route and credentials, but must not wait a second
 			// time, or add to a rate limit with a clone of its own.
-			return nil, e.Reason == cacheapi.Busy || e.Reason == cacheapi.Slow && !e.Unreachable, err
+			hostIsSlow := e.Reason == cacheapi.Slow && !e.Unreachable
+			return nil, e.Reason == cacheapi.Busy || hostIsSlow, err
 		}
 	}
 	return nil, false, nil

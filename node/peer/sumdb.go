@@ -52,7 +52,8 @@ func (p *Peers) forward(ctx context.Context, id string, t target.Target, o call.
 	if o.IsPrefetch() {
 		data, err := send(prefetchCtx, true)
 		unsupported := cacheapi.ReasonOf(err) == cacheapi.NotCached // older releases reject prefetched lookups
-		if err == nil || o.IsPrefetch() && !unsupported {
+		resend := err != nil && (!o.IsPrefetch() || unsupported)
+		if !resend {
 			return data, err
 		}
 	}

@@ -140,7 +140,8 @@ func ParseRobots(data []byte) Rules {
 			continue
 		}
 		if key != "user-agent" {
-			inAgents = inAgents && key != "allow" && key != "disallow" && key != "crawl-delay"
+			isRule := key == "allow" || key == "disallow" || key == "crawl-delay"
+			inAgents = inAgents && !isRule
 			for _, group := range current {
 				group.add(key, value)
 			}
@@ -198,7 +199,9 @@ func (r *Rules) Allow(path string) bool {
 	path = normalize(path)
 	longest, allow := -1, true
 	for _, rule := range r.rules {
-		if n := len(rule.pattern); (n > longest || n == longest && rule.allow) && matches(rule.pattern, path) {
+		n := len(rule.pattern)
+		outranks := n > longest || (n == longest && rule.allow)
+		if outranks && matches(rule.pattern, path) {
 			longest, allow = n, rule.allow
 		}
 	}

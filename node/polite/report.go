@@ -79,13 +79,22 @@ const (
 func (h *Host) label() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.labelled && (h.queue.kind() == Proxy || !h.reach().Responded.IsZero() && h.set.labels.Load() < maxLabels && h.set.labels.Add(1) <= maxLabels) {
-		h.labelled = true
+	if !h.labelled {
+		h.labelled = h.claimLabel()
 	}
 	if h.labelled {
 		return h.name
 	}
 	return otherHost
+}
+
+// claimLabel reports whether h gets its own metric label. Proxies always do, and so do up to
+// maxLabels other hosts that have responded. h.mu must be held.
+func (h *Host) claimLabel() bool {
+	if h.queue.kind() == Proxy {
+		return true
+	}
+	return !h.reach().Responded.IsZero() && h.set.labels.Load() < maxLabels && h.set.labels.Add(1) <= maxLabels
 }
 
 // Register adds the metrics of s to reg.

@@ -91,7 +91,7 @@ func (n Name) Check() error {
 }
 
 func (n Name) matches(name string) bool {
-	return n.Name == name || n.Prefix && strings.HasPrefix(name, n.Name)
+	return n.Name == name || (n.Prefix && strings.HasPrefix(name, n.Name))
 }
 
 // supersedes reports whether t wins over o, which has the same name.

@@ -71,7 +71,8 @@ func (r *rules) touches(prefix string) bool {
 		return true
 	}
 	i := sort.Search(len(r.prefixes), func(i int) bool { return r.prefixes[i].Name.Name >= prefix })
-	return i < len(r.prefixes) && strings.HasPrefix(r.prefixes[i].Name.Name, prefix) || r.find(prefix) != nil
+	purgedBelow := i < len(r.prefixes) && strings.HasPrefix(r.prefixes[i].Name.Name, prefix)
+	return purgedBelow || r.find(prefix) != nil
 }
 
 func (r *rules) purged(name string) bool { return r.find(name) != nil }

@@ -241,7 +241,9 @@ func (k *Keeper) check(names []Name, lift bool) error {
 			return &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 		}
 		t, known := k.cfg.Set.Get(n)
-		inForce = inForce || known && !t.Lifted && !t.hasExpired()
+		if known && !t.Lifted && !t.hasExpired() {
+			inForce = true
+		}
 	}
 	if !lift || inForce {
 		return nil

@@ -122,7 +122,8 @@ func (b *budget) reserve(n int64) error {
 			}
 			return nil
 		}
-		if n > capacity || b.nothingToEvict && b.reserved == 0 {
+		nothingToFree := b.nothingToEvict && b.reserved == 0
+		if n > capacity || nothingToFree {
 			return ErrFull
 		}
 		if deadline == nil {

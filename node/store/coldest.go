@@ -112,7 +112,8 @@ func (d *Disk) Room(ctx context.Context) (bytes, perObject int64, err error) {
 	}
 	idle, recent := int64(0), scoreAt(time.Now().Add(-halfLife))
 	err = d.eachVersion(ctx, func(v *version) {
-		if d.isEvictable(v) && (v.class == Orphaned || v.class == Public && v.score < recent) {
+		idlePublic := v.class == Public && v.score < recent
+		if d.isEvictable(v) && (v.class == Orphaned || idlePublic) {
 			idle += v.bytes
 		}
 	})

@@ -114,7 +114,8 @@ func (l *damageLog) unsaved() (writes []*indexWrite, committed func()) {
 // corrupt entry or table row as damage.
 func (s *snapshot) payload(bucket, name string, value []byte) []byte {
 	payload, err := unseal(bucket, name, value)
-	if err == nil || value == nil || bucket != bucketObjects && slices.Contains(ownBuckets, bucket) {
+	isEntryOrTableRow := func() bool { return bucket == bucketObjects || !slices.Contains(ownBuckets, bucket) }
+	if err == nil || value == nil || !isEntryOrTableRow() {
 		return payload
 	}
 	if !bytes.Equal(s.bucket(bucket, name).Get([]byte(name)), value) {

@@ -84,7 +84,10 @@ func (d *Disk) evict(ctx context.Context) {
 	for ctx.Err() == nil {
 		done := d.budget.beginEviction()
 		need := d.budget.excess()
-		if need == 0 || time.Now().Before(d.nextPass) && d.budget.shortfall() == 0 {
+		if need == 0 {
+			return
+		}
+		if time.Now().Before(d.nextPass) && d.budget.shortfall() == 0 {
 			return
 		}
 		if d.hot.shed(need) > 0 { // hot copies are dropped first; recompute the excess afterwards

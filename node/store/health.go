@@ -279,7 +279,7 @@ func (d *Disk) checkFreeSpace(cause error) error {
 		return nil //nolint:nilerr // the test write will detect a full disk
 	}
 	minFree := min(64<<20, s.total()/20)
-	if s.free < minFree || d.budget.limit.Percent > 0 && d.budget.capacity() <= minFree {
+	if s.free < minFree || (d.budget.limit.Percent > 0 && d.budget.capacity() <= minFree) {
 		return syscall.ENOSPC
 	}
 	return nil

@@ -98,8 +98,12 @@ func (h *HotArea) drop(name string, o *hotObject) {
 // check verifies the whole file unless it is unchanged since its commit and younger than checkTTL.
 // The result is not cached, because hot copies are not modified and rarely outlive checkTTL.
 func (h *HotArea) check(ctx context.Context, f *os.File, o *hotObject) error {
-	if id, err := stat(f); err != nil || id == o.id && time.Since(o.at) < checkTTL {
+	id, err := stat(f)
+	if err != nil {
 		return err
+	}
+	if id == o.id && time.Since(o.at) < checkTTL {
+		return nil
 	}
 	return checkChunks(ctx, f, o.record, nil)
 }

@@ -63,7 +63,8 @@ func openIndexFile(path string, partition Place, damage *damageLog) (*indexFile,
 // are returned unchanged. Any other error counts as corruption.
 func indexError(err error) error {
 	errno, ok := errors.AsType[syscall.Errno](err)
-	if isBroken(err) || errors.Is(err, bolterrors.ErrTimeout) || (ok && errno != syscall.EIO) {
+	isSystemError := ok && errno != syscall.EIO
+	if isBroken(err) || errors.Is(err, bolterrors.ErrTimeout) || isSystemError {
 		return err
 	}
 	return &brokenError{err}

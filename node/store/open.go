@@ -348,7 +348,8 @@ func (d *Disk) Stat(name string) (Entry, error) {
 		return Entry{}, err
 	}
 	info, err := os.Stat(path)
-	if d.purged(name) || isMissing(err) || (err == nil && !info.Mode().IsRegular()) {
+	irregular := err == nil && !info.Mode().IsRegular()
+	if d.purged(name) || isMissing(err) || irregular {
 		return Entry{}, notExist(name)
 	}
 	if err != nil {

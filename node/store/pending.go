@@ -84,7 +84,9 @@ func (p *pending) reserve(total int64, speculative bool) (err error) {
 		if err = p.disk.budget.reserve(extra); err != nil && p.disk.budget.capacity() <= 0 {
 			_ = p.disk.checkWriteError(errCrowdedOut)
 		}
-	case p.hot && !p.disk.hot.makeRoom(total) || !p.disk.budget.reserveSpare(extra):
+	case p.hot && !p.disk.hot.makeRoom(total):
+		err = ErrFull
+	case !p.disk.budget.reserveSpare(extra):
 		err = ErrFull
 	}
 	if err != nil {

@@ -27,7 +27,7 @@ type tables struct {
 func (t tables) Get(name string, keys ...string) (values [][]byte, err error) {
 	err = t.view(name, func(s *snapshot) error {
 		values = make([][]byte, len(keys))
-		if !s.has(name) || name == changes.Table && !s.isLogComplete() {
+		if !s.has(name) || (name == changes.Table && !s.isLogComplete()) {
 			return nil
 		}
 		for i, key := range keys {

@@ -107,7 +107,10 @@ func (t *tree) nextLeaf(path []treeStep) (_ []treeStep, rows int) {
 
 // isAfterFirst reports whether a cursor at key can step back without leaving the leaf of the last search.
 func (t *tree) isAfterFirst(key []byte) bool {
-	return t.root == 0 || t.leaf.count() > 0 && t.leaf.key(0) != nil && bytes.Compare(t.leaf.key(0), key) < 0
+	if t.root == 0 {
+		return true
+	}
+	return t.leaf.count() > 0 && t.leaf.key(0) != nil && bytes.Compare(t.leaf.key(0), key) < 0
 }
 
 // page returns a page. Unless it is a branch, it is valid only until the next call.
@@ -196,7 +199,9 @@ func (p treePage) key(i int) []byte {
 func (p treePage) isWithin(from, to []byte) bool {
 	for i := range min(2, p.count()) {
 		key := p.key(i)
-		if key == nil && !p.isBranch() || key != nil && bytes.Compare(key, from) >= 0 && (to == nil || bytes.Compare(key, to) < 0) {
+		unreadLeafKey := key == nil && !p.isBranch()
+		inRange := key != nil && bytes.Compare(key, from) >= 0 && (to == nil || bytes.Compare(key, to) < 0)
+		if unreadLeafKey || inRange {
 			return true
 		}
 	}

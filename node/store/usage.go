@@ -54,12 +54,14 @@ func (u Usage) EvictedLately() bool {
 // been unused for at least a day.
 func (u Usage) Spare(size int64) error {
 	const day = 24 * time.Hour
+	nearlyFull := u.Limit > 0 && float64(u.Taken+charge(size)) > spareWatermark*float64(u.Limit)
+	evictsIdle := !u.LastEvicted.IsZero() && u.Unused >= day
 	switch {
 	case u.Dead:
 		return ErrDead
 	case u.ReadOnly:
 		return ErrReadOnly
-	case u.Limit > 0 && float64(u.Taken+charge(size)) > spareWatermark*float64(u.Limit) && (u.LastEvicted.IsZero() || u.Unused < day):
+	case nearlyFull && !evictsIdle:
 		return ErrFull
 	default:
 		return nil

@@ -159,7 +159,8 @@ func (d *DB) merge(ctx context.Context, h *head, o call.Options) error {
 		if err != nil {
 			return err
 		}
-		if h.N < newest.N || h.N == newest.N && newest.msg != nil {
+		isCovered := h.N < newest.N || (h.N == newest.N && newest.msg != nil)
+		if isCovered {
 			return d.checkContains(ctx, newest, h, o)
 		}
 		if err := d.checkContains(ctx, h, newest, o); err != nil {

@@ -55,7 +55,8 @@ func ParseSpec(s string) (Spec, error) {
 	if err != nil {
 		return Spec{}, fmt.Errorf("checksum database %s: invalid URL", spec.Name)
 	}
-	if spec.URL.Scheme != "http" && spec.URL.Scheme != "https" || spec.URL.Host == "" {
+	isHTTP := spec.URL.Scheme == "http" || spec.URL.Scheme == "https"
+	if !isHTTP || spec.URL.Host == "" {
 		return Spec{}, fmt.Errorf("checksum database %s: URL must start with https://HOST or http://HOST", spec.Name)
 	}
 	return spec, nil

@@ -193,7 +193,10 @@ func (d *DB) Key() string { return d.cfg.Spec.Key }
 
 // readsImport reports whether the files come from an import; see Config.Brought.
 func (d *DB) readsImport(ctx context.Context, o call.Options) bool {
-	return o.Import != nil && o.Import.HasProofs || d.cfg.Brought != nil && d.cfg.Brought(ctx)
+	if o.Import != nil && o.Import.HasProofs {
+		return true
+	}
+	return d.cfg.Brought != nil && d.cfg.Brought(ctx)
 }
 
 // shared calls the function do once for all concurrent callers with the same key, such as "latest".

@@ -283,7 +283,9 @@ func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool, o call
 func (d *DB) fetchWide(ctx context.Context, tile tlog.Tile, o call.Options) ([]byte, tlog.Tile, error) {
 	data, err := d.fetch(ctx, d.cfg.Fetch, tile.Path(), o)
 	full := posOf(tile).at(fullWidth)
-	if reason := cacheapi.ReasonOf(err); err == nil || tile == full || !reason.Absent() && reason != cacheapi.Denied {
+	reason := cacheapi.ReasonOf(err)
+	notServed := err != nil && (reason.Absent() || reason == cacheapi.Denied)
+	if !notServed || tile == full {
 		return data, tile, err
 	}
 	if data, fullErr := d.fetch(ctx, d.cfg.Fetch, full.Path(), o); fullErr == nil {

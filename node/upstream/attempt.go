@@ -217,7 +217,8 @@ func (c *Client) attempt(ctx context.Context, r request, header http.Header) (*h
 func (c *Client) classify(ctx context.Context, r request, resp *http.Response, header http.Header, auth string, helped bool) *failure {
 	hop, _ := c.transport.hop(resp.Request)
 	f := checkResponse(r, hop, resp, header)
-	if f == nil || !f.unavailable && f.err.Reason != cacheapi.Busy {
+	hostIsHealthy := f == nil || (!f.unavailable && f.err.Reason != cacheapi.Busy)
+	if hostIsHealthy {
 		hop.host.Answered()
 	}
 	if f == nil {

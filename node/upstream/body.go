@@ -111,7 +111,8 @@ func (b *body) advance(p []byte) {
 // handleEnd handles an error from reading b.rc, including io.EOF. It resumes an incomplete download
 // if it can, and otherwise sets b.err.
 func (b *body) handleEnd(err error) {
-	if errors.Is(err, io.EOF) && b.size < 0 || b.off == b.size {
+	complete := b.off == b.size || (b.size < 0 && errors.Is(err, io.EOF))
+	if complete {
 		b.fail(io.EOF)
 		return
 	}
@@ -200,8 +201,10 @@ func (b *body) failChanged() error {
 func (b *body) acceptRange(resp *http.Response) error {
 	start, total, ok := parseContentRange(resp.Header.Get("Content-Range"))
 	etag := resp.Header.Get("ETag")
-	if !ok || start != b.off || total >= 0 && b.size >= 0 && total != b.size ||
-		etag != "" && strings.HasPrefix(b.validator, `"`) && etag != b.validator {
+	continues := ok && start == b.off
+	sizeChanged := total >= 0 && b.size >= 0 && total != b.size
+	etagChanged := etag != "" && strings.HasPrefix(b.validator, `"`) && etag != b.validator
+	if !continues || sizeChanged || etagChanged {
 		return b.failChanged()
 	}
 	if b.size < 0 {

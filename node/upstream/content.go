@@ -87,7 +87,7 @@ func versionLines(path string, data []byte) []byte {
 		if len(fields) == 0 {
 			continue
 		}
-		looksLikeList = looksLikeList || len(fields) <= 2 && strings.ContainsAny(fields[0], "0123456789") && !strings.ContainsAny(fields[0], "<>{}")
+		looksLikeList = looksLikeList || (len(fields) <= 2 && looksLikeVersion(fields[0]))
 		if semver.IsValid(fields[0]) && module.CheckPathMajor(fields[0], major) == nil {
 			lines = append(lines, line...)
 		}
@@ -96,6 +96,11 @@ func versionLines(path string, data []byte) []byte {
 		return data
 	}
 	return lines
+}
+
+// looksLikeVersion reports whether word has a digit, and no sign of HTML or JSON.
+func looksLikeVersion(word string) bool {
+	return strings.ContainsAny(word, "0123456789") && !strings.ContainsAny(word, "<>{}")
 }
 
 // checkZip checks that the body starts with a zip signature, without consuming any of it.

@@ -104,7 +104,8 @@ func (c *Client) isUnproxied(path string) bool {
 // vcs is true if it reached "direct". On failure, best is the most relevant error.
 func (c *Client) walk(ctx context.Context, t target.Target, v Validators, o call.Options) (resp *Response, vcs bool, best *cacheapi.Error) {
 	entries := c.listFor(t.Path)
-	if v.ETag != "" || len(entries) > 1 && entries[1].kind != directEntry {
+	hasOtherEntry := len(entries) > 1 && entries[1].kind != directEntry
+	if v.ETag != "" || hasOtherEntry {
 		v.LastModified = "" // omit Last-Modified if an ETag makes it redundant, or if the value may come from another GOPROXY entry and match by accident
 	}
 	for i, e := range entries {
@@ -127,7 +128,8 @@ func (c *Client) walk(ctx context.Context, t target.Target, v Validators, o call
 			return nil, false, err
 		}
 		best = worse(best, err)
-		if !e.onError && !isNotFoundStatus(err) || ctx.Err() != nil {
+		fallsThrough := e.onError || isNotFoundStatus(err)
+		if !fallsThrough || ctx.Err() != nil {
 			return nil, false, best
 		}
 	}

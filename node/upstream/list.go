@@ -200,7 +200,7 @@ func dropSelf(list string, m machine, self []netip.AddrPort) (kept string, dropp
 // pointsTo reports whether text, a GOPROXY entry, is the URL of one of the listeners in self.
 func (m machine) pointsTo(text string, self []netip.AddrPort) bool {
 	u, err := url.Parse(goenv.WithScheme(text))
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" {
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") {
 		return false
 	}
 	port := u.Port()
@@ -218,8 +218,10 @@ func (m machine) reaches(hostname string, ip netip.Addr) bool {
 	if err != nil {
 		short, _, _ := strings.Cut(strings.ToLower(m.name), ".")
 		own := m.name != "" && (hostname == strings.ToLower(m.name) || hostname == short)
-		return own || local && isLoopback(hostname) ||
-			m.lookup != nil && slices.ContainsFunc(m.lookup(hostname), func(to netip.Addr) bool { return m.reaches(to.String(), ip) })
+		if own || (local && isLoopback(hostname)) {
+			return true
+		}
+		return m.lookup != nil && slices.ContainsFunc(m.lookup(hostname), func(to netip.Addr) bool { return m.reaches(to.String(), ip) })
 	}
 	to = to.Unmap()
 	switch {

@@ -53,7 +53,8 @@ func (c *Client) FetchSumdbWith(ctx context.Context, t target.Target, direct *ur
 		return route, err
 	}, o)
 	canceled := ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded)
-	if routed && err != nil && !cacheapi.ReasonOf(err).Absent() && !canceled {
+	failed := err != nil && !cacheapi.ReasonOf(err).Absent()
+	if routed && failed && !canceled {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.dbs[t.DB].failed.Store(true)
@@ -148,7 +149,8 @@ func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL, o ca
 			refusal.Text += "; if this proxy does not serve the database, set --sumdb '" + db + " " + direct.Redacted() + "' to use it directly"
 		} else if !err.Reason.Absent() {
 			routeErr = err
-			if !e.onError && !isNotFoundStatus(err) || ctx.Err() != nil {
+			fallsThrough := e.onError || isNotFoundStatus(err)
+			if !fallsThrough || ctx.Err() != nil {
 				return route, false, err
 			}
 		}

@@ -138,8 +138,10 @@ func (d *Download) reuseHash(it *item) bool {
 		return false
 	}
 	e := &d.entries[i]
-	if e.method != it.Method || e.compressedSize != it.CompressedSize64 || e.size != it.UncompressedSize64 ||
-		e.crc != it.CRC32 || it.Flags&descriptorFlag != 0 && !e.hasDescriptor {
+	sameEncoding := e.method == it.Method && e.compressedSize == it.CompressedSize64
+	sameContent := e.size == it.UncompressedSize64 && e.crc == it.CRC32
+	lacksDescriptor := it.Flags&descriptorFlag != 0 && !e.hasDescriptor
+	if !sameEncoding || !sameContent || lacksDescriptor {
 		return false
 	}
 	it.sum = e.sum

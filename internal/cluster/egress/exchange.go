@@ -128,7 +128,9 @@ func (m *Monitor) receive(from string, report *ringmodv1.EgressReport) error {
 	for _, encoded := range report.GetRoutes() {
 		if source, s := Source(encoded.GetSource()), decodeRoute(encoded); len(source) <= maxSourceLen {
 			routes[source] = s
-			if s.state > p.routes[source].state && (s.state == Failing || s.state == Slow && sameRegion) {
+			worsened := s.state > p.routes[source].state
+			mayAffectSelf := s.state == Failing || (s.state == Slow && sameRegion)
+			if worsened && mayAffectSelf {
 				m.checkOwnRoute(source)
 			}
 		}

@@ -42,7 +42,8 @@ func (m *Monitor) IsFormerHome(region string) bool {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return time.Now().Before(m.homes.until[region]) || m.homes.newRegion && !m.homes.decided[region]
+	undecided := m.homes.newRegion && !m.homes.decided[region]
+	return time.Now().Before(m.homes.until[region]) || undecided
 }
 
 func (m *Monitor) loadFormerHomes() {
@@ -80,7 +81,8 @@ func (m *Monitor) decideFormerHomes() {
 	for _, node := range m.cfg.Peers.Usable() {
 		p := m.reportOf(node)
 		hadObjects[node.Region] = hadObjects[node.Region] || p.hadObjectsFirst
-		waiting[node.Region] = waiting[node.Region] || p.version == 0 && !p.older
+		reportPending := p.version == 0 && !p.older
+		waiting[node.Region] = waiting[node.Region] || reportPending
 	}
 	own := m.cfg.Self.Region
 	if hadObjects[own] {
@@ -90,7 +92,8 @@ func (m *Monitor) decideFormerHomes() {
 		return
 	}
 	for region, had := range hadObjects {
-		if region == own || m.homes.decided[region] || !had && waiting[region] {
+		unknown := !had && waiting[region]
+		if region == own || m.homes.decided[region] || unknown {
 			continue
 		}
 		m.homes.decided[region] = true

@@ -154,7 +154,8 @@ func (req *request) explain(err error) error {
 		r.probeWanted = true
 		m.wake.Notify()
 		m.await(req.ctx, start.Add(verdictTimeout), func() bool {
-			return r.failure() != nil || !r.probing && r.probeEnd.After(start) || r.responded().After(start)
+			probeFinished := !r.probing && r.probeEnd.After(start)
+			return r.failure() != nil || probeFinished || r.responded().After(start)
 		})
 	}
 	if outcome == denied {

@@ -202,7 +202,8 @@ func (m *Monitor) update(r *route, best baseline) {
 	now, old := r.summary(), r.published
 	replied := r.replyOwed && !r.probeWanted && !r.probing
 	changed := now.state != old.state || now.responded.IsZero() != old.responded.IsZero()
-	if replied || changed || differs(now.latency, old.latency) || differs(rateTime(now.rate), rateTime(old.rate)) {
+	speedChanged := differs(now.latency, old.latency) || differs(rateTime(now.rate), rateTime(old.rate))
+	if replied || changed || speedChanged {
 		r.published, r.replyOwed = now, r.replyOwed && !replied
 		m.publish()
 	}
@@ -244,7 +245,9 @@ func (m *Monitor) supervise(ctx context.Context, tasks *sync.WaitGroup, r *route
 	}
 	m.checkProgress(r, now)
 	// Waiting for the end of a slow probe would send more requests down the slow route.
-	if waited := now.since(r.probeStart); r.probing && !r.source.isRepository() && waited.low > best.promptLimit() && r.prompt.Before(r.probeStart.Time) {
+	waited := now.since(r.probeStart)
+	probeIsLate := r.probing && !r.source.isRepository() && waited.low > best.promptLimit()
+	if probeIsLate && r.prompt.Before(r.probeStart.Time) {
 		r.latency, r.probed = durationRange{max(r.latency.low, waited.low), max(r.latency.high, waited.high)}, true
 	}
 	m.update(r, best)
@@ -297,7 +300,8 @@ func (m *Monitor) hasOtherRegion() bool {
 func (m *Monitor) hasAlternative(r *route) bool {
 	return slices.ContainsFunc(m.cfg.Peers.Usable(), func(node ring.Member) bool {
 		s := m.reportOf(node).routes[r.source]
-		return node.Region != m.cfg.Self.Region && node.Fetch() == ring.FetchShared && s.state == OK && !s.responded.IsZero()
+		works := s.state == OK && !s.responded.IsZero()
+		return node.Region != m.cfg.Self.Region && node.Fetch() == ring.FetchShared && works
 	})
 }
 

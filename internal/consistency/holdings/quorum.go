@@ -89,7 +89,8 @@ func (q Quorum) unmetSeeds(ctx context.Context, ids []string) []string {
 func (q Quorum) recordsSuffice(ctx context.Context, zip, mod target.Target) bool {
 	zips, zipErr := q.Records.Hashes(ctx, zip)
 	mods, modErr := q.Records.Hashes(ctx, mod)
-	if zipErr != nil || modErr != nil || len(zips) > 1 || len(mods) > 1 {
+	disputed := len(zips) > 1 || len(mods) > 1
+	if zipErr != nil || modErr != nil || disputed {
 		return false
 	}
 	indexed, _ := q.Indexed(zip.Path) // it can name a fetched zip whose hash has not arrived
@@ -108,7 +109,8 @@ func (q Quorum) Confirm(ctx context.Context, t target.Target, h1 string) error {
 	for id, hashes := range q.Records.Share(ctx, sliceutil.Filter(others, q.Peers.Nodes.Usable), t, h1) {
 		confirmed = append(confirmed, id)
 		disputed = disputed || len(hashes) > 1
-		if len(confirmed) == len(others) || !disputed && isMajority(others, confirmed) {
+		allConfirmed := len(confirmed) == len(others)
+		if allConfirmed || (!disputed && isMajority(others, confirmed)) {
 			return nil
 		}
 	}

@@ -80,7 +80,9 @@ func (l *Log) withoutOtherContents(all []Sighting) (kept []Sighting, _ error) {
 		known := slices.Concat(recorded[i], l.storedZips([]content.Key{content.ZipKey(m)}).sightings)
 		isAmbiguous := slices.ContainsFunc(offered, func(s Sighting) bool { return s.H1 != offered[0].H1 })
 		for _, s := range offered {
-			if known.FirstSeen(s.H1) != 0 || len(known) == 0 && !isAmbiguous {
+			isRecorded := known.FirstSeen(s.H1) != 0
+			isOnlyContent := len(known) == 0 && !isAmbiguous
+			if isRecorded || isOnlyContent {
 				kept = append(kept, s)
 			}
 		}

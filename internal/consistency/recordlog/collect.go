@@ -44,7 +44,8 @@ type arrivals struct {
 
 // needsSighting reports whether e is a .mod or zip that no checksum record covers, or is a candidate for Retracting.
 func (l *Log) needsSighting(e *store.Entry) bool {
-	return e.H1 != "" && (!e.Verified || l.cfg.Offline && path.Ext(e.Name) == ".mod")
+	mayRetract := l.cfg.Offline && path.Ext(e.Name) == ".mod"
+	return e.H1 != "" && (!e.Verified || mayRetract)
 }
 
 // Stored notes that the node has committed an object. It does not wait for I/O, and a nil Log ignores it.
@@ -101,7 +102,8 @@ func (l *Log) collect(ctx context.Context) {
 		l.arrivalsMu.Lock()
 		a := l.arrivals
 		l.arrivals, postponed = arrivals{}, nil
-		if a.head.size > 0 && !used && ctx.Err() == nil && !heads.Allow() {
+		headCanWait := a.head.size > 0 && !used && ctx.Err() == nil
+		if headCanWait && !heads.Allow() {
 			l.arrivals.head, a.head, postponed = a.head, point{}, time.After(compareInterval)
 		}
 		l.arrivalsMu.Unlock()

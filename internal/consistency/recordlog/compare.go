@@ -61,7 +61,8 @@ func (l *Log) pull(ctx context.Context, id string, thorough bool, passes *task.P
 		if page < buckets || ours != previous {
 			idle, previous = 0, ours
 		}
-		if err != nil || !thorough && idle > maxIdlePages {
+		fruitless := !thorough && idle > maxIdlePages
+		if err != nil || fruitless {
 			return false
 		}
 		results := l.exchange(ctx, []string{id}, pullTimeout, &ringmodv1.SyncAgesRequest{Digests: ours[:], FirstBucket: page})

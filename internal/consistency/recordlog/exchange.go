@@ -42,7 +42,8 @@ type syncResult = fanout.Result[*ringmodv1.SyncAgesResponse]
 // SyncAges implements ringmodv1.AgeServiceServer.
 func (l *Log) SyncAges(ctx context.Context, req *ringmodv1.SyncAgesRequest) (*ringmodv1.SyncAgesResponse, error) {
 	pull := len(req.GetDigests()) > 0
-	if pull && len(req.GetDigests()) != buckets || len(req.GetVersions()) > MaxVersions {
+	invalidDigests := pull && len(req.GetDigests()) != buckets
+	if invalidDigests || len(req.GetVersions()) > MaxVersions {
 		return nil, status.Error(codes.InvalidArgument, "invalid digests, or too many versions")
 	}
 	l.active.Open()

@@ -101,7 +101,9 @@ func (l *Log) Share(ctx context.Context, ids []string, t target.Target, h1 strin
 
 // serveImport is the called node's part of AnnounceImport and Share.
 func (l *Log) serveImport(ctx context.Context, req *ringmodv1.SyncAgesRequest, keys []content.Key) (earlier []string, err error) {
-	if id := req.GetImporter(); id != "" && len(id) <= ring.MaxIDLen && len(keys) > 0 && keys[0].Check() == nil {
+	id := req.GetImporter()
+	hasImporter := id != "" && len(id) <= ring.MaxIDLen
+	if hasImporter && len(keys) > 0 && keys[0].Check() == nil {
 		earlier = l.importers.add(keys[0].Module, id)
 	}
 	if !req.GetDurable() {

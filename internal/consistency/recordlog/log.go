@@ -240,7 +240,8 @@ func (l *Log) receive(p *ringmodv1.AgeEvidence, used bool) {
 	added, _ := l.merge(e) // a later comparison makes up for a failure
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if added.len() > 0 || used && !l.used {
+	firstUse := used && !l.used
+	if added.len() > 0 || firstUse {
 		l.used = l.used || used
 		l.dirty.Notify()
 	}
@@ -300,7 +301,8 @@ func (l *Log) watchHead(ctx context.Context) {
 		if len(t) > 0 {
 			age = time.Duration(InstantOf(l.clock.now()) - t[len(t)-1].time)
 		}
-		if !used || age >= 0 && age < headInterval {
+		isRecent := age >= 0 && age < headInterval
+		if !used || isRecent {
 			passes.Succeeded()
 			continue
 		}

@@ -71,7 +71,8 @@ func (l *Log) write(ctx context.Context) (err error) {
 	l.mu.Unlock()
 	total, hasRows, _ := l.sightings.state() // rewrite checks it again
 
-	rewrite := !f.unread && (f.damaged.Swap(false) || !f.intact || f.lines > 2*(total.count+trees.len())+1000)
+	bloated := f.lines > 2*(total.count+trees.len())+1000
+	rewrite := !f.unread && (f.damaged.Swap(false) || !f.intact || bloated)
 	size, lines := f.size, f.lines // rows has every sighting up to here
 	switch {
 	case rewrite:
@@ -84,7 +85,8 @@ func (l *Log) write(ctx context.Context) (err error) {
 		f.size, f.lines = f.size+int64(len(data)), f.lines+e.len()
 	}
 	f.used, f.intact = used, err == nil
-	if err != nil || f.unread || lines-f.checkpointLines < checkpointLines && !(rewrite && hasRows) {
+	checkpointDue := lines-f.checkpointLines >= checkpointLines || (rewrite && hasRows)
+	if err != nil || f.unread || !checkpointDue {
 		return err
 	}
 	return l.saveCheckpoint(checkpoint{offset: size, lines: lines, used: used, trees: trees}, rows)
@@ -157,7 +159,9 @@ func (l *Log) load(ctx context.Context) error {
 	if ctx.Err() != nil || cacheapi.ReasonOf(err) == cacheapi.Busy { // the file is not at fault
 		return cmp.Or(err, ctx.Err())
 	}
-	f.intact, f.unread = complete && !f.failed && corrupt == 0 && err == nil, err != nil && !errors.Is(err, fs.ErrNotExist)
+	readCleanly := err == nil && corrupt == 0
+	f.intact = complete && !f.failed && readCleanly
+	f.unread = err != nil && !errors.Is(err, fs.ErrNotExist)
 	if f.unread || corrupt > 0 {
 		l.cfg.Logger.WarnContext(ctx, "cannot read all recorded hashes and ages, copying them from other nodes", "path", f.name, "corrupt_lines", corrupt, "err", err)
 	}

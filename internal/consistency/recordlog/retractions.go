@@ -34,6 +34,9 @@ func (l *Log) withoutPlainMods(ctx context.Context, files []store.Entry) []store
 			return false
 		}
 		data, err := l.read(ctx, e.Name)
-		return pacer.Pause(ctx) != nil || err == nil && !resolve.Retracts(data) // after a stop, the next scan adds the file
+		if pacer.Pause(ctx) != nil {
+			return true // after a stop, the next scan adds the file
+		}
+		return err == nil && !resolve.Retracts(data)
 	})
 }

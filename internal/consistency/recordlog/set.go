@@ -120,7 +120,7 @@ func (s *set) replace(key string, t timeline) {
 		switch {
 		case len(old) > 0 && len(t) > 0 && old[0] == t[0]:
 			old, t = old[1:], t[1:]
-		case len(t) == 0 || len(old) > 0 && old[0].time <= t[0].time:
+		case len(t) == 0, len(old) > 0 && old[0].time <= t[0].time:
 			s.digest.remove(observation{old[0], key}.hash())
 			old = old[1:]
 		default:

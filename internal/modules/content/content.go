@@ -154,7 +154,8 @@ func compareRecord(e Evidence) Verdict {
 	}
 	// There was a conflict, and the record does not show which content won. An operator may choose,
 	// and a stored zip determines its .mod.
-	if e.Origin == Imported || e.Kind == target.Mod && e.Sibling == SiblingAgrees {
+	matchesStoredZip := e.Kind == target.Mod && e.Sibling == SiblingAgrees
+	if e.Origin == Imported || matchesStoredZip {
 		return Accepted
 	}
 	return ConflictsWithRecord

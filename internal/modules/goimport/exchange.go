@@ -29,7 +29,8 @@ func (s Store) Merge(p *ringmodv1.PlaceResponse) error {
 	}
 	for _, m := range p.GetImports() {
 		own, known := s.Record(m.GetPath())
-		if !HasPathPrefix(m.GetPath(), m.GetPrefix()) || known && own.Seen >= m.GetSeen() {
+		upToDate := known && own.Seen >= m.GetSeen()
+		if !HasPathPrefix(m.GetPath(), m.GetPrefix()) || upToDate {
 			continue
 		}
 		tag := Tag{Prefix: m.GetPrefix(), VCS: m.GetVcs(), URL: m.GetUrl(), Subdir: m.GetSubdir()}

@@ -52,7 +52,8 @@ func tagOf(e xml.StartElement) (Tag, bool) {
 		attrs[strings.ToLower(a.Name.Local)] = a.Value
 	}
 	fields := strings.Fields(attrs["content"])
-	if !strings.EqualFold(e.Name.Local, "meta") || attrs["name"] != "go-import" || len(fields) < 3 || len(fields) > 4 {
+	isImportTag := strings.EqualFold(e.Name.Local, "meta") && attrs["name"] == "go-import"
+	if !isImportTag || len(fields) < 3 || len(fields) > 4 {
 		return Tag{}, false
 	}
 	tag := Tag{Prefix: fields[0], VCS: fields[1], URL: fields[2]}

@@ -53,7 +53,8 @@ func AllowsGit(govcs, root string, private bool) bool {
 	for rule := range strings.SplitSeq(govcs, ",") {
 		pattern, list, valid := strings.Cut(rule, ":")
 		pattern = strings.TrimSpace(pattern)
-		if !valid || pattern == "private" && private || pattern == "public" && !private || module.MatchPrefixPatterns(pattern, root) {
+		matchesKeyword := (pattern == "private" && private) || (pattern == "public" && !private)
+		if !valid || matchesKeyword || module.MatchPrefixPatterns(pattern, root) {
 			allowed := sliceutil.Map(strings.Split(list, "|"), strings.TrimSpace)
 			return slices.Contains(allowed, "git") || slices.Contains(allowed, "all")
 		}

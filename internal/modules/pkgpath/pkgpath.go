@@ -62,7 +62,8 @@ func Candidates(t target.Target, versions []string) []string {
 	versions = sliceutil.Unique(slices.Clone(versions))
 	named := sliceutil.Filter(versions, func(v string) bool {
 		commit, _ := module.PseudoVersionRev(v)
-		return v == t.Version || t.Kind == target.Query && commit != "" && (strings.HasPrefix(commit, t.Version) || strings.HasPrefix(t.Version, commit))
+		sameCommit := commit != "" && (strings.HasPrefix(commit, t.Version) || strings.HasPrefix(t.Version, commit))
+		return v == t.Version || (t.Kind == target.Query && sameCommit)
 	})
 	if len(named) > 0 || t.Kind.Immutable() {
 		return named

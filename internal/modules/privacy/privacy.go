@@ -54,7 +54,9 @@ func (p Patterns) Match(path string) bool {
 			continue
 		}
 		pattern = strings.TrimSuffix(pattern, "/")
-		if rest, ok := strings.CutPrefix(path, pattern); ok && pattern != "" && (rest == "" || rest[0] == '/') {
+		rest, isPrefix := strings.CutPrefix(path, pattern)
+		endsElement := rest == "" || rest[0] == '/'
+		if pattern != "" && isPrefix && endsElement {
 			return true
 		}
 	}

@@ -46,7 +46,8 @@ func IsPin(query string) bool { return isHash(query) || semver.Canonical(query) 
 
 // IsRange reports whether a query selects among the listed versions: "latest" or a version prefix.
 func IsRange(query string) bool {
-	return query == "latest" || semver.IsValid(query) && strings.Count(query, ".") < 2
+	isVersionPrefix := semver.IsValid(query) && strings.Count(query, ".") < 2
+	return query == "latest" || isVersionPrefix
 }
 
 // Match returns the version that "latest" or a version prefix selects, or "" if there is none.

@@ -111,7 +111,7 @@ func (m *Module) pseudo(versions []string) []string {
 }
 
 func (m *Module) allowed(versions []string) []string {
-	return slices.DeleteFunc(slices.Clone(versions), func(v string) bool { return !semver.IsValid(v) || m.Excluded != nil && m.Excluded(v) })
+	return slices.DeleteFunc(slices.Clone(versions), func(v string) bool { return !semver.IsValid(v) || (m.Excluded != nil && m.Excluded(v)) })
 }
 
 // eligible cuts the +incompatible versions off a sorted list if the last compatible version has a go.mod.

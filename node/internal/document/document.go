@@ -110,7 +110,8 @@ func (d *Documents) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Ob
 	if err != nil {
 		return nil, err
 	}
-	if req.Target.Kind == target.Latest && !a.Fetched.IsZero() && forClient && req.Mode != cacheapi.Peek {
+	isUpstreamLatest := req.Target.Kind == target.Latest && !a.Fetched.IsZero()
+	if isUpstreamLatest && forClient && req.Mode != cacheapi.Peek {
 		a = d.supersede(ctx, req, a)
 	}
 	d.Jobs.Metrics.Answered(req.Target.Kind, a.source)
@@ -152,7 +153,8 @@ func (d *Documents) getUnfiltered(ctx context.Context, req cacheapi.Request) (re
 		return d.peek(ctx, req)
 	}
 	a, err := d.getOrRefresh(ctx, req)
-	if err == nil && req.Target.Kind == target.List && a.stale && !a.Fetched.IsZero() {
+	isStaleList := req.Target.Kind == target.List && a.stale && !a.Fetched.IsZero()
+	if err == nil && isStaleList {
 		a.Document = d.withAvailable(ctx, req.Target, a.Document)
 	}
 	return a, err
@@ -181,10 +183,11 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cacheapi.Request) (res
 		// upstream can confirm that the listed versions can be downloaded.
 		fresh, offline = false, fault.Offline(t)
 	}
+	refreshDue := age >= refreshAfter && mayFetch && !backingOff
 	switch {
 	case req.Scope == cacheapi.Downloadable:
 		return d.withoutUpstream(ctx, req, doc, fault.NotCached(t))
-	case fresh && (age < refreshAfter || !mayFetch || backingOff):
+	case fresh && !refreshDue:
 		return response{doc, cacheapi.Disk, false}, nil
 	case !mayFetch:
 		return d.withoutUpstream(ctx, req, doc, offline)

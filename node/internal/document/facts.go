@@ -107,7 +107,8 @@ func (f *facts) read(ctx context.Context, version string, file resolve.Files, mo
 			return data
 		}
 	}
-	if err != nil && route.MayFill(mode) && (cached || fetch) {
+	mayFill := route.MayFill(mode) && (cached || fetch)
+	if err != nil && mayFill {
 		obj, err = f.Object(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill, Whole: true})
 	}
 	if data, err := cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind)); err == nil {

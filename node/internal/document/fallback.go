@@ -86,7 +86,10 @@ func (f *fallback) failure() error { return cmp.Or(f.cause, fault.NotCached(f.re
 // prefersStored reports whether a usable document is better than any computed response.
 func (d *Documents) prefersStored(f *fallback) bool {
 	peersUnknown := d.Routes.Peers != nil && d.Inventories == nil // a computed response could omit their versions
-	return !f.final() || f.offline() && (f.req.Target.Kind == target.Query || peersUnknown)
+	if !f.final() {
+		return true
+	}
+	return f.offline() && (f.req.Target.Kind == target.Query || peersUnknown)
 }
 
 // readArchive adds the archived versions to the facts.
@@ -158,7 +161,8 @@ func (f *fallback) compute(ctx context.Context, peersKnown bool) (response, erro
 		}
 	}
 	uncertain := f.maySelectWrongVersion(m)
-	a := response{source: cacheapi.Disk, stale: !f.final() || !f.archiveKnown || !peersKnown || len(unreachable) > 0 || uncertain}
+	allReached := f.archiveKnown && peersKnown && len(unreachable) == 0
+	a := response{source: cacheapi.Disk, stale: !f.final() || !allReached || uncertain}
 	if f.archive.Done {
 		a.source = cacheapi.Archive
 	}
@@ -183,10 +187,13 @@ func (f *fallback) compute(ctx context.Context, peersKnown bool) (response, erro
 
 // maySelectWrongVersion reports whether unreachable nodes may have retractions or later versions that m does not show.
 func (f *fallback) maySelectWrongVersion(m *resolve.Module) bool {
-	if t := f.req.Target; !f.final() || t.Kind == target.Query && resolve.IsPin(t.Version) {
+	t := f.req.Target
+	isPinned := t.Kind == target.Query && resolve.IsPin(t.Version)
+	if !f.final() || isPinned {
 		return false
 	}
-	return f.offline() && !f.archive.Done && m.Available[resolve.AnyVersion] != 0 || m.LacksRetractions()
+	mayLackVersions := f.offline() && !f.archive.Done && m.Available[resolve.AnyVersion] != 0
+	return mayLackVersions || m.LacksRetractions()
 }
 
 // bodyOf returns m's response body for t (nil if there is none) and any version it selected.

@@ -62,7 +62,8 @@ func (d *Documents) supersede(ctx context.Context, req cacheapi.Request, a respo
 		return a
 	}
 	list, err := d.list(ctx, req)
-	if err != nil || list.Fetched.IsZero() && list.stale { // keep upstream's @latest if upstream's list is unavailable, because the later version may be retracted
+	listUnavailable := err != nil || (list.Fetched.IsZero() && list.stale)
+	if listUnavailable { // keep upstream's @latest, because the later version may be retracted
 		return a
 	}
 	f.listed = versionsOf(list.Body)

@@ -116,7 +116,8 @@ func (d *Documents) retained(ctx context.Context, path string, old, current []by
 	complete := f.locate(ctx, unlisted, resolve.Zip)
 	kept := d.stillCached(ctx, path, additions(withLines(current, unlisted), previous))
 	for _, version := range unlisted {
-		if f.cached.Has(version, resolve.Zip) || !complete && previous[version] != 0 {
+		mayStillBeCached := !complete && previous[version] != 0
+		if f.cached.Has(version, resolve.Zip) || mayStillBeCached {
 			kept = append(kept, version)
 		}
 	}

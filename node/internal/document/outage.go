@@ -47,7 +47,8 @@ func (d *Documents) DespiteOutage(ctx context.Context, req cacheapi.Request, get
 		}
 		return obj, err
 	}
-	if req.Mode != cacheapi.AllowFill || req.Hops > 0 || req.Ahead || req.Import != nil || !pkgpath.Possible(req.Target) {
+	isInternal := req.Hops > 0 || req.Ahead || req.Import != nil
+	if req.Mode != cacheapi.AllowFill || isInternal || !pkgpath.Possible(req.Target) {
 		return get(ctx, req)
 	}
 	t, start := req.Target, time.Now()
@@ -88,7 +89,14 @@ func (d *Documents) isInvalidated(ctx context.Context, t target.Target) bool {
 
 // isSourceFailure is false for a failure of this node, because the gateway tries another.
 func isSourceFailure(e *cacheapi.Error) bool {
-	return e.Reason == cacheapi.Broken || e.Reason == cacheapi.Slow || e.Reason == cacheapi.Denied || e.Reason == cacheapi.Busy && (e.Source != "" || e.PartlyAbsent)
+	switch e.Reason {
+	case cacheapi.Broken, cacheapi.Slow, cacheapi.Denied:
+		return true
+	case cacheapi.Busy:
+		return e.Source != "" || e.PartlyAbsent
+	default:
+		return false
+	}
 }
 
 // untilHanging calls get, but fails with hang.ErrHangs if waiting for it is pointless.
@@ -120,10 +128,14 @@ func (d *Documents) whileHanging(ctx context.Context, req cacheapi.Request, star
 		}
 	}
 	e := d.evidence(ctx, t, errHanging)
-	if absence.Decide(e) == absence.Assumed || d.IsAboveModule(t) && !slices.Contains(d.zipVersions(ctx, t.Path, true), t.Version) {
+	if absence.Decide(e) == absence.Assumed {
 		return nil, e.Err()
 	}
-	if t.Kind != target.List && t.Kind != target.Latest || d.Hangs == nil {
+	if d.IsAboveModule(t) && !slices.Contains(d.zipVersions(ctx, t.Path, true), t.Version) {
+		return nil, e.Err()
+	}
+	namesVersion := t.Kind != target.List && t.Kind != target.Latest
+	if namesVersion || d.Hangs == nil {
 		return get(ctx, req)
 	}
 	if d.isModuleHere(ctx, t.Path) { // with an exact version, go get ignores the error

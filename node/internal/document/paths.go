@@ -27,9 +27,13 @@ func (d *Documents) evidence(ctx context.Context, t target.Target, failure error
 		return func(parent string) []string { return pkgpath.Candidates(t, d.zipVersions(ctx, parent, withArchive)) }
 	}
 	inParentZip := func() bool {
-		return d.zips.HaveDirectory(ctx, t.Path, stored(false), d.openStored) ||
-			(d.Routes.Archive != nil && d.zips.HaveDirectory(ctx, t.Path, stored(true), d.openStored)) ||
-			(cacheapi.Details(failure).PartlyAbsent && d.isInFetchedParent(ctx, t))
+		if d.zips.HaveDirectory(ctx, t.Path, stored(false), d.openStored) {
+			return true
+		}
+		if d.Routes.Archive != nil && d.zips.HaveDirectory(ctx, t.Path, stored(true), d.openStored) {
+			return true
+		}
+		return cacheapi.Details(failure).PartlyAbsent && d.isInFetchedParent(ctx, t)
 	}
 	e.Path = absence.Gather(inParentZip, func() absence.Answer { return d.isModule(ctx, t) })
 	return e

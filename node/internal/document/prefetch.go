@@ -34,7 +34,8 @@ type prefetched struct {
 // the document at low priority, and has no fallback if the source fails.
 func (d *Documents) prefetch(ctx context.Context, req cacheapi.Request) (response, error) {
 	t := req.Target
-	if !route.MayFill(req.Mode) || d.Routes.Isolated() || d.Routes.Upstream.Offline() && d.Routes.First(req).Self {
+	mayFetch := route.MayFill(req.Mode) && !d.Routes.Isolated()
+	if !mayFetch || (d.Routes.Upstream.Offline() && d.Routes.First(req).Self) {
 		return response{}, fault.NotPrefetchable(t)
 	}
 	doc := d.stored(ctx, t)
@@ -47,7 +48,7 @@ func (d *Documents) prefetch(ctx context.Context, req cacheapi.Request) (respons
 	if p := d.findUnclaimed(t, false); p != nil {
 		return response{p.doc, cacheapi.Disk, false}, p.cachedErr()
 	}
-	if _, backingOff := d.backoffState(t); backingOff || d.Hangs != nil && d.Hangs.Known(ctx, t) {
+	if _, backingOff := d.backoffState(t); backingOff || (d.Hangs != nil && d.Hangs.Known(ctx, t)) {
 		return response{}, fault.NotPrefetchable(t)
 	}
 	r, started, err := d.refresh(ctx, req, doc)
@@ -97,7 +98,10 @@ func (d *Documents) findUnclaimed(t target.Target, claim bool) *prefetched {
 	if claim {
 		delete(d.unclaimed, t.String())
 	}
-	if p == nil || p.order < order || p.err == nil && time.Since(p.doc.Fetched) >= FreshFor {
+	if p == nil || p.order < order {
+		return nil
+	}
+	if p.err == nil && time.Since(p.doc.Fetched) >= FreshFor {
 		return nil
 	}
 	return p
@@ -169,7 +173,8 @@ func (d *Documents) endPrefetch(r *flight, err error) (retry bool) {
 	defer d.mu.Unlock()
 	p, name := r.prefetched, r.name
 	if reason := cacheapi.ReasonOf(err); !r.options.IsPrefetch() {
-		return p != nil || err != nil && (r.incomplete || reason == cacheapi.Busy || reason == cacheapi.NotCached)
+		limitedByPriority := r.incomplete || reason == cacheapi.Busy || reason == cacheapi.NotCached
+		return p != nil || (err != nil && limitedByPriority)
 	}
 	if d.refreshes[r.key] == r {
 		delete(d.refreshes, r.key)

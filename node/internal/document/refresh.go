@@ -82,7 +82,8 @@ func (d *Documents) refresh(ctx context.Context, req cacheapi.Request, old store
 	defer d.mu.Unlock()
 	order := d.Jobs.Orders.Latest(t.Path).Number
 	for _, direct := range []bool{true, false} {
-		if r := d.refreshes[key{t.String(), direct}]; r != nil && r.order >= order && (direct || req.Mode != cacheapi.Coordinate) {
+		mayJoin := direct || req.Mode != cacheapi.Coordinate
+		if r := d.refreshes[key{t.String(), direct}]; r != nil && r.order >= order && mayJoin {
 			r.forwards = r.forwards || route.MayForward(req)
 			if !req.Ahead {
 				r.demand()
@@ -132,7 +133,8 @@ func (d *Documents) finish(r *flight, err error, haveOld bool) {
 	if err == nil && !r.stale {
 		d.markRenewed(r.name, r.order)
 	}
-	if r.stale || err != nil && haveOld && !cacheapi.ReasonOf(err).Absent() {
+	failed := err != nil && !cacheapi.ReasonOf(err).Absent()
+	if r.stale || (failed && haveOld) {
 		d.failures[r.name] = failure{time.Now(), r.waited.Active() > retryWait}
 	} else {
 		delete(d.failures, r.name)
@@ -197,7 +199,10 @@ func (d *Documents) fetch(ctx context.Context, t target.Target, old store.Docume
 		}
 		return d.Routes.Forward(ctx, t, c, call.Options{}, func(s *route.Supply) error { return d.receive(ctx, t, s, r) })
 	})
-	if err == nil || cacheapi.ReasonOf(err).Missing() || cacheapi.IsUnreachable(err) && !d.demote(r) {
+	if err == nil || cacheapi.ReasonOf(err).Missing() {
+		return err
+	}
+	if cacheapi.IsUnreachable(err) && !d.demote(r) {
 		return err
 	}
 	if r.options.IsPrefetch() {
@@ -206,7 +211,8 @@ func (d *Documents) fetch(ctx context.Context, t target.Target, old store.Docume
 	}
 	// Another node in the region may have a newer document than this one.
 	found, regionErr := d.Routes.Region(ctx, t, func(s *route.Supply) error { return d.receive(ctx, t, s, r) })
-	if found && regionErr == nil && !cacheapi.ReasonOf(err).Absent() && r.doc.Fetched.After(old.Fetched) && d.isUsable(r.doc) {
+	foundNewer := found && regionErr == nil && r.doc.Fetched.After(old.Fetched)
+	if foundNewer && !cacheapi.ReasonOf(err).Absent() && d.isUsable(r.doc) {
 		r.stale = true
 		return nil
 	}

@@ -55,7 +55,7 @@ func isFirstCopyArriving(all []holding) bool {
 		return false
 	}
 	hasSibling := slices.ContainsFunc(all, holding.hasSibling)
-	return slices.ContainsFunc(all, func(h holding) bool { return h.file.GetFilling() || h.sibling.GetFilling() && !hasSibling })
+	return slices.ContainsFunc(all, func(h holding) bool { return h.file.GetFilling() || (h.sibling.GetFilling() && !hasSibling) })
 }
 
 // IsPublishing is Cluster.IsPublishing, or false without a cluster.

@@ -128,7 +128,8 @@ func (f *operation) findRecord(ctx context.Context, c candidate, found *findings
 	t, h1 := c.target, c.hash
 	hashes, err := f.Records.Hashes(ctx, t)
 	compared := found.Sibling == content.SiblingAgrees || found.Sibling == content.SiblingDiffers
-	if err == nil && len(hashes) == 0 && !compared && c.goMod != nil {
+	unrecorded := err == nil && len(hashes) == 0
+	if unrecorded && !compared && c.goMod != nil {
 		t = c.sibling
 		if hashes, err = f.Records.Hashes(ctx, t); len(hashes) > 0 {
 			h1, err = f.siblingHash(ctx, c, hashes)
@@ -181,7 +182,8 @@ func (found *findings) recordConflict(c candidate) error {
 
 // checkNotReplaced refuses the archive's content for t, which has the hash h1, if that was purged and replaced.
 func (f *operation) checkNotReplaced(ctx context.Context, t target.Target, h1 string) error {
-	if t.Kind == target.Info || f.Records == nil || f.Cluster == nil || f.database(t) != nil || !f.Cluster.WasPurged(t) {
+	usesRecords := t.Kind != target.Info && f.Records != nil && f.Cluster != nil
+	if !usesRecords || f.database(t) != nil || !f.Cluster.WasPurged(t) {
 		return nil
 	}
 	hashes, err := f.Records.Hashes(ctx, t)
@@ -203,8 +205,12 @@ func (f *operation) checkNotReplaced(ctx context.Context, t target.Target, h1 st
 // otherwise go on describing the wrong commit after the original has been restored.
 func (f *operation) checkFetchedInfo(ctx context.Context, info target.Target, s *route.Supply) error {
 	zip, err := info.Sibling(target.Zip)
-	if err != nil || s.Name != "direct" || f.Records == nil || f.Routes.Archive != nil || f.Files.Has(ctx, zip) {
+	if err != nil {
 		return err
+	}
+	recordsDecide := f.Records != nil && f.Routes.Archive == nil
+	if s.Name != "direct" || !recordsDecide || f.Files.Has(ctx, zip) {
+		return nil
 	}
 	hashes, _ := f.Records.Hashes(ctx, zip) // the zip's own fill reports an error
 	if len(hashes) == 0 {
@@ -227,8 +233,12 @@ func (f *operation) checkFetchedInfo(ctx context.Context, info target.Target, s 
 // otherwise name a version that cannot be downloaded.
 func (f *operation) checkImportedInfo(ctx context.Context, info target.Target) error {
 	t, err := info.Sibling(target.Zip)
-	if err != nil || f.Cluster == nil || f.Routes.Archive != nil || f.Files.Has(ctx, t) {
+	if err != nil {
 		return err
+	}
+	copiesDecide := f.Cluster != nil && f.Routes.Archive == nil
+	if !copiesDecide || f.Files.Has(ctx, t) {
+		return nil
 	}
 	holdings, err := f.Cluster.Holdings(ctx, true, t)
 	for _, files := range holdings {
@@ -242,7 +252,8 @@ func (f *operation) checkImportedInfo(ctx context.Context, info target.Target) e
 // recordUnstored records the hash of a file that clients receive although it is not on disk, or not yet. The
 // store reports all other files itself.
 func (f *Fills) recordUnstored(t target.Target, p store.Proof) {
-	if f.Records != nil && p.H1 != "" && !p.Verified && f.Purged(t.String()) == nil {
+	needsRecord := p.H1 != "" && !p.Verified
+	if f.Records != nil && needsRecord && f.Purged(t.String()) == nil {
 		f.Records.Record(t, p.H1)
 	}
 }

@@ -115,8 +115,10 @@ func (f *Fills) Get(ctx context.Context, req cacheapi.Request) (obj *cacheapi.Ob
 		}
 		obj, err = f.follow(ctx, running, req, started)
 		// An import brings its own copy of the file, so it retries if a fill that it joined fails.
-		retryImport := err != nil && !started && req.Import != nil && cacheapi.ReasonOf(err) != cacheapi.Purged && ctx.Err() == nil
-		if retryImport || errors.Is(err, errUnstored) || errors.Is(err, store.ErrDead) && !f.Routes.HasWritablePeer(req.Target) {
+		joinedFillFailed := err != nil && !started && cacheapi.ReasonOf(err) != cacheapi.Purged
+		retryImport := req.Import != nil && joinedFillFailed && ctx.Err() == nil
+		noDiskLeft := func() bool { return errors.Is(err, store.ErrDead) && !f.Routes.HasWritablePeer(req.Target) }
+		if retryImport || errors.Is(err, errUnstored) || noDiskLeft() {
 			n++
 		} else if ctx.Err() != nil || !running.needsRetry(req, err) {
 			break
@@ -209,7 +211,8 @@ func (f *operation) run(t target.Target, fl *flight) {
 	f.flights.remove(fl)
 	fl.finish(o, err)
 	spans.End(span, err)
-	if err == nil && t.Kind == target.Zip && f.options.Import == nil && f.ZipFilled != nil {
+	fetchedZip := err == nil && t.Kind == target.Zip && f.options.Import == nil
+	if fetchedZip && f.ZipFilled != nil {
 		f.ZipFilled(t)
 	}
 }
@@ -385,7 +388,8 @@ func (f *operation) check(ctx context.Context, t target.Target, s *route.Supply,
 		return store.Proof{}, err
 	}
 	db := f.database(t)
-	if db == nil || t.Kind == target.Info && f.options.Import == nil {
+	isFetchedInfo := t.Kind == target.Info && f.options.Import == nil
+	if db == nil || isFetchedInfo {
 		return store.Proof{H1: h1}, f.options.Import.Verify(t, h1)
 	}
 	if err := f.checkDatabase(ctx, db, t, s, h1); err != nil {
@@ -397,7 +401,8 @@ func (f *operation) check(ctx context.Context, t target.Target, s *route.Supply,
 // Vet checks h1 against the checksum database. See node.Node.Vet for the results.
 func (f *Fills) Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error) {
 	db := f.database(t)
-	if db == nil || h1 == "" || t.Kind != target.Zip && t.Kind != target.Mod {
+	hasChecksum := t.Kind == target.Zip || t.Kind == target.Mod
+	if db == nil || h1 == "" || !hasChecksum {
 		return false, nil
 	}
 	err = db.CheckWith(ctx, t.Module(), t.Kind, h1, call.Options{})
@@ -428,7 +433,8 @@ func (f *Fills) replicate(ctx context.Context, t target.Target, fl *flight) {
 // JoinUnreplicated serves req from a running fill if there is a Copier, so that no client gets an
 // object before it is replicated. It returns nil, nil if the caller should read the disk instead.
 func (f *Fills) JoinUnreplicated(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
-	if f.Copier == nil || req.Mode == cacheapi.Peek && req.Hops > 0 { // a replica's pull must read from the disk, because the fill is waiting for that pull
+	isReplicaPull := req.Mode == cacheapi.Peek && req.Hops > 0
+	if f.Copier == nil || isReplicaPull { // a replica's pull must read from the disk, because the fill is waiting for that pull
 		return nil, nil
 	}
 	running := f.findRunning(req)
@@ -439,7 +445,8 @@ func (f *Fills) JoinUnreplicated(ctx context.Context, req cacheapi.Request) (*ca
 		return nil, fault.NotCached(req.Target)
 	}
 	obj, err := f.follow(ctx, running, req, false)
-	if errors.Is(err, errUnstored) || running.needsRetry(req, err) || err != nil && req.Import != nil {
+	retryImport := err != nil && req.Import != nil
+	if errors.Is(err, errUnstored) || running.needsRetry(req, err) || retryImport {
 		return nil, nil // the caller checks the disk again
 	}
 	if err == nil && !req.Ahead {

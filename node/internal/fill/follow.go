@@ -135,7 +135,13 @@ func (r *fillReader) wait() (int64, error) {
 		if s.pending != nil && s.generation != r.generation {
 			return 0, contentChanged()
 		}
-		current := s.pending == r.pending || s.pending != nil && r.switchTo(s.pending) || s.done && r.switchToCompleted()
+		current := s.pending == r.pending
+		if !current && s.pending != nil {
+			current = r.switchTo(s.pending)
+		}
+		if !current && s.done {
+			current = r.switchToCompleted()
+		}
 		switch {
 		case current && s.readable() > r.offset:
 			return s.readable() - r.offset, nil

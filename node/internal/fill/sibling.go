@@ -92,8 +92,10 @@ func (f *operation) storedMod(ctx context.Context, t target.Target, others []hol
 	}
 	obj, err := f.Routes.Archive.Open(ctx, t, f.options.Import != nil)
 	data, err = read(obj, err)
-	damaged := errors.Is(err, writeonce.ErrDamaged) || errors.Is(err, zip.ErrFormat) || errors.Is(err, zip.ErrChecksum) ||
-		err == nil && t.Kind == target.Mod && obj.H1 != "" && obj.H1 != modhash.Mod(data)
+	hasModHash := err == nil && t.Kind == target.Mod && obj.H1 != ""
+	corruptMod := hasModHash && obj.H1 != modhash.Mod(data)
+	corruptZip := errors.Is(err, zip.ErrFormat) || errors.Is(err, zip.ErrChecksum)
+	damaged := errors.Is(err, writeonce.ErrDamaged) || corruptZip || corruptMod
 	if damaged || errors.Is(err, fs.ErrNotExist) { // an import is the way to replace a damaged file
 		return nil, nil
 	}

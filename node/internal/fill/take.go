@@ -20,8 +20,11 @@ func (f *Fills) Take(ctx context.Context, t target.Target, obj *cacheapi.Object,
 		return f.takeZip(ctx, t, obj, f.Files.Store, replace)
 	}
 	o, err := f.readSmallCopy(ctx, t, obj)
-	if err != nil || !replace && f.isDuplicate(ctx, t) {
+	if err != nil {
 		return err
+	}
+	if !replace && f.isDuplicate(ctx, t) {
+		return nil
 	}
 	if replace {
 		f.Files.Writes.Drop(func(name string) bool { return name == t.String() })

@@ -236,7 +236,7 @@ func (z *zipFill) receive(ctx context.Context, s *route.Supply) error {
 		switch {
 		case err == io.EOF && s.Size >= 0 && offset != s.Size:
 			return lengthMismatch(s, offset)
-		case err == io.EOF && (offset < z.written || (z.size >= 0 && offset != z.size)):
+		case err == io.EOF && z.contradictsLength(offset):
 			return z.switchFile(ctx, offset, offset, nil)
 		case err == io.EOF:
 			return nil
@@ -244,6 +244,11 @@ func (z *zipFill) receive(ctx context.Context, s *route.Supply) error {
 			return err
 		}
 	}
+}
+
+// contradictsLength reports whether the pending file cannot belong to a zip of n bytes.
+func (z *zipFill) contradictsLength(n int64) bool {
+	return n < z.written || (z.size >= 0 && n != z.size)
 }
 
 func lengthMismatch(s *route.Supply, got int64) error {

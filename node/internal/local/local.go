@@ -51,7 +51,8 @@ func (f *Files) Open(ctx context.Context, t target.Target) (*cacheapi.Object, er
 	if errors.Is(err, fs.ErrNotExist) && f.Hot != nil {
 		obj, err = f.Hot.Open(ctx, t.String())
 	}
-	if errors.Is(err, fs.ErrNotExist) || err != nil && ctx.Err() != nil {
+	canceled := err != nil && ctx.Err() != nil
+	if errors.Is(err, fs.ErrNotExist) || canceled {
 		return nil, err
 	}
 	if err != nil {

@@ -88,7 +88,11 @@ func (r *Routes) ReadArchive(ctx context.Context, t target.Target, use func(*Sup
 // Retry repeats a read whose outcome is unknown, once and with longer timeouts, and returns a.Done.
 // It does nothing if the file is damaged, or is known to be absent from an archive that is down.
 func (a *ArchiveRead) Retry(ctx context.Context, useCatalogs bool) bool {
-	if a.Done || a.Err == nil || a.retried || a.damage() != nil || errors.Is(a.Err, ErrArchiveDown) && a.Absent(ctx, useCatalogs) {
+	unknown := !a.Done && a.Err != nil
+	if !unknown || a.retried || a.damage() != nil {
+		return a.Done
+	}
+	if errors.Is(a.Err, ErrArchiveDown) && a.Absent(ctx, useCatalogs) {
 		return a.Done
 	}
 	a.retried = true
@@ -99,7 +103,14 @@ func (a *ArchiveRead) Retry(ctx context.Context, useCatalogs bool) bool {
 // Absent reports whether the file is known to be absent from the archive. If useCatalogs is set, it
 // also accepts the result of Authority.Presence as proof.
 func (a *ArchiveRead) Absent(ctx context.Context, useCatalogs bool) bool {
-	return !a.Done && (a.Err == nil || useCatalogs && a.damage() == nil && a.catalogs(ctx) == ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_ABSENT)
+	switch {
+	case a.Done:
+		return false
+	case a.Err == nil:
+		return true
+	default:
+		return useCatalogs && a.damage() == nil && a.catalogs(ctx) == ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_ABSENT
+	}
 }
 
 // AllowsUpstream reports whether upstream may supply a file that no checksum database covers, and
@@ -110,7 +121,10 @@ func (a *ArchiveRead) AllowsUpstream(ctx context.Context, private bool) (h1 stri
 	if damage := a.damage(); damage != nil {
 		return damage.H1, damage.H1 != "" || !private || a.target.Kind == target.Info
 	}
-	return "", a.Absent(ctx, true) || !private && a.catalogs(ctx) == ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED
+	if a.Absent(ctx, true) {
+		return "", true
+	}
+	return "", !private && a.catalogs(ctx) == ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED
 }
 
 // Failure returns Err as an error for clients. The result never reports the file as missing.
@@ -183,5 +197,9 @@ func (r *Routes) useArchived(ctx context.Context, t target.Target, patient bool,
 // unverifiable.
 func isInvalidContent(err error) bool {
 	e, ok := errors.AsType[*cacheapi.Error](err)
-	return ok && (e.Reason == cacheapi.Mismatch || e.Reason == cacheapi.Broken && e.Source == "")
+	if !ok {
+		return false
+	}
+	malformed := e.Reason == cacheapi.Broken && e.Source == ""
+	return e.Reason == cacheapi.Mismatch || malformed
 }

@@ -59,7 +59,9 @@ func classify(ctx context.Context, c Coordinator, err error) failure {
 		return final
 	case !responded, e.Reason == cacheapi.NotCached, errors.Is(err, privacy.ErrOtherNode):
 		return nodeFailure
-	case !c.Self && (e.Reason == cacheapi.Internal || e.Reason == cacheapi.Busy && e.Source == c.ID):
+	case !c.Self && e.Reason == cacheapi.Internal:
+		return nodeFailure
+	case !c.Self && e.Reason == cacheapi.Busy && e.Source == c.ID: // the node is busy, not its upstream
 		return nodeFailure
 	case e.Unreachable:
 		return routeFailure
@@ -216,7 +218,7 @@ func (a *attempts) isDown(c Coordinator) bool {
 }
 
 func (a *attempts) wasTried(c Coordinator) bool {
-	return slices.ContainsFunc(a.tried, func(old Coordinator) bool { return old.Self && c.Self || old.ID == c.ID })
+	return slices.ContainsFunc(a.tried, func(old Coordinator) bool { return (old.Self && c.Self) || old.ID == c.ID })
 }
 
 func (a *attempts) count() {
@@ -286,7 +288,9 @@ func (a *attempts) result() error {
 	if a.upstreamErr == nil {
 		return cmp.Or(a.ownErr, fault.NotCached(a.target))
 	}
-	if _, own := a.regions[region{}]; !a.upstreamErr.Unreachable || own && len(a.regions) == 1 {
+	_, own := a.regions[region{}]
+	onlyOwnRegion := own && len(a.regions) == 1
+	if !a.upstreamErr.Unreachable || onlyOwnRegion {
 		return a.upstreamErr
 	}
 	e := *a.upstreamErr

@@ -48,7 +48,8 @@ func (s *Supply) Check(t target.Target, h1 string) error {
 // WithSource names source in err if that describes invalid content. Other processes would attribute it to this node.
 func WithSource(err error, source string) error {
 	e, ok := errors.AsType[*cacheapi.Error](err)
-	if !ok || e.Reason != cacheapi.Broken || e.Source != "" || e.MissingProof.Part != 0 {
+	unattributed := ok && e.Reason == cacheapi.Broken && e.Source == ""
+	if !unattributed || e.MissingProof.Part != 0 {
 		return err
 	}
 	named := *e

@@ -21,7 +21,9 @@ func (r *Routes) ReadArchiveVersions(ctx context.Context, t target.Target, all b
 			return false, err
 		}
 		found.Merge(resolve.CompleteInventory(slices.Collect(target.Versions(list))...))
-		if list != nil && len(found) == 0 || all && t.Kind == target.Latest {
+		untagged := list != nil && len(found) == 0
+		wantsLatest := all && t.Kind == target.Latest
+		if untagged || wantsLatest {
 			latest, err := r.archivedText(ctx, t.Path, target.Latest, patient)
 			if err != nil {
 				return false, err

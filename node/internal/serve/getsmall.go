@@ -97,7 +97,8 @@ func (l *smallStream) header(ctx context.Context, req *ringmodv1.GetRequest) (h 
 	defer work.Recover(ctx, l.cfg.Logger, "answering", &err, "method", "GetSmall")
 	parsed, err := parseGet(req)
 	k := parsed.Target.Kind
-	if err != nil || !k.Immutable() || k == target.Zip || len(req.GetWantSha256()) > 0 {
+	isSmall := k.Immutable() && k != target.Zip
+	if err != nil || !isSmall || len(req.GetWantSha256()) > 0 {
 		return nil
 	}
 	l.compareView(ctx, req.GetViewDigest(), req.GetViewSeq())

@@ -140,7 +140,10 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 
 // reportHotMiss notifies Config.Heat if err is a cache miss for a request that has a fanout.
 func (s *service) reportHotMiss(parsed cacheapi.Request, req *ringmodv1.GetRequest, err error) {
-	if s.cfg.Heat != nil && req.GetFanout() > 0 && parsed.Mode == cacheapi.OnlyIfCached && cacheapi.ReasonOf(err) == cacheapi.NotCached {
+	if s.cfg.Heat == nil || req.GetFanout() == 0 {
+		return
+	}
+	if parsed.Mode == cacheapi.OnlyIfCached && cacheapi.ReasonOf(err) == cacheapi.NotCached {
 		s.cfg.Heat.Lacks(parsed.Target, int(req.GetFanout()))
 	}
 }

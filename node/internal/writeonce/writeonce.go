@@ -63,7 +63,9 @@ func (f Files) Put(ctx context.Context, file File) (Result, error) {
 	recorded := ""
 	if needsRecord {
 		var err error
-		if recorded, err = f.Recorded(ctx, file.Target); err != nil || recorded != "" && recorded != file.H1 {
+		recorded, err = f.Recorded(ctx, file.Target)
+		conflicts := recorded != "" && recorded != file.H1
+		if err != nil || conflicts {
 			return Result{H1: recorded}, err
 		}
 	}

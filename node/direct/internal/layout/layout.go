@@ -142,7 +142,8 @@ func (m Module) hasMajorOf(goMod []byte) bool {
 	declared := modfile.ModulePath(goMod)
 	_, major, valid := module.SplitPathVersion(declared)
 	if m.major == "" { // the go command lets such a path replace any module on gopkg.in
-		return declared != "" && valid && major == "" || strings.HasPrefix(declared, "gopkg.in/")
+		hasNoSuffix := declared != "" && valid && major == ""
+		return hasNoSuffix || strings.HasPrefix(declared, "gopkg.in/")
 	}
 	return valid && major != "" && major[1:] == m.major[1:]
 }
