@@ -33,7 +33,7 @@ type goQuery struct {
 func (a *attempt) askGo(ctx context.Context, q goQuery) (version, error) {
 	dir, err := os.MkdirTemp(a.visitsDir(), "")
 	if err != nil {
-		return version{}, err
+		return version{}, fmt.Errorf("creating a directory for the go command: %w", err)
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	env, err := a.prepareModuleCache(dir, q)

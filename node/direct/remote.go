@@ -80,7 +80,7 @@ func (r *request) connect(ctx context.Context, loc location, url string, c comma
 	}
 	trace, err := os.CreateTemp(r.visitsDir(), "packets-*")
 	if err != nil {
-		return 0, err
+		return 0, fmt.Errorf("creating git's trace file: %w", err)
 	}
 	defer func() {
 		_ = trace.Close()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -287,7 +288,7 @@ func (a *attempt) zip(ctx context.Context, v version) (*upstream.Response, error
 func (d *Direct) zipResponse(write func(io.Writer) error) (*upstream.Response, error) {
 	file, err := sysfile.CreateUnlinked(d.visitsDir(), "zip-*")
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("creating a temporary zip: %w", err)
 	}
 	var size int64
 	if err = write(file); err == nil {

@@ -143,11 +143,11 @@ func (f Files) inspect(ctx context.Context, t target.Target) (h1 string, err err
 func (f Files) hashZip(ctx context.Context, t target.Target, file *archive.Object) (string, error) {
 	temp, err := sysfile.NewTemp()
 	if err != nil {
-		return "", err
+		return "", fmt.Errorf("creating a file to check the archived zip: %w", err)
 	}
 	defer func() { _ = temp.Close() }()
 	if _, err := io.CopyN(temp, file.Body, file.Size); err != nil {
-		return "", err
+		return "", fmt.Errorf("copying the archived zip: %w", err)
 	}
 	return f.Verifier.ZipWith(ctx, t.Module(), temp, file.Size, call.Options{})
 }
@@ -155,7 +155,7 @@ func (f Files) hashZip(ctx context.Context, t target.Target, file *archive.Objec
 func hashText(t target.Target, file *archive.Object) (string, error) {
 	data := make([]byte, file.Size)
 	if _, err := io.ReadFull(file.Body, data); err != nil {
-		return "", err
+		return "", fmt.Errorf("reading the archived file: %w", err)
 	}
 	if t.Kind == target.Mod {
 		return verify.Mod(t, data)

@@ -117,7 +117,7 @@ func (p *packSet) verify(name string) error {
 	defer func() { _ = file.Close() }()
 	sum := p.format.New()
 	if _, err := io.CopyN(sum, file, max(0, info.Size()-int64(sum.Size()))); err != nil {
-		return err
+		return fmt.Errorf("hashing %s: %w", filepath.Base(name), err)
 	}
 	if trailer, err := io.ReadAll(file); err != nil || !bytes.Equal(trailer, sum.Sum(nil)) {
 		return cmp.Or(err, fmt.Errorf("%w: %s is corrupt", errDamaged, filepath.Base(name)))
@@ -130,7 +130,7 @@ func (p *packSet) verify(name string) error {
 func (c *Clone) Borrow() (*gitobj.Repo, error) {
 	dir, err := os.MkdirTemp(c.set.cfg.Scratch, "")
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("creating a scratch repository: %w", err)
 	}
 	return c.BorrowAt(dir)
 }
@@ -151,7 +151,7 @@ func (c *Clone) currentManifest() manifest {
 func (c *Clone) adopt(from *gitobj.Repo, update func(*manifest)) error {
 	files, err := os.ReadDir(packFile(from.Dir, ""))
 	if err != nil {
-		return err
+		return fmt.Errorf("listing new packs: %w", err)
 	}
 	p := &c.packs
 	p.mu.Lock()
@@ -166,10 +166,10 @@ func (c *Clone) adopt(from *gitobj.Repo, update func(*manifest)) error {
 		for _, ext := range packExtensions {
 			name := packFile(c.Dir, pack+ext)
 			if err := os.Rename(packFile(from.Dir, pack+ext), name); err != nil {
-				return err
+				return fmt.Errorf("moving a pack into the clone: %w", err)
 			}
 			if p.verified[name], err = os.Stat(name); err != nil {
-				return err
+				return fmt.Errorf("checking a moved pack: %w", err)
 			}
 		}
 		next.Packs = append(slices.Clip(next.Packs), pack)
@@ -181,10 +181,10 @@ func (c *Clone) adopt(from *gitobj.Repo, update func(*manifest)) error {
 func (c *Clone) save(next manifest) error {
 	data, err := json.Marshal(next)
 	if err != nil {
-		return err
+		return fmt.Errorf("encoding the clone's manifest: %w", err)
 	}
 	if err := sysfile.WriteAtomic(filepath.Join(c.Dir, manifestFile), data, 0o600); err != nil {
-		return err
+		return fmt.Errorf("saving the clone's manifest: %w", err)
 	}
 	c.packs.manifest = next
 	_ = c.removeUnlisted() // Windows cannot remove a pack that git is reading, and the next call tries again

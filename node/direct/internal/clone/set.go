@@ -111,7 +111,7 @@ func (s *Set) Acquire(key string) (*Clone, error) {
 		_ = os.MkdirAll(s.cfg.Dir, 0o700)           // an operator may have deleted it
 		dir, err := os.MkdirTemp(s.cfg.Dir, id+"-") // a discarded predecessor may still be in use
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("creating a clone: %w", err)
 		}
 		c = &Clone{set: s, id: id, Dir: dir, Created: time.Now()}
 		s.clones[id] = c
