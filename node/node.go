@@ -145,7 +145,7 @@ func New(cfg Config) *Node {
 	n.routes = &route.Routes{Upstream: cfg.Source, Peers: route.AdaptPeers(cfg.Peers), Archive: route.AdaptArchive(cfg.Archive), Jobs: n.jobs, Log: cfg.Logger}
 	n.documents = document.New(document.Config{
 		Store: cfg.Documents, Files: n.files, Jobs: n.jobs, Routes: n.routes, Purges: cfg.Purges, Object: n.getImmutable, Log: cfg.Logger,
-		Inventories: cfg.Inventories, Regions: cfg.Regions, Hangs: cfg.Hangs, IndexedBelow: cfg.IndexedBelow, Archived: route.DocumentsOf(cfg.Archive),
+		Inventories: cfg.Inventories, Regions: cfg.Regions, Hangs: cfg.Hangs, IndexedBelow: cfg.IndexedBelow, Archived: document.ArchivedIn(cfg.Archive),
 		NewLatest: func(m module.Version, private bool) { n.completer.AddLatest(m, private) },
 	})
 	n.completer = completion.New(completion.Config{

@@ -26,7 +26,6 @@ import (
 	"github.com/ringmod/ringmod/node/internal/jobs"
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
-	"github.com/ringmod/ringmod/node/internal/writeonce"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -55,10 +54,10 @@ type Config struct {
 	Object func(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) // serves immutable objects
 	Log    *slog.Logger
 
-	Inventories Inventories          // may be nil
-	Regions     Regions              // may be nil
-	Hangs       Hangs                // may be nil
-	Archived    *writeonce.Documents // may be nil
+	Inventories Inventories // may be nil
+	Regions     Regions     // may be nil
+	Hangs       Hangs       // may be nil
+	Archived    *Archived   // may be nil
 	// IndexedBelow, if set, reports whether the module index has a module below a path.
 	IndexedBelow func(path string) bool
 	// NewLatest, if set, is called when upstream lists a new latest version of a stored module. It must not block.

@@ -7,9 +7,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/internal/fault"
-	"github.com/ringmod/ringmod/node/internal/writeonce"
 	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -54,14 +52,6 @@ func AdaptArchive(a Archive) FullArchive {
 		return full
 	}
 	return plainArchive{a}
-}
-
-// DocumentsOf returns the documents in an archive, or nil if it cannot keep any.
-func DocumentsOf(a Archive) *writeonce.Documents {
-	if keeper, ok := a.(interface{ Archive() archive.Store }); ok {
-		return &writeonce.Documents{Store: keeper.Archive()}
-	}
-	return nil
 }
 
 type plainArchive struct{ Archive }

@@ -1,4 +1,4 @@
-package writeonce
+package document
 
 import (
 	"context"
@@ -9,31 +9,41 @@ import (
 
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/node/internal/writeonce"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-const documentTimeout = 5 * time.Second
+const archivedTimeout = 5 * time.Second
 
-// Documents keeps the last list and @latest from each module's source. The archive's own lists name only
+// Archived keeps the last list and @latest from each module's source. The archive's own lists name only
 // archived versions, so a restored cluster could not otherwise tell the latest version while the source fails.
 //
 // Neither a file's name nor its content reveals the module, so purges need not delete it.
-type Documents struct{ Store archive.Store }
+type Archived struct{ store archive.Store }
 
-// document is the content of a file.
-type document struct {
+// ArchivedIn returns the documents in an archive, or nil if it cannot keep any.
+func ArchivedIn(a route.Archive) *Archived {
+	if keeper, ok := a.(interface{ Archive() archive.Store }); ok {
+		return &Archived{store: keeper.Archive()}
+	}
+	return nil
+}
+
+// archivedFile is the content of a file.
+type archivedFile struct {
 	Fetched time.Time
 	Body    string
 }
 
-func documentName(t target.Target) string {
+func archivedName(t target.Target) string {
 	return fmt.Sprintf(".ringmod-lists/%x", sha256.Sum256([]byte(t.String())))
 }
 
 // Put stores the response to t, unless the archive has the same or a newer one.
-func (d *Documents) Put(ctx context.Context, t target.Target, body []byte, fetched time.Time) error {
-	ctx, cancel := context.WithTimeout(ctx, documentTimeout)
+func (a *Archived) Put(ctx context.Context, t target.Target, body []byte, fetched time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, archivedTimeout)
 	defer cancel()
 	if t.Kind == target.Latest { // drop the repository's URL
 		var info struct {
@@ -48,12 +58,12 @@ func (d *Documents) Put(ctx context.Context, t target.Target, body []byte, fetch
 			return fmt.Errorf("encoding %s: %w", t, err)
 		}
 	}
-	encoded, err := json.Marshal(document{fetched.UTC(), string(body)})
+	encoded, err := json.Marshal(archivedFile{fetched.UTC(), string(body)})
 	if err != nil {
 		return fmt.Errorf("encoding %s: %w", t, err)
 	}
-	return d.Store.Update(ctx, documentName(t), func(data []byte) []byte {
-		var old document
+	return a.store.Update(ctx, archivedName(t), func(data []byte) []byte {
+		var old archivedFile
 		if json.Unmarshal(data, &old) == nil && (old.Body == string(body) || old.Fetched.After(fetched)) {
 			return data
 		}
@@ -62,16 +72,16 @@ func (d *Documents) Put(ctx context.Context, t target.Target, body []byte, fetch
 }
 
 // Get returns the stored response to t, and when the source first gave it.
-func (d *Documents) Get(ctx context.Context, t target.Target) (body []byte, fetched time.Time, err error) {
-	ctx, cancel := context.WithTimeout(ctx, documentTimeout)
+func (a *Archived) Get(ctx context.Context, t target.Target) (body []byte, fetched time.Time, err error) {
+	ctx, cancel := context.WithTimeout(ctx, archivedTimeout)
 	defer cancel()
-	data, err := archive.Read(ctx, d.Store, documentName(t), upstream.Limit(t.Kind))
+	data, err := archive.Read(ctx, a.store, archivedName(t), upstream.Limit(t.Kind))
 	if err != nil {
 		return nil, fetched, err
 	}
-	var doc document
+	var doc archivedFile
 	if json.Unmarshal(data, &doc) != nil || doc.Fetched.IsZero() || verify.Form(t, []byte(doc.Body)) != nil {
-		return nil, fetched, ErrDamaged
+		return nil, fetched, writeonce.ErrDamaged
 	}
 	return []byte(doc.Body), doc.Fetched, nil
 }
