@@ -50,8 +50,11 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cacheapi.Request, d
 			return response{doc, cacheapi.Archive, true}, nil
 		}
 	}
-	if f.needsSource() && f.wouldGuess(ctx) {
-		return response{}, f.failure()
+	if f.needsSource() && t.Kind != target.Query { // package resolve answers a query only for a commit or an exact version
+		f.loadLastList(ctx)
+		if f.wouldGuess(ctx) {
+			return response{}, f.failure()
+		}
 	}
 	a, err := f.compute(ctx, f.readPeers(ctx, indexed))
 	if err == nil && isDropped(t, cause) && f.list.Fetched.IsZero() {
@@ -105,21 +108,21 @@ func (f *fallback) readArchive(ctx context.Context, retry bool) {
 	f.archiveKnown = f.archive.Done || f.archive.Absent(ctx, useCatalogs)
 }
 
-// wouldGuess reports whether a response computed from the facts could differ from the last that the source
-// would have given. It first adds the newest list to them.
-func (f *fallback) wouldGuess(ctx context.Context) bool {
-	t := f.req.Target
-	if t.Kind == target.Query { // package resolve answers only for a commit or an exact version
-		return false
-	}
+// loadLastList adds the newest known list of the module to the facts.
+func (f *fallback) loadLastList(ctx context.Context) {
 	list, _ := target.ForModule(f.path, target.List)
 	f.list = f.stored(ctx, list)
-	if t.Kind == target.Latest {
+	if f.req.Target.Kind == target.Latest {
 		if f.list = f.newest(ctx, list, f.list); f.archive.Done {
 			f.list = f.orArchived(ctx, list, f.list)
 		}
 	}
 	f.listed = versionsOf(f.list.Body)
+}
+
+// wouldGuess reports whether a list or @latest computed from the facts could differ from the last that
+// the source would have given. Call loadLastList first.
+func (f *fallback) wouldGuess(ctx context.Context) bool {
 	hasTags := slices.ContainsFunc(f.listed, func(v string) bool { return !module.IsPseudoVersion(v) })
 	return !hasTags && !isSourceless(f.list) && !f.wasPublished(ctx)
 }
