@@ -1,4 +1,7 @@
-// Package source puts the privacy guard, the route monitor and the archive in front of a member's upstream.
+// Package source checks a member's upstream requests: it applies the privacy guard, detects sources
+// that hang and proxies that have lost their modules, and keeps version control from delaying path lookups.
+//
+// It also puts the route monitor and the archive in front of upstream. Packages upstream and direct send the requests.
 package source
 
 import (

@@ -34,7 +34,7 @@ const (
 	maxProxied       = 4096
 )
 
-// VCS keeps version control from delaying the probes of import paths; see package pkgpath. The go command
+// VCS keeps version control from delaying path lookups; see package pkgpath. The go command
 // itself tries all prefixes at the proxies first, and so does not need the code host if a proxy has the module.
 type VCS struct {
 	*direct.Direct

@@ -1,5 +1,5 @@
-// Package archive stores files permanently in a directory, an S3-compatible bucket, Azure Blob
-// Storage or Google Cloud Storage.
+// Package archive provides the archive's storage backends: a directory, an S3-compatible bucket, Azure
+// Blob Storage and Google Cloud Storage. Package archiver decides what a node stores there, and when.
 //
 // Files are named as in the GOPROXY protocol, so an archive also works as a GOPROXY without
 // ringmod. A name is an escaped target (see internal/target) or any other relative slash path.

@@ -1,4 +1,5 @@
-// Package archiver writes a node's objects to the archive and reads them back on cache misses.
+// Package archiver copies a node's objects to the archive in the background, reads them back on cache
+// misses, and deletes purged ones. Package archive provides the storage backends.
 //
 // The write queue is derived from the disk index: every file not marked as archived is pending, so
 // the queue survives restarts. A version's first coordinator archives it shortly after storing it.

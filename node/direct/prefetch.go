@@ -15,7 +15,7 @@ const maxPrefetches = 12
 
 // admitPrefetch waits until few prefetches are running, or until a client needs the result. The request then has normal
 // priority, because clients may share its listing or clone. Private modules have their own slots, so that they do not
-// queue behind the probes of public package paths.
+// queue behind path lookups for public packages.
 func (d *Direct) admitPrefetch(ctx context.Context, path string, o call.Options) (leave func(), err error) {
 	if !o.IsPrefetch() {
 		return func() {}, nil

@@ -148,8 +148,8 @@ func (a *attempt) findListed(ctx context.Context, name string, find func(context
 	}
 	v, err := find(ctx, name)
 	// The go command tries each version with the prefixes of a module's path, whose go.mod has another major version.
-	isProbe := a.target.Kind == target.Query && a.listed.large && isInvalid(err)
-	if !isAbsent(err) || isProbe || !a.listed.began.Before(a.began) {
+	isPathLookup := a.target.Kind == target.Query && a.listed.large && isInvalid(err)
+	if !isAbsent(err) || isPathLookup || !a.listed.began.Before(a.began) {
 		return v, err
 	}
 	if err := a.list(ctx, true); err != nil {

@@ -61,7 +61,7 @@ type route struct {
 	received int64         // bytes of all responses
 	rates    []rateRange   // of the last large downloads
 	rated    time.Time     // when the last of them ended
-	stuck    string        // describes the last stuck download, if it still counts
+	stuck    string        // describes the last stuck download; empty if there is no recent one
 	stuckAt  time.Time
 
 	probeWanted bool

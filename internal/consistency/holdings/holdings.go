@@ -1,4 +1,5 @@
-// Package holdings finds a module's versions and files on the other nodes of all regions.
+// Package holdings finds a module's files on the nodes of all regions, detects conflicting copies of
+// a version, and decides whether a majority of the nodes has confirmed an import.
 package holdings
 
 import (

@@ -35,7 +35,7 @@ type noHeads struct{ sumdb.Heads }
 
 func (noHeads) Head(string) ([]byte, error) { return nil, fs.ErrNotExist }
 
-func TestNodeEstimatesTreesUntilItRecordsASignedOne(t *testing.T) {
+func TestExportedTreeSizesComeFromStoredTilesUntilAnExportIsRecorded(t *testing.T) {
 	t.Parallel()
 	log := sumdbtest.New(database, nil)
 	s := &Service{Databases: []sumdb.Spec{{Name: database, Key: log.Key}}, Heads: noHeads{}, Tables: &tabletest.DB{}}

@@ -1,4 +1,4 @@
-// Package pkgpath recognizes the requests with which the go command looks for the module of a package.
+// Package pkgpath recognizes path lookups: the requests with which the go command looks for the module of a package.
 //
 // For the import path example.com/m/dir, it sends the same query for every prefix and waits for all responses.
 // If the module is example.com/m, the longer prefix must get 404. Errors for shorter ones are ignored.
@@ -41,7 +41,7 @@ const (
 	unverifiedLifetime = time.Minute
 )
 
-// Possible reports whether t is of a kind with which the go command probes.
+// Possible reports whether t is of a kind that the go command uses for path lookups.
 func Possible(t target.Target) bool {
 	return t.Kind == target.List || t.Kind == target.Latest || t.Kind == target.Info || t.Kind == target.Query
 }
@@ -57,7 +57,7 @@ func Parents(importPath string) iter.Seq[string] {
 }
 
 // Candidates returns the versions of a parent module in which the go command would look for the package that
-// t probes, most likely first.
+// t looks up, most likely first.
 func Candidates(t target.Target, versions []string) []string {
 	versions = sliceutil.Unique(slices.Clone(versions))
 	named := sliceutil.Filter(versions, func(v string) bool {

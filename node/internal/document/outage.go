@@ -40,7 +40,7 @@ var errHanging = &cacheapi.Error{Reason: cacheapi.Slow, Source: "upstream", Text
 // DespiteOutage serves a client's request by calling get. If the source fails or hangs, it gives the
 // response that lets the go command go on with the stored modules; see package pkgpath.
 func (d *Documents) DespiteOutage(ctx context.Context, req cacheapi.Request, get getter) (*cacheapi.Object, error) {
-	if req.Mode == cacheapi.OnlyIfCached && req.Target.Kind == target.Info { // it may join the fill that an earlier probe has left
+	if req.Mode == cacheapi.OnlyIfCached && req.Target.Kind == target.Info { // it may join the fill that an earlier path lookup has left
 		obj, err := d.untilHanging(ctx, req, get)
 		if errors.Is(err, hang.ErrHangs) {
 			err = fault.NotCached(req.Target)

@@ -28,7 +28,7 @@ const maxFailures = 4096
 
 // failureCache holds recent failures. The negative cache is not persisted: its entries are
 // short-lived, and a flood of nonexistent names must not cause disk writes. Not-found errors have
-// their own history, because go get probes so many names that they would displace real errors.
+// their own history, because go get looks up so many paths that they would displace real errors.
 type failureCache struct {
 	negatives                *lru.Cache[string, negative]
 	lastErrors, lastAbsences *lru.Cache[string, failure]

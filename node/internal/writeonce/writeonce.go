@@ -1,4 +1,5 @@
-// Package writeonce writes module files to an archive and keeps their content immutable.
+// Package writeonce decides which content an archived module file keeps when writers disagree or the
+// file is damaged. Packages archiver and publisher write through it.
 //
 // The first writer of a name wins. A go.mod or zip that no checksum database covers also gets a
 // hash record, written after the file. The record distinguishes a damaged or deleted file from one
