@@ -119,7 +119,8 @@ func (r *route) record() *outcomes.Record { return r.outcomes.Of(string(r.source
 
 func (r *route) responded() time.Time { return r.record().Reach().Responded }
 
-// failure is nil unless the route is failing. That of a repository host may name a module, so clients never get it.
+// failure returns why the route is failing, or nil. Never send the error of a repository host to a
+// client: it may name a module that another client requested.
 func (r *route) failure() *cacheapi.Error {
 	_, cause := r.record().Reach().Failure()
 	return cause
