@@ -20,7 +20,7 @@ func ParsePublicURL(text string) (*url.URL, error) {
 	}
 	u, err := url.Parse(text)
 	switch {
-	case err != nil || u.Hostname() == "" || strings.Trim(u.Host, hostCharacters) != "" || u.Scheme != "https" && u.Scheme != "http":
+	case err != nil || u.Hostname() == "" || strings.Trim(u.Host, hostCharacters) != "" || (u.Scheme != "https" && u.Scheme != "http"):
 		return nil, errors.New("must be a URL such as https://tools.example.com/go")
 	case u.User != nil:
 		return nil, errors.New("must not contain a user name or password")

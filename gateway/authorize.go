@@ -29,7 +29,8 @@ func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
 	}
 	d := g.authz.Authorize(ctx, &req)
 	x.reader, x.restricted = d.Reader, d.Restricted
-	x.verdict, x.hasRules = d.Verdict, g.cfg.Policy.HasRules()
+	x.verdict = d.Verdict
+	x.hasRules = g.cfg.Policy.HasRules()
 	if d.Err != nil {
 		g.deny(x, res, d.Err)
 	}
@@ -40,7 +41,10 @@ func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
 // returns false.
 func (g *Gateway) viewer(x *exchange, c check) (viewer.Viewer, bool) {
 	v, err := g.authz.Viewer(x.r.Context(), x.r.Header)
-	if err == nil || c == checkPublic || c == checkOptional && cacheapi.ReasonOf(err) != cacheapi.Busy {
+	if err == nil || c == checkPublic {
+		return v, true
+	}
+	if c == checkOptional && cacheapi.ReasonOf(err) != cacheapi.Busy {
 		return v, true
 	}
 	g.deny(x, resource{}, err)

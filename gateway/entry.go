@@ -79,7 +79,9 @@ func readEntry(t target.Target, obj *cacheapi.Object, private bool, limit int64)
 		e.recheckAt.Store(new(now.Add(recheckInterval)))
 	}
 	if !t.Kind.Immutable() {
-		e.fetched, e.freshUntil, e.stale = now.Add(-obj.Age), now.Add(freshFor(obj)), obj.Stale
+		e.fetched = now.Add(-obj.Age)
+		e.freshUntil = now.Add(freshFor(obj))
+		e.stale = obj.Stale
 		// A stale response without an age was assembled from cached versions.
 		e.undated = obj.Stale && obj.Age == 0
 		e.filtered = new(lastFiltered)

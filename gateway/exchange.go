@@ -146,7 +146,8 @@ func (x *exchange) sendPart(dst io.ReaderFrom, src *io.LimitedReader, limit int6
 	n, err = dst.ReadFrom(&io.LimitedReader{R: src.R, N: min(limit, src.N)})
 	x.bytes += n
 	src.N -= n
-	return n, src.N == 0 || err == nil && n < limit, err
+	endedEarly := err == nil && n < limit
+	return n, src.N == 0 || endedEarly, err
 }
 
 // sendfile copies a file in large parts. It interrupts a blocked call regularly to measure the progress.
@@ -167,7 +168,8 @@ func (x *exchange) sendfile(dst io.ReaderFrom, src *io.LimitedReader) (n int64, 
 			progress, progressAt = n, time.Now()
 		}
 		isSlow := errors.Is(err, os.ErrDeadlineExceeded) && time.Since(progressAt) < writeTimeout
-		if done || err != nil && !isSlow {
+		failed := err != nil && !isSlow
+		if done || failed {
 			return n, err
 		}
 	}
@@ -177,7 +179,8 @@ func (x *exchange) sendfile(dst io.ReaderFrom, src *io.LimitedReader) (n int64, 
 // continued after its deadline has expired.
 func (x *exchange) usesSendfile(src io.Reader) bool {
 	_, isFile := src.(*os.File)
-	return resumes && isFile && x.r.TLS == nil && x.r.ProtoMajor == 1 && x.Header().Get("Content-Length") != ""
+	plainHTTP1 := x.r.TLS == nil && x.r.ProtoMajor == 1
+	return resumes && isFile && plainHTTP1 && x.Header().Get("Content-Length") != ""
 }
 
 // writeFirst writes the first non-empty Read of src. It returns 0, nil if src is empty.
@@ -276,8 +279,9 @@ func (g *Gateway) finish(x *exchange) {
 }
 
 func (x *exchange) downloadedZip() bool {
-	return x.kind == uint8(target.Zip) && x.r.Method == http.MethodGet && !x.aborted &&
-		(x.status == http.StatusOK || x.status == http.StatusPartialContent || x.status == http.StatusNotModified)
+	requestedZip := x.kind == uint8(target.Zip) && x.r.Method == http.MethodGet
+	succeeded := x.status == http.StatusOK || x.status == http.StatusPartialContent || x.status == http.StatusNotModified
+	return requestedZip && succeeded && !x.aborted
 }
 
 func (g *Gateway) handlePanic(x *exchange, p any) {

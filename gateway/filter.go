@@ -26,7 +26,10 @@ const maxFiltered = 16 << 20
 func (g *Gateway) filters(t target.Target, res resource) bool {
 	switch {
 	case t.Kind == target.List, t.Kind == target.Latest, t.Kind == target.Query && resolve.IsRange(t.Version):
-		return res.minAge > 0 || g.cfg.Policy != nil && g.cfg.Policy.Applies(t.Path)
+		if res.minAge > 0 {
+			return true
+		}
+		return g.cfg.Policy != nil && g.cfg.Policy.Applies(t.Path)
 	case t.Kind == target.Query:
 		return res.minAge > 0 && !resolve.IsPin(t.Version)
 	default:

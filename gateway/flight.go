@@ -157,8 +157,8 @@ func (fs *flights) remove(key flightKey, f *flight) {
 	}
 }
 
-// hasProbeBelow reports whether the same query as t is running for a longer path.
-func (fs *flights) hasProbeBelow(t target.Target) bool {
+// hasPathLookupBelow reports whether the same query as t is running for a longer path.
+func (fs *flights) hasPathLookupBelow(t target.Target) bool {
 	path, query, _ := strings.Cut(t.String(), "@")
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

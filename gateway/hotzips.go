@@ -41,15 +41,19 @@ func (g *Gateway) getForClient(x *exchange, req cacheapi.Request) (*cacheapi.Obj
 		return obj, nil
 	}
 	obj, err := g.get(x.fetchContext(), req)
-	small := err == nil && obj.Size >= 0 && obj.Size <= cacheapi.MaxSmallZip // g.immutable keeps those
-	if err == nil && !small && !obj.Unverified && x.r.Method == http.MethodGet && !hasRangeOrCondition(x.r.Header) {
+	if err != nil {
+		return nil, err
+	}
+	small := obj.Size >= 0 && obj.Size <= cacheapi.MaxSmallZip // g.immutable keeps those
+	eligible := !small && !obj.Unverified
+	if eligible && x.r.Method == http.MethodGet && !hasRangeOrCondition(x.r.Header) {
 		size := obj.Size
 		if obj.SHA256 == [32]byte{} { // loading would wait for the fill, and delay other zips
 			size = -1
 		}
 		g.hotZips.Missed(req.Target, size)
 	}
-	return obj, err
+	return obj, nil
 }
 
 // copySealed sends a zip from memory. It needs no holdbackWriter, because the content is final.

@@ -38,12 +38,16 @@ func (g *Gateway) newPrefetcher() *readahead.Reader {
 func (g *Gateway) trackRequest(x *exchange, mode cacheapi.Mode, hit *entry) *readahead.Question {
 	t := x.target
 	if t.Kind == target.Mod && g.prefetcher != nil && predicts(x, mode) {
-		g.prefetcher.NoteMod(x.readaheadClient(), t, x.private || hit != nil && hit.private, x.start)
+		private := x.private || (hit != nil && hit.private)
+		g.prefetcher.NoteMod(x.readaheadClient(), t, private, x.start)
 	}
 	// Readahead ignores repeated memory hits while it tracks no clients. The first hit on a
 	// prefetched entry must always be reported, so it is not treated as a repeat.
 	repeat := hit != nil && !hit.claim()
-	if !g.prefetcher.Follows(t.Kind, repeat) || t.Kind.Immutable() && (x.private || g.isPrivate(t)) {
+	if !g.prefetcher.Follows(t.Kind, repeat) {
+		return nil
+	}
+	if t.Kind.Immutable() && (x.private || g.isPrivate(t)) {
 		return nil
 	}
 	var client readahead.Client
@@ -121,9 +125,11 @@ func countFetch(x *exchange, q *readahead.Question, obj *cacheapi.Object) {
 }
 
 func (g *Gateway) skipPrefetch(t target.Target) bool {
-	return t.Kind.Immutable() && g.isPrivate(t) || // fetching a private version would pin a tag that its author may still move
-		g.authz.Authorize(context.Background(), &authz.Request{Action: authz.Prefetch, Object: t.String()}).Err != nil ||
-		g.freshEntry(t.String(), time.Now()) != nil
+	if t.Kind.Immutable() && g.isPrivate(t) {
+		return true // fetching a private version would pin a tag that its author may still move
+	}
+	denied := g.authz.Authorize(context.Background(), &authz.Request{Action: authz.Prefetch, Object: t.String()}).Err != nil
+	return denied || g.freshEntry(t.String(), time.Now()) != nil
 }
 
 // prefetch requests t at low priority. It keeps small verified files in memory. Zips and lists stay on the nodes.

@@ -27,7 +27,8 @@ func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 	res := resource{object: name, mode: cacheapi.AllowFill}
 	for { // the cached-only/ and -/age/ prefixes may come in any order
 		if rest, ok := strings.CutPrefix(res.object, "cached-only/"); ok && res.mode != cacheapi.OnlyIfCached {
-			res.object, res.mode = strings.TrimLeft(rest, "/"), cacheapi.OnlyIfCached
+			res.object = strings.TrimLeft(rest, "/")
+			res.mode = cacheapi.OnlyIfCached
 		}
 		duration, rest, found := cutAge(res.object)
 		if !found {
@@ -37,7 +38,8 @@ func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 		if !ok {
 			return resource{}, false
 		}
-		res.object, res.minAge = rest, max(res.minAge, age)
+		res.object = rest
+		res.minAge = max(res.minAge, age)
 	}
 	if res.mode == cacheapi.AllowFill && isTrue(r.Header["Disable-Module-Fetch"]) && !g.fetchesPrivately(r, res.object) {
 		res.mode = cacheapi.OnlyIfCached
@@ -52,7 +54,9 @@ func (g *Gateway) serveProxy(x *exchange, res resource) {
 	}
 	defer g.queueCompletion(x, res)
 	// A hit needs no validation, because only names that target.Parse accepted are in memory.
-	if e := g.freshEntry(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cacheapi.AllVersions && !g.filters(e.target, res) && g.recheck(x, e) {
+	e := g.freshEntry(res.object, x.start)
+	unfilteredHit := e != nil && scopeOf(e.target, res.mode) == cacheapi.AllVersions && !g.filters(e.target, res)
+	if unfilteredHit && g.recheck(x, e) {
 		x.setTarget(e.target)
 		g.trackRequest(x, res.mode, e).Answer(e.body, 0, false)
 		e.serve(x, e.origin())

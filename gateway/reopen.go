@@ -17,7 +17,9 @@ func (g *Gateway) get(ctx context.Context, req cacheapi.Request) (*cacheapi.Obje
 	}
 	body, seekable := cacheapi.Seekable(obj.Body)
 	_, buffered := cacheapi.Buffered(obj.Body) // a body with WriteTo is in memory or in a spool, not in the store
-	if !seekable || buffered || !req.Target.Kind.Immutable() || obj.SHA256 == [32]byte{} {
+	fromStore := seekable && !buffered
+	fixedContent := req.Target.Kind.Immutable() && obj.SHA256 != [32]byte{}
+	if !fromStore || !fixedContent {
 		return obj, nil
 	}
 	return g.reopening(ctx, req, obj, body), nil

@@ -128,7 +128,10 @@ func (rt *route) isPrefix() bool { return rt.path != "/" && strings.HasSuffix(rt
 
 // matchesPath reports whether rt.path matches path. It is false if rt.match or rt.fallback is set.
 func (rt *route) matchesPath(path string) bool {
-	return rt.match == nil && !rt.fallback && (path == rt.path || rt.isPrefix() && strings.HasPrefix(path, rt.path))
+	if rt.match != nil || rt.fallback {
+		return false
+	}
+	return path == rt.path || (rt.isPrefix() && strings.HasPrefix(path, rt.path))
 }
 
 // validate rejects a route that has no check, or has checkRead but no parse function.
@@ -174,7 +177,7 @@ func newRouter(table []route, cfg *Config) (router, error) {
 			}
 			delete(handlers, rt.path)
 		}
-		if rt.serve == nil || rt.enabled != nil && !rt.enabled(cfg) {
+		if rt.serve == nil || (rt.enabled != nil && !rt.enabled(cfg)) {
 			continue
 		}
 		r.all = append(r.all, rt)
@@ -228,7 +231,12 @@ func (g *Gateway) findRoute(r *http.Request, path string) *route {
 		routes = g.router.long
 	}
 	for i := range routes {
-		if rt := &routes[i]; rt.fallback || rt.match != nil && rt.match(g, r) || rt.matchesPath(path) {
+		rt := &routes[i]
+		if rt.fallback {
+			return rt
+		}
+		customMatch := rt.match != nil && rt.match(g, r)
+		if customMatch || rt.matchesPath(path) {
 			return rt
 		}
 	}

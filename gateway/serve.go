@@ -95,7 +95,9 @@ func (g *Gateway) serveDirect(x *exchange, req cacheapi.Request, q *readahead.Qu
 	q.Answer(nil, 0, o.fetched())
 	defer countFetch(x, q, obj)
 	_, seekable := cacheapi.Seekable(obj.Body)
-	if !seekable || obj.Unverified || req.Target.Kind != target.Zip || obj.Size > cacheapi.MaxSmallZip || !g.immutable.admits(obj.Size) {
+	smallZip := req.Target.Kind == target.Zip && obj.Size <= cacheapi.MaxSmallZip
+	cacheable := smallZip && seekable && !obj.Unverified
+	if !cacheable || !g.immutable.admits(obj.Size) {
 		x.setOrigin(o)
 		x.serveObject(obj)
 		return
@@ -139,7 +141,8 @@ func (x *exchange) serveObject(obj *cacheapi.Object) {
 func (x *exchange) serveContent(h *header, content io.ReadSeeker) {
 	normalizeRange(x.r)
 	http.ServeContent(x, x.r, "", h.modTime, content)
-	if x.status != http.StatusOK && x.status != http.StatusPartialContent || x.r.Method == http.MethodHead {
+	hasContent := x.status == http.StatusOK || x.status == http.StatusPartialContent
+	if !hasContent || x.r.Method == http.MethodHead {
 		return
 	}
 	if want := x.Header().Get("Content-Length"); want != strconv.FormatInt(x.bytes, 10) {

@@ -30,7 +30,8 @@ func (g *Gateway) serveSignInClient(x *exchange, _ resource) {
 // and the person is opening a page, it redirects to the provider, where they are probably still signed in, and returns false.
 func (g *Gateway) useCookie(x *exchange, rt *route, path string) bool {
 	r := x.r
-	if r.Method != http.MethodGet && r.Method != http.MethodHead || len(r.Header["Authorization"]) > 0 || strings.HasPrefix(path, signInPrefix) {
+	readOnly := r.Method == http.MethodGet || r.Method == http.MethodHead
+	if !readOnly || len(r.Header["Authorization"]) > 0 || strings.HasPrefix(path, signInPrefix) {
 		return true
 	}
 	at := displayAddress(g.cfg.PublicURL, r)

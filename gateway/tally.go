@@ -56,19 +56,22 @@ func (t *tally) count(x *exchange, ignored bool) {
 // maxParents limits the size of Gateway.parents.
 const maxParents = 8192
 
-// noteParents records that the prefixes of a module's path are likely to be probed.
+// noteParents records that path lookups are likely for the prefixes of a module's path.
 func (g *Gateway) noteParents(t target.Target) {
 	for parent := range pkgpath.Parents(t.Path) {
 		g.parents.Add(parent, true)
 	}
 }
 
-// isIgnoredFailure reports whether x has failed for a prefix of a module's path, which the go
-// command probes, but whose errors it ignores; see package pkgpath.
+// isIgnoredFailure reports whether x is a failed path lookup for a prefix of a module's path.
+// The go command ignores such errors; see package pkgpath.
 func (g *Gateway) isIgnoredFailure(x *exchange) bool {
+	if x.status < http.StatusInternalServerError || !pkgpath.Possible(x.target) {
+		return false
+	}
 	path := x.target.Path
-	return x.status >= http.StatusInternalServerError && pkgpath.Possible(x.target) &&
-		(!strings.Contains(path, "/") || g.parents.Contains(path) || g.flights.hasProbeBelow(x.target))
+	hostOnly := !strings.Contains(path, "/")
+	return hostOnly || g.parents.Contains(path) || g.flights.hasPathLookupBelow(x.target)
 }
 
 func (x *exchange) failureText() string {
@@ -85,10 +88,13 @@ func (x *exchange) failureText() string {
 // abandoned reports whether the client disconnected or stalled before the end of the response. It
 // also checks for write errors, which can occur before the request's context is canceled.
 func (x *exchange) abandoned() bool {
-	if x.status == statusClientGone || x.aborted && x.clientGone() {
+	if x.status == statusClientGone || (x.aborted && x.clientGone()) {
 		return true
 	}
 	op, ok := errors.AsType[*net.OpError](x.err)
-	return ok && x.aborted && op.Op != "read" &&
-		(errors.Is(op, errBroken) || errors.Is(op, errReset) || errors.Is(op, os.ErrDeadlineExceeded))
+	writeFailed := ok && x.aborted && op.Op != "read"
+	if !writeFailed {
+		return false
+	}
+	return errors.Is(op, errBroken) || errors.Is(op, errReset) || errors.Is(op, os.ErrDeadlineExceeded)
 }

@@ -50,11 +50,15 @@ type vanityData struct {
 // isVanity reports whether r is a request for an import path on a vanity host.
 func (g *Gateway) isVanity(r *http.Request) bool {
 	host := g.vanityHost(r)
-	if host == "" || r.Method != http.MethodGet && r.Method != http.MethodHead {
+	readOnly := r.Method == http.MethodGet || r.Method == http.MethodHead
+	if host == "" || !readOnly {
 		return false
 	}
+	if isGoGet(r) {
+		return true
+	}
 	name := strings.TrimPrefix(trimSlashes(r.URL.Path), "/")
-	return isGoGet(r) || name != "" && !strings.Contains(name, "@") && !isServed(g.router.all, name)
+	return name != "" && !strings.Contains(name, "@") && !isServed(g.router.all, name)
 }
 
 func isGoGet(r *http.Request) bool { return r.URL.Query().Get("go-get") == "1" }

@@ -78,7 +78,11 @@ func (g *Gateway) isUnknownRoute(r *http.Request) bool {
 	if path+"/" == agePrefix { // parseObject responds with an error about the missing duration
 		return false
 	}
-	return path == "/-" || strings.HasPrefix(path, "/-/") && !strings.Contains(path, "/@") && !strings.Contains(path, "/sumdb/")
+	if !strings.HasPrefix(path, "/-/") {
+		return path == "/-"
+	}
+	isProxyRequest := strings.Contains(path, "/@") || strings.Contains(path, "/sumdb/")
+	return !isProxyRequest
 }
 
 func (g *Gateway) serveUIDisabled(x *exchange, _ resource) {

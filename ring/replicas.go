@@ -22,5 +22,8 @@ func (s ReplicaSetting) Compare(o ReplicaSetting) int {
 // published with a new epoch, so a valid Generation never exceeds epoch. This bound keeps a corrupt
 // entry from causing Generation to overflow.
 func (s ReplicaSetting) validAt(epoch uint64) bool {
-	return s == ReplicaSetting{} || s.Count >= 1 && s.Count <= MaxReplicas && s.Generation >= 1 && s.Generation <= epoch
+	unset := s == ReplicaSetting{}
+	validCount := s.Count >= 1 && s.Count <= MaxReplicas
+	validGeneration := s.Generation >= 1 && s.Generation <= epoch
+	return unset || (validCount && validGeneration)
 }

@@ -123,7 +123,9 @@ func (l *List) Identify(ctx context.Context, h http.Header) (v viewer.Viewer, ve
 		id, err := l.identify(ctx, t, token)
 		verdict = Verdict{Unknown: len(id) == 0 && token != "", Err: err}
 		for _, r := range id {
-			v.Name, v.Read, v.Admin = id[0].name, append(v.Read, r.read), v.Admin || r.admin
+			v.Name = id[0].name
+			v.Read = append(v.Read, r.read)
+			v.Admin = v.Admin || r.admin
 		}
 	}
 	if allows(t.anonymous.read, "") {

@@ -26,7 +26,9 @@ func parseNames(field, list string, earlier []string) (names []string, _ error) 
 	}
 	for text := range strings.SplitSeq(list, ",") {
 		name, err := url.PathUnescape(text)
-		if err != nil || name == "" || strings.ContainsAny(text, `*"'`) || field == domainField && strings.ContainsAny(name, "@/") {
+		exact := err == nil && name != "" && !strings.ContainsAny(text, `*"'`)
+		badDomain := field == domainField && strings.ContainsAny(name, "@/")
+		if !exact || badDomain {
 			return nil, fmt.Errorf("%s must list exact names, separated by commas, as in group=Go%%20Team,sre or domain=example.com", field)
 		}
 		names = append(names, name)
@@ -79,7 +81,9 @@ func verifiedDomain(token *oidc.Token) string {
 	if token.Issuer == oidc.Google && domain != "" {
 		domain = token.Value("hd")
 	}
-	if strings.ContainsFunc(domain, func(c rune) bool { return c > '~' }) { // some letters have an ASCII lower case
+	if strings.ContainsFunc(domain, func(c rune) bool { return c > '~' }) {
+		// ToLower maps some non-ASCII letters to ASCII, such as the Kelvin sign (U+212A) to "k",
+		// so a different domain could match an allowed one.
 		return ""
 	}
 	return strings.ToLower(domain)

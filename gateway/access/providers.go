@@ -70,7 +70,9 @@ func identifiesOwner(claim, value string) (isOwnerClaim, ok bool) {
 	for _, p := range providers {
 		if prefix, known := p.owners[claim]; known {
 			isOwnerClaim = true
-			ok = ok || !strings.HasSuffix(value, "*") || prefix != nil && prefix.MatchString(value)
+			exact := !strings.HasSuffix(value, "*")
+			namesOwner := prefix != nil && prefix.MatchString(value)
+			ok = ok || exact || namesOwner
 		}
 	}
 	return isOwnerClaim, ok

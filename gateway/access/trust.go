@@ -40,10 +40,12 @@ type condition struct {
 var issuerLike = regexp.MustCompile(`(?i)^oidc[:=](https?://|[a-z0-9-]+(\.[a-z0-9-]+)*\.[a-z]+(/|$))`)
 
 func isTrust(fields []string) bool {
-	return len(fields) > 1 && issuerLike.MatchString(textfile.Unquote(fields[1])) ||
-		len(fields) > 3 && slices.ContainsFunc(fields[3:], func(f string) bool {
-			return strings.HasPrefix(f, audienceField) || strings.HasPrefix(f, claimField)
-		})
+	if len(fields) > 1 && issuerLike.MatchString(textfile.Unquote(fields[1])) {
+		return true
+	}
+	return len(fields) > 3 && slices.ContainsFunc(fields[3:], func(f string) bool {
+		return strings.HasPrefix(f, audienceField) || strings.HasPrefix(f, claimField)
+	})
 }
 
 func parseIssuer(field string) (string, error) {
@@ -178,6 +180,6 @@ func (t *trust) unmet(token *oidc.Token) string {
 func (c condition) accepts(got string) bool {
 	return slices.ContainsFunc(c.values, func(want string) bool {
 		prefix, wildcard := strings.CutSuffix(want, "*")
-		return got == want || wildcard && strings.HasPrefix(got, prefix)
+		return got == want || (wildcard && strings.HasPrefix(got, prefix))
 	})
 }

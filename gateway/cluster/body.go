@@ -41,7 +41,8 @@ type body struct {
 // resume on another node and is aborted when ctx ends.
 func (c *Cluster) object(ctx context.Context, q query, r reply) *cacheapi.Object {
 	obj := *r.Object
-	if r.node.far && obj.Source != cacheapi.Inflight && obj.Source != cacheapi.Upstream && obj.Source != cacheapi.Archive {
+	fromFill := obj.Source == cacheapi.Inflight || obj.Source == cacheapi.Upstream || obj.Source == cacheapi.Archive
+	if r.node.far && !fromFill {
 		obj.Source = cacheapi.Region
 	}
 	if content, seekable := cacheapi.Seekable(r.Body); seekable && obj.Size <= cacheapi.MaxText {
@@ -157,9 +158,12 @@ func (b *body) resume(src reply, cause error) error {
 	switch {
 	case canResume(cause, at.Resume != nil):
 		to, err = b.retryTakeover(at, src.node.id, cause)
-		if err != nil && at.Resume != nil && at.Offset == 0 && (cacheapi.ReasonOf(err) == cacheapi.Busy || canResume(err, true)) {
+		noNodeAvailable := err != nil && (cacheapi.ReasonOf(err) == cacheapi.Busy || canResume(err, true))
+		canStartOver := at.Resume != nil && at.Offset == 0
+		if noNodeAvailable && canStartOver {
 			if r, fetchErr := b.c.fetchExact(b.ctx, b.q, at.Resume.SHA256); fetchErr == nil {
-				to, err = "upstream", b.swap(r)
+				to = "upstream"
+				err = b.swap(r)
 			}
 		}
 	case at.Resume == nil && isFillFailure(cause):

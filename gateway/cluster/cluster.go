@@ -204,8 +204,10 @@ func (c *Cluster) getSmall(ctx context.Context, req cacheapi.Request) (*cacheapi
 // bodies that cannot be resumed, such as a version list, which may differ between nodes.
 func (c *Cluster) getSmallWithRetry(ctx context.Context, q query) (*cacheapi.Object, error) {
 	obj, from, err := c.getBuffered(ctx, q, cacheapi.MaxText)
-	if from.Object != nil && err != nil && ctx.Err() == nil && canResume(err, true) {
-		q.avoid, q.first = from.node.id, firstCall{}
+	bodyFailed := from.Object != nil && err != nil
+	if bodyFailed && ctx.Err() == nil && canResume(err, true) {
+		q.avoid = from.node.id
+		q.first = firstCall{}
 		obj, _, err = c.getBuffered(ctx, q, cacheapi.MaxText)
 	}
 	return obj, asError(err)
@@ -235,8 +237,10 @@ func (c *Cluster) getBuffered(ctx context.Context, q query, limit int64) (obj *c
 // client has seen nothing yet, so a cached copy of any size can replace it.
 func (c *Cluster) getUnspooled(ctx context.Context, q query) (*cacheapi.Object, error) {
 	obj, from, err := c.getBuffered(ctx, q, cacheapi.MaxSmallZip)
-	if from.Object != nil && err != nil && (isFillFailure(err) || canResume(err, false)) {
-		q.copiesOnly, q.avoid = true, from.node.id
+	bodyFailed := from.Object != nil && err != nil
+	if bodyFailed && (isFillFailure(err) || canResume(err, false)) {
+		q.copiesOnly = true
+		q.avoid = from.node.id
 		if copied, _, copyErr := c.getBuffered(ctx, q, cacheapi.MaxSmallZip); copyErr == nil {
 			return copied, nil
 		}

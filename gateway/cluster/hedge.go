@@ -56,7 +56,8 @@ func (s *search) hedged(ctx context.Context, first, second candidate, mode cache
 		}
 		// If the first node is down or busy, wait for the hedge, which doubles as the failover.
 		action := stepAfter(failed, mode, s.immutable)
-		if race.running == 0 || failed != nil && action != stepNext && action != stepRetry {
+		needsNoFailover := failed != nil && action != stepNext && action != stepRetry
+		if race.running == 0 || needsNoFailover {
 			race.end("")
 			return reply{}, failed
 		}

@@ -25,7 +25,8 @@ const (
 // findOrFetch is like c.find, but fetches from upstream if Config.Restored is set and no node has
 // been discovered. If that fails, it waits for a node until outageLimit after c.started.
 func (c *Cluster) findOrFetch(ctx context.Context, q query) (reply, error) {
-	if !c.cfg.Restored || c.cfg.Upstream == nil || q.copiesOnly || c.awaitNode(ctx, discoveryTimeout) {
+	mayBypassNodes := c.cfg.Restored && c.cfg.Upstream != nil && !q.copiesOnly
+	if !mayBypassNodes || c.awaitNode(ctx, discoveryTimeout) {
 		return c.find(ctx, q)
 	}
 	if ctx.Err() != nil {
@@ -58,8 +59,9 @@ func (c *Cluster) awaitNode(ctx context.Context, limit time.Duration) bool {
 
 // lastResort fetches directly from upstream if allowed, or else reports the nodes as unreachable.
 func (c *Cluster) lastResort(ctx context.Context, q query, cause error) (reply, error) {
-	if c.cfg.Upstream == nil || q.resume != nil || q.req.Mode != cacheapi.AllowFill || q.req.Ahead && !q.req.Target.Kind.Immutable() ||
-		privacy.Patterns(c.cfg.Private).Match(q.req.Target.Path) {
+	mutablePrefetch := q.req.Ahead && !q.req.Target.Kind.Immutable()
+	allowsFetch := q.req.Mode == cacheapi.AllowFill && q.resume == nil && !mutablePrefetch
+	if c.cfg.Upstream == nil || !allowsFetch || privacy.Patterns(c.cfg.Private).Match(q.req.Target.Path) {
 		return reply{}, c.unreachable(cause)
 	}
 	name, immutable := q.req.Target.String(), q.req.Target.Kind.Immutable()

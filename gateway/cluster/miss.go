@@ -13,7 +13,8 @@ import (
 )
 
 func (s *search) recordMiss(n candidate, err error) {
-	s.missed, s.uncertain = append(s.missed, n.id), s.uncertain || cacheapi.Details(err).Uncertain
+	s.missed = append(s.missed, n.id)
+	s.uncertain = s.uncertain || cacheapi.Details(err).Uncertain
 }
 
 // confirmMiss returns err, unless it reports an absence and an unresponsive node may have the object.
@@ -49,7 +50,9 @@ func (s *search) lacksResponses(ctx context.Context, view *ring.View, p ring.Par
 	}
 	// If upstream lacks it, the coordinator has consulted the records of all zips, and of private .mod files.
 	t := s.req.Target
-	if !miss.Reason.Missing() || miss.Assumed || t.Kind != target.Mod && t.Kind != target.Info {
+	upstreamLacks := miss.Reason.Missing() && !miss.Assumed
+	modOrInfo := t.Kind == target.Mod || t.Kind == target.Info
+	if !upstreamLacks || !modOrInfo {
 		return false
 	}
 	if s.cfg.IsPrivate(t.Path) {
@@ -63,7 +66,9 @@ func (s *search) lacksResponses(ctx context.Context, view *ring.View, p ring.Par
 func (s *search) isUnconfirmed(view *ring.View, p ring.Partition, uncertain bool) bool {
 	for _, region := range view.Current().Regions() {
 		missed := s.missedReplicas(view, region, p)
-		if !slices.Contains(missed, true) || uncertain && slices.Contains(missed, false) {
+		anyMissed := slices.Contains(missed, true)
+		allMissed := !slices.Contains(missed, false)
+		if !anyMissed || (uncertain && !allMissed) {
 			return true
 		}
 	}

@@ -57,8 +57,11 @@ func newRepairs(c *Cluster) *repairs {
 // queueRepairs queues an announcement of r's object for each replica in r's region that reported a
 // miss. It does so only if r came from disk, because a completed fill is announced anyway.
 func (s *search) queueRepairs(r reply) {
-	if s.cfg.Conns == nil || len(s.missed) == 0 || !s.immutable || r.Object == nil || r.Source != cacheapi.Disk ||
-		r.Size < 0 || r.SHA256 == [32]byte{} {
+	if s.cfg.Conns == nil || len(s.missed) == 0 || !s.immutable {
+		return
+	}
+	fromDisk := r.Object != nil && r.Source == cacheapi.Disk
+	if !fromDisk || r.Size < 0 || r.SHA256 == [32]byte{} {
 		return
 	}
 	view := s.cfg.View.View()

@@ -190,7 +190,8 @@ func (s *search) awaitReplicas(ctx context.Context, w *waiter, view *ring.View, 
 		}
 	}
 	responded := func(id string) bool {
-		return slices.Contains(s.missed, id) || slices.Contains(s.failed, id) && !slices.Contains(s.down, id)
+		returnedError := slices.Contains(s.failed, id) && !slices.Contains(s.down, id)
+		return slices.Contains(s.missed, id) || returnedError
 	}
 	if slices.ContainsFunc(replicas, responded) {
 		return reply{}, false
@@ -299,7 +300,8 @@ func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 				s.timedOut = true
 				s.check(ctx, g)
 			}
-			filling = filling || mayFill && len(s.missed) > missedBefore // also fill if a hedged request has already reported a miss
+			hedgeMissed := len(s.missed) > missedBefore
+			filling = filling || (mayFill && hedgeMissed)
 		default:
 			s.recordMiss(first, err)
 			return reply{}, action, err
@@ -387,7 +389,8 @@ func (s *search) anyOf(ctx context.Context, nodes []candidate, limit time.Durati
 		race.start(ctx, s.query, n, cacheapi.OnlyIfCached)
 	}
 	var best outcome
-	for expired := false; race.running > 0 && !expired && (best.Object == nil || !s.immutable); {
+	satisfied := func() bool { return s.immutable && best.Object != nil }
+	for expired := false; race.running > 0 && !expired && !satisfied(); {
 		select {
 		case o := <-race.outcomes:
 			race.running--

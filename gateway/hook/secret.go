@@ -115,7 +115,7 @@ func (s *Secrets) match(ctx context.Context, h http.Header, body []byte) bool {
 	found := false
 	for _, secret := range s.file.Current(ctx) {
 		// For a form, GitHub signs the whole body, but Gitea and Forgejo only the JSON payload.
-		if hasSignature(h, sign(secret, body)) || isForm(h) && hasSignature(h, sign(secret, payloadOf(h, body))) {
+		if hasSignature(h, sign(secret, body)) || (isForm(h) && hasSignature(h, sign(secret, payloadOf(h, body)))) {
 			found = true
 		}
 		// Comparing HMACs instead of the tokens hides the length of the secret.

@@ -36,14 +36,16 @@ func (r *Reader) NoteMod(client Client, t target.Target, private bool, at time.T
 	if r == nil || len(t.String()) > maxPathLen {
 		return
 	}
-	m, read := &r.modReads, modRead{client.ID, t.String(), private, at}
+	m := &r.modReads
+	read := modRead{client.ID, t.String(), private, at}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.reads) < maxModReads {
 		m.reads = append(m.reads, read)
 		return
 	}
-	m.reads[m.next], m.next = read, (m.next+1)%maxModReads
+	m.reads[m.next] = read
+	m.next = (m.next + 1) % maxModReads
 }
 
 // of returns the names of the files that a client has read shortly before the given time, and whether each was private.
@@ -63,7 +65,8 @@ func (m *modReads) of(client uint64, before time.Time) map[string]bool {
 // It parses them in the background. r.mu must be held.
 func (r *Reader) loadBuildList(c *run, before time.Time) {
 	u := c.updates
-	u.buildList, u.loaded = new(trace), time.Now()
+	u.buildList = new(trace)
+	u.loaded = time.Now()
 	if r.closed {
 		return
 	}
@@ -91,7 +94,9 @@ func (r *Reader) modulesIn(names map[string]bool) []step {
 		mod, _ := modgraph.Parse(r.cfg.Cached(t)) // an evicted or invalid file has no requirements
 		for _, req := range mod.Require[:min(len(mod.Require), maxNames)] {
 			// A private go.mod can name modules that only the client knows to be private.
-			if s := (step{strings.Clone(req.Path), r.cfg.IsPrivate(req.Path)}); (s.private || !private) && len(s.path) <= maxPathLen {
+			s := step{strings.Clone(req.Path), r.cfg.IsPrivate(req.Path)}
+			mayLeak := private && !s.private
+			if !mayLeak && len(s.path) <= maxPathLen {
 				modules[s] = true
 			}
 		}

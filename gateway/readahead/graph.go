@@ -126,7 +126,9 @@ func (c *run) predictUnpruned(next []module.Version) {
 // isObsolete reports whether prefetching the go.mod t is no longer useful, because a newer version
 // is known or because the go command, which requests modules in path order, has passed t.
 func (g *graph) isObsolete(t target.Target) bool {
-	return g.pastRoots || g.newest[t.Path] != t.Version || !g.mixed && t.Path < g.passed()
+	superseded := g.newest[t.Path] != t.Version
+	skipped := !g.mixed && t.Path < g.passed()
+	return g.pastRoots || superseded || skipped
 }
 
 // passed returns a module path that the go command, which requests modules in path order, has

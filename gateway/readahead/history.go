@@ -8,28 +8,28 @@ import (
 )
 
 const (
-	maxHistory   = 1 << 16 // steps of all traces together
-	maxPositions = 32      // a path leads to this many of the most recent traces
+	maxHistory   = 1 << 16 // limit on the total number of steps in all traces
+	maxPositions = 32      // limit on the traces indexed for one path; the most recent are kept
 	maxPathLen   = 256     // longer paths are not remembered
 )
 
 // step is a request for the version list of a path.
 type step struct {
 	path    string
-	private bool // at the time of the request
+	private bool // the path was private at the time of the request
 }
 
 func byPath(a, b step) int { return strings.Compare(a.path, b.path) }
 
 // trace is a sequence of list requests that a client may repeat. It is immutable.
 type trace struct {
-	steps  []step
-	probes bool   // the paths were not modules
-	digest uint64 // the same for the traces of one command in one project, whose order varies slightly
+	steps       []step
+	pathLookups bool   // the steps are path lookups that found no module
+	digest      uint64 // identifies the set of paths and whether they are sorted; the exact order varies between runs
 }
 
-func newTrace(steps []step, probes bool) *trace {
-	t := &trace{steps: steps, probes: probes}
+func newTrace(steps []step, pathLookups bool) *trace {
+	t := &trace{steps: steps, pathLookups: pathLookups}
 	for _, s := range steps {
 		t.digest += xxhash.Sum64String(s.path)
 	}

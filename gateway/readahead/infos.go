@@ -37,7 +37,9 @@ const maxLists = 256
 func (c *run) observeInfo(m module.Version, conn uint64) {
 	i := &c.infos
 	i.requests++
-	i.concurrent = i.concurrent || i.pending > 1 || i.requests > 1 && conn != i.conn
+	overlaps := i.pending > 1
+	changedConn := i.requests > 1 && conn != i.conn
+	i.concurrent = i.concurrent || overlaps || changedConn
 	i.conn = conn
 	if list := i.lists[m.Path]; list != nil {
 		c.predictVersions(m.Path, list)

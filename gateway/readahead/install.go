@@ -18,13 +18,15 @@ import (
 )
 
 const (
-	maxPrograms = 4 // the go command also reads the modules at the other prefixes of the package, and the latest version
-	// minRequired is how many zips must have exactly the versions in a go.mod before it counts as the main module's.
-	minRequired   = 3
-	maxRequires   = 2048
-	maxScans      = 2 // zips that are read concurrently
-	maxProbes     = 32
-	maxProgramZip = 32 << 20 // bytes; the imports of a larger zip are not read
+	// maxPrograms limits a run's candidates for the program being installed. There are several, because the
+	// go command also reads the go.mod of the latest version, and of modules at other prefixes of the package path.
+	maxPrograms = 4
+	// minRequired is the program.score at which the client is assumed to be installing that program.
+	minRequired    = 3
+	maxRequires    = 2048
+	maxScans       = 2 // zips that are read concurrently
+	maxPathLookups = 32
+	maxProgramZip  = 32 << 20 // bytes; the imports of a larger zip are not read
 )
 
 // program is a module that "go install PKG@VERSION" may be building. The command resolves the version first, unlike a
@@ -32,7 +34,7 @@ const (
 type program struct {
 	module    module.Version
 	requires  []uint64 // see keyOf
-	score     int      // the requested zips that it requires, minus the others
+	score     int      // +1 for each requested zip whose exact version it requires, -1 for any other
 	predicted bool
 }
 
@@ -41,13 +43,13 @@ func keyOf(m module.Version) uint64 { return xxhash.Sum64String(m.String()) }
 // observeProgram notes the requirements of m if the client has resolved m before it requested the go.mod.
 func (c *run) observeProgram(m module.Version, requires []module.Version) {
 	if len(requires) <= maxRequires && (c.requested[nameOf(m, target.Info)] || c.updates.requests[m.Path] != nil) {
-		keys := sliceutil.Map(requires, keyOf) // the paths could keep a whole go.mod in memory
+		keys := sliceutil.Map(requires, keyOf) // store hashes, because the strings could keep a whole go.mod in memory
 		c.programs = append(c.programs, &program{module: m, requires: keys})
 		c.programs = slices.Delete(c.programs, 0, max(0, len(c.programs)-maxPrograms))
 	}
 }
 
-// matchPrograms records a request for a zip.
+// matchPrograms scores a request for the zip of m against each program whose own zip was requested.
 func (c *run) matchPrograms(m module.Version) {
 	for _, p := range c.programs {
 		switch {
@@ -56,21 +58,23 @@ func (c *run) matchPrograms(m module.Version) {
 			p.score--
 		default:
 			p.score++
-			c.windows[likelyZip].grow() // the client's order differs from that of the predictions
+			c.windows[likelyZip].grow() // even if this zip was not prefetched: the client may request them in another order
 		}
 	}
 }
 
-// predictPrograms predicts the files that a program needs, once it explains the client's requests.
+// predictPrograms predicts the files that a program needs, once its score reaches minRequired.
 // It reads the program's zip in the background. r.mu must be held.
 func (r *Reader) predictPrograms(c *run) {
 	for _, p := range c.programs {
-		if p.score < minRequired || p.predicted || r.closed || r.cfg.Open == nil || r.scans == maxScans {
+		due := p.score >= minRequired && !p.predicted
+		canScan := !r.closed && r.cfg.Open != nil && r.scans != maxScans
+		if !due || !canScan {
 			continue
 		}
 		p.predicted = true
 		r.scans++
-		packages := c.probedPackages(p.module)
+		packages := c.requestedPackages(p.module)
 		r.fetches.Go(func() {
 			needed := r.neededBy(p.module, packages)
 			r.mu.Lock()
@@ -86,14 +90,15 @@ func (r *Reader) predictPrograms(c *run) {
 	}
 }
 
-// observeProbe records a path that has turned out not to be a module.
-func (c *run) observeProbe(name string) {
-	c.probes = append(c.probes[max(0, len(c.probes)-maxProbes):], name)
+// observePathLookup records a path that has turned out not to be a module.
+func (c *run) observePathLookup(name string) {
+	c.pathLookups = append(c.pathLookups[max(0, len(c.pathLookups)-maxPathLookups):], name)
 }
 
-// probedPackages returns the packages of m that the client has named. It has probed them and their parents as module paths.
-func (c *run) probedPackages(m module.Version) []string {
-	paths := append(sliceutil.Filter(c.probes, func(p string) bool { return strings.HasPrefix(p, m.Path+"/") }), m.Path)
+// requestedPackages returns the packages of m that the client is installing. The go command sends a path
+// lookup for each package and its parents, so the packages are the paths with no lookup below them.
+func (c *run) requestedPackages(m module.Version) []string {
+	paths := append(sliceutil.Filter(c.pathLookups, func(p string) bool { return strings.HasPrefix(p, m.Path+"/") }), m.Path)
 	parents := make(map[string]bool)
 	for _, p := range paths {
 		parents[path.Dir(p)] = true

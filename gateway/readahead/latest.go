@@ -8,9 +8,9 @@ import (
 )
 
 // latestFiles tracks whether a client requests the .mod and .info of a module's latest version after its list.
-// One that has them in its module cache does not.
+// A client that has them in its module cache does not, so prefetching them would be wasted.
 type latestFiles struct {
-	served      versions // the latest version in each public list that the client has got
+	served      versions // the latest version in each public list that the client has received
 	mods, infos int      // how many of their files it has requested
 }
 
@@ -39,7 +39,7 @@ func (c *run) predictLatest(m module.Version) {
 		return
 	}
 	l := &c.updates.latest
-	if 3*l.mods > len(l.served) { // the requests lag behind the lists
+	if 3*l.mods > len(l.served) { // a third is enough, because the requests for files lag behind the lists
 		c.predict(m, target.Mod, latestFile, 0)
 	}
 	if 3*l.infos > len(l.served) {

@@ -22,7 +22,8 @@ type budget struct {
 
 var (
 	fileBudget = budget{allowance: wasteAllowance, unusedAfter: unusedAfter}
-	// Lists are tiny, but each is a request to upstream. The allowance covers one wrong match. Nodes drop a list that stays unused.
+	// Lists are tiny, so their budget counts requests to upstream. The allowance covers the predictions from one
+	// wrongly matched trace. A list is wasted within seconds, because nodes then discard it.
 	listBudget = budget{allowance: maxLookahead, unusedAfter: 5 * time.Second, perRequest: true}
 )
 
@@ -132,7 +133,8 @@ func (l *ledger) end(t target.Target, obj Object) {
 	if i.class == speculativeZip {
 		l.speculative += obj.Size - i.size
 	}
-	i.size, i.at = obj.Size, time.Now()
+	i.size = obj.Size
+	i.at = time.Now()
 	if i.used {
 		l.metrics.count(t.Kind, "used", i.size)
 		l.forget(i)
@@ -169,8 +171,12 @@ func (l *ledger) use(name string) *item {
 
 // expire counts the oldest items as wasted once unusedAfter has passed or maxItems is exceeded.
 func (l *ledger) expire(now time.Time) {
-	for len(l.order) > 0 && (l.order[0].used || now.Sub(l.order[0].at) > l.unusedAfter || len(l.order) > maxItems) {
+	for len(l.order) > 0 {
 		i := l.order[0]
+		expired := now.Sub(i.at) > l.unusedAfter || len(l.order) > maxItems
+		if !i.used && !expired {
+			return
+		}
 		l.order[0] = nil
 		l.order = l.order[1:]
 		if !i.used {

@@ -46,7 +46,7 @@ type predictions struct {
 	requested map[string]bool // files that the client has requested
 	queues    [numClasses][]prediction
 	windows   [numClasses]window
-	lastStart [numClasses]time.Time // of a prefetch
+	lastStart [numClasses]time.Time // when each class last started a prefetch
 }
 
 func newPredictions() predictions {

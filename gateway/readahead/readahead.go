@@ -1,14 +1,26 @@
-// Package readahead predicts and prefetches the objects that go commands are about to request. See
-// docs/design/readahead.md for the request patterns.
+// Package readahead predicts and prefetches the objects that go commands are about to request.
 //
-// A run is a burst of requests from one client, starting at its first miss. It has a prefetch
-// window per class of prediction, which grows while predictions are correct and otherwise shrinks
-// to zero. A run that is never idle restarts periodically; see run.renew. The package guarantees:
+// For example, "go mod download" runs against an empty cache:
+//
+//  1. The client requests the go.mod of A, which is a miss. The [Reader] starts a run, which
+//     tracks this client's requests until it has been idle for 10 seconds.
+//  2. That go.mod requires B and C, so the run predicts their go.mod files, and the Reader
+//     prefetches them. Each takes a slot in a window, which limits one class of the run's predictions.
+//  3. The client requests the go.mod of B, which is already cached or being fetched. The
+//     prediction was correct, so the window gains four slots.
+//  4. No client requests the go.mod of C. After 10 minutes, the ledger counts its bytes against
+//     the waste budget, which all runs share.
+//
+// The gateway reports each request with [Reader.Ask], and its response with [Question.Answer]. The
+// types graph, infos, build, program and updates each recognize one request pattern of
+// docs/design/readahead.md. A run that is never idle restarts periodically; see run.renew.
+//
+// The package guarantees:
 //
 //   - Prefetching of files pauses when unused bytes exceed 5% of all bytes fetched in an hour, plus 4 MiB.
 //   - Prefetching of lists slows down when unused ones exceed 5% of all lists fetched in an hour, plus 48.
 //   - A run pauses for a second after a prefetch fails, unless the object was merely absent.
-//   - A memory hit costs one atomic load while no run is active. That of a go.mod is also noted in a ring buffer.
+//   - A memory hit costs one atomic load while no run is active. A hit on a go.mod is also recorded in a ring buffer.
 package readahead
 
 import (
@@ -77,8 +89,8 @@ type Reader struct {
 	names   int    // sum of run.names over all runs, as of the last call to Reader.sweep
 	running int    // prefetches in progress
 	scans   int    // programs whose zips are being read
-	ledger  ledger // of files
-	lists   ledger // of lists and @latest
+	ledger  ledger // the waste budget for files
+	lists   ledger // the waste budget for lists and @latest
 	history history
 }
 
@@ -124,7 +136,7 @@ type Client struct {
 	Conn uint64 // identifies a connection that carries one request at a time; 0 if unknown
 	// Credentials are passed to Config.MayRead. They must be the same for one ID.
 	Credentials string
-	// Queue is the client in whose turns nodes run the prefetches.
+	// Queue identifies the client in the nodes' queues, where its prefetches count as its own requests.
 	Queue queuing.Client
 }
 
@@ -140,27 +152,32 @@ type Question struct {
 	Ahead bool
 }
 
-// Ask records a client's request for t. inMemory reports whether it is a memory hit. Call Ask only
-// if Follows returns true. It returns nil if the request provides no new information.
+// Ask records a client's request for t, and starts the prefetches that follow from it. inMemory
+// reports whether it is a memory hit. Call Ask only if Follows returns true. It returns nil for a
+// memory hit that neither uses a prefetch nor adds to the client's run.
 func (r *Reader) Ask(client Client, t target.Target, inMemory bool) *Question {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if t.Kind == target.List {
-		r.sweep(time.Now()) // the client's previous check must be in the history
+		r.sweep(time.Now()) // move finished checks for updates to the history, so that this request can match them
 	}
-	i, c := r.ledgerOf(t).use(t.String()), r.runs[client.ID]
-	if inMemory && i == nil && (c == nil || c.isRepeat(t)) {
+	prefetched := r.ledgerOf(t).use(t.String())
+	c := r.runs[client.ID]
+	ordinaryHit := inMemory && prefetched == nil
+	if ordinaryHit && (c == nil || c.isRepeat(t)) {
 		r.touch(c)
 		return nil
 	}
-	if c == nil && t.Kind == target.List && client != (Client{}) { // the order matters, so do not wait for the response
+	if c == nil && t.Kind == target.List && client != (Client{}) {
+		// Lists are predicted from the order of requests, which responses do not keep.
+		// So start the run now, before knowing whether this is a miss.
 		c = r.runFor(client)
 	}
-	q := &Question{reader: r, client: client, target: t, run: c, Ahead: i != nil}
+	q := &Question{reader: r, client: client, target: t, run: c, Ahead: prefetched != nil}
 	if c != nil {
 		now := time.Now()
-		if i != nil {
-			c.confirm(i.class, now)
+		if prefetched != nil {
+			c.confirm(prefetched.class, now)
 		}
 		c.renew(now)
 		c.observeRequest(t, client.Conn)
@@ -190,7 +207,7 @@ func (r *Reader) touch(c *run) {
 // Each Question needs a call to Answer, Absent or Failed. Repeated calls affect only the budget.
 func (q *Question) Answer(text []byte, size int64, missed bool) { q.finish(found, text, size, missed) }
 
-// Absent records that a probed path is not a module. Set missed if upstream was requested for that.
+// Absent records that a path lookup found no module. Set missed if that took a request to upstream.
 func (q *Question) Absent(missed bool) { q.finish(absent, nil, 0, missed) }
 
 // Failed records any other error response.
@@ -200,7 +217,8 @@ func (q *Question) finish(o outcome, text []byte, size int64, missed bool) {
 	if q == nil {
 		return
 	}
-	r, latest := q.reader, latestIn(q.target, text)
+	r := q.reader
+	latest := latestIn(q.target, text)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if missed {
@@ -223,7 +241,7 @@ func (q *Question) finish(o outcome, text []byte, size int64, missed bool) {
 		c.updates.setOutcome(q.target.Path, o)
 	}
 	if o == absent {
-		c.observeProbe(q.target.Path)
+		c.observePathLookup(q.target.Path)
 	}
 	c.observeResponse(q.target, text, latest)
 	r.startFetches(c)
@@ -232,7 +250,10 @@ func (q *Question) finish(o outcome, text []byte, size int64, missed bool) {
 // Follows reports whether a request of kind k should be passed to Ask. Requests that are served
 // from memory (inMemory) matter only while r tracks at least one client.
 func (r *Reader) Follows(k target.Kind, inMemory bool) bool {
-	if r == nil || inMemory && r.active.Load() == 0 {
+	if r == nil {
+		return false
+	}
+	if inMemory && r.active.Load() == 0 {
 		return false
 	}
 	return k == target.Info || k == target.Mod || k == target.Zip || k == target.List || k == target.Latest || k == target.Query
@@ -257,7 +278,8 @@ func (r *Reader) sweep(now time.Time) {
 	if now.Sub(r.swept) < backoff {
 		return
 	}
-	r.swept, r.names = now, 0
+	r.swept = now
+	r.names = 0
 	for client, c := range r.runs {
 		r.names += c.names()
 		if order := c.updates.order; len(order) > 0 && now.Sub(order[len(order)-1].at) > idleTimeout {
@@ -293,17 +315,25 @@ func (r *Reader) startFetches(c *run) {
 
 func (r *Reader) canStart(p prediction, now time.Time) bool {
 	if p.class == likelyList {
-		return r.cfg.MayRead != nil // their budget limits the predictions
+		return r.cfg.MayRead != nil // updates.next has already applied the budget for lists
 	}
 	return !r.ledger.overBudget(now) && (p.estimate == 0 || r.ledger.canAfford(now, p.estimate))
 }
 
+// skips reports whether p should be dropped instead of prefetched. r.mu must be held.
 func (r *Reader) skips(c *run, p prediction) bool {
 	t := p.target
-	return r.ledgerOf(t).has(p) || r.cfg.Skip(t) || p.class == tentativeMod && c.graph.isObsolete(t) || t.Kind == target.List && c.isRepeat(t)
+	switch {
+	case r.ledgerOf(t).has(p), r.cfg.Skip(t):
+		return true
+	case p.class == tentativeMod && c.graph.isObsolete(t):
+		return true
+	default:
+		return t.Kind == target.List && c.isRepeat(t)
+	}
 }
 
-// errUnreadable is an absence, so that it does not pause the client's other prefetches.
+// errUnreadable counts as "not found", so that it does not pause the client's other prefetches.
 var errUnreadable = &cacheapi.Error{Reason: cacheapi.NotCached, Text: "the client may not read the module"}
 
 func (r *Reader) fetch(c *run, p prediction) {

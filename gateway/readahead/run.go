@@ -27,17 +27,17 @@ type run struct {
 
 	client      Client
 	began       time.Time
-	lastCorrect time.Time // when the client last requested a prefetched file, or else began
+	lastCorrect time.Time // when the client last requested a prefetched file; initially the start of the run
 	lastRequest time.Time
 	pausedUntil time.Time // no prefetch starts before this time
 	fetching    int
 
-	graph    graph
-	infos    infos
-	build    build
-	probes   []string
-	programs []*program
-	updates  *updates
+	graph       graph
+	infos       infos
+	build       build
+	pathLookups []string // the most recent paths that were not modules
+	programs    []*program
+	updates     *updates
 }
 
 func newRun(client Client) *run {
@@ -53,7 +53,8 @@ func (c *run) confirm(class class, now time.Time) {
 	}
 }
 
-// renew discards the state that earlier commands have left behind.
+// renew restarts a stale, old or full run and refills its idle windows, so that earlier commands
+// do not disable the predictions for later ones.
 func (c *run) renew(now time.Time) {
 	stale := now.Sub(c.lastCorrect) >= staleAfter
 	old := now.Sub(c.began) >= maxRunAge
@@ -76,7 +77,14 @@ func (c *run) restart(now time.Time) {
 
 // isRepeat reports whether a request for t says nothing new about the client.
 func (c *run) isRepeat(t target.Target) bool {
-	return t.Kind == target.Latest || t.Kind == target.Query || t.Kind == target.List && c.updates.isRepeat(t.Path) || c.requested[t.String()]
+	switch {
+	case t.Kind == target.Latest, t.Kind == target.Query:
+		return true
+	case t.Kind == target.List && c.updates.isRepeat(t.Path):
+		return true
+	default:
+		return c.requested[t.String()]
+	}
 }
 
 func (c *run) observeRequest(t target.Target, conn uint64) {
@@ -94,7 +102,7 @@ func (c *run) observeRequest(t target.Target, conn uint64) {
 	switch t.Kind {
 	case target.Mod:
 		c.graph.pending++
-		if !repeated && !c.updates.isChecking(t.Path) { // or else the client only reads the retractions
+		if !repeated && !c.updates.isChecking(t.Path) { // a check for updates reads a go.mod for its retractions, not its requirements
 			c.observeMod(t.Module())
 		}
 	case target.Info:
@@ -109,7 +117,8 @@ func (c *run) observeRequest(t target.Target, conn uint64) {
 	}
 }
 
-// observeResponse updates the predictions from a response. text is nil for a zip or an error. See latestIn for latest.
+// observeResponse updates the predictions from a response. text is nil for a zip or an error.
+// latest is the latest version if the response is a list.
 func (c *run) observeResponse(t target.Target, text []byte, latest string) {
 	switch t.Kind {
 	case target.Mod:
@@ -152,7 +161,8 @@ func (c *run) observePrefetch(p prediction, obj Object, latest string) {
 // observeError pauses prefetching after err, unless err only means that the object is absent.
 func (c *run) observeError(err error) {
 	if !cacheapi.ReasonOf(err).Absent() {
-		c.pausedUntil, c.queues[likelyList] = time.Now().Add(backoff), nil
+		c.pausedUntil = time.Now().Add(backoff)
+		c.queues[likelyList] = nil
 	}
 }
 
@@ -168,7 +178,9 @@ type versions map[string]string
 // new modules once v has maxNames entries.
 func (v *versions) update(m module.Version) bool {
 	known, ok := (*v)[m.Path]
-	if ok && semver.Compare(m.Version, known) <= 0 || !ok && len(*v) >= maxNames {
+	notNewer := ok && semver.Compare(m.Version, known) <= 0
+	noRoom := !ok && len(*v) >= maxNames
+	if notNewer || noRoom {
 		return false
 	}
 	if *v == nil {

@@ -15,13 +15,14 @@ const (
 	minEvidence = 3
 	// maxContext is how many steps of a trace are compared with the client's requests.
 	maxContext = 64
-	// missPenalty is the score that a skipped step costs, so a client must have requested four in five.
+	// missPenalty is subtracted from a trace's score for each step that the client has not requested.
+	// A requested step adds 1, so the score is positive only if more than four steps in five match.
 	missPenalty = 4
-	// minLead is the difference in score at which a trace stops being a rival of the best one.
+	// minLead is how far a trace must score below the best one for updates.next to ignore it.
 	minLead = 12
 	// A match predicts about stepsPerMatch further steps per point of its score, up to maxLookahead.
 	stepsPerMatch, maxLookahead = 3, 48
-	// matchesPerStep applies instead while too many lists have been wasted.
+	// matchesPerStep is the score needed for each predicted step while lists are over their waste budget.
 	matchesPerStep = 7
 	// listLifetime is how long a list stays fresh.
 	listLifetime = time.Minute
@@ -48,7 +49,7 @@ type listRequest struct {
 }
 
 // updates tracks one check for updates, in which a client requests the lists of many modules. "go list -m -u all"
-// requests them in path order. "go get -u" follows the imports, and probes each prefix of each package path.
+// requests them in path order. "go get -u" follows the imports, and sends a path lookup for each prefix of each package path.
 type updates struct {
 	order    []*listRequest
 	requests map[string]*listRequest // by path
@@ -95,7 +96,8 @@ func (u *updates) names() int { return len(u.requests) + len(u.parents) + len(u.
 
 func (u *updates) add(s step) {
 	request := &listRequest{step: s, at: time.Now()}
-	u.order, u.requests[s.path] = append(u.order, request), request
+	u.order = append(u.order, request)
+	u.requests[s.path] = request
 	if !u.parents[s.path] {
 		u.leaves++
 	}
@@ -118,7 +120,7 @@ func (u *updates) setOutcome(path string, o outcome) {
 // requests, because a run does not see the memory hits before its first miss.
 func (u *updates) score(p position) (score int) {
 	otherKind := u.outcomes[absent]
-	if p.probes {
+	if p.pathLookups {
 		otherKind = u.outcomes[found]
 	}
 	steps := p.steps[:p.index+1]
@@ -140,7 +142,7 @@ func (u *updates) next(candidates []position, overBudget bool) []step {
 		return nil
 	}
 	top := slices.Max(scores)
-	// The first few modules do not count, because a command for only those looks the same.
+	// Discount the first minEvidence modules: a command that updates only those starts with the same requests.
 	n := min(top*stepsPerMatch*max(0, u.leaves-minEvidence)/max(1, u.leaves), maxLookahead)
 	if overBudget {
 		n = min(n, top/matchesPerStep)
@@ -163,7 +165,7 @@ func (r *Reader) observeList(c *run, path string) {
 		r.endUpdates(c)
 	}
 	u := c.updates
-	u.add(step{strings.Clone(path), r.cfg.IsPrivate(path)}) // path is part of a larger buffer
+	u.add(step{strings.Clone(path), r.cfg.IsPrivate(path)}) // clone path, or the history would keep the whole request name in memory
 	if u.leaves < minEvidence {
 		return
 	}
@@ -181,17 +183,17 @@ func (r *Reader) predictLists(c *run, path string) {
 	overBudget := r.lists.overBudget(time.Now())
 	steps := u.next(earlier, overBudget)
 	if i, ok := slices.BinarySearchFunc(u.buildList.steps, step{path: path}, byPath); ok {
-		// The client's own go.mod files say more than other projects' traces that match no better.
+		// Prefer the client's own build list, unless a trace in the history has a higher score.
 		own := position{u.buildList, i}
 		if score := u.score(own); !slices.ContainsFunc(earlier, func(p position) bool { return u.score(p) > score }) {
 			steps = u.next([]position{own}, overBudget)
 		}
 	}
-	isProbe := slices.ContainsFunc(earlier, func(p position) bool { return p.probes })
+	isPathLookup := slices.ContainsFunc(earlier, func(p position) bool { return p.pathLookups })
 	for _, s := range steps {
 		r.predictList(c, s)
 		for parent := range pkgpath.Parents(s.path) {
-			if known, ok := r.history.last(parent); ok && isProbe {
+			if known, ok := r.history.last(parent); ok && isPathLookup {
 				r.predictList(c, known)
 			}
 		}
@@ -199,26 +201,29 @@ func (r *Reader) predictLists(c *run, path string) {
 }
 
 func (r *Reader) predictList(c *run, s step) {
-	if c.updates.predicted[s.path] || s.private && !r.cfg.IsPrivate(s.path) { // the name would now go to a public host
+	becamePublic := func() bool { return s.private && !r.cfg.IsPrivate(s.path) }
+	if c.updates.predicted[s.path] || becamePublic() { // a name that was private must not reach a public host
 		return
 	}
 	c.updates.predicted[s.path] = true
 	c.predictDocument(s.path, target.List)
 }
 
-// endUpdates moves the client's list requests to the history. Modules and probes form separate traces, so that
-// a command that sends no probes does not cause any. r.mu must be held.
+// endUpdates moves the client's list requests to the history. Path lookups that found no module form a separate
+// trace, so that they are not prefetched for a command that sends none. r.mu must be held.
 func (r *Reader) endUpdates(c *run) {
 	var steps [numOutcomes][]step
 	for _, request := range c.updates.order {
 		steps[request.outcome] = append(steps[request.outcome], request.step)
 	}
 	if c.updates.leaves >= minEvidence && len(steps[found]) > 0 {
-		if len(steps[absent]) > 0 { // "go get -u" also predicts "go list -m -u all"
+		if len(steps[absent]) > 0 { // this was "go get -u"; "go list -m -u all" would request its modules in path order
 			r.history.add(newTrace(slices.SortedFunc(slices.Values(steps[found]), byPath), false))
 		}
 		r.history.add(newTrace(steps[found], false))
 		r.history.add(newTrace(steps[absent], true))
 	}
-	c.updates, c.queues[likelyList], c.windows[likelyList] = newUpdates(), nil, initialWindows[likelyList]
+	c.updates = newUpdates()
+	c.queues[likelyList] = nil
+	c.windows[likelyList] = initialWindows[likelyList]
 }

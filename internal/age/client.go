@@ -148,7 +148,9 @@ func (c *Client) Ages(ctx context.Context, q policy.AgeQuery) ([]policy.Age, err
 	for i, v := range q.Versions {
 		var need urgency
 		if ages[i], need = c.cached(&q, v, now); need != fresh {
-			most, indexes, versions = max(most, need), append(indexes, i), append(versions, v)
+			most = max(most, need)
+			indexes = append(indexes, i)
+			versions = append(versions, v)
 		}
 	}
 	if most == fresh {
@@ -258,11 +260,14 @@ func (c *Client) call(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringm
 				old++
 			}
 			e, ok := errors.AsType[*cacheapi.Error](err)
-			if ok {
-				failure, failed = e, failed+1
+			if !ok {
+				return false
 			}
+			failure = e
+			failed++
 			// Only a failure of the node itself is worth another attempt.
-			return ok && (e.Reason != cacheapi.Internal && e.Reason != cacheapi.Busy || failed == maxFailedNodes)
+			nodeFailed := e.Reason == cacheapi.Internal || e.Reason == cacheapi.Busy
+			return !nodeFailed || failed == maxFailedNodes
 		},
 	})
 	switch {

@@ -210,10 +210,13 @@ func (s *Service) sight(ctx context.Context, path string, versions []module.Vers
 		r := records[i]
 		since, notBefore := s.cfg.Log.Logged(r.id)
 		seen := rows[i].FirstSeen(r.h1)
-		if r.exists() && (r.h1 == "" || since-notBefore < exactGap) || r.h1 != "" && seen != 0 && seen <= now {
+		datedByTree := r.exists() && (r.h1 == "" || since-notBefore < exactGap)
+		sighted := r.h1 != "" && seen != 0 && seen <= now
+		if datedByTree || sighted {
 			continue
 		}
-		wanted[m.Version], names = r, append(names, m.Version)
+		wanted[m.Version] = r
+		names = append(names, m.Version)
 	}
 	if len(names) == 0 {
 		return nil
@@ -223,7 +226,8 @@ func (s *Service) sight(ctx context.Context, path string, versions []module.Vers
 		r, ok := wanted[zip.Key.EncodeVersion()]
 		since, notBefore := s.cfg.Log.Logged(r.id)
 		// A zip is stored after its record is logged, so a much earlier time is from a slow clock.
-		if ok && (!r.exists() || zip.H1 == r.h1 && zip.Time < since && zip.Time > notBefore-day) {
+		improvesDate := zip.H1 == r.h1 && zip.Time < since && zip.Time > notBefore-day
+		if ok && (!r.exists() || improvesDate) {
 			found = append(found, zip)
 		}
 	}

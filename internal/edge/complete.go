@@ -43,7 +43,8 @@ func (c *Cache) queueCompletion(zip target.Target, verified bool) {
 func (c *Cache) complete(ctx context.Context, zip storedZip) {
 	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
-	if work.Sleep(ctx, completionDelay-time.Since(zip.queued)) != nil || !c.cfg.Connected() || cacheapi.IsOutage(c.fetchRest(ctx, zip)) || ctx.Err() != nil {
+	ready := work.Sleep(ctx, completionDelay-time.Since(zip.queued)) == nil && c.cfg.Connected()
+	if !ready || cacheapi.IsOutage(c.fetchRest(ctx, zip)) || ctx.Err() != nil {
 		c.completed.Remove(zip.target.String())
 	}
 }

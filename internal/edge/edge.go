@@ -99,7 +99,9 @@ func New(cfg Config) *Cache {
 	c.completions = make(chan storedZip, maxWrites)
 	c.completed, _ = lru.New[string, bool](maxRemembered)
 	c.facts, _ = lru.New[string, *moduleFacts](maxRemembered / 8)
-	c.writes.byName, c.writes.small, c.writes.zips = map[string]*write{}, make(chan string, maxWrites), make(chan string, maxWrites)
+	c.writes.byName = map[string]*write{}
+	c.writes.small = make(chan string, maxWrites)
+	c.writes.zips = make(chan string, maxWrites)
 	c.openDatabases()
 
 	to := promutil.To(cfg.Metrics)
@@ -175,7 +177,9 @@ func (c *Cache) awaitDeletion(ctx context.Context) {
 }
 
 func (c *Cache) setFailure(ctx context.Context, err error) {
-	if old := c.failure.Swap(&err); err != nil && ctx.Err() == nil && (old == nil || *old == nil) {
+	old := c.failure.Swap(&err)
+	wasHealthy := old == nil || *old == nil
+	if err != nil && ctx.Err() == nil && wasHealthy {
 		c.cfg.Logger.WarnContext(ctx, "cannot use the disk cache, retrying: check --cache-dir", "err", err)
 	}
 	c.opened.Open()

@@ -69,7 +69,8 @@ type savedAges struct {
 }
 
 func (s savedAges) Ages(ctx context.Context, q policy.AgeQuery) (ages []policy.Age, err error) {
-	f, ask := s.cache.factsOf(ctx, q.Path), func(ctx context.Context) ([]policy.Age, error) { return s.nodes.Ages(ctx, q) }
+	f := s.cache.factsOf(ctx, q.Path)
+	ask := func(ctx context.Context) ([]policy.Age, error) { return s.nodes.Ages(ctx, q) }
 	if saved := s.find(ctx, f, q); saved == nil {
 		ages, err = ask(ctx)
 	} else if ages, err = whileConnected(ctx, s.cache, ask); cacheapi.IsOutage(err) {
@@ -83,8 +84,12 @@ func (s savedAges) Ages(ctx context.Context, q policy.AgeQuery) (ages []policy.A
 		if age.H1 != "" {
 			key += " " + age.H1
 		}
-		if old, ok := f.Ages[key]; !ok || age.Basis != policy.AgeUnknown && (!old.Since.Equal(age.Since) || old.Recorded != age.Recorded) {
-			f.Ages[key], f.Ages[q.Versions[i]], changed = age, age, true
+		old, ok := f.Ages[key]
+		differs := !old.Since.Equal(age.Since) || old.Recorded != age.Recorded
+		if !ok || (differs && age.Basis != policy.AgeUnknown) {
+			f.Ages[key] = age
+			f.Ages[q.Versions[i]] = age
+			changed = true
 		}
 	}
 	if changed {

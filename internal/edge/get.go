@@ -31,7 +31,8 @@ const (
 func (c *Cache) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	c.awaitStartup(ctx)
 	t := req.Target
-	if req.Scope != cacheapi.AllVersions || req.Ahead && !t.Kind.Immutable() {
+	mutablePrefetch := req.Ahead && !t.Kind.Immutable()
+	if req.Scope != cacheapi.AllVersions || mutablePrefetch {
 		return c.cfg.Get(ctx, req)
 	}
 	if db := c.database(t); db != nil && req.Mode == cacheapi.AllowFill {
@@ -100,7 +101,8 @@ func (c *Cache) getBuffered(ctx context.Context, req cacheapi.Request) (b buffer
 // fetchSmall requests and stores any other object. It falls back to a saved response.
 func (c *Cache) fetchSmall(ctx context.Context, req cacheapi.Request) (_ *cacheapi.Object, err error) {
 	t, name := req.Target, req.Target.String()+savedSuffix
-	s, saved := c.stateFor(name), buffered{}
+	s := c.stateFor(name)
+	var saved buffered
 	canChange := !t.Kind.Immutable() || t.Kind == target.Info
 	if canChange {
 		saved = c.read(ctx, name)
@@ -109,18 +111,24 @@ func (c *Cache) fetchSmall(ctx context.Context, req cacheapi.Request) (_ *cachea
 	ask := func(ctx context.Context) (buffered, error) { return c.getBuffered(ctx, req) }
 	if !c.canReplay(ctx, t, saved) {
 		got, err = c.getUnlessIsolated(ctx, req)
-	} else if got, err = whileConnected(ctx, c, ask); cacheapi.IsOutage(err) || err == nil && !got.isFromNode() {
-		return replay(saved, err)
+	} else {
+		got, err = whileConnected(ctx, c, ask)
+		bypassedNodes := err == nil && !got.isFromNode()
+		if cacheapi.IsOutage(err) || bypassedNodes {
+			return replay(saved, err)
+		}
 	}
 
+	savedContent := saved.Object != nil && string(saved.data) != absentMark
+	ordinaryRequest := req.Mode == cacheapi.AllowFill && !req.Ahead
 	switch {
 	case err == nil && t.Kind.Immutable():
 		c.queue(&write{state: s, name: t.String(), data: got.data, meta: *got.Object})
 	case err == nil && got.isFromNode():
 		c.save(s, name, saved, got.data)
-	case cacheapi.Details(err).Assumed && saved.Object != nil && string(saved.data) != absentMark && c.canReplay(ctx, t, saved):
+	case cacheapi.Details(err).Assumed && savedContent && c.canReplay(ctx, t, saved):
 		return replay(saved, err)
-	case canChange && cacheapi.ReasonOf(err).Absent() && req.Mode == cacheapi.AllowFill && !req.Ahead && c.cfg.Connected():
+	case canChange && cacheapi.ReasonOf(err).Absent() && ordinaryRequest && c.cfg.Connected():
 		c.save(s, name, saved, []byte(absentMark))
 	}
 	return got.Object, err
@@ -130,7 +138,7 @@ func (c *Cache) fetchSmall(ctx context.Context, req cacheapi.Request) (_ *cachea
 func (b buffered) isFromNode() bool { return b.SHA256 != [sha256.Size]byte{} }
 
 // canReplay reports whether a saved response may stand in for a node's. "Not found" may do so only for the paths
-// above and below a stored module, which the go command probes for a package. Anything else may have been published since.
+// above and below a stored module, which the go command requests in path lookups. Anything else may have been published since.
 func (c *Cache) canReplay(ctx context.Context, t target.Target, saved buffered) bool {
 	if saved.Object == nil || t.Kind.Sumdb() {
 		return saved.Object != nil

@@ -45,7 +45,7 @@ func (s *diskState) missesPurge(name string) bool {
 
 func covers(t purge.Tombstone, name string) bool {
 	name, _, _ = strings.Cut(name, suffixSeparator)
-	return name == t.Name.Name || t.Prefix && strings.HasPrefix(name, t.Name.Name)
+	return name == t.Name.Name || (t.Prefix && strings.HasPrefix(name, t.Name.Name))
 }
 
 // followPurges deletes the files of each tombstone and advances c.state, until ctx ends.

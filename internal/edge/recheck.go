@@ -32,7 +32,9 @@ func (c *Cache) queueRecheck(t target.Target, obj *cacheapi.Object) {
 		interval = verifiedRecheckInterval
 	}
 	last, _ := c.rechecked.Get(t.String())
-	if t.Kind != target.Zip && t.Kind != target.Mod || min(time.Since(last), time.Since(obj.ModTime).Abs()) < interval || !c.cfg.Connected() {
+	zipOrMod := t.Kind == target.Zip || t.Kind == target.Mod
+	due := zipOrMod && min(time.Since(last), time.Since(obj.ModTime).Abs()) >= interval
+	if !due || !c.cfg.Connected() {
 		return
 	}
 	if work.TrySend(c.rechecks, store.Entry{Name: t.String(), Size: obj.Size, SHA256: obj.SHA256}) {

@@ -32,7 +32,8 @@ type reportingConn struct {
 func (c reportingConn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
 	if req, ok := args.(*ringmodv1.ReportGatewayRequest); ok {
 		req = proto.CloneOf(req)
-		req.Report.DiskCache, args = c.cache.Report(), req
+		req.Report.DiskCache = c.cache.Report()
+		args = req
 	}
 	return c.ClientConnInterface.Invoke(ctx, method, args, reply, opts...)
 }

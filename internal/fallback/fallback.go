@@ -79,7 +79,8 @@ var errNoNode = &cacheapi.Error{
 
 // confirmAbsence returns the error for a file that upstream lacks, but that the nodes or their archive may have.
 func (c *Cache) confirmAbsence(ctx context.Context, t target.Target, missing error) error {
-	if t.Kind == target.Query || !t.Kind.Immutable() && !c.State.Archive() {
+	unarchivedDocument := func() bool { return !t.Kind.Immutable() && !c.State.Archive() }
+	if t.Kind == target.Query || unarchivedDocument() {
 		// These are not stored files, and tools ask for the lists of many major versions that do not exist.
 		e := cacheapi.Details(missing)
 		e.Assumed = true

@@ -37,7 +37,10 @@ func CheckIssuer(text string) error {
 
 // IsSecure reports whether u uses HTTPS, or HTTP on loopback.
 func IsSecure(u *url.URL) bool {
-	return u.Scheme == "https" || u.Scheme == "http" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
+	if u.Scheme == "http" {
+		return u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
+	}
+	return u.Scheme == "https"
 }
 
 // secureTransport limits the size of responses and refuses unencrypted requests, including redirects.

@@ -143,8 +143,13 @@ func (i *issuer) run(ctx context.Context, f *fetch) {
 	case err == nil && (i.failing || i.fetched == 0):
 		log.InfoContext(ctx, "fetched the keys of an OIDC issuer", "issuer", i.url, "keys", len(keys))
 	}
-	f.err, i.failing, i.pending, i.due = err, err != nil, nil, time.Now().Add(retryEvery)
+	f.err = err
+	i.failing = err != nil
+	i.pending = nil
+	i.due = time.Now().Add(retryEvery)
 	if err == nil {
-		i.keys, i.fetched, i.due = keys, i.started, time.Now().Add(refreshEvery)
+		i.keys = keys
+		i.fetched = i.started
+		i.due = time.Now().Add(refreshEvery)
 	}
 }

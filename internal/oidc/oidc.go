@@ -205,7 +205,9 @@ func (v *Verifier) Verify(ctx context.Context, raw string, trusted []string) (*T
 func matchingKeys(keys []jose.JSONWebKey, h jose.Header) *gooidc.StaticKeySet {
 	var set gooidc.StaticKeySet
 	for _, key := range keys {
-		if (h.KeyID == "" || key.KeyID == h.KeyID) && (key.Algorithm == "" || key.Algorithm == h.Algorithm) {
+		idMatches := h.KeyID == "" || key.KeyID == h.KeyID
+		algorithmMatches := key.Algorithm == "" || key.Algorithm == h.Algorithm
+		if idMatches && algorithmMatches {
 			set.PublicKeys = append(set.PublicKeys, key.Key)
 		}
 	}

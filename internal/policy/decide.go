@@ -97,7 +97,10 @@ func (e *evaluation) selects(r *match) bool {
 
 // exempt reports whether a restriction applies to the module only if a rule names it.
 func (e *evaluation) exempt(p property) bool {
-	return e.path == toolchainModule || e.path == vulnDBModule || (p == minAge || p == licenses) && e.Private
+	if e.path == toolchainModule || e.path == vulnDBModule {
+		return true
+	}
+	return e.Private && (p == minAge || p == licenses)
 }
 
 // restriction returns the rule that decides a property, or nil if there is none or it permits the
@@ -147,7 +150,8 @@ func (e *evaluation) run(dryRun bool) Decision {
 	if r != nil && e.young(r.minAge) && denies(e.except(e.tooYoung(r.denial(MinAge, ""), r.minAge), nil)) {
 		return result
 	}
-	if e.MinAge > 0 && (r != nil || !e.exempt(minAge)) && e.young(e.MinAge) {
+	clientAgeApplies := e.MinAge > 0 && (r != nil || !e.exempt(minAge))
+	if clientAgeApplies && e.young(e.MinAge) {
 		return e.tooYoung(Decision{Denied: true, Kind: MinAge}, e.MinAge)
 	}
 	return result
@@ -196,7 +200,8 @@ func (e *evaluation) vulnerable(r *match) Decision {
 			d.Denied, d.Starts = false, end
 		}
 		sooner := !d.Starts.IsZero() && (result.Starts.IsZero() || d.Starts.Before(result.Starts))
-		if !result.Denied && (d.Denied || sooner || result.Kind == 0) {
+		outranks := d.Denied || sooner || result.Kind == 0
+		if !result.Denied && outranks {
 			result = d
 		}
 	}
@@ -231,7 +236,10 @@ func (e *evaluation) except(d Decision, record *vulndb.Record) Decision {
 			continue
 		}
 		if e.before(x.expires) {
-			d.Denied, d.Exception, d.Expires, d.Until = false, x.reason, x.expires, time.Time{}
+			d.Denied = false
+			d.Exception = x.reason
+			d.Expires = x.expires
+			d.Until = time.Time{}
 			return d
 		}
 		if x.expires.After(d.Expires) {
@@ -251,7 +259,7 @@ func (r *rule) lifts(record *vulndb.Record) bool {
 
 // Earliest returns the earlier of two times, where the zero time is the latest.
 func Earliest(a, b time.Time) time.Time {
-	if a.IsZero() || b.Before(a) && !b.IsZero() {
+	if a.IsZero() || (b.Before(a) && !b.IsZero()) {
 		return b
 	}
 	return a

@@ -87,7 +87,9 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 		// Report a rule's denial rather than the purge, as a 410 makes the go command try the next
 		// proxy. Ignore a denial due to an unknown age or license, which the purge may have caused.
 		if req.Action == Read {
-			if v, _ := a.Policy.CheckZip(ctx, req.Object, true, a.Memory); v != nil && v.Denied && !v.Undated && !v.LicensesUnknown() {
+			v, _ := a.Policy.CheckZip(ctx, req.Object, true, a.Memory)
+			denied := v != nil && v.Denied
+			if denied && !v.Undated && !v.LicensesUnknown() {
 				d.Verdict, d.Err = v, ErrDeniedByRule
 			}
 		}
@@ -96,7 +98,8 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 	if req.Action == Read {
 		d.Verdict, d.Err = a.Policy.CheckZip(ctx, req.Object, req.CachedOnly, a.Memory)
 	}
-	if d.Verdict != nil && d.Verdict.Denied || req.Action == Prefetch && !a.Policy.MayPrefetch(ctx, req.Object) {
+	readDenied := d.Verdict != nil && d.Verdict.Denied
+	if readDenied || (req.Action == Prefetch && !a.Policy.MayPrefetch(ctx, req.Object)) {
 		d.Err = ErrDeniedByRule
 	}
 	return d

@@ -27,7 +27,9 @@ func (e *InvalidTokenError) Unwrap() []error { return []error{ErrUnknownToken, e
 
 func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {
 	path := req.Module
-	if before, _, ok := strings.Cut(req.Object, "/@"); ok && req.Action == Read && !strings.Contains(before, "!") && !strings.HasPrefix(before, "sumdb/") {
+	before, _, ok := strings.Cut(req.Object, "/@")
+	isPlainPath := ok && !strings.Contains(before, "!") && !strings.HasPrefix(before, "sumdb/")
+	if req.Action == Read && isPlainPath {
 		// Skip parsing: the path has no escapes, and an invalid name is rejected before it is
 		// served.
 		path = before

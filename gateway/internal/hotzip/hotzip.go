@@ -78,12 +78,12 @@ type zip struct {
 
 // New returns a Cache, which must be closed. It fails if the system has no sealed memory files.
 func New(cfg Config) (*Cache, error) {
-	probe, err := sysfile.CreateMemory(fileLabel)
+	trial, err := sysfile.CreateMemory(fileLabel)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = probe.Close() }()
-	if err := sysfile.Seal(probe); err != nil {
+	defer func() { _ = trial.Close() }()
+	if err := sysfile.Seal(trial); err != nil {
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(context.Background())
@@ -333,7 +333,9 @@ func (c *Cache) load(ctx context.Context, e *entry, size int64) {
 	switch {
 	case err != nil:
 		c.cfg.Logger.DebugContext(ctx, "failed to load a zip into memory", "key", name, "err", err)
-		c.bytes, c.files, e.count = c.bytes-footprint(size), c.files-1, 0
+		c.bytes -= footprint(size)
+		c.files--
+		e.count = 0
 	case c.tracked[name] != e: // it was dropped meanwhile
 		c.release(z)
 	default:
@@ -349,7 +351,8 @@ func (c *Cache) recheck(ctx context.Context, e *entry, z *zip) {
 	changed := err == nil && digest != z.meta.SHA256
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e.queued, e.checked = false, time.Now()
+	e.queued = false
+	e.checked = time.Now()
 	if changed {
 		c.evict(e)
 	}

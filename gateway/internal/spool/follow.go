@@ -111,7 +111,9 @@ func (f *follower) Read(p []byte) (n int, err error) {
 	} else if err == nil {
 		return 0, io.EOF
 	}
-	if retry := errors.Is(err, errSpool) || errors.Is(err, cacheapi.ErrCorrupt) || errors.Is(err, errPurged) && f.offset == 0; !retry {
+	spoolFailed := errors.Is(err, errSpool) || errors.Is(err, cacheapi.ErrCorrupt)
+	purgedBeforeStart := errors.Is(err, errPurged) && f.offset == 0
+	if !spoolFailed && !purgedBeforeStart {
 		return 0, err
 	}
 	if err := f.detach(st.obj); err != nil {

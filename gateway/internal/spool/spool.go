@@ -211,7 +211,8 @@ func (ss *Spools) mayPass(name string) bool {
 		maps.DeleteFunc(ss.passed, func(_ string, ended time.Time) bool { return !recent(ended) })
 	}
 	ended, known := ss.passed[name]
-	return ss.passing < maxPassing && len(ss.passed) < maxPassed && !(known && recent(ended))
+	streamedRecently := known && recent(ended)
+	return ss.passing < maxPassing && len(ss.passed) < maxPassed && !streamedRecently
 }
 
 // pass hands the stream directly to the only client of s, if that is allowed, and reports whether

@@ -59,7 +59,7 @@ func (e *Engine) DatabaseGaps(ctx context.Context, rules *policy.Rules) []*ringm
 // withoutDatabase reports whether rules are evaluated without the database, because the cluster has
 // tried and failed to get one. It is false while there may be one that this gateway has not copied.
 func (e *Engine) withoutDatabase() bool {
-	return e.cfg.VulnDB == nil || e.loadFailed.Load() && e.cfg.VulnDB.Absent()
+	return e.cfg.VulnDB == nil || (e.loadFailed.Load() && e.cfg.VulnDB.Absent())
 }
 
 // awaitDatabase returns nil once the database is loaded or known to be absent.
@@ -93,7 +93,9 @@ func (e *Engine) loadDatabase(ctx context.Context) error {
 		return err
 	}
 	if err != nil {
-		e.hasSources.Store(!errors.Is(err, vulndb.ErrDisabled) && !errors.Is(err, vulndb.ErrNoSource) && (e.hasSources.Load() || errors.Is(err, vulndb.ErrNeverRead)))
+		unconfigured := errors.Is(err, vulndb.ErrDisabled) || errors.Is(err, vulndb.ErrNoSource)
+		knowsOfSource := e.hasSources.Load() || errors.Is(err, vulndb.ErrNeverRead)
+		e.hasSources.Store(!unconfigured && knowsOfSource)
 	}
 	e.loadFailed.Store(err != nil)
 	if err != nil && e.withoutDatabase() && !e.hasSources.Load() {
@@ -107,7 +109,7 @@ func (e *Engine) loadDatabase(ctx context.Context) error {
 // lacksInitialSource reports whether the rules in s need a source that the cluster was started with and
 // has never read. It may list any version as malware.
 func (e *Engine) lacksInitialSource(s *state) bool {
-	return s.database.LacksInitialSource() || s.lacksDatabase() && e.hasSources.Load()
+	return s.database.LacksInitialSource() || (s.lacksDatabase() && e.hasSources.Load())
 }
 
 var errNeverRead = &cacheapi.Error{

@@ -116,7 +116,8 @@ func (e *Engine) decide(ctx context.Context, ev *evaluation, query policy.AgeQue
 		e.exemptRequired(ev)
 		return ev.withoutAges(undated, err)
 	}
-	ev.ages, ev.base.Now = make([]policy.Age, len(ev.Versions)), time.Now()
+	ev.ages = make([]policy.Age, len(ev.Versions))
+	ev.base.Now = time.Now()
 	for j, i := range undated {
 		f := ev.facts(ev.Versions[i])
 		f.Age, ev.ages[i] = ages[j], ages[j]

@@ -179,7 +179,11 @@ func (e *Engine) Drop(purged func(name string) bool) {
 // inputs returns the latest rules and database. UsesVulnDB reads every rule, so its result in last is reused.
 func (e *Engine) inputs(ctx context.Context, last *state) (*policy.Rules, *vulndb.Snapshot) {
 	rules := e.file.Current(ctx)
-	if rules == last.rules && last.usesDatabase || rules != last.rules && rules.UsesVulnDB() {
+	usesDatabase := last.usesDatabase
+	if rules != last.rules {
+		usesDatabase = rules.UsesVulnDB()
+	}
+	if usesDatabase {
 		return rules, e.Database()
 	}
 	return rules, nil
@@ -218,9 +222,10 @@ func (e *Engine) Status() *ringmodv1.RulesStatus {
 	if c := coverage.New(s.database.Gaps()...); c.GetPartial() {
 		gaps = coverage.Describe(c)
 	}
+	copyFailed := func() bool { return s.lacksDatabase() && e.loadFailed.Load() && !e.withoutDatabase() }
 	return &ringmodv1.RulesStatus{
 		Digest: s.rules.Digest(), Count: uint32(s.rules.Len()),
 		Error: e.file.Failure(), DatabaseMissing: s.lacksDatabase() && (e.cfg.VulnDB == nil || e.loadFailed.Load()),
-		DatabaseGaps: gaps, RefusesZips: (e.lacksInitialSource(s) || s.lacksDatabase() && e.loadFailed.Load() && !e.withoutDatabase()) && s.rules.EnforcesVulns(),
+		DatabaseGaps: gaps, RefusesZips: (e.lacksInitialSource(s) || copyFailed()) && s.rules.EnforcesVulns(),
 	}
 }

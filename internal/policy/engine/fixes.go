@@ -81,7 +81,9 @@ func (e *Engine) searchFixes(ctx context.Context, ev *evaluation, download bool)
 	ctx, cancel := queuing.WithTimeout(ctx, walkTimeout)
 	defer cancel()
 	since := time.Now()
-	if ev.CachedOnly && !download || download && !ev.decisions[0].Denied {
+	cachedQuery := ev.CachedOnly && !download
+	allowedDownload := download && !ev.decisions[0].Denied
+	if cachedQuery || allowedDownload {
 		since = since.Add(-fixesInterval)
 	}
 	build := ev.state.fixesAmong(slices.Clone(ev.Build))

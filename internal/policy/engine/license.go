@@ -28,7 +28,10 @@ type LicenseCheck struct {
 func (e *Engine) checkLicenses(ctx context.Context, ev *evaluation, check *LicenseCheck) {
 	var indexes []int
 	for i, version := range ev.Versions {
-		if needed, _ := ev.rules.NeedsLicenses(version, ev.base); needed && !ev.decisions[i].Denied && (check.Select == nil || check.Select(version)) {
+		if needed, _ := ev.rules.NeedsLicenses(version, ev.base); !needed || ev.decisions[i].Denied {
+			continue
+		}
+		if check.Select == nil || check.Select(version) {
 			indexes = append(indexes, i)
 		}
 	}

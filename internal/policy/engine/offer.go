@@ -114,7 +114,9 @@ func (e *Engine) startNewest(ctx context.Context, ev *evaluation) {
 		m := module.Version{Path: ev.Path, Version: ev.Versions[i]}
 		c, series := classOf(m.Version), semver.MajorMinor(m.Version)
 		counts[c]++
-		wanted := counts[c] == 1 || !c.prerelease && (counts[c] <= startedReleases || inUse[series])
+		newestOfClass := counts[c] == 1
+		likelyUpgrade := !c.prerelease && (counts[c] <= startedReleases || inUse[series])
+		wanted := newestOfClass || likelyUpgrade
 		if !c.prerelease {
 			delete(inUse, series)
 		}
@@ -122,7 +124,7 @@ func (e *Engine) startNewest(ctx context.Context, ev *evaluation) {
 			continue
 		}
 		e.startAging(ev, m)
-		if counts[c] == 1 && ev.decisions[i].Line > 0 {
+		if newestOfClass && ev.decisions[i].Line > 0 {
 			e.startRequirements(ctx, ev, m)
 		}
 		if started++; started == maxStarted {

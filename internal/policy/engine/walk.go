@@ -67,10 +67,11 @@ func (e *Engine) requiredBy(ctx context.Context, ev *evaluation, parent requirem
 func (e *Engine) decideRequirements(ctx context.Context, parent *evaluation, all []requirement) []requirement {
 	return mapEach(ctx, all, func(r requirement) requirement {
 		ev := e.evaluationIn(parent.state, Query{Path: r.module.Path, Versions: []string{r.module.Version}, CachedOnly: parent.CachedOnly || r.withheld})
-		if e.decide(ctx, ev, policy.AgeQuery{}) != nil || r.withheld && ev.decisions[0].Undated() {
+		if e.decide(ctx, ev, policy.AgeQuery{}) != nil || (r.withheld && ev.decisions[0].Undated()) {
 			return requirement{}
 		}
-		r.decision, r.recent = ev.decisions[0], ev.ages == nil || ev.state.isRecent(ev.ages[0])
+		r.decision = ev.decisions[0]
+		r.recent = ev.ages == nil || ev.state.isRecent(ev.ages[0])
 		return r
 	})
 }

@@ -120,7 +120,14 @@ func (e *Engine) ConfirmPrefetch(ctx context.Context, object string) bool {
 		return true
 	}
 	ev := e.prefetchEvaluation(ctx, object)
-	return ev != nil && (!ev.decisions[0].Denied || e.decide(ctx, ev, policy.AgeQuery{}) == nil && !ev.decisions[0].Denied)
+	if ev == nil {
+		return false
+	}
+	if !ev.decisions[0].Denied {
+		return true
+	}
+	err := e.decide(ctx, ev, policy.AgeQuery{}) // updates ev.decisions
+	return err == nil && !ev.decisions[0].Denied
 }
 
 // prefetchEvaluation decides on a zip of unknown age. It returns nil if that needs the database first.

@@ -156,7 +156,10 @@ func (s *Selection) decide(versions []string) error {
 
 // unfiltered reports whether the response stays as it is. That includes a module whose versions are
 // all denied, so that the go command requests a zip and shows the reason.
-func (s *Selection) unfiltered() bool { return len(s.hidden) == 0 || s.allowed == 0 && !s.young }
+func (s *Selection) unfiltered() bool {
+	allDenied := s.allowed == 0 && !s.young
+	return len(s.hidden) == 0 || allDenied
+}
 
 func (s *Selection) isHidden(version string) bool { return s.hidden[version] }
 

@@ -81,7 +81,8 @@ func (b *breaker) failure(epoch uint64, flaw bool) bool {
 		b.consecutive++
 	}
 	half := b.recorded == window && bits.OnesCount32(b.history) >= windowLimit
-	if b.consecutive >= maxConsecutive || half || (b.state == halfOpen && !flaw) {
+	failedTrial := b.state == halfOpen && !flaw
+	if b.consecutive >= maxConsecutive || half || failedTrial {
 		b.reset(open)
 	}
 	return b.state == open

@@ -93,7 +93,10 @@ func (s *Set) watchAll(ctx context.Context, watchers *sync.WaitGroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.peers {
-		if p.stopWatch != nil || !p.suspected.Load() && !p.breaker.isOpen() {
+		if p.stopWatch != nil {
+			continue
+		}
+		if !p.suspected.Load() && !p.breaker.isOpen() {
 			continue
 		}
 		watching, stop := context.WithCancel(ctx)

@@ -105,8 +105,10 @@ func (t *frameTracker) advance(data []byte) {
 			t.payload -= n
 		} else if t.headerSize += copy(t.header[t.headerSize:], data); t.headerSize == headerLen {
 			kind, flags := t.header[3], t.header[4]
-			t.headerSize, t.payload = 0, int(t.header[0])<<16|int(t.header[1])<<8|int(t.header[2])
-			t.mayFollow = kind != typeHeaders && kind != typeContinuation || flags&flagEndHeaders != 0
+			t.headerSize = 0
+			t.payload = int(t.header[0])<<16 | int(t.header[1])<<8 | int(t.header[2])
+			hasHeaders := kind == typeHeaders || kind == typeContinuation
+			t.mayFollow = !hasHeaders || flags&flagEndHeaders != 0
 		}
 		data = data[n:]
 	}

@@ -220,9 +220,12 @@ func (b *Body) verify(m *message) error {
 	if got := b.digest(); !bytes.Equal(t.GetSha256(), got[:]) || (b.sum != [32]byte{} && b.sum != got) {
 		return b.stream.protocolError("SHA-256 mismatch")
 	}
-	if h1 := t.GetH1(); len(h1) > maxH1 || (b.h1 != "" && h1 != "" && b.h1 != h1) {
+	h1 := t.GetH1()
+	conflicts := b.h1 != "" && h1 != "" && b.h1 != h1
+	if len(h1) > maxH1 || conflicts {
 		return b.stream.protocolError("invalid module hash")
-	} else if h1 != "" {
+	}
+	if h1 != "" {
 		b.h1, b.verified = h1, t.GetVerified()
 	}
 	m, err := b.stream.next()

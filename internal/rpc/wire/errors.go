@@ -120,7 +120,8 @@ func Detail(e *cacheapi.Error) *ringmodv1.ErrorDetail {
 		text = e.Err.Error()
 	}
 	detail := &ringmodv1.ErrorDetail{Reason: reasons[knownReason(e.Reason)].wire, Source: Line(e.Source), Text: Line(text), Unreachable: e.Unreachable || e.Uncertain}
-	detail.SourceIsNode, detail.PrivateOnOtherNode = e.SourceIsNode, errors.Is(e.Err, privacy.ErrOtherNode)
+	detail.SourceIsNode = e.SourceIsNode
+	detail.PrivateOnOtherNode = errors.Is(e.Err, privacy.ErrOtherNode)
 	detail.MissingProof, detail.MissingProofDatabase = ringmodv1.ProofPart(e.MissingProof.Part), Line(e.MissingProof.Database)
 	detail.Conclusive = e.Reason == cacheapi.NotCached && !e.Uncertain
 	detail.Assumed, detail.PartlyAbsent = e.Assumed, e.PartlyAbsent
@@ -152,7 +153,8 @@ func FromStatus(err error, node string) error {
 // fromDetail converts d to a *cacheapi.Error, or returns nil if its reason contradicts the gRPC code.
 func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	e := &cacheapi.Error{Reason: cacheapi.Internal, Source: cmp.Or(Line(d.GetSource()), node), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
-	e.SourceIsNode, e.MissingProof = e.Source == node || d.GetSourceIsNode(), MissingProof(d)
+	e.SourceIsNode = e.Source == node || d.GetSourceIsNode()
+	e.MissingProof = MissingProof(d)
 	e.Assumed, e.PartlyAbsent = d.GetAssumed(), d.GetPartlyAbsent()
 	if d.GetReason() == ringmodv1.Reason_REASON_NOT_CACHED {
 		e.Uncertain = !d.GetConclusive()

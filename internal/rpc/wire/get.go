@@ -171,7 +171,8 @@ func open(parent context.Context, cc grpc.ClientConnInterface, req *ringmodv1.Ge
 	var err error
 	s.ClientStream, err = cc.NewStream(ctx, &ringmodv1.CacheService_ServiceDesc.Streams[0], ringmodv1.CacheService_Get_FullMethodName,
 		grpc.ForceCodecV2(Codec{}), grpc.MaxCallRecvMsgSize(maxGetMessage))
-	if err != nil && atStreamLimit(cc) && (o.Alive == nil || o.Alive.Err() == nil) && errors.Is(context.Cause(ctx), ErrSilent) {
+	nodeAlive := func() bool { return o.Alive == nil || o.Alive.Err() == nil }
+	if err != nil && atStreamLimit(cc) && nodeAlive() && errors.Is(context.Cause(ctx), ErrSilent) {
 		return nil, s.fail(&PeerError{Node: s.node, Code: codes.ResourceExhausted, Err: ErrStreamLimit})
 	}
 	if err == nil {

@@ -45,8 +45,9 @@ func NewLane(node string) *Lane {
 // CanUseLane reports whether a request may be sent over a Lane.
 func CanUseLane(req cacheapi.Request, o Options) bool {
 	k := req.Target.Kind
-	return k.Immutable() && k != target.Zip && (req.Mode == cacheapi.OnlyIfCached || req.Mode == cacheapi.AllowFill) &&
-		o.Resume == nil
+	smallFile := k.Immutable() && k != target.Zip
+	supportedMode := req.Mode == cacheapi.OnlyIfCached || req.Mode == cacheapi.AllowFill
+	return smallFile && supportedMode && o.Resume == nil
 }
 
 // Run opens the lane's stream on cc and exchanges requests and responses until the stream fails or

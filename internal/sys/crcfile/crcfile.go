@@ -52,7 +52,8 @@ func (g *Growing) Add(p []byte) {
 			sum = g.sums[len(g.sums)-1]
 		}
 		n := min(len(p), ChunkSize-at)
-		sum, p = crc32.Update(sum, Table(), p[:n]), p[n:]
+		sum = crc32.Update(sum, Table(), p[:n])
+		p = p[n:]
 		g.mu.Lock()
 		g.sums = append(g.sums[:g.size/ChunkSize], sum)
 		g.size += int64(n)

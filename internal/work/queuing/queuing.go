@@ -131,7 +131,8 @@ func (op *Op) addWaits(n int) {
 		case queued:
 			op.since = time.Now()
 		default:
-			op.total, step = op.total+time.Since(op.since), -1
+			op.total += time.Since(op.since)
+			step = -1
 		}
 		for _, waiter := range op.waiters {
 			waiter.addWaits(step)
