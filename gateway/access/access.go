@@ -1,4 +1,5 @@
-// Package access parses the token file (--auth-file) and matches tokens against module paths. See
+// Package access decides which modules a static token, an OIDC token or a signed-in person may
+// read or publish, according to the token file (--auth-file). See
 // docs/guides/access.md for the format.
 //
 // Module patterns apply to every request that names a module, including checksum lookups. Other

@@ -1,4 +1,4 @@
-// Package age proves how long module versions have existed, without using commit times.
+// Package age proves how long module versions have existed, for a minimum age, without using commit times.
 //
 // A [Service] on each node dates versions with the evidence in a recordlog.Log, and a [Client] on each
 // gateway caches the results. See docs/design/age.md.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"fmt"
 	"io"
 	"sync"
 	"time"
@@ -86,7 +87,8 @@ func (c *Cache) queue(w *write) {
 	default:
 		q.small <- w.name
 	}
-	q.byName[w.name], q.bytes = w, q.bytes+len(w.data)
+	q.byName[w.name] = w
+	q.bytes += len(w.data)
 }
 
 // Flush waits briefly for the queued writes. Call it after the last request.
@@ -117,33 +119,33 @@ func (c *Cache) commit(ctx context.Context, w *write) error {
 	}
 	file, err := w.state.disk.Create(w.name)
 	if err != nil {
-		return err
+		return fmt.Errorf("creating the file: %w", err)
 	}
 	defer file.Abort()
 	body := io.NopCloser(bytes.NewReader(w.data))
 	if w.isSpooled() {
 		obj, err := c.cfg.Get(ctx, cacheapi.Request{Target: w.zip, Mode: cacheapi.OnlyIfCached, Spool: true})
 		if err != nil {
-			return err
+			return fmt.Errorf("opening the spooled zip: %w", err)
 		}
 		body = obj.Body
 	}
 	defer body.Close() // the spool serves other clients until the commit
 
 	if err := file.Reserve(max(w.meta.Size, int64(len(w.data)))); err != nil {
-		return err
+		return fmt.Errorf("reserving space: %w", err)
 	}
 	sum, meta := sha256.New(), &w.meta
 	size, err := crcfile.Copy(io.MultiWriter(file, sum), io.LimitReader(body, limit+1))
 	content := &cacheapi.Content{Size: size, SHA256: [sha256.Size]byte(sum.Sum(nil))}
 	switch {
 	case err != nil:
-		return err
+		return fmt.Errorf("copying the content: %w", err)
 	case size > limit:
 		return store.ErrFull
 	case w.needsProof():
 		if meta, err = c.confirm(ctx, w.zip, content); err != nil {
-			return err
+			return fmt.Errorf("confirming the content: %w", err)
 		}
 	case meta.SHA256 != [sha256.Size]byte{} && meta.SHA256 != content.SHA256:
 		return cacheapi.ErrCorrupt
@@ -156,7 +158,7 @@ func (c *Cache) commit(ctx context.Context, w *write) error {
 	}
 	c.rechecked.Add(w.name, time.Now())
 	if _, err := file.Commit(store.Proof{H1: meta.H1, Verified: meta.Verified}); err != nil {
-		return err
+		return fmt.Errorf("committing the file: %w", err)
 	}
 	c.completed.Remove(w.name) // its other files may have been evicted with an earlier copy
 	c.queueCompletion(w.zip, meta.Verified)

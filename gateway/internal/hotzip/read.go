@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"time"
@@ -71,18 +72,21 @@ func (c *Cache) currentDigest(ctx context.Context, t target.Target) (digest [sha
 func copySealed(file *os.File, obj *cacheapi.Object, size int64) error {
 	sysfile.UseHugePages(file, size)
 	n, err := crcfile.Copy(file, io.LimitReader(obj.Body, size+1))
-	if err == nil && n != size {
-		err = cacheapi.ErrLength
-	}
-	if err == nil {
-		err = sysfile.Seal(file)
-	}
 	if err != nil {
-		return err
+		return fmt.Errorf("copying to a memory file: %w", err)
+	}
+	if n != size {
+		return cacheapi.ErrLength
+	}
+	if err := sysfile.Seal(file); err != nil {
+		return fmt.Errorf("sealing the memory file: %w", err)
 	}
 	digest, err := crcfile.SHA256(io.NewSectionReader(file, 0, size+1))
-	if err == nil && digest != obj.SHA256 {
+	if err != nil {
+		return fmt.Errorf("hashing the memory file: %w", err)
+	}
+	if digest != obj.SHA256 {
 		return errDigest
 	}
-	return err
+	return nil
 }

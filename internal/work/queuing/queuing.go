@@ -1,4 +1,5 @@
-// Package queuing links a client's request to the queued work that it waits for.
+// Package queuing links a client's request to the queued work that it waits for, so that clients
+// take turns and time in a queue does not count toward timeouts.
 //
 // A cache miss passes through a chain of operations, most of which it shares with other requests:
 //
