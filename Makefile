@@ -42,13 +42,17 @@ build: ## compile all packages and write an optimized static binary to bin/
 	go build ./...
 	CGO_ENABLED=0 go build -trimpath -pgo=$(PROFILE) -o bin/ringmod ./cmd/ringmod
 
-# make test and make test-system divide the short tests between them. What one selects with -run, the other
-# excludes with -skip and the same pattern, so no test is lost when it is renamed or added.
+# make test, test-slow and test-system divide the short tests between them. What one selects, the others
+# exclude with the same list or pattern, so no test is lost when it is renamed or added.
 #
-# The packages of make test.
-QUICK = ./cmd/... ./gateway/... ./internal/... ./node/... ./proto/... ./ring/... ./test/compat ./test/smoke
-# The simulator seeds of make test.
-QUICK_SEEDS := ^TestSeeds/^1$$
+# The packages of make test and test-slow.
+UNIT = ./cmd/... ./gateway/... ./internal/... ./node/... ./proto/... ./ring/... ./test/compat ./test/smoke
+SLOW_PACKAGES = $(shell grep '^\./' .ci/slow)
+SLOW_TESTS = $(shell grep '^Test' .ci/slow | paste -sd '|' -)
+# The simulations of make test: the core invariants, and the cheap ones about content and absence.
+QUICK_SEEDS := ^TestSeeds(SatisfyThe(Core|Import)|Acknowledge|KeepOneContent|KeepAnOffline|Refuse|Report|Resolve|Select)/^1$$
+# $(call except,PACKAGES,OMITTED) lists the PACKAGES that are not in OMITTED.
+except = $$(go list -e -find $(1) | grep -vxF "$$(go list -e -find $(2))")
 # $(call tests-in,FILES) is a pattern for the tests in FILES.
 tests-in = ^($(shell sed -n 's/^func \(Test[[:alnum:]_]*\).t .*/\1/p' $(or $(wildcard $(1)),$(error no test files match '$(1)')) | paste -sd '|' -))$$
 # $(call packages-with,PATTERN) lists the packages that have a matching line in a test file.
@@ -64,8 +68,13 @@ LESS_GC := GOGC=400
 
 .PHONY: test
 test: ## run the unit and smoke tests; needs only Go and git
-	$(LESS_GC) $(SHORT) -skip '$(GUIDES)' $(QUICK)
+	$(LESS_GC) $(SHORT) -skip '$(GUIDES)|^($(SLOW_TESTS))$$' $(call except,$(UNIT),$(SLOW_PACKAGES))
 	$(SHORT) -run '$(QUICK_SEEDS)' ./test/sim
+
+.PHONY: test-slow
+test-slow: ## run the unit tests that make test omits (.ci/slow); needs only Go and git
+	$(LESS_GC) $(SHORT) $(SLOW_PACKAGES)
+	$(LESS_GC) $(SHORT) -run '^($(SLOW_TESTS))$$' $(call packages-with,^func ($(SLOW_TESTS)))
 
 # The emulators of Azure Blob Storage and Google Cloud Storage.
 EMULATORS := $(BIN)/azurite-blob $(BIN)/fake-gcs-server
@@ -79,7 +88,6 @@ endef
 # The tests with real processes mostly wait, but fail if they get a CPU too late. They run one package at a time.
 # The test cache cannot tell when a program is installed, and would repeat a result with skipped tests.
 PROCESS_TESTS = $(SHORT) -count=1 -p 1
-NOT_QUICK = $$(go list ./... | grep -vxF "$$(go list $(QUICK) ./test/sim)")
 
 # The simulator runs in virtual time, so it can use whatever CPU time the other tests leave.
 .PHONY: test-system
@@ -87,7 +95,7 @@ test-system: $(SYSTEM_TOOLS) ## run the remaining short tests; installs the prog
 	$(need-system)
 	status=0; \
 	nice -n 19 $(SHORT) -timeout 60m -skip '$(QUICK_SEEDS)' ./test/sim & \
-	$(PROCESS_TESTS) $(NOT_QUICK) || status=$$?; \
+	$(PROCESS_TESTS) $(call except,./...,$(UNIT) ./test/sim) || status=$$?; \
 	$(PROCESS_TESTS) -run '$(GUIDES)' ./cmd/ringmod || status=$$?; \
 	wait $$! || status=$$?; \
 	exit $$status
