@@ -1,4 +1,4 @@
-// Package edge is a gateway's disk cache (--cache-dir), which keeps serving modules while no node is reachable.
+// Package edge is a gateway's disk cache (--disk-cache), which keeps serving modules while no node is reachable.
 // See docs/design/edge.md.
 package edge
 
