@@ -7,14 +7,11 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -24,29 +21,9 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/testing/golden"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
-
-var update = flag.Bool("update", false, "write golden files")
-
-// golden compares the string got with the named file in testdata. With -update, it rewrites the
-// file.
-func golden(t *testing.T, name, got string) {
-	t.Helper()
-	file := filepath.Join("testdata", name)
-	if *update {
-		if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got != string(want) {
-		t.Errorf("%s differs (go test -update writes it); got:\n%s", file, got)
-	}
-}
 
 func TestSetupPageMatchesGoldenFileAndHidesSecrets(t *testing.T) {
 	t.Parallel()
@@ -67,7 +44,7 @@ func TestSetupPageMatchesGoldenFileAndHidesSecrets(t *testing.T) {
 	})
 	r := do(g, "GET", "http://cache.example.com:8080/")
 	got := body(t, r)
-	golden(t, "page.html", got)
+	golden.Check(t, "testdata/page.html", got)
 	checkHeaders(t, r, "Content-Type", "text/html; charset=utf-8", "X-Content-Type-Options", "nosniff", "Cache-Control", "no-cache")
 	if strings.Contains(got, "hunter2") {
 		t.Error("the page shows a secret")
@@ -176,7 +153,7 @@ func TestAccessLogMatchesGoldenFile(t *testing.T) {
 	do(g, "POST", "/")
 	got := regexp.MustCompile(`"time":"[^"]*"`).ReplaceAllString(lines(), `"time":"T"`)
 	got = regexp.MustCompile(`"duration_ms":[0-9.e-]+`).ReplaceAllString(got, `"duration_ms":D`)
-	golden(t, "access.jsonl", got)
+	golden.Check(t, "testdata/access.jsonl", got)
 	if strings.Contains(got, "hunter2") {
 		t.Error("a line shows a secret")
 	}

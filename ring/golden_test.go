@@ -2,7 +2,6 @@ package ring_test
 
 import (
 	"bytes"
-	"flag"
 	"fmt"
 	"hash/fnv"
 	"os"
@@ -11,10 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ringmod/ringmod/internal/testing/golden"
 	"github.com/ringmod/ringmod/ring"
 )
-
-var update = flag.Bool("update", false, "rewrite testdata from what the code does; a changed placement strands every copy in every cluster")
 
 // Each file in testdata is a list of commands that share one member table. A command's first line
 // has its name and options, and further lines are its input. The expected output follows after
@@ -32,13 +30,8 @@ func TestPlacementMatchesGoldenFiles(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := runScript(t, string(data))
-			if *update {
-				if err := os.WriteFile(file, []byte(got), 0o666); err != nil {
-					t.Fatal(err)
-				}
-			} else if want := string(data); got != want {
-				t.Errorf("%s: got\n%s\nwant\n%s", file, got, want)
+			if !golden.Check(t, file, runScript(t, string(data))) {
+				t.Log("Update only to add cases: a changed placement strands every copy in every cluster.")
 			}
 		})
 	}

@@ -17,11 +17,10 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
+	"github.com/ringmod/ringmod/internal/testing/golden"
 )
 
-// TestGeneratedTables checks that the generated sections of the manual are up to date. With
-// WRITE_DOCS=1, it rewrites them.
-func TestGeneratedTables(t *testing.T) {
+func TestGeneratedSectionsOfTheManualAreCurrent(t *testing.T) {
 	t.Parallel()
 	for _, section := range []struct{ page, name, text string }{
 		{"docs/reference/configuration.md", "settings", settingsTable()},
@@ -37,18 +36,11 @@ func TestGeneratedTables(t *testing.T) {
 		}
 		marker := "<!-- generated: " + section.name + " -->\n\n"
 		before, rest, hasStart := strings.Cut(string(page), marker)
-		old, after, hasEnd := strings.Cut(rest, "\n<!-- end -->")
-		switch {
-		case !hasStart || !hasEnd:
-			t.Errorf("%s has no markers for the %s section", section.page, section.name)
-		case old == section.text:
-		case os.Getenv("WRITE_DOCS") == "":
-			t.Errorf("the %s section of %s is out of date: run make generate", section.name, section.page)
-		default:
-			if err := os.WriteFile(file, []byte(before+marker+section.text+"\n<!-- end -->"+after), 0o644); err != nil {
-				t.Fatal(err)
-			}
+		_, after, hasEnd := strings.Cut(rest, "\n<!-- end -->")
+		if !hasStart || !hasEnd {
+			t.Fatalf("%s has no markers for the %s section", section.page, section.name)
 		}
+		golden.Check(t, file, before+marker+section.text+"\n<!-- end -->"+after)
 	}
 }
 

@@ -1,7 +1,6 @@
 package compat
 
 import (
-	"flag"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -16,6 +15,8 @@ import (
 	"testing"
 
 	"golang.org/x/tools/go/packages"
+
+	"github.com/ringmod/ringmod/internal/testing/golden"
 )
 
 const module = "github.com/ringmod/ringmod"
@@ -28,37 +29,14 @@ func TestReleasedGoAPIIsStillExported(t *testing.T) {
 	wantAll(t, "exported identifiers", exportedBelow(t, "../..").lines, exportedBelow(t, source).lines)
 }
 
-var updateAPI = flag.Bool("update-api", false, "rewrite "+apiFile)
-
 // apiFile lists the public Go API, one identifier per line, so that every change to it shows up in review.
 const apiFile = "testdata/api.txt"
 
 func TestPublicAPIMatchesItsListing(t *testing.T) {
 	t.Parallel()
 	exported := exportedBelow(t, "../..").listing()
-	text, err := os.ReadFile(apiFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	listed := names{}
-	for line := range strings.Lines(string(text)) {
-		listed[strings.TrimSpace(line)] = true
-	}
-	if *updateAPI {
-		listed = exported
-		if err := os.WriteFile(apiFile, []byte(strings.Join(slices.Sorted(maps.Keys(listed)), "\n")+"\n"), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if added := listed.missing(exported); len(added) > 0 {
-		t.Errorf("the public API has additions that are not in test/compat/%s:\n+ %s\n"+
-			"Released identifiers can never be removed. Move them under internal/ if that needs no workaround, "+
-			"and otherwise run 'make api'.", apiFile, strings.Join(added, "\n+ "))
-	}
-	if removed := exported.missing(listed); len(removed) > 0 {
-		t.Errorf("identifiers in test/compat/%s were removed or changed:\n- %s\n"+
-			"Restore them. If they were never released ('make compat' checks this), run 'make api'.",
-			apiFile, strings.Join(removed, "\n- "))
+	if !golden.Check(t, apiFile, strings.Join(slices.Sorted(maps.Keys(exported)), "\n")+"\n") {
+		t.Log("Released identifiers can never be removed or changed; 'make compat' checks this. Move additions under internal/ if that needs no workaround.")
 	}
 }
 

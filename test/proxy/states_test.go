@@ -1,8 +1,6 @@
 package proxy
 
 import (
-	"errors"
-	"flag"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -14,13 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/testing/golden"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
-
-var updateStates = flag.Bool("update-states", false, "write what developers see into testdata/states")
 
 // upstreamState is a condition of the upstream, and its expected effect.
 type upstreamState struct {
@@ -129,27 +126,20 @@ func TestUpstreamStatesProduceTheExpectedOutputAndFallback(t *testing.T) {
 	}
 }
 
-// compare checks the given output against the state's golden file. With -update-states, it rewrites
-// the file instead.
+// compare checks the given output against the state's golden file.
 func (s upstreamState) compare(t *testing.T, seen string) {
 	t.Helper()
 	name := filepath.Join("testdata", "states", strings.ReplaceAll(s.name, " ", "-")+".txt")
-	if *updateStates {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(seen), 0o600)); err != nil {
-			t.Fatal(err)
+	if testing.Short() { // only the last command has run, so take the output of the others from the file
+		want, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatalf("%v: create it with -update and without -short", err)
 		}
-		return
+		command, _, _ := strings.Cut(seen, "\n")
+		others, _, _ := strings.Cut(string(want), command+"\n")
+		seen = others + seen
 	}
-	want, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	// With -short, only the last command runs, so skip the part of the golden file before the first
-	// command that ran.
-	command, _, _ := strings.Cut(seen, "\n")
-	if _, rest, _ := strings.Cut(string(want), command+"\n"); seen != command+"\n"+rest {
-		t.Errorf("developers see:\n%s\nwant (go test -run UpstreamStates -update-states ./test/proxy writes it):\n%s", seen, want)
-	}
+	golden.Check(t, name, seen)
 }
 
 // run runs the command against new servers and returns its normalized output.

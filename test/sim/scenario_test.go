@@ -1,10 +1,8 @@
 package sim
 
 import (
-	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -13,11 +11,10 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/testing/golden"
 	"github.com/ringmod/ringmod/node/member/membertest"
 	"github.com/ringmod/ringmod/ring"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden transcripts in testdata")
 
 // scenario is a scripted run. Its transcript may be compared with a golden file, so it must contain
 // only deterministic output.
@@ -43,21 +40,7 @@ func runScenario(t *testing.T, name string, f func(s *scenario)) {
 		for _, violation := range slices.Concat(w.shutdown(), w.journal.check()) {
 			t.Error(violation)
 		}
-		path := filepath.Join("testdata", name+".txt")
-		got := strings.Join(s.lines, "\n") + "\n"
-		if *update {
-			_ = os.MkdirAll("testdata", 0o755)
-			if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-				t.Fatal(err)
-			}
-		}
-		want, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got != string(want) {
-			t.Errorf("got:\n%s\nwant:\n%s", got, want)
-		}
+		golden.Check(t, filepath.Join("testdata", name+".txt"), strings.Join(s.lines, "\n")+"\n")
 		if t.Failed() && *logs {
 			for _, id := range w.order {
 				t.Logf("log of %s:\n%s", id, w.machines[id].logs)

@@ -1,7 +1,6 @@
 package health_test
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -34,8 +33,14 @@ func TestEachProblemYieldsExactlyOneReason(t *testing.T) {
 			t.Errorf("%s: got %q, %v", state.Name, codes, h.GetVerdict())
 		}
 	}
-	if !slices.Equal(seen, health.Codes()) {
-		t.Errorf("got the reasons %q, want each once: %q", seen, health.Codes())
+	codes := health.Codes()
+	for i, code := range codes {
+		if i >= len(seen) || seen[i] != code {
+			t.Fatalf("%s needs an example in healthtest/problems.go, at the same position as in reasons.go", code)
+		}
+	}
+	if extra := seen[len(codes):]; len(extra) > 0 {
+		t.Errorf("healthtest/problems.go has surplus examples: %q", extra)
 	}
 }
 

@@ -3,8 +3,6 @@ package admincmd
 import (
 	"bytes"
 	"encoding/json"
-	"flag"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -17,11 +15,10 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/testing/golden"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden files in testdata")
 
 func TestStatusAndExplainOutputMatchesGoldenFiles(t *testing.T) {
 	t.Parallel()
@@ -46,14 +43,8 @@ func TestStatusAndExplainOutputMatchesGoldenFiles(t *testing.T) {
 					t.Errorf("%d columns: %s", n, line)
 				}
 			}
-			if *update {
-				want.Data = []byte(got)
-				if err := os.WriteFile(file, txtar.Format(archive), 0o666); err != nil {
-					t.Fatal(err)
-				}
-			} else if got != string(want.Data) {
-				t.Errorf("%s (go test -update writes it): got\n%s\nwant\n%s", file, got, want.Data)
-			}
+			want.Data = []byte(got)
+			golden.Check(t, file, string(txtar.Format(archive)))
 		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
+	"github.com/ringmod/ringmod/internal/testing/golden"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -69,5 +70,5 @@ func TestKeysInTheStatusMatchGoldenFile(t *testing.T) {
 		}
 		archive.Files = append(archive.Files, txtar.File{Name: test.name, Data: out.Bytes()})
 	}
-	checkGolden(t, "testdata/troubles/keys.txtar", archive)
+	golden.Check(t, "testdata/troubles/keys.txtar", string(txtar.Format(archive)))
 }

@@ -2,7 +2,6 @@ package admincmd
 
 import (
 	"bytes"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
+	"github.com/ringmod/ringmod/internal/testing/golden"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -39,21 +39,7 @@ func TestStatusOutputForEachHealthProblemMatchesGoldenFile(t *testing.T) {
 			}
 		}
 	}
-	checkGolden(t, "testdata/troubles/status.txtar", archive)
-}
-
-func checkGolden(t *testing.T, file string, archive *txtar.Archive) {
-	t.Helper()
-	got := txtar.Format(archive)
-	if *update {
-		if err := os.WriteFile(file, got, 0o666); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(file)
-	if err != nil || !bytes.Equal(got, want) {
-		t.Errorf("%s (go test -update writes it): %v, got\n%s", file, err, got)
-	}
+	golden.Check(t, "testdata/troubles/status.txtar", string(txtar.Format(archive)))
 }
 
 func TestStatusExcludesADepartedNodeFromTheMemberCount(t *testing.T) {
