@@ -192,8 +192,11 @@ func TestCommandLinesInDocsHaveValidFlagsAndArguments(t *testing.T) {
 	const shell = `PATH=/nowhere
 ringmod() { printf '%s\0' "$@" $'\1' >&3; } # no newline: bash would write it in two, and others run behind &
 go() { case "$1 $2" in 'run ./cmd/ringmod') ringmod "${@:3}"; esac; }
-command_not_found_handle() { :; }
+# Any other word may be a command. The bash 3.2 of macOS has no command_not_found_handle.
+for word; do type -t "$word" >/dev/null || eval "$word() { :; }"; done
+set --
 `
+	word := regexp.MustCompile(`[A-Za-z][\w.-]*`)
 	all := pages(t)
 	for _, cmd := range rootCommand().Commands() {
 		all["the examples of --help"] += "```sh\n" + unindent(cmd.Example) + "\n```\n"
@@ -210,7 +213,8 @@ command_not_found_handle() { :; }
 			t.Fatal(err)
 		}
 		defer calls.Close()
-		cmd := exec.CommandContext(t.Context(), "bash", "-u", "-c", script.String())
+		cmd := exec.CommandContext(t.Context(), "bash", "-u", "-c", script.String(), "bash")
+		cmd.Args = append(cmd.Args, word.FindAllString(script.String(), -1)...)
 		cmd.Dir, cmd.ExtraFiles = dir, []*os.File{calls}
 		if out, err := cmd.CombinedOutput(); err != nil || bytes.Contains(out, []byte("bash: ")) {
 			t.Errorf("%s: bash cannot run the shell blocks: %v\n%s", name, err, out)

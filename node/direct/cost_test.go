@@ -83,6 +83,7 @@ func TestQueriesThatTagsDecideFetchNoHistory(t *testing.T) {
 
 func TestOneBranchGivesTheAnswerOfTheGoCommand(t *testing.T) {
 	t.Parallel()
+	needGoToTrustTheServer(t)
 	h := newHost(t)
 	h.repo.Git("checkout", "-qb", "release")
 	h.buryBallast()

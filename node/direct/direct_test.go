@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -339,6 +340,10 @@ func TestCancellationKillsTheCommandAndItsChildren(t *testing.T) {
 
 // alive reports whether a process exists and is not a zombie.
 func alive(pid string) bool {
+	if runtime.GOOS != "linux" {
+		state, err := exec.Command("ps", "-o", "stat=", "-p", pid).Output()
+		return err == nil && !strings.Contains(string(state), "Z")
+	}
 	data, err := os.ReadFile("/proc/" + pid + "/stat")
 	_, state, _ := strings.Cut(string(data), ") ")
 	return err == nil && !strings.HasPrefix(state, "Z")

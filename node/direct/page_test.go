@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -28,6 +29,14 @@ func html(body string) http.HandlerFunc { return page(http.StatusOK, "text/html;
 
 func redirectTo(url string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, url, http.StatusFound) }
+}
+
+// needGoToTrustTheServer skips a test in which the go command requests a page from a gitserver.
+func needGoToTrustTheServer(t *testing.T) {
+	t.Helper()
+	if runtime.GOOS == "darwin" {
+		t.Skip("the go command ignores SSL_CERT_FILE on macOS")
+	}
 }
 
 // goListOrigin returns the Origin that the real go command reports for version, which has the form
@@ -59,6 +68,7 @@ func originOf(t *testing.T, data []byte) json.RawMessage {
 // when it looks for a package's module, and any other error would stop the search.
 func TestFetchInterpretsGoImportPagesAsTheGoCommandDoes(t *testing.T) {
 	t.Parallel()
+	needGoToTrustTheServer(t)
 	const (
 		lib, deep      = vanityLib + "@v1.0.0", "go.example.com/deep"
 		tag            = `<meta name="go-import" content="go.example.com/lib git https://code.example.com/lib.git">`

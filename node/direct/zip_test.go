@@ -215,6 +215,10 @@ func TestZipIsBuiltFromASHA256GitRepository(t *testing.T) {
 func TestZipOfAModuleWithInvalidFilesIsReportedAsNotFound(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
+	// The invalid files exist only in git's index, because the file system may ignore case.
+	r.git("config", "core.ignoreCase", "false")
+	r.commit(map[string]string{"a.go": "package a\n"})
+	blob := filepath.Join(t.TempDir(), "blob")
 	for i, test := range []struct{ file, content, want string }{
 		{"a:b.go", "package a\n", "a:b.go"},
 		{"aux.go", "package a\n", "aux.go"},
@@ -223,7 +227,12 @@ func TestZipOfAModuleWithInvalidFilesIsReportedAsNotFound(t *testing.T) {
 		{"LICENSE", strings.Repeat("no\n", 6<<20), "LICENSE file too large"},
 	} {
 		version := fmt.Sprintf("v1.%d.0", i)
-		r.commit(map[string]string{"a.go": "package a\n", test.file: test.content}, version)
+		if err := os.WriteFile(blob, []byte(test.content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		r.git("update-index", "--add", "--cacheinfo", "100644", r.git("hash-object", "-w", blob), test.file)
+		r.git("commit", "-q", "-m", "an invalid file")
+		r.git("tag", version)
 		d, dir := newDirect(t, r, nil)
 		_, err := fetch(t, d, repo+"/@v/"+version+".zip")
 		if cacheapi.ReasonOf(err) != cacheapi.NotFound || !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "\n") {
@@ -233,8 +242,5 @@ func TestZipOfAModuleWithInvalidFilesIsReportedAsNotFound(t *testing.T) {
 			t.Errorf("%s: left behind: %v, %v", test.file, left, err)
 		}
 		r.git("rm", "-q", "--cached", test.file)
-		if err := os.Remove(filepath.Join(r.dir, test.file)); err != nil {
-			t.Fatal(err)
-		}
 	}
 }

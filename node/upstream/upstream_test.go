@@ -2,6 +2,8 @@ package upstream_test
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"io"
 	"log/slog"
@@ -254,7 +256,8 @@ func TestTransportFailuresHaveDescriptiveErrors(t *testing.T) {
 		"speaks something else":   "malformed HTTP",
 	}
 	for _, b := range upstreamtest.Broken(t) {
-		c := client(t, upstream.Config{List: b.URL, Dial: b.Dial})
+		// The empty pool bypasses the verifier of macOS, which has errors of its own.
+		c := client(t, upstream.Config{List: b.URL, Dial: b.Dial, TLS: &tls.Config{RootCAs: x509.NewCertPool()}})
 		_, err := read(t, c, mod)
 		want, ok := texts[b.Name]
 		if !ok {
