@@ -1,8 +1,8 @@
 # Development and CI tasks; run `make help` for a list. Requires go and make.
 # Tools are built at the versions pinned below. Missing system packages are
 # installed with apt-get when running as root (.ci/need).
-SHELL := bash
-.SHELLFLAGS := -eu -o pipefail -c
+# The options are part of SHELL because macOS has GNU make 3.81, which ignores .SHELLFLAGS.
+SHELL := /usr/bin/env bash -eu -o pipefail
 .DELETE_ON_ERROR:
 MAKEFLAGS += --warn-undefined-variables --no-builtin-rules --no-print-directory
 .DEFAULT_GOAL := all
@@ -11,7 +11,9 @@ BIN := .tmp/bin
 # Under the name default.pgo, the profile would make go run compile every package again after go test.
 PROFILE := cmd/ringmod/release.pgo
 # Duration of each fuzz target.
-FUZZTIME ?= 30s
+FUZZTIME ?= 1m
+# Whether the fuzz targets and the most expensive simulations are spread over the days of the week.
+ROTATE ?= true
 # Duration and seed of `make chaos`. The default seed is random.
 CHAOSTIME ?= 2m
 CHAOSSEED ?=
@@ -32,7 +34,7 @@ need-prometheus = .ci/need promtool prometheus || [[ $${CI:-} != true ]]
 
 .PHONY: help
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "%-16s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "%-23s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 .PHONY: all
 all: build test lint ## build, test and lint (the default)
@@ -146,21 +148,26 @@ precompile: ## fill the build cache for compat and race-short
 
 # The long suites measure latency and memory, which the race detector would distort. The parts can run separately.
 LONG = go test -count=1 -vet=off -timeout 120m -skip '^TestReal'
-.PHONY: test-long test-long-unit test-long-system test-long-sim
-test-long: test-long-unit test-long-system test-long-sim ## run all tests, including the long suites; needs no network
+.PHONY: test-long test-long-unit test-long-system test-long-sim test-long-differential
+test-long: test-long-unit test-long-system test-long-sim test-long-differential ## run all tests, including the long suites; needs no network
 
 test-long-unit: $(BIN)/versitygw ## the part of test-long for the packages without a target of their own
-	$(LONG) $$(echo "$(OTHERS)" | grep -vE '/test/(compat|gitea|kubernetes|release|sim)$$')
+	$(LONG) $$(echo "$(OTHERS)" | grep -vE '/test/(compat|differential|gitea|kubernetes|release|sim)$$')
 
 test-long-system: $(SYSTEM_TOOLS) $(BIN)/versitygw $(BIN)/pkgsite ## the system tests of test-long, one package at a time
 	$(need-system)
 	@.ci/need mkfs.xfs xfsprogs
 	$(LONG) -p 1 $(addprefix ./,$(SYSTEM))
 
-test-long-sim: ## the simulator's part of test-long, with a few seeds under the race detector
+test-long-sim: ## the simulator's part of test-long, with one seed under the race detector
 	@.ci/need gcc gcc libc6-dev
-	$(LONG) -timeout 240m ./test/sim
-	$(RACE) -count=1 -timeout 120m -cpu 1 ./test/sim -seeds 3
+	status=0; \
+	$(LONG) -timeout 240m -v ./test/sim -rotate=$(ROTATE) || status=$$?; \
+	$(RACE) -count=1 -timeout 120m -cpu 1 -v ./test/sim -rotate=$(ROTATE) -seeds 1 || status=$$?; \
+	exit $$status
+
+test-long-differential: ## the part of test-long that compares ringmod with GOPROXY=direct
+	$(LONG) -v ./test/differential
 
 # The browser is CHROMIUM, or else chromium on PATH.
 CHROMIUM ?= chromium
@@ -217,8 +224,8 @@ chaos: ## inject random faults into a real cluster for CHAOSTIME (default 2m); n
 	CHAOSTIME=$(CHAOSTIME) CHAOSSEED=$(CHAOSSEED) go test -count=1 -v -timeout 0 -run '^TestGuaranteesHoldUnderRandomFaults$$' ./test/chaos
 
 .PHONY: fuzz
-fuzz: ## run each fuzz target for FUZZTIME (default 30s)
-	@.ci/fuzz $(FUZZTIME)
+fuzz: ## run today's fuzz targets, or all with ROTATE=false, for FUZZTIME each (default 1m)
+	@.ci/fuzz $(FUZZTIME) $(ROTATE)
 
 .PHONY: bench
 bench: ## run the ring benchmarks, then compare ringmod with nginx
@@ -259,11 +266,16 @@ fmt: $(BIN)/golangci-lint $(BIN)/buf ## format Go and proto files
 	cd test/browser && '$(CURDIR)/$(BIN)/golangci-lint' fmt
 	$(BIN)/buf format -w
 
+# It omits the golden files that record a contract: placement, the public API, the access log and the scenarios.
+.PHONY: docs
+docs: ## update the generated sections of the manual and the expected output of ringmod status; needs only Go
+	go test -vet=off -run '^TestGeneratedSections|MatchesGolden|MatchGolden' ./cmd/ringmod ./cmd/ringmod/internal/admincmd -update
+
 .PHONY: generate
 generate: $(BIN)/buf $(BIN)/protoc-gen-go $(BIN)/protoc-gen-go-grpc $(BIN)/helm ## generate the protobuf code, Kubernetes manifests and documentation tables
 	$(BIN)/buf generate
 	@.ci/manifests $(BIN)/helm
-	WRITE_DOCS=1 go test -count=1 -vet=off -run '^TestGeneratedTables$$' ./cmd/ringmod
+	$(MAKE) docs
 
 .PHONY: checkgenerate
 checkgenerate: generate ## fail if generated files in proto/ or deploy/ are out of date
@@ -285,7 +297,7 @@ compat: $(BIN)/buf ## check backward compatibility with the latest release
 
 .PHONY: api
 api: ## update the listing of the public Go API
-	go test -count=1 -vet=off -run '^TestPublicAPIMatchesItsListing$$' ./test/compat -update-api
+	go test -count=1 -vet=off -run '^TestPublicAPIMatchesItsListing$$' ./test/compat -update
 
 .PHONY: breaking
 breaking: $(BIN)/buf ## check only the proto files for breaking changes

@@ -29,6 +29,22 @@ jobs:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false} # make compat builds earlier releases
       - uses: ./.github/actions/setup
+      - if: matrix.target == 'fuzz'
+        uses: actions/cache/restore@v4
+        with:
+          path: ~/.cache/go-build/fuzz
+          key: fuzz-corpus-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: fuzz-corpus-
       - run: .ci/nightly "$TARGET"
         env:
           TARGET: ${{ matrix.target }}
+      - if: always() && matrix.target == 'fuzz'
+        uses: actions/cache/save@v4
+        with:
+          path: ~/.cache/go-build/fuzz
+          key: fuzz-corpus-${{ github.run_id }}-${{ github.run_attempt }}
+      - if: failure() && matrix.target == 'fuzz'
+        uses: actions/upload-artifact@v4
+        with:
+          name: fuzz-inputs-${{ github.run_attempt }}
+          path: '**/testdata/fuzz'

@@ -1,12 +1,11 @@
 package differential
 
 import (
-	"cmp"
-	"fmt"
 	"testing"
 	"time"
 
 	"github.com/ringmod/ringmod/test/harness/gitserver"
+	"github.com/ringmod/ringmod/test/internal/seeds"
 )
 
 // conditions and vendors have coprime lengths, so that consecutive seeds cover all pairs.
@@ -27,19 +26,12 @@ var conditions = []struct {
 
 func TestCommandsMatchDirectOnEachHost(t *testing.T) {
 	t.Parallel()
-	count := uint64(len(vendors) * len(conditions))
-	if testing.Short() {
-		count = 1
-	}
-	for i := range cmp.Or(*seeds, count) {
-		seed := *first + i
+	seeds.Run(t, seeds.Select(t, 1, 15), func(t *testing.T, seed uint64) {
+		t.Helper()
 		c := conditions[seed%uint64(len(conditions))]
-		t.Run(fmt.Sprintf("%d-%v-%s", seed, chooseHost(seed).vendor, c.name), func(t *testing.T) {
-			t.Parallel()
-			t.Logf("repeat with -run EachHost -first %d -seeds 1", seed)
-			c.play(newTrial(t, seed))
-		})
-	}
+		t.Logf("%v, %s", chooseHost(seed).vendor, c.name)
+		c.play(newTrial(t, seed))
+	})
 }
 
 // fill runs the commands of a first day, starting with those that need no history. It returns the files for @latest.

@@ -1,7 +1,6 @@
 package differential
 
 import (
-	"cmp"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -14,14 +13,11 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/seeds"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-var (
-	seeds  = flag.Uint64("seeds", 0, "number of seeds to run; 0 = 20, or a few fixed seeds with -short")
-	first  = flag.Uint64("first", 1, "the first seed")
-	binary = flag.String("binary", "", "ringmod binary to test (default: build one)")
-)
+var binary = flag.String("binary", "", "ringmod binary to test (default: build one)")
 
 // batchSize is the number of seeds that share ringmod processes and go commands.
 const batchSize = 10
@@ -30,25 +26,20 @@ func TestMain(m *testing.M) { systest.Main(m) }
 
 func TestRingmodSelectsWhatDirectSelects(t *testing.T) {
 	t.Parallel()
-	// +incompatible with (2) and without (9) a go.mod, a go-import subdirectory (4), and
-	// self-retractions that leave an older release (9) or no tagged version (6).
-	all := []uint64{2, 4, 6, 9}
-	if *seeds > 0 || !testing.Short() {
-		all = nil
-		for i := range cmp.Or(*seeds, 20) {
-			all = append(all, *first+i)
-		}
+	all := seeds.Select(t, 1, 20)
+	if testing.Short() && !seeds.Explicit() {
+		// +incompatible with (2) and without (9) a go.mod, a go-import subdirectory (4), and
+		// self-retractions that leave an older release (9) or no tagged version (6).
+		all = append(all, 2, 4, 6, 9)
 	}
-	for seeds := range slices.Chunk(all, batchSize) {
-		t.Run(fmt.Sprintf("%d-%d", seeds[0], seeds[len(seeds)-1]), func(t *testing.T) {
-			t.Parallel()
-			b := newBatch(t, seeds)
-			var modes sync.WaitGroup
-			modes.Go(func() { t.Run("bundle", b.testBundle) })
-			modes.Go(func() { t.Run("archive", b.testArchive) })
-			modes.Wait()
-		})
-	}
+	seeds.RunBatches(t, all, batchSize, func(t *testing.T, batch []uint64) {
+		t.Helper()
+		b := newBatch(t, batch)
+		var modes sync.WaitGroup
+		modes.Go(func() { t.Run("bundle", b.testBundle) })
+		modes.Go(func() { t.Run("archive", b.testArchive) })
+		modes.Wait()
+	})
 }
 
 // batch is a set of repositories and their outcomes with GOPROXY=direct.
@@ -61,13 +52,13 @@ type batch struct {
 	downloaded []string // old and selected versions
 }
 
-func newBatch(t *testing.T, seeds []uint64) *batch {
+func newBatch(t *testing.T, all []uint64) *batch {
 	t.Helper()
 	b := &batch{binary: *binary}
 	if b.binary == "" {
 		b.binary = harness.Binary(t)
 	}
-	for _, seed := range seeds {
+	for _, seed := range all {
 		r := generate(seed, vanityHost)
 		b.repos = append(b.repos, r)
 		for _, m := range r.modules {

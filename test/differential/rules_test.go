@@ -1,7 +1,6 @@
 package differential
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"net/http"
@@ -16,8 +15,10 @@ import (
 	gomodule "golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/seeds"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
@@ -32,36 +33,24 @@ const (
 
 func TestGoSelectsTheBestAllowedVersion(t *testing.T) {
 	t.Parallel()
-	count := uint64(5 * rulesBatchSize)
-	if testing.Short() {
-		count = rulesBatchSize
-	}
-	var all []*history
-	for i := range cmp.Or(*seeds, count) {
-		all = append(all, generateHistory(*first+i))
-	}
-	if testing.Short() && *seeds == 0 {
-		// In these, the highest visible release retracts itself.
-		all[0], all[1] = generateHistory(113), generateHistory(294)
-	}
-	for histories := range slices.Chunk(all, rulesBatchSize) {
-		t.Run(fmt.Sprintf("%d-%d", histories[0].seed, histories[len(histories)-1].seed), func(t *testing.T) {
-			t.Parallel()
-			for _, mode := range []struct{ name, rule, prefix string }{
-				{"rule", "  - modules: \"*\"\n    min-age: 7d\n", ""},
-				{"prefix", "", "/-/age/7d"},
-			} {
-				t.Run(mode.name, func(t *testing.T) {
-					t.Parallel()
-					b := newRulesBatch(t, histories, mode.rule, mode.prefix)
-					b.checkModel()
-					b.checkLatest()
-					b.checkUpgrade()
-					b.checkLeavingDeniedVersions()
-				})
-			}
-		})
-	}
+	all := seeds.Select(t, 58, 118) // with the failed seeds, these fill whole batches
+	seeds.RunBatches(t, all, rulesBatchSize, func(t *testing.T, batch []uint64) {
+		t.Helper()
+		histories := sliceutil.Map(batch, generateHistory)
+		for _, mode := range []struct{ name, rule, prefix string }{
+			{"rule", "  - modules: \"*\"\n    min-age: 7d\n", ""},
+			{"prefix", "", "/-/age/7d"},
+		} {
+			t.Run(mode.name, func(t *testing.T) {
+				t.Parallel()
+				b := newRulesBatch(t, histories, mode.rule, mode.prefix)
+				b.checkModel()
+				b.checkLatest()
+				b.checkUpgrade()
+				b.checkLeavingDeniedVersions()
+			})
+		}
+	})
 }
 
 // rulesBatch is a ringmod with rules in front of generated modules.

@@ -1,7 +1,6 @@
 package differential
 
 import (
-	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/seeds"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
@@ -17,31 +17,23 @@ const timelineEvents = 14
 
 func TestAnswersDependOnlyOnCurrentRefsAndStoredVersions(t *testing.T) {
 	t.Parallel()
-	count := uint64(40)
-	if testing.Short() {
-		count = 3
-	}
-	for i := range cmp.Or(*seeds, count) {
-		seed := *first + i
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Parallel()
-			t.Logf("repeat with -run CurrentRefs -first %d -seeds 1", seed)
-			w := newTimeline(t, seed)
-			events := []func(){
-				w.pushTag, w.pushTag, w.pushCommit, w.pushCommit, w.moveTag, w.moveTag, w.deleteTag, w.deleteTag,
-				w.toggleBranch, w.nestBranch, w.rewriteHistory, w.rewriteHistory, w.replaceVersion, w.togglePurge,
-				w.cutFetch, w.stopDuringFetch, w.stopIdleNode, w.damageRunningNode, w.damageStoppedNode,
-			}
-			for range timelineEvents {
-				w.checkAnything()
-				systest.Pick(w.random, events)()
-			}
-			if seed%20 == 0 {
-				w.moveTagWithoutRefresh()
-			}
-			w.checkStored()
-		})
-	}
+	seeds.Run(t, seeds.Select(t, 3, 20), func(t *testing.T, seed uint64) {
+		t.Helper()
+		w := newTimeline(t, seed)
+		events := []func(){
+			w.pushTag, w.pushTag, w.pushCommit, w.pushCommit, w.moveTag, w.moveTag, w.deleteTag, w.deleteTag,
+			w.toggleBranch, w.nestBranch, w.rewriteHistory, w.rewriteHistory, w.replaceVersion, w.togglePurge,
+			w.cutFetch, w.stopDuringFetch, w.stopIdleNode, w.damageRunningNode, w.damageStoppedNode,
+		}
+		for range timelineEvents {
+			w.checkAnything()
+			systest.Pick(w.random, events)()
+		}
+		if seed%20 == 0 {
+			w.moveTagWithoutRefresh()
+		}
+		w.checkStored()
+	})
 }
 
 // timeline is one seed's repository and cluster, with a model of what the cluster has stored.

@@ -328,6 +328,7 @@ func (w *ageWorld) finish(want string) {
 // The test checks the invariants G1 to G4 of the package documentation.
 func TestSeedsSatisfyTheAgeInvariants(t *testing.T) {
 	t.Parallel()
+	weeklyIfRaced(t, time.Thursday)
 	runAgeSeeds(t, runAgeSeed)
 }
 
@@ -345,7 +346,7 @@ func TestSeedsKeepAndStartAgesThatNobodyRequested(t *testing.T) {
 
 func runAgeSeeds(t *testing.T, run func(t *testing.T, seed uint64)) {
 	t.Helper()
-	eachSeedOf(t, 2, 20, func(t *testing.T, seed uint64) {
+	eachSeedOf(t, 2, 3, func(t *testing.T, seed uint64) {
 		t.Helper()
 		synctest.Test(t, func(t *testing.T) { run(t, seed) })
 	})

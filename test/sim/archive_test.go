@@ -25,12 +25,3 @@ func runArchiveSeed(t *testing.T, seed uint64) {
 		printLogs(t, w.World)
 	})
 }
-
-// With this seed, a gateway caches a version list from a node that then loses its disk.
-func TestListIncludesAVersionPublishedAfterAGatewayCachedTheList(t *testing.T) {
-	t.Parallel()
-	if testing.Short() && raced {
-		t.Skip("too slow with the race detector")
-	}
-	runArchiveSeed(t, 7142)
-}

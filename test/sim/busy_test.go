@@ -34,23 +34,25 @@ func TestBusyDayFailsNoRequestAndKeepsTheLimits(t *testing.T) { //nolint:paralle
 	}
 	for _, row := range []struct {
 		name           string
+		day            time.Weekday
 		cluster        busyCluster
 		restart, short bool
 	}{
-		{name: "1-steady", cluster: busyCluster{nodes: 1, regions: 1}, short: true},
-		{name: "1-restart", cluster: busyCluster{nodes: 1, regions: 1}, restart: true},
-		{name: "3-steady", cluster: busyCluster{nodes: 3, regions: 1}},
-		{name: "3-restart", cluster: busyCluster{nodes: 3, regions: 1}, restart: true, short: true},
-		{name: "6-steady", cluster: busyCluster{nodes: 6, regions: 2}},
-		{name: "6-restart", cluster: busyCluster{nodes: 6, regions: 2}, restart: true},
-		{name: "6-limited", cluster: busyCluster{nodes: 6, regions: 2, hostRequests: 24, hostRate: 30}, short: true},
-		{name: "30-steady", cluster: busyCluster{nodes: 30, regions: 1}},
-		{name: "30-restart", cluster: busyCluster{nodes: 30, regions: 1}, restart: true},
+		{name: "1-steady", day: time.Monday, cluster: busyCluster{nodes: 1, regions: 1}, short: true},
+		{name: "1-restart", day: time.Tuesday, cluster: busyCluster{nodes: 1, regions: 1}, restart: true},
+		{name: "3-steady", day: time.Wednesday, cluster: busyCluster{nodes: 3, regions: 1}},
+		{name: "3-restart", day: time.Thursday, cluster: busyCluster{nodes: 3, regions: 1}, restart: true, short: true},
+		{name: "6-steady", day: time.Monday, cluster: busyCluster{nodes: 6, regions: 2}},
+		{name: "6-restart", day: time.Tuesday, cluster: busyCluster{nodes: 6, regions: 2}, restart: true},
+		{name: "6-limited", day: time.Wednesday, cluster: busyCluster{nodes: 6, regions: 2, hostRequests: 24, hostRate: 30}, short: true},
+		{name: "30-steady", day: time.Saturday, cluster: busyCluster{nodes: 30, regions: 1}},
+		{name: "30-restart", day: time.Sunday, cluster: busyCluster{nodes: 30, regions: 1}, restart: true},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if testing.Short() && !row.short {
 				t.Skip("slow; run by make test-long")
 			}
+			weekly(t, row.day)
 			synctest.Test(t, func(t *testing.T) { runBusyDay(t, row.cluster, busyDay(), row.restart) })
 		})
 	}
@@ -75,6 +77,7 @@ func TestMoreNodesFetchMoreFromASlowProxy(t *testing.T) { //nolint:paralleltest 
 	if raced || testing.Short() {
 		t.Skip("slow; run by make test-long")
 	}
+	weekly(t, time.Thursday)
 	day := busyDay()
 	day.PublicOnly = true
 	missesPerSecond := func(nodes int) (rate float64) {

@@ -14,6 +14,8 @@
 //
 //	go test ./test/sim -run TestSeedsSatisfyTheCoreInvariants -first 17 -seeds 1 -count 20 -logs
 //
+// Package test/internal/seeds selects the seeds, and lists those that once failed.
+//
 // A failing seed prints its plan. The initial cache contents are written directly to the nodes'
 // disks.
 //
@@ -120,7 +122,7 @@
 // while their seeds or all nodes are unreachable. Regions are added, retired and lost, versions are
 // imported in one region, upstream deletes a tag, and a third of the plans set fetch modes:
 //
-//	go test ./test/sim -run TestSeedsSatisfyTheRegion -first 1 -seeds 300
+//	go test ./test/sim -run TestSeedsSatisfyTheRegion -seeds 300
 //
 // The invariants above apply, with three changes to I3. The fetches of a region with --fetch local
 // are counted separately. While a route has a fault and for 3 min afterwards, each region may fetch
@@ -161,7 +163,7 @@
 // responds slowly, loses write responses, refuses deletes, truncates objects, and looks empty like
 // an unmounted directory. A failing seed prints its plan and timeline:
 //
-//	go test ./test/sim -run TestSeedsSatisfyTheArchive -first 1 -seeds 300
+//	go test ./test/sim -run TestSeedsSatisfyTheArchive -seeds 300
 //
 // A ledger records the contents of upstream and the archive and every response. It must satisfy
 // these invariants, in which "stable" means that all members have been able to reach each other and
@@ -208,7 +210,7 @@
 // directory is added by restarting the nodes. Meanwhile, gateways and nodes are asked for findings,
 // users, the versions in use and rule decisions:
 //
-//	go test ./test/sim -run TestSeedsSatisfyTheCoverage -first 1 -seeds 300
+//	go test ./test/sim -run TestSeedsSatisfyTheCoverage -seeds 300
 //
 // The answers are compared with a model that knows every download and record (coverageModel). The
 // cluster is "calm" while all members run, agree on membership and are connected.

@@ -257,6 +257,7 @@ func (w *grownWorld) rowsRead() map[string]int64 {
 
 func TestRowsReadByQuestionsAndBackgroundWorkDoNotGrowWithTheStore(t *testing.T) {
 	t.Parallel()
+	weeklyIfRaced(t, time.Wednesday)
 	const few, many = 2200, 6200
 	var small, large map[string]int64
 	withGrownWorld(t, few, func(w *grownWorld) { small = w.rowsRead() })
@@ -310,6 +311,7 @@ func (w *grownWorld) wantAnswers(when string, since time.Time) {
 
 func TestLargeStoreAnswersCorrectlyAfterRestartsRestoresAndARollback(t *testing.T) {
 	t.Parallel()
+	weeklyIfRaced(t, time.Monday)
 	withGrownWorld(t, 2200, func(w *grownWorld) {
 		since, n1, backup := time.Now(), w.machines["n1"], filepath.Join(w.dir, "backup")
 		w.wantAnswers("at first", since)

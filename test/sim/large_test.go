@@ -13,7 +13,9 @@ import (
 
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/sys/sysmem"
+	"github.com/ringmod/ringmod/internal/testing/rerun"
 	"github.com/ringmod/ringmod/ring"
+	"github.com/ringmod/ringmod/test/internal/seeds"
 )
 
 var largeNodes = flag.Int("nodes", 75, "number of nodes in TestLargeClusterConvergesAndIdlesCheaply, from 10 to 250")
@@ -28,7 +30,7 @@ func TestSeedsConvergeCheaplyAfterAMassJoin(t *testing.T) {
 	if raced {
 		t.Skip("too slow with the race detector")
 	}
-	eachSeedOf(t, 1, 3, func(t *testing.T, seed uint64) {
+	eachSeedOf(t, 1, 1, func(t *testing.T, seed uint64) {
 		t.Helper()
 		synctest.Test(t, func(t *testing.T) { runMassJoin(t, seed, 25) })
 	})
@@ -39,10 +41,13 @@ func TestLargeClusterConvergesAndIdlesCheaply(t *testing.T) { //nolint:parallelt
 	if raced || testing.Short() {
 		t.Skip("takes minutes; run by make test-long")
 	}
+	weekly(t, time.Friday)
 	if total := sysmem.Total(os.DirFS("/")); total > 0 {
 		defer debug.SetMemoryLimit(debug.SetMemoryLimit(total / 4 * 3))
 	}
-	synctest.Test(t, func(t *testing.T) { runMassJoin(t, *first, *largeNodes) })
+	seed := seeds.Select(t, 1, 1)[0]
+	t.Logf("repeat with: %s -timeout 0 -first %d -nodes %d", rerun.Command(t), seed, *largeNodes)
+	synctest.Test(t, func(t *testing.T) { runMassJoin(t, seed, *largeNodes) })
 }
 
 // largeWorld is a cluster with every feature in use, whose costs are metered.

@@ -75,6 +75,7 @@ func (w *statusWorld) rotateWithout(missed *machine, steps int) {
 
 func TestGatewayThatMissedARotationIsNamedAndStopsServing(t *testing.T) {
 	t.Parallel()
+	weeklyIfRaced(t, time.Tuesday)
 	for steps := range 2 {
 		runStatusWorld(t, 1, func(w *statusWorld) {
 			w.startCluster(2)

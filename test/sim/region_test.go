@@ -11,12 +11,6 @@ func TestSeedsSatisfyTheRegionInvariants(t *testing.T) {
 	eachSeed(t, 6, runRegionSeed)
 }
 
-// In this seed, a node with --fetch remote stops while another region is fetching a file for it.
-func TestStoppingNodeStillFetchesThroughAnotherRegion(t *testing.T) {
-	t.Parallel()
-	runRegionSeed(t, 182)
-}
-
 // runRegionSeed runs the region plan of a seed. On failure, it prints the plan and its timeline.
 func runRegionSeed(t *testing.T, seed uint64) {
 	t.Helper()

@@ -192,7 +192,7 @@ func (w *vulnWorld) disturb(r *rand.Rand) {
 // The test checks the invariants V1 to V4 of the package documentation.
 func TestSeedsSatisfyTheVulnDBInvariants(t *testing.T) {
 	t.Parallel()
-	eachSeedOf(t, 1, 20, func(t *testing.T, seed uint64) {
+	eachSeedOf(t, 1, 5, func(t *testing.T, seed uint64) {
 		t.Helper()
 		synctest.Test(t, func(t *testing.T) { runVulnDBSeed(t, seed) })
 	})
