@@ -72,12 +72,10 @@ linters:
               desc: the command is the top layer
             - pkg: github.com/ringmod/ringmod/internal/daemon
               desc: the wiring layer is above the features
-        roles: # also for the cluster layer; a new directory in internal is a feature unless it is listed here
+        roles:
           list-mode: lax
-          files:
-            - "${config-path}/{gateway,node}/**.go"
-            - "${config-path}/internal/{cluster,oidc,policy,rpc,telemetry,testing,vulndb}/**.go"
-          allow:
+          files: ["${config-path}/{gateway,node}/**.go"]
+          allow: &below-roles
             - github.com/ringmod/ringmod/internal/cacheapi
             - github.com/ringmod/ringmod/internal/cluster
             - github.com/ringmod/ringmod/internal/config
@@ -100,7 +98,7 @@ linters:
             - pkg: github.com/ringmod/ringmod/cmd
               desc: the command is the top layer
             - pkg: github.com/ringmod/ringmod/internal
-              desc: features and wiring are above the roles and the cluster layer
+              desc: features and wiring are above the roles
         gateway:
           files: ["${config-path}/gateway/**.go"]
           deny:
@@ -112,8 +110,14 @@ linters:
             - pkg: github.com/ringmod/ringmod/gateway
               desc: nodes do not depend on gateways
         cluster:
+          list-mode: lax
           files: ["${config-path}/internal/{cluster,oidc,policy,rpc,telemetry,testing,vulndb}/**.go"]
+          allow: *below-roles
           deny:
+            - pkg: github.com/ringmod/ringmod/cmd
+              desc: the command is the top layer
+            - pkg: github.com/ringmod/ringmod/internal
+              desc: features and wiring are above the cluster layer
             - pkg: github.com/ringmod/ringmod/gateway
               desc: the cluster layer is shared by both roles
             - pkg: github.com/ringmod/ringmod/node
