@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -52,5 +53,15 @@ func TestIndexRoutesForwardTheLimitAndThePrivateFlag(t *testing.T) {
 				t.Errorf("%s: got %d for %v, want include_private=%v", prefix+path, r.StatusCode, got, private)
 			}
 		}
+	}
+}
+
+func TestUnavailableIndexIsNotAnEmptyOne(t *testing.T) {
+	t.Parallel()
+	g := newGateway(t, gateway.Config{Index: func(context.Context, *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
+		return nil, &cacheapi.Error{Reason: cacheapi.Busy}
+	}})
+	if r := do(g, http.MethodGet, "/-/index"); r.StatusCode != http.StatusServiceUnavailable {
+		t.Errorf("got %d %q", r.StatusCode, body(t, r))
 	}
 }

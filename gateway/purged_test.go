@@ -3,11 +3,13 @@ package gateway_test
 import (
 	"bytes"
 	"context"
+	"io"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/iotest"
 
 	"golang.org/x/mod/module"
 
@@ -158,5 +160,18 @@ func TestPurgedVersionIsRemovedFromAListTooLargeForMemory(t *testing.T) {
 	f.serve(listPath, []byte("v1.0.0\n"+rest), cacheapi.Object{})
 	if got := body(t, do(g, http.MethodGet, "/"+listPath)); got != rest {
 		t.Errorf("got %d bytes starting with %.14q, want %d without v1.0.0", len(got), got, len(rest))
+	}
+}
+
+func TestFilteringPurgesDoesNotHideAnInterruptedList(t *testing.T) {
+	t.Parallel()
+	const name = "example.com/m/@v/list"
+	f := newFakeCache(t)
+	f.on(name, func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+		cut := io.MultiReader(strings.NewReader("v1.0.0\n"), iotest.ErrReader(&cacheapi.Error{Reason: cacheapi.Broken}))
+		return &cacheapi.Object{Body: io.NopCloser(cut), Size: -1}, nil
+	})
+	if r := do(newGateway(t, gateway.Config{Cache: f}), http.MethodGet, "/"+name); r.StatusCode != http.StatusBadGateway {
+		t.Errorf("got %d %q", r.StatusCode, body(t, r))
 	}
 }

@@ -252,3 +252,47 @@ func TestPublishingRequiresAPublishGrant(t *testing.T) {
 		}
 	}
 }
+
+func TestIncompleteOrContradictoryLineInvalidatesTheFile(t *testing.T) {
+	t.Parallel()
+	for _, line := range []string{
+		"ci",
+		"ci " + ciToken,
+		"//ci " + ciToken + " *", // meant as a comment, so it must not grant access
+		"ci sha256:abcd *",
+		"ci oidc:https://issuer.test !a.test audience=a claim.sub=x",
+		"ci oidc:https://issuer.test {repository} audience=a claim.sub=x",
+		trustLine + " claim.sub=x claim.=y",
+		trustLine + " claim.sub=x group=go",
+		trustLine + " claim.sub=x domain=example.com",
+		signInLine + " web-secret=" + peopleLine + "group=go",
+	} {
+		if _, err := access.Open(write(t, line+"\n", 0o600), nil); err == nil {
+			t.Errorf("%q is accepted", line)
+		}
+	}
+}
+
+func TestEmptyTokenIsAnonymousRatherThanUnknown(t *testing.T) {
+	t.Parallel()
+	l, err := access.Open(write(t, "anyone - a.test\n", 0o600), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for token, want := range map[string]bool{"": false, ciToken: true} {
+		if _, v := l.Identify(t.Context(), basic(token)); v.Unknown != want {
+			t.Errorf("%q: got %+v", token, v)
+		}
+	}
+}
+
+func TestTokenWithAnotherAuthenticationSchemeIsIgnored(t *testing.T) {
+	t.Parallel()
+	l, err := access.Open(write(t, "ci "+ciToken+" *\n", 0o600), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if v := l.Judge(t.Context(), http.Header{"Authorization": {"Negotiate " + ciToken}}, "a.test/m"); v != (access.Verdict{}) {
+		t.Errorf("got %+v", v)
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/oidc/oidctest"
 )
@@ -261,5 +262,34 @@ func BenchmarkJudge(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+func TestLineAcceptsOnlyTheTokensOfItsOwnIssuer(t *testing.T) {
+	t.Parallel()
+	issuer := oidctest.New(t, "https://issuer.test")
+	other := strings.Replace(issuer.Line("other", "other.test"), issuer.URL, "https://other.test", 1)
+	text := other + issuer.Line("first", "a.test admin") + issuer.Line("second", "b.test")
+	l, err := access.OpenWith(write(t, text, 0o644), oidc.Config{Transport: issuer})
+	if err != nil {
+		t.Fatal(err)
+	}
+	v, verdict := l.Identify(t.Context(), basic(issuer.Token(nil)))
+	hasBothLines := v.Admin && v.CanRead("a.test") && v.CanRead("b.test")
+	if !hasBothLines || verdict.Unknown || v.CanRead("other.test") {
+		t.Errorf("got %+v, %+v", v, verdict)
+	}
+}
+
+func TestIssuerOutageIsATemporaryError(t *testing.T) {
+	t.Parallel()
+	issuer := oidctest.New(t, "https://issuer.test")
+	issuer.SetDown(true)
+	l, err := access.OpenWith(write(t, issuer.Line("ci", "*"), 0o644), oidc.Config{Transport: issuer})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if v := l.Judge(t.Context(), basic(issuer.Token(nil)), "a.test/m"); v.Allowed || cacheapi.ReasonOf(v.Err) != cacheapi.Busy {
+		t.Errorf("got %+v", v)
 	}
 }

@@ -106,3 +106,45 @@ func TestPeopleGetAccessByGroupOrVerifiedDomain(t *testing.T) {
 		t.Errorf("got the refusals %v, want one each for other, no and too many groups, and for an unverified and another domain", causes)
 	}
 }
+
+func TestDomainMustBeVerifiedAndMatchInASCII(t *testing.T) {
+	t.Parallel()
+	google := oidctest.New(t, oidc.Google)
+	text := strings.ReplaceAll(signInLine+peopleLine+"domain=kit.test", "https://issuer.test", google.URL)
+	l, err := access.OpenWith(write(t, text, 0o644), oidc.Config{Transport: google})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, row := range []struct {
+		domain   string
+		verified bool
+		name     string // empty without access
+	}{
+		{"Kit.test", true, "dev:a__b@kit.test"},
+		{"kit.test", false, ""},
+		{"\u212ait.test", true, ""}, // the Kelvin sign
+		{"sub.kit.test", true, ""},
+	} {
+		token := google.Token(oidctest.Claims{"aud": "cli", "email": "a \u202eb@kit.test", "email_verified": row.verified, "hd": row.domain})
+		if v := l.Judge(t.Context(), basic(token), "a.test/m"); v.Name != row.name || v.Allowed != (row.name != "") {
+			t.Errorf("%+v: got %+v", row, v)
+		}
+	}
+}
+
+func TestWebSecretIsNeverPartOfThePublicClient(t *testing.T) {
+	t.Parallel()
+	for fields, want := range map[string]string{" web-secret=hidden": "cli", " web-client=web web-secret=hidden": "web"} {
+		l, err := access.Open(write(t, signInLine+fields+peopleLine+"group=go", 0o600), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		cli, web, ok := l.SignInClients(t.Context())
+		if !ok || cli.ID != "cli" || cli.Secret != "" {
+			t.Errorf("%s: got the public client %+v, %v", fields, cli, ok)
+		}
+		if web.ID != want || web.Secret != "hidden" {
+			t.Errorf("%s: got the web client %+v", fields, web)
+		}
+	}
+}

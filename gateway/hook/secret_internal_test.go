@@ -2,7 +2,11 @@ package hook
 
 import (
 	"bytes"
+	"encoding/base64"
 	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 )
@@ -30,4 +34,36 @@ func FuzzParseSecrets(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestStandardSignatureMustCoverTheDeliveryWithAStrongKey(t *testing.T) {
+	t.Parallel()
+	const key, weak = "0123456789abcdef", "0123456789abcde"
+	encode := base64.StdEncoding.EncodeToString
+	file := filepath.Join(t.TempDir(), "secrets")
+	if err := os.WriteFile(file, []byte("whsec_"+encode([]byte(key))+"\nwhsec_"+encode([]byte(weak))), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	secrets, err := OpenSecrets(file, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		prefix, key, signed string
+		want                bool
+	}{
+		{"v1,", key, "id.1.body", true},
+		{"v1,AAAA v1,", key, "id.1.body", true},
+		{"", key, "id.1.body", false},
+		{"v1,", key + "x", "id.1.body", false},
+		{"v1,", weak, "id.1.body", false},
+		{"v1,", key, "other.1.body", false},
+		{"v1,", key, "id.2.body", false},
+		{"v1,", key, "id.1.other", false},
+	} {
+		h := http.Header{standardID: {"id"}, standardTime: {"1"}, standardSignature: {tt.prefix + encode(sign([]byte(tt.key), []byte(tt.signed)))}}
+		if got := secrets.match(t.Context(), h, []byte("body")); got != tt.want {
+			t.Errorf("%+v: got %v", tt, got)
+		}
+	}
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/publish"
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/testing/memconn"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -276,4 +277,25 @@ func TestClientBeyondThoseThatThereIsRoomForComesAgain(t *testing.T) {
 		publishing.Wait()
 		want(t, h, request(t, publisher, lib, bytes.NewReader(nil)), 201, "")
 	})
+}
+
+func TestModuleThatIsPrivateOnlyOnTheClientReachesNoNode(t *testing.T) {
+	t.Parallel()
+	for header, wantSent := range map[string]bool{"": true, "true": false} {
+		sent := false
+		h := publish.New(publish.Config{
+			Access:       tokens(t),
+			CheckPrivate: func(context.Context, string) error { return privacy.ErrOnlyOnClient },
+			Send: func(context.Context, module.Version, io.ReaderAt, int64) (*ringmodv1.PublishResponse, error) {
+				sent = true
+				return nil, errors.New("no node")
+			},
+		})
+		r := request(t, publisher, lib, strings.NewReader("PK"))
+		r.Header.Set(privacy.Header, header)
+		h.ServeHTTP(httptest.NewRecorder(), r)
+		if sent != wantSent {
+			t.Errorf("%s: %q: sent = %v, want %v", privacy.Header, header, sent, wantSent)
+		}
+	}
 }

@@ -40,6 +40,10 @@ func TestSignInAcceptsOnlyTheResponseToItsOwnAttempt(t *testing.T) {
 		"no nonce":                {claims: oidctest.Claims{"nonce": nil}, want: oidc.ErrNonce},
 		"wrong audience":          {claims: oidctest.Claims{"aud": "wiki"}, want: oidc.ErrAudience},
 		"another client's token":  {claims: oidctest.Claims{"aud": []string{"wiki", "ringmod"}, "azp": "wiki"}, want: oidc.ErrAudience},
+		"only azp matches":        {claims: oidctest.Claims{"aud": "wiki", "azp": "ringmod"}, want: oidc.ErrAudience},
+		"shared audience":         {claims: oidctest.Claims{"aud": []string{"ringmod", "wiki"}}, want: oidc.ErrAudience},
+		"expired token":           {claims: oidctest.Claims{"exp": 1}, want: oidc.ErrExpired},
+		"right issuer":            {query: url.Values{"iss": {issuer.URL}}},
 	} {
 		person := oidctest.Claims{"sub": "1"}
 		maps.Copy(person, row.claims)
@@ -58,9 +62,50 @@ func TestRedirectOfTheCommandLineMustStayOnTheMachine(t *testing.T) {
 	for text, want := range map[string]bool{
 		"": true, "http://localhost/": true, "http://[::1]:8250/callback": true,
 		"https://evil.test/": false, "http://evil.test/": false, "http://0.0.0.0/": false, "http://127.0.0.1@evil.test/": false, "http://localhost.evil.test/": false,
+		"http://user@localhost/": false, "http://localhost/?next=a": false, "http://%": false,
 	} {
 		if _, err := oidc.ParseRedirect(text); (err == nil) != want {
 			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
+func TestPeopleAreNeverSentToAnUnencryptedSignInPage(t *testing.T) {
+	t.Parallel()
+	v := replacing(nil, discoveryPath, http.StatusOK, `{"issuer": "https://issuer.test", "authorization_endpoint": "http://issuer.test/authorize"}`)
+	if _, err := v.Discover(t.Context(), oidc.Client{Issuer: issuerURL}); err == nil {
+		t.Error("the provider is accepted")
+	}
+}
+
+func TestEmptyAttemptMatchesNoResponse(t *testing.T) {
+	t.Parallel()
+	if _, err := new(oidc.Provider).Finish(t.Context(), oidc.Attempt{}, url.Values{"code": {"a"}}); !errors.Is(err, oidc.ErrState) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestProviderOutageIsNotARefusal(t *testing.T) {
+	t.Parallel()
+	issuer := oidctest.New(t, issuerURL)
+	for _, row := range []struct {
+		status  int
+		body    string
+		refused bool
+	}{
+		{http.StatusBadRequest, `{"error": "invalid_grant"}`, true},
+		{http.StatusOK, `{"access_token": "no ID token"}`, true},
+		{http.StatusOK, `{"access_tok`, false},
+		{http.StatusForbidden, `blocked by a firewall`, false},
+		{http.StatusTooManyRequests, `{"error": "slow_down"}`, false},
+		{http.StatusInternalServerError, `{"error": "server_error"}`, false},
+	} {
+		provider, err := replacing(issuer, "/token", row.status, row.body).Discover(t.Context(), oidc.Client{Issuer: issuerURL})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := provider.Renew(t.Context(), oidc.Credentials{}); err == nil || errors.Is(err, oidc.ErrRefused) != row.refused {
+			t.Errorf("%v: got %v", row, err)
 		}
 	}
 }

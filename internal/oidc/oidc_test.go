@@ -1,6 +1,7 @@
 package oidc_test
 
 import (
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -182,4 +183,75 @@ func FuzzParseUnverified(f *testing.F) {
 			t.Errorf("got %+v, %v", token, err)
 		}
 	})
+}
+
+// replacing serves the issuer, except for the given response at one path.
+func replacing(issuer *oidctest.Issuer, path string, status int, body string) *oidc.Verifier {
+	return oidc.NewVerifier(oidc.Config{Transport: roundTripFunc(func(r *http.Request) (*http.Response, error) {
+		if r.URL.Path != path {
+			return issuer.RoundTrip(r)
+		}
+		return &http.Response{StatusCode: status, Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(strings.NewReader(body))}, nil
+	})})
+}
+
+const discoveryPath = "/.well-known/openid-configuration"
+
+func TestIssuerMustBeAnExactAndSecureURL(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]bool{
+		"https://issuer.test/tenant": true, "http://localhost:5556": true,
+		"http://issuer.test": false, "ftp://issuer.test": false, "https:///tenant": false, "https://%": false, "https://user@issuer.test": false,
+		"https://*.issuer.test": false, "https://issuer.test?a": false, issuerURL + discoveryPath: false,
+	} {
+		if err := oidc.CheckIssuer(text); (err == nil) != want {
+			t.Errorf("%s: got %v", text, err)
+		}
+	}
+}
+
+func TestLoopbackIssuerMayUseHTTPOnlyOnLoopback(t *testing.T) {
+	t.Parallel()
+	issuer := oidctest.New(t, "http://localhost")
+	for host, want := range map[string]error{"localhost": nil, "other.test": oidc.ErrUnavailable} {
+		v := replacing(issuer, discoveryPath, http.StatusOK, `{"issuer": "http://localhost", "jwks_uri": "http://`+host+`/keys"}`)
+		if _, err := v.Verify(t.Context(), issuer.Token(nil), []string{issuer.URL}); !errors.Is(err, want) {
+			t.Errorf("keys at %s: got %v, want %v", host, err, want)
+		}
+	}
+}
+
+func TestOnlyAPublicSigningKeyForTheTokensAlgorithmVerifiesIt(t *testing.T) {
+	t.Parallel()
+	issuer := oidctest.New(t, issuerURL)
+	private := issuer.Key()
+	public := private.Public().Key
+	for name, row := range map[string]struct {
+		key    jose.JSONWebKey
+		status int
+		want   error
+	}{
+		"any algorithm":     {jose.JSONWebKey{Key: public}, http.StatusOK, nil},
+		"another algorithm": {jose.JSONWebKey{Key: public, Algorithm: "PS256"}, http.StatusOK, oidc.ErrSignature},
+		"encryption key":    {jose.JSONWebKey{Key: public, Use: "enc"}, http.StatusOK, oidc.ErrUnavailable},
+		"private key":       {private, http.StatusOK, oidc.ErrUnavailable},
+		"error response":    {private.Public(), http.StatusNotFound, oidc.ErrUnavailable},
+	} {
+		t.Run(name, func(t *testing.T) {
+			row.key.KeyID = private.KeyID
+			keys, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{row.key}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			want(t, replacing(issuer, "/keys", row.status, string(keys)), issuer.Token(nil), row.want)
+		})
+	}
+}
+
+func TestTruncatedOrSymmetricallySignedTokenIsRejected(t *testing.T) {
+	t.Parallel()
+	issuer := oidctest.New(t, issuerURL)
+	v := oidc.NewVerifier(oidc.Config{Transport: issuer})
+	want(t, v, issuer.Token(nil)[:100], oidc.ErrMalformed)
+	want(t, v, issuer.Sign(jose.SigningKey{Algorithm: jose.HS256, Key: make([]byte, 32)}, nil), oidc.ErrAlgorithm)
 }

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 )
@@ -36,6 +37,8 @@ func TestVersionRanges(t *testing.T) {
 		{"v1.2.0 - v1.4.0", "v1.2.0 v1.4.0", "v1.1.0 v1.4.1"},
 		{"v1.2.0, v1.4.0", "v1.2.0 v1.4.0", "v1.3.0"},
 		{`["<v1.0.0", v1.2.0 || v1.4]`, "v0.1.0 v1.2.0 v1.4.2", "v1.0.0 v1.3.0"},
+		{"[v1.x, v1.2.0]", "v1.0.0 v1.2.0 v1.9.0", "v0.9.0"},
+		{`"*"`, "v1.0.0 " + pseudo, ""},
 		{"<go1.24", "go1.23.9 go1.21rc2", "go1.24rc1 go1.24.0"},
 		{`">=go1.24rc2 <go1.24.3"`, "go1.24rc2 go1.24.0", "go1.24rc1 go1.24.3 go1.24.10"},
 	} {
@@ -65,6 +68,12 @@ func TestDecisions(t *testing.T) {
 		r.ID, r.Aliases = "GO-1", []string{"CVE-1"}
 		return Facts{Vulns: []vulndb.Match{{Record: &r, Fixed: fixed}}}
 	}
+	published := func(ages ...int) (f Facts) {
+		for _, n := range ages {
+			f.Vulns = append(f.Vulns, record(vulndb.Record{Reviewed: true, Published: days(-n), FirstSeen: now}, "v1.1.0").Vulns...)
+		}
+		return f
+	}
 	old := record(vulndb.Record{Reviewed: true, Published: days(-900), FirstSeen: now}, "v1.1.0")
 	malware := record(vulndb.Record{Malware: true, Published: now}, "")
 	two := Facts{Vulns: append(slices.Clone(old.Vulns), vulndb.Match{Record: &vulndb.Record{ID: "GO-2", Reviewed: true, Published: days(-8)}, Fixed: "v1.10.0"})}
@@ -90,12 +99,15 @@ func TestDecisions(t *testing.T) {
 		{"fix", file(week), "", Facts{Fix: true, MinAge: day}, Decision{}},
 		{"private", file(week), "", Facts{Private: true, MinAge: day}, Decision{}},
 		{"private and named", file(`modules: a.com, min-age: 1d`), "", Facts{Private: true}, denied(MinAge, 2)},
+		{"private and named beside a catch-all", file(`modules: "a.com,*", min-age: 1d`), "", Facts{Private: true}, denied(MinAge, 2)},
 		{"private and denied", file(denyAll), "", Facts{Private: true}, denied(Deny, 2)},
 		{"toolchain", file(denyAll, week, vulns), toolchainModule, Facts{Vulns: old.Vulns, MinAge: day}, Decision{}},
 		{"toolchain named", file(`modules: golang.org/toolchain, versions: <go1.24.2, deny: X`), toolchainModule, Facts{}, Decision{Denied: true, Kind: Deny, Line: 2, Fixed: "go1.24.2"}},
 		{"module range skips the toolchain", file(`modules: golang.org, versions: <v2, deny: X`), toolchainModule, Facts{}, Decision{}},
 		{"vulnerability database", file(denyAll, week), vulnDBModule, Facts{}, Decision{}},
 		{"URL without rules", "rules: []", "", Facts{MinAge: day}, denied(MinAge, 0)},
+		{"old enough for the URL", "rules: []", "", Facts{MinAge: day, Age: Age{Since: days(-1)}}, Decision{}},
+		{"URL tightens a named private module", file(`modules: a.com, min-age: 1d`), "", Facts{Private: true, MinAge: 3 * day, Age: Age{Since: days(-2)}}, Decision{Denied: true, Kind: MinAge, Until: days(1), Recheck: days(1)}},
 		{"URL tightens", file(`modules: a.com, min-age: 0`), "", Facts{MinAge: day}, denied(MinAge, 0)},
 		{"URL does not loosen", file(week), "", Facts{MinAge: day, Age: Age{Since: days(-2)}}, Decision{Denied: true, Kind: MinAge, Line: 2, Until: days(5), Recheck: days(5)}},
 		{"dry run", file(denyAll + ", dry-run: true"), "", Facts{}, Decision{DryRun: true, Kind: Deny, Line: 2}},
@@ -106,6 +118,9 @@ func TestDecisions(t *testing.T) {
 		{"edit does not restart grace", file(vulns), "", record(vulndb.Record{Reviewed: true, Modified: now, FirstSeen: days(-8)}, "v1.1.0"), vulnerable},
 		{"grace", file(vulns), "", record(vulndb.Record{Reviewed: true, Published: days(-2), FirstSeen: now}, "v1.1.0"), grace},
 		{"grace from first sight", file(vulns), "", record(vulndb.Record{Reviewed: true, FirstSeen: days(-2)}, "v1.1.0"), grace},
+		{"grace keeps min-age", file(vulns, week), "", published(2), Decision{Denied: true, Kind: MinAge, Line: 3, Recheck: days(5)}},
+		{"grace keeps another record's denial", file(vulns), "", published(8, 2), Decision{Denied: true, Kind: Vulnerable, Line: 2, Fixed: "v1.1.0", Recheck: days(5)}},
+		{"shortest grace", file(vulns), "", published(1, 2, 0), grace},
 		{"no grace", file(vulns + ", grace: 0"), "", record(vulndb.Record{Reviewed: true, Published: days(1)}, "v1.1.0"), vulnerable},
 		{"unreviewed", file(vulns), "", record(vulndb.Record{}, "v1.1.0"), Decision{}},
 		{"uncertain", file(vulns), "", Facts{Vulns: []vulndb.Match{{Record: old.Vulns[0].Record, Fixed: "v1.1.0", Uncertain: true}}}, Decision{}},
@@ -119,6 +134,11 @@ func TestDecisions(t *testing.T) {
 		{"exception keeps malware", file(vulns) + except("expires: 2030-01-15"), "", malware, denied(Malware, 2)},
 		{"exception for listed malware", file(vulns) + except("advisories: cve-1, expires: 2030-01-15"), "", malware, Decision{Kind: Malware, Line: 2, Exception: "R", Expires: midnight, Recheck: midnight}},
 		{"exception for one of two records", file(vulns) + except("advisories: GO-1, expires: 2030-01-15"), "", two, Decision{Denied: true, Kind: Vulnerable, Line: 2, Fixed: "v1.10.0", Recheck: midnight}},
+		{"exception does not match aliases", file(denyAll) + except("expires: 2030-01-15"), "a.com/M", Facts{}, denied(Deny, 2)},
+		{"exception for any vulnerability", file(vulns) + except("expires: 2030-01-15"), "", old, Decision{Kind: Vulnerable, Line: 2, Fixed: "v1.1.0", Exception: "R", Expires: midnight, Recheck: midnight}},
+		{"exception for the second of two records", file(vulns) + except("advisories: GO-2, expires: 2030-01-15"), "", two, Decision{Denied: true, Kind: Vulnerable, Line: 2, Fixed: "v1.10.0", Recheck: midnight}},
+		{"exception for malware keeps deny", file(vulns, denyAll) + except("advisories: GO-1, expires: 2030-01-15"), "", malware, Decision{Denied: true, Kind: Deny, Line: 3, Recheck: midnight}},
+		{"exception keeps the URL's age", file(denyAll, week) + except("expires: 2030-01-15"), "", Facts{MinAge: day}, Decision{Denied: true, Kind: MinAge, Recheck: midnight}},
 		{"exception for a record keeps deny", file(denyAll) + except("advisories: GO-1, expires: 2030-01-15"), "", old, denied(Deny, 2)},
 	} {
 		m := module.Version{Path: tt.path, Version: "v1.0.0"}
@@ -205,6 +225,52 @@ func TestDenialRecommendsAVersionThatNoRecordDenies(t *testing.T) {
 		d := rules.For(m.Path).Decide(m.Version, Facts{Now: now, Database: db, Vulns: db.Affecting(m.Path, m.Version)})
 		if !d.Denied || d.Fixed != want {
 			t.Errorf("%s: got %+v, want an upgrade to %q", m, d, want)
+		}
+	}
+}
+
+func TestDryRunDoesNotChangeWhatEnforcedRulesNeed(t *testing.T) {
+	t.Parallel()
+	r := mustParse(t, file(`modules: a.com, deny: X, dry-run: true`, `modules: "*", vulnerable: deny, min-age: 9d, licenses: MIT, dry-run: true`, `modules: "*", min-age: 7d`))
+	m := r.For("a.com")
+	if age, vulns := m.NeedsAge("v1.0.0", Facts{Now: now}), m.NeedsVulns("v1.0.0"); !age || vulns {
+		t.Errorf("NeedsAge = %v, NeedsVulns = %v", age, vulns)
+	}
+	if needed, enforced := m.NeedsLicenses("v1.0.0", Facts{Now: now}); !needed || enforced {
+		t.Errorf("NeedsLicenses = %v, %v", needed, enforced)
+	}
+	if all, enforced := r.LongestAges(); all != 9*day || enforced != 7*day {
+		t.Errorf("LongestAges = %v, %v", all, enforced)
+	}
+}
+
+func TestDecisionTellsMissingFactsFromAViolation(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		Decision
+
+		undated, licensesUnknown bool
+	}{
+		{Decision{Denied: true, Kind: Deny}, false, false},
+		{Decision{Denied: true, Kind: MinAge}, true, false},
+		{Decision{DryRun: true, Kind: MinAge}, true, false},
+		{Decision{Kind: MinAge, Exception: "R"}, false, false},
+		{Decision{Denied: true, Kind: MinAge, age: Age{Since: now}}, false, false},
+		{Decision{Denied: true, Kind: License, Licenses: licensescan.Pending}, false, true},
+		{Decision{Denied: true, Kind: License, Licenses: licensescan.None}, false, false},
+	} {
+		sent := AreLicensesUnknown(tt.Proto(module.Version{}))
+		if tt.Undated() != tt.undated || tt.LicensesUnknown() != tt.licensesUnknown || sent != tt.licensesUnknown {
+			t.Errorf("%+v: got %v and %v (%v in a response)", tt, tt.Undated(), tt.LicensesUnknown(), sent)
+		}
+	}
+}
+
+func TestZeroTimeNeverReplacesADeadline(t *testing.T) {
+	t.Parallel()
+	for _, other := range []time.Time{{}, days(1)} {
+		if a, b := Earliest(now, other), Earliest(other, now); !a.Equal(now) || !b.Equal(now) {
+			t.Errorf("with %v: got %v and %v", other, a, b)
 		}
 	}
 }

@@ -34,6 +34,7 @@ func TestLicenseDecisions(t *testing.T) {
 		"one of two unlisted":       {rules: permissive + "]", found: licensed("GPL-3.0", "MIT"), want: "denied"},
 		"none":                      {rules: permissive + "]", found: &ringmodv1.Licenses{Status: licensescan.None}, want: "denied"},
 		"listed with other text":    {rules: permissive + "]", found: unrecognized, want: "denied"},
+		"unknown text":              {rules: permissive + "]", found: &ringmodv1.Licenses{Status: licensescan.Unrecognized, Files: []*ringmodv1.LicenseFile{{Name: "LICENSE"}}}, want: "denied"},
 		"failed":                    {rules: permissive + "]", found: licensescan.Failure("x"), want: "denied"},
 		"pending":                   {rules: permissive + "]", found: &ringmodv1.Licenses{Status: licensescan.Pending}, want: "denied"},
 		"no result":                 {rules: permissive + "]", want: "denied"},
@@ -123,5 +124,18 @@ func TestChoicesReviewedTextsAndExpressionsAreAllowed(t *testing.T) {
 		if d := rules.For("a.com/m").DecideLicenses("v1.0.0", Facts{}, Decision{}, found); d.Denied != denied {
 			t.Errorf("%v: got %+v", file, d)
 		}
+	}
+}
+
+func TestDryRunForLicensesLiftsNoDenial(t *testing.T) {
+	t.Parallel()
+	m := mustParse(t, file(`modules: a.com, licenses: MIT, dry-run: true`)).For("a.com/m")
+	prior := Decision{Denied: true, Kind: Deny}
+	if got := m.DecideLicenses("v1.0.0", Facts{}, prior, licensed("ISC")); got != prior {
+		t.Errorf("got %+v", got)
+	}
+	m = mustParse(t, file(`modules: a.com, licenses: any, dry-run: true`, `modules: "*", licenses: MIT`)).For("a.com/m")
+	if needed, enforced := m.NeedsLicenses("v1.0.0", Facts{}); !needed || !enforced {
+		t.Errorf("NeedsLicenses = %v, %v", needed, enforced)
 	}
 }

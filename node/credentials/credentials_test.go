@@ -348,3 +348,17 @@ func TestExamplesInTheGuideAreValid(t *testing.T) {
 		}
 	}
 }
+
+func TestPublicModuleGetsNoCredentialsEvenIfAPatternMatches(t *testing.T) {
+	t.Parallel()
+	file := write(t, filepath.Join(t.TempDir(), "c.yaml"), "git.example.com/team*: {token: t}\n")
+	c, err := credentials.Open(credentials.Config{File: file, Private: "git.example.com/team?"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]bool{"git.example.com/team1/m": true, "git.example.com/teamwork/m": false} {
+		if e, ok := c.For(t.Context(), path); ok != want || e.HasSecret() != want {
+			t.Errorf("%s: got %+v, %v", path, e, ok)
+		}
+	}
+}

@@ -378,3 +378,49 @@ func TestWatchLiftedCallsBackForLiftsButNotForPurges(t *testing.T) {
 		}
 	})
 }
+
+func TestEveryCoveringPurgeHidesAVersionFromLists(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[purge.Name]bool{
+		{Name: "a.test/", Prefix: true}:          true,
+		{Name: "a.test/!m/@v/", Prefix: true}:    true,
+		{Name: "a.test/!m/@v/v1.", Prefix: true}: true,
+		{Name: "a.test/!m/@v/v1.0.0.info"}:       true,
+		{Name: "a.test/!m/@v/v1.0.0.mod"}:        true,
+		{Name: "a.test/!m/@v/v1.0.0.zip"}:        true,
+		{Name: "a.test/!m/@v/v1.0.1.zip"}:        false,
+		{Name: "a.test/!m/sub/", Prefix: true}:   false,
+	} {
+		s := purge.NewSet()
+		if _, err := s.Write([]purge.Name{name}, false, ""); err != nil {
+			t.Fatal(err)
+		}
+		list, err := s.List("a.test/M", []byte("v1.0.0\n\n")), s.CheckVersion(module.Version{Path: "a.test/M", Version: "v1.0.0"})
+		if hidden := string(list) == "\n"; hidden != want || (err != nil) != want {
+			t.Errorf("%+v: got the list %q and %v", name, list, err)
+		}
+	}
+}
+
+func TestBranchOrImpossibleVersionCannotBePurged(t *testing.T) {
+	t.Parallel()
+	for _, version := range []string{"main", "v1", "v2.0.0"} {
+		if names, err := purge.Names(module.Version{Path: "a.test/m", Version: version}); err == nil {
+			t.Errorf("%s: got %v", version, names)
+		}
+	}
+}
+
+func TestDigestTellsAPurgeFromALiftAndFromAPrefix(t *testing.T) {
+	t.Parallel()
+	const zip = "a.test/m/@v/v1.0.0.zip"
+	seen := map[uint64]bool{}
+	for _, each := range []purge.Tombstone{{Name: purge.Name{Name: zip}}, {Name: purge.Name{Name: zip}, Lifted: true}, {Name: purge.Name{Name: zip, Prefix: true}}} {
+		s := purge.NewSet()
+		each.Epoch, each.Made = 1, time.Now()
+		if _, err := s.Merge(each); err != nil || seen[s.Digest()] {
+			t.Errorf("%+v: got the digest %d, %v; earlier ones are %v", each, s.Digest(), err, seen)
+		}
+		seen[s.Digest()] = true
+	}
+}

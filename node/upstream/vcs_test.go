@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -82,6 +84,38 @@ func TestVersionControlIsTriedOnlyWhenTheGoCommandWouldTryIt(t *testing.T) {
 		}
 		if test.private != "" && len(s.Requests()) > 0 {
 			t.Errorf("%s: a private path was sent to the proxy: %q", name, s.Requests())
+		}
+	}
+}
+
+// optionsVCS records the options of the last fetch.
+type optionsVCS struct {
+	upstream.VCS
+
+	got call.Options
+}
+
+func (v *optionsVCS) FetchWith(_ context.Context, _ target.Target, o call.Options) (*upstream.Response, error) {
+	v.got = o
+	return &upstream.Response{Body: http.NoBody}, nil
+}
+
+func TestProxiesLackAFileOnlyIfTheyHaveReportedItsAbsence(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		status          int
+		delegated, want bool
+	}{
+		{http.StatusNotFound, false, true},
+		{http.StatusForbidden, false, false},
+		{http.StatusNotFound, true, false}, // a delegated fetch skips the proxies
+	} {
+		s, v := upstreamtest.New(t), &optionsVCS{}
+		s.Fault(mod, upstreamtest.Fault{Status: test.status})
+		c := client(t, upstream.Config{List: s.URL + "|direct", VCS: v})
+		_, err := c.FetchWith(t.Context(), target.MustParse(mod), upstream.Validators{}, call.Options{Delegated: test.delegated})
+		if err != nil || v.got.ProxiesLack != test.want {
+			t.Errorf("%+v: got %+v, %v", test, v.got, err)
 		}
 	}
 }

@@ -22,3 +22,12 @@ func TestExclusionsIgnoreCaseAndGitSuffixButInclusionsAreCaseSensitive(t *testin
 		}
 	}
 }
+
+func TestSetContainsWhatNoExclusionMatchesAsWritten(t *testing.T) {
+	t.Parallel()
+	for exclude, want := range map[string]bool{"": true, "a.example/other": true, "a.example/lib.git": false} {
+		if got := (patterns.Set{Include: "*", Exclude: exclude}).Match("a.example/lib.git/sub"); got != want {
+			t.Errorf("excluding %q: got %t, want %t", exclude, got, want)
+		}
+	}
+}

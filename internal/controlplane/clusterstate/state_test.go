@@ -466,3 +466,21 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+func TestStateExpiresOnlyLongAfterAContact(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := Open(t.Context(), Config{})
+		if s.Expired() {
+			t.Error("expired before the first contact")
+		}
+		s.Receive(&message{View: viewOf(ringmodv1.MemberState_MEMBER_STATE_ACTIVE)}, nil)
+		contact := time.Now()
+		for _, want := range []bool{false, true} {
+			time.Sleep(MaxAge)
+			if s.Expired() != want || !s.Contact().Equal(contact) {
+				t.Errorf("after %v: expired = %v, contact at %v", time.Since(contact), s.Expired(), s.Contact())
+			}
+		}
+	})
+}

@@ -3,6 +3,7 @@ package clusterstate
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -96,5 +97,70 @@ func TestNodeThatKnowsOnlyItselfDoesNotDropSavedPatterns(t *testing.T) {
 		g.wantPrivate("corp.example.com")
 		time.Sleep(2 * time.Minute)
 		g.wantPrivate("")
+	})
+}
+
+func TestNodeGuardsAModuleOnlyIfItsCurrentProcessHasThePatternAndChecksIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := start(t, Config{})
+		for _, tt := range []struct {
+			settings             *message
+			guards, mayLackSeeds bool
+		}{
+			{&message{Private: "corp.example.com", ChecksPrivate: true}, true, false},
+			{nil, false, true},
+			{&message{Private: "corp.example.com"}, false, false},
+			{&message{LearnedPrivate: "corp.example.com", ChecksPrivate: true, Incomplete: true}, false, true},
+		} {
+			g.setNode(1, ring.Active, tt.settings)
+			node := g.Members()[0].Entry
+			if guards, lacks := g.Guards(node, "corp.example.com/m"), g.MayLackSeeds(node); guards != tt.guards || lacks != tt.mayLackSeeds {
+				t.Errorf("%v: Guards = %v, MayLackSeeds = %v", tt.settings, guards, lacks)
+			}
+		}
+	})
+}
+
+func TestNodeThatMayNotKnowItsClusterCannotEndAPattern(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := start(t, Config{})
+		g.setNode(1, ring.Active, &message{Private: "corp.example.com"})
+		g.receive(&message{Uninformed: true})
+		g.wantKnown(false)
+		g.receive(&message{Uninformed: true, Private: "none"})
+		g.wantKnown(true)
+		g.receive(&message{})
+		g.setNode(1, ring.Joining, &message{})
+		g.setNode(1, ring.Active, &message{Uninformed: true})
+		g.setNode(1, ring.Active, &message{Incomplete: true})
+		g.setNode(2, ring.Active, &message{})
+		if !g.cfg.Private.Contains("corp.example.com") {
+			t.Error("the pattern was dropped")
+		}
+		g.mu.Lock()
+		g.settings["n1"] = &message{} // the same process has met its seeds
+		g.mu.Unlock()
+		time.Sleep(2 * surveyEvery)
+		g.wantPrivate("")
+	})
+}
+
+func TestDownNodesAreReportedIfOnlyTheyMayHaveAPattern(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := start(t, Config{})
+		for n, settings := range []*message{{Private: "a.example"}, nil, {Private: "a.example"}, {Private: "b.example"}, nil} {
+			g.setNode(n, ring.Active, settings)
+		}
+		g.setNode(5, ring.Forgotten, nil)
+		members := g.Members()
+		for n := range members {
+			members[n].Up = n < 2
+		}
+		if got, want := g.OnlyOn(members), []string{"n3", "n4"}; !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
 	})
 }

@@ -29,3 +29,24 @@ func TestRequestWithoutAViewerIsUnrestricted(t *testing.T) {
 		t.Errorf("got %+v", v)
 	}
 }
+
+func TestOnlyAnAdminWhoCanReadEveryModuleSeesCauses(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		admin bool
+		read  patterns.Set
+		want  bool
+	}{
+		{true, patterns.Set{Include: "*"}, true},
+		{true, patterns.Set{Include: "a.example,*"}, true},
+		{false, patterns.Set{Include: "*"}, false},
+		{true, patterns.Set{Include: "*", Exclude: "a.example"}, false},
+		{true, patterns.Set{Include: "*.example"}, false},
+		{true, patterns.Set{}, false},
+	} {
+		v := viewer.Viewer{Admin: tt.admin, Read: []patterns.Set{tt.read}}
+		if got := v.SeesCauses(); got != tt.want {
+			t.Errorf("%+v: got %v, want %v", v, got, tt.want)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -89,6 +90,35 @@ func TestAuthorizationTableRestrictsMethodsToTheirIntendedRoles(t *testing.T) {
 		}
 		if strings.Join(got, " ") != tt.roles {
 			t.Errorf("%s: got %v, want %s", tt.method, got, tt.roles)
+		}
+	}
+}
+
+func TestCallWithoutACertificateIsUnauthenticated(t *testing.T) {
+	t.Parallel()
+	if err := authorize(t.Context(), "/grpc.health.v1.Health/Check"); status.Code(err) != codes.Unauthenticated {
+		t.Errorf("got %v", err)
+	}
+}
+
+// Gateways face clients, so their key must not be able to administer the cluster or to act as a node.
+func TestGatewayMayOnlyReadReportAndRelayForClients(t *testing.T) {
+	t.Parallel()
+	allowed := strings.Fields(`Get GetSmall Stat ModuleIndex GetView WatchView Status Explain ListVersions ListModules Vulns Uses GetVulnDB GetLicenses Ages
+		Check List Watch ServerReflectionInfo ReportGateway Announce RecordUsage CheckIn Refresh Publish`)
+	for method, roles := range callers {
+		if got := slices.Contains(roles, Gateway); got != slices.Contains(allowed, path.Base(method)) {
+			t.Errorf("a gateway may call %s: %v", method, got)
+		}
+	}
+}
+
+func TestNodeMayNotMakeAnOperatorsDecisions(t *testing.T) {
+	t.Parallel()
+	reserved := strings.Fields("SetState Replicas Purge Purges Import SetSpec AcceptLostDownloads AcceptLostCopies PutVulnDB Tunnel")
+	for method, roles := range callers {
+		if got := slices.Contains(roles, Node); got == slices.Contains(reserved, path.Base(method)) {
+			t.Errorf("a node may call %s: %v", method, got)
 		}
 	}
 }

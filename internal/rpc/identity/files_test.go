@@ -258,3 +258,12 @@ func TestCASurvivesAPEMRoundTrip(t *testing.T) {
 		t.Error("created a CA for an invalid cluster name")
 	}
 }
+
+func TestIncompleteCertificateFlagsDoNotTurnMutualTLSOff(t *testing.T) {
+	t.Parallel()
+	for _, names := range [][3]string{{"cert", "", ""}, {"", "key", ""}, {"", "", "ca"}, {"", "key", "ca"}} {
+		if _, err := CheckFiles(names[0], names[1], names[2]); err == nil {
+			t.Errorf("%q is accepted", names)
+		}
+	}
+}

@@ -330,3 +330,61 @@ func TestKeyThatBecomesWorldReadableIsReported(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestKeyCertifiesOnlyDirectlyAndForItsOwnCluster(t *testing.T) {
+	t.Parallel()
+	key := newKeys(t, clusterkey.New)[Node]
+	m := &material{self: Identity{"other", Node, "x1"}, key: key}
+	if err := m.issue(DefaultLifetime); err != nil {
+		t.Fatal(err)
+	}
+	verifier, issuer, root := &trust{key: key}, key.Active.Issuer, key.Active.Root
+	if verifier.permits([]*x509.Certificate{m.cert.Leaf, issuer, root}, m.self) {
+		t.Error("it certifies a member of another cluster")
+	}
+	// An issuer that the holder has signed could name any role.
+	if verifier.permits([]*x509.Certificate{m.cert.Leaf, issuer, issuer, root}, Identity{"ringmod", Node, "x1"}) {
+		t.Error("it certifies through a second issuer")
+	}
+}
+
+// The client completes such a handshake, so that the server can report it.
+func TestClientRefusesAnUntrustedServerThatClaimsANewerKey(t *testing.T) {
+	t.Parallel()
+	added := rotate(t, newKeys(t, clusterkey.New))
+	old := *added[Gateway]
+	old.Generations = old.Generations[:1]
+	_, l := serve(t, open(t, withKey(t, Config{}, rotate(t, added)[Node]))) // it still accepts the old key
+	client := open(t, withKey(t, Config{}, &old))
+	if err := call(t.Context(), dial(t, l, client.Client("x1", 0))); err == nil {
+		t.Error("the call succeeded")
+	}
+}
+
+func TestRetiredGenerationIsNeverTrustedAgain(t *testing.T) {
+	t.Parallel()
+	first := newKeys(t, clusterkey.New)
+	added := rotate(t, first)
+	switched := rotate(t, added)
+	retired := rotate(t, switched)
+	for name, tt := range map[string]struct {
+		used, next          clusterkey.Set
+		onReload, onRestart error
+	}{
+		"next step":                   {used: switched, next: retired},
+		"same key":                    {used: retired, next: retired},
+		"one step back":               {used: switched, next: added},
+		"lacks the active generation": {used: switched, next: first, onReload: ErrRetiredKey},
+		"trusts a retired generation": {used: retired, next: switched, onReload: ErrRetiredKey, onRestart: ErrRetiredKey},
+		"key of a new cluster":        {used: retired, next: newKeys(t, clusterkey.New), onReload: ErrRetiredKey},
+	} {
+		if err := new(Config).checkRetired(tt.next[Node], &material{key: tt.used[Node]}); !errors.Is(err, tt.onReload) {
+			t.Errorf("%s, on a reload: got %v, want %v", name, err, tt.onReload)
+		}
+		cfg := Config{RetiredFile: filepath.Join(t.TempDir(), "retired")}
+		open(t, withKey(t, cfg, tt.used[Node]))
+		if _, err := Open(withKey(t, cfg, tt.next[Node])); !errors.Is(err, tt.onRestart) {
+			t.Errorf("%s, after a restart: got %v, want %v", name, err, tt.onRestart)
+		}
+	}
+}
