@@ -36,7 +36,7 @@ type site struct {
 	dir, owner string
 	purges     *purge.Set
 	stop       func()
-	files      sync.Map // name to content
+	files      sync.Map // name to content, object or error
 	cut        atomic.Bool
 	hanging    atomic.Bool // requests get no response
 	unverified atomic.Bool
@@ -83,6 +83,12 @@ func (s *site) fromNodes(ctx context.Context, req cacheapi.Request) (*cacheapi.O
 		return nil, &cacheapi.Error{Reason: cacheapi.Busy}
 	case !ok:
 		return nil, &cacheapi.Error{Reason: cacheapi.NotFound}
+	}
+	switch response := content.(type) {
+	case error:
+		return nil, response
+	case *cacheapi.Object:
+		return response, nil
 	}
 	obj := inMemory([]byte(content.(string)))
 	if req.Confirm != nil && req.Confirm.SHA256 != obj.SHA256 {

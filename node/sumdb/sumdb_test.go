@@ -362,3 +362,12 @@ func TestConcurrentCallsFetchEachFileOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckNeitherAcceptsNorCondemnsAHashWhileTheDatabaseIsDown(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.remote.set(down)
+	for _, kind := range []target.Kind{target.Zip, target.Mod, target.Info} {
+		checkReason(t, kind.String(), r.Check(t.Context(), mod(3), kind, "h1:zipexample.com/m3"), cacheapi.Broken)
+	}
+}

@@ -62,7 +62,7 @@ func TestKeyEncodingIsStable(t *testing.T) {
 			t.Errorf("%s: decoded %#v, encoded %s, check %v", text, got, key.EncodeVersion(), key.Check())
 		}
 	}
-	for _, text := range []string{"v1.0", "v1.0.0/", "v1.0.0/0", "v1.0.0/07", "v1.0.0/7/go.mod"} {
+	for _, text := range []string{"v1.0", "v2.0.0", "v1.0.0/", "v1.0.0/0", "v1.0.0/07", "v1.0.0/7/go.mod"} {
 		if DecodeKey(m.Path, text).Check() == nil {
 			t.Errorf("%s is valid", text)
 		}

@@ -19,11 +19,12 @@ const pseudo = "v1.1.1-0.20260101000000-0123456789ab"
 func TestCandidatesAreTheVersionsThatTheGoCommandWouldSearch(t *testing.T) {
 	t.Parallel()
 	for file, want := range map[string][]string{
-		"list":         {"v1.1.0", "v1.0.0", pseudo},
-		"main.info":    {pseudo, "v1.1.0", "v1.0.0"},
-		"0123456.info": {pseudo},
-		"v1.0.0.info":  {"v1.0.0"},
-		"v1.2.0.info":  nil,
+		"list":                  {"v1.1.0", "v1.0.0", pseudo},
+		"main.info":             {pseudo, "v1.1.0", "v1.0.0"},
+		"0123456.info":          {pseudo},
+		"0123456789abcdef.info": {pseudo},
+		"v1.0.0.info":           {"v1.0.0"},
+		"v1.2.0.info":           nil,
 	} {
 		if got := pkgpath.Candidates(target.MustParse("example.com/m/dir/@v/"+file), []string{"v1.0.0", pseudo, "v1.1.0", "v1.0.0"}); !slices.Equal(got, want) {
 			t.Errorf("%s: got %q, want %q", file, got, want)

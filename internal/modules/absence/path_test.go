@@ -1,0 +1,35 @@
+package absence_test
+
+import (
+	"testing"
+
+	"github.com/ringmod/ringmod/internal/modules/absence"
+)
+
+func TestOnlyAnAbsenceAnswersNo(t *testing.T) {
+	t.Parallel()
+	for want, errs := range map[absence.Answer][]error{absence.Yes: {nil}, absence.No: {errNotFound, errGone, errOffline}, absence.Unanswered: faults} {
+		for _, err := range errs {
+			if got := absence.AnswerTo(err); got != want {
+				t.Errorf("%v: got answer %d, want %d", err, got, want)
+			}
+		}
+	}
+	if got := absence.AnswerOf(true, true); got != absence.Yes {
+		t.Errorf("complete and successful search: got answer %d", got)
+	}
+}
+
+func TestPackagePathIsUnknownUntilSomePlaceHasBeenTried(t *testing.T) {
+	t.Parallel()
+	if got := absence.Decide(absence.Evidence{Results: []error{nil}, Path: gather(true, absence.No)}); got != absence.Unknown {
+		t.Errorf("got verdict %d", got)
+	}
+}
+
+func TestPartialAbsenceCarriesOverToTheNextDecision(t *testing.T) {
+	t.Parallel()
+	if got := absence.Combine(faults[1], absence.Combine(errNotFound, faults[0])); !got.PartlyAbsent {
+		t.Errorf("got %#v", got)
+	}
+}
