@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
+	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/testing/crash"
 	"github.com/ringmod/ringmod/internal/webui/render"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -26,10 +27,10 @@ func TestMain(m *testing.M) {
 	render.Main()
 	licensescan.Main()
 	if os.Getenv("IN_GUIDE") != "" {
+		conns.GraceScaleVariable = "RINGMODTEST_GRACE_SCALE"
 		main()
 	}
-	_ = os.Setenv("RINGMOD_PROFILE", "off")         // the user's profile may name a real cluster
-	_ = os.Setenv("RINGMODTEST_NO_COMPLETION", "1") // see systest.CompleteVersions
+	_ = os.Setenv("RINGMOD_PROFILE", "off") // the user's profile may name a real cluster
 	os.Exit(m.Run())
 }
 

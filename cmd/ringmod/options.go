@@ -1,8 +1,6 @@
 package main
 
 import (
-	"os"
-
 	"github.com/spf13/pflag"
 
 	"github.com/ringmod/ringmod/internal/config/settings"
@@ -25,8 +23,7 @@ type options struct {
 // Resolve applies the defaults, including the gateway's --cache-dir, and validates the settings.
 func (o *options) Resolve() error {
 	o.ResolveCacheDir()
-	// In tests, a local source stands in for the default ones.
-	o.EagerVulnDB = o.VulnDB != "" && os.Getenv("RINGMODTEST_LAZY_VULNDB") == ""
+	o.EagerVulnDB = o.VulnDB != ""
 	return o.Options.Resolve()
 }
 

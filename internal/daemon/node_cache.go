@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"os"
 
 	"github.com/ringmod/ringmod/internal/consistency/holdings"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
@@ -88,15 +87,13 @@ func (b *base) openCache(
 		a.keeper.Use(n, func(path string) archiver.Database { return b.databaseOf(dbs, path) })
 	}
 	b.drops = append(b.drops, n.Drop)
-	if !b.Offline && !b.upstream.Offline() && completesVersions() {
+	if !b.Offline && !b.upstream.Offline() {
 		b.run("version-completion", n.CompleteVersions)
 	}
 	return nodeCache{n, dbs, records, suspects, quorum}, nil
 }
 
-// completesVersions is true, except in the system tests that count requests or files exactly. Their
-// results would depend on whether they take longer than the delay of the completion.
-func completesVersions() bool { return os.Getenv("RINGMODTEST_NO_COMPLETION") == "" }
+func completesVersions() bool { return true }
 
 // purges extends purge.Set with a Wait method, which awaits the first purge exchange with peers.
 type purges struct {

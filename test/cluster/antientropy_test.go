@@ -25,7 +25,7 @@ func TestCopiesAreRestoredFromPeersAfterDiskLoss(t *testing.T) { //nolint:parall
 	c, gateways := systest.StartCluster(t, fake, 3, 1)
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", mods, 200<<10))
 	systest.ReadConcurrently(t, gateways[0], objects)
-	systest.WaitForCopies(t, c, objects)
+	systest.WaitForCompletion(t, c, objects)
 	fetched := len(fake.Requests())
 	c.Member("n2").Kill()
 	if err := os.RemoveAll(c.DataDir("n2")); err != nil {
@@ -54,7 +54,7 @@ func TestCopiesAreRestoredAfterANodeIsForgotten(t *testing.T) { //nolint:paralle
 	c, gateways := systest.StartCluster(t, fake, 4, 1)
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", mods, 200<<10))
 	systest.ReadConcurrently(t, gateways[0], objects)
-	systest.WaitForCopies(t, c, objects)
+	systest.WaitForCompletion(t, c, objects)
 	fetched := len(fake.Requests())
 	underReplicated := func() (n int) {
 		for name := range objects {

@@ -48,7 +48,7 @@ func TestReadsSucceedWhileNodesAreKilledAndFrozen(t *testing.T) { //nolint:paral
 	c.WaitConverged()
 	l.More(t, 300)
 	l.Finish(t)
-	refetched := slices.DeleteFunc(slices.Clone(fake.Requests()), func(request string) bool { return unavailable(strings.TrimPrefix(request, "GET /")) })
+	refetched := slices.DeleteFunc(systest.WithoutLists(fake.Requests()), func(request string) bool { return unavailable(strings.TrimPrefix(request, "GET /")) })
 	systest.WantNoRefetch(t, refetched)
 	if c.Member("n4").Metric("ringmod_node_answers_total") == 0 {
 		t.Error("the frozen node served no requests, so the test is ineffective")

@@ -44,7 +44,7 @@ func TestDurabilityTwoStoresTwoCopiesBeforeTheResponseEnds(t *testing.T) {
 		t.Errorf("no surviving copy for %q", lost)
 	}
 	systest.ReadAll(t, other, objects)
-	systest.WantNoRefetch(t, fake.Requests()[before:])
+	systest.WantNoRefetch(t, systest.WithoutLists(fake.Requests()[before:]))
 }
 
 // Without a second node, the client still gets the object, and Cache-Status reports the single
@@ -180,7 +180,7 @@ func TestDurabilityTwoUsesAnotherNodeWhileAReplicaIsDown(t *testing.T) {
 		}
 	}
 	systest.WantFetchedOnce(t, c, fake, objects)
-	for _, request := range fake.Requests() {
+	for _, request := range systest.WithoutLists(fake.Requests()) {
 		if _, ok := objects[strings.TrimPrefix(request, "GET /")]; !ok {
 			t.Errorf("unexpected upstream request %s", request)
 		}

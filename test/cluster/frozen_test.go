@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
+	"path"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -34,7 +35,7 @@ func TestFrozenNodesCauseNoFailedRequests(t *testing.T) { //nolint:paralleltest 
 	}
 	for _, nodes := range sizes {
 		t.Run(fmt.Sprintf("%d nodes", nodes), func(t *testing.T) {
-			f := startFreezeTest(t, nodes, 300*freezes)
+			f := startFreezeTest(t, nodes, 900*freezes)
 			initial := f.counts()
 			f.runPhase("no freeze", duration, func() {})
 			beforeFreezes := f.counts()
@@ -59,6 +60,7 @@ type freezeTest struct {
 	fake    *upstreamtest.Server
 	load    *systest.Load
 	phases  []phase
+	fresh   systest.Objects // the uncached files that clients request
 }
 
 // phase is a named period of the test.
@@ -87,10 +89,29 @@ func startFreezeTest(t *testing.T, nodes, versions int) *freezeTest {
 	f.load = systest.NewLoad(t)
 	t.Cleanup(func() { f.load.Stopping.Store(true) })
 	f.startClients(t, 20, roundRobin(cached, 1), 0)
-	f.startClients(t, 8, roundRobin(systest.ObjectsOf(f.fake, systest.AddModules(t, f.fake, "new", versions, 20<<10)), 2), 0)
+	f.fresh = oneFileOfEach(f.fake, systest.AddModules(t, f.fake, "new", versions, 20<<10))
+	f.startClients(t, 8, roundRobin(f.fresh, 2), 0)
 	f.startClients(t, 4, roundRobin(large, 1), 50*time.Millisecond)
 	f.load.More(t, 100)
 	return f
+}
+
+// oneFileOfEach returns .info, .mod and .zip files of different versions, so that completing a zip fetches none of them.
+func oneFileOfEach(fake *upstreamtest.Server, all []upstreamtest.Module) systest.Objects {
+	objects := systest.Objects{}
+	for i := range all {
+		files := systest.ObjectsOf(fake, all[i:i+1])
+		name := slices.Sorted(maps.Keys(files))[i%len(files)]
+		objects[name] = files[name]
+	}
+	return objects
+}
+
+// isCompletion reports whether name is the .info or .mod file of an uncached zip that clients request.
+func (f *freezeTest) isCompletion(name string) bool {
+	zip := strings.TrimSuffix(name, path.Ext(name)) + ".zip"
+	_, requested := f.fresh[zip]
+	return requested && name != zip
 }
 
 func onlyZips(objects systest.Objects) systest.Objects {
@@ -205,8 +226,8 @@ func (f *freezeTest) report(t *testing.T) {
 func (f *freezeTest) checkUpstream(t *testing.T) {
 	t.Helper()
 	requests, repeated := map[string]int{}, 0
-	for _, request := range f.fake.Requests() {
-		if name := strings.TrimPrefix(request, "GET /"); strings.Contains(name, "/@v/") {
+	for _, request := range systest.WithoutLists(f.fake.Requests()) {
+		if name := strings.TrimPrefix(request, "GET /"); strings.Contains(name, "/@v/") && !f.isCompletion(name) {
 			requests[name]++
 		}
 	}

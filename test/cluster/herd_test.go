@@ -84,7 +84,7 @@ func (h *herd) finish(t *testing.T, limit int) {
 			t.Errorf("upstream received %d requests for %s, want at most %d", got, name, limit)
 		}
 	}
-	if got := len(h.fake.Requests()); got > limit*len(h.names) {
+	if got := len(systest.WithoutLists(h.fake.Requests())); got > limit*len(h.names) {
 		t.Errorf("upstream requests %q, want nothing but the files", h.fake.Requests())
 	}
 	for name, want := range systest.ObjectsOf(h.fake, []upstreamtest.Module{h.module}) {

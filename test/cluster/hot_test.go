@@ -67,7 +67,7 @@ func TestLoadOfAPopularModuleIsSpreadBeyondItsReplicas(t *testing.T) { //nolint:
 	spread(".zip", 12, func(random *rand.Rand, name string, want [32]byte) error {
 		return systest.FetchAndVerify(systest.Pick(random, gateways), name, want)
 	})
-	if got := fake.Requests(); len(got) > 0 {
+	if got := systest.WithoutLists(fake.Requests()); len(got) > 0 {
 		t.Errorf("upstream requests %q, want none", got)
 	}
 	spareReads := 0.

@@ -56,6 +56,9 @@ func TestCopyingRegionCatchesUpAndSurvivesTheLossOfTheOther(t *testing.T) {
 	systest.Eventually(t, "the first region to commit its files", func() bool {
 		return len(files("r1-n1")) > 4*versions && len(files("r1-n1")) == len(files("r1-n2"))
 	})
+	for _, node := range []string{"r1-n1", "r1-n2"} {
+		systest.WaitForStored(t, c.DataDir(node), systest.ObjectsOf(fake, all).Lists()...)
+	}
 
 	traffic := func() int64 {
 		return link.Stats(link.Sites[0], link.Sites[1]).Bytes + link.Stats(link.Sites[1], link.Sites[0]).Bytes

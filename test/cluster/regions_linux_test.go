@@ -89,7 +89,7 @@ func (w regionTest) checkWarmReads(t *testing.T, objects systest.Objects) {
 			t.Errorf("%d bytes of gRPC traffic crossed regions during warm reads in %s, want no object transfers", got, systest.RegionName(i))
 		}
 	}
-	if got := w.Fake.Requests(); len(got) > 0 {
+	if got := systest.WithoutLists(w.Fake.Requests()); len(got) > 0 {
 		t.Errorf("warm reads made upstream requests: %q", got)
 	}
 }
@@ -104,7 +104,7 @@ func TestLatencyBetweenRegionsDoesNotSlowDownCacheHits(t *testing.T) { //nolint:
 	apart := w.medianLatency(t, "apart", objects)
 	w.SetBoth(w.Sites, w.Sites, wan.Path{})
 	near := w.medianLatency(t, "near", objects)
-	systest.WantNoRefetch(t, w.Fake.Requests())
+	systest.WantNoRefetch(t, systest.WithoutLists(w.Fake.Requests()))
 	t.Logf("median of warm reads: %v with %v to other regions, %v without", apart, regionDelay, near)
 	if apart > near+regionDelay {
 		t.Errorf("warm reads take %v with %v to other regions and %v without, want no difference", apart, regionDelay, near)

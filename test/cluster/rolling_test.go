@@ -46,7 +46,7 @@ func rollingRestart(t *testing.T, nodes int) {
 	l.More(t, 200)
 	l.Finish(t)
 	l.Report(t, "rolling upgrade", start, time.Now(), nil)
-	systest.WantNoRefetch(t, fake.Requests())
+	systest.WantNoRefetch(t, systest.WithoutLists(fake.Requests()))
 	for name, after := range holders(c, objects) {
 		if !slices.Equal(after, before[name]) {
 			t.Errorf("%s is on %v, want it still on %v", name, after, before[name])

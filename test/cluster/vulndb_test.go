@@ -72,7 +72,7 @@ func TestSecurityPageHasFindingsFromAnExplicitSourceWithoutAFirstQuery(t *testin
 	dir := vulndbtest.Dir(t, vulndbtest.Record{ID: "CORP-1", Module: "example.com/m0"})
 	fake := upstreamtest.New(t)
 	systest.AddModules(t, fake, "m", 1, 1<<10)
-	p := harness.NewCluster(t, "--upstream", fake.URL, "--vulndb", vulndbtest.FileURL(dir)).StartServe(harness.Spec{Name: "n1", Env: []string{systest.EagerVulnDB}})
+	p := harness.NewCluster(t, "--upstream", fake.URL, "--vulndb", vulndbtest.FileURL(dir)).StartServe(harness.Spec{Name: "n1"})
 	harness.NewGo(t, "GOPROXY="+p.URL(), "GOSUMDB=off").Must("mod", "download", "example.com/m0@v1.0.0")
 	systest.Eventually(t, "the finding", func() bool {
 		_, page, _ := systest.Get(p, "-/security")

@@ -113,9 +113,9 @@ func TestAlertNamesTheSettingThatRequestsWaitFor(t *testing.T) {
 func TestAlertsFireForAStaleVulnDBAndNewVulnerabilities(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
-	fake := upstreamtest.New(t)
-	db := vulndbtest.NewServer(t, time.Now().AddDate(0, 0, -40), vulndbtest.Record{ID: "GO-2026-0001", Module: "example.com/used"})
-	c, gateways := systest.StartCluster(t, fake, 2, 1, "--vulndb", db.URL)
+	db := systest.VulnDBModule(time.Now().AddDate(0, 0, -40), vulndbtest.Record{ID: "GO-2026-0001", Module: "example.com/used"})
+	fake := upstreamtest.New(t, db)
+	c, gateways := systest.StartCluster(t, fake, 2, 1)
 	w := watch(t, c, nil, fake, gateways...)
 	w.awaitNoAlerts("before the database is used")
 	// Downloads must be recorded before the first vulnerability check, because the next check is 10

@@ -14,6 +14,9 @@ import (
 
 const mainPackage = "github.com/ringmod/ringmod/cmd/ringmod"
 
+// linkerFlags let tests extend the timeout of health checks. A build tag would recompile most packages.
+const linkerFlags = "-ldflags=-w -X github.com/ringmod/ringmod/internal/rpc/conns.GraceScaleVariable=RINGMODTEST_GRACE_SCALE"
+
 var (
 	buildOnce sync.Once
 	binary    string
@@ -82,7 +85,7 @@ func raceEnabled() bool { return os.Getenv("RINGMODTEST_RACE") != "" }
 func raceFlag() string { return fmt.Sprint("-race=", raceEnabled()) }
 
 func build(dest string) error {
-	if out, err := exec.Command("go", "build", raceFlag(), "-ldflags=-w", "-o", dest, mainPackage).CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", raceFlag(), linkerFlags, "-o", dest, mainPackage).CombinedOutput(); err != nil {
 		return fmt.Errorf("building ringmod: %w\n%s", err, out)
 	}
 	return nil

@@ -51,7 +51,7 @@ func (r *row) start(cells []workflow) {
 	if r.binary = *otherBinary; r.binary == "" {
 		r.binary = harness.Binary(r.t)
 	}
-	r.env = append(r.environ(r.t), "PROGRAM="+r.binary, "GOGC=400", systest.CompleteVersions)
+	r.env = append(r.environ(r.t), "PROGRAM="+r.binary, "GOGC=400")
 	r.startCluster()
 	online := r.cluster.Member(r.admin)
 	if r.topology.offline {

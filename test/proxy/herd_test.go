@@ -43,8 +43,10 @@ func TestConcurrentRequestsForAZipShareOneFetch(t *testing.T) {
 	waitInFlight(t, p, clients)
 	fake.Heal()
 	group.Wait()
-	if got := fake.Requests(); len(got) != 1 {
-		t.Errorf("upstream requests %q, want one", got)
+	systest.Eventually(t, "the version to be completed", func() bool { return fake.Count("/@v/list") > 0 })
+	const get = "GET /example.com/m/@v/"
+	if got, want := fake.Requests(), []string{get + "v1.0.0.zip", get + "v1.0.0.mod", get + "v1.0.0.info", get + "list"}; !slices.Equal(got, want) {
+		t.Errorf("upstream requests %q, want %q", got, want)
 	}
 }
 

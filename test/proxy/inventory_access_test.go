@@ -160,13 +160,16 @@ func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 	var records []vulndbtest.Record
 	stored := 0
 	add := func(token string, requires map[string][]string, more ...vulndbtest.Record) {
+		var added []upstreamtest.Module
 		for name, required := range requires {
 			path, version, _ := strings.Cut(name, "@")
 			mod := "module " + path + "\n"
 			for _, r := range required {
 				mod += "require " + r + " v1.0.0\n"
 			}
-			fake.Add(upstreamtest.Module{Path: path, Version: version, Files: map[string]string{"go.mod": mod}})
+			m := upstreamtest.Module{Path: path, Version: version, Files: map[string]string{"go.mod": mod}}
+			fake.Add(m)
+			added = append(added, m)
 			for _, ext := range []string{".mod", ".zip"} {
 				if status, body := requestAs(t, gateways[0], token, http.MethodGet, "/"+path+"/@v/"+version+ext); status != http.StatusOK {
 					t.Fatalf("%s%s: %d %s", name, ext, status, body)
@@ -174,6 +177,7 @@ func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 			}
 			stored++
 		}
+		systest.WaitForCompletion(t, c, systest.ObjectsOf(fake, added))
 		records = append(records, more...)
 		snapshot = vulndbtest.Next(t, snapshot, modified, time.Now(), records...)
 		for _, node := range nodes {

@@ -24,8 +24,7 @@ func TestViewingAModulePageNeitherFetchesNorMarksTheModuleAsUsed(t *testing.T) {
 	}}
 	fake := upstreamtest.New(t, m, upstreamtest.Module{Path: "example.com/dep", Version: "v1.0.0"})
 	c := harness.NewCluster(t, "--upstream", fake.URL)
-	vulnFlags := []string{"--vulndb", fake.URL + "/vulndb"}
-	nodes := []*harness.Process{c.StartNode(harness.Spec{Name: "n1", Flags: vulnFlags}), c.StartServe(harness.Spec{Name: "n2", Flags: vulnFlags})}
+	nodes := []*harness.Process{c.StartNode(harness.Spec{Name: "n1"}), c.StartServe(harness.Spec{Name: "n2"})}
 	gateways := []*harness.Process{c.StartGateway(harness.Spec{Name: "g1"}), nodes[1]}
 	c.WaitConverged()
 	// Cache the version list, so that the module pages also read the latest go.mod file to look for

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/test/harness"
-	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
 // The server reaches the network only through a relay, which the test closes. It never reaches a code host.
@@ -26,7 +25,7 @@ func TestRealToolsInstallAndAProjectTidiesAfterTheNetworkIsRemoved(t *testing.T)
 
 	// run returns the go.sum file that go mod tidy has written.
 	run := func() string {
-		server := harness.ServeEnv(t, append(noNetwork, systest.CompleteVersions), flags...)
+		server := harness.ServeEnv(t, noNetwork, flags...)
 		defer server.Stop()
 		newGo := func() *harness.Go { return harness.NewGo(t, append(noNetwork, "GOPROXY="+server.URL())...) }
 		for _, tool := range []string{

@@ -2,8 +2,6 @@ package proxy
 
 import (
 	"net/http"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -21,12 +19,9 @@ func serveProbedModule(t *testing.T) (*gitserver.Server, *gitserver.Repo, *harne
 	repo := host.Repo(probedModule)
 	repo.Commit(map[string]string{"go.mod": "module " + probedModule + "\n", "cmd/x/x.go": "package main\n\nfunc main() {}\n"}, "v1.0.0")
 	dir := t.TempDir()
-	server := harness.ServeEnv(t, append(host.Env(), systest.CompleteVersions), "--data-dir", dir, "--upstream", "direct", "--private", "git.example.com", "--sumdb", "off")
+	server := harness.ServeEnv(t, host.Env(), "--data-dir", dir, "--upstream", "direct", "--private", "git.example.com", "--sumdb", "off")
 	harness.NewGo(t, "GOPROXY="+server.URL(), "GOSUMDB=off").Must("mod", "download", probedModule+"@v1.0.0")
-	systest.Eventually(t, "the list is stored, which follows the zip", func() bool {
-		_, err := os.Stat(filepath.Join(dir, "objects", probedModule, "@v", "list"))
-		return err == nil
-	})
+	systest.WaitForStored(t, dir, probedModule+"/@v/list")
 	return host, repo, server
 }
 

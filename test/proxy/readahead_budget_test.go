@@ -87,7 +87,9 @@ func TestManyRequestsForOneZipDoNotTriggerZipPrefetches(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			systest.Eventually(t, "prefetched .info files", func() bool { return fake.Count(".info") >= len(graph) })
+			systest.Eventually(t, "prefetched .info files", func() bool {
+				return fake.Count(".info")-fake.Count(shared.Path+"/@v/v1.0.0.info") >= len(graph)
+			})
 			for _, m := range graph {
 				if fake.Count(m.Path+"/@v/"+m.Version+".zip") > 0 {
 					t.Errorf("the zip of %s was prefetched", m.Path)

@@ -392,7 +392,16 @@ func TestReadaheadFetchesNothingTwiceOnASmallDisk(t *testing.T) {
 	p := newProject(fake, "small", 40, 1<<20)
 	node := harness.Serve(t, "--data-dir", t.TempDir(), "--disk-limit", "20MiB", "--upstream", fake.URL, "--sumdb", "off")
 	p.checkout(t, node).Must("mod", "download")
-	if names := duplicateRequests(fake); len(names) > 0 {
-		t.Errorf("%d files were fetched more than once: %q", len(names), names)
+	seen := map[string]bool{}
+	for _, request := range fake.Requests() {
+		if seen[request] && !strings.Contains(request, egress.PublicProbe) {
+			t.Errorf("%s was fetched more than once", request)
+		}
+		seen[request] = true
+		// Completion follows the zip, and fetches the version's other files again if they have been evicted.
+		if version, ok := strings.CutSuffix(request, ".zip"); ok {
+			delete(seen, version+".mod")
+			delete(seen, version+".info")
+		}
 	}
 }

@@ -126,15 +126,33 @@ func TestCachedVersionsResolveWithoutUpstream(t *testing.T) {
 
 func TestRetractedVersionsAreOmittedFromArchivedListsAndLatest(t *testing.T) {
 	t.Parallel()
+	fake := retractingUpstream(t)
+	fake.Fault("v1.0.1.info", upstreamtest.Fault{Status: http.StatusNotFound}) // without it, v1.0.1 cannot be listed
+	checkArchivedRetractions(t, fake, "v0.2.0")
+}
+
+// The go command then reads the retractions itself.
+func TestRestoredListHasTheCompletedVersionThatDeclaresTheRetractions(t *testing.T) {
+	t.Parallel()
+	checkArchivedRetractions(t, retractingUpstream(t), "v0.2.0 v1.0.0 v1.0.1")
+}
+
+// checkArchivedRetractions archives v0.2.0 and the retracted v1.0.0. The archive, and a node that is restored
+// from it, must have the given list and select v0.2.0.
+func checkArchivedRetractions(t *testing.T, fake *upstreamtest.Server, list string) {
+	t.Helper()
 	dir := t.TempDir()
 	flags := []string{"--archive", "file://" + dir, "--sumdb", "off", "--readahead=false"}
-	p := harness.Serve(t, append(flags, "--data-dir", t.TempDir(), "--upstream", retractingUpstream(t).URL)...)
+	retractions := make(chan struct{})
+	fake.Fault("v1.0.1.mod", upstreamtest.Fault{Block: retractions}) // completion must not read the retractions yet
+	p := harness.Serve(t, append(flags, "--data-dir", t.TempDir(), "--upstream", fake.URL)...)
 	fileServer := httptest.NewServer(http.FileServer(http.Dir(dir)))
 	t.Cleanup(fileServer.Close)
 	fetchFiles(t, p, "@v/v0.2.0.zip", "@v/v1.0.0.zip")
 	wantResolved(t, fileServer.URL+"/example.com/m", map[string]string{"@v/list": "v0.2.0 v1.0.0"})
+	close(retractions)
 	wantResolved(t, p.URL()+"/example.com/m", map[string]string{"@latest": "v0.3.0"}) // makes the node read the retractions
-	want := map[string]string{"@v/list": "v0.2.0", "@latest": "v0.2.0"}
+	want := map[string]string{"@v/list": list, "@latest": "v0.2.0"}
 	wantResolved(t, fileServer.URL+"/example.com/m", want)
 	p.Stop()
 

@@ -220,10 +220,13 @@ func newRulesMatrix(t *testing.T, nodes ...string) *rulesMatrix {
 	}
 	replaceFile(t, rules, strings.Replace(matrixRules, "NEXT_MONTH", time.Now().AddDate(0, 1, 0).Format(time.DateOnly), 1))
 	for _, p := range []*harness.Process{x.serve, x.gateway} {
-		systest.Eventually(t, p.Name+" applies the rules", func() bool {
-			return !slices.ContainsFunc(matrixModules(inMemory), func(m matrixModule) bool {
-				return x.request(p, zipRoute{}, identity{}, m, deniedVersion).Status != http.StatusForbidden
-			})
+		systest.Within(t, systest.Timeout, p.Name+" to apply the rules", func() error {
+			for _, m := range matrixModules(inMemory) {
+				if resp := x.request(p, zipRoute{}, identity{}, m, deniedVersion); resp.Status != http.StatusForbidden {
+					return fmt.Errorf("%s: got %d %.200q, want 403", m.path(), resp.Status, resp.Body)
+				}
+			}
+			return nil
 		})
 	}
 	return x

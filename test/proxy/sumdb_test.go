@@ -23,13 +23,12 @@ import (
 const knownRecord = "sumdb/" + systest.SumdbName + "/lookup/example.com/m@v1.0.0"
 
 // cacheTwoVersions downloads v1.0.0 with a go command and then requests v1.1.0, so that the
-// checksum database's tree has two records.
+// checksum database's tree has two records. Upstream lists no later version, and nothing is left to complete.
 func cacheTwoVersions(t *testing.T, p *harness.Process, fake *upstreamtest.Server) {
 	t.Helper()
+	fake.Fault("example.com/m/@v/list", upstreamtest.Fault{Body: "v1.0.0\nv1.1.0\n"})
 	wantVerifiedDownload(t, p, fake)
-	if got, err := systest.Fetch(t, p.URL()+"/example.com/m/@v/v1.1.0.zip"); err != nil || got.Status != http.StatusOK {
-		t.Fatalf("v1.1.0: %d %q, %v", got.Status, got.Body, err)
-	}
+	fetchFiles(t, p, "@v/v1.1.0.info", "@v/v1.1.0.mod", "@v/v1.1.0.zip", "@v/list")
 }
 
 // wantVerifiedDownload checks that a go command with an empty module cache can download and verify

@@ -52,7 +52,6 @@ type uiCluster struct {
 	*harness.Cluster
 
 	upstream *upstreamtest.Server
-	feed     *vulndbtest.Server
 	rules    string
 	node     *harness.Process
 	gateways []*harness.Process
@@ -61,10 +60,10 @@ type uiCluster struct {
 func newUICluster(t *testing.T, gatewayFlags ...string) *uiCluster {
 	t.Helper()
 	c := &uiCluster{upstream: upstreamtest.New(t), rules: filepath.Join(t.TempDir(), "rules.yaml")}
-	c.feed = vulndbtest.NewServer(t, time.Now().Add(-time.Hour),
+	c.upstream.Add(systest.VulnDBModule(time.Now().Add(-time.Hour),
 		vulndbtest.Record{ID: "GO-2026-0001", Module: publicLib, Fixed: "1.2.0"},
 		vulndbtest.Record{ID: "CORP-2026-0002", Module: teamLib},
-		vulndbtest.Record{ID: "CORP-2026-0003", Module: hiddenLib, Summary: "A hidden flaw"})
+		vulndbtest.Record{ID: "CORP-2026-0003", Module: hiddenLib, Summary: "A hidden flaw"}))
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	writeUIConfig(t, tokens, accessTokens)
 	writeUIConfig(t, c.rules, isolationRules)
@@ -75,10 +74,14 @@ func newUICluster(t *testing.T, gatewayFlags ...string) *uiCluster {
 		c.Put("member-one", name, data)
 	}
 	gatewayFlags = append(gatewayFlags, "--auth-file", tokens, "--rules", c.rules, "--public-url", "http://localhost"+uiPrefix, "--readahead=false")
-	c.node = c.StartServe(harness.Spec{Name: "member-one", Flags: append([]string{"--private-upstream", c.upstream.URL, "--vulndb", c.feed.URL}, gatewayFlags...)})
+	c.node = c.StartServe(harness.Spec{Name: "member-one", Flags: append([]string{"--private-upstream", c.upstream.URL}, gatewayFlags...)})
 	c.gateways = []*harness.Process{c.node, c.StartGateway(harness.Spec{Name: "member-two", Flags: gatewayFlags})}
 	c.WaitConverged()
 	systest.Eventually(t, "the node has indexed its files", func() bool { return c.inventory(t)[unusedLib+"@v1.0.0"].GetReplicas() > 0 })
+	// Otherwise, the node's periodic pass would fetch this list in the middle of a test.
+	if resp := (uiClient{c.node, operatorToken}).get(t, "/"+unusedLib+"/@v/list"); resp.Status != http.StatusOK {
+		t.Fatalf("the list of %s: %+v", unusedLib, resp)
+	}
 	return c
 }
 
@@ -103,6 +106,7 @@ func (c *uiCluster) download(t *testing.T, token string, modules ...upstreamtest
 			}
 		}
 	}
+	systest.WaitForCompletion(t, c.Cluster, systest.ObjectsOf(c.upstream, modules))
 	systest.Eventually(t, "the inventory has the downloads", func() bool {
 		all := c.inventory(t)
 		return !slices.ContainsFunc(modules, func(m upstreamtest.Module) bool {
@@ -255,6 +259,7 @@ func TestBrowsingTheWebUIFetchesNothingAndRecordsNoDownloads(t *testing.T) {
 	uncached := uiModule("public.example/uncached", "v1.0.0")
 	c.upstream.Add(uncached, uiModule(publicLib, "v1.1.0"))
 	c.download(t, teamToken, uiModule(publicLib, "v1.0.0"), uiModule(teamLib, "v1.0.0", publicLib))
+	systest.WaitForStored(t, c.DataDir(c.node.Name), publicLib+"/@v/v1.1.0.mod", publicLib+"/@v/v1.1.0.info") // the latest version
 	browse := func() {
 		for _, g := range c.gateways {
 			client := uiClient{g, operatorToken}
@@ -275,10 +280,11 @@ func TestBrowsingTheWebUIFetchesNothingAndRecordsNoDownloads(t *testing.T) {
 		t.Fatalf("want a stored version without a recent use, got %v", v)
 	}
 	browse()
-	if n, _ := c.feed.Requests(); n > 0 {
-		t.Errorf("browsing caused %d requests for the vulnerability database", n)
+	if got := c.upstream.Requests()[requests:]; len(got) > 0 {
+		t.Errorf("browsing without the vulnerability database caused upstream requests: %q", got)
 	}
 	c.loadDatabase(t)
+	requests = len(c.upstream.Requests())
 	browse()
 	if got := c.upstream.Requests()[requests:]; len(got) > 0 {
 		t.Errorf("browsing caused upstream requests: %q", got)

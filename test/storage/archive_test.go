@@ -28,6 +28,20 @@ type testArchive struct {
 	goproxy string // GOPROXY that serves the archive's files without ringmod
 }
 
+// waitForSourceList waits until the archive has a list as its source returned it.
+func (a testArchive) waitForSourceList(t *testing.T, list string) {
+	t.Helper()
+	url := fmt.Sprintf("%s/.ringmod-lists/%x", a.goproxy, sha256.Sum256([]byte(list)))
+	systest.Within(t, systest.Timeout, list+" to be archived", func() error {
+		if file, ok := strings.CutPrefix(url, "file://"); ok {
+			_, err := os.Stat(file)
+			return err
+		}
+		_, err := systest.Digest(t.Context(), url)
+		return err
+	})
+}
+
 // archiveKinds are the kinds of archive to test.
 var archiveKinds = map[string]func(t *testing.T) testArchive{
 	"directory": func(t *testing.T) testArchive {
@@ -146,9 +160,7 @@ func TestNewClusterServesArchivedModulesWhileUpstreamIsDown(t *testing.T) {
 			c, gateway := startArchiveCluster(t, archive, flags...)
 			want := fetchHashes(t, gateway, mods)
 			waitArchived(t, c, len(want))
-			if status, text, err := systest.Get(gateway, "example.com/!lib/m0/@v/list"); status != http.StatusOK { // these nodes do not fetch it themselves
-				t.Fatalf("the list has status %d: %s, %v", status, text, err)
-			}
+			archive.waitForSourceList(t, "example.com/!lib/m0/@v/list")
 			for _, p := range c.Running() {
 				p.Stop()
 			}

@@ -108,6 +108,7 @@ func TestAuditDetectsMovedAndDeletedTagsAtAnUpstreamProxy(t *testing.T) {
 	versions := []string{"v1.0.0", "v1.1.0", "v1.2.0"}
 	before := filesOf(t, gateways[0], path, versions...)
 	filesOf(t, gateways[0], "example.com/other", "v1.0.0")
+	systest.WaitForCompletion(t, c, systest.ObjectsOf(fake, []upstreamtest.Module{{Path: path, Version: "v1.2.0"}, {Path: "example.com/other", Version: "v1.0.0"}}))
 	n1 := c.Member("n1")
 	fake.Reset()
 	checkFound(t, "without a change", auditNow(t, n1, 4), nil)
@@ -195,6 +196,7 @@ func TestAuditDetectsMovedAndDeletedTagsInAGitRepository(t *testing.T) {
 	}
 	p := serve()
 	before := filesOf(t, p, path, "v1.0.0", "v1.1.0")
+	systest.WaitForStored(t, dir, path+"/@v/list")
 	checkFound(t, "without a change", auditNow(t, p, 2), nil)
 
 	second := r.Commit(map[string]string{"a.go": "package repo\n"})

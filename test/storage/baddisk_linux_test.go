@@ -97,7 +97,7 @@ func TestReadsFailOverWhenADiskFailsOrHangs(t *testing.T) {
 			if answered := clients.CountBetween(began, began.Add(detectionTime)); name == "hangs" && answered < 100 {
 				t.Errorf("only %d requests completed before the disk failure was detected, although other nodes have copies", answered)
 			}
-			systest.WantNoRefetch(t, fake.Requests())
+			systest.WantNoRefetch(t, systest.WithoutLists(fake.Requests()))
 			if got := n1.Metric("ringmod_scrub_repairs_total"); got != 0 {
 				t.Errorf("%v intact copies were treated as corrupt", got)
 			}

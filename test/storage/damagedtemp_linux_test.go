@@ -234,5 +234,5 @@ func TestReadsSucceedWhileHotCopiesAreDamaged(t *testing.T) {
 	})
 	load.More(t, 10)
 	load.Finish(t)
-	systest.WantNoRefetch(t, fake.Requests())
+	systest.WantNoRefetch(t, systest.WithoutLists(fake.Requests()))
 }

@@ -27,7 +27,7 @@ func TestScrubRepairsAllCorruptCopiesFromPeers(t *testing.T) {
 	c, gateways := systest.StartCluster(t, fake, 3, 2)
 	all := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", count, size))
 	systest.ReadConcurrently(t, gateways[0], all)
-	systest.WaitForCopies(t, c, all) // the count below is not enough, because it includes extra copies made by failovers
+	systest.WaitForCompletion(t, c, all) // the count below is not enough, because it includes extra copies made by failovers
 	systest.Eventually(t, "all objects to be replicated", func() bool {
 		stored, lag := 0, 0.0
 		for _, node := range []string{"n1", "n2", "n3"} {

@@ -72,11 +72,7 @@ func findings(t *testing.T, g *harness.Go, site *wan.Site, db string) (found []s
 }
 
 func vulnDBModule(records ...vulndbtest.Record) upstreamtest.Module {
-	m := upstreamtest.Module{Path: "golang.org/x/vulndb", Version: "v0.0.0-20240102030405-0123456789ab", Files: map[string]string{}}
-	for _, r := range records {
-		m.Files["data/osv/"+r.ID+".json"] = string(r.JSON())
-	}
-	return m
+	return systest.VulnDBModule(time.Date(2024, 1, 2, 3, 4, 5, 0, time.UTC), records...)
 }
 
 func vulnDBStatus(t *testing.T, p *harness.Process) int {

@@ -124,10 +124,17 @@ func (p *peer) probeGrace() int {
 	return p.set.scale*graceTicks + int(4*rtt/tickInterval)
 }
 
-// graceScale returns the multiplier for graceTicks, which is 1 except in system tests. Those run
-// many processes on few CPUs, where a healthy peer can take longer to respond.
+// GraceScaleVariable names an environment variable that multiplies the time allowed for a health check.
+// It is empty unless test/harness has linked the binary. Tests run many processes on few CPUs, where a
+// healthy peer can take longer to respond.
+var GraceScaleVariable string
+
+// graceScale returns the multiplier for graceTicks.
 func graceScale() int {
-	scale, _ := strconv.Atoi(os.Getenv("RINGMODTEST_GRACE_SCALE"))
+	if GraceScaleVariable == "" {
+		return 1
+	}
+	scale, _ := strconv.Atoi(os.Getenv(GraceScaleVariable))
 	return max(scale, 1)
 }
 

@@ -65,7 +65,7 @@ func NewBurst(t *testing.T, cfg BurstConfig) *Burst {
 	t.Cleanup(upstream.Close)
 
 	c := harness.NewCluster(t, "--upstream", upstream.URL, "--sumdb", source.SumdbKey, "--vulndb", "off")
-	env := []string{CompleteVersions, "RINGMOD_TRUSTED_PROXIES=127.0.0.1/32"} // older releases would reject the flag
+	env := []string{"RINGMOD_TRUSTED_PROXIES=127.0.0.1/32"} // older releases would reject the flag
 	var members strings.Builder
 	for i, program := range []string{cfg.FirstProgram, "", ""} {
 		p := c.StartServe(harness.Spec{Name: fmt.Sprint("n", i+1), Program: program, Env: env})

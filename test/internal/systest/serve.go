@@ -2,6 +2,7 @@ package systest
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -67,8 +68,13 @@ func WantNoRefetch(t *testing.T, requests []string) {
 // WaitForCopies waits until each object is stored on all its replicas in the default region.
 func WaitForCopies(t *testing.T, c *harness.Cluster, objects Objects) {
 	t.Helper()
+	waitForReplicas(t, c, slices.Collect(maps.Keys(objects)))
+}
+
+func waitForReplicas(t *testing.T, c *harness.Cluster, names []string) {
+	t.Helper()
 	Within(t, 2*time.Minute, "every replica has its copies", func() error {
-		for name := range objects {
+		for _, name := range names {
 			holders := c.Holders(name)
 			for _, node := range c.Replicas("default", name) {
 				if !slices.Contains(holders, node) {

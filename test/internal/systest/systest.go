@@ -17,24 +17,13 @@ import (
 const shortParallel = "4"
 
 // graceScaleVariable is the environment variable that multiplies the 0.3 s timeout for health
-// checks of peers (see package conns). Tests run dozens of processes on a few CPUs, so the unscaled
+// checks of peers (see conns.GraceScaleVariable). Tests run dozens of processes on a few CPUs, so the unscaled
 // timeout would cause failovers from healthy nodes. The scaled timeout must stay below
 // wire.Silence, so that a health check is the first to detect a frozen node.
 const graceScaleVariable, graceScale = "RINGMODTEST_GRACE_SCALE", "8"
 
-// Members fetch the other files of a zip a few seconds after it. Main turns that off, because many tests count
-// requests or files exactly. CompleteVersions is the environment entry that restores it.
-const (
-	noCompletionVariable = "RINGMODTEST_NO_COMPLETION"
-	CompleteVersions     = noCompletionVariable + "="
-)
-
-// Nodes load an explicit --vulndb at startup. Main turns that off, because the tests' local sources stand in for
-// the default ones, which wait for their first use. EagerVulnDB is the environment entry that restores it.
-const (
-	lazyVulnDBVariable = "RINGMODTEST_LAZY_VULNDB"
-	EagerVulnDB        = lazyVulnDBVariable + "="
-)
+// CompleteVersions is an environment entry without effect.
+const CompleteVersions = "RINGMODTEST_UNUSED="
 
 // UseRealFailureDetector restores the production health check timeout, which [Main] extends, for
 // the processes that the test starts. The test must not be parallel.
@@ -56,8 +45,6 @@ func Main(m *testing.M) {
 	}
 	_ = os.Setenv("RINGMOD_DISK_LIMIT", "2GiB") // keeps the output of "ringmod status" independent of this machine's free space
 	_ = os.Setenv(graceScaleVariable, graceScale)
-	_ = os.Setenv(noCompletionVariable, "1")
-	_ = os.Setenv(lazyVulnDBVariable, "1")
 	var err error
 	if machineLock, err = os.Open(".."); err == nil {
 		err = lockMachine(syscall.LOCK_SH)
