@@ -37,19 +37,18 @@ func (b *base) openEdge(nodes *nodeClient, downloads *usage.Recorder, drop func(
 		return err
 	}
 	nodes.edge = edge.New(edge.Config{
-		Disk:             store.DiskConfig{Dir: filepath.Join(b.CacheDir, edgeDir), Limit: limit, Fault: b.machine.DiskCacheFault, Tasks: &b.periodic},
-		Owner:            filepath.Base(b.state.FilePath("")),
-		Get:              nodes.cache.Get,
-		Databases:        b.specs(),
-		Purges:           b.Purges,
-		Downloads:        downloads,
-		Trusted:          func() bool { return b.state.Known() == nil && b.lockout.Refusal() == nil },
-		Connected:        func() bool { return !b.state.Contact().IsZero() && nodes.cluster.Reachable() > 0 },
-		CompleteVersions: completesVersions(),
-		CanFetch:         nodes.fallback.CanFetch,
-		Drop:             drop,
-		Metrics:          b.Metrics,
-		Logger:           b.log,
+		Disk:      store.DiskConfig{Dir: filepath.Join(b.CacheDir, edgeDir), Limit: limit, Fault: b.machine.DiskCacheFault, Tasks: &b.periodic},
+		Owner:     filepath.Base(b.state.FilePath("")),
+		Get:       nodes.cache.Get,
+		Databases: b.specs(),
+		Purges:    b.Purges,
+		Downloads: downloads,
+		Trusted:   func() bool { return b.state.Known() == nil && b.lockout.Refusal() == nil },
+		Connected: func() bool { return !b.state.Contact().IsZero() && nodes.cluster.Reachable() > 0 },
+		CanFetch:  nodes.fallback.CanFetch,
+		Drop:      drop,
+		Metrics:   b.Metrics,
+		Logger:    b.log,
 	})
 	nodes.cache, b.lockout.Expired = nodes.edge, b.state.Expired
 	b.run("disk-cache", nodes.edge.Run)

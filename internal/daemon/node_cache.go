@@ -93,8 +93,6 @@ func (b *base) openCache(
 	return nodeCache{n, dbs, records, suspects, quorum}, nil
 }
 
-func completesVersions() bool { return true }
-
 // purges extends purge.Set with a Wait method, which awaits the first purge exchange with peers.
 type purges struct {
 	*purge.Set

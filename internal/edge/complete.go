@@ -30,7 +30,7 @@ type storedZip struct {
 
 // queueCompletion schedules complete, unless it has already run for the zip in this process.
 func (c *Cache) queueCompletion(zip target.Target, verified bool) {
-	if zip.Kind != target.Zip || !c.cfg.CompleteVersions {
+	if zip.Kind != target.Zip {
 		return
 	}
 	if known, _ := c.completed.ContainsOrAdd(zip.String(), true); !known && !work.TrySend(c.completions, storedZip{zip, verified, time.Now()}) {

@@ -55,8 +55,6 @@ type Config struct {
 	Connected func() bool
 	// CanFetch reports whether the gateway can get a module from upstream without a node.
 	CanFetch func(path string) bool
-	// CompleteVersions makes the edge store the other files of each zip.
-	CompleteVersions bool
 	// Drop evicts objects from the gateway's memory.
 	Drop    func(match func(name string) bool)
 	Metrics prometheus.Registerer

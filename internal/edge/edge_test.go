@@ -64,7 +64,7 @@ func (s *site) restart() {
 	s.Cache = New(Config{
 		Disk: store.DiskConfig{Dir: s.dir, Limit: store.Limit{Bytes: 4 << 20}}, Owner: s.owner, Get: s.fromNodes, Purges: s.purges, Downloads: s,
 		Trusted: func() bool { return true }, Connected: func() bool { return !s.cut.Load() },
-		CompleteVersions: true, CanFetch: func(string) bool { return false }, Drop: func(func(string) bool) {}, Logger: slog.New(slog.DiscardHandler),
+		CanFetch: func(string) bool { return false }, Drop: func(func(string) bool) {}, Logger: slog.New(slog.DiscardHandler),
 	})
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var running sync.WaitGroup

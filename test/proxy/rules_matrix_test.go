@@ -198,15 +198,14 @@ func newRulesMatrix(t *testing.T, nodes ...string) *rulesMatrix {
 	rules, tokens := filepath.Join(dir, "rules.yaml"), filepath.Join(dir, "tokens")
 	replaceFile(t, rules, unrelatedRules)
 	replaceFile(t, tokens, x.addIdentities())
-	feed := vulndbtest.NewServer(t, lastMonth)
-	feed.Fail() // the test imports a snapshot instead, with advisories old enough to be enforced
 	x.flags = []string{"--rules", rules, "--auth-file", tokens, "--public-url", "http://localhost/go", "--vanity-host", matrixHost}
 	x.cluster = harness.NewCluster(t, "--upstream", x.fake.URL, "--sumdb", x.fake.SumdbKey(), "--log-level", "error")
-	x.serve = x.cluster.StartServe(harness.Spec{Name: "serve", Flags: append([]string{"--vulndb", feed.URL}, x.flags...)})
+	x.serve = x.cluster.StartServe(harness.Spec{Name: "serve", Flags: x.flags})
 	for _, name := range nodes {
-		x.cluster.StartNode(harness.Spec{Name: name, Flags: []string{"--vulndb", feed.URL}})
+		x.cluster.StartNode(harness.Spec{Name: name})
 	}
 	systest.ImportTrees(t, x.serve, tree)
+	// Upstream has no vulnerability database. This one has advisories that are old enough to be enforced.
 	importSnapshot(t, x.serve, vulndbtest.Next(t, vulndbtest.Snapshot(t, lastMonth, records...), lastMonth, time.Now(), records...))
 	x.gateway = x.cluster.StartGateway(harness.Spec{Name: "gateway", Flags: x.flags})
 	x.cluster.WaitConverged()
