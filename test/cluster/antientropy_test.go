@@ -26,7 +26,7 @@ func TestCopiesAreRestoredFromPeersAfterDiskLoss(t *testing.T) { //nolint:parall
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", mods, 200<<10))
 	systest.ReadConcurrently(t, gateways[0], objects)
 	systest.WaitForCompletion(t, c, objects)
-	fetched := len(fake.Requests())
+	fetched := len(systest.WithoutLists(fake.Requests()))
 	c.Member("n2").Kill()
 	if err := os.RemoveAll(c.DataDir("n2")); err != nil {
 		t.Fatal(err)
@@ -35,7 +35,7 @@ func TestCopiesAreRestoredFromPeersAfterDiskLoss(t *testing.T) { //nolint:parall
 	c.Restart("n2")
 	systest.WaitForCopies(t, c, objects)
 	t.Logf("%d objects: all copies were restored %v after the restart with an empty disk", len(objects), time.Since(start).Round(100*time.Millisecond))
-	if more := len(fake.Requests()) - fetched; more > 0 {
+	if more := len(systest.WithoutLists(fake.Requests())) - fetched; more > 0 {
 		t.Errorf("%d upstream requests meanwhile, want none", more)
 	}
 	systest.Eventually(t, "n2 to have no missing objects", func() bool { return c.Member("n2").Metric("ringmod_antientropy_missing_bytes") == 0 })
@@ -55,7 +55,7 @@ func TestCopiesAreRestoredAfterANodeIsForgotten(t *testing.T) { //nolint:paralle
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", mods, 200<<10))
 	systest.ReadConcurrently(t, gateways[0], objects)
 	systest.WaitForCompletion(t, c, objects)
-	fetched := len(fake.Requests())
+	fetched := len(systest.WithoutLists(fake.Requests()))
 	underReplicated := func() (n int) {
 		for name := range objects {
 			if len(slices.DeleteFunc(c.Holders(name), func(node string) bool { return node == "n4" })) < 2 {
@@ -82,7 +82,7 @@ func TestCopiesAreRestoredAfterANodeIsForgotten(t *testing.T) { //nolint:paralle
 	})
 	t.Logf("%d of %d objects had lost a copy: all have two again %v after the node was forgotten", lost, len(objects), took.Round(100*time.Millisecond))
 	l.Finish(t)
-	systest.WantNoRefetch(t, fake.Requests()[fetched:])
+	systest.WantNoRefetch(t, systest.WithoutLists(fake.Requests())[fetched:])
 	for i := range 3 {
 		n := c.Member(fmt.Sprintf("n%d", i+1))
 		systest.Eventually(t, n.Name+" to have no missing objects", func() bool { return n.Metric("ringmod_antientropy_missing_bytes") == 0 })

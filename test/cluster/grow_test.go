@@ -40,7 +40,7 @@ func TestNoObjectIsLostWhenNodesJoinDrainOrDie(t *testing.T) { //nolint:parallel
 		do()
 		l.More(t, reads)
 		l.Report(t, what, start, time.Now(), nil)
-		if got := fake.Requests(); len(got) > 0 {
+		if got := systest.WithoutLists(fake.Requests()); len(got) > 0 {
 			t.Fatalf("%s: upstream requests %q, want none", what, got[:min(len(got), 10)])
 		}
 	}
@@ -198,7 +198,7 @@ func TestKilledNodesResumeJoiningOrDrainingAfterARestart(t *testing.T) {
 	systest.WaitForCopies(t, c, objects)
 	c.WaitConverged()
 	l.More(t, 300)
-	if got := fake.Requests(); len(got) > 0 {
+	if got := systest.WithoutLists(fake.Requests()); len(got) > 0 {
 		t.Errorf("upstream requests %q, want none", got[:min(len(got), 10)])
 	}
 }

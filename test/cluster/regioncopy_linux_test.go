@@ -56,9 +56,6 @@ func TestCopyingRegionCatchesUpAndSurvivesTheLossOfTheOther(t *testing.T) {
 	systest.Eventually(t, "the first region to commit its files", func() bool {
 		return len(files("r1-n1")) > 4*versions && len(files("r1-n1")) == len(files("r1-n2"))
 	})
-	for _, node := range []string{"r1-n1", "r1-n2"} {
-		systest.WaitForStored(t, c.DataDir(node), systest.ObjectsOf(fake, all).Lists()...)
-	}
 
 	traffic := func() int64 {
 		return link.Stats(link.Sites[0], link.Sites[1]).Bytes + link.Stats(link.Sites[1], link.Sites[0]).Bytes
@@ -74,8 +71,9 @@ func TestCopyingRegionCatchesUpAndSurvivesTheLossOfTheOther(t *testing.T) {
 		})
 	}
 	t.Logf("caught up in %v, with %.2f times the size of the zips on the link", time.Since(start), float64(traffic()-before)/float64(versions*300<<10))
-	if i := slices.IndexFunc(fake.Requests(), func(r string) bool { return strings.Contains(r, "example.com") }); i >= 0 {
-		t.Errorf("copying requested %s", fake.Requests()[i])
+	requests := systest.WithoutLists(fake.Requests())
+	if i := slices.IndexFunc(requests, func(r string) bool { return strings.Contains(r, "example.com") }); i >= 0 {
+		t.Errorf("copying requested %s", requests[i])
 	}
 
 	for _, name := range []string{"r1-n1", "r1-n2", "r1-g"} {

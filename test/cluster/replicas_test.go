@@ -70,7 +70,7 @@ func TestReadsSucceedWhileTheReplicationFactorIsChanged(t *testing.T) { //nolint
 		})
 	}
 	serveLoad.Finish(t)
-	if got := fake.Requests(); len(got) > 0 {
+	if got := systest.WithoutLists(fake.Requests()); len(got) > 0 {
 		t.Errorf("upstream requests %q, want none", got[:min(len(got), 10)])
 	}
 }

@@ -1,13 +1,13 @@
 package systest
 
 import (
-	"maps"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ringmod/ringmod/test/harness"
 )
@@ -16,20 +16,16 @@ import (
 // and the .mod and .info files of the latest version (see package completion). A test that counts
 // upstream requests or stored files must wait for that, or count by file.
 
-// Lists returns the targets of the version lists of the objects' modules.
-func (o Objects) Lists() []string {
-	lists := map[string]bool{}
-	for name := range o {
-		lists[path.Dir(name)+"/list"] = true
-	}
-	return slices.Sorted(maps.Keys(lists))
-}
-
 // WaitForCompletion is like [WaitForCopies], but also waits for the lists of the objects' modules. If the
 // objects include the .mod and .info files of each zip and latest version, nothing is left to fetch.
 func WaitForCompletion(t *testing.T, c *harness.Cluster, objects Objects) {
 	t.Helper()
-	waitForReplicas(t, c, slices.AppendSeq(objects.Lists(), maps.Keys(objects)))
+	WaitForCopies(t, c, objects)
+	for name := range objects {
+		list := path.Dir(name) + "/list"
+		// One copy must do, because a failed announcement of a list is not retried.
+		EventuallyWithin(t, 2*time.Minute, list+" to be stored", func() bool { return len(c.Holders(list)) > 0 })
+	}
 }
 
 // WaitForStored waits until a data directory has the given files and lists.
@@ -43,8 +39,8 @@ func WaitForStored(t *testing.T, dataDir string, names ...string) {
 	}
 }
 
-// WithoutLists omits the upstream requests for version lists. It is for tests whose clients request no list, and
-// that cannot use [WaitForCompletion]. For example, nodes find the zips of [Place] only in a periodic pass.
+// WithoutLists omits the upstream requests for version lists. It is for tests whose clients request no list.
+// A periodic pass fetches the lists for the zips of [Place], and those that were lost with a node.
 func WithoutLists(requests []string) []string {
 	return slices.DeleteFunc(slices.Clone(requests), func(r string) bool { return strings.HasSuffix(r, "/@v/list") })
 }

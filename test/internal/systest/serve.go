@@ -2,7 +2,6 @@ package systest
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -68,13 +67,8 @@ func WantNoRefetch(t *testing.T, requests []string) {
 // WaitForCopies waits until each object is stored on all its replicas in the default region.
 func WaitForCopies(t *testing.T, c *harness.Cluster, objects Objects) {
 	t.Helper()
-	waitForReplicas(t, c, slices.Collect(maps.Keys(objects)))
-}
-
-func waitForReplicas(t *testing.T, c *harness.Cluster, names []string) {
-	t.Helper()
 	Within(t, 2*time.Minute, "every replica has its copies", func() error {
-		for _, name := range names {
+		for name := range objects {
 			holders := c.Holders(name)
 			for _, node := range c.Replicas("default", name) {
 				if !slices.Contains(holders, node) {
