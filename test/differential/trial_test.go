@@ -61,7 +61,7 @@ func newTrial(t *testing.T, seed uint64) *trial {
 	w.createRepository(seed, prefix)
 
 	env, flags := nodeSettings(t, w.host, entry)
-	w.node = harness.ServeProgram(t, w.binary, append(env, systest.CompleteVersions), append(flags, "--data-dir", t.TempDir(), "--sumdb", "off")...)
+	w.node = harness.ServeProgram(t, w.binary, env, append(flags, "--data-dir", t.TempDir(), "--sumdb", "off")...)
 	w.client = harness.NewGo(t, "GOPROXY="+w.node.URL(), "GOSUMDB=off", "GOVCS=*:off", "GOGC=400")
 
 	noCAs, config := t.TempDir(), filepath.Join(t.TempDir(), "gitconfig")

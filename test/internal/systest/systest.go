@@ -22,9 +22,6 @@ const shortParallel = "4"
 // wire.Silence, so that a health check is the first to detect a frozen node.
 const graceScaleVariable, graceScale = "RINGMODTEST_GRACE_SCALE", "8"
 
-// CompleteVersions is an environment entry without effect.
-const CompleteVersions = "RINGMODTEST_UNUSED="
-
 // UseRealFailureDetector restores the production health check timeout, which [Main] extends, for
 // the processes that the test starts. The test must not be parallel.
 func UseRealFailureDetector(t *testing.T) {
