@@ -2,6 +2,12 @@
 // other client routes over HTTP. routes.go lists the routes and their authorization, and
 // docs/reference/http-api.md lists the headers, status codes and limits.
 //
+// The package decides what a client sees of HTTP: the status for each error, the caching headers, and the
+// limits on connections and requests. It also handles the prefixes /cached-only and /-/age/, serves the
+// go-import tags of --vanity-host, and writes the request log. Package authz decides whether a request is
+// allowed, package selection which versions a filtered list shows, and package gateway/cluster which node
+// serves it.
+//
 // # Guarantees
 //
 //   - A response that ends normally is complete. A fetch that fails before its first byte becomes

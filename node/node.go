@@ -1,6 +1,10 @@
 // Package node implements a cache node, which serves stored modules and fetches missing ones.
 //
-// It is built from these packages. None imports one that is listed above it:
+// This package dispatches each request, refuses checksum lookups of private modules, and marks private
+// modules for later eviction. Package daemon connects a node to replication, the archive and the other
+// packages in this directory.
+//
+// A node is built from these packages. None imports one that is listed above it:
 //   - internal/serve exposes a node over gRPC.
 //   - internal/document serves mutable data: version lists, @latest and queries.
 //   - internal/fill fetches, verifies and stores immutable objects, once for all concurrent

@@ -1,6 +1,11 @@
 // Command ringmod runs and administers a distributed cache for Go modules. Run "ringmod --help" for
 // the list of commands.
 //
+// This package defines the flags and help of all commands, reads the operator's profile, and sets up a
+// server's log and garbage collector. It implements dev, and the commands that write key files: init, rotate
+// and certs. Package daemon validates and runs the servers, and the packages under cmd/ringmod/internal
+// implement the other commands.
+//
 // The exit status is 0 on success, 1 on failure, and 2 for a usage error, such as an invalid flag,
 // environment variable or configuration file. "ringmod vuln" and "ringmod rules check" exit with 3
 // if they have findings. Errors are printed as one line on standard error.

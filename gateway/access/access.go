@@ -5,6 +5,9 @@
 // Module patterns apply to every request that names a module, including checksum lookups. Other
 // checksum database files need access to at least one module. A token is either listed in the file
 // or issued by an OIDC issuer that the file trusts. Tokens never appear in errors or logs.
+//
+// Package oidc verifies an issuer's tokens. The conditions on their claims, including those required for
+// shared CI issuers, and the resulting reader names are decided here.
 package access
 
 import (

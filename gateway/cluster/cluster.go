@@ -10,6 +10,9 @@
 //     during a fill, on the next coordinator if its content starts with the bytes already sent. If
 //     the content differs or no node is left, Read returns an error other than io.EOF.
 //   - With Request.Whole, a body of known size and digest is seekable.
+//
+// The limits on requests that wait for a node or fall back to upstream are here. Package conns decides
+// whether a node is usable, and package fallback performs the upstream requests.
 package cluster
 
 import (

@@ -5,6 +5,8 @@
 // created, 200 if it exists with the same content, and 409 with the existing hash if the content
 // differs. These responses list any omitted files, as text or, if the client accepts
 // application/json, as a ringmod.v1.PublishResponse.
+//
+// Package publisher, on a node, decides whether the version is accepted.
 package publish
 
 import (

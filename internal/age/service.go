@@ -1,7 +1,9 @@
 // Package age proves how long module versions have existed, for a minimum age, without using commit times.
 //
-// A [Service] on each node dates versions with the evidence in a recordlog.Log, and a [Client] on each
-// gateway caches the results. See docs/design/age.md.
+// A [Service] on each node looks up a version's checksum record, and takes the earlier of two times: that of
+// the record's tree, and that at which the cluster first saw the zip. Package recordlog keeps both times and
+// picks the tree. A [Client] on each gateway caches the results, and package policy decides whether they are
+// old enough. See docs/design/age.md.
 package age
 
 import (

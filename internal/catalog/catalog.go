@@ -1,4 +1,7 @@
 // Package catalog provides what the cluster-wide queries share: calling all nodes, and paging.
+//
+// Its subdirectories have the reports about the whole cluster: its versions (listing), their downloads
+// (usage), licenses (licenses), and vulnerabilities and users (impact). Package api serves them over HTTP.
 package catalog
 
 import (

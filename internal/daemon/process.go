@@ -4,6 +4,15 @@
 // and status reports combine the states of those components. A Process consists of shared
 // state (base) and a NodeRole, a gatewayRole or both. openNode and openGateway build the roles in
 // steps. Each step is a method of base that takes the components it needs and returns new ones.
+//
+// Decisions about the process as a whole are also made here:
+//
+//   - the member's ID, its default addresses and directories, and which listeners need --insecure;
+//   - the limits that follow from the machine's memory and open file limit;
+//   - when /-/available passes, and how long a shutdown waits for downloads;
+//   - when a node with an unreadable disk exits, and when it has room to replicate unused objects;
+//   - whether a node that is down must stay a member, because it may have the last copy of a private pattern
+//     or module.
 package daemon
 
 import (

@@ -1,5 +1,9 @@
 // Package edge is a gateway's disk cache (--disk-cache), which keeps serving modules while no node is reachable.
 // See docs/design/edge.md.
+//
+// It decides what an edge stores, which saved responses, ages and licenses may stand in for a node's, and how
+// a cache directory is identified. It deletes the files that were purged or that the nodes have replaced.
+// Package lockout limits how long an edge serves without a node.
 package edge
 
 import (

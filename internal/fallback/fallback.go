@@ -1,4 +1,8 @@
 // Package fallback lets a gateway use upstream while no node is reachable.
+//
+// It stores nothing and verifies no checksums. It also probes upstream for /-/available. Package
+// gateway/cluster decides when to fall back and limits the concurrency, and package clusterstate decides
+// whether the gateway's purges and private patterns are recent enough.
 package fallback
 
 import (

@@ -1,5 +1,9 @@
 // Package policy parses the rules file and decides which module versions may be downloaded.
 //
+// It defines the order of evaluation, grace periods, exceptions, the modules that a catch-all pattern
+// exempts, and the text of a denial. Package engine has the decisions that depend on a version's
+// requirements, and package selection filters lists.
+//
 // It reads no clock and performs no I/O: callers supply the time, ages and vulnerabilities as
 // Facts. docs/reference/rules.md describes the file.
 package policy

@@ -1,4 +1,10 @@
-// Package privateguard keeps the names of private modules from public hosts.
+// Package privateguard keeps the names of private modules from public hosts while members have different
+// --private settings. [Guard] refuses an upstream request if the module is private only on other nodes, or if
+// the node has lost their patterns. [Handover] keeps a node that would treat the module as public from
+// fetching it.
+//
+// Package privacy decides whether a module is private, and package upstream selects the sources for a
+// member's own private modules.
 package privateguard
 
 import (

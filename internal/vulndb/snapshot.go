@@ -1,4 +1,8 @@
 // Package vulndb parses OSV records and matches module versions against an immutable snapshot of them.
+//
+// It decides which records report malware, how aliases, package paths and irregular version bounds are
+// interpreted, and which version is a fix. Package policy decides whether a match denies a download, and
+// package impact reports matches among the versions in use.
 package vulndb
 
 import (

@@ -6,14 +6,20 @@
 // healthy one. The Held method merges the nodes' lists of cached versions, and reports nodes that
 // do not respond as unknown rather than empty.
 //
-// Drain is forwarded to the node, which keeps draining even if the client disconnects. Scrub and
-// Audit run on each node while the client stays connected, and the failure of one node does not
-// stop the others. Import verifies and stores the files that the client sends. Refresh broadcasts a
-// refresh order (see internal/cluster/refresh) and fetches the named objects again. Purge and Publish
-// delegate to Config.Purges and Config.Publisher.
+// Drain is forwarded to the node, which keeps draining even if the client disconnects. Scrub and Audit run on
+// each node while the client stays connected, and the failure of one node does not stop the others. SetState
+// forgets a member. Refresh broadcasts a refresh order (see internal/cluster/refresh) and fetches the named
+// objects again. Purge and Publish delegate to Config.Purges and Config.Publisher.
 //
 // An invalid request fails only that call, and a member's invalid response is discarded. The
 // server's interceptors authorize calls. With mTLS, commands are logged with the operator's name.
+//
+// Import passes the client's files to the node, whose fills verify them, and decides when to acknowledge
+// them. With a writable archive, it waits until they are archived. Without one, it refuses files that would
+// evict private or recently used modules, and package holdings decides whether enough nodes have confirmed
+// them.
+//
+// Package admincmd is the client. Package life carries out a drain, and package health assesses the status.
 package admin
 
 import (

@@ -17,6 +17,9 @@
 //
 // Comparing with a faulty peer costs at most 5 minutes per round and about 20 MiB of memory. Names
 // from peers must match the requested partition and hash, and content is verified when stored.
+//
+// With --copy all, it also pulls the objects of other regions, within the limits of package regioncopy. It
+// reports conflicting copies to package scrub.
 package antientropy
 
 import (

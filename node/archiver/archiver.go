@@ -9,6 +9,9 @@
 // A read has three outcomes: found, absent or unknown. Reads are retried within a time limit, and
 // only a periodic health probe marks the archive down. During an outage, the nodes' local catalogs
 // of archived names can still confirm absence. See docs/design/archive.md.
+//
+// Package writeonce decides which content an archived file keeps. If a node's copy differs from that, this
+// package replaces the copy.
 package archiver
 
 import (

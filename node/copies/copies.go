@@ -8,8 +8,10 @@
 // The backlog for one member is limited to 100,000 objects or 64 MiB of names. Beyond that it is
 // dropped, and anti-entropy must reconcile the two nodes (see Keeper.Unsynced).
 //
-// A pull never overwrites an immutable object: differing copies are logged and reported to
-// Config.OnConflict. Node.Take verifies pulled content. See docs/design/replication.md.
+// A pull never overwrites an immutable object: differing copies are logged and reported to Config.OnConflict,
+// for package scrub to resolve. Node.Take verifies pulled content. See docs/design/replication.md.
+//
+// [Keeper.Secure] implements --durability 2, and decides how long a download waits for its second copy.
 package copies
 
 import (

@@ -1,5 +1,9 @@
 // Package direct fetches modules from version control, like "direct" in GOPROXY. See docs/design/version-control.md.
 //
+// If a vanity host fails, this package decides whether to use the module's last known repository
+// (records.go); package goimport only parses and stores the tags. It also decides whether a host's response
+// means a missing repository or rejected credentials, and sets the time limits of git and go commands.
+//
 // A request locates the module's repository (locate.go), lists its refs (listing.go), and reads the
 // version from a clone (version.go). The go command resolves queries and pseudo-versions (query.go, offline.go), and
 // handles the systems other than git (othervcs.go).

@@ -1,4 +1,6 @@
-// Package inventory lists the module versions cached on a node and suggests similar names.
+// Package inventory looks up the cached versions that match a name on one node, and suggests similar names,
+// for admin commands such as purge and explain. The cluster-wide inventory of 'ringmod list', the HTTP API
+// and the web UI is package listing.
 //
 // It never opens objects. Versions returns up to 1000 versions, and Describe
 // returns all versions of one module. Near reads one name per module, so only one call of it runs

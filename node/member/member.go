@@ -2,6 +2,11 @@
 // snapshots. Nodes and gateways both use it; see docs/design/placement.md and
 // docs/design/lifecycle.md.
 //
+// It also decides whether a new node may start a cluster, tracks the seeds that have not responded, spreads
+// the setting of 'ringmod replicas', and probes for closed gossip ports and dropped large packets. Package
+// ring computes the placement, package life decides when a node becomes active or leaves, and package daemon
+// can veto the automatic removal of a node.
+//
 // A member's entry alone determines placement; memberlist determines whether the member is up. A
 // dead member keeps its entry for Config.OutAfter. It is then marked Forgotten by a member that saw
 // it down for that whole time while at least half of the region's nodes were up.

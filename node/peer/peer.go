@@ -8,6 +8,9 @@
 // An object's coordinators are normally the two best-ranked active, usable nodes of each region.
 // Nodes may briefly disagree on the first one, which at worst causes an extra fill. See
 // docs/design/fills.md for the order of coordinators and the nodes that a peek queries.
+//
+// That order applies the regions' --fetch modes and the route states from package egress. The package also
+// picks the node that clones a repository for its region.
 package peer
 
 import (

@@ -7,6 +7,8 @@
 //
 // A version that a node or upstream already has counts as existing, and is archived through
 // Config.Secure. An upstream that does not respond within lookupTimeout is assumed not to have it.
+//
+// Package gateway/publish receives uploads over HTTP, and package modpack decides which files a zip keeps.
 package publisher
 
 import (

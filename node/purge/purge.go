@@ -14,6 +14,9 @@
 // node also syncs with every other node when that node comes up, and once a minute. A starting node
 // syncs before it serves, but waits at most 5 s, because its copies may be the only reachable ones.
 // A node that has no seeds and has never had peers does not wait.
+//
+// Package archiver deletes the archived files, and a lift is refused until it has, unless forced. Package
+// checkin collects the confirmations of gateways.
 package purge
 
 import (

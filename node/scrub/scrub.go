@@ -1,5 +1,5 @@
-// Package scrub periodically verifies a node's objects and repairs corrupt ones. See
-// docs/operate/integrity.md.
+// Package scrub periodically verifies a node's objects, repairs corrupt ones, and decides which copy wins if
+// nodes have different content. See docs/operate/integrity.md.
 //
 // An object is due for a check 18 to 24 days after the last one. The delay depends on its name, to
 // spread out objects that were stored together. Unverified hashes are also checked against the
@@ -15,6 +15,9 @@
 // When two nodes have different copies (see Scrubber.Conflict), the copy that the checksum database
 // confirms wins, or else the older one (see ageTolerance for ties). The winner announces its copy,
 // so that the other node reaches the same decision. Both copies stay until a decision is possible.
+//
+// Packages copies, antientropy and holdings detect such conflicts. Package content refuses different content
+// before it is stored, and package writeonce decides what the archive keeps.
 package scrub
 
 import (

@@ -1,5 +1,9 @@
 // Package store keeps a node's immutable objects and small mutable documents on disk.
 //
+// It decides what counts toward the disk limit, when eviction starts and which versions go first: by [Class],
+// by use, and by whether they are archived. It also detects a full or failing disk, and rebuilds a damaged
+// index. Package scrub repairs the files that the store quarantines.
+//
 // A name is an escaped target (see internal/target), which the store treats as a relative slash
 // path. Names with empty, "." or ".." elements fail with fs.ErrInvalid, so no name can escape the
 // directory. A name that ends in /@v/list is never an object, because Disk writes that file from

@@ -2,6 +2,9 @@
 //
 // Authorize checks a request against tokens, purges and the rules for zips. It runs before the
 // memory cache is read, so a check added here also applies to memory hits.
+//
+// It only combines the checks. Package access decides what a token grants, package purge what is purged, and
+// package policy what the rules deny.
 package authz
 
 import (

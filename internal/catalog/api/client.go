@@ -1,5 +1,8 @@
 // Package api serves the inventory and the rules as JSON under /-/api/v1/, and provides the client through which
 // a gateway queries the nodes. See docs/reference/inventory-api.md.
+//
+// It validates parameters, and limits the size and concurrency of a gateway's queries. Packages listing,
+// impact and engine compute the results.
 package api
 
 import (

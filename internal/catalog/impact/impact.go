@@ -1,4 +1,8 @@
 // Package impact reports which module versions in use have known vulnerabilities, and who uses a module.
+//
+// It is the nodes' side of 'ringmod vuln' and 'ringmod uses'. It also checks the versions in use
+// periodically, and logs each new finding once. Package vulndb decides whether a record affects a version,
+// and package usage records downloads.
 package impact
 
 import (

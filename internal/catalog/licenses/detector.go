@@ -1,5 +1,8 @@
 // Package licenses implements LicenseService. Each node detects the licenses of its own zips and
 // stores the results, so nothing is replicated. See docs/design/licenses.md.
+//
+// It decides when detection runs and how long a download waits for it. Package licensescan decides which
+// licenses a zip has, and package policy whether they are allowed.
 package licenses
 
 import (

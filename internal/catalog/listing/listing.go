@@ -1,4 +1,6 @@
-// Package listing implements InventoryService, which lists the module versions of a cluster.
+// Package listing implements InventoryService, which lists and searches the module versions of a cluster for
+// 'ringmod list', the inventory API and the web UI. This is the manual's "inventory"; package node/inventory
+// only looks up names on one node for admin commands.
 //
 // The called node merges the sorted results of all nodes. Each node reads its store's index, its
 // pending writes and its tables of archived and downloaded versions, and keeps nothing in memory

@@ -5,6 +5,9 @@
 // probe decides, because one file that is slow or broken upstream says nothing about the route. A
 // node probes until its route has recovered, and sends no probes while it is healthy and idle or
 // is the only node.
+//
+// This package decides whether a route is slow or down and when a stalled request is handed over, and
+// remembers former home regions. Package peer uses the results to choose the node that fetches.
 package egress
 
 import (

@@ -3,6 +3,10 @@
 // Each problem is reported as a reason, with its effect on developers and the fix. A reason is
 // omitted while one of its known causes needs attention. 'ringmod status', the gateway's web page
 // and the ringmod_health metric all use this package.
+//
+// The health codes and their thresholds are here. So are the rules for whether the next step of a key
+// rotation is safe, whether a node that is down can be removed without loss ([MayForget]), and how long an
+// unresponsive gateway is remembered.
 package health
 
 import (

@@ -1,4 +1,6 @@
-// Package authcmd gets credentials from the commands of a GOAUTH list; see "go help goauth".
+// Package authcmd gets credentials from the commands of a GOAUTH list; see "go help goauth". For a server's
+// --upstream-auth, a [Helper] limits each run, and decides which responses run the commands again and how
+// often.
 package authcmd
 
 import (

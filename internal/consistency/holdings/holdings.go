@@ -1,5 +1,8 @@
-// Package holdings finds a module's files on the nodes of all regions, detects conflicting copies of
-// a version, and decides whether a majority of the nodes has confirmed an import.
+// Package holdings finds a module's files on the nodes of all regions, and determines whether a node that is
+// down may have a copy. It decides whether a majority of the nodes has confirmed an import, and refuses to
+// publish a version that contradicts a copy that is not archived yet.
+//
+// It also detects conflicting copies across regions, but does not choose between them: package scrub does.
 package holdings
 
 import (

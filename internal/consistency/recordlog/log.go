@@ -1,11 +1,15 @@
-// Package recordlog stores and replicates the cluster's content records: the hashes that unverified
-// files have had, and when each was first seen. Package content decides with the hashes which bytes
-// a version may have, and package age dates versions with the times.
+// Package recordlog stores and replicates the cluster's content records: the hashes that unverified files
+// have had, and when each was first seen. Package content decides with the hashes which bytes a version may
+// have, and package age derives a version's age from the times.
 //
 // The log has two kinds of statement. A [Sighting] is a content record. An observation is the size of a
 // checksum database's tree at a time, which only package age uses. Both merge in any order, and every
 // node keeps all of them. They share the file "ages" and the method AgeService.SyncAges, whose names
 // are part of the stored and wire formats. See docs/design/age.md.
+//
+// This package decides when to observe the tree, and which tree dates a version: the earliest one that
+// contains its checksum record ([Log.Logged]), including those that package observed ships. Its clock is the
+// median of the nodes' clocks.
 package recordlog
 
 import (

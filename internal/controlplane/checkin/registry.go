@@ -1,5 +1,8 @@
 // Package checkin keeps every gateway in contact with every node, so that nodes notice a gateway that
 // is down and can confirm that a purge has reached it. See docs/design/gateway-state.md.
+//
+// It decides which gateways and edges 'ringmod purge' reports as unconfirmed, and finds the purges that only
+// gateways remember.
 package checkin
 
 import (

@@ -5,6 +5,9 @@
 // member, because a gateway has no gRPC server and gossip carries no purges. A private pattern applies
 // until every node has responded without it. Nodes use the package only to learn those patterns, and
 // save them in a table.
+//
+// The state allows upstream requests until [MaxAge] after the last contact with a node. Package lockout
+// applies the same limit to everything that an edge serves.
 package clusterstate
 
 import (

@@ -1,9 +1,14 @@
-// Package lockout detects that the cluster rejects a member's key or certificate, and stops a gateway from serving
-// once it has been without news of purges for too long.
+// Package lockout stops a gateway from serving modules once it may have missed purges for too long. It
+// refuses the requests of an edge that has reached no node for [clusterstate.MaxAge], even for files on its
+// disk, and after a short grace period those of any gateway that the nodes reject.
+//
+// It also decides whether a node or gateway is locked out, which means that the cluster rejects its key or
+// certificate. Package identity performs the handshakes that show this.
 package lockout
 
 import (
 	"cmp"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -40,7 +45,8 @@ func (l *Tracker) Refusal() error {
 	if l.Expired != nil && l.Expired() {
 		return &cacheapi.Error{
 			Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter,
-			Text: "this gateway has reached no node for 72 hours, so it cannot tell which modules are purged: ask the proxy operator to restore its link",
+			Text: fmt.Sprintf("this gateway has reached no node for %.0f hours, so it cannot tell which modules are purged: "+
+				"ask the proxy operator to restore its link", clusterstate.MaxAge.Hours()),
 		}
 	}
 	if s := l.state.Load(); s == nil || time.Since(s.contact) < grace {

@@ -1,5 +1,7 @@
 // Package seeds handles --join addresses that lead to no member: it warns of obsolete ones, and lets 'ringmod forget' remove
 // those that never joined.
+//
+// Package member joins the seeds, and decides whether a node may start a cluster without them.
 package seeds
 
 import (

@@ -5,7 +5,8 @@
 // that, package recordlog records the file's hash under its [Key] on every node. The record outlives
 // the copies, so a moved tag is also refused after eviction.
 //
-// This package does no I/O. See docs/design/fills.md.
+// This package only prevents conflicts, and does no I/O. Package scrub chooses between copies that nodes have
+// already stored, and package writeonce decides what the archive keeps. See docs/design/fills.md.
 package content
 
 import (

@@ -1,5 +1,8 @@
-// Package goimport reads go-import tags as the go command does. It also stores them, so that a module's
-// repository can still be found after its vanity host has gone.
+// Package goimport parses and selects go-import tags as the go command does, and stores and merges the vanity
+// records that are made from them.
+//
+// It sends no requests. Package direct decides when a tag is recorded and when a record stands in for a
+// vanity host that has failed.
 package goimport
 
 import (

@@ -1,4 +1,7 @@
 // Package licensescan detects the licenses in a module zip. docs/reference/licenses.md says which files count.
+//
+// It decides whether a license file is recognized, and limits the number and size of those files. Package
+// licenses schedules detection and stores the results.
 package licensescan
 
 import (

@@ -1,5 +1,8 @@
 // Package modpack builds the zip of a module version from a directory or from a zip made by any
 // archiver, and records the files that it leaves out.
+//
+// It decides which files a published version has, including the treatment of git-ignored files and of names
+// that suggest secrets.
 package modpack
 
 import (

@@ -2,6 +2,9 @@
 //
 // For the import path example.com/m/dir, it sends the same query for every prefix and waits for all responses.
 // If the module is example.com/m, the longer prefix must get 404. Errors for shorter ones are ignored.
+//
+// This package finds out whether a path is a directory of a stored module. Package absence decides whether
+// that justifies a 404 while the source fails.
 package pkgpath
 
 import (

@@ -3,6 +3,9 @@
 // A member knows its own patterns (--private) and those of the cluster's nodes. Both restrict what
 // it does: see [Modules.Contains]. Only its own patterns can turn a check off or release
 // credentials, so the packages that do this are given nothing but [Modules.Own].
+//
+// Package clusterstate learns the nodes' patterns, and package privateguard refuses the requests that would
+// reveal a name while patterns differ.
 package privacy
 
 import (

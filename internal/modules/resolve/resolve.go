@@ -1,5 +1,9 @@
 // Package resolve decides version lists, @latest and version queries by the rules of the go command.
 // It performs no I/O: callers supply the known facts. See https://go.dev/ref/mod#version-queries.
+//
+// It also decides which further versions a list must omit if some are hidden, so that the go command does not
+// select a worse one. Package document decides when a node resolves among stored versions instead of using
+// upstream's response.
 package resolve
 
 import (

@@ -1,5 +1,10 @@
 // Package engine applies a gateway's rules. It reloads the rules file, gathers the ages, licenses
 // and vulnerability records that package policy needs, and records decisions. See docs/design/policy.md.
+//
+// It decides what happens while one of those facts is unavailable, and everything that depends on a version's
+// requirements: it exempts those of a vulnerability fix from a minimum age, hides exempt versions that could
+// not be built, and looks for an allowed upgrade to recommend. It also chooses the undated versions to fetch
+// so that they start to age.
 package engine
 
 import (

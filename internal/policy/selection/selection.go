@@ -1,5 +1,8 @@
 // Package selection applies policy decisions to version lists, @latest and version queries.
 //
+// It decides the response if the latest version, or every version, is denied. Package resolve determines
+// which other versions must be omitted with the denied ones.
+//
 // It performs no I/O itself. See docs/reference/versions.md for the resulting behavior.
 package selection
 

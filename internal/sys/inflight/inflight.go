@@ -2,6 +2,9 @@
 //
 // When a socket is handed over, new clients wait until the old process has finished its last request. That
 // process therefore keeps serving while slow requests run, and stops once only quick ones remain.
+//
+// The package also detects polling by a load balancer, and sets how long a stopping gateway fails health
+// checks while it still serves.
 package inflight
 
 import (

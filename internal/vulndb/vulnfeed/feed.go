@@ -1,4 +1,8 @@
 // Package vulnfeed builds snapshots of the vulnerability database from the sources in --vulndb.
+//
+// It decides the order of the sources, which of their files are records, and when an unread source or a
+// malformed record makes the database incomplete. Package vulnsync decides when the sources are read, and by
+// which node.
 package vulnfeed
 
 import (

@@ -1,4 +1,7 @@
 // Package vulnhttp serves a snapshot with the protocol of https://go.dev/security/vuln/database.
+//
+// It hides the records of private modules that a client may not read, and refuses to serve an incomplete
+// database, which govulncheck would take for complete.
 package vulnhttp
 
 import (

@@ -1,5 +1,8 @@
 // Package module serves the pages of a module: its README, documentation, source, versions,
 // requirements, users and vulnerabilities. See docs/design/web-ui.md.
+//
+// It decides which version a page opens and which is marked as the latest. Package render produces the
+// content of a zip.
 package module
 
 import (

@@ -3,6 +3,9 @@
 // Each response is cached as a document, which is fresh for a minute. While its source fails, the last
 // document is served stale, however old it is. Only if upstream is disabled or lacks the module is
 // the response resolved among the stored files, by package resolve. See docs/design/lists.md.
+//
+// The package decides how long a client waits for a source that fails or hangs, and keeps cached, archived
+// and published versions in a list that upstream returns without them.
 package document
 
 import (

@@ -3,6 +3,10 @@
 // A fill tries replicas in the region, then the object's coordinators, then the archive and
 // upstream. Waiting requests read the data as it arrives, through a flight. If a source fails
 // partway, they continue with the next one, provided that its content is the same.
+//
+// The package decides when to try another source after wrong content and how long to wait for a late checksum
+// record, and limits the memory for zips while the disk is unwritable. Package content decides whether a file
+// that no checksum database covers is accepted.
 package fill
 
 import (

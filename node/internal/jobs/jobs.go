@@ -2,6 +2,9 @@
 //
 // A job outlives the request that started it, unless it is queued (see package queuing), and is canceled
 // when the node stops. Jobs are limited in number and duration, and their panics are recovered.
+//
+// The limit on a node's queued fetches and the lifetime of a cached "not found" are set here. Package polite
+// has the limits for each upstream host.
 package jobs
 
 import (

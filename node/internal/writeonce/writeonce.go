@@ -5,6 +5,9 @@
 // hash record, written after the file. The record distinguishes a damaged or deleted file from one
 // that never existed, and determines which content can repair the file. If the record is missing,
 // the next Put of that file writes it.
+//
+// The package covers only the archive. Package content decides what a node may store, and package scrub
+// resolves conflicts between nodes.
 package writeonce
 
 import (

@@ -1,4 +1,10 @@
-// Package admincmd implements the admin commands: it calls a running cluster and prints the results.
+// Package admincmd is the client side of the admin commands, such as status, explain, drain, purge, publish
+// and backup. It calls a running cluster, prints the results, and decides which of them make a command fail.
+// Package node/admin is the server side, and package health finds the problems that status prints.
+//
+// The safeguards on the operator's machine are here: confirming a purge, checking that all members are ready
+// for the next step of a key rotation, and refusing modules that only this machine treats as private. The
+// package also defines the backup file, and refuses to replace one that the cluster has yet to restore.
 package admincmd
 
 import (

@@ -2,6 +2,10 @@
 //
 // A bundle is a tar archive of files named as in the GOPROXY protocol, with the checksum database
 // files first. An unpacked bundle can be used with GOPROXY=file://.
+//
+// Package modlist finds a project's versions. This package adds toolchains, programs, retractions and proofs,
+// applies --since and --with-private, and decides which missing files are only warnings. For an import it
+// sends the files, and package node/admin decides when they count as stored.
 package bundle
 
 import (

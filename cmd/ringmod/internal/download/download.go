@@ -3,6 +3,9 @@
 // It verifies each file as the go command would, against go.sum or the checksum database. The caller
 // runs "go mod download" afterwards, which fetches the rest, updates go.sum and reports errors, so
 // the result is that of the go command.
+//
+// Package proxyclient selects proxies and retries requests, and package modcache writes the files and detects
+// damaged ones.
 package download
 
 import (

@@ -1,4 +1,6 @@
-// Package gatewayclient finds a gateway and the user's token, and calls the gateway's JSON API.
+// Package gatewayclient calls a gateway's JSON API for commands. It finds the gateway in --gateway or
+// GOPROXY, and decides which of the user's credentials to send: a token, the URL's password, or those from
+// GOAUTH or netrc.
 package gatewayclient
 
 import (

@@ -1,4 +1,6 @@
-// Package goauth implements "ringmod auth", a GOAUTH command (see "go help goauth"), and the sign-in that gives it a person's credentials.
+// Package goauth implements "ringmod auth", a GOAUTH command (see "go help goauth"), and the login and logout
+// commands. It obtains, saves and renews the token of a person or a GitHub Actions job. Package access
+// decides what the token grants.
 package goauth
 
 import (

@@ -1,4 +1,6 @@
-// Package rules implements the rules check command.
+// Package rules implements the rules check command, and decides whether a check passes, fails or is
+// incomplete. Package policy evaluates the rules, on a gateway if they need ages, licenses or vulnerability
+// records.
 package rules
 
 import (

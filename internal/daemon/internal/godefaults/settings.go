@@ -1,4 +1,6 @@
 // Package godefaults derives the defaults of --upstream, --private and --sumdb from the go command's settings.
+//
+// It saves the GOPROXY list, and uses the saved one once GOPROXY points to ringmod itself.
 package godefaults
 
 import (

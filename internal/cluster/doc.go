@@ -1,0 +1,7 @@
+// Package cluster groups the mechanisms that members use to work together: calling nodes, scheduling
+// exchanges, invalidating lists, and assessing sources, routes to upstream and the cluster's health.
+//
+// These packages are below the gateway and node roles, and import neither. The features that build on the
+// roles are in internal/controlplane, which keeps gateways in step with nodes, and internal/consistency,
+// which makes nodes agree on content. Membership is in node/member.
+package cluster

@@ -1,0 +1,3 @@
+// Package query groups what accompanies every query about the cluster: what the client may see, and which
+// sources the result lacks. The queries themselves are in internal/catalog.
+package query
