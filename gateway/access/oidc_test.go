@@ -293,3 +293,33 @@ func TestIssuerOutageIsATemporaryError(t *testing.T) {
 		t.Errorf("got %+v", v)
 	}
 }
+
+func TestTokenGetsOnlyTheGrantsOfLinesThatItMatchesInEveryRespect(t *testing.T) {
+	t.Parallel()
+	const (
+		matching = " audience=" + oidctest.Audience + " claim.repository_owner_id=42"
+		narrow   = "narrow oidc:https://issuer.test a.test" + matching + "\n"
+	)
+	for conditions, want := range map[string][2]bool{ // at first, and after two minutes
+		matching: {true, true},
+		matching + " expires=2000-01-01T00:01:00Z":     {true, false},
+		matching + " claim.repository=acme/other":      {},
+		" audience=other claim.repository_owner_id=42": {},
+	} {
+		wide := "wide oidc:https://issuer.test b.test admin publish=b.test" + conditions + "\n"
+		for _, text := range []string{narrow + wide, wide + narrow} {
+			synctest.Test(t, func(t *testing.T) {
+				l, issuer, _ := startList(t, text)
+				ctx, h := t.Context(), basic(issuer.Token(nil))
+				for _, granted := range want {
+					v := l.Viewer(ctx, h)
+					got := [4]bool{v.Admin, v.CanRead("b.test/m"), l.Judge(ctx, h, "b.test/m").Allowed, l.MayPublish(ctx, h, "b.test/m").Allowed}
+					if got != [4]bool{granted, granted, granted, granted} || !v.CanRead("a.test/m") || l.MayPublish(ctx, h, "a.test/m").Allowed {
+						t.Errorf("%s: got %v and %+v, want granted = %v", text, got, v, granted)
+					}
+					time.Sleep(2 * time.Minute)
+				}
+			})
+		}
+	}
+}

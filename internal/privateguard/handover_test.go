@@ -182,3 +182,24 @@ func TestSurveyedNodeGetsAMarkedRequestWithoutAnotherCall(t *testing.T) {
 		}
 	})
 }
+
+func TestLearnedPatternNeedsEvidenceWhateverTheCachedRequestReturns(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h := handoverTo(t, fakeNode{})
+		h.Private = privacy.New("")
+		h.Private.Learn("corp.example")
+		req := cacheapi.Request{Target: target.MustParse(privatePath + "/@v/v1.0.0.zip"), Mode: cacheapi.AllowFill}
+		for reason := range cacheapi.Purged + 1 {
+			_, err := h.Get(t.Context(), "n2", req, wire.Options{}, func(_ context.Context, _ string, sent cacheapi.Request, _ wire.Options) (*cacheapi.Object, error) {
+				if sent.Mode != cacheapi.OnlyIfCached {
+					t.Errorf("%v: sent %+v", reason, sent)
+				}
+				return nil, &cacheapi.Error{Reason: reason}
+			})
+			if err == nil || cacheapi.ReasonOf(err).Absent() != (reason == cacheapi.Purged) {
+				t.Errorf("%v: got %v", reason, err)
+			}
+		}
+	})
+}
