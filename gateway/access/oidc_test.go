@@ -300,6 +300,7 @@ func TestTokenGetsOnlyTheGrantsOfLinesThatItMatchesInEveryRespect(t *testing.T) 
 		matching = " audience=" + oidctest.Audience + " claim.repository_owner_id=42"
 		narrow   = "narrow oidc:https://issuer.test a.test" + matching + "\n"
 	)
+	issuer := oidctest.New(t, "https://issuer.test")
 	for conditions, want := range map[string][2]bool{ // at first, and after two minutes
 		matching: {true, true},
 		matching + " expires=2000-01-01T00:01:00Z":     {true, false},
@@ -309,7 +310,10 @@ func TestTokenGetsOnlyTheGrantsOfLinesThatItMatchesInEveryRespect(t *testing.T) 
 		wide := "wide oidc:https://issuer.test b.test admin publish=b.test" + conditions + "\n"
 		for _, text := range []string{narrow + wide, wide + narrow} {
 			synctest.Test(t, func(t *testing.T) {
-				l, issuer, _ := startList(t, text)
+				l, err := access.OpenWith(write(t, text, 0o644), oidc.Config{Transport: issuer})
+				if err != nil {
+					t.Fatal(err)
+				}
 				ctx, h := t.Context(), basic(issuer.Token(nil))
 				for _, granted := range want {
 					v := l.Viewer(ctx, h)
