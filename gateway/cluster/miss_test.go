@@ -51,6 +51,9 @@ func TestMissIsFinalOnlyIfNoUnresponsiveNodeCouldContradictIt(t *testing.T) {
 		{file: "v1.info", cachedOnly: true, down: region, listed: true, want: cacheapi.NotCached},
 		{file: "main.info", cachedOnly: true, down: region, want: cacheapi.NotCached},
 		{file: "main.info", cachedOnly: true, down: region, listed: true, want: cacheapi.Busy},
+		{file: "v1.0.0.mod", cachedOnly: true, down: region, want: cacheapi.Busy},
+		{file: "v1.0.0.info", cachedOnly: true, down: region, private: "example.com", want: cacheapi.Busy},
+		{file: "v1.0.0.zip", cachedOnly: true, down: "near1 near2", want: cacheapi.Busy},
 		// After an uncertain miss, any node may have the file.
 		{file: "v1.0.0.zip", cachedOnly: true, uncertain: true, want: cacheapi.NotCached},
 		{file: "v1.0.0.zip", cachedOnly: true, uncertain: true, failing: "far2", want: cacheapi.Busy},
@@ -136,4 +139,20 @@ func TestUpstreamFailureIsReportedUnchangedWhileARegionIsDown(t *testing.T) {
 			t.Errorf("got %v, want Broken", err)
 		}
 	})
+}
+
+func TestGoneUpstreamNeedsTheSameConfirmationAsNotFound(t *testing.T) {
+	t.Parallel()
+	for down, want := range map[string]cacheapi.Reason{"far1": cacheapi.Gone, "far1 far2": cacheapi.Busy} {
+		synctest.Test(t, func(t *testing.T) {
+			const mod = "example.com/m/@v/v1.0.0.mod"
+			f, _ := missCluster(t, mod, down)
+			for _, n := range f.nodes {
+				n.fillErr = &cacheapi.Error{Reason: cacheapi.Gone}
+			}
+			if _, _, err := get(t, newCluster(t, f, nil), request(t, mod)); !reasonIs(err, want) {
+				t.Errorf("with %s down: got %v, want %v", down, err, want)
+			}
+		})
+	}
 }

@@ -2,8 +2,11 @@ package edge
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
@@ -119,6 +122,76 @@ func TestSavedListSurvivesACachedOnlyMissAndIsReplayedAsStale(t *testing.T) {
 		s.cut.Store(true)
 		if obj, err := s.Get(s.t.Context(), cacheapi.Request{Target: list}); err != nil || !obj.Stale {
 			s.t.Errorf("got %+v, %v", obj, err)
+		}
+	})
+}
+
+func TestEdgeStopsWaitingOnlyIfItIsIsolatedAndTheClientCanDoWithoutTheFile(t *testing.T) {
+	t.Parallel()
+	parent, err := upstreamtest.Module{Path: "a.b/c", Version: "v1.0.0", Files: map[string]string{"pkg/a.go": ""}}.File(".zip")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, links := range []struct{ nodes, upstream bool }{{}, {nodes: true}, {upstream: true}} {
+		withSite(t, func(s *site) {
+			s.cache(zipName, string(parent))
+			for _, ext := range []string{".info", ".mod", ".zip"} {
+				s.cache("a.b/c/@v/v0.0.0-20260101000000-0123456789ab"+ext, "{}")
+			}
+			s.cfg.CanFetch = func(string) bool { return links.upstream }
+			s.cut.Store(!links.nodes)
+			s.hanging.Store(true)
+			for file, needed := range map[string]bool{
+				"a.b/c/@v/list":              false,
+				"a.b/c/@latest":              false,
+				"a.b/c/@v/0123456789ab.info": false,
+				"a.b/c/pkg/@v/v1.0.0.info":   false,
+				"a.b/@v/v1.0.0.info":         false,
+				"a.b/@v/v1.0.0.mod":          true,
+				"a.b/c/@v/v1.1.0.info":       true,
+				"a.b/c/@v/main.info":         true,
+				"a.b/c/other/@v/list":        true,
+			} {
+				ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Second)
+				_, err := s.getUnlessIsolated(ctx, cacheapi.Request{Target: target.MustParse(file)})
+				if waited := !errors.Is(err, errDisconnected); waited != (needed || links.nodes || links.upstream) {
+					s.t.Errorf("%s, links %+v: got %v", file, links, err)
+				}
+				cancel()
+			}
+		})
+	}
+}
+
+func TestLatestIsDerivedOnlyWithoutNodesAndIsStale(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.cache("a.b/c/@v/list", "v1.0.0\n")
+		s.cache("a.b/c/@v/v1.0.0.info", `{"Version":"v1.0.0"}`)
+		s.cache(modName, "module a.b/c\n")
+		s.files.Store("a.b/c/@latest", &cacheapi.Error{Reason: cacheapi.Broken})
+		s.want("a.b/c/@latest", "upstream_broken")
+		s.cut.Store(true)
+		if obj, err := s.Get(s.t.Context(), cacheapi.Request{Target: target.MustParse("a.b/c/@latest")}); err != nil || !obj.Stale {
+			s.t.Errorf("got %+v, %v", obj, err)
+		}
+	})
+}
+
+func TestAbsenceIsReplayedOnlyForAPathLookupAroundAStoredModule(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.want(modName, "old")
+		for file, want := range map[string]string{
+			"a.b/c/sub/@v/v1.0.0.info": "not_cached",
+			"a.b/c/sub/@v/v1.0.0.mod":  "busy",
+			"a.b/c/@v/v1.1.0.info":     "busy",
+			"a.b/other/@v/list":        "busy",
+		} {
+			s.cut.Store(false)
+			s.want(file, "not_found")
+			s.cut.Store(true)
+			s.want(file, want)
 		}
 	})
 }

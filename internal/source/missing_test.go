@@ -38,6 +38,7 @@ func TestProxyThatLacksUnrelatedModulesHasFailedRatherThanDroppedAListedOne(t *t
 		"lists after a download": {requests: typos + list, delivered: true, failed: true},
 		"lists on an empty node": {requests: typos + list, empty: true, failed: true},
 		"packages":               {requests: "a.test/@v/list example.com/org/m/a/@v/list example.com/org/m/b/@v/list " + list, delivered: true},
+		"above a module":         {requests: "a.test/@v/list example.com/org/@v/list " + list, delivered: true},
 		"probe":                  {requests: "a.test/@v/list " + egress.PublicProbe + "/@v/list " + list, delivered: true},
 	} {
 		m := Missing{Records: outcomes.NewTable(), Proxies: []string{"proxy"}, Paths: func() pkgpath.Paths { return storedModule{} }, IsEmpty: func() bool { return tt.empty }}

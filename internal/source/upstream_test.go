@@ -126,7 +126,7 @@ func TestUncachedZipMustBeValidAndUnlessPrivateMatchTheChecksumDatabase(t *testi
 
 func TestOnlyNotFoundShowsThatTheProxiesLackAModule(t *testing.T) {
 	t.Parallel()
-	for reason, want := range map[cacheapi.Reason]bool{cacheapi.NotFound: true, cacheapi.Broken: false} {
+	for reason, want := range map[cacheapi.Reason]bool{cacheapi.NotFound: true, cacheapi.Gone: true, cacheapi.Broken: false, cacheapi.Slow: false, cacheapi.Denied: false, cacheapi.NotCached: false} {
 		v := NewVCS(nil, nil, func() Upstream { return &fakeUpstream{err: &cacheapi.Error{Reason: reason}} }, nil, nil)
 		for range 2 {
 			if proxied := v.isProxied(t.Context(), "a.test/m"); proxied || v.isOnlyInRepository("a.test/m") != want {

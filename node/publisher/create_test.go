@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -132,4 +133,32 @@ func TestPublicationIsNotAcknowledgedWithoutItsModFile(t *testing.T) {
 			t.Errorf("got %v, %v, want Busy", resp, err)
 		}
 	})
+}
+
+func TestPublicationIsAcknowledgedOnlyAfterEveryExistingFileIsArchived(t *testing.T) {
+	t.Parallel()
+	content, modH1 := sampleZip(t, lib, "ours"), modhash.Mod([]byte("module example.com/lib // ours\n"))
+	for _, served := range []map[target.Kind]string{{target.Mod: modH1}, {target.Zip: hash(t, lib, content), target.Mod: modH1, target.Info: ""}} {
+		for _, failing := range []target.Kind{target.Zip, target.Mod, target.Info, target.List} {
+			synctest.Test(t, func(t *testing.T) {
+				w, secured := newFixture(t), map[target.Kind]string{}
+				p, _ := w.publisher()
+				p.cfg.Node = &partialNode{fakeNode{fixture: w}, served, nil}
+				p.cfg.Secure = func(_ context.Context, file target.Target, obj *cacheapi.Object) error {
+					if file.Kind == failing {
+						return errors.New("access denied")
+					}
+					secured[file.Kind] = obj.H1
+					return nil
+				}
+				resp, err := publish(t.Context(), p, lib, content)
+				if _, fails := served[failing]; (err != nil) != fails {
+					t.Errorf("with %v, failing %v: got %v", served, failing, err)
+				}
+				if err == nil && (resp.GetOutcome() == conflict || !maps.Equal(secured, served)) {
+					t.Errorf("with %v: got %v after archiving %v", served, resp, secured)
+				}
+			})
+		}
+	}
 }

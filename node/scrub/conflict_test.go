@@ -80,3 +80,15 @@ func TestModFileThatMatchesTheZipWinsOverAnOlderOne(t *testing.T) {
 		})
 	}
 }
+
+func TestModFileThatTheChecksumDatabaseConfirmsWinsOverAnOlderOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, ours, theirs := newTestEnv(t), []byte("ours"), []byte("theirs")
+		w.confirmed = map[string]bool{hash(ours): true}
+		_ = w.disk.put(conflictMod, ours, store.Proof{H1: hash(ours)})
+		w.putOnPeer("n2", conflictMod, theirs)
+		w.resolveConflict(conflictMod, theirs, hash(theirs), time.Hour)
+		w.wantStored(conflictMod, ours)
+	})
+}

@@ -72,3 +72,15 @@ func TestConflictIsReportedUntilItEndsUnlessAnArchiveDecides(t *testing.T) {
 		})
 	}
 }
+
+func TestConflictStaysOpenWhileEitherLocalFileIsUnreadable(t *testing.T) {
+	t.Parallel()
+	for _, unreadable := range []target.Target{zipFile, modFile} {
+		c := Conflicts{Cluster: peers{healthy}.cluster(t), Own: func(_ context.Context, file target.Target) (*ringmodv1.Holding, error) {
+			return nil, map[target.Target]error{unreadable: errTimeout}[file]
+		}}
+		if c.compare(t.Context(), zipFile.Module()) {
+			t.Errorf("the nodes agree without %s", unreadable)
+		}
+	}
+}

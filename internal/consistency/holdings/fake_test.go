@@ -21,6 +21,7 @@ import (
 	"github.com/ringmod/ringmod/internal/table/tabletest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -39,7 +40,9 @@ type peer struct {
 
 	far       bool // in another region
 	down      bool
-	timesOut  bool // although it counts as usable
+	timesOut  bool          // although it counts as usable
+	slowness  time.Duration // of each response
+	filling   time.Time     // when its fill of the .mod ends; it has no copies until then
 	forgotten bool
 	noRecords bool // only the exchange of records fails
 	disputes  bool // it has recorded another hash too
@@ -52,15 +55,17 @@ type peer struct {
 
 var healthy, stopped = peer{}, peer{down: true}
 
-func (p peer) Invoke(_ context.Context, _ string, req, reply any, _ ...grpc.CallOption) error {
-	if p.down || p.timesOut {
+func (p peer) Invoke(ctx context.Context, _ string, req, reply any, _ ...grpc.CallOption) error {
+	if p.down || p.timesOut || work.Sleep(ctx, p.slowness) != nil {
 		return errTimeout
 	}
 	switch reply := reply.(type) {
 	case *ringmodv1.StatResponse:
 		for _, name := range req.(*ringmodv1.StatRequest).GetTargets() {
 			h := &ringmodv1.Holding{}
-			if h1, ok := p.copies[target.MustParse(name)]; ok {
+			if time.Now().Before(p.filling) {
+				h.Filling = name == modFile.String()
+			} else if h1, ok := p.copies[target.MustParse(name)]; ok {
 				h.Copy = &ringmodv1.Copy{H1: h1, StoredAge: durationpb.New(p.age)}
 			}
 			reply.Holdings = append(reply.Holdings, h)

@@ -3,6 +3,8 @@ package holdings
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/target"
@@ -41,4 +43,14 @@ func TestUnreachableCopyIsRuledOutOnlyByTheIndexOrByAllNodes(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestOnlyACompleteSearchWaitsForASlowNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for name, complete := range map[string]bool{"quick": false, "complete": true} {
+			_, err := peers{healthy, {far: true, slowness: 5 * time.Second}}.cluster(t).Holdings(t.Context(), complete, zipFile)
+			wantBusy(t, name, err, !complete)
+		}
+	})
 }

@@ -1,6 +1,7 @@
 package holdings
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -51,4 +52,35 @@ func TestMissIsCertainOnlyAfterCatchingUpWithTheWholeRegion(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestMissIsUncertainAgainAfterThePlacementChangesOrTheProcessWasFrozen(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		pause  time.Duration
+		others peers
+		want   bool
+	}{
+		"short pause": {5 * time.Second, nil, true},
+		"frozen":      {11 * time.Second, nil, false},
+		"new node":    {0, peers{stopped}, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			c := peers{}.cluster(t)
+			progress := func() (antientropy.Progress, bool) {
+				if c.IsCaughtUp() {
+					time.Sleep(tt.pause)
+					cancel()
+				}
+				return antientropy.Progress{}, true
+			}
+			err := c.WatchProgress(ctx, nil, progress, func() bool { return false })
+			c.Peers = tt.others.cluster(t).Peers
+			if got := c.IsCaughtUp(); got != tt.want || err != nil {
+				t.Errorf("%s: got %t, %v", name, got, err)
+			}
+		})
+	}
 }

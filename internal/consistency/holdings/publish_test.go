@@ -3,6 +3,8 @@ package holdings
 import (
 	"context"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
@@ -11,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 )
 
 type fixedRecords struct {
@@ -72,5 +75,44 @@ func TestZipIsBeingPublishedUntilItsLastPublicationEnds(t *testing.T) {
 		if zip, mod := c.IsPublishing(zipFile), c.IsPublishing(modFile); zip != (i == 0) || mod {
 			t.Errorf("after %d of 2 have ended: zip %t, .mod %t", i+1, zip, mod)
 		}
+	}
+}
+
+func TestCopyBlocksAPublicationUnlessThePublisherWillFindTheExistingZip(t *testing.T) {
+	t.Parallel()
+	different := map[target.Target]string{modFile: otherHash}
+	for name, tt := range map[string]struct {
+		own, other       map[target.Target]string
+		filling          time.Duration
+		archived, denied bool
+	}{
+		"own .mod":                {own: different, denied: true},
+		"import that began first": {other: different, filling: time.Second, denied: true},
+		"fill that does not end":  {other: different, filling: time.Minute},
+		"zip on this node":        {other: different, own: map[target.Target]string{zipFile: otherHash}},
+		"zip in the archive":      {other: different, archived: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			files, err := archive.Open(archive.Config{URL: "file://" + t.TempDir()})
+			if err == nil && tt.archived {
+				_, err = files.Create(t.Context(), ".ringmod-sums/"+zipFile.String()+".h1", archive.Bytes([]byte(otherHash+"\n")))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			mem := store.NewMem()
+			for file, h1 := range tt.own {
+				storetest.Put(t, mem, file.String(), "content", h1)
+			}
+			err = PublishingNode{
+				Node:    node.New(node.Config{Store: mem, Documents: mem, Source: offline{}}),
+				Archive: archiver.New(archiver.Config{Archive: files, Purges: purge.NewSet()}),
+				Cluster: peers{{copies: tt.other, filling: time.Now().Add(tt.filling)}}.cluster(t),
+				Records: fixedRecords{},
+			}.CheckCopies(t.Context(), zipFile, ourHash, ourHash)
+			if (err != nil) != tt.denied || (cacheapi.ReasonOf(err) == cacheapi.Denied) != tt.denied {
+				t.Errorf("%s: got %v", name, err)
+			}
+		})
 	}
 }

@@ -43,14 +43,24 @@ func TestInventoryShowsWhatUnresponsiveNodesMayHave(t *testing.T) {
 	}
 }
 
-func TestUnresponsiveNodeMayHaveAnyVersionIfTheIndexAndRecordsAreUnavailable(t *testing.T) {
+func TestUnresponsiveNodeMayHaveAnyVersionIfTheIndexOrTheRecordsAreUnavailable(t *testing.T) {
 	t.Parallel()
-	c := peers{stopped}.cluster(t)
-	c.Index = func(string) ([]string, bool) { return nil, false }
-	c.Retracting = func(context.Context, string) ([]string, error) { return nil, errTimeout }
-	got, _ := c.Locate(t.Context(), zipFile.Path, func(resolve.Inventory) bool { return false })
-	if want := (resolve.Inventory{resolve.AnyVersion: resolve.Unreachable | resolve.UnreachableMod}); !maps.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
+	for _, tt := range []struct {
+		hasIndex  bool
+		recordErr error
+		want      resolve.Inventory
+	}{
+		{true, nil, nil},
+		{false, nil, resolve.Inventory{resolve.AnyVersion: resolve.Unreachable}},
+		{true, errTimeout, resolve.Inventory{resolve.AnyVersion: resolve.UnreachableMod}},
+		{false, errTimeout, resolve.Inventory{resolve.AnyVersion: resolve.Unreachable | resolve.UnreachableMod}},
+	} {
+		c := peers{stopped}.cluster(t)
+		c.Index = func(string) ([]string, bool) { return nil, tt.hasIndex }
+		c.Retracting = func(context.Context, string) ([]string, error) { return nil, tt.recordErr }
+		if got, _ := c.Locate(t.Context(), zipFile.Path, func(resolve.Inventory) bool { return false }); !maps.Equal(got, tt.want) {
+			t.Errorf("%+v: got %v", tt, got)
+		}
 	}
 }
 
@@ -65,6 +75,34 @@ func TestReadReturnsTheNewestDocumentButTheFirstFile(t *testing.T) {
 		}
 		if _, _, err := (peers{stopped}).cluster(t).Read(t.Context(), modFile); err == nil {
 			t.Error("Read succeeded without a usable node")
+		}
+	})
+}
+
+func TestLaterResponseHidesNeitherAFailureNorAnotherNodesFiles(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		v := zipFile.Version
+		c := peers{
+			{timesOut: true},
+			{slowness: time.Millisecond, versions: []*ringmodv1.HeldVersion{{Version: v, Zip: true, Mod: new(false)}}},
+			{slowness: time.Second, versions: []*ringmodv1.HeldVersion{{Version: v, Mod: new(true)}}},
+		}.cluster(t, v)
+		for needed, want := range map[resolve.Files]resolve.Files{resolve.Zip: resolve.Zip, resolve.Info: resolve.Zip | resolve.Mod | resolve.Unreachable} {
+			got, ok := c.Locate(t.Context(), zipFile.Path, func(found resolve.Inventory) bool { return found.Has(v, needed) })
+			if got[v] != want || ok != got.Has(v, needed) {
+				t.Errorf("looking for %v: got %v, %t, want %v", needed, got, ok, want)
+			}
+		}
+	})
+}
+
+func TestReadKeepsACopyAndItsAgeIfALaterNodeFails(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		got, age, err := peers{{age: time.Hour}, {timesOut: true}}.cluster(t).Read(t.Context(), target.MustParse("corp.test/m/@v/list"))
+		if string(got) != "a" || age != time.Hour || err != nil {
+			t.Errorf("got %q, %v, %v", got, age, err)
 		}
 	})
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/purge"
-
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -109,6 +108,28 @@ func FuzzValidSightingSurvivesTheFile(f *testing.F) {
 		want := []Sighting{{content.DecodeKey(privatePath, version), h1Of(""), 1}}
 		if got, _, _ := decode(encode(evidence{sightings: want}, false)); want[0].check() == nil && !slices.Equal(got.sightings, want) {
 			t.Errorf("got %v", got)
+		}
+	})
+}
+
+func TestPurgeOfOneFileKeepsTheRecordsOfOthers(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
+		a := c.start("a")
+		files := sliceutil.Map([]string{"v1.0.10.zip", "v1.0.10.mod", "v1.0.1.zip"}, func(name string) target.Target { return target.MustParse(privatePath + "/@v/" + name) })
+		for _, file := range files {
+			a.Record(file, h1Of("first"))
+		}
+		c.pass(time.Minute)
+		if _, err := a.cfg.Purges.Write([]purge.Name{{Name: files[0].String()}}, true, ""); err != nil {
+			t.Fatal(err)
+		}
+		c.pass(time.Minute)
+		a.Record(files[0], h1Of("second"))
+		c.pass(time.Minute)
+		for i, want := range []string{"second", "first", "first"} {
+			c.wantHashes(a, files[i], want)
 		}
 	})
 }

@@ -1,6 +1,8 @@
 package content
 
 import (
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -85,6 +87,64 @@ func TestArchivedFileOfAPurgedVersionMustMatchItsRecord(t *testing.T) {
 		e := Evidence{Origin: Archived, WasPurged: true, Hash: "a", Record: Record{Hashes: strings.Fields(recorded), Hash: "a"}}
 		if got := Accept(e); got != want {
 			t.Errorf("with the record %q: got verdict %d, want %d", recorded, got, want)
+		}
+	}
+}
+
+// allEvidence returns every combination of findings about a file with the hash "a". The hash to compare with the record is "r".
+func allEvidence() []Evidence {
+	all := []Evidence{{Hash: "a", Record: Record{Hash: "r"}}}
+	all = vary(all, func(e *Evidence, v target.Kind) { e.Kind = v }, target.Mod, target.Zip)
+	all = vary(all, func(e *Evidence, v Origin) { e.Origin = v }, Fetched, Imported, Archived, Forwarded)
+	all = vary(all, func(e *Evidence, v Sibling) { e.Sibling = v }, SiblingAbsent, SiblingAgrees, SiblingDiffers, SiblingUnreadable)
+	all = vary(all, func(e *Evidence, v string) { e.Copies = strings.Fields(v) }, "", "a", "a a", "b", "a b", "b a")
+	all = vary(all, func(e *Evidence, v string) { e.Record.Hashes = strings.Fields(v) }, "", "r", "a", "r b", "b r", "a b", "a b r")
+	all = vary(all, func(e *Evidence, v bool) { e.Record.Unknown = v }, false, true)
+	all = vary(all, func(e *Evidence, v bool) { e.Concurrent = v }, false, true)
+	all = vary(all, func(e *Evidence, v bool) { e.Unreachable = v }, false, true)
+	return vary(all, func(e *Evidence, v bool) { e.WasPurged = v }, false, true)
+}
+
+func vary[T any](cases []Evidence, set func(*Evidence, T), values ...T) (varied []Evidence) {
+	for _, e := range cases {
+		for _, v := range values {
+			set(&e, v)
+			varied = append(varied, e)
+		}
+	}
+	return varied
+}
+
+// objections returns the reasons to refuse a file of allEvidence.
+func objections(e Evidence) map[Verdict]bool {
+	fetched, imported := e.Origin == Fetched, e.Origin == Imported
+	firstImport := imported && len(e.Copies) == 0
+	recorded := slices.Contains(e.Record.Hashes, "r")
+	mayBeReplaced := e.Origin == Archived && e.WasPurged && !recorded
+	needsRecord := fetched || firstImport || mayBeReplaced
+	followsZip := e.Kind == target.Mod && e.Sibling == SiblingAgrees
+	mayHaveLost := fetched && len(e.Record.Hashes) > 1 && !followsZip
+	changed := len(e.Record.Hashes) > 0 && !recorded
+	all := map[Verdict]bool{
+		ConflictsWithCopy:    (fetched || imported) && slices.Contains(e.Copies, "b"),
+		ConflictsWithSibling: (!imported || firstImport) && e.Sibling == SiblingDiffers,
+		ConflictsWithRecord:  needsRecord && !e.Record.Unknown && (changed || mayHaveLost),
+		WriteInProgress:      imported && e.Concurrent,
+		CopiesUnknown:        firstImport && e.Unreachable,
+		SiblingUnknown:       firstImport && e.Sibling == SiblingUnreadable,
+		RecordUnknown:        needsRecord && e.Record.Unknown,
+	}
+	maps.DeleteFunc(all, func(_ Verdict, applies bool) bool { return !applies })
+	return all
+}
+
+func TestFileIsAcceptedExactlyIfNoEvidenceSpeaksAgainstIt(t *testing.T) {
+	t.Parallel()
+	for _, e := range allEvidence() {
+		allowed := objections(e)
+		allowed[Accepted] = len(allowed) == 0
+		if got := Accept(e); !allowed[got] {
+			t.Fatalf("%+v: got verdict %d, want one of %v", e, got, allowed)
 		}
 	}
 }

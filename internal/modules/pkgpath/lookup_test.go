@@ -85,3 +85,23 @@ func TestDirectoriesOfAnUnverifiedZipAreForgottenAfterAMinute(t *testing.T) {
 		}
 	})
 }
+
+func TestLookupOfAVersionOrCommitSearchesOnlyThatVersionOfTheParent(t *testing.T) {
+	t.Parallel()
+	const tag, commit = "v1.0.0", "v1.0.1-0.20260101000000-0123456789ab"
+	for file, want := range map[string][]string{
+		"@v/list":                  {tag, commit},
+		"@latest":                  {tag, commit},
+		"@v/main.info":             {commit, tag},
+		"@v/0123456.info":          {commit},
+		"@v/0123456789abcdef.info": {commit},
+		"@v/v1.0.0.info":           {tag},
+		"@v/v1.1.0.info":           nil,
+		"@v/v1.1.0.mod":            nil,
+		"@v/v1.1.0.zip":            nil,
+	} {
+		if got := pkgpath.Candidates(target.MustParse("example.com/m/dir/"+file), []string{tag, commit, tag}); !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", file, got, want)
+		}
+	}
+}

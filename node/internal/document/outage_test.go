@@ -11,8 +11,11 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/store/storetest"
+	"github.com/ringmod/ringmod/node/verify"
 )
 
 func TestOnlyASourceFailureInAClientsPathLookupBecomesNotFound(t *testing.T) {
@@ -33,6 +36,8 @@ func TestOnlyASourceFailureInAClientsPathLookupBecomesNotFound(t *testing.T) {
 		"unreachable copy": {lookup, cacheapi.Error{Reason: cacheapi.Busy, PartlyAbsent: true}, true},
 		"busy node":        {lookup, cacheapi.Error{Reason: cacheapi.Busy}, false},
 		"internal error":   {lookup, cacheapi.Error{}, false},
+		"purged":           {lookup, cacheapi.Error{Reason: cacheapi.Purged}, false},
+		"peek":             {cacheapi.Request{Target: info, Mode: cacheapi.Peek}, broken, false},
 		"wrong content":    {lookup, cacheapi.Error{Reason: cacheapi.Mismatch}, false},
 		"list":             {cacheapi.Request{Target: target.MustParse(packageList)}, broken, true},
 		"other directory":  {cacheapi.Request{Target: target.MustParse("example.com/m/other/@v/list")}, broken, false},
@@ -150,13 +155,14 @@ func TestOfflineNodeSelectsNoVersionThatAnUnreachableNodeCouldOverrule(t *testin
 		others resolve.Inventory
 		busy   bool
 	}{
-		"all nodes up":           {"m/@latest", nil, false},
-		"earlier version":        {"m/@latest", resolve.Inventory{"v1.0.0": resolve.Unreachable}, false},
-		"later version":          {"m/@latest", resolve.Inventory{"v1.9.0": resolve.Unreachable}, true},
-		"only version":           {"other/@latest", resolve.Inventory{"v1.9.0": resolve.Unreachable}, true},
-		"retractions":            {"m/@latest", resolve.Inventory{"v1.9.0": resolve.UnreachableMod}, true},
-		"no index":               {"m/@v/list", resolve.Inventory{resolve.AnyVersion: resolve.Unreachable}, true},
-		"no index, prefix query": {"m/@v/v1.info", resolve.Inventory{resolve.AnyVersion: resolve.Unreachable}, true},
+		"all nodes up":            {"m/@latest", nil, false},
+		"earlier version":         {"m/@latest", resolve.Inventory{"v1.0.0": resolve.Unreachable}, false},
+		"later version":           {"m/@latest", resolve.Inventory{"v1.9.0": resolve.Unreachable}, true},
+		"only version, by prefix": {"other/@v/v1.info", resolve.Inventory{"v1.9.0": resolve.Unreachable}, true},
+		"only version":            {"other/@latest", resolve.Inventory{"v1.9.0": resolve.Unreachable}, true},
+		"retractions":             {"m/@latest", resolve.Inventory{"v1.9.0": resolve.UnreachableMod}, true},
+		"no index":                {"m/@v/list", resolve.Inventory{resolve.AnyVersion: resolve.Unreachable}, true},
+		"no index, prefix query":  {"m/@v/v1.info", resolve.Inventory{resolve.AnyVersion: resolve.Unreachable}, true},
 	} {
 		d := documentsWithVersion(t)
 		d.Inventories = func(context.Context, string, bool) (resolve.Inventory, bool) { return tt.others, true }
@@ -201,6 +207,129 @@ func TestOnlyAValidListOfAnotherRegionReplacesASourcelessOne(t *testing.T) {
 		d.Regions = remoteList{body: body}
 		if got := d.newest(t.Context(), target.MustParse("example.com/m/@v/list"), sourceless([]byte(onDisk+"\n"))); d.isUsable(got) != want {
 			t.Errorf("%q: got %+v", body, got)
+		}
+	}
+}
+
+func TestUnreachableNodesMakeASelectionUncertainOnlyIfStoredFilesDecideIt(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		cause                     string
+		archived                  bool
+		byVersions, byRetractions bool
+	}{
+		{"offline", false, true, true},
+		{"offline", true, false, true},
+		{"not found", false, false, true},
+		{"not found", true, false, true},
+		{"outage", false, false, false},
+		{"not contacted", false, false, false},
+	} {
+		for file, selects := range map[string]bool{"@v/list": true, "@latest": true, "@v/v1.info": true, "@v/0123456789ab.info": false} {
+			f := fallback{req: cacheapi.Request{Target: target.MustParse("example.com/m/" + file)}, cause: fallbackCauses[tt.cause], archive: &route.ArchiveRead{Done: tt.archived}}
+			check := func(others resolve.Inventory, want bool) {
+				m := documentsWithVersion(t).factsOf(t.Context(), "example.com/m", nil).module(t.Context(), cacheapi.OnlyIfCached, false)
+				m.Available.Merge(others)
+				if got := f.maySelectWrongVersion(m); got != (want && selects) {
+					t.Errorf("%+v, %s, other nodes %v: got %t", tt, file, others, got)
+				}
+			}
+			check(nil, false)
+			check(resolve.Inventory{resolve.AnyVersion: resolve.Unreachable}, tt.byVersions)
+			check(resolve.Inventory{resolve.AnyVersion: resolve.UnreachableMod}, tt.byVersions)
+			check(resolve.Inventory{"v1.9.0": resolve.UnreachableMod}, tt.byRetractions)
+		}
+	}
+}
+
+func TestUnreachableVersionIsListedExceptAmongTheDownloadableOnes(t *testing.T) {
+	t.Parallel()
+	const own, both = onDisk + "\n", onDisk + "\nv1.9.0\n"
+	for _, tt := range []struct {
+		scope             cacheapi.Scope
+		unreachable, want string
+	}{
+		{cacheapi.AllVersions, "v1.9.0", both},
+		{cacheapi.AllVersions, onDisk, own},
+		{cacheapi.AnyFile, "v1.9.0", both},
+		{cacheapi.Downloadable, "v1.9.0", own},
+		{cacheapi.Downloadable, resolve.AnyVersion, own},
+		{cacheapi.AnyFile, resolve.AnyVersion, own},
+	} {
+		d := documentsWithVersion(t)
+		d.Inventories = func(context.Context, string, bool) (resolve.Inventory, bool) {
+			return resolve.Inventory{tt.unreachable: resolve.Unreachable}, true
+		}
+		req := cacheapi.Request{Target: target.MustParse("example.com/m/@v/list"), Scope: tt.scope}
+		r, err := d.withoutUpstream(t.Context(), req, store.Document{}, fallbackCauses["offline"])
+		if err != nil || string(r.Body) != tt.want || r.stale != (tt.unreachable != onDisk) {
+			t.Errorf("%+v: got %q, stale = %t, %v", tt, r.Body, r.stale, err)
+		}
+	}
+}
+
+func infoFrom(vcs, version string) string {
+	return `{"Version":"` + version + `","Origin":{"VCS":"` + vcs + `"}}`
+}
+
+// originArchive is a parentArchive whose version came from vcs.
+type originArchive struct {
+	parentArchive
+
+	vcs string
+}
+
+func (a originArchive) Text(_ context.Context, t target.Target, _ time.Time) []byte {
+	if t.Path != "example.com/m" {
+		return nil
+	}
+	return []byte(infoFrom(a.vcs, "v1.0.0"))
+}
+
+func TestOnlyAPackageOfAPublishedModuleStopsWaitingForASlowSource(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		vcs, file string
+		delay     time.Duration
+		assumed   bool
+	}{
+		{verify.Published, packageInfo, 3 * time.Second, true},
+		{verify.Published, packageInfo, time.Second, false},
+		{verify.Published, "example.com/m/other/@v/list", 3 * time.Second, false},
+		{"git", packageInfo, 3 * time.Second, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDocuments(unreachableUpstream{}, originArchive{parentArchive{zip: zipWithPackage(t)}, tt.vcs})
+			_, err := d.DespiteOutage(t.Context(), cacheapi.Request{Target: target.MustParse(tt.file)}, func(ctx context.Context, _ cacheapi.Request) (*cacheapi.Object, error) {
+				return objectOf(""), work.Sleep(ctx, tt.delay)
+			})
+			if (err != nil) != tt.assumed || cacheapi.Details(err).Assumed != tt.assumed {
+				t.Errorf("%+v: got %v", tt, err)
+			}
+			time.Sleep(time.Minute) // abandoned requests end
+		})
+	}
+}
+
+func TestModuleNeedsNoSourceOnlyIfItsLatestVersionWasPublished(t *testing.T) {
+	t.Parallel()
+	down := fallbackArchive{state: "down"}
+	for name, tt := range map[string]struct {
+		archive   route.FullArchive
+		published string
+		want      bool
+	}{
+		"latest in the archive": {originArchive{vcs: verify.Published}, "v0.1.0", true},
+		"latest on disk":        {down, "v1.9.0", true},
+		"an earlier one":        {down, "v0.1.0", false},
+		"no archive":            {nil, "v1.9.0", false},
+	} {
+		d := documentsWithVersion(t)
+		d.Routes.Archive = tt.archive
+		storetest.Put(t, d.Files.Store, "example.com/m/@v/"+tt.published+".info", infoFrom(verify.Published, tt.published), "")
+		r, err := d.withoutUpstream(t.Context(), cacheapi.Request{Target: target.MustParse("example.com/m/@v/list")}, store.Document{}, errHanging)
+		if (err == nil) != tt.want {
+			t.Errorf("%s: got %q, %v", name, r.Body, err)
 		}
 	}
 }

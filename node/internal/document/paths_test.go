@@ -15,8 +15,10 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/store/storetest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 const (
@@ -171,5 +173,68 @@ func TestCanceledSearchDoesNotShowThatAPathIsNoModule(t *testing.T) {
 	cancel()
 	if got := newDocuments(unreachableUpstream{}, nil).isModule(ctx, target.MustParse(packageList)); got != absence.Unanswered {
 		t.Errorf("got answer %d", got)
+	}
+}
+
+// parentHolders is a cluster whose index has only parentZip. A node's copy is unreadable if it is empty.
+type parentHolders struct {
+	Regions
+
+	copies map[string]string
+}
+
+func (parentHolders) Indexed(path string) ([]string, bool) {
+	return map[string][]string{"example.com/m": {"v1.0.0"}}[path], true
+}
+
+func (h parentHolders) Holdings(context.Context, bool, ...target.Target) (map[string][]*ringmodv1.Holding, error) {
+	all := map[string][]*ringmodv1.Holding{}
+	for node := range h.copies {
+		all[node] = []*ringmodv1.Holding{{Copy: &ringmodv1.Copy{}}}
+	}
+	return all, cacheapi.UnreachableCopy()
+}
+
+func (h parentHolders) Peek(ctx context.Context, node string, t target.Target) (*cacheapi.Object, error) {
+	return peerWithZip{zip: h.copies[node]}.Peek(ctx, t)
+}
+
+type peerWithZip struct {
+	route.Cluster
+
+	zip string
+}
+
+func (p peerWithZip) Peek(context.Context, target.Target) (*cacheapi.Object, error) {
+	if p.zip == "" {
+		return nil, fs.ErrNotExist
+	}
+	return objectOf(p.zip), nil
+}
+
+func TestOneReadableCopyOfTheParentOnAnyNodeShowsAPackage(t *testing.T) {
+	t.Parallel()
+	for holder, want := range map[string]bool{"self": true, "peer": true, "far": true, "none": false} {
+		d, zips := newDocuments(unreachableUpstream{}, nil), map[string]string{holder: zipWithPackage(t)}
+		d.Routes.Peers, d.Regions = peerWithZip{zip: zips["peer"]}, parentHolders{copies: map[string]string{"far": zips["far"], "a": "", "b": ""}}
+		if holder == "self" {
+			storetest.Put(t, d.Files.Store, parentZip, zips[holder], "")
+		}
+		if got := d.evidence(t.Context(), target.MustParse(packageInfo), errHanging).Path.IsPackage(); got != want {
+			t.Errorf("copy on %s: got %t, want %t", holder, got, want)
+		}
+		if !d.IsStored("example.com/m") || d.IsStored("example.com/m/dir") {
+			t.Error("IsStored contradicts the index")
+		}
+	}
+}
+
+func TestDirectoryOfAnEarlierVersionCountsOnlyAfterTheSourceHasFailed(t *testing.T) {
+	t.Parallel()
+	d, list := documentsWithVersion(t), target.MustParse(packageList)
+	storetest.Put(t, d.Files.Store, parentZip, zipWithPackage(t), "")
+	before := d.Examine(t.Context(), list, func(context.Context, string) bool { return true }).IsPackage()
+	if after := d.evidence(t.Context(), list, errHanging).Path.IsPackage(); before || !after {
+		t.Errorf("got %t before the failure and %t after it", before, after)
 	}
 }

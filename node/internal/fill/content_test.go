@@ -68,6 +68,7 @@ type world struct {
 
 	own, other, recorded, archived, upstream files
 	filling, publishing                      target.Target
+	noRecordOf                               target.Target // only its record is unreadable
 	public, purged, indexed                  bool
 	nodeErr, peekErr, recordErr, archiveErr  error
 }
@@ -92,6 +93,9 @@ func (w world) Open(_ context.Context, t target.Target, _ bool) (*cacheapi.Objec
 }
 
 func (w world) Hashes(_ context.Context, t target.Target) ([]string, error) {
+	if t == w.noRecordOf {
+		return nil, io.ErrUnexpectedEOF
+	}
 	if obj, err := w.recorded.open(t); err == nil {
 		return []string{obj.H1}, nil
 	}
@@ -177,6 +181,8 @@ func TestUnverifiedFileIsRefusedIfTheClusterHasOrHadOtherContent(t *testing.T) {
 		"other .mod in the archive": {zipFile, world{archived: otherMod}, mismatch, mismatch, accepted, accepted},
 		"upstream serves this pair": {zipFile, world{own: otherMod, upstream: otherMod}, accepted, mismatch, broken, mismatch},
 		"a node has this pair":      {zipFile, world{own: otherMod, other: files{zipFile: ours, modFile: theirs}}, mismatch, accepted, broken, accepted},
+		"evicted .mod":              {zipFile, world{other: files{modFile: ours}, peekErr: &cacheapi.Error{Reason: cacheapi.NotCached}, archived: same}, accepted, accepted, accepted, accepted},
+		"a node fills this pair":    {zipFile, world{own: otherMod, other: otherMod, filling: zipFile}, mismatch, busy, broken, accepted},
 		"unreadable .mod":           {zipFile, world{other: otherMod, peekErr: down, archived: files{}}, accepted, busy, accepted, accepted},
 		"archive down":              {zipFile, world{archiveErr: down}, accepted, busy, accepted, accepted},
 
@@ -188,11 +194,20 @@ func TestUnverifiedFileIsRefusedIfTheClusterHasOrHadOtherContent(t *testing.T) {
 		"other record of the .mod":  {zipFile, world{recorded: otherMod, upstream: same}, mismatch, mismatch, accepted, accepted},
 		"other record of the zip":   {modFile, world{recorded: otherZip, upstream: same}, mismatch, busy, accepted, accepted},
 		"recorded zip is here":      {modFile, world{own: files{zipFile: ours}, recorded: files{zipFile: ours}}, accepted, accepted, accepted, accepted},
+		"unreadable own record":     {zipFile, world{noRecordOf: zipFile}, busy, busy, accepted, accepted},
+		"unreadable .mod record":    {zipFile, world{noRecordOf: modFile}, busy, busy, accepted, accepted},
+		"recorded .mod is down":     {zipFile, world{recorded: otherMod, other: otherMod, peekErr: down, upstream: same}, busy, busy, accepted, accepted},
+		"recorded pair upstream":    {zipFile, world{recorded: otherMod, upstream: otherMod}, accepted, mismatch, accepted, accepted},
+		"recorded zip is gone":      {modFile, world{recorded: otherZip}, busy, busy, accepted, accepted},
+		"same record of the zip":    {modFile, world{recorded: files{zipFile: ours}, upstream: same}, accepted, busy, accepted, accepted},
+		".mod purged and replaced":  {modFile, world{recorded: otherMod, purged: true}, mismatch, mismatch, broken, accepted},
 		"purged and replaced":       {zipFile, world{recorded: otherZip, purged: true}, mismatch, mismatch, broken, accepted},
 		"purged, unreadable record": {zipFile, world{recordErr: down, purged: true}, busy, busy, busy, accepted},
 
 		".info of the same zip":  {infoFile, world{recorded: same, upstream: same}, accepted, accepted, accepted, accepted},
 		".info of a moved tag":   {infoFile, world{recorded: otherZip, upstream: same}, mismatch, accepted, accepted, accepted},
+		".info, zip unknown":     {infoFile, world{recorded: otherZip}, "not_found", accepted, accepted, accepted},
+		".info, zip may be down": {infoFile, world{recorded: otherZip, upstream: same, nodeErr: down}, busy, busy, accepted, accepted},
 		".info, zip here":        {infoFile, world{recorded: otherZip, own: otherZip, nodeErr: down}, accepted, accepted, accepted, accepted},
 		".info, zip on a node":   {infoFile, world{recorded: otherZip, other: otherZip, nodeErr: down}, accepted, accepted, accepted, accepted},
 		".info, node down":       {infoFile, world{nodeErr: down}, accepted, busy, accepted, accepted},
@@ -252,6 +267,9 @@ func TestStoredContentComesFirstAndAFileIsMissingOnlyIfNoPlaceMayHaveIt(t *testi
 		"archive down, private upstream": {world{archiveErr: io.EOF, upstream: moved}, broken},
 		"damaged in the archive":         {world{archiveErr: &route.DamagedError{H1: h1}, other: moved, upstream: moved}, mismatch},
 		"archived":                       {world{archived: stored, other: moved, upstream: moved}, ours},
+		"unreadable record of the .mod":  {world{public: true, other: stored, noRecordOf: modFile, upstream: moved}, ours},
+		"unreadable record of the zip":   {world{public: true, other: stored, noRecordOf: zipFile, upstream: moved}, ours},
+		"private copy, other node down":  {world{other: stored, nodeErr: down, upstream: moved}, ours},
 		"private copy":                   {world{other: stored, upstream: moved}, ours},
 		"imported public copy":           {world{public: true, other: stored, recorded: stored, upstream: moved}, ours},
 		"only its zip is recorded":       {world{public: true, other: stored, recorded: files{zipFile: ours}, upstream: moved}, ours},
@@ -301,6 +319,50 @@ func TestHashInTheArchiveOverrulesTheRecordUnlessTheVersionWasPurged(t *testing.
 		f := world{recorded: files{zipFile: theirs}, purged: purged}.operation(t)
 		if err := f.checkContent(t.Context(), zipFile, &route.Supply{Source: cacheapi.Upstream, H1: h1}, h1, []byte(ours)); verdictOf(err) != want {
 			t.Errorf("purged %t: got %v, want %s", purged, err, want)
+		}
+	}
+}
+
+// fixedArchive has the same content and recorded hash for every file.
+type fixedArchive struct {
+	route.FullArchive
+
+	data []byte
+	h1   string
+}
+
+func (a fixedArchive) Open(context.Context, target.Target, bool) (*cacheapi.Object, error) {
+	return &cacheapi.Object{H1: a.h1, Body: cacheapi.NewBytesBody(a.data)}, nil
+}
+
+func TestArchivedSiblingBlocksAnImportUnlessItIsCorrupt(t *testing.T) {
+	t.Parallel()
+	otherZip, zipH1 := contentOf(zipFile, theirs)
+	for name, tt := range map[string]struct {
+		file    target.Target
+		sibling fixedArchive
+		want    string
+	}{
+		"intact zip":            {modFile, fixedArchive{data: otherZip, h1: zipH1}, mismatch},
+		"truncated zip":         {modFile, fixedArchive{data: otherZip[:50]}, accepted},
+		"zip with a wrong CRC":  {modFile, fixedArchive{data: bytes.ReplaceAll(otherZip, []byte("theirs"), []byte("Theirs"))}, accepted},
+		".mod without a record": {zipFile, fixedArchive{data: []byte(theirs)}, mismatch},
+		"overwritten .mod":      {zipFile, fixedArchive{data: []byte(theirs), h1: modhash.Mod([]byte(ours))}, accepted},
+	} {
+		f := world{}.operation(t)
+		f.Routes.Archive, f.options.Import = tt.sibling, &cacheapi.Import{}
+		if err := f.checkContent(t.Context(), tt.file, &route.Supply{Source: cacheapi.Upstream}, "h1:a", []byte(ours)); verdictOf(err) != tt.want {
+			t.Errorf("%s: got %v, want %s", name, err, tt.want)
+		}
+	}
+}
+
+func TestRecordOfAPrivateModFileAlsoCoversItsInfoButNotItsZip(t *testing.T) {
+	t.Parallel()
+	f := world{recorded: files{modFile: ours}, nodeErr: io.EOF}.operation(t)
+	for file, want := range map[target.Target]bool{modFile: true, infoFile: true, zipFile: false} {
+		if got := f.mayHaveUnreachableCopy(t.Context(), file); got != want {
+			t.Errorf("%s: got %t, want %t", file, got, want)
 		}
 	}
 }

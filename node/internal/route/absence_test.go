@@ -45,6 +45,8 @@ func TestFailoverEndsInAnAbsenceOnlyIfAnUpstreamOfThisRegionReportsIt(t *testing
 		"coordinator busy":            {far: &cacheapi.Error{Reason: cacheapi.Busy, Source: "far"}},
 		"its upstream fails":          {far: broken},
 		"its upstream is slow":        {far: &cacheapi.Error{Reason: cacheapi.Slow}},
+		"wrong content":               {far: &cacheapi.Error{Reason: cacheapi.Mismatch}, want: &cacheapi.Error{Reason: cacheapi.Mismatch}},
+		"purged":                      {far: &cacheapi.Error{Reason: cacheapi.Purged, Source: "far"}, want: &cacheapi.Error{Reason: cacheapi.Purged}},
 		"coordinator denied":          {far: &cacheapi.Error{Reason: cacheapi.Denied}},
 		"upstream limits the rate":    {far: limited, want: limited},
 		"failure, then offline":       {far: broken, own: offline, want: broken},

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
@@ -33,7 +34,7 @@ func (a *fakeArchive) Open(_ context.Context, _ target.Target, patient bool) (*c
 	if patient {
 		a.patient++
 	}
-	return &cacheapi.Object{H1: "h1:recorded", Body: cacheapi.NewBytesBody(nil)}, a.err
+	return &cacheapi.Object{H1: "h1:recorded", Body: io.NopCloser(iotest.ErrReader(io.ErrUnexpectedEOF))}, a.err
 }
 
 func (a *fakeArchive) ReadText(_ context.Context, t target.Target, _ time.Time, _ bool) ([]byte, error) {
@@ -142,6 +143,7 @@ func TestArchivedVersionsAreUnknownIfANeededReadFails(t *testing.T) {
 		"no module":             {"@v/list", fakeArchive{err: fs.ErrNotExist}, "absent"},
 		"down":                  {"@v/list", fakeArchive{err: ErrArchiveDown}, "unknown"},
 		"damaged list":          {"@v/list", fakeArchive{texts: map[target.Kind]string{target.List: "<html>"}}, "unknown"},
+		"only a pseudo-version": {"@v/list", fakeArchive{texts: map[target.Kind]string{target.List: "", target.Latest: `{"Version":"v0.0.0-20260101000000-0123456789ab"}`}}, "found"},
 		"list suffices":         {"@v/list", fakeArchive{texts: tagged, err: ErrArchiveDown}, "found"},
 		"@latest is unreadable": {"@latest", fakeArchive{texts: tagged, err: ErrArchiveDown}, "unknown"},
 		"query needs all files": {"@v/0123456.info", fakeArchive{texts: tagged, err: ErrArchiveDown}, "unknown"},
@@ -150,6 +152,57 @@ func TestArchivedVersionsAreUnknownIfANeededReadFails(t *testing.T) {
 		read := tt.archive.routes().ReadArchiveVersions(t.Context(), target.MustParse("example.com/m/"+tt.file), true, resolve.Inventory{})
 		if read.Done != (tt.want == "found") || read.Absent(t.Context(), true) != (tt.want == "absent") {
 			t.Errorf("%s: got %t, %v, want %s", name, read.Done, read.Err, tt.want)
+		}
+	}
+}
+
+func TestInterruptedReadDoesNotMarkAnArchivedFileAsDamaged(t *testing.T) {
+	t.Parallel()
+	a := &fakeArchive{}
+	read := a.routes().ReadArchive(t.Context(), archivedZip, func(s *Supply) error {
+		_, err := io.ReadAll(s.Body)
+		return &cacheapi.Error{Reason: cacheapi.Broken, Err: err}
+	})
+	if read.Done || a.refused || read.Absent(t.Context(), true) {
+		t.Errorf("done %t, refused %t, error %v", read.Done, a.refused, read.Err)
+	}
+}
+
+func (a *fakeArchive) Hash(context.Context, target.Target) (string, error) {
+	return "h1:recorded", a.err
+}
+
+func TestArchiveDeterminesTheContentOfAZipAndModButNotOfAnInfo(t *testing.T) {
+	t.Parallel()
+	for kind, fixed := range map[target.Kind]bool{target.Zip: true, target.Mod: true, target.Info: false} {
+		file, _ := archivedZip.Sibling(kind)
+		r := (&fakeArchive{err: &DamagedError{}}).routes()
+		_, replaceable := r.ReadArchive(t.Context(), file, nil).AllowsUpstream(t.Context(), true)
+		if _, err := r.ArchivedHash(t.Context(), file); (err != nil) != fixed || replaceable == fixed {
+			t.Errorf("damaged %v: replaceable = %t, %v", kind, replaceable, err)
+		}
+	}
+}
+
+// unlistedArchive has files, but no version list.
+type unlistedArchive struct{ *fakeArchive }
+
+func (unlistedArchive) ReadText(context.Context, target.Target, time.Time, bool) ([]byte, error) {
+	return nil, fs.ErrNotExist
+}
+
+type offlineSource struct{ Source }
+
+func (offlineSource) Offline() bool { return true }
+
+func TestUnlistedModuleIsAbsentOfflineOnlyIfItHasNoArchivedFiles(t *testing.T) {
+	t.Parallel()
+	for want, a := range map[string]*fakeArchive{"absent": {}, "found": {files: []string{archivedZip.String()}}, "unknown": {err: ErrArchiveDown}} {
+		r := a.routes()
+		r.Archive, r.Upstream = unlistedArchive{a}, offlineSource{}
+		read := r.ReadArchiveVersions(t.Context(), target.MustParse("example.com/m/@v/list"), true, resolve.Inventory{})
+		if read.Done != (want == "found") || read.Absent(t.Context(), true) != (want == "absent") {
+			t.Errorf("got %t, %v, want %s", read.Done, read.Err, want)
 		}
 	}
 }

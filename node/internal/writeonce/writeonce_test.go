@@ -12,6 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/node/verify"
 )
 
@@ -19,13 +20,15 @@ const ours, theirs, longer, damaged = "module a.b/c // 1\n", "module a.b/c // 2\
 
 var mod = target.MustParse("a.b/c/@v/v1.0.0.mod")
 
-// memoryStore is an archive in which one name cannot be read, and one cannot be created.
+// memoryStore is an archive in which each operation can fail for one name.
 type memoryStore struct {
 	archive.Store
 
-	files      map[string]string
-	unreadable string
-	unwritable string
+	files       map[string]string
+	unreadable  string
+	truncated   string // its transfer ends early
+	undeletable string
+	unwritable  string
 }
 
 func (m memoryStore) Open(_ context.Context, name string) (*archive.Object, error) {
@@ -37,6 +40,9 @@ func (m memoryStore) Open(_ context.Context, name string) (*archive.Object, erro
 	}
 	obj := &archive.Object{Body: io.NopCloser(strings.NewReader(m.files[name]))}
 	obj.Size = int64(len(m.files[name]))
+	if name == m.truncated {
+		obj.Size++
+	}
 	return obj, nil
 }
 
@@ -58,6 +64,9 @@ func (m memoryStore) Update(_ context.Context, name string, change func([]byte) 
 }
 
 func (m memoryStore) Remove(_ context.Context, name string) error {
+	if name == m.undeletable {
+		return fs.ErrPermission
+	}
 	delete(m.files, name)
 	return nil
 }
@@ -177,5 +186,56 @@ func TestFailedWriteIsReportedAndLeavesNoRecord(t *testing.T) {
 		if !errors.Is(err, fs.ErrPermission) || got.Created != (name != mod.String()) || files[recordName(mod.String())] != "" {
 			t.Errorf("%s: got %+v, %v, %q", name, got, err, files)
 		}
+	}
+}
+
+func TestFailedTransferIsNotDamage(t *testing.T) {
+	t.Parallel()
+	for _, file := range []target.Target{mod, target.MustParse("a.b/c/@v/v1.0.0.zip"), target.MustParse("a.b/c/@v/v1.0.0.info")} {
+		name := file.String()
+		for _, faulty := range []memoryStore{{}, {truncated: name}, {unreadable: name}} {
+			faulty.files = map[string]string{name: damaged}
+			_, err := Files{faulty, verify.New(1)}.Put(t.Context(), File{Target: file, Content: archive.Bytes([]byte(ours)), Cached: true})
+			if read := faulty.truncated+faulty.unreadable == ""; (err == nil) != read || (faulty.files[name] == ours) != read {
+				t.Errorf("%+v: got %v", faulty, err)
+			}
+		}
+	}
+}
+
+func TestFileOutlivesItsRecordIfARemovalFails(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{mod.String(), recordName(mod.String())} {
+		files := state{ours, ours}.files()
+		if err := (Files{Store: memoryStore{files: files, undeletable: name}}).Remove(t.Context(), mod.String()); err == nil || files[mod.String()] != ours {
+			t.Errorf("%s: got %v, %q", name, err, files)
+		}
+	}
+}
+
+// contestedStore is an archive in which another writer recreates each removed file.
+type contestedStore struct{ memoryStore }
+
+func (contestedStore) Remove(context.Context, string) error { return nil }
+
+func TestRepairFailsIfAnotherWriterComesFirst(t *testing.T) {
+	t.Parallel()
+	f := Files{Store: contestedStore{memoryStore{files: state{theirs, ours}.files()}}}
+	if got, err := f.Put(t.Context(), File{Target: mod, Content: archive.Bytes([]byte(ours)), H1: hashOf(ours)}); err == nil || got.Written {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
+func TestIntactZipWithoutARecordPrevailsOverACachedOne(t *testing.T) {
+	t.Parallel()
+	data, err := upstreamtest.Module{Path: mod.Path, Version: mod.Version}.File(".zip")
+	h1, hashErr := upstreamtest.HashZip(data)
+	if err := errors.Join(err, hashErr); err != nil {
+		t.Fatal(err)
+	}
+	zip, _ := mod.Sibling(target.Zip)
+	f := Files{memoryStore{files: map[string]string{zip.String(): string(data)}}, verify.New(1)}
+	if got, err := f.Put(t.Context(), File{Target: zip, Content: archive.Bytes([]byte(ours)), H1: hashOf(ours), Cached: true}); err != nil || got != (Result{H1: h1}) {
+		t.Errorf("got %+v, %v, want the hash %s", got, err, h1)
 	}
 }
