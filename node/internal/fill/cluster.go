@@ -81,26 +81,29 @@ func (f *Fills) mayBeElsewhere(ctx context.Context, t target.Target) bool {
 }
 
 // useAnyCopy passes an unverified file from a node of any region to use, and reports whether that succeeded.
+// If not, unreadable reports whether a node still has a copy.
 // It searches all regions because an import can arrive in any of them, and upstream may have other content.
-func (f *Fills) useAnyCopy(ctx context.Context, t target.Target, use func(*route.Supply) error) bool {
+func (f *Fills) useAnyCopy(ctx context.Context, t target.Target, use func(*route.Supply) error) (used, unreadable bool) {
 	if f.Cluster == nil || t.Kind == target.Info || !f.mayBeElsewhere(ctx, t) {
-		return false
+		return false, false
 	}
 	holdings, _ := f.Cluster.Holdings(ctx, false, t)
 	for node, files := range holdings {
 		if files[0].GetCopy() == nil {
 			continue
 		}
-		if obj, err := f.Cluster.Peek(ctx, node, t); err == nil {
+		obj, err := f.Cluster.Peek(ctx, node, t)
+		if err == nil {
 			obj.Source = cacheapi.Region
 			err = use(route.NodeSupply(obj))
 			_ = obj.Body.Close()
-			if err == nil {
-				return true
-			}
 		}
+		if err == nil {
+			return true, false
+		}
+		unreadable = unreadable || !cacheapi.ReasonOf(err).Absent()
 	}
-	return false
+	return false, unreadable
 }
 
 // mayHaveUnreachableCopy reports whether a node that does not respond may have t. The module index names

@@ -366,3 +366,36 @@ func TestRecordOfAPrivateModFileAlsoCoversItsInfoButNotItsZip(t *testing.T) {
 		}
 	}
 }
+
+func TestRecordDecidesIfTheSiblingIsEvictedBeforeItIsRead(t *testing.T) {
+	t.Parallel()
+	_, h1 := contentOf(zipFile, ours)
+	for recorded, accepted := range map[string]bool{ours: true, theirs: false} {
+		mod := files{modFile: recorded}
+		w := world{recorded: mod, other: mod, upstream: files{modFile: ours}, peekErr: &cacheapi.Error{Reason: cacheapi.NotCached}}
+		supply := &route.Supply{Source: cacheapi.Upstream, Close: func() error { return nil }}
+		err := w.operation(t).checkContent(t.Context(), zipFile, supply, h1, []byte(ours))
+		if (err == nil) != accepted || (err != nil && cacheapi.ReasonOf(err) != cacheapi.Mismatch) {
+			t.Errorf("with a record of %q: got %v, want accepted = %t", recorded, err, accepted)
+		}
+	}
+}
+
+func TestFileIsNotMissingWhileANodeFailsToSendItsCopy(t *testing.T) {
+	t.Parallel()
+	mod := files{modFile: theirs}
+	for name, tt := range map[string]struct {
+		peekErr, readErr error
+		want             cacheapi.Reason
+	}{
+		"request fails":  {peekErr: io.EOF, want: cacheapi.Busy},
+		"transfer fails": {readErr: io.ErrUnexpectedEOF, want: cacheapi.Busy},
+		"just evicted":   {peekErr: &cacheapi.Error{Reason: cacheapi.NotCached}, want: cacheapi.NotFound},
+	} {
+		w := world{other: mod, recorded: mod, indexed: true, peekErr: tt.peekErr}
+		err := w.operation(t).fetchExternal(t.Context(), modFile, func(*route.Supply) error { return tt.readErr })
+		if cacheapi.ReasonOf(err) != tt.want {
+			t.Errorf("%s: got %v, want %v", name, err, tt.want)
+		}
+	}
+}

@@ -312,7 +312,11 @@ func (f *operation) fetchExternal(ctx context.Context, t target.Target, use func
 			return archive.Failure()
 		}
 	}
-	if archive.Err == nil && f.useAnyCopy(ctx, t, use) {
+	var usedCopy, unreadableCopy bool
+	if archive.Err == nil {
+		usedCopy, unreadableCopy = f.useAnyCopy(ctx, t, use)
+	}
+	if usedCopy {
 		return nil
 	}
 	err := f.offlineError(t)
@@ -338,7 +342,8 @@ func (f *operation) fetchExternal(ctx context.Context, t target.Target, use func
 		return err
 	}
 	var nodes error // after an offline miss, the gateway asks them
-	if reason.Missing() && !t.Kind.Sumdb() && f.mayHaveUnreachableCopy(ctx, t) {
+	missingUpstream := reason.Missing() && !t.Kind.Sumdb()
+	if missingUpstream && (unreadableCopy || f.mayHaveUnreachableCopy(ctx, t)) {
 		nodes = cacheapi.UnreachableCopy()
 	}
 	return absence.Combine(err, archive.Result(ctx, hasUpstream), nodes)

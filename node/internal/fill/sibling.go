@@ -30,11 +30,11 @@ func siblingOf(t target.Target) (target.Target, error) {
 
 // compareSibling compares c with the copy of its sibling on this node, on one of the others, or in the archive.
 func (f *operation) compareSibling(ctx context.Context, c candidate, others []holding, useArchive bool) (content.Sibling, error) {
-	stored, err := f.storedMod(ctx, c.sibling, others, useArchive)
+	stored, found, err := f.storedMod(ctx, c.sibling, others, useArchive)
 	switch {
 	case err != nil:
 		return content.SiblingUnreadable, err
-	case stored == nil && !f.Files.Has(ctx, c.sibling) && !slices.ContainsFunc(others, holding.hasSibling):
+	case !found:
 		return content.SiblingAbsent, nil
 	case modhash.ModsAgree(c.goMod, stored), f.options.Import == nil && f.servesBoth(ctx, c.Supply, c.sibling, stored):
 		return content.SiblingAgrees, nil
@@ -62,9 +62,9 @@ func (f *Fills) compareOwnSibling(ctx context.Context, c candidate) content.Sibl
 	return content.SiblingDiffers
 }
 
-// storedMod returns the go.mod in a copy of t, a candidate's sibling. It returns nil if there is no copy, or
-// if that is a zip without a go.mod.
-func (f *operation) storedMod(ctx context.Context, t target.Target, others []holding, useArchive bool) (data []byte, err error) {
+// storedMod returns the go.mod in a copy of t, a candidate's sibling. found reports whether it has read a copy.
+// data is nil if that is a zip without a go.mod.
+func (f *operation) storedMod(ctx context.Context, t target.Target, others []holding, useArchive bool) (data []byte, found bool, err error) {
 	ctx = store.Unused(ctx)
 	read := func(obj *cacheapi.Object, err error) ([]byte, error) {
 		if err != nil {
@@ -73,7 +73,7 @@ func (f *operation) storedMod(ctx context.Context, t target.Target, others []hol
 		return modbody.GoMod(t, obj.Body)
 	}
 	if data, err := read(f.Files.Open(ctx, t)); err == nil {
-		return data, nil
+		return data, true, nil
 	}
 	for _, h := range others {
 		if !h.hasSibling() {
@@ -81,14 +81,14 @@ func (f *operation) storedMod(ctx context.Context, t target.Target, others []hol
 		}
 		data, peekErr := read(f.Cluster.Peek(ctx, h.node, t))
 		if peekErr == nil {
-			return data, nil
+			return data, true, nil
 		}
 		if cacheapi.ReasonOf(peekErr) != cacheapi.NotCached { // or else it has just been evicted
 			err = peekErr
 		}
 	}
 	if err != nil || !useArchive || f.Routes.Archive == nil {
-		return nil, err
+		return nil, false, err
 	}
 	obj, err := f.Routes.Archive.Open(ctx, t, f.options.Import != nil)
 	data, err = read(obj, err)
@@ -97,9 +97,9 @@ func (f *operation) storedMod(ctx context.Context, t target.Target, others []hol
 	corruptZip := errors.Is(err, zip.ErrFormat) || errors.Is(err, zip.ErrChecksum)
 	damaged := errors.Is(err, writeonce.ErrDamaged) || corruptZip || corruptMod
 	if damaged || errors.Is(err, fs.ErrNotExist) { // an import is the way to replace a damaged file
-		return nil, nil
+		return nil, false, nil
 	}
-	return data, err
+	return data, data != nil, err
 }
 
 // servesBoth reports whether the source of s has sibling with the stored go.mod. Some repositories generate
