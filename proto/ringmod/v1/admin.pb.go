@@ -988,6 +988,10 @@ type MemberReport struct {
 	Placements []*Placement `protobuf:"bytes,63,rep,name=placements,proto3" json:"placements,omitempty"`
 	// Up to 64 problems of the node's sources, and up to 16 of its clones.
 	SourceProblems []*SourceProblem `protobuf:"bytes,64,rep,name=source_problems,json=sourceProblems,proto3" json:"source_problems,omitempty"`
+	// The cluster settings that it has. Unset by older releases.
+	Settings *SettingsSummary `protobuf:"bytes,65,opt,name=settings,proto3" json:"settings,omitempty"`
+	// The other files that failed to reload.
+	ReloadFailures []*LoadFailure `protobuf:"bytes,66,rep,name=reload_failures,json=reloadFailures,proto3" json:"reload_failures,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1410,6 +1414,20 @@ func (x *MemberReport) GetPlacements() []*Placement {
 func (x *MemberReport) GetSourceProblems() []*SourceProblem {
 	if x != nil {
 		return x.SourceProblems
+	}
+	return nil
+}
+
+func (x *MemberReport) GetSettings() *SettingsSummary {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *MemberReport) GetReloadFailures() []*LoadFailure {
+	if x != nil {
+		return x.ReloadFailures
 	}
 	return nil
 }
@@ -5571,7 +5589,7 @@ var File_ringmod_v1_admin_proto protoreflect.FileDescriptor
 const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/admin.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/cache.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x17ringmod/v1/egress.proto\x1a\x16ringmod/v1/error.proto\x1a\x1aringmod/v1/inventory.proto\x1a\x15ringmod/v1/peer.proto\x1a\x1aringmod/v1/placement.proto\"=\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/cache.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x17ringmod/v1/egress.proto\x1a\x16ringmod/v1/error.proto\x1a\x1aringmod/v1/inventory.proto\x1a\x15ringmod/v1/peer.proto\x1a\x1aringmod/v1/placement.proto\x1a\x19ringmod/v1/settings.proto\"=\n" +
 	"\rModuleVersion\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\"%\n" +
@@ -5617,7 +5635,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\x9b\x13\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\x96\x14\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -5683,7 +5701,9 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"placements\x18? \x03(\v2\x15.ringmod.v1.PlacementR\n" +
 	"placements\x12B\n" +
-	"\x0fsource_problems\x18@ \x03(\v2\x19.ringmod.v1.SourceProblemR\x0esourceProblemsB\x12\n" +
+	"\x0fsource_problems\x18@ \x03(\v2\x19.ringmod.v1.SourceProblemR\x0esourceProblems\x127\n" +
+	"\bsettings\x18A \x01(\v2\x1b.ringmod.v1.SettingsSummaryR\bsettings\x12@\n" +
+	"\x0freload_failures\x18B \x03(\v2\x17.ringmod.v1.LoadFailureR\x0ereloadFailuresB\x12\n" +
 	"\x10_moved_per_milleB\x0f\n" +
 	"\r_purge_digestB\f\n" +
 	"\n" +
@@ -6141,15 +6161,17 @@ var file_ringmod_v1_admin_proto_goTypes = []any{
 	(*KeyStatus)(nil),             // 68: ringmod.v1.KeyStatus
 	(*GatewayRun)(nil),            // 69: ringmod.v1.GatewayRun
 	(*Placement)(nil),             // 70: ringmod.v1.Placement
-	(Role)(0),                     // 71: ringmod.v1.Role
-	(HostState)(0),                // 72: ringmod.v1.HostState
-	(*Coverage)(nil),              // 73: ringmod.v1.Coverage
-	(*Tombstone)(nil),             // 74: ringmod.v1.Tombstone
-	(MemberState)(0),              // 75: ringmod.v1.MemberState
-	(*Holding)(nil),               // 76: ringmod.v1.Holding
-	(*ErrorDetail)(nil),           // 77: ringmod.v1.ErrorDetail
-	(*ReplicaSetting)(nil),        // 78: ringmod.v1.ReplicaSetting
-	(*RingSpec)(nil),              // 79: ringmod.v1.RingSpec
+	(*SettingsSummary)(nil),       // 71: ringmod.v1.SettingsSummary
+	(*LoadFailure)(nil),           // 72: ringmod.v1.LoadFailure
+	(Role)(0),                     // 73: ringmod.v1.Role
+	(HostState)(0),                // 74: ringmod.v1.HostState
+	(*Coverage)(nil),              // 75: ringmod.v1.Coverage
+	(*Tombstone)(nil),             // 76: ringmod.v1.Tombstone
+	(MemberState)(0),              // 77: ringmod.v1.MemberState
+	(*Holding)(nil),               // 78: ringmod.v1.Holding
+	(*ErrorDetail)(nil),           // 79: ringmod.v1.ErrorDetail
+	(*ReplicaSetting)(nil),        // 80: ringmod.v1.ReplicaSetting
+	(*RingSpec)(nil),              // 81: ringmod.v1.RingSpec
 }
 var file_ringmod_v1_admin_proto_depIdxs = []int32{
 	61,  // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
@@ -6187,108 +6209,110 @@ var file_ringmod_v1_admin_proto_depIdxs = []int32{
 	14,  // 32: ringmod.v1.MemberReport.rejected_credentials:type_name -> ringmod.v1.RejectedCredentials
 	70,  // 33: ringmod.v1.MemberReport.placements:type_name -> ringmod.v1.Placement
 	13,  // 34: ringmod.v1.MemberReport.source_problems:type_name -> ringmod.v1.SourceProblem
-	1,   // 35: ringmod.v1.SourceProblem.kind:type_name -> ringmod.v1.SourceProblemKind
-	63,  // 36: ringmod.v1.SourceProblem.age:type_name -> google.protobuf.Duration
-	63,  // 37: ringmod.v1.SourceProblem.last_age:type_name -> google.protobuf.Duration
-	63,  // 38: ringmod.v1.RejectedCredentials.age:type_name -> google.protobuf.Duration
-	71,  // 39: ringmod.v1.Rejection.role:type_name -> ringmod.v1.Role
-	63,  // 40: ringmod.v1.Rejection.clock_offset:type_name -> google.protobuf.Duration
-	63,  // 41: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
-	63,  // 42: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
-	63,  // 43: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
-	63,  // 44: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
-	72,  // 45: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
-	63,  // 46: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
-	63,  // 47: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
-	19,  // 48: ringmod.v1.HostReport.queue:type_name -> ringmod.v1.HostQueue
-	63,  // 49: ringmod.v1.HostReport.content_age:type_name -> google.protobuf.Duration
-	63,  // 50: ringmod.v1.HostQueue.longest_wait:type_name -> google.protobuf.Duration
-	63,  // 51: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
-	63,  // 52: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
-	3,   // 53: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
-	28,  // 54: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
-	47,  // 55: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
-	26,  // 56: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
-	24,  // 57: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
-	73,  // 58: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
-	25,  // 59: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
-	63,  // 60: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
-	27,  // 61: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
-	29,  // 62: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
-	74,  // 63: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
-	75,  // 64: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
-	76,  // 65: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
-	77,  // 66: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
-	63,  // 67: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
-	63,  // 68: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
-	75,  // 69: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
-	63,  // 70: ringmod.v1.DrainResponse.time_left:type_name -> google.protobuf.Duration
-	75,  // 71: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
-	62,  // 72: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
-	78,  // 73: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
-	36,  // 74: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
-	3,   // 75: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
-	74,  // 76: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	49,  // 77: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
-	41,  // 78: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
-	73,  // 79: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
-	63,  // 80: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
-	63,  // 81: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
-	44,  // 82: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
-	77,  // 83: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
-	47,  // 84: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
-	77,  // 85: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
-	3,   // 86: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
-	63,  // 87: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
-	63,  // 88: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
-	63,  // 89: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
-	63,  // 90: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
-	25,  // 91: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
-	73,  // 92: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
-	79,  // 93: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
-	61,  // 94: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
-	77,  // 95: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
-	3,   // 96: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
-	2,   // 97: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
-	56,  // 98: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
-	56,  // 99: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
-	3,   // 100: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
-	59,  // 101: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
-	77,  // 102: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
-	63,  // 103: ringmod.v1.CopyReport.lag:type_name -> google.protobuf.Duration
-	4,   // 104: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
-	22,  // 105: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
-	30,  // 106: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
-	32,  // 107: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
-	34,  // 108: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
-	37,  // 109: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
-	39,  // 110: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
-	42,  // 111: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
-	45,  // 112: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
-	48,  // 113: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
-	50,  // 114: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
-	52,  // 115: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
-	57,  // 116: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
-	54,  // 117: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
-	5,   // 118: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
-	23,  // 119: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
-	31,  // 120: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
-	33,  // 121: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
-	35,  // 122: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
-	38,  // 123: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
-	40,  // 124: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
-	43,  // 125: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
-	46,  // 126: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
-	49,  // 127: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
-	51,  // 128: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
-	53,  // 129: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
-	58,  // 130: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
-	55,  // 131: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
-	118, // [118:132] is the sub-list for method output_type
-	104, // [104:118] is the sub-list for method input_type
-	104, // [104:104] is the sub-list for extension type_name
-	104, // [104:104] is the sub-list for extension extendee
-	0,   // [0:104] is the sub-list for field type_name
+	71,  // 35: ringmod.v1.MemberReport.settings:type_name -> ringmod.v1.SettingsSummary
+	72,  // 36: ringmod.v1.MemberReport.reload_failures:type_name -> ringmod.v1.LoadFailure
+	1,   // 37: ringmod.v1.SourceProblem.kind:type_name -> ringmod.v1.SourceProblemKind
+	63,  // 38: ringmod.v1.SourceProblem.age:type_name -> google.protobuf.Duration
+	63,  // 39: ringmod.v1.SourceProblem.last_age:type_name -> google.protobuf.Duration
+	63,  // 40: ringmod.v1.RejectedCredentials.age:type_name -> google.protobuf.Duration
+	73,  // 41: ringmod.v1.Rejection.role:type_name -> ringmod.v1.Role
+	63,  // 42: ringmod.v1.Rejection.clock_offset:type_name -> google.protobuf.Duration
+	63,  // 43: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
+	63,  // 44: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
+	63,  // 45: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
+	63,  // 46: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
+	74,  // 47: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
+	63,  // 48: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
+	63,  // 49: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
+	19,  // 50: ringmod.v1.HostReport.queue:type_name -> ringmod.v1.HostQueue
+	63,  // 51: ringmod.v1.HostReport.content_age:type_name -> google.protobuf.Duration
+	63,  // 52: ringmod.v1.HostQueue.longest_wait:type_name -> google.protobuf.Duration
+	63,  // 53: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
+	63,  // 54: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
+	3,   // 55: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
+	28,  // 56: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
+	47,  // 57: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
+	26,  // 58: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
+	24,  // 59: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
+	75,  // 60: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
+	25,  // 61: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
+	63,  // 62: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
+	27,  // 63: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
+	29,  // 64: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
+	76,  // 65: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
+	77,  // 66: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
+	78,  // 67: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
+	79,  // 68: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
+	63,  // 69: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
+	63,  // 70: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
+	77,  // 71: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
+	63,  // 72: ringmod.v1.DrainResponse.time_left:type_name -> google.protobuf.Duration
+	77,  // 73: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
+	62,  // 74: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
+	80,  // 75: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
+	36,  // 76: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
+	3,   // 77: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
+	76,  // 78: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	49,  // 79: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
+	41,  // 80: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
+	75,  // 81: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
+	63,  // 82: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
+	63,  // 83: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
+	44,  // 84: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
+	79,  // 85: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
+	47,  // 86: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
+	79,  // 87: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
+	3,   // 88: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
+	63,  // 89: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
+	63,  // 90: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
+	63,  // 91: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
+	63,  // 92: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
+	25,  // 93: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
+	75,  // 94: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
+	81,  // 95: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
+	61,  // 96: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
+	79,  // 97: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
+	3,   // 98: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
+	2,   // 99: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
+	56,  // 100: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
+	56,  // 101: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
+	3,   // 102: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
+	59,  // 103: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
+	79,  // 104: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
+	63,  // 105: ringmod.v1.CopyReport.lag:type_name -> google.protobuf.Duration
+	4,   // 106: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
+	22,  // 107: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
+	30,  // 108: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
+	32,  // 109: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
+	34,  // 110: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
+	37,  // 111: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
+	39,  // 112: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
+	42,  // 113: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
+	45,  // 114: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
+	48,  // 115: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
+	50,  // 116: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
+	52,  // 117: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
+	57,  // 118: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
+	54,  // 119: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
+	5,   // 120: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
+	23,  // 121: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
+	31,  // 122: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
+	33,  // 123: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
+	35,  // 124: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
+	38,  // 125: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
+	40,  // 126: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
+	43,  // 127: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
+	46,  // 128: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
+	49,  // 129: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
+	51,  // 130: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
+	53,  // 131: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
+	58,  // 132: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
+	55,  // 133: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
+	120, // [120:134] is the sub-list for method output_type
+	106, // [106:120] is the sub-list for method input_type
+	106, // [106:106] is the sub-list for extension type_name
+	106, // [106:106] is the sub-list for extension extendee
+	0,   // [0:106] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_admin_proto_init() }
@@ -6303,6 +6327,7 @@ func file_ringmod_v1_admin_proto_init() {
 	file_ringmod_v1_inventory_proto_init()
 	file_ringmod_v1_peer_proto_init()
 	file_ringmod_v1_placement_proto_init()
+	file_ringmod_v1_settings_proto_init()
 	file_ringmod_v1_admin_proto_msgTypes[9].OneofWrappers = []any{}
 	file_ringmod_v1_admin_proto_msgTypes[19].OneofWrappers = []any{
 		(*ExplainRequest_Module)(nil),

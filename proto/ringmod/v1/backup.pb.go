@@ -105,6 +105,8 @@ type BackupResponse struct {
 	AllVanity bool `protobuf:"varint,11,opt,name=all_vanity,json=allVanity,proto3" json:"all_vanity,omitempty"`
 	// The checksum database trees of exported bundles.
 	ExportedTrees *ExportedTrees `protobuf:"bytes,12,opt,name=exported_trees,json=exportedTrees,proto3" json:"exported_trees,omitempty"`
+	// A revision of the gateways' settings. A node sends its newest first.
+	Settings      *SettingsRevision `protobuf:"bytes,13,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -219,6 +221,13 @@ func (x *BackupResponse) GetAllVanity() bool {
 func (x *BackupResponse) GetExportedTrees() *ExportedTrees {
 	if x != nil {
 		return x.ExportedTrees
+	}
+	return nil
+}
+
+func (x *BackupResponse) GetSettings() *SettingsRevision {
+	if x != nil {
+		return x.Settings
 	}
 	return nil
 }
@@ -370,9 +379,13 @@ type RestoreResponse struct {
 	// Whether the receiver stores vanity records. Nodes of 0.5.0 ignore them.
 	StoresVanity bool `protobuf:"varint,3,opt,name=stores_vanity,json=storesVanity,proto3" json:"stores_vanity,omitempty"`
 	// The versions, as PATH@VERSION, for which the cluster had recorded other content.
-	Conflicts     []string `protobuf:"bytes,4,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Conflicts []string `protobuf:"bytes,4,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
+	// Whether the receiver stores settings. Older releases ignore them.
+	StoresSettings bool `protobuf:"varint,5,opt,name=stores_settings,json=storesSettings,proto3" json:"stores_settings,omitempty"`
+	// Whether the settings in force are from a backup.
+	RestoredSettings bool `protobuf:"varint,6,opt,name=restored_settings,json=restoredSettings,proto3" json:"restored_settings,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RestoreResponse) Reset() {
@@ -433,16 +446,30 @@ func (x *RestoreResponse) GetConflicts() []string {
 	return nil
 }
 
+func (x *RestoreResponse) GetStoresSettings() bool {
+	if x != nil {
+		return x.StoresSettings
+	}
+	return false
+}
+
+func (x *RestoreResponse) GetRestoredSettings() bool {
+	if x != nil {
+		return x.RestoredSettings
+	}
+	return false
+}
+
 var File_ringmod_v1_backup_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"\x17ringmod/v1/backup.proto\x12\n" +
-	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/admin.proto\x1a\x14ringmod/v1/age.proto\x1a\x17ringmod/v1/bundle.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x1aringmod/v1/inventory.proto\x1a\x15ringmod/v1/peer.proto\x1a\x16ringmod/v1/usage.proto\"F\n" +
+	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/admin.proto\x1a\x14ringmod/v1/age.proto\x1a\x17ringmod/v1/bundle.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x1aringmod/v1/inventory.proto\x1a\x15ringmod/v1/peer.proto\x1a\x19ringmod/v1/settings.proto\x1a\x16ringmod/v1/usage.proto\"F\n" +
 	"\rBackupRequest\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\bR\x05local\x12\x1f\n" +
 	"\vage_digests\x18\x02 \x03(\x06R\n" +
-	"ageDigests\"\xbe\x04\n" +
+	"ageDigests\"\xf8\x04\n" +
 	"\x0eBackupResponse\x120\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.ringmod.v1.BackupHeaderR\x06header\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x125\n" +
@@ -459,7 +486,8 @@ const file_ringmod_v1_backup_proto_rawDesc = "" +
 	" \x01(\v2\x19.ringmod.v1.PlaceResponseR\x06vanity\x12\x1d\n" +
 	"\n" +
 	"all_vanity\x18\v \x01(\bR\tallVanity\x12@\n" +
-	"\x0eexported_trees\x18\f \x01(\v2\x19.ringmod.v1.ExportedTreesR\rexportedTrees\"\x8f\x01\n" +
+	"\x0eexported_trees\x18\f \x01(\v2\x19.ringmod.v1.ExportedTreesR\rexportedTrees\x128\n" +
+	"\bsettings\x18\r \x01(\v2\x1c.ringmod.v1.SettingsRevisionR\bsettings\"\x8f\x01\n" +
 	"\fBackupHeader\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1d\n" +
 	"\n" +
@@ -469,12 +497,14 @@ const file_ringmod_v1_backup_proto_rawDesc = "" +
 	"\x0eRestoreRequest\x12.\n" +
 	"\x04part\x18\x01 \x01(\v2\x1a.ringmod.v1.BackupResponseR\x04part\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\x12\x14\n" +
-	"\x05local\x18\x03 \x01(\bR\x05local\"\xab\x01\n" +
+	"\x05local\x18\x03 \x01(\bR\x05local\"\x81\x02\n" +
 	"\x0fRestoreResponse\x120\n" +
 	"\bcoverage\x18\x01 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\x12#\n" +
 	"\radded_private\x18\x02 \x01(\tR\faddedPrivate\x12#\n" +
 	"\rstores_vanity\x18\x03 \x01(\bR\fstoresVanity\x12\x1c\n" +
-	"\tconflicts\x18\x04 \x03(\tR\tconflicts2\x96\x01\n" +
+	"\tconflicts\x18\x04 \x03(\tR\tconflicts\x12'\n" +
+	"\x0fstores_settings\x18\x05 \x01(\bR\x0estoresSettings\x12+\n" +
+	"\x11restored_settings\x18\x06 \x01(\bR\x10restoredSettings2\x96\x01\n" +
 	"\rBackupService\x12A\n" +
 	"\x06Backup\x12\x19.ringmod.v1.BackupRequest\x1a\x1a.ringmod.v1.BackupResponse0\x01\x12B\n" +
 	"\aRestore\x12\x1a.ringmod.v1.RestoreRequest\x1a\x1b.ringmod.v1.RestoreResponseB7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
@@ -506,6 +536,7 @@ var file_ringmod_v1_backup_proto_goTypes = []any{
 	(*Coverage)(nil),              // 10: ringmod.v1.Coverage
 	(*PlaceResponse)(nil),         // 11: ringmod.v1.PlaceResponse
 	(*ExportedTrees)(nil),         // 12: ringmod.v1.ExportedTrees
+	(*SettingsRevision)(nil),      // 13: ringmod.v1.SettingsRevision
 }
 var file_ringmod_v1_backup_proto_depIdxs = []int32{
 	2,  // 0: ringmod.v1.BackupResponse.header:type_name -> ringmod.v1.BackupHeader
@@ -517,18 +548,19 @@ var file_ringmod_v1_backup_proto_depIdxs = []int32{
 	10, // 6: ringmod.v1.BackupResponse.coverage:type_name -> ringmod.v1.Coverage
 	11, // 7: ringmod.v1.BackupResponse.vanity:type_name -> ringmod.v1.PlaceResponse
 	12, // 8: ringmod.v1.BackupResponse.exported_trees:type_name -> ringmod.v1.ExportedTrees
-	5,  // 9: ringmod.v1.BackupHeader.time:type_name -> google.protobuf.Timestamp
-	1,  // 10: ringmod.v1.RestoreRequest.part:type_name -> ringmod.v1.BackupResponse
-	10, // 11: ringmod.v1.RestoreResponse.coverage:type_name -> ringmod.v1.Coverage
-	0,  // 12: ringmod.v1.BackupService.Backup:input_type -> ringmod.v1.BackupRequest
-	3,  // 13: ringmod.v1.BackupService.Restore:input_type -> ringmod.v1.RestoreRequest
-	1,  // 14: ringmod.v1.BackupService.Backup:output_type -> ringmod.v1.BackupResponse
-	4,  // 15: ringmod.v1.BackupService.Restore:output_type -> ringmod.v1.RestoreResponse
-	14, // [14:16] is the sub-list for method output_type
-	12, // [12:14] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	13, // 9: ringmod.v1.BackupResponse.settings:type_name -> ringmod.v1.SettingsRevision
+	5,  // 10: ringmod.v1.BackupHeader.time:type_name -> google.protobuf.Timestamp
+	1,  // 11: ringmod.v1.RestoreRequest.part:type_name -> ringmod.v1.BackupResponse
+	10, // 12: ringmod.v1.RestoreResponse.coverage:type_name -> ringmod.v1.Coverage
+	0,  // 13: ringmod.v1.BackupService.Backup:input_type -> ringmod.v1.BackupRequest
+	3,  // 14: ringmod.v1.BackupService.Restore:input_type -> ringmod.v1.RestoreRequest
+	1,  // 15: ringmod.v1.BackupService.Backup:output_type -> ringmod.v1.BackupResponse
+	4,  // 16: ringmod.v1.BackupService.Restore:output_type -> ringmod.v1.RestoreResponse
+	15, // [15:17] is the sub-list for method output_type
+	13, // [13:15] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_backup_proto_init() }
@@ -542,6 +574,7 @@ func file_ringmod_v1_backup_proto_init() {
 	file_ringmod_v1_cluster_proto_init()
 	file_ringmod_v1_inventory_proto_init()
 	file_ringmod_v1_peer_proto_init()
+	file_ringmod_v1_settings_proto_init()
 	file_ringmod_v1_usage_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

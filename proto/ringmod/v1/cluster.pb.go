@@ -1333,8 +1333,14 @@ type GatewayReport struct {
 	DiskCache *DiskCacheReport `protobuf:"bytes,19,opt,name=disk_cache,json=diskCache,proto3" json:"disk_cache,omitempty"`
 	// The digest of the gateway's --private. 0 if it has no patterns, and for older releases.
 	PrivateDigest uint64 `protobuf:"fixed64,20,opt,name=private_digest,json=privateDigest,proto3" json:"private_digest,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The cluster settings that it has. Unset by older releases.
+	Settings *SettingsSummary `protobuf:"bytes,21,opt,name=settings,proto3" json:"settings,omitempty"`
+	// Its token file. Unset by older releases.
+	Tokens *TokensStatus `protobuf:"bytes,22,opt,name=tokens,proto3" json:"tokens,omitempty"`
+	// The other files that failed to reload.
+	ReloadFailures []*LoadFailure `protobuf:"bytes,23,rep,name=reload_failures,json=reloadFailures,proto3" json:"reload_failures,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *GatewayReport) Reset() {
@@ -1507,6 +1513,27 @@ func (x *GatewayReport) GetPrivateDigest() uint64 {
 	return 0
 }
 
+func (x *GatewayReport) GetSettings() *SettingsSummary {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *GatewayReport) GetTokens() *TokensStatus {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
+func (x *GatewayReport) GetReloadFailures() []*LoadFailure {
+	if x != nil {
+		return x.ReloadFailures
+	}
+	return nil
+}
+
 // GatewayRun is a node's record of one gateway process. Of two records, the one with the
 // greater uptime is newer.
 type GatewayRun struct {
@@ -1538,7 +1565,9 @@ type GatewayRun struct {
 	// Whether the gateway has --disk-cache, and so keeps serving for days without a node.
 	DiskCache bool `protobuf:"varint,13,opt,name=disk_cache,json=diskCache,proto3" json:"disk_cache,omitempty"`
 	// A random number that identifies that cache across restarts. 0 until the cache is open, and in older releases.
-	CacheId       uint64 `protobuf:"fixed64,14,opt,name=cache_id,json=cacheId,proto3" json:"cache_id,omitempty"`
+	CacheId uint64 `protobuf:"fixed64,14,opt,name=cache_id,json=cacheId,proto3" json:"cache_id,omitempty"`
+	// The cluster settings that it has. Unset by older releases.
+	Settings      *SettingsSummary `protobuf:"bytes,15,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1669,6 +1698,13 @@ func (x *GatewayRun) GetCacheId() uint64 {
 		return x.CacheId
 	}
 	return 0
+}
+
+func (x *GatewayRun) GetSettings() *SettingsSummary {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
 }
 
 // RulesStatus describes the rules that a gateway enforces.
@@ -2019,7 +2055,7 @@ var File_ringmod_v1_cluster_proto protoreflect.FileDescriptor
 const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x18ringmod/v1/cluster.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xea\x01\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19ringmod/v1/settings.proto\"\xea\x01\n" +
 	"\bRingSpec\x12\x1c\n" +
 	"\talgorithm\x18\x01 \x01(\rR\talgorithm\x12\x1e\n" +
 	"\n" +
@@ -2116,7 +2152,7 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\x0echecks_private\x18\v \x01(\bR\rchecksPrivate\"I\n" +
 	"\x14ReportGatewayRequest\x121\n" +
 	"\x06report\x18\x01 \x01(\v2\x19.ringmod.v1.GatewayReportR\x06report\"\x17\n" +
-	"\x15ReportGatewayResponse\"\xe4\x05\n" +
+	"\x15ReportGatewayResponse\"\x91\a\n" +
 	"\rGatewayReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x18\n" +
@@ -2140,7 +2176,10 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\aboot_id\x18\x12 \x01(\x06R\x06bootId\x12:\n" +
 	"\n" +
 	"disk_cache\x18\x13 \x01(\v2\x1b.ringmod.v1.DiskCacheReportR\tdiskCache\x12%\n" +
-	"\x0eprivate_digest\x18\x14 \x01(\x06R\rprivateDigest\"\xab\x03\n" +
+	"\x0eprivate_digest\x18\x14 \x01(\x06R\rprivateDigest\x127\n" +
+	"\bsettings\x18\x15 \x01(\v2\x1b.ringmod.v1.SettingsSummaryR\bsettings\x120\n" +
+	"\x06tokens\x18\x16 \x01(\v2\x18.ringmod.v1.TokensStatusR\x06tokens\x12@\n" +
+	"\x0freload_failures\x18\x17 \x03(\v2\x17.ringmod.v1.LoadFailureR\x0ereloadFailures\"\xe4\x03\n" +
 	"\n" +
 	"GatewayRun\x12\x17\n" +
 	"\aboot_id\x18\x01 \x01(\x06R\x06bootId\x12\x0e\n" +
@@ -2159,7 +2198,8 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\fextra_purges\x18\f \x01(\rR\vextraPurges\x12\x1d\n" +
 	"\n" +
 	"disk_cache\x18\r \x01(\bR\tdiskCache\x12\x19\n" +
-	"\bcache_id\x18\x0e \x01(\x06R\acacheId\"\x84\x02\n" +
+	"\bcache_id\x18\x0e \x01(\x06R\acacheId\x127\n" +
+	"\bsettings\x18\x0f \x01(\v2\x1b.ringmod.v1.SettingsSummaryR\bsettings\"\x84\x02\n" +
 	"\vRulesStatus\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x14\n" +
@@ -2244,6 +2284,9 @@ var file_ringmod_v1_cluster_proto_goTypes = []any{
 	(*DiskCacheReport)(nil),       // 21: ringmod.v1.DiskCacheReport
 	(*durationpb.Duration)(nil),   // 22: google.protobuf.Duration
 	(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
+	(*SettingsSummary)(nil),       // 24: ringmod.v1.SettingsSummary
+	(*TokensStatus)(nil),          // 25: ringmod.v1.TokensStatus
+	(*LoadFailure)(nil),           // 26: ringmod.v1.LoadFailure
 }
 var file_ringmod_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: ringmod.v1.RingSpec.home_weights:type_name -> ringmod.v1.HomeWeight
@@ -2268,22 +2311,26 @@ var file_ringmod_v1_cluster_proto_depIdxs = []int32{
 	18, // 19: ringmod.v1.GatewayReport.rules:type_name -> ringmod.v1.RulesStatus
 	20, // 20: ringmod.v1.GatewayReport.keys:type_name -> ringmod.v1.KeyStatus
 	21, // 21: ringmod.v1.GatewayReport.disk_cache:type_name -> ringmod.v1.DiskCacheReport
-	22, // 22: ringmod.v1.GatewayRun.uptime:type_name -> google.protobuf.Duration
-	22, // 23: ringmod.v1.GatewayRun.age:type_name -> google.protobuf.Duration
-	22, // 24: ringmod.v1.RulesStatus.unchanged_for:type_name -> google.protobuf.Duration
-	23, // 25: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
-	23, // 26: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
-	10, // 27: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
-	12, // 28: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
-	14, // 29: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
-	11, // 30: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
-	13, // 31: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
-	15, // 32: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
-	30, // [30:33] is the sub-list for method output_type
-	27, // [27:30] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	24, // 22: ringmod.v1.GatewayReport.settings:type_name -> ringmod.v1.SettingsSummary
+	25, // 23: ringmod.v1.GatewayReport.tokens:type_name -> ringmod.v1.TokensStatus
+	26, // 24: ringmod.v1.GatewayReport.reload_failures:type_name -> ringmod.v1.LoadFailure
+	22, // 25: ringmod.v1.GatewayRun.uptime:type_name -> google.protobuf.Duration
+	22, // 26: ringmod.v1.GatewayRun.age:type_name -> google.protobuf.Duration
+	24, // 27: ringmod.v1.GatewayRun.settings:type_name -> ringmod.v1.SettingsSummary
+	22, // 28: ringmod.v1.RulesStatus.unchanged_for:type_name -> google.protobuf.Duration
+	23, // 29: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
+	23, // 30: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
+	10, // 31: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
+	12, // 32: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
+	14, // 33: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
+	11, // 34: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
+	13, // 35: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
+	15, // 36: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
+	34, // [34:37] is the sub-list for method output_type
+	31, // [31:34] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_cluster_proto_init() }
@@ -2291,6 +2338,7 @@ func file_ringmod_v1_cluster_proto_init() {
 	if File_ringmod_v1_cluster_proto != nil {
 		return
 	}
+	file_ringmod_v1_settings_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -112,8 +112,10 @@ type CheckInResponse struct {
 	Tombstones []*Tombstone `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
 	// Requests the next of the gateway's purges. Fewer than 256 end the list.
 	SendTombstones bool `protobuf:"varint,2,opt,name=send_tombstones,json=sendTombstones,proto3" json:"send_tombstones,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The settings that the gateway lacks. Unset only by older releases.
+	Settings      *SettingsUpdate `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CheckInResponse) Reset() {
@@ -160,12 +162,19 @@ func (x *CheckInResponse) GetSendTombstones() bool {
 	return false
 }
 
+func (x *CheckInResponse) GetSettings() *SettingsUpdate {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 var File_ringmod_v1_gateway_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_gateway_proto_rawDesc = "" +
 	"\n" +
 	"\x18ringmod/v1/gateway.proto\x12\n" +
-	"ringmod.v1\x1a\x18ringmod/v1/cluster.proto\"\xdb\x01\n" +
+	"ringmod.v1\x1a\x18ringmod/v1/cluster.proto\x1a\x19ringmod/v1/settings.proto\"\xdb\x01\n" +
 	"\x0eCheckInRequest\x12(\n" +
 	"\x03run\x18\x01 \x01(\v2\x16.ringmod.v1.GatewayRunR\x03run\x12!\n" +
 	"\fpurge_digest\x18\x02 \x01(\x06R\vpurgeDigest\x125\n" +
@@ -175,12 +184,13 @@ const file_ringmod_v1_gateway_proto_rawDesc = "" +
 	"\aprivate\x18\x04 \x01(\tH\x00R\aprivate\x88\x01\x01\x12\x1a\n" +
 	"\bfrequent\x18\x05 \x01(\bR\bfrequentB\n" +
 	"\n" +
-	"\b_private\"q\n" +
+	"\b_private\"\xa9\x01\n" +
 	"\x0fCheckInResponse\x125\n" +
 	"\n" +
 	"tombstones\x18\x01 \x03(\v2\x15.ringmod.v1.TombstoneR\n" +
 	"tombstones\x12'\n" +
-	"\x0fsend_tombstones\x18\x02 \x01(\bR\x0esendTombstones2X\n" +
+	"\x0fsend_tombstones\x18\x02 \x01(\bR\x0esendTombstones\x126\n" +
+	"\bsettings\x18\x03 \x01(\v2\x1a.ringmod.v1.SettingsUpdateR\bsettings2X\n" +
 	"\x0eGatewayService\x12F\n" +
 	"\aCheckIn\x12\x1a.ringmod.v1.CheckInRequest\x1a\x1b.ringmod.v1.CheckInResponse(\x010\x01B7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
 
@@ -202,18 +212,20 @@ var file_ringmod_v1_gateway_proto_goTypes = []any{
 	(*CheckInResponse)(nil), // 1: ringmod.v1.CheckInResponse
 	(*GatewayRun)(nil),      // 2: ringmod.v1.GatewayRun
 	(*Tombstone)(nil),       // 3: ringmod.v1.Tombstone
+	(*SettingsUpdate)(nil),  // 4: ringmod.v1.SettingsUpdate
 }
 var file_ringmod_v1_gateway_proto_depIdxs = []int32{
 	2, // 0: ringmod.v1.CheckInRequest.run:type_name -> ringmod.v1.GatewayRun
 	3, // 1: ringmod.v1.CheckInRequest.tombstones:type_name -> ringmod.v1.Tombstone
 	3, // 2: ringmod.v1.CheckInResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	0, // 3: ringmod.v1.GatewayService.CheckIn:input_type -> ringmod.v1.CheckInRequest
-	1, // 4: ringmod.v1.GatewayService.CheckIn:output_type -> ringmod.v1.CheckInResponse
-	4, // [4:5] is the sub-list for method output_type
-	3, // [3:4] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	4, // 3: ringmod.v1.CheckInResponse.settings:type_name -> ringmod.v1.SettingsUpdate
+	0, // 4: ringmod.v1.GatewayService.CheckIn:input_type -> ringmod.v1.CheckInRequest
+	1, // 5: ringmod.v1.GatewayService.CheckIn:output_type -> ringmod.v1.CheckInResponse
+	5, // [5:6] is the sub-list for method output_type
+	4, // [4:5] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_gateway_proto_init() }
@@ -222,6 +234,7 @@ func file_ringmod_v1_gateway_proto_init() {
 		return
 	}
 	file_ringmod_v1_cluster_proto_init()
+	file_ringmod_v1_settings_proto_init()
 	file_ringmod_v1_gateway_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
