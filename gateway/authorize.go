@@ -13,7 +13,7 @@ import (
 func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
 	req := authz.Request{Action: authz.Read, Header: x.r.Header, Object: res.object, Module: res.module, CachedOnly: res.mode == cacheapi.OnlyIfCached}
 	switch c {
-	case checkPublic, checkPublish, checkSignature:
+	case checkPublic, checkPublish, checkSignature, checkIDToken:
 		return true
 	case checkOptional, checkValid:
 		v, ok := g.viewer(x, c)
@@ -40,8 +40,11 @@ func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
 // viewer returns the client's permissions. If c does not admit its token, it writes the response and
 // returns false.
 func (g *Gateway) viewer(x *exchange, c check) (viewer.Viewer, bool) {
+	if x.unsettled || c == checkPublic {
+		return viewer.Viewer{}, true
+	}
 	v, err := g.authz.Viewer(x.r.Context(), x.r.Header)
-	if err == nil || c == checkPublic {
+	if err == nil {
 		return v, true
 	}
 	if c == checkOptional && cacheapi.ReasonOf(err) != cacheapi.Busy {

@@ -43,6 +43,7 @@ type exchange struct {
 	kind       uint8 // metrics label: target.Kind, or a constant such as kindPage
 	private    bool
 	prefetched bool // this is the first request for a prefetched object
+	unsettled  bool // the request is for a page, and the cluster's settings are unknown
 	restricted bool // the response depends on a token, so shared caches must not store it
 	routine    bool // a web UI asset or poll, which is logged only at debug level unless it fails
 	outcome    outcome

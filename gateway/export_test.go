@@ -10,7 +10,7 @@ type Route struct{ Path, Method, Check string }
 
 // Routes returns the route table.
 func Routes() (all []Route) {
-	names := map[check]string{checkPublic: "public", checkOptional: "optional", checkValid: "valid", checkRead: "read", checkEnumerate: "enumerate", checkPublish: "publish", checkSignature: "signature"}
+	names := map[check]string{checkPublic: "public", checkOptional: "optional", checkValid: "valid", checkRead: "read", checkEnumerate: "enumerate", checkPublish: "publish", checkSignature: "signature", checkIDToken: "id-token"}
 	for _, rt := range routeTable() {
 		all = append(all, Route{rt.path, cmp.Or(rt.method, http.MethodGet), names[rt.check]})
 	}

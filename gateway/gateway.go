@@ -46,6 +46,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/internal/hotzip"
 	"github.com/ringmod/ringmod/gateway/readahead"
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/config/forwarded"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -67,6 +68,8 @@ type Config struct {
 	Sumdbs []string
 	// Access maps tokens to the modules they may read. If nil, no token is required.
 	Access *access.List
+	// Settings, if set, delays requests until the cluster's settings are known, and names its gateways.
+	Settings gatewayconfig.Source
 	// Purges are checked before any object is served. If nil, nothing is purged.
 	Purges Purges
 	// Policy applies the operator's rules and minimum ages. If nil, there are none.

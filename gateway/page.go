@@ -42,7 +42,7 @@ func newPage(cfg Config) *page {
 		template: template.Must(template.New("page").Parse(pageHTML)),
 		policy: "default-src 'none'; style-src 'sha256-" + base64.StdEncoding.EncodeToString(digest[:]) +
 			"'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-		data: pageData{Style: template.CSS(pageCSS), Version: cfg.Version, Info: setup.Info{Tokens: cfg.Access != nil, Sumdbs: cfg.Sumdbs, Cluster: cfg.Regions != nil}},
+		data: pageData{Style: template.CSS(pageCSS), Version: cfg.Version, Info: setup.Info{Sumdbs: cfg.Sumdbs, Cluster: cfg.Regions != nil}},
 	}
 	for _, list := range cfg.Upstreams {
 		for entry := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' || r == '|' }) {
@@ -66,8 +66,10 @@ func redact(upstream string) string {
 func (p *page) info(r *http.Request) setup.Info {
 	info := p.data.Info
 	info.Address = displayAddress(p.cfg.PublicURL, r)
+	info.Gateways = p.cfg.gatewayURLs()
+	info.Tokens = p.cfg.Access.Enabled(r.Context())
 	_, _, info.SignIn = p.cfg.Access.SignInClients(r.Context())
-	info.Private = setup.VisiblePatterns(p.cfg.Private+","+p.cfg.NodesPrivate(), viewer.FromContext(r.Context()))
+	info.Private = p.cfg.visiblePrivate(viewer.FromContext(r.Context()))
 	if p.cfg.Regions != nil {
 		for _, region := range p.cfg.Regions() {
 			info.Regions = append(info.Regions, setup.Region(region))
@@ -77,6 +79,10 @@ func (p *page) info(r *http.Request) setup.Info {
 		info.Health = p.cfg.Health(r.Context())
 	}
 	return info
+}
+
+func (c *Config) visiblePrivate(v viewer.Viewer) string {
+	return setup.VisiblePatterns(c.Private+","+c.NodesPrivate(), v)
 }
 
 func (g *Gateway) servePage(x *exchange, _ resource) {

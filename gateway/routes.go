@@ -36,6 +36,7 @@ func routeTable() []route {
 		{path: vulnDBPath, kind: kindVulnDB, check: checkValid},
 		{path: vulnDBPath + "/", kind: kindVulnDB, check: checkValid},
 		{path: oidc.ClientPath, kind: kindPage, check: checkValid, serve: (*Gateway).serveSignInClient},
+		{path: oidc.TokenPath, method: http.MethodPost, kind: kindAPI, check: checkIDToken, serve: (*Gateway).serveSignInToken},
 		{path: signInPrefix, kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
 		{path: "/-/sign-out", method: http.MethodPost, kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
 		{path: "/-/static/", kind: kindUI, check: checkPublic, withoutUI: (*Gateway).serveUIDisabled},
@@ -84,6 +85,8 @@ const (
 	checkPublish
 	// checkSignature requires a webhook signature. The handler verifies it as it reads the body.
 	checkSignature
+	// checkIDToken requires an ID token in the body, which the handler verifies.
+	checkIDToken
 )
 
 // route is a row of the route table.
@@ -250,7 +253,10 @@ func (g *Gateway) dispatch(x *exchange) {
 		return
 	}
 	x.kind = rt.kind
-	if g.cfg.Access != nil && len(x.r.Header["Cookie"]) > 0 && !g.useCookie(x, rt, path) {
+	if g.cfg.Settings != nil && !g.awaitSettings(x, rt) {
+		return
+	}
+	if len(x.r.Header["Cookie"]) > 0 && !g.useCookie(x, rt, path) {
 		return
 	}
 	var res resource

@@ -134,6 +134,7 @@ func TestEveryRouteEnforcesItsDeclaredAuthorization(t *testing.T) {
 		"enumerate": {200, 401, 401, 200},
 		"publish":   {200, 401, 401, 403},
 		"signature": {403, 403, 403, 403},
+		"id-token":  {400, 400, 400, 400}, // no header replaces the body
 	}
 	g := fullGateway(t)
 	for _, route := range gateway.Routes() {

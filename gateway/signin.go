@@ -2,36 +2,96 @@ package gateway
 
 import (
 	"encoding/json"
+	"errors"
+	"io"
 	"net/http"
 	"net/url"
 	"strings"
+	"time"
 
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/oidc/cookies"
 )
 
-const signInPrefix = "/-/sign-in/"
+const (
+	signInPrefix = "/-/sign-in/"
+	noSignIn     = "not found: this gateway has no sign-in line in --auth-file"
+	maxExchange  = 256 << 10 // bytes; two tokens with 2,000 groups each
+)
 
 // serveSignInClient tells 'ringmod login' where to sign in.
 func (g *Gateway) serveSignInClient(x *exchange, _ resource) {
 	client, _, ok := g.cfg.Access.SignInClients(x.r.Context())
 	if !ok {
-		x.reject(http.StatusNotFound, "not found: this gateway has no sign-in line in --auth-file")
+		x.reject(http.StatusNotFound, noSignIn)
 		return
 	}
+	if v, ok := g.viewer(x, checkValid); ok {
+		x.writeJSON(oidc.ClientResponse{Client: client, Reader: x.reader, Gateways: g.cfg.gatewayURLs(), Private: g.cfg.visiblePrivate(v)})
+	}
+}
+
+// serveSignInToken exchanges an ID token for a sign-in token.
+func (g *Gateway) serveSignInToken(x *exchange, _ resource) {
+	req, ok := readExchange(x)
+	if !ok {
+		return
+	}
+	if _, _, ok := g.cfg.Access.SignInClients(x.r.Context()); !ok {
+		x.reject(http.StatusNotFound, noSignIn)
+		return
+	}
+	resp, err := g.cfg.Access.Exchange(x.r.Context(), req)
+	switch _, hasStatus := errors.AsType[*cacheapi.Error](err); {
+	case err == nil:
+		x.reader = resp.Reader
+		x.writeJSON(resp)
+	case errors.Is(err, oidc.ErrNoExchange):
+		x.reject(http.StatusNotImplemented, err.Error())
+	case hasStatus:
+		x.fail(err)
+	default:
+		x.Header().Set("Www-Authenticate", `Bearer realm="ringmod"`)
+		x.reject(http.StatusUnauthorized, err.Error())
+	}
+}
+
+// readExchange reads the request's body. If the request is invalid, it writes the response and returns false.
+func readExchange(x *exchange) (req oidc.ExchangeRequest, ok bool) {
+	if x.r.Method != http.MethodPost {
+		limitUnreadBody(x)
+		x.Header().Set("Allow", http.MethodPost)
+		x.reject(http.StatusMethodNotAllowed, "method not allowed: send the ID token with POST")
+		return req, false
+	}
+	conn := http.NewResponseController(x.ResponseWriter)
+	_ = conn.SetReadDeadline(time.Now().Add(bodyTimeout))
+	data, err := io.ReadAll(http.MaxBytesReader(x.ResponseWriter, x.r.Body, maxExchange))
+	if err != nil || json.Unmarshal(data, &req) != nil || req.IDToken == "" || req.LifetimeSeconds < 0 {
+		x.reject(http.StatusBadRequest, "the body must be a JSON object of at most 256 KiB, with id_token and no negative lifetime_seconds")
+		return req, false
+	}
+	_ = conn.SetReadDeadline(time.Time{}) // or it would cancel the request while the provider is slow
+	return req, true
+}
+
+func (x *exchange) writeJSON(v any) {
 	x.Header().Set("Content-Type", "application/json")
 	x.Header().Set("Cache-Control", "no-store")
-	if err := json.NewEncoder(x).Encode(oidc.ClientResponse{Client: client, Reader: x.reader}); err != nil {
+	if err := json.NewEncoder(x).Encode(v); err != nil {
 		x.abort(err)
 	}
 }
 
-// useCookie makes a browser's ID token the credentials of a request that changes nothing. If the token has expired
+// useCookie makes a browser's token the credentials of a request that changes nothing. If the token has expired
 // and the person is opening a page, it redirects to the provider, where they are probably still signed in, and returns false.
+// A token in its grace period is used instead, because the provider is down.
 func (g *Gateway) useCookie(x *exchange, rt *route, path string) bool {
 	r := x.r
 	readOnly := r.Method == http.MethodGet || r.Method == http.MethodHead
-	if !readOnly || len(r.Header["Authorization"]) > 0 || strings.HasPrefix(path, signInPrefix) {
+	unused := x.unsettled || rt.check == checkPublic
+	if unused || !readOnly || len(r.Header["Authorization"]) > 0 || strings.HasPrefix(path, signInPrefix) {
 		return true
 	}
 	at := displayAddress(g.cfg.PublicURL, r)
@@ -40,13 +100,14 @@ func (g *Gateway) useCookie(x *exchange, rt *route, path string) bool {
 	if _, _, ok := g.cfg.Access.SignInClients(r.Context()); !ok || err != nil {
 		return true
 	}
-	if token.Expired() && rt.kind == kindUI && r.Header.Get("Sec-Fetch-Mode") == "navigate" {
+	x.r = r.Clone(r.Context())
+	x.r.Header.Set("Authorization", "Bearer "+raw)
+	opensPage := rt.kind == kindUI && r.Header.Get("Sec-Fetch-Mode") == "navigate"
+	if opensPage && token.Expired() && g.cfg.Access.Viewer(r.Context(), x.r.Header).Name == "" {
 		next := url.URL{Path: path, RawQuery: r.URL.RawQuery}
 		x.Header().Set("Cache-Control", "no-store")
 		http.Redirect(x, r, at.Path+signInPrefix+"start?next="+url.QueryEscape(next.String()), http.StatusSeeOther)
 		return false
 	}
-	x.r = r.Clone(r.Context())
-	x.r.Header.Set("Authorization", "Bearer "+raw)
 	return true
 }

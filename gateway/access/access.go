@@ -1,25 +1,32 @@
 // Package access decides which modules a static token, an OIDC token or a signed-in person may
-// read or publish, according to the token file (--auth-file). See
+// read or publish, according to the token file (--auth-file, or else the cluster's). See
 // docs/guides/access.md for the format.
 //
 // Module patterns apply to every request that names a module, including checksum lookups. Other
-// checksum database files need access to at least one module. A token is either listed in the file
-// or issued by an OIDC issuer that the file trusts. Tokens never appear in errors or logs.
+// checksum database files need access to at least one module. A token is listed in the file, issued by
+// an OIDC issuer that the file trusts, or a sign-in token of the cluster (docs/design/sign-in.md).
+// Tokens never appear in errors or logs.
 //
 // Package oidc verifies an issuer's tokens. The conditions on their claims, including those required for
 // shared CI issuers, and the resulting reader names are decided here.
 package access
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
+	"fmt"
+	"io/fs"
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
+	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/oidc"
@@ -36,8 +43,40 @@ const (
 
 // List is a token file that is reloaded when it changes. It is safe for concurrent use.
 type List struct {
-	file     *reload.File[*table]
+	cfg      Config
+	file     *reload.File[*table] // nil without Config.File
 	verifier *oidc.Verifier
+	state    atomic.Pointer[state]
+	updateMu sync.Mutex // serializes writes to state
+}
+
+// Config configures a List. All fields are optional.
+type Config struct {
+	// File takes precedence over the tokens in Settings.
+	File string
+	// Settings provides the cluster's tokens, and the keys for sign-in tokens.
+	Settings gatewayconfig.Source
+	// Private returns the patterns of the private modules, or an error while they are unknown.
+	Private func(context.Context) (string, error)
+	OIDC    oidc.Config
+}
+
+// New returns a List. It fails if cfg.File is unreadable or invalid.
+func New(cfg Config) (_ *List, err error) {
+	cfg.OIDC.Logger = cmp.Or(cfg.OIDC.Logger, slog.New(slog.DiscardHandler))
+	l := &List{cfg: cfg, verifier: oidc.NewVerifier(cfg.OIDC)}
+	if cfg.File != "" {
+		l.file, err = reload.Open(reload.Config[*table]{
+			File: cfg.File, Max: maxFile, Interval: reloadInterval, Logger: cfg.OIDC.Logger,
+			Parse: func(data []byte) (*table, error) { return parse(data, reload.ReadableByAll(cfg.File)) },
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	l.state.Store(&state{table: noFile, changed: time.Now()})
+	l.update(context.Background())
+	return l, nil
 }
 
 // Open reads a token file. A syntax error includes advice on how to fix the file.
@@ -49,11 +88,10 @@ func Open(file string, log *slog.Logger) (*List, error) {
 
 // OpenWith is like Open, but also configures how the keys of OIDC issuers are fetched and stored.
 func OpenWith(file string, cfg oidc.Config) (*List, error) {
-	f, err := reload.Open(reload.Config[*table]{
-		File: file, Max: maxFile, Interval: reloadInterval, Logger: cfg.Logger,
-		Parse: func(data []byte) (*table, error) { return parse(data, reload.ReadableByAll(file)) },
-	})
-	return &List{f, oidc.NewVerifier(cfg)}, err
+	if file == "" { // New would let everyone read
+		return nil, fmt.Errorf("the token file has no name: %w", fs.ErrNotExist)
+	}
+	return New(Config{File: file, OIDC: cfg})
 }
 
 // Run keeps the keys of the file's OIDC issuers current until ctx is done. If Run is not called,
@@ -61,8 +99,14 @@ func OpenWith(file string, cfg oidc.Config) (*List, error) {
 func (l *List) Run(ctx context.Context) {
 	passes := task.Periodic(ctx, "tokens")
 	for ok := true; ok; ok = work.Sleep(ctx, keyRefreshInterval) == nil {
-		l.verifier.Refresh(ctx, l.file.Current(ctx).issuers)
-		passes.Succeeded()
+		s := l.current(ctx)
+		l.verifier.Refresh(ctx, s.issuers)
+		if s.signIn != nil {
+			l.verifier.Watch(ctx, s.signIn.cli.Issuer)
+		}
+		if l.failure(s) == "" {
+			passes.Succeeded()
+		}
 	}
 }
 
@@ -73,27 +117,20 @@ type Verdict struct {
 	Unknown bool   // the request has a non-empty token that was not accepted
 	Allowed bool   // the request may read the module
 	Open    bool   // the module can be read without a token
-	// Err explains why an expired token or an OIDC token is rejected. Unknown is also set.
+	// Err explains why an expired token, an OIDC token or a sign-in token is rejected. Unknown is also set.
 	Err error
 }
 
 // Judge decides whether a request with header h may read the module at path. An empty path stands
 // for a request that names no module, which requires access to at least one module.
 func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
-	t := l.file.Current(ctx)
-	v := Verdict{Open: allows(t.anonymous.read, path)}
-	v.Allowed = v.Open
-	token, present := tokenOf(h)
-	v.Shown = present
-	if !present {
-		return v
-	}
-	var id identity
-	if id, v.Err = l.identify(ctx, t, token); len(id) > 0 {
-		v.Name = id[0].name
-		v.Allowed = v.Open || id.mayRead(path)
-	} else {
-		v.Unknown = token != "" // an empty token is ignored, as CI systems set secrets to "" in jobs for forks
+	s := l.current(ctx)
+	id, v := l.authenticate(ctx, s, h)
+	v.Open = allows(s.anonymous.read, path)
+	v.Allowed = v.Open || id.mayRead(path)
+	if !v.Allowed && len(id) > 0 {
+		v.Err = id[0].readLimit
+		v.Unknown = v.Err != nil
 	}
 	return v
 }
@@ -101,15 +138,13 @@ func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 // MayPublish is like Judge, but Allowed reports whether the request may publish versions of the
 // module. Open is never set, and Unknown is set only together with Err.
 func (l *List) MayPublish(ctx context.Context, h http.Header, path string) Verdict {
-	token, present := tokenOf(h)
-	if !present {
-		return Verdict{}
+	id, v := l.authenticate(ctx, l.current(ctx), h)
+	v.Allowed = id.mayPublish(path)
+	if !v.Allowed && len(id) > 0 {
+		v.Err = id[0].publishLimit
 	}
-	id, err := l.identify(ctx, l.file.Current(ctx), token)
-	if len(id) == 0 {
-		return Verdict{Shown: true, Unknown: err != nil, Err: err}
-	}
-	return Verdict{Name: id[0].name, Shown: true, Allowed: id.mayPublish(path)}
+	v.Unknown = v.Err != nil
+	return v
 }
 
 // Viewer returns the permissions of a request: those of the anonymous entry, plus those of its
@@ -122,20 +157,17 @@ func (l *List) Viewer(ctx context.Context, h http.Header) viewer.Viewer {
 // Identify is like [List.Viewer], and also reports why a token is not accepted. Only Unknown and
 // Err are set in the verdict.
 func (l *List) Identify(ctx context.Context, h http.Header) (v viewer.Viewer, verdict Verdict) {
-	t := l.file.Current(ctx)
-	if token, present := tokenOf(h); present {
-		id, err := l.identify(ctx, t, token)
-		verdict = Verdict{Unknown: len(id) == 0 && token != "", Err: err}
-		for _, r := range id {
-			v.Name = id[0].name
-			v.Read = append(v.Read, r.read)
-			v.Admin = v.Admin || r.admin
-		}
+	s := l.current(ctx)
+	id, verdict := l.authenticate(ctx, s, h)
+	v.Name = verdict.Name
+	for _, r := range id {
+		v.Read = append(v.Read, r.read)
+		v.Admin = v.Admin || r.admin
 	}
-	if allows(t.anonymous.read, "") {
-		v.Read = append(v.Read, t.anonymous.read)
+	if allows(s.anonymous.read, "") {
+		v.Read = append(v.Read, s.anonymous.read)
 	}
-	return v, verdict
+	return v, Verdict{Unknown: verdict.Unknown, Err: verdict.Err}
 }
 
 // tokenOf returns a request's bearer token or Basic auth password, ignoring the user name.
@@ -156,7 +188,11 @@ type table struct {
 	anonymous rule
 	signIn    *signIn // nil unless people can sign in
 	trusts    []*trust
+	people    []*trust // those of trusts that are for people
 	issuers   []string // the distinct issuers in trusts
+	blocked   map[blockKey]bool
+	lines     []entry
+	warnings  []string
 	// verified caches accepted OIDC tokens by hash. It is part of the table, so a reload empties it.
 	verified *lru.Cache[[sha256.Size]byte, identity]
 }
@@ -167,6 +203,9 @@ type rule struct {
 	read, publish patterns.Set
 	admin         bool
 	expires       time.Time // zero for never
+
+	// The limits explain a refusal that is due to a sign-in token, not to the file. Only the first rule of an identity has them.
+	readLimit, publishLimit error
 }
 
 // allows reports whether s matches path or, if path is empty, includes any pattern at all.

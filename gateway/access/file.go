@@ -31,7 +31,7 @@ var errWorldReadable = errors.New("the file contains plaintext tokens or secrets
 var errOnlyExclusions = errors.New("module patterns have only exclusions (!): add a pattern to include, such as *")
 
 func parse(data []byte, worldReadable bool) (*table, error) {
-	t := &table{readers: make(map[[sha256.Size]byte]identity)}
+	t := &table{readers: make(map[[sha256.Size]byte]identity), blocked: make(map[blockKey]bool)}
 	n := 0
 	for line := range bytes.Lines(textfile.Decode(data)) {
 		n++
@@ -42,20 +42,23 @@ func parse(data []byte, worldReadable bool) (*table, error) {
 		if end := slices.IndexFunc(fields, func(f string) bool { return strings.HasPrefix(f, "#") }); end > 2 {
 			fields = fields[:end]
 		}
-		add := t.add
-		if isSignIn(fields) {
-			add = t.addSignIn
-		}
-		plaintext, err := add(fields)
+		plaintext, err := t.addLine(fields)
 		if err == nil && plaintext && worldReadable {
 			return nil, errWorldReadable
 		}
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", n, err)
 		}
+		if text := likelyMistake(fields); text != "" {
+			t.warnings = append(t.warnings, fmt.Sprintf("line %d: %s", n, text))
+		}
 	}
 	if err := t.checkSignIn(); err != nil {
 		return nil, err
+	}
+	if t.signIn != nil {
+		t.signIn.selection = t.selection()
+		t.signIn.published = t.publishedPatterns()
 	}
 	if len(t.trusts) > 0 {
 		var err error
@@ -68,7 +71,26 @@ func parse(data []byte, worldReadable bool) (*table, error) {
 	return t, nil
 }
 
-// add parses one line into t, and reports whether the line has a plaintext token.
+// addLine parses one line into t, and reports whether the line has a plaintext token or secret.
+func (t *table) addLine(fields []string) (plaintext bool, err error) {
+	switch {
+	case isSignIn(fields):
+		plaintext, err = t.addSignIn(fields)
+	case isBlock(fields):
+		if len(fields) > 2 && strings.HasPrefix(fields[2], "#") {
+			fields = fields[:2]
+		}
+		err = t.addBlock(fields)
+	default:
+		plaintext, err = t.add(fields)
+	}
+	if err == nil {
+		t.lines = append(t.lines, newEntry(fields))
+	}
+	return plaintext, err
+}
+
+// add parses a line that grants access, and reports whether the line has a plaintext token.
 func (t *table) add(fields []string) (plaintext bool, err error) {
 	trusted := isTrust(fields)
 	if !trusted && (len(fields) < 3 || slices.ContainsFunc(fields[3:], func(f string) bool { return !isGrant(f) })) {
@@ -117,6 +139,9 @@ func (t *table) addTrust(fields []string) error {
 		return err
 	}
 	t.trusts = append(t.trusts, line)
+	if line.signIn != nil {
+		t.people = append(t.people, line)
+	}
 	if !slices.Contains(t.issuers, line.issuer) {
 		t.issuers = append(t.issuers, line.issuer)
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -33,8 +34,30 @@ func (id identity) mayPublish(path string) bool {
 	return slices.ContainsFunc(id, func(r rule) bool { return allows(r.publish, path) })
 }
 
+// authenticate returns the identity of a request's token, and a verdict without Allowed and Open.
+func (l *List) authenticate(ctx context.Context, s *state, h http.Header) (identity, Verdict) {
+	values := h["Authorization"]
+	if len(values) == 0 {
+		return nil, Verdict{}
+	}
+	id := s.accepted.get(values[0])
+	if id == nil {
+		token, present := tokenOf(h)
+		if !present {
+			return nil, Verdict{}
+		}
+		var err error
+		if id, err = l.identify(ctx, s, token, values[0]); len(id) == 0 {
+			// An empty token is ignored, as CI systems set secrets to "" in jobs for forks.
+			return nil, Verdict{Shown: true, Unknown: token != "", Err: err}
+		}
+	}
+	return id, Verdict{Name: id[0].name, Shown: true}
+}
+
 // identify returns a token's identity or a rejection error, or neither for an unknown token.
-func (l *List) identify(ctx context.Context, t *table, token string) (identity, error) {
+func (l *List) identify(ctx context.Context, s *state, token, header string) (identity, error) {
+	t := s.table
 	sum := sha256.Sum256([]byte(token))
 	id, static := t.readers[sum]
 	if !static && t.verified != nil {
@@ -51,29 +74,41 @@ func (l *List) identify(ctx context.Context, t *table, token string) (identity, 
 		return nil, id[0].expiryError()
 	case static || !oidc.IsJWT(token):
 		return id, nil
+	case oidc.IsSignInToken(token):
+		return l.identifySignIn(ctx, s, token, header)
 	}
 	verified, err := l.verifier.Verify(ctx, token, t.issuers)
-	if errors.Is(err, oidc.ErrUnavailable) {
-		return nil, &cacheapi.Error{Reason: cacheapi.Busy, Text: err.Error(), RetryAfter: 5 * time.Second}
-	}
 	if err != nil {
-		return nil, err
+		return nil, retryable(err)
 	}
-	if id, err = t.match(verified); err == nil {
+	if id, err = t.match(verified, t.trusts); err == nil {
 		t.verified.Add(sum, id)
 	}
 	return id, err
 }
 
-// match returns the rules of all token file lines that accept a verified token. It sets
+// retryable gives the reason Busy to an error that does not show a token to be invalid.
+func retryable(err error) error {
+	if errors.Is(err, oidc.ErrUnavailable) {
+		return &cacheapi.Error{Reason: cacheapi.Busy, Text: err.Error(), RetryAfter: 5 * time.Second}
+	}
+	return err
+}
+
+func earlier(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
+
+// match returns the rules of the lines that accept a verified token. It sets
 // id[0].expires to the time until which the result may be cached.
-func (t *table) match(token *oidc.Token) (id identity, err error) {
+func (t *table) match(token *oidc.Token, lines []*trust) (id identity, err error) {
+	if err := t.checkBlocks(token); err != nil {
+		return nil, err
+	}
 	var audience string
 	var expired error
 	var unmet []string
 	var person string
-	until := slices.MinFunc([]time.Time{token.Expiry.Add(oidc.Skew), time.Now().Add(reverifyAfter)}, time.Time.Compare)
-	for _, line := range t.trusts {
+	until := earlier(token.Expiry.Add(oidc.Skew), time.Now().Add(reverifyAfter))
+	for _, line := range lines {
 		if line.issuer != token.Issuer {
 			continue
 		}

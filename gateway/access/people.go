@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"path"
 	"slices"
 	"strings"
 
@@ -39,7 +40,10 @@ func parseNames(field, list string, earlier []string) (names []string, _ error) 
 // checkPeople rejects a line that would accept everyone who can get an account at the provider.
 func (t *trust) checkPeople() error {
 	isAssigned := func(c condition) bool {
-		return slices.Contains(assignedClaims, c.claim) && !strings.Contains(strings.Join(c.values, ""), "*")
+		// Auth0 reserves the plain names, and sends these claims as https://NAMESPACE/groups.
+		namespaced := strings.Contains(c.claim, "://") && (path.Base(c.claim) == "groups" || path.Base(c.claim) == "roles")
+		assigned := namespaced || c.claim == t.signIn.groupsClaim || slices.Contains(assignedClaims, c.claim)
+		return assigned && !strings.Contains(strings.Join(c.values, ""), "*")
 	}
 	if t.groups == nil && t.domains == nil && !slices.ContainsFunc(t.conditions, isAssigned) {
 		return errors.New("a line for people requires group=, domain= or an exact claim.roles= or claim.sub=, or everyone with an account would have access")
@@ -49,7 +53,11 @@ func (t *trust) checkPeople() error {
 
 // refusal returns why a person is not in the line's groups or domains, or "".
 func (t *trust) refusal(token *oidc.Token) string {
-	domain, groups := verifiedDomain(token), token.Values("groups")
+	if t.signIn == nil {
+		return ""
+	}
+	claim := t.signIn.groupsClaim
+	domain, groups := verifiedDomain(token), token.Values(claim)
 	switch {
 	case t.domains != nil && domain == "":
 		return "no verified email address in a managed domain"
@@ -57,10 +65,10 @@ func (t *trust) refusal(token *oidc.Token) string {
 		return fmt.Sprintf("the email domain %q", claimText([]string{domain}))
 	case t.groups == nil, slices.ContainsFunc(groups, func(g string) bool { return slices.Contains(t.groups, g) }):
 		return ""
-	case token.IsOmitted("groups"), token.Value("hasgroups") == "true":
+	case token.IsOmitted(claim), token.Value("hasgroups") == "true":
 		return "too many groups for the provider to list (it must send only those assigned to the application)"
 	case len(groups) == 0:
-		return "no groups (the provider must add the groups claim to ID tokens)"
+		return "no groups (the provider must add the " + claim + " claim to ID tokens)"
 	default:
 		return fmt.Sprintf("groups=%q", claimText(groups))
 	}

@@ -154,7 +154,7 @@ func (t *trust) check() error {
 // hasAudience reports whether the token is meant for this line, and returns an audience that would be.
 func (t *trust) hasAudience(token *oidc.Token) (want string, ok bool) {
 	if s := t.signIn; s != nil {
-		return s.cli.ID, token.IsFor(s.cli.ID) || token.IsFor(s.web.ID)
+		return s.cli.ID, s.isClientOf(token)
 	}
 	return t.audience, slices.Contains(token.Audience, t.audience)
 }

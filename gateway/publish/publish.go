@@ -57,7 +57,7 @@ type Purges interface {
 
 // Config configures a Handler.
 type Config struct {
-	Access *access.List // if nil, publishing is disabled
+	Access *access.List // while it is nil or not enabled, publishing is disabled
 	// Send forwards a version to a node. It is required.
 	Send func(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error)
 	// CheckPrivate, if set, is called before Send for a module that the client treats as private.

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 
@@ -10,13 +11,15 @@ import (
 	"github.com/ringmod/ringmod/internal/oidc"
 )
 
-// openAccess reads --auth-file, or returns nil if it is not set. It adds a task that keeps the keys
+// openAccess returns the tokens of --auth-file, or else the cluster's. It adds a task that keeps the keys
 // of the file's OIDC issuers current.
 func (b *base) openAccess() (*access.List, error) {
-	if b.AuthFile == "" {
-		return nil, nil // no authentication
-	}
-	tokens, err := access.OpenWith(b.AuthFile, oidc.Config{Dir: b.issuerKeysDir(), Transport: b.occasionalTransport(), Logger: b.log})
+	tokens, err := access.New(access.Config{
+		File:     b.AuthFile,
+		Settings: b.settings,
+		Private:  b.knownPrivate,
+		OIDC:     oidc.Config{Dir: b.issuerKeysDir(), Transport: b.occasionalTransport(), Logger: b.log},
+	})
 	if err != nil {
 		return nil, settings.Usagef("--auth-file: %w", err)
 	}
@@ -25,6 +28,19 @@ func (b *base) openAccess() (*access.List, error) {
 		return nil
 	})
 	return tokens, nil
+}
+
+// knownPrivate returns the private patterns, or an error if the nodes may have others.
+func (b *base) knownPrivate(ctx context.Context) (string, error) {
+	if err := b.private.Wait(ctx); err != nil {
+		return "", err
+	}
+	notReceived := b.state != nil && b.state.Known() != nil
+	lost := b.patterns != nil && b.private.Own() == "" && b.patterns.HasLostPatterns()
+	if notReceived || lost {
+		return "", errors.New("the gateway does not know the cluster's private patterns yet")
+	}
+	return string(b.private.Patterns()), nil
 }
 
 // issuerKeysDir returns the directory for the keys of OIDC issuers, or "" if there is none. It does

@@ -27,8 +27,9 @@ func (b *base) webUI(
 	nodes *nodeClient, inventory *api.Client, detected *licenses.Client, status *pagestatus.Source, tokens *access.List,
 ) map[string]http.Handler {
 	site := page.NewSite(page.Config{
-		Version: version.String(), Tokens: b.AuthFile != "", Logger: b.log,
-		Base: func(r *http.Request) string { return setup.FromContext(r.Context()).Address.Path },
+		Version: version.String(), Logger: b.log,
+		Tokens: func(r *http.Request) bool { return tokens.Enabled(r.Context()) },
+		Base:   func(r *http.Request) string { return setup.FromContext(r.Context()).Address.Path },
 		Account: func(r *http.Request) (available, signedIn bool) {
 			_, _, available = tokens.SignInClients(r.Context())
 			return available, available && signin.HasToken(r)
@@ -73,7 +74,7 @@ func (b *base) webUI(
 
 func (b *base) newSignIn(site *page.Site, tokens *access.List) *signin.Handler {
 	return signin.New(signin.Config{
-		Site: site, Discover: tokens.Discover, Logger: b.log,
+		Site: site, Discover: tokens.Discover, Exchange: tokens.Exchange, Logger: b.log,
 		Client: func(ctx context.Context) (oidc.Client, bool) {
 			_, web, ok := tokens.SignInClients(ctx)
 			return web, ok

@@ -29,6 +29,8 @@ var (
 	ErrAudience = errors.New("the ID token is for another client (wrong audience)")
 	// ErrRefused means that the provider has responded, and that a retry would not help.
 	ErrRefused = errors.New("the provider refused the request")
+	// ErrScope is an ErrRefused for a scope that the client may not request. See Provider.WithoutOptionalScopes.
+	ErrScope = fmt.Errorf("%w", ErrRefused)
 )
 
 // Client is an application that is registered at a provider, through which people sign in.
@@ -38,6 +40,8 @@ type Client struct {
 	Secret string `json:"client_secret,omitempty"`
 	// Scopes is a comma-separated list to request in addition to the usual ones.
 	Scopes string `json:"scopes,omitempty"`
+	// OmitScopes lists the usual scopes that are not requested.
+	OmitScopes string `json:"omit_scopes,omitempty"`
 	// Redirect is the loopback URL that 'ringmod login' listens on. Without a port, it chooses a free one.
 	Redirect string `json:"redirect_uri,omitempty"`
 }
@@ -45,12 +49,16 @@ type Client struct {
 // ClientPath is the gateway's route that returns a ClientResponse.
 const ClientPath = "/-/sign-in/client"
 
-// ClientResponse tells 'ringmod login' how to sign in. All of it is public, including the secret of a desktop client.
+// ClientResponse tells 'ringmod login' how to sign in. Its Client is public, including the secret of a desktop client.
 type ClientResponse struct {
 	Client
 
 	// Reader is the name of the request's token, if it has one.
 	Reader string `json:"reader,omitempty"`
+	// Gateways are the URLs in the cluster's settings.
+	Gateways []string `json:"gateways,omitempty"`
+	// Private lists the patterns for GONOSUMDB that the request's token may see.
+	Private string `json:"private,omitempty"`
 }
 
 // ParseRedirect parses Client.Redirect, which may be empty.
@@ -102,7 +110,21 @@ func (p *Provider) config(redirect string, renewable bool) *oauth2.Config {
 			scopes = append(scopes, scope)
 		}
 	}
+	omitted := strings.Split(p.Client.OmitScopes, ",")
+	scopes = slices.DeleteFunc(scopes, func(scope string) bool { return slices.Contains(omitted, scope) })
 	return &oauth2.Config{ClientID: p.Client.ID, ClientSecret: p.Client.Secret, Endpoint: p.endpoint, RedirectURL: redirect, Scopes: scopes}
+}
+
+// WithoutOptionalScopes returns the provider for a retry after ErrScope: a provider may list scopes that only its other
+// clients have. It omits groups or, if that was not requested, offline_access. Client.Scopes are still requested.
+func (p *Provider) WithoutOptionalScopes() *Provider {
+	suspect := gooidc.ScopeOfflineAccess
+	if slices.Contains(p.config("", false).Scopes, "groups") {
+		suspect = "groups"
+	}
+	reduced := *p
+	reduced.metadata.Scopes = slices.DeleteFunc(slices.Clone(p.metadata.Scopes), func(scope string) bool { return scope == suspect })
+	return &reduced
 }
 
 // Attempt has the secrets of one sign-in through a browser.
@@ -134,6 +156,7 @@ func (p *Provider) URL(a Attempt, renewable bool) string {
 // Credentials are the result of a sign-in.
 type Credentials struct {
 	IDToken      string `json:"id_token"`
+	AccessToken  string `json:"access_token,omitempty"` // for the UserInfo endpoint
 	RefreshToken string `json:"refresh_token,omitempty"`
 	Granted      string `json:"granted_scopes,omitempty"` // separated by spaces
 }
@@ -183,7 +206,7 @@ func credentialsOf(token *oauth2.Token) (Credentials, error) {
 		return Credentials{RefreshToken: token.RefreshToken}, fmt.Errorf("%w: its response has no ID token", ErrRefused)
 	}
 	granted, _ := token.Extra("scope").(string)
-	return Credentials{IDToken: id, RefreshToken: token.RefreshToken, Granted: granted}, nil
+	return Credentials{IDToken: id, AccessToken: token.AccessToken, RefreshToken: token.RefreshToken, Granted: granted}, nil
 }
 
 func (p *Provider) verify(ctx context.Context, token *oauth2.Token, nonce string) (Credentials, error) {
@@ -260,5 +283,9 @@ func (p *Provider) explain(err error) error {
 }
 
 func refusal(code, description string) error {
-	return fmt.Errorf("%w: %s", ErrRefused, textfmt.Line(strings.TrimSuffix(code+": "+description, ": "), maxProviderText))
+	reason := ErrRefused
+	if code == "invalid_scope" {
+		reason = ErrScope
+	}
+	return fmt.Errorf("%w: %s", reason, textfmt.Line(strings.TrimSuffix(code+": "+description, ": "), maxProviderText))
 }

@@ -68,6 +68,7 @@ func secureClient(transport http.RoundTripper, issuer string) *http.Client {
 type metadata struct {
 	Keys       string   `json:"jwks_uri"`
 	Revocation string   `json:"revocation_endpoint"`
+	UserInfo   string   `json:"userinfo_endpoint"`
 	Scopes     []string `json:"scopes_supported"`
 }
 
@@ -84,8 +85,6 @@ func discover(ctx context.Context, client *http.Client, issuer string) (_ oauth2
 
 // download returns the key set that an issuer's discovery document names.
 func download(ctx context.Context, transport http.RoundTripper, issuer string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
-	defer cancel()
 	client := secureClient(transport, issuer)
 	_, document, err := discover(ctx, client, issuer)
 	if err != nil {

@@ -38,9 +38,11 @@ type issuer struct {
 
 	mu      sync.Mutex
 	keys    []jose.JSONWebKey
-	started int // number of fetches that have sent a request
-	fetched int // value of started for the fetch that returned keys
-	failing bool
+	started int       // number of fetches that have sent a request
+	fetched int       // value of started for the fetch that returned keys
+	failure error     // of the last fetch
+	down    bool      // failure is an outage, not a misconfiguration
+	checked time.Time // when the last fetch ended
 	due     time.Time
 	pending *fetch
 }
@@ -89,7 +91,7 @@ func (i *issuer) refreshIfDue(ctx context.Context) {
 // too, so that invalid tokens cannot make a valid one fail. During an outage they wait only briefly.
 func (i *issuer) await(ctx context.Context) error {
 	i.mu.Lock()
-	f, failing := i.scheduleLocked(ctx), i.failing
+	f, failing := i.scheduleLocked(ctx), i.failure != nil
 	i.mu.Unlock()
 	if failing {
 		if f.start.After(time.Now()) {
@@ -123,7 +125,12 @@ func (i *issuer) run(ctx context.Context, f *fetch) {
 	i.started++
 	i.mu.Unlock()
 
-	data, err := download(ctx, i.cfg.Transport, i.url)
+	deadline := time.Now().Add(fetchTimeout)
+	limited, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	detector := &outageDetector{next: i.cfg.Transport}
+	data, err := download(limited, detector, i.url)
+	timedOut := !time.Now().Before(deadline)
 	var keys []jose.JSONWebKey
 	if err == nil {
 		keys, err = parseKeys(data)
@@ -136,15 +143,17 @@ func (i *issuer) run(ctx context.Context, f *fetch) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	switch log := i.cfg.Logger; {
-	case err != nil && !i.failing:
+	case err != nil && i.failure == nil:
 		log.WarnContext(ctx, "cannot fetch the keys of an OIDC issuer", "issuer", i.url, "keys", len(i.keys), "err", err)
 	case saveErr != nil && i.fetched == 0:
 		log.WarnContext(ctx, "cannot save the keys of an OIDC issuer", "issuer", i.url, "err", saveErr)
-	case err == nil && (i.failing || i.fetched == 0):
+	case err == nil && (i.failure != nil || i.fetched == 0):
 		log.InfoContext(ctx, "fetched the keys of an OIDC issuer", "issuer", i.url, "keys", len(keys))
 	}
 	f.err = err
-	i.failing = err != nil
+	i.failure = err
+	i.down = err != nil && (detector.down || timedOut)
+	i.checked = time.Now()
 	i.pending = nil
 	i.due = time.Now().Add(retryEvery)
 	if err == nil {

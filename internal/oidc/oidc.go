@@ -1,4 +1,5 @@
-// Package oidc verifies OpenID Connect ID tokens, and obtains them for people who sign in.
+// Package oidc verifies OpenID Connect ID tokens, and obtains them for people who sign in. It also encodes
+// the sign-in tokens for which gateways exchange them.
 //
 // go-oidc performs discovery and checks signatures. This package manages the issuers' keys, because
 // go-oidc's key set never refreshes by age, fetches at every bad signature and is lost on restart.
@@ -74,7 +75,7 @@ func NewVerifier(cfg Config) *Verifier {
 	return &Verifier{cfg: cfg, issuers: make(map[string]*issuer)}
 }
 
-// Token is the content of an ID token.
+// Token is the content of an ID token or a sign-in token.
 type Token struct {
 	Issuer   string
 	Audience []string
@@ -130,9 +131,16 @@ func (t *Token) Expired() bool { return !time.Now().Before(t.Expiry.Add(Skew)) }
 // IsJWT reports whether text begins like a JSON Web Token.
 func IsJWT(text string) bool { return strings.HasPrefix(text, "ey") && strings.Contains(text, ".") }
 
-// ParseUnverified decodes a token without checking its signature, issuer or lifetime.
+// ParseUnverified decodes an ID token or a sign-in token without checking its signature, issuer or lifetime.
 func ParseUnverified(raw string) (*Token, error) {
-	signed, err := jose.ParseSignedCompact(raw, algorithms)
+	if IsSignInToken(raw) {
+		return parse(raw, signInAlgorithms)
+	}
+	return parse(raw, algorithms)
+}
+
+func parse(raw string, accepted []jose.SignatureAlgorithm) (*Token, error) {
+	signed, err := jose.ParseSignedCompact(raw, accepted)
 	if _, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
 		return nil, fmt.Errorf("%w: use RSA, ECDSA or Ed25519, such as RS256", ErrAlgorithm)
 	}
@@ -168,7 +176,7 @@ func (t *Token) date(claim string) time.Time {
 // Verify checks a token's issuer, lifetime and signature. The caller must check the audience.
 // Only trusted issuers are contacted. The error wraps one of this package's errors.
 func (v *Verifier) Verify(ctx context.Context, raw string, trusted []string) (*Token, error) {
-	t, err := ParseUnverified(raw)
+	t, err := parse(raw, algorithms)
 	if err != nil {
 		return nil, err
 	}

@@ -64,7 +64,7 @@ type Decision struct {
 
 // Authorizer holds the inputs of a decision. It is safe for concurrent use.
 type Authorizer struct {
-	// Tokens is the token file. If nil, anyone may read and nobody may publish.
+	// Tokens is the token file. While it is nil or not enabled, anyone may read and nobody may publish.
 	Tokens *access.List
 	// Purged returns an error if an object has been purged. It is required.
 	Purged func(object string) error
@@ -78,7 +78,7 @@ type Authorizer struct {
 // module learns nothing about it.
 func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 	switch {
-	case a.Tokens != nil && req.Action != Prefetch:
+	case req.Action != Prefetch && a.Tokens.Enabled(ctx):
 		d = a.checkToken(ctx, req)
 	case req.Action == Publish:
 		d.Err = ErrNoTokenFile
@@ -112,7 +112,7 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 // client is an admin. A token that is not accepted gets the anonymous permissions and an error, which
 // is a *cacheapi.Error with the reason Busy if the token could not be verified.
 func (a *Authorizer) Viewer(ctx context.Context, h http.Header) (viewer.Viewer, error) {
-	if a.Tokens == nil {
+	if !a.Tokens.Enabled(ctx) {
 		return viewer.Unrestricted(), nil
 	}
 	v, verdict := a.Tokens.Identify(ctx, h)

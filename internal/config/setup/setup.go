@@ -25,6 +25,8 @@ func (a Address) URL() string { return a.Scheme + "://" + a.Host + a.Path }
 // Info describes a gateway to one client.
 type Info struct {
 	Address Address
+	// Gateways are the URLs in the cluster's settings. They may include Address.
+	Gateways []string
 	// Tokens is set if the gateway has a token file.
 	Tokens bool
 	// SignIn is set if people can sign in with their company account.
@@ -77,9 +79,17 @@ type Step struct {
 // Steps returns the instructions that every client needs.
 func (i Info) Steps() []Step {
 	at := i.Address
+	const login = " login token password TOKEN"
 	steps := []Step{{Text: "Point the go command at this proxy:", Command: "go env -w " + Quote("GOPROXY="+at.URL())}}
+	token := Step{Text: Markup("Some or all modules require a token. Add this line to `~/.netrc`:"), Command: "machine " + at.Host + login}
+	if other := i.fallback(); other != nil {
+		steps[0] = Step{Text: "Point the go command at this proxy and a fallback:", Command: "go env -w " + Quote("GOPROXY="+at.URL()+"|"+other.String())}
+		if other.Host != at.Host {
+			token.Text = Markup("Some or all modules require a token. Add these lines to `~/.netrc`:")
+			token.Command += "\nmachine " + other.Host + login
+		}
+	}
 	if i.Tokens {
-		token := Step{Text: Markup("Some or all modules require a token. Add this line to `~/.netrc`:"), Command: "machine " + at.Host + " login token password TOKEN"}
 		if i.SignIn {
 			token = Step{Text: "Sign in with your company account, and run the command that this prints:", Command: "ringmod login " + Quote(at.URL())}
 		}
@@ -96,6 +106,21 @@ func (i Info) Steps() []Step {
 		})
 	}
 	return steps
+}
+
+// fallback returns the first other gateway that the client can use, or nil.
+func (i Info) fallback() *url.URL {
+	needsTLS := i.Tokens || i.Address.Scheme == "https"
+	for _, gateway := range i.Gateways {
+		u, err := url.Parse(strings.TrimRight(gateway, "/"))
+		if err != nil || strings.EqualFold(u.String(), i.Address.URL()) {
+			continue
+		}
+		if u.Scheme == "https" || !needsTLS {
+			return u
+		}
+	}
+	return nil
 }
 
 // OptionalSteps returns the instructions for special cases.

@@ -47,3 +47,19 @@ func TestMarkupEscapesTextAndCode(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestStepsNameOneFallbackThatCanReceiveTheToken(t *testing.T) {
+	t.Parallel()
+	steps := setup.Info{
+		Address: setup.Address{Scheme: "https", Host: "near.test"}, Tokens: true,
+		Gateways: []string{"https://near.test/", "http://plain.test", "https://far.test:8443/go", "https://third.test"},
+	}.Steps()
+	for i, want := range []string{
+		"go env -w 'GOPROXY=https://near.test|https://far.test:8443/go'",
+		"machine near.test login token password TOKEN\nmachine far.test:8443 login token password TOKEN",
+	} {
+		if got := steps[i].Command; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -1,5 +1,5 @@
 // Package cookies keeps a person's sign-in in the browser, so that gateways share no state.
-// The cookies need no signature: the ID token has its own, and an attempt's secrets protect only that browser.
+// The cookies need no signature: the token has its own, and an attempt's secrets protect only that browser.
 package cookies
 
 import (
@@ -58,7 +58,7 @@ func (j Jar) set(w http.ResponseWriter, name, value string, maxAge int) {
 
 func tokenPart(i int) string { return "token-" + strconv.Itoa(i) }
 
-// Token returns the browser's ID token, which is unverified, or "".
+// Token returns the browser's sign-in token or ID token, which is unverified, or "".
 func (j Jar) Token(r *http.Request) string {
 	var token strings.Builder
 	for i := 0; i < maxParts && token.Len() == i*partSize; i++ {
@@ -67,10 +67,10 @@ func (j Jar) Token(r *http.Request) string {
 	return token.String()
 }
 
-// SetToken replaces the browser's ID token.
+// SetToken replaces the browser's token.
 func (j Jar) SetToken(w http.ResponseWriter, token string) error {
 	if len(token) > maxParts*partSize {
-		return fmt.Errorf("the ID token has %d bytes, and a browser can keep %d: ask the provider's operator to include fewer groups", len(token), maxParts*partSize)
+		return fmt.Errorf("the token has %d bytes, and a browser can keep %d: ask the provider's operator to include fewer groups", len(token), maxParts*partSize)
 	}
 	var parts [maxParts][]byte
 	copy(parts[:], slices.Collect(slices.Chunk([]byte(token), partSize)))
@@ -87,7 +87,8 @@ func (j Jar) ClearToken(w http.ResponseWriter) { _ = j.SetToken(w, "") }
 type Attempt struct {
 	oidc.Attempt
 
-	Next string `json:"next"` // the page to return to
+	Next  string `json:"next"`            // the page to return to
+	Retry bool   `json:"retry,omitempty"` // the provider has refused the scopes of an earlier attempt
 }
 
 // attemptName spreads attempts over a few cookies: several tabs can sign in, but abandoned attempts cannot fill the header.

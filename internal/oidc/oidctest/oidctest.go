@@ -34,6 +34,8 @@ type Issuer struct {
 	down     bool
 	requests int
 	person   Claims
+	userInfo Claims
+	refused  []string              // scopes
 	grants   map[string]url.Values // the request behind each unused code and refresh token
 }
 
@@ -147,9 +149,10 @@ func (i *Issuer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case i.down:
 		w.WriteHeader(http.StatusServiceUnavailable)
 	case strings.HasSuffix(r.URL.Path, "/.well-known/openid-configuration"):
-		_ = json.NewEncoder(w).Encode(map[string]string{
+		_ = json.NewEncoder(w).Encode(Claims{
 			"issuer": i.URL, "jwks_uri": i.URL + "/keys", "authorization_endpoint": i.URL + "/authorize", "token_endpoint": i.URL + "/token",
 			"device_authorization_endpoint": i.URL + "/device", "revocation_endpoint": i.URL + "/revoke",
+			"userinfo_endpoint": i.URL + "/userinfo", "scopes_supported": i.refused,
 		})
 	case strings.HasSuffix(r.URL.Path, "/keys"):
 		var set jose.JSONWebKeySet

@@ -24,7 +24,7 @@ func get(t *testing.T, status Status, v viewer.Viewer, query string) *httptest.R
 	t.Helper()
 	status.Time = healthtest.Now
 	h := New(Config{
-		Site: page.NewSite(page.Config{Tokens: true}), Self: "gw-eu", History: history.New(prometheus.NewRegistry()),
+		Site: page.NewSite(page.Config{Tokens: func(*http.Request) bool { return true }}), Self: "gw-eu", History: history.New(prometheus.NewRegistry()),
 		Status: func(context.Context) Status { return status }, View: func() *ring.View { return nil },
 	})
 	w := httptest.NewRecorder()

@@ -68,7 +68,7 @@ func newWorld(t *testing.T) *world {
 	t.Helper()
 	w := &world{files: map[string]string{}, decisions: map[string]policy.Decision{}}
 	w.handler = New(Config{
-		Site: page.NewSite(page.Config{Tokens: true, Base: func(*http.Request) string { return "/go" }}), Inventory: w, Store: w, Renderer: w, TempDir: t.TempDir(),
+		Site: page.NewSite(page.Config{Tokens: func(*http.Request) bool { return true }, Base: func(*http.Request) string { return "/go" }}), Inventory: w, Store: w, Renderer: w, TempDir: t.TempDir(),
 		Decide: func(_ context.Context, q engine.Query) (all []policy.Decision, err error) {
 			if !q.CachedOnly {
 				t.Error("the rules may contact upstream")

@@ -25,8 +25,8 @@ const contentSecurityPolicy = "default-src 'none'; style-src 'self'; script-src 
 // Config configures a Site.
 type Config struct {
 	Version string
-	// Tokens is set if the gateway has a token file, so that signing in can reveal more.
-	Tokens bool
+	// Tokens, if set, reports whether the gateway has a token file, so that signing in can reveal more.
+	Tokens func(*http.Request) bool
 	// Account, if set, reports whether people can sign in with their company account, and whether the request's browser has done so.
 	Account func(*http.Request) (available, signedIn bool)
 	// Base returns the path prefix under which the client reaches the gateway, without a trailing
@@ -116,7 +116,7 @@ func (t *Template) Render(w http.ResponseWriter, r *http.Request, p Page) {
 	if s.cfg.Account != nil {
 		v.Accounts, v.SignedIn = s.cfg.Account(r)
 	}
-	if s.cfg.Tokens && v.Viewer.Name == "" {
+	if s.cfg.Tokens != nil && s.cfg.Tokens(r) && v.Viewer.Name == "" {
 		v.SignIn = signInURL(v.Base, r, v.Accounts)
 	}
 	var body bytes.Buffer

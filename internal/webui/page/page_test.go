@@ -17,7 +17,7 @@ import (
 )
 
 func newSite() *page.Site {
-	return page.NewSite(page.Config{Tokens: true, Base: func(*http.Request) string { return "/go" }})
+	return page.NewSite(page.Config{Tokens: func(*http.Request) bool { return true }, Base: func(*http.Request) string { return "/go" }})
 }
 
 func get(h http.HandlerFunc, url string, header ...string) *httptest.ResponseRecorder {

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/setup"
 	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/oidc/cookies"
@@ -32,6 +33,8 @@ type Config struct {
 	// Client returns the web UI's client, if people can sign in.
 	Client   func(context.Context) (oidc.Client, bool)
 	Discover func(context.Context, oidc.Client) (*oidc.Provider, error)
+	// Exchange returns a sign-in token. After oidc.ErrNoExchange, the browser keeps the ID token if Identify accepts it.
+	Exchange func(context.Context, oidc.ExchangeRequest) (oidc.ExchangeResponse, error)
 	// Identify returns the reader name of an ID token, or why it gets no access.
 	Identify func(ctx context.Context, token string) (string, error)
 	Logger   *slog.Logger
@@ -87,7 +90,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		h.fail(w, r, http.StatusBadGateway, err)
 	case starts:
-		start(w, r, provider)
+		start(w, r, provider, cookies.Attempt{Next: r.URL.Query().Get("next")})
 	default:
 		h.finish(w, r, provider)
 	}
@@ -104,11 +107,11 @@ func (h *Handler) provider(ctx context.Context, client oidc.Client) (*oidc.Provi
 	return provider, err
 }
 
-func start(w http.ResponseWriter, r *http.Request, provider *oidc.Provider) {
+func start(w http.ResponseWriter, r *http.Request, provider *oidc.Provider, attempt cookies.Attempt) {
 	jar := jarOf(r)
-	attempt := cookies.Attempt{Attempt: oidc.NewAttempt(setup.Address(jar).URL() + callbackPath)}
-	if next := r.URL.Query().Get("next"); len(next) <= maxNext {
-		attempt.Next = next
+	attempt.Attempt = oidc.NewAttempt(setup.Address(jar).URL() + callbackPath)
+	if len(attempt.Next) > maxNext {
+		attempt.Next = ""
 	}
 	jar.SetAttempt(w, attempt)
 	page.Redirect(w, r, provider.URL(attempt.Attempt, false))
@@ -122,16 +125,24 @@ func (h *Handler) finish(w http.ResponseWriter, r *http.Request, provider *oidc.
 		return
 	}
 	credentials, err := provider.Finish(ctx, attempt.Attempt, query)
+	if errors.Is(err, oidc.ErrScope) && !attempt.Retry {
+		start(w, r, provider.WithoutOptionalScopes(), cookies.Attempt{Next: attempt.Next, Retry: true})
+		return
+	}
 	if err != nil && !errors.Is(err, oidc.ErrRefused) {
 		h.fail(w, r, http.StatusBadGateway, err)
 		return
 	}
-	var name string
+	var token, name string
 	if err == nil {
-		name, err = h.cfg.Identify(ctx, credentials.IDToken)
+		token, name, err = h.exchange(ctx, credentials)
 	}
 	if err == nil {
-		err = jarOf(r).SetToken(w, credentials.IDToken)
+		err = jarOf(r).SetToken(w, token)
+	}
+	if cacheapi.ReasonOf(err) == cacheapi.Busy {
+		h.fail(w, r, http.StatusServiceUnavailable, err)
+		return
 	}
 	if err != nil {
 		h.fail(w, r, http.StatusForbidden, err)
@@ -139,6 +150,16 @@ func (h *Handler) finish(w http.ResponseWriter, r *http.Request, provider *oidc.
 	}
 	h.cfg.Logger.InfoContext(ctx, "signed in", "reader", name)
 	h.cfg.Site.Return(w, r, attempt.Next)
+}
+
+// exchange returns the token that the browser keeps, and its reader name.
+func (h *Handler) exchange(ctx context.Context, c oidc.Credentials) (token, name string, err error) {
+	resp, err := h.cfg.Exchange(ctx, oidc.ExchangeRequest{IDToken: c.IDToken, AccessToken: c.AccessToken})
+	if !errors.Is(err, oidc.ErrNoExchange) {
+		return resp.Token, resp.Reader, err
+	}
+	name, err = h.cfg.Identify(ctx, c.IDToken)
+	return c.IDToken, name, err
 }
 
 func (h *Handler) fail(w http.ResponseWriter, r *http.Request, status int, err error) {

@@ -26,6 +26,7 @@ type browser struct {
 	address  setup.Address
 	clientID string // empty if sign-in is off
 	noAccess error  // the result of Config.Identify
+	issued   string // the result of Config.Exchange, if any
 	kept     map[string]*http.Cookie
 }
 
@@ -39,6 +40,12 @@ func newBrowser(issuer *oidctest.Issuer) *browser {
 			return oidc.Client{Issuer: issuer.URL, ID: b.clientID}, b.clientID != ""
 		},
 		Discover: oidc.NewVerifier(oidc.Config{Transport: issuer}).Discover,
+		Exchange: func(_ context.Context, req oidc.ExchangeRequest) (oidc.ExchangeResponse, error) {
+			if b.issued == "" || req.AccessToken != oidctest.AccessToken {
+				return oidc.ExchangeResponse{}, oidc.ErrNoExchange
+			}
+			return oidc.ExchangeResponse{Token: b.issued}, nil
+		},
 		Identify: func(context.Context, string) (string, error) { return "dev", b.noAccess },
 		Logger:   slog.New(slog.DiscardHandler),
 	})
@@ -162,6 +169,29 @@ func TestOnlyAPostFromTheSameOriginSignsOut(t *testing.T) {
 		r.Header.Set("Sec-Fetch-Site", tt.site)
 		if got, _ := b.send(b.handler.SignOut, r); got != tt.want || b.signedIn() == (got == http.StatusSeeOther) {
 			t.Errorf("%v: got %d; signed in: %v", tt, got, b.signedIn())
+		}
+	}
+}
+
+func TestBrowserKeepsTheSignInTokenIfOneIsIssued(t *testing.T) {
+	t.Parallel()
+	b := newBrowser(oidctest.New(t, "https://issuer.test"))
+	b.issued = "small"
+	b.get(b.start(""))
+	if got := b.kept["__Host-ringmod-token-0"].Value; got != b.issued {
+		t.Errorf("got the cookie %q", got)
+	}
+}
+
+func TestRefusedScopeIsRetriedOnce(t *testing.T) {
+	t.Parallel()
+	for scope, want := range map[string]int{"groups": http.StatusSeeOther, "email": http.StatusForbidden} {
+		b := newBrowser(oidctest.New(t, "https://issuer.test"))
+		b.issuer.RefuseScope(scope)
+		_, retry := b.get(b.start("/-/search"))
+		_, callback := b.send(b.issuer.ServeHTTP, httptest.NewRequest(http.MethodGet, retry, nil))
+		if got, next := b.get(callback); got != want || b.signedIn() != (next == "/-/search") {
+			t.Errorf("%s: got %d %q, want %d; signed in: %v", scope, got, next, want, b.signedIn())
 		}
 	}
 }

@@ -1,0 +1,35 @@
+package gateway
+
+import (
+	"context"
+	"time"
+)
+
+// pageSettingsWait is short because load balancers probe "/".
+const pageSettingsWait = 2 * time.Second
+
+// awaitSettings waits until the gateway knows the cluster's tokens and rules, if the route depends on them.
+// If the request cannot be served, it writes the response and returns false.
+func (g *Gateway) awaitSettings(x *exchange, rt *route) bool {
+	switch {
+	case rt.check == checkPublic, rt.check == checkSignature:
+		return true
+	case rt.check == checkOptional && rt.path != signInPrefix:
+		ctx, cancel := context.WithTimeout(x.r.Context(), pageSettingsWait)
+		defer cancel()
+		x.unsettled = g.cfg.Settings.Await(ctx) != nil
+		return true
+	}
+	err := g.cfg.Settings.Await(x.r.Context())
+	if err != nil {
+		g.deny(x, resource{}, err)
+	}
+	return err == nil
+}
+
+func (c *Config) gatewayURLs() []string {
+	if c.Settings == nil {
+		return nil
+	}
+	return c.Settings.Snapshot().URLs
+}
