@@ -16,9 +16,9 @@ func backupCommand() *cobra.Command {
 		Short: "Save the cluster's purges, ages and records to a file",
 		Long: `Save the state of a running cluster that cannot be fetched again: purges, content hashes,
 version ages, the repositories of vanity import paths, download records, --private
-patterns, audit findings and the replication factor. The file contains no modules or keys,
-but it names private modules and their users. If FILE is -, the backup goes to standard
-output.
+patterns, audit findings, the replication factor and the gateways' shared settings. The
+file contains no modules or keys, but it names private modules and their users, and has
+any web-secret of those settings. If FILE is -, the backup goes to standard output.
 
 Exit status: 1 if a node did not contribute or FILE could not be written, 0 otherwise.
 After a failure, an existing FILE is unchanged.`,

@@ -26,6 +26,7 @@ import (
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/consistency/treelink"
 	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
+	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -53,6 +54,7 @@ type Service struct {
 	Membership         *member.Membership
 	Roster             *catalog.Roster
 	Purges             *purge.Set
+	Settings           *revisions.Node
 	Records            *recordlog.Log
 	Usage              *usage.Replicator
 	Patterns           *clusterstate.State
@@ -81,7 +83,12 @@ func (s *Service) Backup(req *ringmodv1.BackupRequest, stream grpc.ServerStreami
 	if err := send(&ringmodv1.BackupResponse{Header: header}); err != nil {
 		return err
 	}
-	gaps, others := s.Roster.Gaps(), s.Peers.Others()
+	gaps, others := append(s.Roster.Gaps(), s.exchangeSettings(ctx)...), s.Peers.Others()
+	for _, r := range s.Settings.History() { // newest first, so that a restore never enforces a replaced one
+		if err := send(&ringmodv1.BackupResponse{Settings: r}); err != nil {
+			return err
+		}
+	}
 	ages, err := s.sendLocal(ctx, nil, send)
 	if err != nil {
 		return wire.Status(err)
@@ -165,4 +172,16 @@ func gapOf(id string, err error) *ringmodv1.Gap {
 		return &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, Member: id}
 	}
 	return &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id}
+}
+
+// exchangeSettings gives this node the revisions of all others and the reverse, and returns those that it missed.
+func (s *Service) exchangeSettings(ctx context.Context) (gaps []*ringmodv1.Gap) {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	for _, r := range s.Settings.ExchangeAll(ctx) {
+		if r.Err != nil && status.Code(r.Err) != codes.Unimplemented && len(s.Settings.History()) > 0 {
+			gaps = append(gaps, gapOf(r.ID, r.Err))
+		}
+	}
+	return gaps
 }

@@ -43,6 +43,9 @@ func (s *Service) Restore(ctx context.Context, req *ringmodv1.RestoreRequest) (_
 		}
 		identity.LogOf(s.Logger, identity.OperatorOf(ctx)).InfoContext(ctx, "restoring a backup")
 	}
+	if r := part.GetSettings(); r != nil {
+		return s.restoreSettings(ctx, r)
+	}
 	conflicts, err := s.Records.Conflicts(ctx, part.GetAges())
 	if err != nil {
 		return nil, wire.Status(err)
@@ -65,6 +68,16 @@ func (s *Service) Restore(ctx context.Context, req *ringmodv1.RestoreRequest) (_
 		}
 	}
 	return &ringmodv1.RestoreResponse{Coverage: coverage.New(gaps...), AddedPrivate: added, StoresVanity: true, Conflicts: conflicts}, nil
+}
+
+func (s *Service) restoreSettings(ctx context.Context, r *ringmodv1.SettingsRevision) (*ringmodv1.RestoreResponse, error) {
+	s.Settings.Restore(ctx, r)
+	saved := s.Settings.SavedSummary(ctx)
+	if saved.GetError() != "" {
+		return nil, status.Error(codes.Internal, saved.GetError())
+	}
+	covered := coverage.New(s.exchangeSettings(ctx)...)
+	return &ringmodv1.RestoreResponse{Coverage: covered, StoresVanity: true, StoresSettings: true, RestoredSettings: saved.GetRestored()}, nil
 }
 
 // storeOn makes one node merge the state that Restore sends to every node.

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -21,12 +22,12 @@ func (g *gatewayRole) available() error {
 		return err
 	}
 	if g.nodes.edge != nil && g.nodes.edge.Available() {
-		return nil
+		return g.settings.Ready()
 	}
 	if g.nodes.fallback == nil {
 		return fmt.Errorf("%w; there is no upstream to fall back to", nodeErr)
 	}
-	err := g.state.Known()
+	err := cmp.Or(g.state.Known(), g.settings.Ready())
 	if err == nil && g.private.Contains(egress.PublicProbe) {
 		err = errors.New("even " + egress.PublicProbe + " matches --private")
 	}

@@ -10,12 +10,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/gateway/report"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
+	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/consistency/holdings"
 	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
 	"github.com/ringmod/ringmod/internal/controlplane/lockout"
+	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/privateguard"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
@@ -54,6 +57,7 @@ type base struct {
 	follower   *purge.Follower     // nil in a process with a node
 	state      *clusterstate.State // nil in a process with a node
 	patterns   *clusterstate.State // nil in a process without a node
+	settings   *revisions.Store
 	lockout    lockout.Tracker
 	advertised localaddr.Advertised
 	sync       *member.Syncer
@@ -68,11 +72,13 @@ type base struct {
 	upstream *source.Guarded
 	via      string // Via header of upstream requests
 
+	routing         *cluster.Cluster // nil in a process with a node
 	gatewayReporter *report.Reporter // nil without a gateway in this process
 
 	drops    []func(func(name string) bool) // callbacks that discard in-memory state after a purge
 	tasks    []namedTask                    // started by Process.Run; they run until the servers have stopped
 	closers  []func()                       // called in reverse order
+	files    reload.Monitor
 	periodic task.Tracker
 	stopping atomic.Bool
 
@@ -110,6 +116,7 @@ func (b *base) openMember(ctx context.Context, log *slog.Logger, hooks memberHoo
 	tracers, stopTracing := otlp.Start(ctx, b.ID, b.Region, b.log)
 	b.tracers = tracers
 	b.closers = append(b.closers, stopTracing)
+	b.settings = b.newSettings()
 	if err := b.openMembership(ctx, hooks); err != nil {
 		return err
 	}

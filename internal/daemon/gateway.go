@@ -95,11 +95,12 @@ func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.Statu
 	about.DiskCache = nodes.edge.Report()
 	if !b.Node {
 		g.checkIn = b.newCheckIn(about)
+		g.checkIn.Settings = b.settings
 		if nodes.edge != nil {
 			g.checkIn.CacheID = nodes.edge.ID
 		}
 	}
-	b.gatewayReporter = b.reportGateway(about, front, nodes, rules)
+	b.gatewayReporter = b.reportGateway(about, front, nodes, rules, tokens)
 	g.server = b.newHTTPServer(front)
 	if _, shared := b.Listeners.HTTP.(sharedListener); shared {
 		g.requests = inflight.New(g.server.Handler)
@@ -130,6 +131,7 @@ func (g *gatewayRole) newFrontend(
 		Ours:           g.isNodePseudonym,
 		Cache:          g.nodes.cache,
 		Access:         tokens,
+		Settings:       g.settings,
 		Purges:         lockout.Purges{Set: g.Purges, Lockout: &g.lockout},
 		Refreshes:      g.refreshes,
 		PublicURL:      g.public,
@@ -234,7 +236,7 @@ func (g *gatewayRole) ready() error {
 	if g.lockout.Err() != nil {
 		return errLockedOut
 	}
-	return g.nodes.cluster.Ready()
+	return cmp.Or(g.nodes.cluster.Ready(), g.settings.Ready())
 }
 
 // withAvailable adds the load balancer check to the handler of the admin port.
@@ -254,6 +256,7 @@ func (b *base) openHooks(nodes *nodeClient) (http.Handler, error) {
 	if err != nil {
 		return nil, settings.Usagef("--hook-secret-file: %w", err)
 	}
+	secrets.AddTo(&b.files)
 	return hook.New(hook.Config{Secrets: secrets, Refresh: nodes.refresh, Logger: b.log}), nil
 }
 

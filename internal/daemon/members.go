@@ -121,7 +121,7 @@ func (b *base) openState(ctx context.Context) {
 	addrs, _ := b.seeds()
 	b.state = clusterstate.Open(ctx, clusterstate.Config{
 		Dir: b.CacheDir, Cluster: b.Cluster, Seeds: addrs, Gossip: b.Gossips(), HTTPAddr: b.HTTPAddr, Edge: b.isEdge(), Purges: b.Purges,
-		Private: b.private, Logger: b.log,
+		Private: b.private, Shared: b.settings, Logger: b.log,
 	})
 	b.follower = &purge.Follower{Set: b.Purges, Region: b.Region, Told: b.drop, Self: b.ID, Logger: b.log}
 	handler := watch.Handler{OnTombstones: b.follower.Take, Refreshes: b.refreshes, Logger: b.log}

@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/consistency/holdings"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/controlplane/checkin"
+	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/source"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
@@ -59,6 +60,7 @@ type NodeRole struct {
 	admin      ringmodv1.AdminServiceServer
 	reporter   admin.Reporter
 	registry   *checkin.Registry
+	revisions  *revisions.Node
 	placements *replicaloss.Tracker
 	regions    *regioncopy.Copier // nil without --copy all
 }
@@ -157,6 +159,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	refreshes := n.servePeers(replicas)
 	n.registry, n.regions = n.serveGateways(), n.copyRegions(replicas)
 	n.placements = n.trackPlacements(roster, newDisk)
+	n.revisions = n.serveSettings(ctx, roster, newDisk)
 	n.serveBackups(roster, cached.records, downloads, sources.peers, n.serveBundles())
 	n.reporter = n.newReporter(replicas, sources, archived, cached.dbs) //nolint:contextcheck // reports are made later
 	n.admin = n.serveAdmin(stored, cached, archived, later.auditor.Get(), refreshes)

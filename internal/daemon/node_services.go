@@ -197,6 +197,8 @@ func (n *NodeRole) withStoredState(report func() *ringmodv1.MemberReport) func()
 		r.Watchers, r.CopyAll = n.Membership.Watchers(), n.regions.Report()
 		r.CaughtUp, r.CannotRefetch, r.PrivateOnlyOn = new(n.holdings.IsCaughtUp()), n.cannotRefetch(), n.patterns.OnlyOn(n.members.Members())
 		r.MissingSeeds, r.PrivateDigest = n.Membership.MissingSeeds(), new(n.private.OwnDigest())
+		r.ReloadFailures = n.reloadFailures()
+		r.Settings = n.settings.Summary()
 		n.addRepositories(r)
 		n.registry.AddTo(r)
 		n.placements.AddTo(r)
@@ -212,7 +214,7 @@ func (n *NodeRole) allConns() localnode.Conns {
 func (n *NodeRole) serveGateways() *checkin.Registry {
 	registry := checkin.Open(checkin.Config{
 		Peers: n.peers, Conns: n.allConns(), Tables: n.disk.Tables(), Purges: n.Purges, OnPrivate: n.patterns.LearnFromGateway,
-		Ending: n.server.ending, Logger: n.log,
+		Settings: n.settings, Ending: n.server.ending, Logger: n.log,
 	})
 	ringmodv1.RegisterGatewayServiceServer(n.server.services, registry)
 	n.run("gateways", registry.Run)
@@ -231,7 +233,7 @@ func (n *NodeRole) serveBundles() *treelink.Service {
 func (n *NodeRole) serveBackups(roster *catalog.Roster, records *recordlog.Log, downloads *usage.Replicator, others *peer.Peers, trees *treelink.Service) {
 	service := &backup.Service{
 		Cluster: n.Cluster, Peers: n.peers, Conns: n.allConns(), Membership: n.Membership, Roster: roster,
-		Purges: n.Purges, Records: records, Usage: downloads, Trees: trees,
+		Purges: n.Purges, Records: records, Usage: downloads, Trees: trees, Settings: n.revisions,
 		Patterns: n.patterns, Vanity: goimport.Store(filepath.Join(n.DataDir, directDir)), Findings: n.disk, Audits: coordinates(others), Logger: n.log,
 	}
 	if key := n.creds.ClusterKey(); key != nil {

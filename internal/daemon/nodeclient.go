@@ -55,6 +55,7 @@ type nodeClient struct {
 func (b *base) remoteNodeClient() *nodeClient {
 	direct := b.newFallback()
 	routing := b.newRouting(b.conns, direct)
+	b.routing = routing
 	vulnDB := vulnsync.NewFollower(b.vulnDBCluster())
 	b.run("vulndb", vulnDB.Run)
 	b.run("vulndb-notice", b.noticeNodes(vulnDB.Notice))

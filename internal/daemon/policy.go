@@ -11,6 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 )
@@ -18,6 +19,7 @@ import (
 func (b *base) openPolicy(ages *age.Client, detected *licenses.Client, nodes *nodeClient, inventory *api.Client) (*engine.Engine, error) {
 	cfg := engine.Config{
 		File:       b.RulesFile,
+		Shared:     func() *policy.Rules { return b.settings.Snapshot().Rules },
 		Ages:       ages,
 		Licenses:   detected.Get,
 		VulnDB:     nodes.vulnDB,

@@ -105,6 +105,7 @@ func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Proce
 	if p.creds != nil {
 		p.watchLockout()
 	}
+	p.watchFiles()
 	p.Metrics.MustRegister(health.Metric(p.localStatus))
 	p.admin = gateway.Server(gateway.Admin(p.Metrics, p.ready), p.log)
 	if p.gateway != nil {

@@ -116,7 +116,7 @@ func (o *Options) LogNotices(ctx context.Context, log *slog.Logger) {
 		log.WarnContext(ctx, "checksum database is off, modules are not verified")
 	}
 	if o.Gateway && o.AuthFile == "" {
-		log.InfoContext(ctx, "authentication is off, every client can download all modules")
+		log.InfoContext(ctx, "authentication is off, every client can download all modules, unless the cluster settings have tokens")
 	}
 	if !o.Node && o.CacheDir == "" {
 		log.InfoContext(ctx, "no cache directory, so the gateway needs a node after each start: see --cache-dir")

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
@@ -16,14 +15,8 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
-	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
-)
-
-const (
-	confirmTimeout = 3 * time.Second // together with the wait for a frozen node, within the command's default timeout
-	confirmPoll    = 50 * time.Millisecond
 )
 
 // Admin extends a node's admin commands to gateways.
@@ -40,7 +33,10 @@ func (a Admin) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (resp *ri
 			return nil, err
 		}
 	}
-	a.Registry.confirm(ctx, resp)
+	c := &Confirmation{Nodes: resp.GetConfirmed(), SilentNodes: resp.GetUnconfirmed()}
+	a.Registry.Confirm(ctx, c, (*ringmodv1.GatewayRun).GetHasPurges)
+	resp.Unconfirmed = c.SilentNodes
+	resp.ConfirmedGateways, resp.UnconfirmedGateways = c.Gateways, c.SilentGateways
 	return resp, nil
 }
 
@@ -85,58 +81,6 @@ func (r *Registry) extra() *purge.Set {
 		}
 	}
 	return set
-}
-
-// confirm adds the gateways to resp. One has confirmed if it has all purges of a node that has confirmed.
-func (r *Registry) confirm(ctx context.Context, resp *ringmodv1.PurgeResponse) {
-	limit := confirmTimeout
-	if deadline, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(deadline)*3/4)
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	confirmed := make(map[uint64]bool)
-	known := r.pull(context.WithoutCancel(ctx), []string{r.cfg.Peers.Self})
-	for more := true; more; more = len(resp.GetUnconfirmedGateways()) > 0 && work.Sleep(ctx, confirmPoll) == nil {
-		latest := r.pull(ctx, resp.GetConfirmed())
-		for _, m := range latest.GetMembers() {
-			for _, g := range m.GetReport().GetGatewayRuns() {
-				confirmed[g.GetBootId()] = confirmed[g.GetBootId()] || g.GetHasPurges()
-			}
-		}
-		if len(latest.GetMembers()) >= len(known.GetMembers()) {
-			known = latest
-		}
-		resp.ConfirmedGateways, resp.UnconfirmedGateways = nil, nil
-		for _, g := range health.GatewaysWithCopies(known) {
-			if confirmed[g.GetBootId()] {
-				resp.ConfirmedGateways = append(resp.ConfirmedGateways, g.GetId())
-			} else {
-				resp.UnconfirmedGateways = append(resp.UnconfirmedGateways, g.GetId())
-			}
-		}
-	}
-	addSilent(resp, known, confirmed)
-}
-
-// addSilent adds the members that cannot confirm a purge, because they are unknown, too old or locked out.
-func addSilent(resp *ringmodv1.PurgeResponse, known *ringmodv1.StatusResponse, confirmed map[uint64]bool) {
-	if len(resp.GetUnconfirmed()) == 0 && len(known.GetMembers()) == len(resp.GetConfirmed()) {
-		known.View = &ringmodv1.View{} // marks the reports as those of all nodes
-	}
-	resp.Unconfirmed = append(health.UnmetSeeds(known), resp.GetUnconfirmed()...)
-	for _, g := range health.Gateways(known) {
-		isNode := slices.Contains(resp.GetConfirmed(), g.GetId()) || slices.Contains(resp.GetUnconfirmed(), g.GetId())
-		if _, checksIn := confirmed[g.GetBootId()]; !checksIn && !isNode && g.GetAge().AsDuration() < health.GatewayDownAfter {
-			resp.UnconfirmedGateways = append(resp.UnconfirmedGateways, g.GetId())
-		}
-	}
-	for _, peer := range health.Rejections(known) {
-		if peer.GetRole() != ringmodv1.Role_ROLE_NODE && !slices.Contains(resp.GetConfirmedGateways(), peer.GetPeer()) {
-			resp.UnconfirmedGateways = append(resp.UnconfirmedGateways, peer.GetPeer())
-		}
-	}
-	resp.UnconfirmedGateways = slices.Compact(slices.Sorted(slices.Values(resp.GetUnconfirmedGateways())))
 }
 
 // Purges lists the purges that only gateways have before those of the nodes.

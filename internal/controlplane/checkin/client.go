@@ -6,10 +6,13 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -18,10 +21,11 @@ import (
 
 // Client checks a gateway in with every node.
 type Client struct {
-	About   *ringmodv1.GatewayReport // identifies the process
-	Started time.Time
-	Peers   peersync.Cluster
-	Purges  *purge.Follower
+	About    *ringmodv1.GatewayReport // identifies the process
+	Started  time.Time
+	Peers    peersync.Cluster
+	Purges   *purge.Follower
+	Settings *revisions.Store
 	// Private returns the nodes' private patterns, or nil if the gateway does not know them.
 	Private func() *string
 	// CacheID identifies the disk cache. It is nil without one.
@@ -46,7 +50,11 @@ func (c *Client) Run(ctx context.Context) error {
 				}
 			}
 		}()
-		return c.checkIn(ctx, conn, frequent, c.record)
+		err = c.checkIn(ctx, conn, peer.ID, frequent, c.record)
+		if status.Code(err) == codes.Unimplemented {
+			c.Settings.Receive(ctx, peer.ID, nil)
+		}
+		return err
 	}})
 	return nil
 }
@@ -57,8 +65,8 @@ func (c *Client) Stop(ctx context.Context, released bool) {
 	last.Stopped, last.DiskCache = true, last.GetDiskCache() && !released
 	fanout.All(ctx, c.Peers.UsableIDs(), fanout.Call[struct{}]{
 		Conns: c.Peers.Nodes, Timeout: time.Second,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (struct{}, error) {
-			return struct{}{}, c.checkIn(ctx, conn, true, func() *ringmodv1.GatewayRun { return last })
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (struct{}, error) {
+			return struct{}{}, c.checkIn(ctx, conn, id, true, func() *ringmodv1.GatewayRun { return last })
 		},
 	})
 }
@@ -66,7 +74,7 @@ func (c *Client) Stop(ctx context.Context, released bool) {
 func (c *Client) record() *ringmodv1.GatewayRun {
 	run := &ringmodv1.GatewayRun{
 		BootId: c.About.GetBootId(), Id: c.About.GetId(), Region: c.About.GetRegion(), Host: c.About.GetHost(), Address: c.About.GetAddress(),
-		Uptime: durationpb.New(time.Since(c.Started)), DiskCache: c.About.GetDiskCache() != nil,
+		Uptime: durationpb.New(time.Since(c.Started)), DiskCache: c.About.GetDiskCache() != nil, Settings: c.Settings.Summary(),
 	}
 	if c.CacheID != nil {
 		run.CacheId = c.CacheID()
@@ -75,7 +83,7 @@ func (c *Client) record() *ringmodv1.GatewayRun {
 }
 
 // checkIn runs one stream until it ends or the node misses a heartbeat.
-func (c *Client) checkIn(ctx context.Context, conn grpc.ClientConnInterface, frequent bool, record func() *ringmodv1.GatewayRun) error {
+func (c *Client) checkIn(ctx context.Context, conn grpc.ClientConnInterface, node string, frequent bool, record func() *ringmodv1.GatewayRun) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	watchdog := time.AfterFunc(heartbeatOf(frequent)+heartbeat, cancel)
@@ -94,6 +102,7 @@ func (c *Client) checkIn(ctx context.Context, conn grpc.ClientConnInterface, fre
 			return err
 		}
 		watchdog.Reset(heartbeatOf(frequent) + heartbeat)
+		c.Settings.Receive(ctx, node, resp.GetSettings())
 		if len(resp.GetTombstones()) > 0 {
 			c.Purges.Take(ctx, resp.GetTombstones())
 		}

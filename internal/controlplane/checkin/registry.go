@@ -1,5 +1,5 @@
 // Package checkin keeps every gateway in contact with every node, so that nodes notice a gateway that
-// is down and can confirm that a purge has reached it. See docs/design/gateway-state.md.
+// is down and can confirm that a purge or new settings have reached it. See docs/design/gateway-state.md.
 //
 // It decides which gateways and edges 'ringmod purge' reports as unconfirmed, and finds the purges that only
 // gateways remember.
@@ -21,6 +21,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/purge"
@@ -41,10 +42,11 @@ const (
 
 // Config configures a Registry.
 type Config struct {
-	Peers  peersync.Cluster
-	Conns  fanout.Conns // also reaches this node
-	Tables table.DB
-	Purges *purge.Set
+	Peers    peersync.Cluster
+	Conns    fanout.Conns // also reaches this node
+	Tables   table.DB
+	Purges   *purge.Set
+	Settings *revisions.Store
 	// OnPrivate receives the private patterns that a gateway knows.
 	OnPrivate func(patterns string)
 	Ending    <-chan struct{} // closed when the node stops
@@ -104,7 +106,9 @@ func (r *Registry) merge(g *ringmodv1.GatewayRun) bool {
 		if known.record == nil || g.GetStopped() || g.GetForgotten() != known.record.GetForgotten() {
 			r.dirty.Notify()
 		}
+		settings := cmp.Or(g.GetSettings(), known.record.GetSettings()) // older nodes drop the field
 		known.record, known.seen = proto.CloneOf(g), time.Now().Add(-max(0, g.GetAge().AsDuration()))
+		known.record.Settings = settings
 		r.runs[g.GetBootId()] = known
 	}
 	return true

@@ -33,6 +33,9 @@ type session struct {
 	stream grpc.BidiStreamingServer[ringmodv1.CheckInRequest, ringmodv1.CheckInResponse]
 	last   *ringmodv1.CheckInRequest
 	record *ringmodv1.GatewayRun // of last, sanitized
+
+	offered     []uint64 // the revisions and keys sent so far
+	newSettings <-chan struct{}
 }
 
 // CheckIn implements ringmodv1.GatewayServiceServer.
@@ -58,6 +61,9 @@ func (s *session) serve() error {
 		news        []*ringmodv1.Tombstone
 	)
 	err := s.receive()
+	if err == nil && !s.record.GetStopped() {
+		err = s.sendSettings()
+	}
 	for err == nil && !s.record.GetStopped() {
 		changed := s.cfg.Purges.Changed()
 		news, seq = s.cfg.Purges.News(seq)
@@ -91,6 +97,8 @@ func (s *session) wait(changed <-chan struct{}) (idle bool, err error) {
 	select {
 	case <-arrived: // a response proves that the new gateway is not a replacement for this one
 		return true, s.exchange(&ringmodv1.CheckInResponse{})
+	case <-s.newSettings:
+		return true, s.sendSettings()
 	case <-changed:
 		return false, s.exchange(&ringmodv1.CheckInResponse{})
 	case <-time.After(heartbeatOf(s.last.GetFrequent())):
@@ -123,6 +131,7 @@ func (s *session) listExtra() error {
 }
 
 func (s *session) exchange(resp *ringmodv1.CheckInResponse) error {
+	resp.Settings = s.nextSettings()
 	if err := s.stream.Send(resp); err != nil {
 		return err
 	}
@@ -143,7 +152,7 @@ func (s *session) receive() (err error) {
 	s.record = &ringmodv1.GatewayRun{
 		DiskCache: g.GetDiskCache(), CacheId: g.GetCacheId(),
 		BootId: g.GetBootId(), Id: g.GetId(), Region: wire.Line(g.GetRegion()), Host: wire.Line(g.GetHost()), Address: wire.Line(g.GetAddress()),
-		Uptime: durationpb.New(g.GetUptime().AsDuration()), Stopped: g.GetStopped(),
+		Uptime: durationpb.New(g.GetUptime().AsDuration()), Stopped: g.GetStopped(), Settings: sanitize(g.GetSettings()),
 	}
 	if !s.merge(s.record) {
 		return status.Errorf(codes.ResourceExhausted, "too many gateways, the limit is %d", maxRuns)

@@ -38,8 +38,10 @@ type record struct {
 	Written time.Time       `json:"written"` // the ages of the tombstones refer to this time
 	Contact time.Time       `json:"contact,omitzero"`
 	Nodes   []string        `json:"nodes"`
-	Message json.RawMessage `json:"message"` // a WatchViewResponse without a view
+	Message json.RawMessage `json:"message"`            // a WatchViewResponse without a view
+	Shared  json.RawMessage `json:"settings,omitempty"` // a SettingsUpdate; older releases omit it
 
+	shared     *ringmodv1.SettingsUpdate
 	message    *ringmodv1.WatchViewResponse
 	tombstones []purge.Tombstone // of message; set by decode
 }
@@ -48,6 +50,9 @@ func header(body []byte) string { return fmt.Sprintf("%s%x", formatName, sha256.
 
 func encode(r *record) (data []byte, err error) {
 	if r.Message, err = protojson.Marshal(r.message); err != nil {
+		return nil, err
+	}
+	if r.Shared, err = protojson.Marshal(r.shared); err != nil {
 		return nil, err
 	}
 	body, err := json.Marshal(r)
@@ -66,6 +71,12 @@ func decode(data []byte) (*record, error) {
 	}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(r.Message, r.message); err != nil {
 		return nil, err
+	}
+	r.shared = &ringmodv1.SettingsUpdate{Complete: true}
+	if r.Shared != nil {
+		if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(r.Shared, r.shared); err != nil {
+			return nil, err
+		}
 	}
 	r.Nodes = r.Nodes[:min(len(r.Nodes), maxNodes)]
 	for _, addr := range r.Nodes {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
 	"github.com/ringmod/ringmod/node/member"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -35,6 +36,8 @@ func (s *State) restore(ctx context.Context) (nodes []string) {
 	if _, err = s.cfg.Purges.Merge(r.tombstones...); err == nil {
 		err = s.checkCurrent(r)
 	}
+	r.shared.Complete = r.shared.GetComplete() && err == nil
+	s.cfg.Shared.Merge(ctx, r.shared)
 	if err != nil {
 		log.WarnContext(ctx, "saved cluster state may be out of date, not using upstream until a node responds", "err", err)
 		return r.Nodes
@@ -59,6 +62,7 @@ func (s *State) checkCurrent(r *record) error {
 // snapshot is the state at one time, in a form that is cheap to compare.
 type snapshot struct {
 	settings settings
+	shared   *gatewayconfig.Snapshot
 	purges   uint64 // digest
 	nodes    []string
 	contact  time.Time
@@ -67,7 +71,7 @@ type snapshot struct {
 func (s *State) snapshot(nodes []string) snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return snapshot{settings: *s.settings.Load(), purges: s.cfg.Purges.Digest(), nodes: nodes, contact: s.contact}
+	return snapshot{settings: *s.settings.Load(), shared: s.cfg.Shared.Snapshot(), purges: s.cfg.Purges.Digest(), nodes: nodes, contact: s.contact}
 }
 
 // addresses returns the addresses to save, starting with nodes that are up, or nil if members is no cluster.
@@ -109,6 +113,7 @@ func (s *State) Save(ctx context.Context, members Members) error {
 	w := &saver{State: s, written: s.restored}
 	for {
 		changed, purged, stopping := members.Changed(), s.cfg.Purges.Changed(), ctx.Err() != nil
+		applied := s.cfg.Shared.Changed()
 		w.save(ctx, s.snapshot(s.addresses(members.Members())), stopping)
 		if stopping {
 			return nil //nolint:nilerr // the process is stopping
@@ -116,6 +121,7 @@ func (s *State) Save(ctx context.Context, members Members) error {
 		select {
 		case <-ctx.Done():
 		case <-changed:
+		case <-applied:
 		case <-purged:
 		case <-s.dirty:
 		case <-time.After(retryEvery):
@@ -123,21 +129,24 @@ func (s *State) Save(ctx context.Context, members Members) error {
 	}
 }
 
-// save writes now if it differs from the file. A file that lacks a pattern or a purge is never left behind.
+// save writes now if it differs from the file. A file that lacks a pattern, a purge or a revocation is never left behind.
 func (w *saver) save(ctx context.Context, now snapshot, stopping bool) {
 	if len(now.nodes) == 0 {
 		now.nodes = w.written.nodes
 	}
-	newSettings, newPurges := now.settings != w.written.settings, now.purges != w.written.purges
+	newSettings := now.settings != w.written.settings || now.shared != w.written.shared
+	newPurges := now.purges != w.written.purges
 	newContact := now.contact.Sub(w.written.contact) >= refreshEvery || stopping && !now.contact.Equal(w.written.contact)
 	if !newSettings && !newPurges && !newContact && slices.Equal(now.nodes, w.written.nodes) {
 		return
 	}
 	if other := w.file.readIfReplaced(); other != nil { // by a gateway with the same flags
+		w.cfg.Shared.Merge(ctx, &ringmodv1.SettingsUpdate{Revisions: other.shared.GetRevisions()})
 		w.addSettings(settingsOf(other.message))
 		now.settings = now.settings.union(settingsOf(other.message))
 	}
-	if w.written.settings.union(now.settings) != w.written.settings {
+	newPatterns := w.written.settings.union(now.settings) != w.written.settings
+	if newPatterns || now.shared.Tokens != w.written.shared.Tokens {
 		_ = w.file.discard() // a write can be slow, and the process may be killed before it ends
 	}
 	err := w.file.write(w.record(now))
@@ -161,5 +170,5 @@ func (w *saver) save(ctx context.Context, now snapshot, stopping bool) {
 func (s *State) record(now snapshot) *record {
 	msg := &ringmodv1.WatchViewResponse{Private: now.settings.private, Archive: now.settings.archive}
 	msg.Tombstones, _ = s.cfg.Purges.News(0)
-	return &record{Written: time.Now(), Contact: now.contact, Nodes: now.nodes, message: msg}
+	return &record{Written: time.Now(), Contact: now.contact, Nodes: now.nodes, message: msg, shared: s.cfg.Shared.State()}
 }

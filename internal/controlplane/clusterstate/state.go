@@ -24,6 +24,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/work"
@@ -71,7 +72,9 @@ type Config struct {
 
 	Private *privacy.Modules // if set, learns the nodes' patterns
 	Purges  *purge.Set       // Open adds the saved purges; the caller adds those from nodes
-	Logger  *slog.Logger
+	// Shared, if set, is saved in the file too. Open adds the saved revisions.
+	Shared *revisions.Store
+	Logger *slog.Logger
 }
 
 // State is safe for concurrent use.
@@ -120,6 +123,7 @@ func (s settings) union(other settings) settings {
 // Open returns the state of a starting member. It logs any problem with the saved state and continues without it.
 func Open(ctx context.Context, cfg Config) *State {
 	cfg.Private = cmp.Or(cfg.Private, privacy.New(""))
+	cfg.Shared = cmp.Or(cfg.Shared, revisions.New(revisions.Config{Logger: cfg.Logger}))
 	s := &State{cfg: cfg, dirty: work.NewSignal(), opened: time.Now(), informed: work.NewLatch()}
 	s.setSettings(settings{})
 	if cfg.Tables != nil {

@@ -42,8 +42,10 @@ const (
 
 // Config configures an Engine. Every field is optional.
 type Config struct {
-	// File is the rules file. Without one, only Query.MinAge has an effect.
+	// File is the rules file. Without rules, only Query.MinAge has an effect.
 	File string
+	// Shared returns the cluster's rules, or nil. It is used if there is no File.
+	Shared func() *policy.Rules
 	// Ages dates versions. If nil, every age is unknown.
 	Ages policy.Ages
 	// StartAging has an undated version dated in the background. It must not block.
@@ -64,11 +66,12 @@ type Config struct {
 
 // Engine evaluates the current rules. It is safe for concurrent use.
 type Engine struct {
-	cfg     Config
-	file    *reload.File[*policy.Rules] // nil without a rules file
-	metrics *metrics
-	recent  *recent
-	graph   graph
+	cfg      Config
+	file     *reload.File[*policy.Rules] // nil without a rules file
+	metrics  *metrics
+	register sync.Once // a gateway that has never had rules exports no metrics about them
+	recent   *recent
+	graph    graph
 
 	listing chan struct{} // a lock for fixes that a context can abandon
 	fixes   storedFixes
@@ -123,16 +126,23 @@ func New(cfg Config) (*Engine, error) {
 		return nil, err
 	}
 	e.current(context.Background())
-	e.registerMetrics(promutil.To(cfg.Metrics))
+	e.exportMetrics()
 	return e, nil
+}
+
+func (e *Engine) exportMetrics() {
+	e.register.Do(func() { e.registerMetrics(promutil.To(e.cfg.Metrics)) })
 }
 
 // Run loads the vulnerability database as soon as a rule uses it, and notices changes of the rules
 // file while there are no requests. It returns when ctx ends.
 func (e *Engine) Run(ctx context.Context) error {
-	if !e.HasRules() {
-		return nil
+	for !e.HasRules() {
+		if e.cfg.Shared == nil || work.Sleep(ctx, reloadInterval) != nil {
+			return nil //nolint:nilerr // the process is stopping
+		}
 	}
+	e.exportMetrics()
 	passes := task.Periodic(ctx, "rules")
 	for ctx.Err() == nil {
 		if e.current(ctx).lacksDatabase() && e.cfg.VulnDB != nil {
@@ -184,6 +194,9 @@ func (e *Engine) Drop(purged func(name string) bool) {
 // inputs returns the latest rules and database. UsesVulnDB reads every rule, so its result in last is reused.
 func (e *Engine) inputs(ctx context.Context, last *state) (*policy.Rules, *vulndb.Snapshot) {
 	rules := e.file.Current(ctx)
+	if e.file == nil {
+		rules = e.sharedRules()
+	}
 	usesDatabase := last.usesDatabase
 	if rules != last.rules {
 		usesDatabase = rules.UsesVulnDB()
@@ -196,8 +209,15 @@ func (e *Engine) inputs(ctx context.Context, last *state) (*policy.Rules, *vulnd
 
 func (s *state) lacksDatabase() bool { return s.database == nil && s.usesDatabase }
 
-// HasRules reports whether there is a rules file. It is false for a nil Engine.
-func (e *Engine) HasRules() bool { return e != nil && e.file != nil }
+// HasRules reports whether the gateway or the cluster has a rules file. It is false for a nil Engine.
+func (e *Engine) HasRules() bool { return e != nil && (e.file != nil || e.sharedRules() != nil) }
+
+func (e *Engine) sharedRules() *policy.Rules {
+	if e.cfg.Shared == nil {
+		return nil
+	}
+	return e.cfg.Shared()
+}
 
 // Applies reports whether any rule can apply to a module or, for a minimum age, to its requirements.
 // It is false for a nil Engine.
@@ -223,14 +243,17 @@ func (e *Engine) Status() *ringmodv1.RulesStatus {
 		return &ringmodv1.RulesStatus{}
 	}
 	s := e.current(context.Background())
-	var gaps string
+	var failure, gaps string
+	if e.file != nil {
+		failure = e.file.Failure()
+	}
 	if c := coverage.New(s.database.Gaps()...); c.GetPartial() {
 		gaps = coverage.Describe(c)
 	}
 	copyFailed := func() bool { return s.lacksDatabase() && e.loadFailed.Load() && !e.withoutDatabase() }
 	return &ringmodv1.RulesStatus{
 		Digest: s.rules.Digest(), Count: uint32(s.rules.Len()),
-		Error: e.file.Failure(), DatabaseMissing: s.lacksDatabase() && (e.cfg.VulnDB == nil || e.loadFailed.Load()),
+		Error: failure, DatabaseMissing: s.lacksDatabase() && (e.cfg.VulnDB == nil || e.loadFailed.Load()),
 		DatabaseGaps: gaps, RefusesZips: (e.lacksInitialSource(s) || copyFailed()) && s.rules.EnforcesVulns(),
 	}
 }

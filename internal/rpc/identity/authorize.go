@@ -79,6 +79,10 @@ var callers = map[string][]Role{
 
 	ringmodv1.GatewayService_CheckIn_FullMethodName: members,
 
+	ringmodv1.SettingsService_ApplySettings_FullMethodName: operators,
+	ringmodv1.SettingsService_GetSettings_FullMethodName:   operators,
+	ringmodv1.SettingsService_SyncSettings_FullMethodName:  nodes,
+
 	ringmodv1.BackupService_Backup_FullMethodName:  relays,
 	ringmodv1.BackupService_Restore_FullMethodName: relays,
 

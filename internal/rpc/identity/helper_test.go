@@ -180,6 +180,7 @@ func serve(t testing.TB, c *Credentials) (*grpc.Server, *memconn.Listener) {
 	ringmodv1.RegisterSourceServiceServer(server, ringmodv1.UnimplementedSourceServiceServer{})
 	ringmodv1.RegisterUsageServiceServer(server, ringmodv1.UnimplementedUsageServiceServer{})
 	ringmodv1.RegisterVulnDBServiceServer(server, ringmodv1.UnimplementedVulnDBServiceServer{})
+	ringmodv1.RegisterSettingsServiceServer(server, ringmodv1.UnimplementedSettingsServiceServer{})
 	ringmodv1.RegisterBackupServiceServer(server, ringmodv1.UnimplementedBackupServiceServer{})
 	ringmodv1.RegisterBundleServiceServer(server, ringmodv1.UnimplementedBundleServiceServer{})
 	ringmodv1.RegisterGatewayServiceServer(server, ringmodv1.UnimplementedGatewayServiceServer{})

@@ -36,6 +36,8 @@
 //
 // The table in authorize.go lists the roles that may call each method. Unlisted methods are
 // denied. A nil *Credentials disables encryption and authorization.
+//
+// A member remembers which generations of the cluster key it has retired, and refuses them even after a restart.
 package identity
 
 import (

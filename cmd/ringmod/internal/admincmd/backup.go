@@ -212,7 +212,11 @@ func (c *Client) Restore(ctx context.Context, name string, stdin io.Reader, forc
 		}
 		header, node, total.AddedPrivate = cmp.Or(header, part.GetHeader()), at.Addr.String(), cmp.Or(total.GetAddedPrivate(), r.GetAddedPrivate())
 		coverage.Merge(total.GetCoverage(), r.GetCoverage())
-		if part.GetVanity() != nil && !r.GetStoresVanity() {
+		total.RestoredSettings = total.GetRestoredSettings() || r.GetRestoredSettings()
+		total.StoresSettings = total.GetStoresSettings() || r.GetStoresSettings()
+		ignoredVanity := part.GetVanity() != nil && !r.GetStoresVanity()
+		ignoredSettings := part.GetSettings() != nil && !r.GetStoresSettings()
+		if ignoredVanity || ignoredSettings {
 			coverage.Merge(total.GetCoverage(), coverage.New(&ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, Member: c.Addr}))
 		}
 		total.StoresVanity, total.Conflicts = r.GetStoresVanity(), append(total.Conflicts, r.GetConflicts()...)
@@ -234,6 +238,9 @@ func (c *Client) Restore(ctx context.Context, name string, stdin io.Reader, forc
 	return cmp.Or(c.Print(total, func() {
 		fmt.Fprintf(c.Out, "Restored the state of cluster %s as of %s.\n", Sanitize(header.GetCluster()), header.GetTime().AsTime().Format(time.RFC3339))
 		fmt.Fprintln(c.Out, "If the cluster was rebuilt, repeat later purges. Later downloads are unknown, so 'ringmod uses' and 'vuln' are partial until 'ringmod forget --lost-downloads'.")
+		if total.GetRestoredSettings() {
+			fmt.Fprintln(c.Out, "The gateways' tokens and rules are those of the backup, so a token that was revoked since may work again. Run 'ringmod settings apply' with the current files.")
+		}
 		if added := total.GetAddedPrivate(); added != "" {
 			fmt.Fprintf(c.Out, "Add %s to --private on the nodes. Until then, they do not fetch those modules.\n", Sanitize(added))
 		}

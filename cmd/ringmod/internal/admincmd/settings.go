@@ -1,0 +1,184 @@
+package admincmd
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/config/reload"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/controlplane/settingsadmin"
+	"github.com/ringmod/ringmod/internal/policy"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// SettingsChange holds the flags of 'ringmod settings apply'.
+type SettingsChange struct {
+	AuthFile, RulesFile, URLs string // "" keeps the setting, and "off" removes it
+	Reason                    string
+	NewSigningKey, DryRun     bool
+}
+
+func (s SettingsChange) request(warnings io.Writer) (req *ringmodv1.ApplySettingsRequest, err error) {
+	if s.AuthFile+s.RulesFile+s.URLs == "" && !s.NewSigningKey {
+		return nil, errors.New("specify what to apply: --auth-file, --rules, --gateways or --new-signing-key")
+	}
+	req = &ringmodv1.ApplySettingsRequest{Reason: s.Reason, NewSigningKey: s.NewSigningKey, DryRun: s.DryRun}
+	if req.Tokens, err = readSetting(s.AuthFile, settingsadmin.MaxTokens); err != nil {
+		return nil, fmt.Errorf("--auth-file: %w", err)
+	}
+	for _, text := range access.Warnings([]byte(req.GetTokens())) {
+		fmt.Fprintf(warnings, "Warning: %s: %s\n", s.AuthFile, Sanitize(text))
+	}
+	if req.Rules, err = readSetting(s.RulesFile, policy.MaxFile); err != nil {
+		return nil, fmt.Errorf("--rules: %w", err)
+	}
+	if s.URLs == "off" {
+		req.Urls = new("")
+	} else if s.URLs != "" {
+		req.Urls = &s.URLs
+	}
+	return req, settingsadmin.Normalize(req)
+}
+
+func readSetting(file string, limit int64) (*string, error) {
+	switch file {
+	case "":
+		return nil, nil
+	case "off":
+		return new(""), nil
+	}
+	data, err := reload.Read(file, limit)
+	if err == nil && len(bytes.TrimSpace(data)) == 0 { // as from a CI secret that is not set
+		err = fmt.Errorf("%s is empty; to remove the setting, use 'off'", file)
+	}
+	return new(string(data)), err
+}
+
+// ApplySettings changes the gateways' shared settings. It fails unless every member uses them.
+func (c *Client) ApplySettings(ctx context.Context, change SettingsChange) error {
+	req, err := change.request(c.ErrOut)
+	if err != nil {
+		return settings.Usagef("%w", err)
+	}
+	r, err := Call(ctx, c, func(ctx context.Context, conn *Conn) (*ringmodv1.ApplySettingsResponse, error) {
+		return ringmodv1.NewSettingsServiceClient(conn).ApplySettings(ctx, req)
+	})
+	if err != nil {
+		return err
+	}
+	var failed []string
+	for _, m := range r.GetMembers() {
+		if m.GetResult() != ringmodv1.SettingsResult_SETTINGS_RESULT_CONFIRMED && m.GetResult() != ringmodv1.SettingsResult_SETTINGS_RESULT_INTENDED {
+			failed = append(failed, Sanitize(m.GetId()))
+		}
+	}
+	if change.DryRun {
+		err = incompleteSettings(failed)
+	} else if len(failed) > 0 {
+		err = fmt.Errorf("the settings are not confirmed by %s, where revoked tokens may still work; fix the cause and repeat the command", strings.Join(failed, ", "))
+	}
+	return cmp.Or(c.Print(r, func() { showApplied(c.Out, change, r) }), err)
+}
+
+func incompleteSettings(unreachable []string) error {
+	if len(unreachable) == 0 {
+		return nil
+	}
+	return fmt.Errorf("a later revision may exist, because these nodes did not respond: %s", Sanitize(strings.Join(unreachable, ", ")))
+}
+
+var settingsResults = map[ringmodv1.SettingsResult]string{
+	ringmodv1.SettingsResult_SETTINGS_RESULT_UNSPECIFIED: "NOT CONFIRMED: it gets the settings when it reaches a node that has them",
+	ringmodv1.SettingsResult_SETTINGS_RESULT_CONFIRMED:   "confirmed",
+	ringmodv1.SettingsResult_SETTINGS_RESULT_OLD_RELEASE: "OLDER RELEASE: upgrade it",
+	ringmodv1.SettingsResult_SETTINGS_RESULT_OWN_FILE:    "OWN FILE: remove its --auth-file or --rules, or set --own-settings",
+	ringmodv1.SettingsResult_SETTINGS_RESULT_INTENDED:    "keeps its own file (--own-settings)",
+	ringmodv1.SettingsResult_SETTINGS_RESULT_CONFLICT:    "CONFLICT: it has another change; see 'ringmod settings history'",
+	ringmodv1.SettingsResult_SETTINGS_RESULT_FAILED:      "FAILED:",
+}
+
+func showApplied(out io.Writer, change SettingsChange, r *ringmodv1.ApplySettingsResponse) {
+	for _, line := range r.GetChanges() {
+		fmt.Fprintln(out, Sanitize(line))
+	}
+	if change.NewSigningKey {
+		fmt.Fprintln(out, "signing key: a new one replaces all others, which invalidates all sign-in tokens")
+	}
+	switch {
+	case !r.GetChanged():
+		fmt.Fprintln(out, "The settings are unchanged.")
+	case change.DryRun:
+		fmt.Fprintf(out, "This would be revision %d. Nothing was changed.\n", r.GetNumber())
+	default:
+		fmt.Fprintf(out, "Stored revision %d.\n", r.GetNumber())
+	}
+	if change.DryRun {
+		return
+	}
+	table := newTable("MEMBER", "ROLE", "RESULT")
+	for _, m := range r.GetMembers() {
+		role := "node"
+		if m.GetGateway() {
+			role = "gateway"
+		}
+		table.Row(m.GetId(), role, strings.TrimSpace(settingsResults[m.GetResult()]+" "+m.GetError()))
+	}
+	fmt.Fprintln(out)
+	table.Print(out, "")
+}
+
+// ShowSettings prints a revision, which is the newest if number is 0, or else the history.
+func (c *Client) ShowSettings(ctx context.Context, number uint64, history bool) error {
+	r, err := Call(ctx, c, func(ctx context.Context, conn *Conn) (*ringmodv1.GetSettingsResponse, error) {
+		return ringmodv1.NewSettingsServiceClient(conn).GetSettings(ctx, &ringmodv1.GetSettingsRequest{Number: number})
+	})
+	if err != nil {
+		return err
+	}
+	return cmp.Or(c.Print(r, func() {
+		switch shown := r.GetRevision(); {
+		case shown == nil:
+			fmt.Fprintln(c.Out, "No shared settings were found. 'ringmod settings apply' sets them.")
+		case history:
+			showRevisions(c.Out, r.GetCurrent(), r.GetHistory()...)
+		default:
+			showRevisions(c.Out, r.GetCurrent(), shown)
+			showSetting(c.Out, "Tokens", shown.GetTokens())
+			showSetting(c.Out, "Rules", shown.GetRules())
+			showSetting(c.Out, "Gateways", strings.Join(shown.GetUrls(), "\n"))
+		}
+	}), incompleteSettings(r.GetUnreachable()))
+}
+
+func showRevisions(out io.Writer, current []uint64, all ...*ringmodv1.SettingsRevision) {
+	table := newTable("REVISION", "STATE", "APPLIED", "OPERATOR", "REASON")
+	for _, r := range all {
+		state := "current"
+		switch {
+		case !slices.Contains(current, r.GetId()):
+			state = "replaced"
+		case len(current) > 1:
+			state = "CONFLICT"
+		case r.GetRestored():
+			state = "restored"
+		}
+		table.Row(fmt.Sprint(r.GetNumber()), state, r.GetTime().AsTime().Format(time.RFC3339), cmp.Or(r.GetOperator(), "unknown"), r.GetReason())
+	}
+	table.Print(out, "")
+}
+
+func showSetting(out io.Writer, name, text string) {
+	fmt.Fprintf(out, "\n%s:\n", name)
+	for line := range strings.Lines(cmp.Or(text, "none")) {
+		indent := len(line) - len(strings.TrimLeft(line, " ")) // it matters in YAML
+		fmt.Fprintln(out, " ", line[:indent]+Sanitize(line))
+	}
+}

@@ -1,0 +1,81 @@
+package checkin
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/work"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	confirmTimeout = 3 * time.Second // together with the wait for a frozen node, within the command's default timeout
+	confirmPoll    = 50 * time.Millisecond
+)
+
+// Confirmation lists the members that have confirmed a change, and those that have not.
+type Confirmation struct {
+	Nodes, SilentNodes       []string
+	Gateways, SilentGateways []string
+	Runs                     []*ringmodv1.GatewayRun // of those gateways that check in
+}
+
+// Confirm waits for the gateways, and adds them to c. One has confirmed if has accepts its record on one of c.Nodes.
+func (r *Registry) Confirm(ctx context.Context, c *Confirmation, has func(*ringmodv1.GatewayRun) bool) {
+	limit := confirmTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)*3/4)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	confirmed := make(map[uint64]bool)
+	known := r.pull(context.WithoutCancel(ctx), []string{r.cfg.Peers.Self})
+	for more := true; more; more = len(c.SilentGateways) > 0 && work.Sleep(ctx, confirmPoll) == nil {
+		latest := r.pull(ctx, c.Nodes)
+		for _, m := range latest.GetMembers() {
+			for _, g := range m.GetReport().GetGatewayRuns() {
+				confirmed[g.GetBootId()] = confirmed[g.GetBootId()] || has(g)
+			}
+		}
+		if len(latest.GetMembers()) >= len(known.GetMembers()) {
+			known = latest
+		}
+		c.Gateways, c.SilentGateways = nil, nil
+		c.Runs = health.GatewaysWithCopies(known)
+		for _, g := range c.Runs {
+			if confirmed[g.GetBootId()] {
+				c.Gateways = append(c.Gateways, g.GetId())
+			} else {
+				c.SilentGateways = append(c.SilentGateways, g.GetId())
+			}
+		}
+	}
+	addSilent(c, known, confirmed)
+}
+
+// addSilent adds the members that cannot confirm a change, because they are unknown, too old or locked out.
+func addSilent(c *Confirmation, known *ringmodv1.StatusResponse, confirmed map[uint64]bool) {
+	if len(c.SilentNodes) == 0 && len(known.GetMembers()) == len(c.Nodes) {
+		known.View = &ringmodv1.View{} // marks the reports as those of all nodes
+	}
+	c.SilentNodes = append(health.UnmetSeeds(known), c.SilentNodes...)
+	for _, g := range health.Gateways(known) {
+		isNode := slices.Contains(c.Nodes, g.GetId()) || slices.Contains(c.SilentNodes, g.GetId())
+		if _, checksIn := confirmed[g.GetBootId()]; !checksIn && !isNode && g.GetAge().AsDuration() < health.GatewayDownAfter {
+			c.SilentGateways = append(c.SilentGateways, g.GetId())
+		}
+	}
+	for _, peer := range health.Rejections(known) {
+		if peer.GetRole() != ringmodv1.Role_ROLE_NODE && !slices.Contains(c.Gateways, peer.GetPeer()) {
+			c.SilentGateways = append(c.SilentGateways, peer.GetPeer())
+		}
+	}
+	c.SilentGateways = slices.Compact(slices.Sorted(slices.Values(c.SilentGateways)))
+}
+
+// Runs returns the gateways that any usable node expects to serve.
+func (r *Registry) Runs(ctx context.Context) []*ringmodv1.GatewayRun {
+	return health.GatewaysWithCopies(r.pullAll(ctx))
+}

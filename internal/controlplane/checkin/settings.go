@@ -1,0 +1,74 @@
+package checkin
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/controlplane/revisions"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// maxSummaryIDs bounds the lists in a gateway's summary.
+const maxSummaryIDs = 64
+
+// anyRunning reports whether a gateway that has checked in recently has matching settings.
+func (r *Registry) anyRunning(matches func(*ringmodv1.SettingsSummary) bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, known := range r.runs {
+		ended := known.record.GetStopped() || known.record.GetForgotten()
+		if !ended && time.Since(known.seen) < rareHeartbeat+heartbeat && matches(known.record.GetSettings()) {
+			return true
+		}
+	}
+	return false
+}
+
+// HasOldGateways reports whether a running gateway has a release without cluster settings.
+func (r *Registry) HasOldGateways() bool {
+	return r.anyRunning(func(s *ringmodv1.SettingsSummary) bool { return s == nil })
+}
+
+// nextSettings returns the update for the next response, or nil for a gateway of an older release.
+func (s *session) nextSettings() *ringmodv1.SettingsUpdate {
+	theirs := s.record.GetSettings()
+	if theirs == nil {
+		return nil
+	}
+	// The summary is not enough, because a gateway discards a revision that its own replaces.
+	update := s.cfg.Settings.Offer(slices.Concat(theirs.GetCurrent(), theirs.GetKeys(), s.offered), true)
+	s.offered = append(s.offered, revisions.IDs(update)...)
+	update.IssueTokens = !s.HasOldGateways()
+	hasSettings := func(g *ringmodv1.SettingsSummary) bool { return len(g.GetCurrent()) > 0 }
+	if len(s.cfg.Settings.History()) == 0 && s.anyRunning(hasSettings) { // the nodes have lost them
+		update.Complete = false
+	}
+	return update
+}
+
+// sendSettings responds until the gateway has been offered all settings.
+func (s *session) sendSettings() error {
+	s.newSettings = s.cfg.Settings.Changed()
+	for more := s.record.GetSettings() != nil; more; {
+		resp := &ringmodv1.CheckInResponse{}
+		if err := s.exchange(resp); err != nil {
+			return err
+		}
+		more = len(resp.GetSettings().GetRevisions()) > 0 && !resp.GetSettings().GetComplete()
+	}
+	return nil
+}
+
+// sanitize returns a bounded copy of a gateway's summary, which may be nil.
+func sanitize(s *ringmodv1.SettingsSummary) *ringmodv1.SettingsSummary {
+	if s == nil {
+		return nil
+	}
+	first := func(ids []uint64) []uint64 { return slices.Clone(ids[:min(len(ids), maxSummaryIDs)]) }
+	return &ringmodv1.SettingsSummary{
+		Current: first(s.GetCurrent()), Keys: first(s.GetKeys()), Number: min(s.GetNumber(), math.MaxUint32), Unknown: s.GetUnknown(),
+		OwnTokens: s.GetOwnTokens(), OwnRules: s.GetOwnRules(), Intended: s.GetIntended(), Error: wire.Line(s.GetError()),
+	}
+}

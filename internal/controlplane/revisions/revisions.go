@@ -1,0 +1,122 @@
+// Package revisions stores and replicates the cluster settings: the token file, rules and URLs that gateways share,
+// and the keys for sign-in tokens. It decides which revisions are in force, what applies while they conflict, and when a
+// member knows enough to serve. Package settingsadmin creates revisions. See docs/design/settings.md.
+package revisions
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/sliceutil"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	historyLength = 20   // revisions that a node keeps, unless more are in force
+	maxReplaced   = 1024 // IDs that a revision names
+)
+
+type revision = ringmodv1.SettingsRevision
+
+// History is a set of revisions, newest first. It is never modified.
+type History []*revision
+
+// with returns the union of h and more, without the replaced revisions after the first keep.
+func (h History) with(more []*revision, keep int) History {
+	all := slices.Clone(h)
+	for _, r := range more {
+		if !all.Has(r.GetId()) {
+			all = append(all, r)
+		}
+	}
+	slices.SortFunc(all, func(a, b *revision) int {
+		return cmp.Or(cmp.Compare(b.GetNumber(), a.GetNumber()), b.GetTime().AsTime().Compare(a.GetTime().AsTime()), cmp.Compare(b.GetId(), a.GetId()))
+	})
+	var kept History
+	for i, r := range all {
+		if i < keep || !all.Replaces(r.GetId()) {
+			kept = append(kept, r)
+		}
+	}
+	return kept
+}
+
+// IDs returns the IDs of the revisions.
+func (h History) IDs() []uint64 { return sliceutil.Map(h, (*revision).GetId) }
+
+// Has reports whether h contains a revision.
+func (h History) Has(id uint64) bool { return slices.Contains(h.IDs(), id) }
+
+// Replaces reports whether h contains a successor of a revision.
+func (h History) Replaces(id uint64) bool {
+	return slices.ContainsFunc(h, func(r *revision) bool { return slices.Contains(r.GetReplaces(), id) })
+}
+
+// Heads returns the revisions that no other replaces.
+func (h History) Heads() History { return h.with(nil, 0) }
+
+// Current returns the heads that differ in content. More than one is a conflict.
+func (h History) Current() (current History) {
+	for _, r := range h.Heads() {
+		if !slices.ContainsFunc(current, func(other *revision) bool { return SameContent(r, other) }) {
+			current = append(current, r)
+		}
+	}
+	return current
+}
+
+// IsRestored reports whether a revision in force came from a backup.
+func (h History) IsRestored() bool { return slices.ContainsFunc(h.Current(), (*revision).GetRestored) }
+
+// SameContent reports whether two revisions have the same effect.
+func SameContent(a, b *revision) bool {
+	return a.GetTokens() == b.GetTokens() && a.GetRules() == b.GetRules() && slices.Equal(a.GetUrls(), b.GetUrls())
+}
+
+// Effective returns the content in force, with the highest number.
+func (h History) Effective() *revision {
+	current := h.Current()
+	if len(current) == 0 {
+		return &revision{}
+	}
+	newest := current[0]
+	effective := &revision{Number: newest.GetNumber(), Urls: newest.GetUrls()}
+	var files []string
+	for _, r := range current { // the removal of a file never wins a conflict
+		effective.Rules = cmp.Or(effective.GetRules(), r.GetRules())
+		if r.GetTokens() != "" {
+			files = append(files, r.GetTokens())
+			effective.Tokens = r.GetTokens()
+		}
+	}
+	if len(files) > 1 {
+		effective.Tokens = access.Intersect(files...)
+	}
+	return effective
+}
+
+// Next returns a revision with the content in force, which replaces those of h and the lost ones.
+func (h History) Next(lost History) *revision {
+	next := h.Effective()
+	all := slices.Concat(h.Heads(), lost)
+	next.Replaces = all.IDs()
+	for i := range maxReplaced { // the nearest ancestors of each head come first
+		for _, r := range all {
+			if i < len(r.GetReplaces()) && !slices.Contains(next.GetReplaces(), r.GetReplaces()[i]) {
+				next.Replaces = append(next.Replaces, r.GetReplaces()[i])
+			}
+		}
+	}
+	next.Replaces = next.GetReplaces()[:min(len(next.GetReplaces()), maxReplaced)]
+	for _, r := range lost {
+		next.Number = max(next.GetNumber(), r.GetNumber())
+	}
+	next.Number++
+	next.Id = rand.Uint64()
+	next.Time = timestamppb.Now()
+	return next
+}

@@ -1,0 +1,48 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/controlplane/revisions"
+	"github.com/ringmod/ringmod/internal/controlplane/settingsadmin"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// newSettings returns the member's copy of the cluster settings. Its callbacks use components that are built later.
+func (b *base) newSettings() *revisions.Store {
+	cfg := revisions.Config{
+		Own:    &ringmodv1.SettingsSummary{},
+		IsNode: b.Node,
+		Nodes:  func() []string { return b.peers.UsableIDs() },
+		Seeded: !b.Node || len(b.Join) > 0,
+		Logger: b.log,
+	}
+	if b.Gateway {
+		cfg.Own = &ringmodv1.SettingsSummary{OwnTokens: b.AuthFile != "", OwnRules: b.RulesFile != "", Intended: b.OwnSettings}
+	}
+	exposesPrivate := b.hasPrivate() && b.AuthFile == ""
+	switch {
+	case !b.Node:
+		cfg.Unreachable = func() error { return cmp.Or(b.lockout.Refusal(), b.routing.Ready()) }
+	case cfg.Seeded && !exposesPrivate:
+		cfg.ServesAlone = func() bool { return !b.Membership.Seeks() && len(b.members.View().Current().Regions()) == 0 }
+	}
+	return revisions.New(cfg)
+}
+
+func (n *NodeRole) serveSettings(ctx context.Context, roster *catalog.Roster, newDisk bool) *revisions.Node {
+	stored := revisions.OpenNode(ctx, n.settings, revisions.NodeConfig{
+		Dir:            n.DataDir,
+		NewDisk:        newDisk,
+		Peers:          n.peers,
+		HasJoined:      func() bool { return n.Membership.Entry().State != ring.Joining },
+		HasOldGateways: n.registry.HasOldGateways,
+	})
+	service := &settingsadmin.Service{Self: n.ID, Node: stored, Gateways: n.registry, Missing: roster.Gaps, Logger: n.log}
+	ringmodv1.RegisterSettingsServiceServer(n.server.services, service)
+	n.run("settings", stored.Run)
+	return stored
+}

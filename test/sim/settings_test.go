@@ -1,0 +1,269 @@
+package sim
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/node/member/membertest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// settingsWorld has two regions with two nodes and a gateway each, and the edge g3. Its token file has the token
+// "kept" and those in valid.
+type settingsWorld struct {
+	*statusWorld
+
+	valid, revoked []string
+}
+
+func secretOf(name string) string { return name + "-0123456789abcdef" }
+
+func runSettingsWorld(t *testing.T, seed uint64, test func(*settingsWorld)) {
+	t.Helper()
+	runStatusWorld(t, seed, func(base *statusWorld) {
+		w := &settingsWorld{statusWorld: base, valid: strings.Fields("a b c d e f g h i j")}
+		w.options = func(m *machine, o *daemon.Options) {
+			if m.id == "g3" {
+				o.DiskCache = "64MiB"
+			}
+		}
+		w.addRegions(2, 2)
+		w.addMember("r2", ring.Gateway)
+		w.repair()
+		w.wantResponse(w.machines["g3"], 0, http.StatusOK)
+		w.settle()
+		test(w)
+	})
+}
+
+// revoke removes a token from the file, and returns it.
+func (w *settingsWorld) revoke() string {
+	name := w.valid[0]
+	w.valid, w.revoked = w.valid[1:], append(w.revoked, name)
+	return name
+}
+
+// prepare returns a function that applies the file, plus some more tokens, and returns the members that did not confirm.
+func (w *settingsWorld) prepare(at *machine, more ...string) func() []string {
+	var file string
+	for _, name := range slices.Concat([]string{"kept"}, more, w.valid) {
+		file += name + " " + secretOf(name) + " *\n"
+	}
+	client := ringmodv1.NewSettingsServiceClient(w.conn(at))
+	return func() (failed []string) {
+		r, err := client.ApplySettings(w.t.Context(), &ringmodv1.ApplySettingsRequest{Tokens: &file, Rules: new("")})
+		if err != nil {
+			w.t.Error(err)
+		}
+		for _, m := range r.GetMembers() {
+			if m.GetResult() != ringmodv1.SettingsResult_SETTINGS_RESULT_CONFIRMED {
+				failed = append(failed, m.GetId())
+			}
+		}
+		return failed
+	}
+}
+
+func (w *settingsWorld) apply(at *machine, unconfirmed string, more ...string) {
+	w.t.Helper()
+	if got := strings.Join(w.prepare(at, more...)(), " "); got != unconfirmed {
+		w.t.Fatalf("at %s: unconfirmed are %q, want %q", at.id, got, unconfirmed)
+	}
+}
+
+func (w *settingsWorld) wantToken(g *machine, name string, want int) {
+	w.t.Helper()
+	client := w.clients.client(g)
+	defer client.CloseIdleConnections()
+	if got, _, detail := w.requestAs(secretOf(name), g.host, client, http.MethodGet, file(0, 0, ".mod").String(), nil); got != want {
+		w.t.Fatalf("%s returned %d for token %s (%s), want %d", g.id, got, name, detail, want)
+	}
+}
+
+func (w *settingsWorld) wantEnforced(gateways ...*machine) {
+	w.t.Helper()
+	for _, g := range gateways {
+		for _, name := range append([]string{"unknown"}, w.revoked...) {
+			w.wantToken(g, name, http.StatusUnauthorized)
+		}
+		w.wantToken(g, "kept", http.StatusOK)
+	}
+}
+
+func (w *settingsWorld) wantReported(code string) {
+	w.t.Helper()
+	r, err := w.checkedStatus(w.anyOf(w.members(ring.Node)))
+	if !slices.ContainsFunc(r.GetHealth().GetReasons(), func(r *ringmodv1.HealthReason) bool { return r.GetCode() == code }) || isOK(r) {
+		w.t.Fatalf("got %v (%v), want %s", r.GetHealth(), err, code)
+	}
+}
+
+// settle applies the file, which all members must confirm and enforce immediately.
+func (w *settingsWorld) settle() {
+	w.t.Helper()
+	w.apply(w.anyOf(w.members(ring.Node)), "")
+	w.wantEnforced(w.gateways()...)
+	w.awaitOK()
+}
+
+func (w *settingsWorld) isolate(side ...*machine) {
+	rest := sliceutil.Filter(w.everyone(), func(m *machine) bool { return !slices.Contains(side, m) })
+	w.addCut(cut{from: side, to: rest, both: true, kind: membertest.All})
+	time.Sleep(time.Duration(w.rand.IntN(40)) * time.Second)
+}
+
+func (w *settingsWorld) reconnect() {
+	w.heal()
+	time.Sleep(repairTime)
+	w.wantEnforced(w.gateways()...)
+}
+
+func (w *settingsWorld) revokeOnBothSidesOfAPartition() {
+	w.isolate(append(w.nodes("r1"), w.machines["g1"])...)
+	first := w.revoke()
+	w.apply(w.anyOf(w.nodes("r1")), "g2 g3 n3 n4")
+	w.wantEnforced(w.machines["g1"])
+	w.revoke()
+	w.apply(w.anyOf(w.nodes("r2")), "g1 n1 n2", first)
+	w.reconnect()
+	w.wantReported("settings-conflict")
+}
+
+func (w *settingsWorld) revokeConcurrently() {
+	var commands sync.WaitGroup
+	var failed [2][]string
+	a, b := w.revoke(), w.revoke()
+	for i, apply := range []func() []string{w.prepare(w.machines["n1"], a), w.prepare(w.machines["n3"], b)} {
+		commands.Go(func() { failed[i] = apply() })
+	}
+	commands.Wait()
+	if len(failed[0]) == 0 || len(failed[1]) == 0 {
+		w.t.Fatalf("a command did not notice the other: %q", failed)
+	}
+	w.reconnect()
+	w.wantReported("settings-conflict")
+}
+
+func (w *settingsWorld) restartEdgeOffline() {
+	edge := w.machines["g3"]
+	time.Sleep(detectionTime)
+	w.isolate(edge)
+	w.stop(edge)
+	w.restart(edge)
+	w.wantEnforced(edge)
+	w.revoke()
+	w.apply(w.anyOf(w.members(ring.Node)), "g3")
+	w.reconnect()
+}
+
+func (w *settingsWorld) revokeAfterALongCut() {
+	w.isolate(w.machines["g1"])
+	time.Sleep(2*health.GatewayForgetAfter + time.Minute)
+	w.revoke()
+	w.apply(w.anyOf(w.members(ring.Node)), "g1")
+	w.reconnect()
+}
+
+func (w *settingsWorld) restartWithAnOutdatedNodeFirst() {
+	outdated := w.anyOf(w.nodes("r2"))
+	w.crash(outdated)
+	name := w.revoke()
+	w.apply(w.anyOf(w.nodes("r1")), outdated.id)
+	time.Sleep(time.Second)
+	for _, m := range w.everyone() {
+		if m != outdated {
+			w.crash(m)
+		}
+	}
+	w.restart(outdated)
+	w.restart(w.machines["g1"])
+	time.Sleep(detectionTime)
+	w.wantToken(w.machines["g1"], name, http.StatusUnauthorized)
+	w.wipe(w.machines["g2"])
+	w.reconnect()
+}
+
+func (w *settingsWorld) startEmptyGatewayNextToAnEmptyNode() {
+	n, g := w.machines["n4"], w.machines["g2"]
+	w.isolate(n, g)
+	for _, m := range []*machine{n, g} {
+		w.kill(m)
+		w.wipe(m)
+		w.restart(m)
+	}
+	time.Sleep(detectionTime)
+	w.wantToken(g, "unknown", http.StatusServiceUnavailable)
+	w.wantProbe(g, "/-/available", http.StatusServiceUnavailable)
+	w.reconnect()
+}
+
+func TestSeedsNeverBringBackARevokedToken(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 2, func(t *testing.T, seed uint64) {
+		t.Helper()
+		runSettingsWorld(t, seed, func(w *settingsWorld) {
+			events := []func(){
+				w.revokeOnBothSidesOfAPartition, w.revokeConcurrently, w.revokeAfterALongCut,
+				w.restartEdgeOffline, w.restartWithAnOutdatedNodeFirst, w.startEmptyGatewayNextToAnEmptyNode,
+			}
+			for _, i := range w.rand.Perm(len(events)) {
+				w.logEvent("event %d", i)
+				events[i]()
+				w.settle()
+			}
+		})
+	})
+}
+
+func TestRestoredSettingsAreReportedAndNeverReplaceLaterOnes(t *testing.T) {
+	t.Parallel()
+	runSettingsWorld(t, 1, func(w *settingsWorld) {
+		n1, g1, g2 := w.machines["n1"], w.machines["g1"], w.machines["g2"]
+		stream, err := ringmodv1.NewBackupServiceClient(w.conn(n1)).Backup(w.t.Context(), &ringmodv1.BackupRequest{})
+		w.must(err)
+		var parts []*ringmodv1.BackupResponse
+		for part, err := stream.Recv(); err == nil; part, err = stream.Recv() {
+			parts = append(parts, part)
+		}
+		restore := func(wantWarning bool) {
+			warned := false
+			for _, part := range parts {
+				r, err := ringmodv1.NewBackupServiceClient(w.conn(n1)).Restore(w.t.Context(), &ringmodv1.RestoreRequest{Part: part})
+				w.must(err)
+				warned = warned || r.GetRestoredSettings()
+			}
+			if time.Sleep(detectionTime); warned != wantWarning {
+				w.t.Fatalf("the restore warned: %t", warned)
+			}
+		}
+		w.revoke()
+		w.settle()
+		restore(false)
+		w.wantEnforced(w.gateways()...)
+
+		for _, m := range append(w.nodes(""), g2) {
+			w.kill(m)
+			w.wipe(m)
+		}
+		for _, m := range w.nodes("") {
+			w.restart(m)
+		}
+		time.Sleep(repairTime)
+		w.restart(g2)
+		w.wantToken(g2, "unknown", http.StatusServiceUnavailable)
+		w.wantReported("cluster-settings-differ")
+		restore(true)
+		w.wantEnforced(g1)
+		w.wantToken(g2, "kept", http.StatusOK)
+		w.wantReported("settings-restored")
+		w.settle()
+	})
+}
