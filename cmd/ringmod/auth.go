@@ -9,11 +9,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/goauth"
+	"github.com/ringmod/ringmod/internal/config/goenv"
+	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
 func authCommand() *cobra.Command {
-	helper := goauth.Helper{Getenv: os.Getenv, Accounts: goauth.AccountsDir()}
+	helper := goauth.Helper{Getenv: os.Getenv, Accounts: goauth.AccountsDir(), Netrc: netrc.Path()}
 	cmd := &cobra.Command{
 		Use:   "auth [URL]",
 		Short: "Provide a token to the go command (GOAUTH)",
@@ -21,11 +23,14 @@ func authCommand() *cobra.Command {
 
 The token comes from --token-file, RINGMOD_TOKEN, GitHub Actions or 'ringmod login', in
 that order. Tokens from the last two are renewed before they expire and after a 401. No
-browser is opened.
+browser is opened. A login also covers the other gateways that it listed.
 
 After a failed request, the go command runs this command again with the request's URL. The
-token is then printed only if that URL is below --gateway. The go command hides this
-command's errors; add --print-token to see them.`,
+token is then printed only if that URL is below one of these gateways. The go command hides
+this command's errors; add --print-token to see them.
+
+After a login, --print-token prints a new read-only token, and its lifetime on stderr.
+Tokens from the other sources are printed unchanged.`,
 		Example: "  export GOAUTH='ringmod auth --gateway https://go.example.com'\n" +
 			"  ringmod auth --gateway https://go.example.com --print-token",
 		Args: argCount(0, 1, settings.Usagef("specify the gateway with a flag: ringmod auth --gateway URL")),
@@ -34,6 +39,7 @@ command's errors; add --print-token to see them.`,
 			return err
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			helper.Notes = cmd.ErrOrStderr()
 			return helper.Run(cmd.Context(), args, cmd.InOrStdin(), cmd.OutOrStdout())
 		},
 	}
@@ -44,6 +50,9 @@ command's errors; add --print-token to see them.`,
 	flags.Var(settings.Path(&helper.TokenFile), "token-file", "`file` that contains the token, such as a projected Kubernetes service account token")
 	flags.Var(settings.Text(&helper.Token), "token", "`token` for the gateway; prefer RINGMOD_TOKEN, because other users can see command lines")
 	flags.BoolVar(&helper.PrintToken, "print-token", false, "print only the token, for RINGMOD_TOKEN or a netrc file")
+	flags.DurationVar(&helper.Lifetime, "lifetime", 0, "lifetime of a login's printed token (default: the longest that the operator allows)")
+	flags.BoolVar(&helper.AllGrants, "all-grants", false, "keep your publish and admin grants in a login's printed token")
+	flags.BoolVar(&helper.NetrcOnce, "netrc-once", false, "act as 'netrc' in GOAUTH, but without displacing a login after a failed request")
 	return cmd
 }
 
@@ -55,16 +64,25 @@ func loginCommand() *cobra.Command {
 		Long: `Sign in at the identity provider of the gateway at URL, and print the command that makes
 the go command use the account. Only you can read the stored credentials.
 
+The sign-in covers URL and the gateways that the operator has set for the cluster. To name
+several gateways of one cluster yourself, separate them with '|'.
+
 The command opens the browser that the environment variable BROWSER names, or else the
 default browser. On a machine without a browser, it prints a code to enter on another
 device.`,
-		Example: "  ringmod login https://go.example.com",
-		Args:    argCount(1, 1, settings.Usagef("specify one gateway: ringmod login https://go.example.com")),
+		Example: "  ringmod login https://go.example.com\n" +
+			"  ringmod login 'https://go.eu.example.com|https://go.us.example.com'",
+		Args: argCount(1, 1, settings.Usagef("specify one gateway: ringmod login https://go.example.com")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			login := goauth.Login{
 				Dir: goauth.AccountsDir(), Program: programForGo(), Device: device, Browser: goauth.SystemBrowser(cmd.Context(), os.Getenv),
-				Out: cmd.OutOrStdout(), Prompts: cmd.ErrOrStderr(),
+				Out: cmd.OutOrStdout(), Prompts: cmd.ErrOrStderr(), Getenv: os.Getenv, Netrc: netrc.Path(),
 			}
+			var err error
+			if login.GoEnv, err = goenv.Current(cmd.Context()); err != nil {
+				cmd.PrintErrf("warning: cannot run 'go env', so the printed command may not preserve your settings: %v\n", err)
+			}
+			login.DefaultProxy, _ = goenv.DefaultProxy(cmd.Context()) // without it, all entries are preserved
 			return login.SignIn(cmd.Context(), args[0])
 		},
 	}
@@ -92,7 +110,7 @@ func logoutCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "logout [URL]",
 		Short: "Delete the credentials that login has stored",
-		Long: `Delete your credentials for the gateway at URL, or for all gateways, and revoke them at the
+		Long: `Delete your credentials for the cluster at URL, or for all clusters, and revoke them at the
 identity provider if it supports that.`,
 		Example: "  ringmod logout https://go.example.com",
 		Args:    argCount(0, 1, settings.Usagef("specify one gateway, or none for all: ringmod logout https://go.example.com")),

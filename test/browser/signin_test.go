@@ -148,7 +148,7 @@ func TestPersonStaysSignedInAfterTheTokenExpires(t *testing.T) {
 	login := startProgram(t, g.Env, harness.Binary(t), "login", c.URL)
 	b.load("opening the provider", http.StatusOK, chromedp.Navigate(login.await(`^  (http\S+)$`)[1]))
 	b.follow("button", "Continue")
-	g.Env = append(g.Env, login.await(`go env -w '(GOAUTH=.*)'`)[1])
+	g.Env = append(g.Env, login.await(`go env -w .*'(GOAUTH=.*)'`)[1])
 	g.Must("mod", "download", download)
 
 	_, token, _ := harness.Run(t, g.Env, "auth", "--gateway", c.URL, "--print-token")

@@ -7,11 +7,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
 	"os"
-	"os/signal"
 	"path/filepath"
-	"syscall"
+	"slices"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/config/privatefile"
@@ -21,10 +21,8 @@ import (
 )
 
 const (
-	lockTimeout      = 30 * time.Second // longer than a renewal
+	lockTimeout      = time.Minute // longer than a renewal and an exchange
 	lockPollInterval = 20 * time.Millisecond
-	// discoveryTimeout limits the delay of a go command while the provider is down and the token is still valid.
-	discoveryTimeout = 2 * time.Second
 )
 
 // AccountsDir returns the directory of the user's credentials, or "" if the user has no home directory.
@@ -36,18 +34,56 @@ func AccountsDir() string {
 	return filepath.Join(dir, "ringmod", "accounts")
 }
 
-// account is a person's sign-in for one gateway. It keeps the provider, so that the gateway cannot redirect the refresh token.
+// account is a person's sign-in for one cluster. It keeps the provider and the URLs, so that no gateway can redirect
+// the credentials later. Release 0.6.0 uses it for Gateway alone, and drops the fields that it does not know.
 type account struct {
 	oidc.Client
 	oidc.Credentials
 
-	Gateway string `json:"gateway"`
-	// Renewed is the end of the last attempt to renew, and Failure is its error.
-	Renewed time.Time `json:"renewed,omitzero"`
-	Failure string    `json:"failure,omitempty"`
+	// Gateway is the first URL that the person typed, and names the file. Typed has their other URLs, and Listed the operator's.
+	Gateway string   `json:"gateway"`
+	Typed   []string `json:"typed,omitempty"`
+	Listed  []string `json:"listed,omitempty"`
+
+	// Token is the cluster's sign-in token. Without one, gateways get the ID token.
+	Token  string    `json:"sign_in_token,omitempty"`
+	Expiry time.Time `json:"sign_in_expiry,omitzero"`
+
+	// Renewed is the end of the last attempt to renew the ID token, and Failure is its error.
+	Renewed  time.Time `json:"renewed,omitzero"`
+	Failure  string    `json:"failure,omitempty"`
+	TimedOut bool      `json:"timed_out,omitempty"`
+	// Exchanged is the end of the last attempt to get Token, and Rejected is when a 401 was last handled.
+	Exchanged time.Time `json:"exchanged,omitzero"`
+	Rejected  time.Time `json:"rejected,omitzero"`
 }
 
+func (a *account) typed() []string { return append([]string{a.Gateway}, a.Typed...) }
+
+func (a *account) urls() []string { return append(a.typed(), a.Listed...) }
+
+func (a *account) covers(gateway string) bool { return slices.Contains(a.urls(), gateway) }
+
+// startingAt returns the account's URLs, with gateway first if it is one of them.
+func (a *account) startingAt(gateway string) []string {
+	if !a.covers(gateway) {
+		return a.urls()
+	}
+	return append([]string{gateway}, without(a.urls(), gateway)...)
+}
+
+// bearer returns the token for requests to gateways.
+func (a *account) bearer() string { return cmp.Or(a.Token, a.IDToken) }
+
+// remaining returns the time until the result of bearer expires.
 func (a *account) remaining() time.Duration {
+	if a.Token == "" {
+		return a.idRemaining()
+	}
+	return time.Until(a.Expiry)
+}
+
+func (a *account) idRemaining() time.Duration {
 	token, err := oidc.ParseUnverified(a.IDToken)
 	if err != nil {
 		return 0
@@ -55,36 +91,8 @@ func (a *account) remaining() time.Duration {
 	return time.Until(token.Expiry)
 }
 
-// needsRenewal is false just after an attempt, so that concurrent go commands share its result.
-func (a *account) needsRenewal(rejected bool) bool {
-	return a.RefreshToken != "" && (rejected || a.remaining() < renewBefore) && time.Since(a.Renewed).Abs() >= replaceEvery
-}
-
 func (a *account) provider(ctx context.Context) (*oidc.Provider, error) {
 	return oidc.NewVerifier(oidc.Config{}).Discover(ctx, a.Client)
-}
-
-func (a *account) renew(ctx context.Context) error {
-	timeout := requestTimeout
-	if a.remaining() > 0 {
-		timeout = discoveryTimeout
-	}
-	discovering, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	provider, err := a.provider(discovering)
-	if err != nil {
-		return err
-	}
-	// An interrupted request could use up the refresh token, and Ctrl-C in a go command also reaches this process.
-	held := make(chan os.Signal, 1)
-	signal.Notify(held, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	defer signal.Stop(held)
-	renewed, err := provider.Renew(context.WithoutCancel(ctx), a.Credentials)
-	a.RefreshToken = cmp.Or(renewed.RefreshToken, a.RefreshToken)
-	if err == nil {
-		a.Credentials = renewed
-	}
-	return err
 }
 
 // accountFile is the path of an account.
@@ -92,6 +100,36 @@ type accountFile string
 
 func fileFor(dir, gateway string) accountFile {
 	return accountFile(filepath.Join(dir, fmt.Sprintf("%.12x.json", sha256.Sum256([]byte(gateway)))))
+}
+
+func accountFiles(dir string) (files []accountFile, _ error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, entry := range entries {
+		if filepath.Ext(entry.Name()) == ".json" {
+			files = append(files, accountFile(filepath.Join(dir, entry.Name())))
+		}
+	}
+	return files, err
+}
+
+// findAccount returns the file of the account that covers gateway, or "".
+func findAccount(dir, gateway string) (accountFile, error) {
+	if dir == "" {
+		return "", nil
+	}
+	if file := fileFor(dir, gateway); file.exists() {
+		return file, nil
+	}
+	files, err := accountFiles(dir)
+	for _, file := range files {
+		if a, err := file.read(); err == nil && a.covers(gateway) {
+			return file, nil
+		}
+	}
+	return "", err
 }
 
 func (f accountFile) exists() bool {
@@ -140,35 +178,4 @@ func (f accountFile) locked(ctx context.Context, change func() error) error {
 			return cmp.Or(err, context.Cause(ctx))
 		}
 	}
-}
-
-// token returns the account's ID token, after renewing it if necessary. It also returns an error if the token has
-// expired anyway, or if the file cannot be updated.
-func (f accountFile) token(ctx context.Context, rejected bool) (string, error) {
-	a, err := f.read()
-	if err == nil && a.needsRenewal(rejected) {
-		err = f.locked(ctx, func() (err error) {
-			if a, err = f.read(); err != nil || !a.needsRenewal(rejected) {
-				return err
-			}
-			if err := f.write(a); err != nil { // do not use up the refresh token if its successor cannot be stored
-				return err
-			}
-			a.Failure = ""
-			if err := a.renew(ctx); err != nil {
-				a.Failure = err.Error()
-			}
-			a.Renewed = time.Now()
-			return f.write(a)
-		})
-	}
-	switch {
-	case a == nil:
-		return "", err
-	case a.remaining() > 0:
-		return a.IDToken, err
-	case err == nil:
-		err = errors.New(cmp.Or(a.Failure, "the provider has issued no newer token"))
-	}
-	return a.IDToken, fmt.Errorf("the sign-in has expired and was not renewed: %w; run 'ringmod login %s', or try again later if the provider is down", err, a.Gateway)
 }

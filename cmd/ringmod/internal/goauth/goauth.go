@@ -12,26 +12,42 @@ import (
 	"io"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-// Helper prints the credentials for one gateway.
+// Helper prints the credentials for one gateway or, after a login, for its cluster.
 type Helper struct {
 	gatewayclient.Flags
 
 	Audience   string
 	PrintToken bool
-	Getenv     func(string) string
-	Accounts   string // see AccountsDir
+	// Lifetime and AllGrants apply to a person's printed token.
+	Lifetime  time.Duration
+	AllGrants bool
+	NetrcOnce bool // see netrcOnceFlag
+
+	Getenv   func(string) string
+	Accounts string    // see AccountsDir
+	Netrc    string    // the file need not exist
+	Notes    io.Writer // gets the lifetime of a printed token
 }
 
 // Run writes the credentials to out. After a 4xx response from any host, the go command passes the
 // request's URL in args and the response's status line and headers in response.
 func (h *Helper) Run(ctx context.Context, args []string, response io.Reader, out io.Writer) error {
-	if h.Gateway == "" {
+	switch {
+	case h.Lifetime < 0:
+		return settings.Usagef("--lifetime must be positive, got %v", h.Lifetime)
+	case h.NetrcOnce && len(args) > 0:
+		return nil
+	case h.NetrcOnce:
+		return printNetrc(out, h.Netrc)
+	case h.Gateway == "":
 		return settings.Usagef("specify the gateway that receives the token: ringmod auth --gateway https://go.example.com")
 	}
 	gateway, err := h.URL()
@@ -41,59 +57,118 @@ func (h *Helper) Run(ctx context.Context, args []string, response io.Reader, out
 	if gateway.Scheme != "https" && !h.PrintToken {
 		return settings.Usagef("--gateway must be an https:// URL, because the go command sends credentials only over HTTPS")
 	}
-	origin := gateway.Scheme + "://" + gateway.Host
-	prefix := prefixOf(gateway)
-	urls, rejected := prefix, false
+	var failed failedRequest
 	if len(args) > 0 {
-		if !strings.HasPrefix(args[0]+"/", prefix+"/") {
-			return nil // the go command keeps the credentials that it has
-		}
-		rejected = isUnauthorized(response)
-		// Go 1.24 looks up only the exact URL and the bare host, which other services may share.
-		if prefix != origin && isPlainURL(args[0]) {
-			urls += "\n" + args[0]
-		}
+		failed = failedRequest{args[0], response}
 	}
-	token, err := h.token(ctx, prefix, cmp.Or(h.Audience, origin), rejected)
-	// The go command hides this command's errors, but shows the gateway's explanation of an expired token.
-	if err != nil && (token == "" || h.PrintToken) {
+	prefix := prefixOf(gateway)
+	job := actionsJob{
+		url: h.Getenv("ACTIONS_ID_TOKEN_REQUEST_URL"), secret: h.Getenv("ACTIONS_ID_TOKEN_REQUEST_TOKEN"),
+		audience: cmp.Or(h.Audience, gateway.Scheme+"://"+gateway.Host), temp: h.Getenv("RUNNER_TEMP"),
+	}
+	token, err := h.ReadToken()
+	hasToken, isJob := token != "" || err != nil, job.url != "" && job.secret != ""
+	switch {
+	case !hasToken && !isJob:
+		return h.runAccount(ctx, prefix, failed, out)
+	case !failed.concerns(prefix):
+		return nil // the go command keeps the credentials that it has
+	case !hasToken:
+		token, err = job.token(ctx, failed.isUnauthorized())
+	}
+	if err != nil {
 		return err
 	}
-	if strings.ContainsFunc(token, func(c rune) bool { return c <= ' ' || c == 0x7f }) {
-		return errors.New("the token contains a space or a control character: provide one token and nothing else")
+	return h.print(out, append([]string{prefix}, failed.exactURL(prefix)...), token)
+}
+
+// runAccount is Run for the credentials that 'ringmod login' has stored.
+func (h *Helper) runAccount(ctx context.Context, gateway string, failed failedRequest, out io.Writer) error {
+	file, err := findAccount(h.Accounts, gateway)
+	switch {
+	case file == "" && !failed.concerns(gateway):
+		return nil
+	case file == "":
+		return cmp.Or(err, errors.New("found no token: run 'ringmod login "+gateway+"'; in GitHub Actions, give the job the permission 'id-token: write'; "+
+			"in GitLab CI, declare RINGMOD_TOKEN under id_tokens; elsewhere, set RINGMOD_TOKEN or --token-file"))
+	}
+	a, err := file.read()
+	if err != nil {
+		return err
+	}
+	gateways := a.startingAt(gateway)
+	i := slices.IndexFunc(gateways, failed.concerns)
+	if i < 0 {
+		return nil
 	}
 	if h.PrintToken {
+		return h.printPersonal(ctx, file, gateway, out)
+	}
+	why := routine
+	if failed.isUnauthorized() {
+		why = rejection
+	}
+	// An expired token is sent too. The gateway accepts it while the provider is down, and otherwise
+	// explains it, whereas the go command hides this command's errors.
+	if a, err = file.current(ctx, gateways[i], why); a == nil {
+		return err
+	}
+	urls := slices.DeleteFunc(a.urls(), func(u string) bool { return !strings.HasPrefix(u, "https://") })
+	if why == rejection && a.remaining() <= 0 && isPlainURL(failed.url) {
+		if m, ok := netrcEntry(h.Netrc, failed.url); ok { // only for this request, because the entry may be obsolete
+			return errors.Join(h.print(out, urls, a.bearer()), printEntry(out, failed.url, m))
+		}
+	}
+	return h.print(out, append(urls, failed.exactURL(gateways[i])...), a.bearer())
+}
+
+func (h *Helper) print(out io.Writer, urls []string, token string) (err error) {
+	switch {
+	case !isWord(token):
+		err = errors.New("the token contains a space or a control character: provide one token and nothing else")
+	case h.PrintToken:
 		_, err = fmt.Fprintln(out, token)
-	} else {
-		_, err = fmt.Fprintf(out, "%s\n\nAuthorization: Bearer %s\n\n", urls, token)
+	default:
+		_, err = fmt.Fprintf(out, "%s\n\nAuthorization: Bearer %s\n\n", strings.Join(urls, "\n"), token)
 	}
 	return err
+}
+
+func isWord(text string) bool {
+	return text != "" && !strings.ContainsFunc(text, func(c rune) bool { return c <= ' ' || c == 0x7f })
 }
 
 func prefixOf(gateway *url.URL) string {
 	return gateway.Scheme + "://" + gateway.Host + strings.TrimRight(gateway.EscapedPath(), "/")
 }
 
-func (h *Helper) token(ctx context.Context, gateway, audience string, rejected bool) (string, error) {
-	if token, err := h.ReadToken(); token != "" || err != nil {
-		return token, err
-	}
-	job := actionsJob{
-		url: h.Getenv("ACTIONS_ID_TOKEN_REQUEST_URL"), secret: h.Getenv("ACTIONS_ID_TOKEN_REQUEST_TOKEN"),
-		audience: audience, temp: h.Getenv("RUNNER_TEMP"),
-	}
-	if job.url != "" && job.secret != "" {
-		return job.token(ctx, rejected)
-	}
-	if file := fileFor(h.Accounts, gateway); h.Accounts != "" && file.exists() {
-		return file.token(ctx, rejected)
-	}
-	return "", errors.New("found no token: run 'ringmod login " + gateway + "'; in GitHub Actions, give the job the permission 'id-token: write'; " +
-		"in GitLab CI, declare RINGMOD_TOKEN under id_tokens; elsewhere, set RINGMOD_TOKEN or --token-file")
+func isBelow(address, prefix string) bool { return strings.HasPrefix(address+"/", prefix+"/") }
+
+// failedRequest is the reason for which the go command runs the helper again. It is zero in the first run.
+type failedRequest struct {
+	url      string
+	response io.Reader
 }
 
-func isUnauthorized(response io.Reader) bool {
-	line, _ := bufio.NewReader(io.LimitReader(response, 256)).ReadString('\n')
+func (r failedRequest) concerns(gateway string) bool {
+	return r == failedRequest{} || isBelow(r.url, gateway)
+}
+
+// exactURL returns the request's URL if gateway has a path. Go 1.24 looks up only the exact URL and
+// the bare host, which other services may share.
+func (r failedRequest) exactURL(gateway string) []string {
+	if hasPath := strings.Count(gateway, "/") > 2; hasPath && isPlainURL(r.url) {
+		return []string{r.url}
+	}
+	return nil
+}
+
+// isUnauthorized consumes the response.
+func (r failedRequest) isUnauthorized() bool {
+	if r.response == nil {
+		return false
+	}
+	line, _ := bufio.NewReader(io.LimitReader(r.response, 256)).ReadString('\n')
 	status := strings.Fields(line)
 	return len(status) > 1 && status[1] == "401"
 }

@@ -3,19 +3,18 @@ package goauth
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"net/http"
 	"os"
-	"path/filepath"
+	"slices"
 	"strings"
+	"time"
+	"unicode"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
+	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -30,6 +29,12 @@ type Login struct {
 	Browser func(url string) error
 	// Out gets the result, and Prompts the instructions and warnings.
 	Out, Prompts io.Writer
+
+	// These describe the settings that SignIn preserves or warns about.
+	GoEnv        goenv.Settings
+	DefaultProxy string // the go command's default GOPROXY
+	Getenv       func(string) string
+	Netrc        string // the file need not exist
 }
 
 var errNoHome = errors.New("there is no directory for credentials: set HOME")
@@ -40,48 +45,106 @@ func gatewayURL(text string) (string, error) {
 		text = "https://" + text
 	}
 	u, err := gatewayclient.Flags{Gateway: text}.URL()
-	if err != nil || !oidc.IsSecure(u) || strings.ContainsAny(prefixOf(u), `'";`) {
-		return "", settings.Usagef("specify one https:// URL of the gateway, as in GOPROXY; the go command sends credentials only over HTTPS")
+	if err != nil || !oidc.IsSecure(u) || strings.ContainsFunc(prefixOf(u), isUnsafe) {
+		return "", settings.Usagef("specify the gateway's https:// URL, or several as 'NEAR|FAR'; the go command sends credentials only over HTTPS")
 	}
 	return prefixOf(u), nil
 }
 
-// SignIn gets and stores the credentials for a gateway.
+// isUnsafe reports whether c could end a word of GOAUTH or of a shell command. PowerShell also accepts typographic quotes.
+func isUnsafe(c rune) bool {
+	return c == ';' || !unicode.IsPrint(c) || unicode.Is(unicode.Quotation_Mark, c)
+}
+
+// gatewayURLs parses a list such as "near|far". Its result is not empty and has no duplicates.
+func gatewayURLs(list string) (gateways []string, _ error) {
+	for text := range strings.SplitSeq(list, "|") {
+		text = strings.TrimSpace(text)
+		if !(goenv.Entry{Text: text}).IsProxy() {
+			return nil, settings.Usagef("specify only gateways, without %q", text)
+		}
+		gateway, err := gatewayURL(text)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.Contains(gateways, gateway) {
+			gateways = append(gateways, gateway)
+		}
+	}
+	return gateways, nil
+}
+
+// SignIn gets and stores the credentials for a cluster. address is the URL of a gateway, or several separated by "|".
 func (l *Login) SignIn(ctx context.Context, address string) error {
-	gateway, err := gatewayURL(address)
+	typed, err := gatewayURLs(address)
 	if err != nil || l.Dir == "" {
 		return cmp.Or(err, errNoHome)
 	}
-	offer, err := requestClient(ctx, gateway, "")
+	gateway, client, err := firstOffer(ctx, typed)
 	if err != nil {
 		return err
 	}
-	a := &account{Client: offer.Client, Gateway: gateway}
+	a := &account{Client: client, Gateway: typed[0], Typed: typed[1:]}
 	provider, err := a.provider(ctx)
 	if err != nil {
 		return err
 	}
-	if a.Credentials, err = l.authenticate(ctx, provider); err != nil {
+	fmt.Fprintf(l.Prompts, "Signing in to the application %q at %s.\n", textfmt.Line(client.ID, maxMessage), client.Issuer)
+	if a.Credentials, err = l.authenticate(ctx, provider); errors.Is(err, oidc.ErrScope) {
+		fmt.Fprintln(l.Prompts, "The provider refused a scope. Trying again with fewer scopes.")
+		a.Credentials, err = l.authenticate(ctx, provider.WithoutOptionalScopes())
+	}
+	if err != nil {
 		return fmt.Errorf("sign-in failed: %w", err)
 	}
-	accepted, err := requestClient(ctx, gateway, a.IDToken)
+	accepted, err := a.present(ctx, gateway)
 	if err != nil {
 		return err
 	}
-	file := fileFor(l.Dir, gateway)
-	if err := file.locked(ctx, func() error { return file.write(a) }); err != nil {
+	if err := l.checkTyped(ctx, a, gateway); err != nil {
+		return err
+	}
+	l.addListed(a, accepted.Gateways)
+	if err := l.store(ctx, a); err != nil {
 		return fmt.Errorf("storing the credentials: %w", err)
 	}
 	if a.RefreshToken == "" {
 		fmt.Fprintf(l.Prompts, "The provider issued no refresh token, so this sign-in lasts only %s. Ask its operator to allow offline access.\n", textfmt.Duration(a.remaining()))
 	}
-	_, err = fmt.Fprintf(l.Out, "Signed in as %s. To use this account with the go command, run:\n\n  %s\n", textfmt.Line(accepted.Reader, maxMessage),
-		shell.Default().GoEnv("GOAUTH="+l.Program+" auth --gateway "+gateway+"; netrc"))
+	command := shell.Default().GoEnv(l.goSettings(a, address, accepted.Private)...)
+	_, err = fmt.Fprintf(l.Out, "Signed in as %s at %s.\nTo use this account with the go command, run:\n\n  %s\n",
+		textfmt.Line(accepted.Reader, maxMessage), strings.Join(a.urls(), ", "), command)
 	return err
 }
 
+// firstOffer returns the first of the gateways that offers a sign-in, and its client.
+func firstOffer(ctx context.Context, gateways []string) (_ string, _ oidc.Client, first error) {
+	for _, gateway := range gateways {
+		offer, err := requestClient(ctx, gateway, "")
+		if err == nil {
+			return gateway, offer.Client, nil
+		}
+		first = cmp.Or(first, err)
+	}
+	return "", oidc.Client{}, first
+}
+
+// present gets the account's first sign-in token, and fails unless gateway accepts that or the ID token.
+func (a *account) present(ctx context.Context, gateway string) (oidc.ClientResponse, error) {
+	result, exchangeErr := a.exchange(ctx, []string{gateway}, oidc.ExchangeRequest{}, gatewayTimeout)
+	a.Token, a.Expiry, a.Exchanged = result.Token, result.Expiry, time.Now()
+	accepted, err := requestClient(ctx, gateway, a.bearer())
+	if isRefusal(err) && a.Token != "" { // a load balancer may have chosen an older gateway
+		a.Token, a.Expiry = "", time.Time{}
+		accepted, err = requestClient(ctx, gateway, a.IDToken)
+	}
+	if err != nil && !wantsIDToken(exchangeErr) {
+		err = cmp.Or(exchangeErr, err)
+	}
+	return accepted, err
+}
+
 func (l *Login) authenticate(ctx context.Context, p *oidc.Provider) (oidc.Credentials, error) {
-	fmt.Fprintf(l.Prompts, "Signing in to the application %q at %s.\n", textfmt.Line(p.Client.ID, maxMessage), p.Client.Issuer)
 	if l.Device && !p.HasDeviceFlow() {
 		return oidc.Credentials{}, errors.New("the provider offers no device codes: omit --device")
 	}
@@ -93,42 +156,11 @@ func (l *Login) authenticate(ctx context.Context, p *oidc.Provider) (oidc.Creden
 		prompted = true
 		fmt.Fprintf(l.Prompts, "Open %s on any device, and enter the code %s\n", page, code)
 	})
-	if err != nil && !prompted && !l.Device { // the client may lack the grant
+	if err != nil && !prompted && !l.Device && !errors.Is(err, oidc.ErrScope) { // the client may lack the grant
 		fmt.Fprintf(l.Prompts, "Cannot use a device code: %v.\n", err)
 		return l.withBrowser(ctx, p)
 	}
 	return credentials, err
-}
-
-const maxMessage = 600 // bytes of a text from the gateway
-
-// requestClient returns the gateway's client. With a token, it fails unless the gateway accepts that.
-func requestClient(ctx context.Context, gateway, token string) (result oidc.ClientResponse, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*requestTimeout) // the gateway may have to fetch the provider's keys
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, gateway+oidc.ClientPath, nil)
-	if err != nil {
-		return result, err
-	}
-	if token != "" {
-		req.Header.Set("Authorization", "Bearer "+token)
-	}
-	req.Close = true
-	resp, err := httpclient.New(httpclient.Config{}).Do(req)
-	if err != nil {
-		return result, fmt.Errorf("cannot reach the gateway: %w", err)
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
-	switch {
-	case err != nil:
-		return result, fmt.Errorf("reading the gateway's response: %w", err)
-	case resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusNotFound:
-		return result, fmt.Errorf("%s returned %d: %s", gateway, resp.StatusCode, textfmt.Line(strings.TrimSpace(string(body)), maxMessage))
-	case json.Unmarshal(body, &result) != nil || result.ID == "":
-		return result, fmt.Errorf("%s offers no sign-in: check the URL; the gateway needs release 0.6.0 or later and a sign-in line in --auth-file", gateway)
-	}
-	return result, nil
 }
 
 // SignOut deletes and revokes the credentials for the given gateways, or for all if there are none.
@@ -147,25 +179,23 @@ func (l *Login) accountsOf(addresses []string) (files []accountFile, _ error) {
 	if l.Dir == "" {
 		return nil, errNoHome
 	}
-	for _, address := range addresses {
-		gateway, err := gatewayURL(address)
+	if len(addresses) == 0 {
+		return accountFiles(l.Dir)
+	}
+	gateways, err := gatewayURLs(strings.Join(addresses, "|"))
+	if err != nil {
+		return nil, err
+	}
+	for _, gateway := range gateways {
+		file, err := findAccount(l.Dir, gateway)
 		if err != nil {
 			return nil, err
 		}
-		if file := fileFor(l.Dir, gateway); file.exists() {
+		if file != "" && !slices.Contains(files, file) {
 			files = append(files, file)
 		}
 	}
-	entries, err := os.ReadDir(l.Dir)
-	if len(addresses) > 0 || errors.Is(err, fs.ErrNotExist) {
-		return files, nil
-	}
-	for _, entry := range entries {
-		if filepath.Ext(entry.Name()) == ".json" {
-			files = append(files, accountFile(filepath.Join(l.Dir, entry.Name())))
-		}
-	}
-	return files, err
+	return files, nil
 }
 
 func (l *Login) remove(ctx context.Context, file accountFile) error {
@@ -174,7 +204,7 @@ func (l *Login) remove(ctx context.Context, file accountFile) error {
 		return err
 	}
 	if err == nil {
-		fmt.Fprintf(l.Out, "Signed out of %s.\n", a.Gateway)
+		fmt.Fprintf(l.Out, "Signed out of %s.\n", strings.Join(a.urls(), ", "))
 		err = a.revoke(ctx)
 	}
 	if err != nil {

@@ -15,7 +15,8 @@ import (
 	"github.com/ringmod/ringmod/internal/oidc/oidctest"
 )
 
-// workstation has a browser in which each sign-in succeeds immediately. Its gateway refuses the subject "outsider".
+// workstation has a browser in which each sign-in succeeds immediately. Its gateway
+// issues no sign-in tokens, like release 0.6.0, and refuses the subject "outsider".
 type workstation struct {
 	Login
 
@@ -28,6 +29,10 @@ func newWorkstation(t *testing.T) *workstation {
 	t.Helper()
 	issuer := oidctest.Start(t)
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != oidc.ClientPath {
+			http.NotFound(w, r)
+			return
+		}
 		if token, err := oidc.ParseUnverified(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")); err == nil && token.Value("sub") == "outsider" {
 			w.WriteHeader(http.StatusForbidden)
 		}
@@ -42,7 +47,7 @@ func newWorkstation(t *testing.T) *workstation {
 		return resp.Body.Close()
 	}
 	return &workstation{t: t, issuer: issuer, gateway: gateway.URL, Login: Login{
-		Dir: t.TempDir() + "/accounts", Out: io.Discard, Prompts: io.Discard,
+		Dir: t.TempDir() + "/accounts", Out: io.Discard, Prompts: io.Discard, Getenv: func(string) string { return "" },
 		Browser: func(page string) error {
 			forged := httptest.NewRequest(http.MethodGet, page, nil).FormValue("redirect_uri") + "?state=other&code=other"
 			return errors.Join(visit(forged), visit(page))
@@ -60,10 +65,10 @@ func (w *workstation) signIn(lifetime time.Duration) {
 	w.issuer.SetPerson(oidctest.Claims{"sub": "renewed"})
 }
 
-// wantToken runs 'ringmod auth'. An empty subject means that it must fail.
+// wantToken runs 'ringmod auth --print-token'. An empty subject means that it must fail.
 func (w *workstation) wantToken(subject string) {
 	w.t.Helper()
-	helper := Helper{Accounts: w.Dir, PrintToken: true, Getenv: func(string) string { return "" }}
+	helper := Helper{Accounts: w.Dir, PrintToken: true, Getenv: w.Getenv, Notes: io.Discard}
 	helper.Gateway = w.gateway
 	var out strings.Builder
 	err := helper.Run(w.t.Context(), nil, nil, &out)
@@ -73,12 +78,39 @@ func (w *workstation) wantToken(subject string) {
 	}
 }
 
+// output returns what the go command gets, after a response with the given status if that is not empty.
+func (w *workstation) output(gateway, status string) string {
+	w.t.Helper()
+	var failed failedRequest
+	if status != "" {
+		failed = failedRequest{gateway + "/m/@v/list", strings.NewReader("HTTP/1.1 " + status + "\n\n")}
+	}
+	var out strings.Builder
+	if err := (&Helper{Accounts: w.Dir, Netrc: w.Netrc}).runAccount(w.t.Context(), gateway, failed, &out); err != nil {
+		w.t.Error(err)
+	}
+	return out.String()
+}
+
+func (w *workstation) bearer(gateway, status string) string {
+	w.t.Helper()
+	_, token, _ := strings.Cut(w.output(gateway, status), "Bearer ")
+	return strings.TrimSpace(token)
+}
+
+func (w *workstation) wantIDToken(gateway, status, subject string) {
+	w.t.Helper()
+	if token, err := oidc.ParseUnverified(w.bearer(gateway, status)); err != nil || token.Value("sub") != subject {
+		w.t.Errorf("got %v, %v; want the subject %q", token, err, subject)
+	}
+}
+
 func TestSignInWorksWithAndWithoutABrowserUntilSignOut(t *testing.T) {
 	t.Parallel()
 	w := newWorkstation(t)
 	for _, addresses := range [][]string{{w.gateway}, nil} {
 		w.signIn(time.Hour)
-		w.wantToken("first")
+		w.wantIDToken(w.gateway, "", "first")
 		if err := w.SignOut(t.Context(), addresses); err != nil || w.issuer.Grants() != 0 {
 			t.Errorf("signing out: %v, with %d valid grants", err, w.issuer.Grants())
 		}
@@ -94,7 +126,7 @@ func TestConcurrentCommandsShareOneRenewal(t *testing.T) {
 	before := w.issuer.Requests()
 	var commands sync.WaitGroup
 	for range 16 {
-		commands.Go(func() { w.wantToken("renewed") })
+		commands.Go(func() { w.wantIDToken(w.gateway, "", "renewed") })
 	}
 	commands.Wait()
 	if got := w.issuer.Requests() - before; got != 2 {
@@ -126,5 +158,5 @@ func TestRefusedSignInKeepsTheEarlierAccount(t *testing.T) {
 	if err := w.SignIn(t.Context(), w.gateway); err == nil {
 		t.Error("the sign-in succeeded")
 	}
-	w.wantToken("first")
+	w.wantIDToken(w.gateway, "", "first")
 }

@@ -21,11 +21,10 @@ func (s Shell) pick(sh, powerShell string) string {
 	return sh
 }
 
-// Quote wraps text in single quotes if it contains a space or a common shell metacharacter. It does
-// not escape quotes in text.
+// Quote wraps text in single quotes if it contains a space or a shell metacharacter.
 func (s Shell) Quote(text string) string {
-	if strings.ContainsAny(text, s.pick(" |*?[&;$", " |*?[&;$,(){}@#")) {
-		return "'" + text + "'"
+	if strings.ContainsAny(text, " \t\n|*?[&;$(){}<>'\"`"+s.pick(`\`, ",@#")) {
+		return "'" + strings.ReplaceAll(text, "'", s.pick(`'\''`, "''")) + "'"
 	}
 	return text
 }

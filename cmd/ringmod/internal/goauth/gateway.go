@@ -1,0 +1,122 @@
+package goauth
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
+	"github.com/ringmod/ringmod/internal/oidc"
+	"github.com/ringmod/ringmod/internal/textfmt"
+)
+
+const (
+	maxMessage     = 600                // bytes of a text from the gateway
+	gatewayTimeout = 2 * requestTimeout // the gateway may have to fetch the provider's keys
+)
+
+var (
+	errNoSignIn        = errors.New("offers no sign-in: check the URL; the gateway needs release 0.6.0 or later and a sign-in line in its token file")
+	errInvalidResponse = errors.New("returned an invalid response")
+)
+
+// statusError is a gateway's response other than 200.
+type statusError struct {
+	gateway, text string
+	status        int
+}
+
+func (e *statusError) Error() string {
+	return fmt.Sprintf("%s returned %d: %s", e.gateway, e.status, e.text)
+}
+
+func hasStatus(err error, statuses ...int) bool {
+	e, ok := errors.AsType[*statusError](err)
+	return ok && slices.Contains(statuses, e.status)
+}
+
+func isRefusal(err error) bool { return hasStatus(err, http.StatusUnauthorized, http.StatusForbidden) }
+
+// wantsIDToken reports whether an exchange failed because the gateway or its cluster is too old for sign-in tokens.
+func wantsIDToken(err error) bool {
+	return hasStatus(err, http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusNotImplemented)
+}
+
+// send decodes the JSON response to req into result. It follows no redirects.
+func send(gateway string, req *http.Request, result any) error {
+	req.Close = true
+	resp, err := httpclient.New(httpclient.Config{}).Do(req)
+	if err != nil {
+		return fmt.Errorf("cannot reach the gateway %s: %w", gateway, err)
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
+	switch {
+	case err != nil:
+		return fmt.Errorf("reading the response of %s: %w", gateway, err)
+	case resp.StatusCode != http.StatusOK:
+		return &statusError{gateway, textfmt.Line(strings.TrimSpace(string(body)), maxMessage), resp.StatusCode}
+	case json.Unmarshal(body, result) != nil:
+		return fmt.Errorf("%s %w", gateway, errInvalidResponse)
+	}
+	return nil
+}
+
+// requestClient returns the gateway's client. With a token, it fails unless the gateway accepts that.
+func requestClient(ctx context.Context, gateway, token string) (result oidc.ClientResponse, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, gatewayTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, gateway+oidc.ClientPath, nil)
+	if err != nil {
+		return result, err
+	}
+	if token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
+	}
+	err = send(gateway, req, &result)
+	lacksClient := err == nil && result.ID == ""
+	if lacksClient || hasStatus(err, http.StatusNotFound) || errors.Is(err, errInvalidResponse) {
+		err = fmt.Errorf("%s %w", gateway, errNoSignIn)
+	}
+	return result, err
+}
+
+// exchange trades the account's ID token for a sign-in token at the first gateway that can decide. The timeout is for each gateway.
+func (a *account) exchange(ctx context.Context, gateways []string, request oidc.ExchangeRequest, timeout time.Duration) (oidc.ExchangeResponse, error) {
+	request.IDToken, request.AccessToken = a.IDToken, a.AccessToken
+	var first error
+	for _, gateway := range gateways {
+		result, err := exchangeAt(ctx, gateway, request, timeout)
+		if err == nil || isRefusal(err) || wantsIDToken(err) {
+			return result, err
+		}
+		first = cmp.Or(first, err)
+	}
+	return oidc.ExchangeResponse{}, first
+}
+
+func exchangeAt(ctx context.Context, gateway string, request oidc.ExchangeRequest, timeout time.Duration) (result oidc.ExchangeResponse, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	body, err := json.Marshal(request)
+	if err != nil {
+		return result, err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, gateway+oidc.TokenPath, bytes.NewReader(body))
+	if err != nil {
+		return result, err
+	}
+	req.Header.Set("Content-Type", "application/json")
+	if err = send(gateway, req, &result); err == nil && !isWord(result.Token) {
+		err = fmt.Errorf("%s %w", gateway, errInvalidResponse)
+	}
+	return result, err
+}
