@@ -56,6 +56,9 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeError(w, r, err)
 		return
 	}
+	if digest := h.client.Policy.Status().GetDigest(); digest != "" {
+		w.Header().Set(RulesHeader, digest[:fingerprintLength])
+	}
 	write(w, r, http.StatusOK, body)
 }
 

@@ -31,6 +31,12 @@ const (
 	maxPrivate      = 16 << 10 // bytes of patterns per request
 )
 
+// RulesHeader has the start of the digest of a gateway's rules, with which clients compare gateways.
+const RulesHeader = "Ringmod-Rules"
+
+// fingerprintLength is short, because the whole digest would let any client search for the module names in the rules.
+const fingerprintLength = 4
+
 // Decisions returns this gateway's recent decisions on the modules that the viewer can read and
 // that match pattern, if it is not empty. A positive limit bounds their number.
 func (c *Client) Decisions(ctx context.Context, pattern string, limit int) *ringmodv1.ListDecisionsResponse {

@@ -58,7 +58,7 @@ func storing(paths ...string) inventoryFunc {
 }
 
 func config(inventory inventoryFunc) Config {
-	return Config{Inventory: inventory, VulnDB: func() bool { return true }, Site: page.NewSite(page.Config{Tokens: true, Base: func(*http.Request) string { return "/go" }})}
+	return Config{Inventory: inventory, VulnDB: func() bool { return true }, Site: page.NewSite(page.Config{Tokens: func(*http.Request) bool { return true }, Base: func(*http.Request) string { return "/go" }})}
 }
 
 func member() viewer.Viewer { return viewer.Viewer{Name: "ada", Read: []patterns.Set{{Include: "*"}}} }

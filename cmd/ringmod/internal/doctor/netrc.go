@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/goauth"
 	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/oidc"
@@ -32,6 +33,8 @@ func (c *checker) reportAuthFailure(ctx context.Context, g *gateway, resp *respo
 		c.report(Fail, "token", "ringmod login "+g.base().String()+"    # then run the command that it prints", "%s requires you to sign in", g)
 	case !sentLogin && c.http.HasCommands():
 		c.report(Fail, "GOAUTH", "", "%s requires a token, but GOAUTH provides none; to see why, run 'go mod download -x'", g)
+	case sentLogin && resp.status == 401 && c.Getenv("RINGMOD_TOKEN") != "" && c.http.HasCommands():
+		c.report(Fail, "token", c.Shell.Unset("RINGMOD_TOKEN"), "%s returned 401, and RINGMOD_TOKEN takes precedence over 'ringmod login': %s", g, resp.text())
 	case sentLogin && resp.status == 401 && (hasEntry(g.url.Host) || !c.http.HasCommands()): // otherwise the response says how to renew the token
 		c.report(Fail, "token", "", "%s rejected the token for %s in %s; ask its operators for a new one", g, g.url.Host, g.tokenSource)
 	case sentLogin:
@@ -62,6 +65,10 @@ func (c *checker) checkNetrc() {
 
 func (c *checker) reportTokens() {
 	for _, g := range c.gateways {
+		if base := g.base().String(); goauth.NetrcDisplaces(c.GoEnv["GOAUTH"], c.Netrc, base) {
+			c.report(Note, "netrc", "ringmod login "+base+"    # then run the command that it prints",
+				"for some requests to %s, the go command uses the entry in %s instead of 'ringmod auth'; remove the entry, or sign in again", g, c.Netrc)
+		}
 		if g.usable && g.tokenSource != "" {
 			c.report(OK, "token", "", "the gateway accepts the token in %s", g.tokenSource)
 		}

@@ -2,44 +2,49 @@ package doctor
 
 import (
 	"context"
-	"encoding/json"
-	"net/http"
 	"os"
 	"path/filepath"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 )
 
 // checkRules finds the first gateway with rules and reports the settings that bypass them.
 func (c *checker) checkRules(ctx context.Context) {
 	for _, g := range c.gateways {
-		if c.hasRules(ctx, g) {
+		if rules := c.rulesOf(ctx, g); rules.Present {
 			c.report(OK, "rules", "", "%s enforces rules; to check a project, run 'ringmod rules check .'", g)
-			c.proxyBypasses(ctx, g)
+			c.proxyBypasses(ctx, g, rules)
 			c.localBypasses()
 			return
 		}
 	}
 }
 
-func (c *checker) hasRules(ctx context.Context, g *gateway) bool {
-	if g == nil || !g.isRingmod || !g.usable {
-		return false
+func (c *checker) rulesOf(ctx context.Context, g *gateway) gatewayclient.Rules {
+	if !g.isRingmod || !g.usable {
+		return gatewayclient.Rules{}
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	var doc struct {
-		HasRules bool `json:"has_rules"`
+	resp, err := c.get(ctx, g.base(), gatewayclient.RulesRoute)
+	if err != nil {
+		return gatewayclient.Rules{}
 	}
-	resp, err := c.get(ctx, g.base(), "-/api/v1/rules/decisions?limit=1")
-	return err == nil && resp.status == http.StatusOK && json.Unmarshal(resp.body, &doc) == nil && doc.HasRules
+	return gatewayclient.ParseRules(resp.status, resp.header, resp.body)
 }
 
-func (c *checker) proxyBypasses(ctx context.Context, g *gateway) {
-	list := c.GoEnv["GOPROXY"]
-	if entries(list)[0] != g.entry {
-		c.report(Note, "rules", c.proxyCommand(g.Text), "the rules do not apply to modules that an earlier GOPROXY entry serves")
+func (c *checker) proxyBypasses(ctx context.Context, g *gateway, rules gatewayclient.Rules) {
+	for i := range g.index {
+		if earlier := c.gatewayAt(i); earlier == nil || earlier.usable { // a gateway that is down has its own finding
+			c.report(Note, "rules", c.proxyCommand(g.Text), "the rules do not apply to modules that an earlier GOPROXY entry serves")
+			break
+		}
 	}
-	for g.Sep == "|" && c.hasRules(ctx, c.gatewayAt(g.index+1)) {
+	for g.Sep == "|" && c.mayBeRingmod(g.index+1) {
 		g = c.gatewayAt(g.index + 1)
+		if warning := rules.Compare(g.String(), c.rulesOf(ctx, g)); warning != "" {
+			c.report(Note, "rules", "", "%s", warning)
+		}
 	}
 	if g.hasFallback && g.Sep == "|" {
 		c.report(Note, "rules", c.commaCommand(g), "with '|' in GOPROXY, the go command downloads refused versions from the next entry")

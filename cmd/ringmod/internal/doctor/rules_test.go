@@ -22,12 +22,19 @@ func TestSettingsThatBypassRulesAreReportedOnlyIfTheGatewayHasRules(t *testing.T
 		t.Fatal(err)
 	}
 	for _, hasRules := range []bool{false, true} {
-		mux := http.NewServeMux()
-		mux.HandleFunc("/-/api/v1/rules/decisions", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, `{"has_rules":%v}`, hasRules) })
-		mux.Handle("/-/age/7d/sumdb/", http.StripPrefix("/-/age/7d", fakeGateway("", "")))
-		mux.Handle("/", fakeGateway("", ""))
-		s := httptest.NewServer(mux)
-		t.Cleanup(s.Close)
+		start := func(hasRules bool, fingerprint string) *httptest.Server {
+			mux := http.NewServeMux()
+			mux.HandleFunc("/-/api/v1/rules/decisions", func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Ringmod-Rules", fingerprint)
+				fmt.Fprintf(w, `{"has_rules":%v}`, hasRules)
+			})
+			mux.Handle("/-/age/7d/sumdb/", http.StripPrefix("/-/age/7d", fakeGateway("", "")))
+			mux.Handle("/", fakeGateway("", ""))
+			s := httptest.NewServer(mux)
+			t.Cleanup(s.Close)
+			return s
+		}
+		s := start(hasRules, "aaaa")
 		for _, tt := range []struct {
 			env      map[string]string
 			bypasses int
@@ -37,6 +44,9 @@ func TestSettingsThatBypassRulesAreReportedOnlyIfTheGatewayHasRules(t *testing.T
 			{map[string]string{"GOPROXY": s.URL + "/-/age/7d|direct"}, 1},
 			{map[string]string{"GOPROXY": s.URL + "|" + s.URL + "/"}, 0},
 			{map[string]string{"GOPROXY": s.URL + "|" + s.URL + "/|direct"}, 1},
+			{map[string]string{"GOPROXY": s.URL + "|" + start(hasRules, "bbbb").URL}, 1},
+			{map[string]string{"GOPROXY": s.URL + "|" + start(hasRules, "").URL}, 1},
+			{map[string]string{"GOPROXY": s.URL + "|" + start(false, "").URL}, 1},
 			{map[string]string{"GOPROXY": "file:///modules," + s.URL}, 1},
 			{map[string]string{"GONOPROXY": "corp.example"}, 1},
 			{map[string]string{"GOMOD": filepath.Join(dir, "go.mod")}, 1},

@@ -77,7 +77,7 @@ func Connect(ctx context.Context, o Flags, warn func(format string, args ...any)
 	}
 	env, _ := goenv.Current(ctx)
 	for _, u := range proxyclient.URLs(env["GOPROXY"]) {
-		if strings.HasSuffix(u.Hostname(), ".golang.org") { // the public mirror, which may be unreachable
+		if isPublicMirror(u) { // it may be unreachable
 			continue
 		}
 		c := newClient(ctx, BaseURL(u), env)
@@ -90,6 +90,8 @@ func Connect(ctx context.Context, o Flags, warn func(format string, args ...any)
 	}
 	return nil, ErrNoGateway
 }
+
+func isPublicMirror(u *url.URL) bool { return strings.HasSuffix(u.Hostname(), ".golang.org") }
 
 // newClient returns a client with only the credentials that are configured for u's host and protected by TLS.
 func newClient(ctx context.Context, u *url.URL, env goenv.Settings) *Client {

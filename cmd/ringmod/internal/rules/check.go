@@ -147,6 +147,7 @@ func (c *Checker) askGateway(ctx context.Context, rules *policy.Rules, text stri
 	}
 	defer gateway.Close()
 	env, _ := goenv.Current(ctx)
+	c.warnOfFallbacks(ctx, env, gateway)
 	c.warnOfBypasses(env, gateway.URL(), versions)
 	patterns, direct := env.Private(), privacy.Patterns(env["GONOPROXY"])
 	public := slices.DeleteFunc(slices.Clone(versions), func(m module.Version) bool { return patterns.Match(m.Path) })

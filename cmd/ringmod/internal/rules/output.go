@@ -1,8 +1,10 @@
 package rules
 
 import (
+	"context"
 	"fmt"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -10,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -97,13 +100,44 @@ func (c *Checker) warnOfRulesFile(r *ringmodv1.CheckRulesResponse) {
 	}
 }
 
+// warnOfFallbacks warns about the entries next to a pipe in GOPROXY, unless they have the gateway's rules.
+func (c *Checker) warnOfFallbacks(ctx context.Context, env goenv.Settings, gateway *gatewayclient.Client) {
+	entries := goenv.Split(env["GOPROXY"])
+	for i, e := range entries {
+		isPiped := e.Sep == "|" || (i > 0 && entries[i-1].Sep == "|")
+		if !isPiped || e.Text == "off" {
+			continue
+		}
+		var rules gatewayclient.Rules
+		urls, mayBeGateway := proxyclient.URLs(e.Text), false
+		if len(urls) > 0 {
+			if nameOf(urls[0]) == nameOf(gateway.URL()) {
+				continue
+			}
+			rules, mayBeGateway = gatewayclient.RulesAt(ctx, urls[0], env)
+		}
+		if !mayBeGateway {
+			c.Warn("GOPROXY has '|' next to an entry that is not a gateway, from which the go command downloads refused versions; list it last, after ','")
+			return
+		}
+		if own := gateway.Rules(ctx); !own.Absent {
+			if warning := own.Compare(nameOf(urls[0]), rules); warning != "" {
+				c.Warn("%s", warning)
+			}
+		}
+	}
+}
+
+// nameOf returns the URL of the gateway in a GOPROXY entry, without credentials.
+func nameOf(entry *url.URL) string {
+	return entry.Scheme + "://" + entry.Host + strings.TrimRight(gatewayclient.BaseURL(entry).Path, "/")
+}
+
 // warnOfBypasses warns about settings with which the go command would not obey the gateway's rules.
 func (c *Checker) warnOfBypasses(env goenv.Settings, gateway *url.URL, versions []module.Version) {
 	list := env["GOPROXY"]
-	if strings.Contains(list, "|") {
-		c.Warn("GOPROXY contains '|', after which the go command downloads refused versions from the next entry; use ','")
-	}
-	if urls := proxyclient.URLs(list); list != "" && (len(urls) == 0 || urls[0].Host != gateway.Host) {
+	first, _, _ := strings.Cut(list, ",") // warnOfFallbacks checks the entries between pipes
+	if list != "" && !slices.ContainsFunc(proxyclient.URLs(first), func(u *url.URL) bool { return u.Host == gateway.Host }) {
 		c.Warn("GOPROXY does not start with %s, so builds on this machine can bypass its rules", gateway)
 	}
 	var direct []string
