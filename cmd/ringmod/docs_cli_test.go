@@ -95,7 +95,7 @@ func commandReference() string {
 
 // commandFlags returns the table rows for the flags of cmd. Those of a server are in settingsTable.
 func commandFlags(cmd *cobra.Command) []string {
-	if cmd.Flags().Lookup("config") != nil {
+	if cmd.Flags().Lookup("log-level") != nil {
 		return nil
 	}
 	var rows []string

@@ -19,7 +19,7 @@ var (
 	serverFlagGroups = []flagGroup{
 		{"", "upstream private http-addr data-dir disk-limit join cluster-key-file config"},
 		{"Private Module", "credentials private-upstream git-config vanity-host hook-secret-file"},
-		{"Client Access", "auth-file tls-cert tls-key public-url trusted-proxies web-ui"},
+		{"Client Access", "auth-file own-settings tls-cert tls-key public-url trusted-proxies web-ui"},
 		{"Supply Chain", "sumdb vulndb rules"},
 		{"Storage", "cache-dir disk-cache disk-cache-ephemeral archive archive-read-only archive-encryption archive-kms-key-id zip-memory"},
 		{"Upstream", "upstream-auth offline readahead host-rate host-requests host-limits contact"},
@@ -51,7 +51,7 @@ func useGroupedFlags(root *cobra.Command) {
 func flagSections(cmd *cobra.Command) string {
 	flags := cmd.Flags()
 	groups := []flagGroup{{}}
-	if flags.Lookup("config") != nil {
+	if flags.Lookup("log-level") != nil {
 		groups = serverFlagGroups
 	} else if flags.Lookup("peer-cert") != nil {
 		groups = clientFlagGroups

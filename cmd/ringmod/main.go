@@ -96,9 +96,9 @@ it across nodes.`,
 	root.CompletionOptions.HiddenDefaultCmd = true
 	useGroupedFlags(root)
 	root.SetFlagErrorFunc(flagError)
-	addGroup(root, "server", "Server Commands:", serveCommand(), nodeCommand(), gatewayCommand(), devCommand())
+	addGroup(root, "server", "Server Commands:", serveCommand(), nodeCommand(), gatewayCommand(), devCommand(), checkCommand())
 	addGroup(root, "cluster", "Cluster Commands:",
-		initCommand(), statusCommand(), drainCommand(), forgetCommand(), replicasCommand(), scrubCommand(), backupCommand(), restoreCommand(),
+		initCommand(), statusCommand(), settingsCommand(), drainCommand(), forgetCommand(), replicasCommand(), scrubCommand(), backupCommand(), restoreCommand(),
 		rotateCommand(), certsCommand())
 	addGroup(root, "module", "Module Commands:", explainCommand(), refreshCommand(), purgeCommand(), publishCommand(), auditCommand(), rulesCommand())
 	addGroup(root, "inventory", "Inventory Commands:", listCommand(), vulnCommand(), usesCommand())

@@ -48,6 +48,7 @@ func (o *options) bind(flags *pflag.FlagSet) {
 		flags.Var(settings.Path(&o.AuthFile), "auth-file", "token `file` that enables client authentication, with one 'name token patterns' entry per line; also configures OIDC and company sign-in")
 		flags.StringVar(&o.ZipMemory, "zip-memory", "", "`size` of the memory for frequently requested zips, such as 512MiB or 25%, or 'off' (default: an eighth of the container's or machine's memory, at most 1GiB)")
 		o.bindRules(flags)
+		flags.BoolVar(&o.OwnSettings, "own-settings", false, "declare that this gateway's --auth-file and --rules, or their absence, are meant to differ from those of the other gateways")
 		o.bindHooks(flags)
 		o.bindWebUI(flags)
 	}

@@ -1019,7 +1019,78 @@ spec:
         runbook: docs/guides/rules.md#operate-the-rules
         summary: The gateways enforce {{ $value }} different sets of rules
       expr: count by (cluster, namespace, release) (count by (cluster, namespace, release,
-        digest) (ringmod_rules_info{namespace="default",release="ringmod"})) > 1
+        digest) (ringmod_rules_info{namespace="default",release="ringmod"} unless on
+        (cluster, namespace, release, instance) ringmod_own_settings{namespace="default",release="ringmod"}))
+        > 1
+      for: 15m
+      labels:
+        severity: ticket
+    - alert: RingmodTokensDiffer
+      annotations:
+        cause: A change of the token file has not reached every gateway, so a revoked
+          token may still work.
+        cure: Compare the TOKENS column of `ringmod status`. Give all gateways the same
+          tokens, or set `--own-settings` on those that should differ.
+        runbook: docs/operate/monitoring.md#gateways-that-differ
+        summary: The gateways have different tokens; {{ $labels.instance }} has {{ $labels.digest
+          }}
+      expr: |
+        (ringmod_tokens_info{namespace="default",release="ringmod",digest!~"none|unknown"} unless on (cluster, namespace, release, instance) ringmod_own_settings{namespace="default",release="ringmod"})
+        and on (cluster, namespace, release) count by (cluster, namespace, release) (count by (cluster, namespace, release, digest) (
+          ringmod_tokens_info{namespace="default",release="ringmod",digest!~"none|unknown"} unless on (cluster, namespace, release, instance) ringmod_own_settings{namespace="default",release="ringmod"})) > 1
+      for: 15m
+      labels:
+        severity: ticket
+    - alert: RingmodGatewayOpen
+      annotations:
+        cause: The gateway has neither `--auth-file` nor tokens from the cluster settings.
+        cure: Stop it, or give it the tokens. If it should be open, set `--own-settings`.
+        runbook: docs/operate/monitoring.md#gateways-that-differ
+        summary: '{{ $labels.instance }} serves all modules without a token, unlike
+          other gateways'
+      expr: |
+        (ringmod_tokens_info{namespace="default",release="ringmod",digest="none"} unless on (cluster, namespace, release, instance) ringmod_own_settings{namespace="default",release="ringmod"})
+        and on (cluster, namespace, release) (ringmod_tokens_info{namespace="default",release="ringmod",digest!~"none|unknown"} unless on (cluster, namespace, release, instance) ringmod_own_settings{namespace="default",release="ringmod"})
+      for: 5m
+      labels:
+        severity: page
+    - alert: RingmodReloadFailed
+      annotations:
+        cause: A changed file is invalid or unreadable, so its previous content stays
+          in use.
+        cure: Run `ringmod status` for the error, and correct the file. No restart is
+          needed.
+        runbook: docs/operate/monitoring.md#files-that-fail-to-reload
+        summary: '{{ $labels.instance }} cannot reload the file for {{ $labels.file
+          }}'
+      expr: ringmod_reload_failed{namespace="default",release="ringmod"} > 0
+      for: 5m
+      labels:
+        severity: ticket
+    - alert: RingmodIssuerDown
+      annotations:
+        cause: The identity provider is down or unreachable, or its URL in the token
+          file is wrong.
+        cure: Run `ringmod status` for the error, and test the connection from the gateway.
+        runbook: docs/reference/health-codes.md#issuer-down
+        summary: '{{ $labels.instance }} cannot get the keys of {{ $labels.issuer }}'
+      expr: ringmod_issuer_down{namespace="default",release="ringmod"} > 0
+      for: 5m
+      labels:
+        severity: ticket
+    - alert: RingmodSettingsOutdated
+      annotations:
+        cause: A member lacks the current revision, two revisions conflict, or the settings
+          came from a backup.
+        cure: Run `ringmod status`, and then `ringmod settings apply` with the current
+          files.
+        runbook: docs/reference/health-codes.md#cluster-settings-differ
+        summary: The cluster settings may be outdated ({{ or $labels.instance $labels.reason
+          }})
+      expr: |
+        max by (cluster, namespace, release, instance) (ringmod_settings_revision{namespace="default",release="ringmod"} or ringmod_build_info{namespace="default",release="ringmod"} * 0)
+          < on (cluster, namespace, release) group_left max by (cluster, namespace, release) (ringmod_settings_revision{namespace="default",release="ringmod"})
+        or max by (cluster, namespace, release, reason) (ringmod_health{namespace="default",release="ringmod",reason=~"settings-(conflict|restored)|cluster-settings-differ"}) == 1
       for: 15m
       labels:
         severity: ticket
@@ -1043,7 +1114,7 @@ spec:
         runbook: docs/reference/health-codes.md#codes
         summary: The cluster has been degraded for an hour ({{ $labels.reason }})
       expr: |
-        max by (cluster, namespace, release, reason) (ringmod_health{namespace="default",release="ringmod",reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|upstream-queue|disk-read-only|credentials-rejected|certificate-.*|sumdb-(down|refused)"}) == 1
+        max by (cluster, namespace, release, reason) (ringmod_health{namespace="default",release="ringmod",reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|upstream-queue|disk-read-only|credentials-rejected|settings-(conflict|restored)|cluster-settings-differ|certificate-.*|sumdb-(down|refused)"}) == 1
       for: 1h
       labels:
         severity: ticket

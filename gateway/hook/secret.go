@@ -37,6 +37,9 @@ func OpenSecrets(file string, log *slog.Logger) (*Secrets, error) {
 	return &Secrets{f}, err
 }
 
+// AddTo makes m check the file.
+func (s *Secrets) AddTo(m *reload.Monitor) { m.Add("--hook-secret-file", s.file.Check) }
+
 func parseSecrets(data []byte, log *slog.Logger) (all [][]byte, err error) {
 	n, secrets := 0, 0
 	for line := range bytes.Lines(data) {

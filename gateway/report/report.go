@@ -49,6 +49,8 @@ type Config struct {
 	Keys func() *ringmodv1.KeyStatus
 	// Rules returns the state of the gateway's rules. It may be nil.
 	Rules func() *ringmodv1.RulesStatus
+	// Complete fills in the remaining fields of each report. It may be nil.
+	Complete func(*ringmodv1.GatewayReport)
 
 	View func() *ring.View
 	// Nodes is used to send reports. It is nil if the local node calls Reporter.Now instead.
@@ -92,6 +94,9 @@ func (r *Reporter) Now() *ringmodv1.GatewayReport {
 		report.Keys = r.cfg.Keys()
 	}
 	report.Rules = r.rules()
+	if r.cfg.Complete != nil {
+		r.cfg.Complete(report)
+	}
 	return report
 }
 

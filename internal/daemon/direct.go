@@ -34,6 +34,7 @@ func (b *base) openDirect(disk Disk, later *lateComponents) (*direct.Direct, err
 	if err != nil {
 		return nil, err
 	}
+	creds.AddTo(&b.files)
 	var lastPurge atomic.Pointer[time.Time] // purges are rare, so each invalidates all listings
 	lastPurge.Store(&time.Time{})
 	b.drops = append(b.drops, func(func(string) bool) { lastPurge.Store(new(time.Now())) })

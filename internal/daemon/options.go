@@ -84,6 +84,7 @@ type Options struct {
 	VanityHosts        []string
 	AuthFile           string
 	RulesFile          string
+	OwnSettings        bool // the tokens and rules are meant to differ from those of other gateways
 	HookSecretFile     string
 	CacheDir           string // where a gateway without a node saves the cluster state; "" saves nothing
 	ZipMemory          string // a size, a percentage or "off"; "" selects the default

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/report"
-	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/controlplane/checkin"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -123,7 +123,9 @@ func (b *base) certificates() []*ringmodv1.CertificateStatus {
 }
 
 // reportGateway makes the gateway's state visible in 'ringmod status'.
-func (b *base) reportGateway(about *ringmodv1.GatewayReport, front *gateway.Gateway, nodes *nodeClient, rules *engine.Engine) *report.Reporter {
+func (b *base) reportGateway(
+	about *ringmodv1.GatewayReport, front *gateway.Gateway, nodes *nodeClient, rules *engine.Engine, tokens *access.List,
+) *report.Reporter {
 	reporter := report.New(report.Config{
 		About:        about,
 		Tally:        front.Tally,
@@ -133,11 +135,11 @@ func (b *base) reportGateway(about *ringmodv1.GatewayReport, front *gateway.Gate
 		View:         b.members.View,
 		Rules:        rules.Status,
 		Nodes:        withDiskCache(nodes),
+		Complete: func(r *ringmodv1.GatewayReport) {
+			r.Settings, r.Tokens, r.ReloadFailures = b.settings.Summary(), tokens.Status(), b.reloadFailures()
+		},
 	})
-	b.Metrics.MustRegister(promutil.Live(func(emit promutil.Emit) {
-		digest := health.RulesLabel(&ringmodv1.GatewayReport{Rules: rules.Status()})
-		emit("ringmod_rules_info", "Always 1 on a gateway. The digest label identifies its rules, or is none.", 1, "digest", digest)
-	}))
+	b.Metrics.MustRegister(promutil.Live(func(emit promutil.Emit) { collectGatewayMetrics(emit, reporter.Now()) }))
 	b.run("gateway-report", reporter.Run)
 	return reporter
 }

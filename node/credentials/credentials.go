@@ -118,6 +118,12 @@ func Open(cfg Config) (_ *Credentials, err error) {
 	return c, err
 }
 
+// AddTo makes m check the files.
+func (c *Credentials) AddTo(m *reload.Monitor) {
+	m.Add("--credentials", c.entries.Check)
+	m.Add("--git-config", c.git.Check)
+}
+
 // For returns the most specific entry that matches the module path, if the module is private.
 func (c *Credentials) For(ctx context.Context, path string) (Entry, bool) {
 	if c == nil || !privacy.Patterns(c.private).Match(path) {

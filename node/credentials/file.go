@@ -15,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/config/pemfile"
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/config/yamlfile"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -33,7 +34,7 @@ const (
 type reader struct {
 	file, private string
 	log           *slog.Logger
-	warned        map[string]bool // world-readable secret files that were already logged
+	warned        map[string]bool // world-readable secret files and suspicious values that were already logged
 
 	inline bool // the pattern file contains an inline secret
 }
@@ -227,26 +228,48 @@ func (r *reader) secret(name string, value *yaml.Node) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	subject := "the " + name
+	subject, keyAdvice := "the "+name, "to read it from a file, use file:PATH"
 	if file, ok := strings.CutPrefix(text, "file:"); ok {
 		if text, file, err = r.secretFile(name, file, value); err != nil {
 			return "", err
 		}
 		subject += " in " + file
+		keyAdvice = "copy the unencrypted key again, from its BEGIN line to its END line"
 	} else if p := looksLikeReference[name]; p != nil && p.MatchString(text) {
 		return "", lineError(value, "a "+name+" that starts with /, ~/ or $ looks like a path or variable: use file:PATH; if this is the actual "+name+", store it in a file")
 	} else {
 		r.inline = r.inline || name != "known-hosts"
+		r.warnIfPath(name, value)
 	}
-	text, problem := normalizeSecret(name, text)
+	text, problem := normalizeSecret(name, text, keyAdvice)
 	if problem != "" {
 		return "", lineError(value, subject+problem)
 	}
 	return text, nil
 }
 
+// mayBePath matches relative and Windows paths, misspellings of "file:", and common file extensions.
+var mayBePath = regexp.MustCompile(`(?i)^(@?\.\.?[/\\]|@~?/|[a-z]:[/\\]|file[:=])|\.(token|txt|secret|key|pat)$`)
+
+// warnIfPath logs once if an inline value seems to lack "file:". That is not an error, because it may be the real secret.
+func (r *reader) warnIfPath(name string, value *yaml.Node) {
+	isPath := false
+	switch name {
+	case "known-hosts":
+		isPath = len(strings.Fields(value.Value)) == 1
+	case "password", "token":
+		info, err := os.Stat(filepath.Join(filepath.Dir(r.file), value.Value))
+		isFile := err == nil && info.Mode().IsRegular()
+		isPath = isFile || mayBePath.MatchString(value.Value)
+	}
+	if key := name + ": " + value.Value; isPath && !r.warned[key] {
+		r.warned[key] = true
+		r.log.Warn("value looks like a path, but is used literally: to read the file, use file:PATH", "file", r.file, "line", value.Line, "key", name)
+	}
+}
+
 // normalizeSecret returns a secret in the form that git and ssh accept, or why it is invalid.
-func normalizeSecret(name, text string) (secret, problem string) {
+func normalizeSecret(name, text, keyAdvice string) (secret, problem string) {
 	switch name {
 	case "password", "token":
 		if strings.ContainsFunc(text, isInvalidChar) {
@@ -254,7 +277,10 @@ func normalizeSecret(name, text string) (secret, problem string) {
 		}
 	case "github-app-key":
 		if _, err := githubapp.ParseKey(text); err != nil {
-			return "", " is not an RSA private key in PEM format; to read it from a file, use file:PATH"
+			text = string(pemfile.PrivateKey([]byte(text)))
+			if _, err := githubapp.ParseKey(text); err != nil {
+				return "", " is not an RSA private key in PEM format; " + keyAdvice
+			}
 		}
 	case "ssh-key":
 		for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
@@ -262,7 +288,10 @@ func normalizeSecret(name, text string) (secret, problem string) {
 				return string(pem.EncodeToMemory(block)), ""
 			}
 		}
-		return "", " is not a PEM private key; to read it from a file, use file:PATH"
+		if key := pemfile.PrivateKey([]byte(text)); key != nil {
+			return string(key), ""
+		}
+		return "", " is not a PEM private key; " + keyAdvice
 	}
 	return text, ""
 }

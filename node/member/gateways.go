@@ -22,7 +22,8 @@ import (
 const (
 	gatewayReportTTL = time.Minute
 	maxGateways      = 1024
-	maxCertificates  = 8 // maximum number of certificates, and of gossip keys, kept from one gateway report
+	maxCertificates  = 8  // maximum number of certificates, and of gossip keys, kept from one gateway report
+	maxListed        = 64 // likewise for revisions, signing keys, issuers and files
 )
 
 type gatewayReports struct {
@@ -62,6 +63,13 @@ func (g *gatewayReports) add(r *ringmodv1.GatewayReport) bool {
 	if rules := r.GetRules(); rules != nil {
 		rules.Digest, rules.Error = wire.Line(rules.GetDigest()), wire.Line(rules.GetError())
 	}
+	if tokens := r.GetTokens(); tokens != nil {
+		tokens.Digest, tokens.Error, tokens.Issuers = wire.Line(tokens.GetDigest()), wire.Line(tokens.GetError()), sanitizeFailures(tokens.GetIssuers())
+	}
+	if s := r.GetSettings(); s != nil {
+		s.Current, s.Keys, s.Error = truncateList(s.GetCurrent()), truncateList(s.GetKeys()), wire.Line(s.GetError())
+	}
+	r.ReloadFailures = sanitizeFailures(r.GetReloadFailures())
 	if disk := r.GetDiskCache(); disk != nil {
 		disk.Error = wire.Line(disk.GetError())
 	}
@@ -84,6 +92,16 @@ func (g *gatewayReports) add(r *ringmodv1.GatewayReport) bool {
 	}
 	g.all[key] = receivedReport{r, time.Now()}
 	return true
+}
+
+// truncateList returns a copy, so that the rest of a long list can be freed.
+func truncateList[T any](list []T) []T { return slices.Clone(list[:min(len(list), maxListed)]) }
+
+func sanitizeFailures(list []*ringmodv1.LoadFailure) (clean []*ringmodv1.LoadFailure) {
+	for _, f := range truncateList(list) {
+		clean = append(clean, &ringmodv1.LoadFailure{Name: wire.Line(f.GetName()), Error: wire.Line(f.GetError())})
+	}
+	return clean
 }
 
 // expire deletes reports older than gatewayReportTTL. The caller must hold mu.

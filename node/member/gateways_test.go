@@ -2,12 +2,14 @@ package member
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -61,4 +63,21 @@ func TestMemberKeepsALimitedNumberOfValidGatewayReportsForAMinute(t *testing.T) 
 			t.Errorf("at the limit, known gateway: %v, new gateway: %v", one, more)
 		}
 	})
+}
+
+func TestRelayedTokensSettingsAndFailuresAreBoundedAndPrintable(t *testing.T) {
+	t.Parallel()
+	report := func(text string, count int) *ringmodv1.GatewayReport {
+		failures := slices.Repeat([]*ringmodv1.LoadFailure{{Name: text, Error: text}}, count)
+		return &ringmodv1.GatewayReport{
+			Tokens:         &ringmodv1.TokensStatus{Digest: text, Error: text, Issuers: failures},
+			Settings:       &ringmodv1.SettingsSummary{Error: text, Current: make([]uint64, count), Keys: make([]uint64, count), Intended: true},
+			ReloadFailures: failures,
+		}
+	}
+	var reports gatewayReports
+	reports.add(report("two\nlines", maxListed+1))
+	if got, want := reports.all[gatewayKey{}].report, report("two lines", maxListed); !proto.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
 }

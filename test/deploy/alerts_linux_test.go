@@ -141,6 +141,89 @@ func TestAlertFiresWhenGatewaysHaveDifferentModuleRules(t *testing.T) {
 	w.fires("RingmodRulesDiffer", "severity", "ticket")
 }
 
+// accessSeries have data only in TestAlertsNameTheGatewayFileOrIssuer.
+var accessSeries = []string{`ringmod_tokens_info{digest!~"none|unknown"}`, "ringmod_own_settings", "ringmod_reload_failed", "ringmod_issuer_down"}
+
+func TestAlertsNameTheGatewayFileOrIssuer(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	fake, dir, issuer := upstreamtest.New(t), t.TempDir(), httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(issuer.Close)
+	write := func(file, text string) string {
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return file
+	}
+	cert, key := systest.Certificate(t)
+	files := map[string]string{
+		"--auth-file":        systest.TokenFile(t),
+		"--tls-cert":         cert,
+		"--rules":            write(filepath.Join(dir, "rules"), "rules: [{modules: example.com/old, deny: Unmaintained.}]"),
+		"--hook-secret-file": write(filepath.Join(dir, "hooks"), "0123456789abcdef"),
+		"--credentials":      write(filepath.Join(dir, "credentials"), "git.example.com: {token: first}"),
+		"--git-config":       write(filepath.Join(dir, "git"), "[http]\n"),
+		"NETRC":              write(filepath.Join(dir, "netrc"), ""),
+	}
+	flags := func(names ...string) (all []string) {
+		for _, name := range names {
+			all = append(all, name, files[name])
+		}
+		return all
+	}
+	people := write(filepath.Join(dir, "people"), fmt.Sprintf("sign-in oidc:%s client=ringmod\ndev oidc:%[1]s * group=dev\n", issuer.URL))
+	c := harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", "off", "--private", "git.example.com")
+	node := c.StartNode(harness.Spec{Name: "n1", Env: []string{"NETRC=" + files["NETRC"]}, Flags: flags("--credentials", "--git-config")})
+	c.StartGateway(harness.Spec{Name: "static", Flags: flags("--auth-file")})
+	c.StartGateway(harness.Spec{Name: "people", Flags: []string{"--auth-file", people}})
+	c.StartGateway(harness.Spec{Name: "open"})
+	c.StartGateway(harness.Spec{Name: "own", Flags: append(flags("--rules", "--hook-secret-file", "--tls-cert"), "--tls-key", key, "--own-settings")})
+	for _, file := range files {
+		if err := os.Remove(file); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w := watch(t, c, nil, fake)
+	w.fires("RingmodTokensDiffer", "instance", "people")
+	w.fires("RingmodGatewayOpen", "instance", "open")
+	w.fires("RingmodIssuerDown", "issuer", issuer.URL)
+	for flag, file := range files {
+		w.fires("RingmodReloadFailed", "file", flag)
+		w.Eventually("the status to name "+file, func() error {
+			if _, out := node.Command(t.Context(), "status"); !strings.Contains(out, file) {
+				return errors.New(out)
+			}
+			return nil
+		})
+	}
+	for _, series := range accessSeries {
+		w.awaitData("an alert rule", series)
+	}
+	if got, err := w.Query(`ALERTS{alertname="RingmodRulesDiffer"} or ALERTS{alertname="RingmodGatewayOpen",instance!="open"}`); err != nil || len(got) > 0 {
+		t.Errorf("alerts for intended differences: %v, %v", got, err)
+	}
+}
+
+func TestAlertFiresUntilRestoredSettingsAreApplied(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	fake, tokens, backup := upstreamtest.New(t), systest.TokenFile(t), filepath.Join(t.TempDir(), "backup")
+	run := func(c *harness.Cluster, args ...string) {
+		if status, out := c.Member("n1").Command(t.Context(), args...); status != 0 {
+			t.Fatalf("%s: status %d: %s", args, status, out)
+		}
+	}
+	lost, _ := systest.StartCluster(t, fake, 1, 0)
+	run(lost, "settings", "apply", "--auth-file", tokens, "--rules", "off")
+	run(lost, "backup", backup)
+	c, _ := systest.StartCluster(t, fake, 1, 1)
+	run(c, "restore", "--force", backup) // each test cluster has its own name
+	w := watch(t, c, nil, fake)
+	w.fires("RingmodSettingsOutdated", "reason", "settings-restored")
+	run(c, "settings", "apply", "--auth-file", tokens, "--rules", "off")
+	w.awaitNoAlerts("after the settings were applied")
+}
+
 func hasVersionInUse(gateway *harness.Process) error {
 	resp, err := gateway.Client().Get(gateway.URL() + "/-/api/v1/versions?in_use=true")
 	if err != nil {

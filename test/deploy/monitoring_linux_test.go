@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -154,6 +155,9 @@ func TestDashboardAndAlertQueriesReturnData(t *testing.T) {
 	for _, series := range seriesPattern.FindAllString(readText(t, rulesFile), -1) {
 		if series == "ringmod_credentials_rejected" {
 			continue // needs credentials; see TestAlertNamesTheEntryOfARevokedToken
+		}
+		if slices.Contains(accessSeries, series) {
+			continue
 		}
 		w.awaitData("an alert rule", series)
 	}

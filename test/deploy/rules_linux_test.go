@@ -163,6 +163,29 @@ tests:
 `)
 }
 
+func TestSettingsAlertNamesOutdatedMembersOnlyInAClusterWithSettings(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	testRules(t, `
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'ringmod_settings_revision{cluster="with",instance="n1"}', values: '2x30'}
+      - {series: 'ringmod_build_info{cluster="with",instance="n1",version="new"}', values: '1x30'}
+      - {series: 'ringmod_settings_revision{cluster="with",instance="behind"}', values: '1x30'}
+      - {series: 'ringmod_build_info{cluster="with",instance="old",version="old"}', values: '1x30'}
+      - {series: 'ringmod_settings_revision{cluster="without",instance="n1"}', values: '0x30'}
+      - {series: 'ringmod_build_info{cluster="without",instance="old",version="old"}', values: '1x30'}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingmodSettingsOutdated",alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{cluster="with",instance="behind"}', value: 1}
+          - {labels: '{cluster="with",instance="old"}', value: 1}
+`)
+}
+
 func TestLastingRejectionOfCredentialsFiresOneAlertForTheEntry(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)

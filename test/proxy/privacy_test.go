@@ -50,6 +50,7 @@ var privacyCommands = map[string][]string{
 
 	"auth": nil, "certs": nil, "dev": nil, "drain": nil, "forget": nil, "gateway": nil, "help": nil, "init": nil, "login": nil, "logout": nil,
 	"backup": nil, "restore": nil, "node": nil, "replicas": nil, "rotate": nil, "scrub": nil, "serve": nil, "status": nil, "version": nil,
+	"check": nil, "settings": nil,
 }
 
 // privacyRoutes lists the requests for every route, by its first name in the HTTP API reference. A

@@ -169,7 +169,7 @@ groups:
           runbook: docs/operate/monitoring.md#vulnerability-findings
 
       - alert: RingmodRulesDiffer
-        expr: count by (cluster, namespace, release) (count by (cluster, namespace, release, digest) (ringmod_rules_info)) > 1
+        expr: count by (cluster, namespace, release) (count by (cluster, namespace, release, digest) (ringmod_rules_info unless on (cluster, namespace, release, instance) ringmod_own_settings)) > 1
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -177,6 +177,65 @@ groups:
           cause: A gateway has another rules file or none, or could not reload a changed file.
           cure: Compare the RULES column of `ringmod status`, and give all gateways the same `--rules` file.
           runbook: docs/guides/rules.md#operate-the-rules
+
+      - alert: RingmodTokensDiffer
+        expr: |
+          (ringmod_tokens_info{digest!~"none|unknown"} unless on (cluster, namespace, release, instance) ringmod_own_settings)
+          and on (cluster, namespace, release) count by (cluster, namespace, release) (count by (cluster, namespace, release, digest) (
+            ringmod_tokens_info{digest!~"none|unknown"} unless on (cluster, namespace, release, instance) ringmod_own_settings)) > 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The gateways have different tokens; {{ $labels.instance }} has {{ $labels.digest }}'
+          cause: A change of the token file has not reached every gateway, so a revoked token may still work.
+          cure: Compare the TOKENS column of `ringmod status`. Give all gateways the same tokens, or set `--own-settings` on those that should differ.
+          runbook: docs/operate/monitoring.md#gateways-that-differ
+
+      - alert: RingmodGatewayOpen
+        expr: |
+          (ringmod_tokens_info{digest="none"} unless on (cluster, namespace, release, instance) ringmod_own_settings)
+          and on (cluster, namespace, release) (ringmod_tokens_info{digest!~"none|unknown"} unless on (cluster, namespace, release, instance) ringmod_own_settings)
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: '{{ $labels.instance }} serves all modules without a token, unlike other gateways'
+          cause: The gateway has neither `--auth-file` nor tokens from the cluster settings.
+          cure: Stop it, or give it the tokens. If it should be open, set `--own-settings`.
+          runbook: docs/operate/monitoring.md#gateways-that-differ
+
+      - alert: RingmodReloadFailed
+        expr: ringmod_reload_failed > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $labels.instance }} cannot reload the file for {{ $labels.file }}'
+          cause: A changed file is invalid or unreadable, so its previous content stays in use.
+          cure: Run `ringmod status` for the error, and correct the file. No restart is needed.
+          runbook: docs/operate/monitoring.md#files-that-fail-to-reload
+
+      - alert: RingmodIssuerDown
+        expr: ringmod_issuer_down > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $labels.instance }} cannot get the keys of {{ $labels.issuer }}'
+          cause: The identity provider is down or unreachable, or its URL in the token file is wrong.
+          cure: Run `ringmod status` for the error, and test the connection from the gateway.
+          runbook: docs/reference/health-codes.md#issuer-down
+
+      # A member of an older release exports no revision, and counts as having none.
+      - alert: RingmodSettingsOutdated
+        expr: |
+          max by (cluster, namespace, release, instance) (ringmod_settings_revision or ringmod_build_info * 0)
+            < on (cluster, namespace, release) group_left max by (cluster, namespace, release) (ringmod_settings_revision)
+          or max by (cluster, namespace, release, reason) (ringmod_health{reason=~"settings-(conflict|restored)|cluster-settings-differ"}) == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The cluster settings may be outdated ({{ or $labels.instance $labels.reason }})'
+          cause: A member lacks the current revision, two revisions conflict, or the settings came from a backup.
+          cure: Run `ringmod status`, and then `ringmod settings apply` with the current files.
+          runbook: docs/reference/health-codes.md#cluster-settings-differ
 
       - alert: RingmodRegionCopyBehind
         expr: ringmod_copy_lag_seconds > 900
@@ -190,7 +249,7 @@ groups:
 
       - alert: RingmodDegraded
         expr: |
-          max by (cluster, namespace, release, reason) (ringmod_health{reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|upstream-queue|disk-read-only|credentials-rejected|certificate-.*|sumdb-(down|refused)"}) == 1
+          max by (cluster, namespace, release, reason) (ringmod_health{reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|upstream-queue|disk-read-only|credentials-rejected|settings-(conflict|restored)|cluster-settings-differ|certificate-.*|sumdb-(down|refused)"}) == 1
         for: 1h
         labels: {severity: ticket}
         annotations:

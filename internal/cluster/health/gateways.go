@@ -16,7 +16,7 @@ const (
 	GatewayDownAfter = 20 * time.Second
 	// GatewayForgetAfter is how long a running cluster reports such a gateway.
 	GatewayForgetAfter = forgetAfter
-	// EdgeForgetAfter replaces it for a gateway with a disk cache, which keeps serving for that long.
+	// EdgeForgetAfter replaces it for a gateway with a disk cache, which keeps serving for that long, or with cluster settings.
 	EdgeForgetAfter = 72 * time.Hour
 	// startSlack allows for network delay when a start is compared with a last contact.
 	startSlack = 500 * time.Millisecond
@@ -24,11 +24,15 @@ const (
 
 // ForgetAfter returns how long a running cluster reports g after its last contact.
 func ForgetAfter(g *ringmodv1.GatewayRun) time.Duration {
-	if g.GetDiskCache() || g.GetCacheId() != 0 { // a run that released its cache must outlast the runs that it replaced
+	hasSettings := len(g.GetSettings().GetCurrent()) > 0 // if it is only cut off, it serves from upstream with outdated tokens
+	if isEdge(g) || hasSettings {
 		return EdgeForgetAfter
 	}
 	return GatewayForgetAfter
 }
+
+// isEdge includes a run that released its cache, because that must outlast the runs that it replaced.
+func isEdge(g *ringmodv1.GatewayRun) bool { return g.GetDiskCache() || g.GetCacheId() != 0 }
 
 // NewerRun reports whether a replaces b, which is nil or a record of the same gateway process.
 func NewerRun(a, b *ringmodv1.GatewayRun) bool {
@@ -169,7 +173,8 @@ func Members(r *ringmodv1.StatusResponse) []*ringmodv1.MemberStatus {
 func gatewayDown(c *cluster) []finding {
 	down := c.members(not(isNode), isDown)
 	names, longest, limit := ids(down), longestSince(down), forgetAfter
-	for _, g := range DownGateways(c.StatusResponse) {
+	runs := DownGateways(c.StatusResponse)
+	for _, g := range runs {
 		names, longest, limit = append(names, g.GetId()), max(longest, g.GetAge().AsDuration()), max(limit, ForgetAfter(g))
 	}
 	if names = slices.DeleteFunc(unique(names), c.isRejected); len(names) == 0 {
@@ -177,7 +182,7 @@ func gatewayDown(c *cluster) []finding {
 	}
 	uptime := maxDuration(c.current, func(m *ringmodv1.MemberStatus) time.Duration { return m.GetReport().GetClusterUptime().AsDuration() })
 	effect := ""
-	if limit == EdgeForgetAfter {
+	if slices.ContainsFunc(runs, isEdge) {
 		effect = "An edge that is only cut off keeps serving from its disk for 72 hours, without new purges. Other requests to {them} fail."
 	}
 	return []finding{{who: group{kind: "gateway", names: names}, effect: effect, values: placeholders{

@@ -1,7 +1,6 @@
 package health
 
 import (
-	"maps"
 	"slices"
 	"time"
 
@@ -56,15 +55,10 @@ func isSelfIssued(cert *ringmodv1.CertificateStatus, certs []*ringmodv1.Certific
 	})
 }
 
-func keyFileInvalid(c *cluster) (found []finding) {
-	byError := make(map[string][]string)
+func keyFileInvalid(c *cluster) []finding {
+	all := failures{}
 	for _, h := range c.keyHolders() {
-		if text := h.keys.GetReloadError(); text != "" {
-			byError[text] = append(byError[text], h.id)
-		}
+		all.add(h.id, "", h.keys.GetReloadError())
 	}
-	for _, text := range slices.Sorted(maps.Keys(byError)) {
-		found = append(found, finding{who: c.group(byError[text]...), values: placeholders{"error": text}})
-	}
-	return found
+	return all.findings(c.group)
 }

@@ -217,15 +217,55 @@ func reasons() []reason {
 			effect: "Each node follows its own mode, so files may be fetched twice or over the wrong link.",
 			cure:   "Restart them with the same mode. No action is needed during a rolling change.",
 		}, {
+			code: "reload-failed", verdict: degraded, find: reloadFailed,
+			text:   "{Who} could not reload a file[ for {name}][ ({error})].",
+			effect: "The previous content stays in use, but a restart with this file can fail.",
+			cure:   "Correct the file, and validate it with `ringmod check`. It is reloaded without a restart.",
+		}, {
+			code: "settings-conflict", verdict: degraded, find: settingsConflict,
+			text:   "The cluster settings have revisions that were applied concurrently[, on {who}].",
+			effect: "Only the tokens that are in all of them work. The rules come from one of them.",
+			cure:   "Run `ringmod settings apply` with the files that should be in force.",
+		}, {
+			code: "settings-restored", verdict: degraded, find: settingsRestored,
+			text:   "The cluster settings were restored from a backup.",
+			effect: "Tokens that were revoked after the backup may work again, and later rules may be missing.",
+			cure:   "Run `ringmod settings apply` with the current files.",
+		}, {
+			code: "cluster-settings-differ", verdict: degraded, find: clusterSettingsDiffer, causes: []string{"no-nodes", "join-failed"},
+			text:   "{Who} {is} not up to date with the cluster settings[: {error}].",
+			effect: "Outdated tokens and rules may be in force. A gateway that does not know the settings serves no modules.",
+			cure:   "Upgrade {them} if necessary, and check {its} log and link to the nodes. Then run `ringmod settings apply` with the current files.",
+		}, {
+			code: "tokens-invalid", verdict: degraded, find: tokensInvalid,
+			text:   "{Who} could not reload the token file[ ({error})].",
+			effect: "The previous tokens stay in force[, including any that the change revokes]. A gateway that restarts with this file exits.",
+			cure:   "Correct the file, and validate it with `ringmod check --auth-file FILE`.",
+		}, {
+			code: "gateway-open", verdict: degraded, find: gatewayOpen,
+			text:   "{Who} {has} other access settings than {others}[: {it} {serves} clients without a token].",
+			effect: "Access depends on the gateway that receives the request.[ Anyone who can reach {them} can read all modules, including private ones.]",
+			cure:   "Give {them} the same --auth-file, or share the tokens with `ringmod settings apply`. If the difference is intended, set --own-settings on {them}.",
+		}, {
+			code: "tokens-differ", verdict: degraded, find: tokensDiffer, causes: []string{"tokens-invalid"},
+			text:   "The tokens of {who} {differ} from those of the other gateways[: {values}].",
+			effect: "A token that is revoked at one gateway may still work at another.",
+			cure:   "Give all gateways the same --auth-file, or replace that flag with `ringmod settings apply`. If the difference is intended, set --own-settings on {them}.",
+		}, {
+			code: "issuer-down", verdict: degraded, find: issuerDown,
+			text:   "{Who} cannot get the keys of an OIDC issuer[ ({name})][: {error}].",
+			effect: "Sign-ins and CI jobs that use this issuer may fail. Static tokens keep working.",
+			cure:   "Check the identity provider, the network path to it, and the issuer's URL in the token file. Gateways retry automatically.",
+		}, {
 			code: "rules-invalid", verdict: degraded, find: rulesInvalid,
 			text:   "{Who} could not reload the rules file[ ({error})].",
 			effect: "The previous rules stay in force, but a gateway that restarts with this file exits.",
 			cure:   "Correct the file, and validate it with `ringmod rules check --rules FILE`.",
 		}, {
 			code: "rules-differ", verdict: degraded, find: rulesDiffer, causes: []string{"rules-invalid"},
-			text:   "The rules of {who} differ from those of the other gateways[: {values}].",
+			text:   "The rules of {who} {differ} from those of the other gateways[: {values}].",
 			effect: "Whether a version is refused depends on the gateway that receives the request.",
-			cure:   "Give all gateways the same --rules file, and upgrade those that do not support rules. No action is needed during a rollout.",
+			cure:   "Give all gateways the same --rules file, and upgrade those that do not support rules. If the difference is intended, set --own-settings on {them}. No action is needed during a rollout.",
 		}, {
 			code: "rules-without-vulndb", verdict: degraded, find: rulesWithoutVulnDB,
 			text:   "{Who} {has} rules that need the vulnerability database, but no complete copy of it[: {error}].",

@@ -2,17 +2,10 @@ package health
 
 import (
 	"cmp"
-	"maps"
 	"slices"
-	"time"
 
-	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
-
-// rolloutTime is how long gateways may have different rules after a change before the cluster
-// counts as degraded. It allows for the delay with which gateways report their rules.
-const rolloutTime = 30 * time.Second
 
 // AnyRules reports whether any of the gateways has a rules file.
 func AnyRules(gateways []*ringmodv1.GatewayReport) bool {
@@ -28,41 +21,20 @@ func RulesLabel(g *ringmodv1.GatewayReport) string {
 	return cmp.Or(g.GetRules().GetDigest(), "none")
 }
 
-func rulesInvalid(c *cluster) (found []finding) {
-	byError := make(map[string][]string)
+func rulesInvalid(c *cluster) []finding {
+	all := failures{}
 	for _, g := range c.reports {
-		if text := g.GetRules().GetError(); text != "" {
-			byError[text] = append(byError[text], g.GetId())
-		}
+		all.add(g.GetId(), "", g.GetRules().GetError())
 	}
-	for _, text := range slices.Sorted(maps.Keys(byError)) {
-		found = append(found, finding{who: group{kind: "gateway", names: byError[text]}, values: placeholders{"error": text}})
-	}
-	return found
+	return all.findings(gatewayGroup)
 }
 
-// rulesDiffer finds the gateways that do not have the most common rules file.
 func rulesDiffer(c *cluster) []finding {
-	var labels, outliers, values []string
-	var verdict ringmodv1.HealthVerdict
+	var files []gatewayFile
 	for _, g := range c.reports {
-		if g.GetRules().GetDigest() != "" {
-			labels = append(labels, RulesLabel(g))
-		}
-		if d := g.GetRules().GetUnchangedFor(); d != nil && d.AsDuration()+g.GetAge().AsDuration() < rolloutTime {
-			verdict = ok
-		}
+		files = appendFile(files, g, g.GetRules(), RulesLabel(g), g.GetSettings().GetOwnRules())
 	}
-	common := mostCommon(labels)
-	for _, g := range c.reports {
-		if label := RulesLabel(g); common != "" && label != common {
-			outliers, values = append(outliers, g.GetId()), append(values, label+" on "+g.GetId())
-		}
-	}
-	if len(outliers) == 0 {
-		return nil
-	}
-	return []finding{{who: group{kind: "gateway", names: outliers}, verdict: verdict, values: placeholders{"values": textfmt.List(values) + ", " + common + " on the others"}}}
+	return filesDiffer(files)
 }
 
 func rulesWithoutVulnDB(c *cluster) []finding {

@@ -126,6 +126,15 @@ func Blocks(data []byte, kind string) ([][]byte, error) {
 	return all, err
 }
 
+// PrivateKey returns the first private key in data as standard PEM, or nil if there is none or it is damaged or encrypted.
+func PrivateKey(data []byte) []byte {
+	f, err := parseFile("", data)
+	if err != nil || f.key == nil || f.key.encrypted {
+		return nil
+	}
+	return encode(f.key.kind, f.key.data)
+}
+
 func decodeText(data []byte) []byte {
 	text := textfile.Decode(data)
 	if inner, err := base64.StdEncoding.DecodeString(string(bytes.TrimSpace(text))); err == nil && markerPattern.Match(inner) {

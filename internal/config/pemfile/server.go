@@ -72,6 +72,9 @@ func (s *Server) Validity() (from, to time.Time) {
 	return leaf.NotBefore, leaf.NotAfter
 }
 
+// Failure returns why Run cannot reload the files, or "" if the certificate is current.
+func (s *Server) Failure() string { return s.files.Failure() }
+
 // Run reloads the files until ctx is done; see [reload.Files.Watch]. While they are invalid or the
 // key does not match the certificate, the previous certificate stays in use.
 func (s *Server) Run(ctx context.Context, log *slog.Logger) error {

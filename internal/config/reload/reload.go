@@ -68,7 +68,7 @@ func (f *File[T]) Current(ctx context.Context) (value T) {
 	}
 	now := time.Since(f.opened)
 	if last := f.lastCheck.Load(); now-time.Duration(last) >= f.cfg.Interval && f.lastCheck.CompareAndSwap(last, int64(now)) || f.cfg.Interval == 0 {
-		f.check(ctx)
+		f.reload(ctx)
 	}
 	return *f.value.Load()
 }
@@ -80,7 +80,16 @@ func (f *File[T]) Failure() string {
 	return f.failure
 }
 
-func (f *File[T]) check(ctx context.Context) {
+// Check reloads the file if a check is due, and then returns [File.Failure]. It returns "" if f is nil.
+func (f *File[T]) Check(ctx context.Context) string {
+	if f == nil {
+		return ""
+	}
+	f.Current(ctx)
+	return f.Failure()
+}
+
+func (f *File[T]) reload(ctx context.Context) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	err := f.read()

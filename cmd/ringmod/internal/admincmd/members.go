@@ -18,14 +18,19 @@ import (
 
 // membersTable returns a table of the members and of the gateways that use --view-from.
 func membersTable(r *ringmodv1.StatusResponse) *Table {
-	t := newTable("MEMBER", "ROLE", "REGION", "ZONE", "STATE", "UP", "RTT", "VERSION", "DISK", "OBJECTS", "REQUESTS", "ERRORS", "RULES")
+	t := newTable("MEMBER", "ROLE", "REGION", "ZONE", "STATE", "UP", "RTT", "VERSION", "DISK", "OBJECTS", "REQUESTS", "ERRORS", "RULES", "TOKENS", "SETTINGS")
 	gateways := gatewaysOf(r)
-	anyRules := health.AnyRules(slices.Collect(maps.Values(gateways)))
-	rules := func(g *ringmodv1.GatewayReport) []string {
-		if g == nil || !anyRules {
-			return []string{""}
+	reports := slices.Collect(maps.Values(gateways))
+	anyRules, anyTokens := health.AnyRules(reports), health.AnyTokens(reports)
+	digests := func(g *ringmodv1.GatewayReport) []string {
+		var rules, tokens string
+		if g != nil && anyRules {
+			rules = health.RulesLabel(g)
 		}
-		return []string{health.RulesLabel(g)}
+		if g != nil && anyTokens {
+			tokens = health.TokensLabel(g)
+		}
+		return []string{rules, tokens, settingsCell(g.GetSettings())}
 	}
 	for _, m := range health.Members(r) {
 		e, state := m.GetMember(), stateName(m.GetMember().GetState())+rebalanceProgress(m)
@@ -43,21 +48,33 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 			up = "DOWN "
 		}
 		row := []string{e.GetId(), enumName(e.GetRole().String(), "ROLE_"), e.GetRegion(), e.GetZone(), state, up + Age(m.GetSince()), formatRTT(m.GetRtt()), versionCell(m)}
-		t.Row(slices.Concat(row, storageCells(m), trafficCells(gateways[e.GetId()]), rules(gateways[e.GetId()]))...)
+		t.Row(slices.Concat(row, storageCells(m), trafficCells(gateways[e.GetId()]), digests(gateways[e.GetId()]))...)
 		delete(gateways, e.GetId())
 	}
 	for _, id := range slices.Sorted(maps.Keys(gateways)) {
 		g := gateways[id]
 		row := []string{id, "gateway", g.GetRegion(), "", "following", "up " + emptyCell, "", shortVersion(g.GetVersion())}
-		t.Row(slices.Concat(row, storageCells(nil), trafficCells(g), rules(g))...)
+		t.Row(slices.Concat(row, storageCells(nil), trafficCells(g), digests(g))...)
 	}
 	for _, g := range health.DownGateways(r) {
 		if !slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == g.GetId() }) {
 			row := []string{g.GetId(), "gateway", g.GetRegion(), "", "following", "DOWN " + Age(g.GetAge()), "", ""}
-			t.Row(slices.Concat(row, storageCells(nil), trafficCells(nil), rules(nil))...)
+			t.Row(slices.Concat(row, storageCells(nil), trafficCells(nil), digests(nil))...)
 		}
 	}
 	return t.Compact()
+}
+
+// settingsCell shows a gateway's cluster settings, and whether it has --own-settings.
+func settingsCell(s *ringmodv1.SettingsSummary) string {
+	var parts []string
+	if s.GetNumber() > 0 {
+		parts = append(parts, fmt.Sprint("revision ", s.GetNumber()))
+	}
+	if s.GetIntended() {
+		parts = append(parts, "may differ")
+	}
+	return strings.Join(parts, ", ")
 }
 
 // backlogTable lists members with a differing view, quarantined files, or data to copy or archive.

@@ -179,6 +179,27 @@ var problems = []struct {
 	{"fetch-differs", func(r *ringmodv1.StatusResponse) {
 		find(r, "us-2").Member.Features = ring.Member{}.WithFetch(ring.FetchRemote).Features
 	}},
+	{"reload-failed", func(r *ringmodv1.StatusResponse) {
+		find(r, "eu-2").Report.ReloadFailures = []*ringmodv1.LoadFailure{{Name: "--credentials", Error: "/etc/ringmod/credentials.yaml: line 3: duplicate key"}}
+	}},
+	{"settings-conflict", func(r *ringmodv1.StatusResponse) {
+		withSettings(r, &ringmodv1.SettingsSummary{Current: []uint64{71, 72}, Number: 7})
+	}},
+	{"settings-restored", func(r *ringmodv1.StatusResponse) {
+		withSettings(r, &ringmodv1.SettingsSummary{Current: []uint64{71}, Number: 7, Restored: true})
+	}},
+	{"cluster-settings-differ", func(r *ringmodv1.StatusResponse) {
+		withSettings(r, &ringmodv1.SettingsSummary{Current: []uint64{71}, Number: 7})
+		find(r, "us-2").Report.Settings = &ringmodv1.SettingsSummary{Current: []uint64{61}, Number: 6}
+	}},
+	{"tokens-invalid", func(r *ringmodv1.StatusResponse) {
+		withTokens(r, &ringmodv1.TokensStatus{Digest: "7c211433f020", Error: "open /etc/ringmod/tokens: permission denied"})
+	}},
+	{"gateway-open", func(r *ringmodv1.StatusResponse) { withTokens(r, &ringmodv1.TokensStatus{}) }},
+	{"tokens-differ", func(r *ringmodv1.StatusResponse) { withTokens(r, &ringmodv1.TokensStatus{Digest: "7c211433f020"}) }},
+	{"issuer-down", func(r *ringmodv1.StatusResponse) {
+		withTokens(r, &ringmodv1.TokensStatus{Digest: "2c26b46b68ff", Issuers: []*ringmodv1.LoadFailure{{Name: "https://login.example.com", Error: "connection refused"}}})
+	}},
 	{"rules-invalid", func(r *ringmodv1.StatusResponse) {
 		withRules(r, &ringmodv1.RulesStatus{Digest: "5d41402abc4b", Error: `/etc/ringmod/rules.yaml: line 4: unknown key "min_age"`})
 	}},
@@ -263,6 +284,20 @@ var problems = []struct {
 		withArchive(r)[0].Archive.ForeignFile = "example.com/Team/lib/@v/v1.0.0.zip"
 	}},
 	{"archive-late", func(r *ringmodv1.StatusResponse) { withArchive(r)[0].Archive = archive(81000, 9*gib, 26*time.Hour) }},
+}
+
+// withSettings gives all members the same cluster settings.
+func withSettings(r *ringmodv1.StatusResponse, s *ringmodv1.SettingsSummary) {
+	for _, report := range reports(r) {
+		report.Settings, report.Gateways[0].Settings, report.Gateways[1].Settings = s, s, s
+	}
+}
+
+// withTokens gives gateway gw-eu a valid token file, and gateway gw-us the given status.
+func withTokens(r *ringmodv1.StatusResponse, us *ringmodv1.TokensStatus) {
+	for _, report := range reports(r) {
+		report.Gateways[0].Tokens, report.Gateways[1].Tokens = &ringmodv1.TokensStatus{Digest: "2c26b46b68ff"}, us
+	}
 }
 
 // withRules gives gateway gw-eu valid rules, and gateway gw-us the given rules status.

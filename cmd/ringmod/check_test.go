@@ -1,0 +1,61 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestCheckNamesInvalidFilesAndWritesNothing(t *testing.T) { //nolint:paralleltest // changes the directory
+	t.Chdir(t.TempDir())
+	const server = "upstream: off\nsumdb: off\nprivate: git.example.com\ndata-dir: data\n"
+	files := map[string]string{
+		"tokens":      "ci hunter2-0123456789abcdef *\n",
+		"rules":       "rules: [{modules: example.com/old, deny: Unmaintained.}]",
+		"credentials": "git.example.com: {token: ./hunter2}",
+		"junk":        "junk",
+		"valid.yaml":  server + "auth-file: tokens\ncredentials: credentials",
+		"key.yaml":    server + "auth-fil: tokens",
+		"file.yaml":   server + "auth-file: junk",
+		"edge.yaml":   server + "disk-cache: lots",
+		"log.yaml":    server + "log-level: loud",
+		"peer.yaml":   server + "peer-ca: junk\npeer-cert: junk\npeer-key: junk",
+	}
+	for name, text := range files {
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, tt := range []struct {
+		args   string
+		status int
+		want   string
+	}{
+		{"", 2, "specify a file"},
+		{"tokens", 2, "--auth-file"},
+		{"--auth-file tokens --rules rules", 0, "rules is valid: digest "},
+		{"--auth-file missing", 2, "missing"},
+		{"--auth-file junk --rules junk", 2, "; --rules: junk"},
+		{"--hook-secret-file junk", 2, "junk: line 1"},
+		{"--credentials credentials", 0, "file:PATH"},
+		{"--credentials credentials --private other.example.com", 2, "not private"},
+		{"--config valid.yaml", 0, "tokens is valid: digest "},
+		{"--config key.yaml", 2, "line 5: unknown key"},
+		{"--config file.yaml", 2, "file.yaml, line 5"},
+		{"--config file.yaml --auth-file tokens", 0, "tokens is valid"},
+		{"node --config file.yaml", 0, "ignores auth-file"},
+		{"node --auth-file tokens", 2, "auth-file"},
+		{"--config edge.yaml", 2, "--disk-cache"},
+		{"--config log.yaml", 2, "--log-level"},
+		{"--config peer.yaml", 2, "--peer-ca: junk"},
+	} {
+		var out strings.Builder
+		status := run(t.Context(), strings.Fields("check "+tt.args), &out, &out)
+		if status != tt.status || !strings.Contains(out.String(), tt.want) || strings.Contains(out.String(), "hunter2") {
+			t.Errorf("check %s: got status %d and %q, want %d and %q, without secrets", tt.args, status, &out, tt.status, tt.want)
+		}
+	}
+	if entries, err := os.ReadDir("."); len(entries) != len(files) {
+		t.Errorf("the directory has changed: %v, %v", entries, err)
+	}
+}

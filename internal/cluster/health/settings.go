@@ -1,0 +1,87 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ringmod/ringmod/internal/sliceutil"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// settingsHolder is a node or gateway with its cluster settings.
+type settingsHolder struct {
+	*ringmodv1.SettingsSummary // nil for an older release
+
+	id      string
+	node    bool
+	settled bool
+}
+
+// revisions is equal for members with the same current revisions.
+func (h settingsHolder) revisions() string {
+	return fmt.Sprint(slices.Sorted(slices.Values(h.GetCurrent())))
+}
+
+// settingsHolders returns the members that have sent a report. A process with both roles can appear twice.
+func (c *cluster) settingsHolders() (all []settingsHolder) {
+	for _, m := range c.members(isNode) {
+		if r := m.GetReport(); r != nil {
+			all = append(all, settingsHolder{r.GetSettings(), m.GetMember().GetId(), true, isSettled(r.GetSettings().GetUnchangedFor(), nil)})
+		}
+	}
+	for _, g := range c.reports {
+		all = append(all, settingsHolder{g.GetSettings(), g.GetId(), false, isSettled(g.GetSettings().GetUnchangedFor(), g.GetAge())})
+	}
+	return all
+}
+
+func highestRevision(holders []settingsHolder) (number uint64) {
+	for _, h := range holders {
+		number = max(number, h.GetNumber())
+	}
+	return number
+}
+
+// currentSettings finds the members whose settings match. It skips those that are behind a node, so that a
+// problem ends with the revision that fixes it, and not with the gateways' next reports.
+func (c *cluster) currentSettings(match func(settingsHolder) bool) []finding {
+	all := c.settingsHolders()
+	number := highestRevision(sliceutil.Filter(all, func(h settingsHolder) bool { return h.node }))
+	all = sliceutil.Filter(all, func(h settingsHolder) bool { return h.GetNumber() >= number && match(h) })
+	if len(all) == 0 {
+		return nil
+	}
+	return []finding{{who: c.group(unique(sliceutil.Map(all, func(h settingsHolder) string { return h.id }))...)}}
+}
+
+func settingsConflict(c *cluster) []finding {
+	return c.currentSettings(func(h settingsHolder) bool { return len(h.GetCurrent()) > 1 })
+}
+
+func settingsRestored(c *cluster) []finding { return c.currentSettings(settingsHolder.GetRestored) }
+
+// clusterSettingsDiffer compares with the newest revision, because the majority may be what lacks a revocation.
+func clusterSettingsDiffer(c *cluster) []finding {
+	holders := c.settingsHolders()
+	number := highestRevision(holders)
+	newest := sliceutil.Filter(holders, func(h settingsHolder) bool { return h.GetNumber() == number })
+	want := mostCommon(sliceutil.Map(newest, settingsHolder.revisions))
+	rolledOut := slices.ContainsFunc(newest, func(h settingsHolder) bool { return h.settled && h.revisions() == want })
+	all := failures{}
+	for _, h := range holders {
+		overdue := rolledOut && h.settled && h.revisions() != want
+		switch {
+		case h.SettingsSummary == nil && number > 0:
+			all.add(h.id, "", "an older release does not support them")
+		case h.GetError() != "":
+			all.add(h.id, "", h.GetError())
+		case h.settled && h.GetUnknown():
+			all.add(h.id, "", "no node has sent them or confirmed that there are none")
+		case overdue && h.GetNumber() == number:
+			all.add(h.id, "", fmt.Sprintf("other members have a different revision %d", number))
+		case overdue:
+			all.add(h.id, "", fmt.Sprintf("revision %d has not arrived", number))
+		}
+	}
+	return all.findings(c.group)
+}

@@ -1,0 +1,87 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/gateway/hook"
+	"github.com/ringmod/ringmod/internal/config/gossipkey"
+	"github.com/ringmod/ringmod/internal/config/pemfile"
+	"github.com/ringmod/ringmod/internal/config/reload"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/oidc"
+	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/node/credentials"
+)
+
+// ValidFile is a file that CheckFiles has loaded. Only token and rules files have a digest.
+type ValidFile struct{ Path, Digest string }
+
+// CheckFiles loads the files that a process reads after Resolve, and logs their warnings. It writes nothing, and does not
+// use the network. The error describes all invalid files.
+func (o *Options) CheckFiles(log *slog.Logger) (valid []ValidFile, failed error) {
+	check := func(flag, path string, load func(path string) (digest string, _ error)) {
+		if path == "" {
+			return
+		}
+		if digest, err := load(path); err != nil {
+			failed = errors.Join(failed, settings.Usagef("%s: %w", flag, err))
+		} else {
+			valid = append(valid, ValidFile{path, digest})
+		}
+	}
+	check("--auth-file", o.AuthFile, func(path string) (string, error) {
+		tokens, err := access.OpenWith(path, oidc.Config{Logger: log})
+		if err != nil {
+			return "", err
+		}
+		return tokens.Status().GetDigest(), nil
+	})
+	check("--rules", o.RulesFile, rulesDigest)
+	check("--credentials", o.Credentials, func(path string) (string, error) {
+		return noDigest(credentials.Open(credentials.Config{File: path, Private: o.Private, Logger: log}))
+	})
+	check("--git-config", o.GitConfig, func(path string) (string, error) {
+		return noDigest(credentials.Open(credentials.Config{GitConfig: path}))
+	})
+	check("--hook-secret-file", o.HookSecretFile, func(path string) (string, error) { return noDigest(hook.OpenSecrets(path, log)) })
+	if o.ClusterKeyFile != "" { // it can replace the remaining files
+		return valid, failed
+	}
+	check("--peer-cert, --peer-key", o.PeerCert, func(path string) (string, error) {
+		cert, certErr := textfile.PEM.ReadFile(path)
+		key, keyErr := textfile.PEM.ReadFile(o.PeerKey)
+		if err := errors.Join(certErr, keyErr); err != nil {
+			return "", err
+		}
+		return noDigest(pemfile.Pair(path, cert, o.PeerKey, key))
+	})
+	check("--peer-ca", o.PeerCA, func(path string) (string, error) {
+		data, err := textfile.PEM.ReadFile(path)
+		if err != nil {
+			return "", err
+		}
+		return noDigest(pemfile.Certificates(path, data))
+	})
+	if o.Gossips() {
+		check("--gossip-key-file", o.GossipKeyFile, func(path string) (string, error) { return noDigest(gossipkey.Read(path)) })
+	}
+	return valid, failed
+}
+
+func noDigest(_ any, err error) (string, error) { return "", err }
+
+func rulesDigest(path string) (string, error) {
+	data, err := reload.Read(path, policy.MaxFile)
+	if err != nil {
+		return "", err
+	}
+	rules, err := policy.Parse(data)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	return rules.Digest(), nil
+}
