@@ -128,7 +128,7 @@ func testCases() []testCase {
 		{name: "a clock that is ahead", clockOffset: 10 * time.Minute, want: []string{
 			"note  clock: differs from the gateway's by 10m0s, which can break certificate verification\n          sudo timedatectl set-ntp true",
 		}},
-		{name: "a token", env: proxy(secure), netrc: login, want: []string{"ok    GOPROXY: " + secure + ready, "ok    token: the gateway accepts the token in NETRC"}},
+		{name: "a token", env: proxy(secure), netrc: login, want: []string{"ok    GOPROXY: " + secure + ready, "ok    token: " + secure + " accepts the token in NETRC"}},
 		{name: "a token in the URL", env: proxy("https://u:right@secure.example.com:8443"), netrc: login, want: []string{"accepts the token in the URL in GOPROXY"}},
 		{name: "a token that GOAUTH ignores", env: map[string]string{"GOPROXY": secure, "GOAUTH": "no-such-helper"}, netrc: login, fails: true, want: []string{"append '; netrc' to GOAUTH"}},
 		{name: "a token after a GOAUTH command", env: map[string]string{"GOPROXY": secure, "GOAUTH": "no-such-helper; netrc"}, netrc: login, want: []string{"accepts the token in NETRC"}},

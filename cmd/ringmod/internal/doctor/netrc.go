@@ -70,7 +70,7 @@ func (c *checker) reportTokens() {
 				"for some requests to %s, the go command uses the entry in %s instead of 'ringmod auth'; remove the entry, or sign in again", g, c.Netrc)
 		}
 		if g.usable && g.tokenSource != "" {
-			c.report(OK, "token", "", "the gateway accepts the token in %s", g.tokenSource)
+			c.report(OK, "token", "", "%s accepts the token in %s", g, g.tokenSource)
 		}
 	}
 }

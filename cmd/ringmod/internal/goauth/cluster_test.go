@@ -192,14 +192,18 @@ func TestHangingProviderDelaysOnlyOneCommandAMinute(t *testing.T) {
 	w.wantBearer(w.gateway, "401", "a/renewed")
 }
 
-func TestNetrcRescuesOnlyTheRequestThatAnExpiredLoginFailed(t *testing.T) {
+func TestNetrcRescuesOnlyRequestsThatTheExpiredLoginWouldFail(t *testing.T) {
 	t.Parallel()
 	w := newWorkstation(t)
-	w.Netrc = writeNetrc(t, "machine 127.0.0.1:1 login u password p")
-	w.signInAt(w.startGateway("a", listedURL).URL, 0)
+	w.signInAt(w.startGateway("a").URL, 0)
+	w.Netrc = writeNetrc(t, "machine "+strings.TrimPrefix(w.gateway, "http://")+" login u password p")
 	w.issuer.SetDown(true)
-	w.wantBearer(listedURL, "404", "a/first")
-	w.wantBearer(listedURL, "401", "a/first\n\n"+listedURL+"/m/@v/list\n\nAuthorization: Basic dTpw")
+	for token, rescue := range map[string]string{"a/in-grace": "", "refused": "\n\n" + w.gateway + "/m/@v/list\n\nAuthorization: Basic dTpw"} {
+		w.edit(func(a *account) { a.Token = token })
+		for _, status := range []string{"404", "401"} { // either may be the response to the netrc entry
+			w.wantBearer(w.gateway, status, token+rescue)
+		}
+	}
 }
 
 func TestExchangeFollowsNoRedirect(t *testing.T) {

@@ -89,6 +89,19 @@ func requestClient(ctx context.Context, gateway, token string) (result oidc.Clie
 	return result, err
 }
 
+// rejects reports whether a URL at a gateway responds to token with 401.
+func rejects(ctx context.Context, address, token string) bool {
+	ctx, cancel := context.WithTimeout(ctx, gatewayTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodHead, address, nil)
+	if err != nil {
+		return false
+	}
+	req.Header.Set("Authorization", "Bearer "+token)
+	req.Header.Set("Disable-Module-Fetch", "true")
+	return hasStatus(send(address, req, nil), http.StatusUnauthorized)
+}
+
 // exchange trades the account's ID token for a sign-in token at the first gateway that can decide. The timeout is for each gateway.
 func (a *account) exchange(ctx context.Context, gateways []string, request oidc.ExchangeRequest, timeout time.Duration) (oidc.ExchangeResponse, error) {
 	request.IDToken, request.AccessToken = a.IDToken, a.AccessToken

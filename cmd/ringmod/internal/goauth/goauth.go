@@ -114,8 +114,9 @@ func (h *Helper) runAccount(ctx context.Context, gateway string, failed failedRe
 		return err
 	}
 	urls := slices.DeleteFunc(a.urls(), func(u string) bool { return !strings.HasPrefix(u, "https://") })
-	if why == rejection && a.remaining() <= 0 && isPlainURL(failed.url) {
-		if m, ok := netrcEntry(h.Netrc, failed.url); ok { // only for this request, because the entry may be obsolete
+	if a.remaining() <= 0 && isPlainURL(failed.url) {
+		// The failed request may have had either credential, so its status does not show which one works.
+		if m, ok := netrcEntry(h.Netrc, failed.url); ok && rejects(ctx, failed.url, a.bearer()) {
 			return errors.Join(h.print(out, urls, a.bearer()), printEntry(out, failed.url, m))
 		}
 	}

@@ -19,10 +19,11 @@ func readNetrc(file string) netrc.Machines {
 	return netrc.ParseWithPaths(data)
 }
 
-// netrcEntry returns the entry that the go command would use for an https:// URL.
+// netrcEntry returns the entry that the go command would use for a URL.
 func netrcEntry(file, address string) (best netrc.Machine, ok bool) {
+	_, address, _ = strings.Cut(address, "://")
 	for _, m := range readNetrc(file) {
-		if isBelow(address, "https://"+m.Name) && len(m.Name) > len(best.Name) {
+		if isBelow(address, m.Name) && len(m.Name) > len(best.Name) {
 			best, ok = m, true
 		}
 	}
