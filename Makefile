@@ -258,7 +258,7 @@ LINT = $(LESS_GC) GOLANGCI_LINT_CACHE=$(LINT_CACHE) '$(CURDIR)/$(BIN)/golangci-l
 .PHONY: lint
 lint: check $(BIN)/golangci-lint ## run check, then go vet, the style linters and the import rules
 	$(LINT)
-	cd test/browser && $(LINT) --build-tags screenshot
+	cd test/browser && $(LINT) --build-tags screenshot,gitea
 
 .PHONY: fmt
 fmt: $(BIN)/golangci-lint $(BIN)/buf ## format Go and proto files
@@ -336,9 +336,10 @@ kubernetes-test: ## install, upgrade and scale the chart on a local Kubernetes c
 GITEA_VERSION := 1.25.5
 GITEA := .tmp/conda/gitea-$(GITEA_VERSION)
 .PHONY: gitea-test
-gitea-test: $(GITEA)/bin/gitea ## fetch private modules from a real Gitea through three nodes; needs micromamba
-	@.ci/need git git ca-certificates -- ssh openssh-client
+gitea-test: $(GITEA)/bin/gitea ## fetch private modules from a real Gitea, and sign in through it; needs micromamba
+	@.ci/need git git ca-certificates -- ssh openssh-client -- nginx nginx -- '$(CHROMIUM)' chromium
 	go test -count=1 -vet=off -timeout 20m ./test/gitea -gitea '$(CURDIR)/$<'
+	$(BROWSER_TEST) -timeout 20m -tags gitea -run '^TestGitea' . -gitea '$(CURDIR)/$<'
 
 $(GITEA)/bin/gitea:
 	micromamba create -qy -p $(GITEA) -c conda-forge gitea=$(GITEA_VERSION) >/dev/null

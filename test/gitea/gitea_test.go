@@ -39,7 +39,7 @@ func TestSSHKeyGivesAccessToTagsAndBranches(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	r := s.newRepository(sshOnly)
-	s.api(http.MethodPost, "/repos/"+r.name+"/keys", fmt.Sprintf(`{"title": "ringmod", "key": %q, "read_only": true}`, s.publicKey))
+	s.API(http.MethodPost, "/repos/"+r.name+"/keys", fmt.Sprintf(`{"title": "ringmod", "key": %q, "read_only": true}`, s.publicKey))
 	s.wantTagsAndBranches(r)
 }
 
@@ -56,7 +56,7 @@ func TestWebhookMakesANewTagVisibleBeforeTheListExpires(t *testing.T) {
 			return nil
 		})
 	}
-	s.api(http.MethodPost, "/repos/"+r.name+"/hooks", fmt.Sprintf(
+	s.API(http.MethodPost, "/repos/"+r.name+"/hooks", fmt.Sprintf(
 		`{"type": "gitea", "active": true, "events": ["push"], "config": {"url": %q, "secret": %q, "content_type": "json"}}`,
 		nodes[0].URL()+"/-/hooks/push", hookSecret))
 	start := time.Now()
@@ -74,7 +74,7 @@ func TestRenamedRepositoryServesNewVersionsUnderItsOldPath(t *testing.T) {
 	s := newSite(t)
 	r := s.newRepository("old")
 	s.wantProgram(r, "v1.0.0", "v1.0.0")
-	s.api(http.MethodPatch, "/repos/"+r.name, `{"name": "new"}`)
+	s.API(http.MethodPatch, "/repos/"+r.name, `{"name": "new"}`)
 	r.name = login + "/new"
 	r.push("v1.1.0", "v1.1.0")
 	s.wantProgram(r, "v1.1.0", "v1.1.0")
@@ -93,7 +93,7 @@ func TestRevokedTokenIsReportedUntilItIsReplaced(t *testing.T) {
 	s.wantProgram(r, "v1.0.0", "v1.0.0")
 	s.awaitRejection(false)
 
-	s.api(http.MethodDelete, "/users/"+login+"/tokens/first", "")
+	s.API(http.MethodDelete, "/users/"+login+"/tokens/first", "")
 	r.push("v1.1.0", "v1.1.0")
 	download := func(node *harness.Process) error {
 		if out, err := s.developer(node).Run("mod", "download", r.module+"@v1.1.0"); err != nil {
