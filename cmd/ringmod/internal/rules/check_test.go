@@ -197,9 +197,16 @@ func TestEachBypassGetsAWarning(t *testing.T) { //nolint:paralleltest // it sets
 		proxy, noProxy string
 		want           int
 	}{
-		{url + "/-/age/7d,direct", "other.example", 0}, {url + "|direct", "none", 1}, {url, "a.example", 1}, {"direct", "none", 1},
-		{url + "|" + same + "/,direct", "none", 0}, {same + "|" + url, "none", 0}, {url + "|" + same + "|direct", "none", 1},
-		{url + "|" + different, "none", 1}, {different + "|" + url, "none", 1}, {url + "," + different, "none", 0},
+		{url + "/-/age/7d,direct", "other.example", 0},
+		{url + "|direct", "none", 1},
+		{url, "a.example", 1},
+		{"direct", "none", 1},
+		{url + "|" + same + "/,direct", "none", 0},
+		{same + "|" + url, "none", 0},
+		{url + "|" + same + "|direct", "none", 1},
+		{url + "|" + different, "none", 1},
+		{different + "|" + url, "none", 1},
+		{url + "," + different, "none", 0},
 	} {
 		t.Setenv("GOPROXY", tt.proxy)
 		t.Setenv("GONOPROXY", tt.noProxy)
