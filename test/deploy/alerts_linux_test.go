@@ -214,13 +214,13 @@ func TestAlertFiresUntilRestoredSettingsAreApplied(t *testing.T) {
 		}
 	}
 	lost, _ := systest.StartCluster(t, fake, 1, 0)
-	run(lost, "settings", "apply", "--auth-file", tokens, "--rules", "off")
+	run(lost, "settings", "apply", "--auth-file", tokens)
 	run(lost, "backup", backup)
 	c, _ := systest.StartCluster(t, fake, 1, 1)
 	run(c, "restore", "--force", backup) // each test cluster has its own name
 	w := watch(t, c, nil, fake)
 	w.fires("RingmodSettingsOutdated", "reason", "settings-restored")
-	run(c, "settings", "apply", "--auth-file", tokens, "--rules", "off")
+	run(c, "settings", "apply", "--auth-file", tokens)
 	w.awaitNoAlerts("after the settings were applied")
 }
 

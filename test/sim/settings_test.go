@@ -110,7 +110,7 @@ func (w *settingsWorld) wantReported(code string) {
 func (w *settingsWorld) settle() {
 	w.t.Helper()
 	w.apply(w.anyOf(w.members(ring.Node)), "")
-	w.wantEnforced(w.gateways()...)
+	w.wantEnforced(w.members(ring.Gateway)...)
 	w.awaitOK()
 }
 
@@ -123,7 +123,7 @@ func (w *settingsWorld) isolate(side ...*machine) {
 func (w *settingsWorld) reconnect() {
 	w.heal()
 	time.Sleep(repairTime)
-	w.wantEnforced(w.gateways()...)
+	w.wantEnforced(w.members(ring.Gateway)...)
 }
 
 func (w *settingsWorld) revokeOnBothSidesOfAPartition() {
@@ -165,11 +165,16 @@ func (w *settingsWorld) restartEdgeOffline() {
 }
 
 func (w *settingsWorld) revokeAfterALongCut() {
+	added := w.addMember("r1", ring.Gateway) // it must not be taken for a replacement
 	w.isolate(w.machines["g1"])
+	time.Sleep(detectionTime)
+	w.run(added)
 	time.Sleep(2*health.GatewayForgetAfter + time.Minute)
 	w.revoke()
 	w.apply(w.anyOf(w.members(ring.Node)), "g1")
 	w.reconnect()
+	w.stop(added)
+	added.gone = true
 }
 
 func (w *settingsWorld) restartWithAnOutdatedNodeFirst() {
@@ -247,7 +252,7 @@ func TestRestoredSettingsAreReportedAndNeverReplaceLaterOnes(t *testing.T) {
 		w.revoke()
 		w.settle()
 		restore(false)
-		w.wantEnforced(w.gateways()...)
+		w.wantEnforced(w.members(ring.Gateway)...)
 
 		for _, m := range append(w.nodes(""), g2) {
 			w.kill(m)

@@ -24,12 +24,14 @@ const (
 
 // ForgetAfter returns how long a running cluster reports g after its last contact.
 func ForgetAfter(g *ringmodv1.GatewayRun) time.Duration {
-	hasSettings := len(g.GetSettings().GetCurrent()) > 0 // if it is only cut off, it serves from upstream with outdated tokens
-	if isEdge(g) || hasSettings {
+	if isEdge(g) || hasSettings(g) {
 		return EdgeForgetAfter
 	}
 	return GatewayForgetAfter
 }
+
+// hasSettings reports whether g would keep accepting revoked tokens if it were only cut off.
+func hasSettings(g *ringmodv1.GatewayRun) bool { return len(g.GetSettings().GetCurrent()) > 0 }
 
 // isEdge includes a run that released its cache, because that must outlast the runs that it replaced.
 func isEdge(g *ringmodv1.GatewayRun) bool { return g.GetDiskCache() || g.GetCacheId() != 0 }
@@ -100,7 +102,9 @@ func GatewaysWithCopies(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
 		func(old, next *ringmodv1.GatewayRun) bool {
 			ended := old.GetStopped() || isSilent(old) && sinceStart(next) < old.GetAge().AsDuration()
 			// An edge that is only cut off still serves, and regions can have several sites.
-			return ended && (old.GetRegion() == next.GetRegion() && !old.GetDiskCache() || old.GetId() == next.GetId())
+			mayStillServe := old.GetDiskCache() || (hasSettings(old) && !old.GetStopped())
+			replacedInRegion := old.GetRegion() == next.GetRegion() && !mayStillServe
+			return ended && (replacedInRegion || old.GetId() == next.GetId())
 		},
 	} {
 		unmatched = slices.DeleteFunc(unmatched, func(next *ringmodv1.GatewayRun) bool {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -43,6 +44,7 @@ func (s *Service) SyncSettings(ctx context.Context, req *ringmodv1.SyncSettingsR
 
 // catchUp gets the revisions of all nodes, and returns the nodes that may have others.
 func (s *Service) catchUp(ctx context.Context) []string {
+	s.awaitJoin(ctx)
 	unreachable := s.missingNodes()
 	for _, r := range s.Node.ExchangeAll(ctx) {
 		if r.Err != nil && status.Code(r.Err) != codes.Unimplemented {
@@ -50,6 +52,19 @@ func (s *Service) catchUp(ctx context.Context) []string {
 		}
 	}
 	return sliceutil.Unique(unreachable)
+}
+
+// awaitJoin gives a node that has just started on an empty disk time to learn the settings.
+func (s *Service) awaitJoin(ctx context.Context) {
+	const limit = 5 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for {
+		changed := s.Node.Changed()
+		if !s.Node.Summary().GetUnknown() || !work.Await(ctx, changed) {
+			return
+		}
+	}
 }
 
 func (s *Service) missingNodes() []string {
