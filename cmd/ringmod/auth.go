@@ -29,7 +29,8 @@ After a failed request, the go command runs this command again with the request'
 token is then printed only if that URL is below one of these gateways. The go command hides
 this command's errors; add --print-token to see them.
 
-After a login, --print-token prints a new read-only token, and its lifetime on stderr.
+After a login, --print-token prints a new token, and its lifetime on stderr. Add
+--read-only for an image build; only such a token can outlast the provider's ID token.
 Tokens from the other sources are printed unchanged.`,
 		Example: "  export GOAUTH='ringmod auth --gateway https://go.example.com'\n" +
 			"  ringmod auth --gateway https://go.example.com --print-token",
@@ -51,7 +52,7 @@ Tokens from the other sources are printed unchanged.`,
 	flags.Var(settings.Text(&helper.Token), "token", "`token` for the gateway; prefer RINGMOD_TOKEN, because other users can see command lines")
 	flags.BoolVar(&helper.PrintToken, "print-token", false, "print only the token, for RINGMOD_TOKEN or a netrc file")
 	flags.DurationVar(&helper.Lifetime, "lifetime", 0, "lifetime of a login's printed token (default: the longest that the operator allows)")
-	flags.BoolVar(&helper.AllGrants, "all-grants", false, "keep your publish and admin grants in a login's printed token")
+	flags.BoolVar(&helper.ReadOnly, "read-only", false, "omit your publish and admin grants from a login's printed token")
 	flags.BoolVar(&helper.NetrcOnce, "netrc-once", false, "act as 'netrc' in GOAUTH, but without displacing a login after a failed request")
 	return cmd
 }

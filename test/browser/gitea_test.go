@@ -44,7 +44,7 @@ func TestGiteaSignInWith200GroupsSurvivesGatewayLossKeyRotationAndAnOutage(t *te
 	o.cluster.Restart("near").WaitReady(timeout)
 
 	t.Log("The cluster keys are rotated.")
-	token := o.ringmod("auth", "--gateway", o.urls["near"], "--print-token")
+	token := o.ringmod("auth", "--gateway", o.urls["near"], "--print-token", "--read-only")
 	for range 3 { // trust the new keys, use them, and drop the old ones
 		o.retry(func(string) bool { return true }, "rotate", o.keys)
 		o.wantDownloads(companyModule, openSourceModule)

@@ -217,17 +217,31 @@ func TestExchangeFollowsNoRedirect(t *testing.T) {
 	}
 }
 
-func TestPrintedTokenIsFreshAndReadOnlyByDefault(t *testing.T) {
+func TestPrintedTokenIsFreshAndReadOnlyOnRequest(t *testing.T) {
 	t.Parallel()
 	w := newWorkstation(t)
 	w.signInAt(w.startGateway("a").URL, time.Hour)
-	for allGrants, want := range map[bool]string{false: "a/renewed/read-only/60\n", true: "a/renewed\n"} {
+	for readOnly, want := range map[bool]string{true: "a/renewed/read-only/60\n", false: "a/renewed\n"} {
 		var out, notes strings.Builder
-		helper := Helper{Accounts: w.Dir, PrintToken: true, Lifetime: time.Minute, AllGrants: allGrants, Getenv: w.Getenv, Notes: &notes}
+		helper := Helper{Accounts: w.Dir, PrintToken: true, Lifetime: time.Minute, ReadOnly: readOnly, Getenv: w.Getenv, Notes: &notes}
 		helper.Gateway = w.gateway
 		if err := helper.Run(t.Context(), nil, nil, &out); err != nil || out.String() != want || !strings.Contains(notes.String(), "expires in") {
 			t.Errorf("got %q, %q, %v; want %q", &out, &notes, err, want)
 		}
 		w.wantBearer(w.gateway, "", "a/renewed")
+	}
+}
+
+func TestIDTokenIsNeverPrintedInPlaceOfAReadOnlyToken(t *testing.T) {
+	t.Parallel()
+	w := newWorkstation(t)
+	w.signIn(time.Hour)
+	var out strings.Builder
+	helper := Helper{Accounts: w.Dir, PrintToken: true, ReadOnly: true, Getenv: w.Getenv, Notes: &out}
+	helper.Gateway = w.gateway
+	for _, helper.Token = range []string{"", w.issuer.Token(nil)} {
+		if err := helper.Run(t.Context(), nil, nil, &out); err == nil || out.Len() > 0 {
+			t.Errorf("got %q, %v", &out, err)
+		}
 	}
 }

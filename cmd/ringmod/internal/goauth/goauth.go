@@ -26,9 +26,9 @@ type Helper struct {
 
 	Audience   string
 	PrintToken bool
-	// Lifetime and AllGrants apply to a person's printed token.
+	// Lifetime and ReadOnly apply to a person's printed token.
 	Lifetime  time.Duration
-	AllGrants bool
+	ReadOnly  bool
 	NetrcOnce bool // see netrcOnceFlag
 
 	Getenv   func(string) string
@@ -43,6 +43,8 @@ func (h *Helper) Run(ctx context.Context, args []string, response io.Reader, out
 	switch {
 	case h.Lifetime < 0:
 		return settings.Usagef("--lifetime must be positive, got %v", h.Lifetime)
+	case h.ReadOnly && !h.PrintToken:
+		return settings.Usagef("--read-only requires --print-token")
 	case h.NetrcOnce && len(args) > 0:
 		return nil
 	case h.NetrcOnce:
@@ -71,6 +73,8 @@ func (h *Helper) Run(ctx context.Context, args []string, response io.Reader, out
 	switch {
 	case !hasToken && !isJob:
 		return h.runAccount(ctx, prefix, failed, out)
+	case h.ReadOnly:
+		return settings.Usagef("--read-only applies only to 'ringmod login', but the token comes from --token-file, RINGMOD_TOKEN or GitHub Actions")
 	case !failed.concerns(prefix):
 		return nil // the go command keeps the credentials that it has
 	case !hasToken:

@@ -27,22 +27,24 @@ func (h *Helper) printPersonal(ctx context.Context, file accountFile, gateway st
 		fmt.Fprintf(h.Notes, "warning: the sign-in was not renewed: %s\n", a.Failure)
 	}
 	wanted := min(cmp.Or(h.Lifetime, longestLifetime), longestLifetime)
-	request := oidc.ExchangeRequest{ReadOnly: !h.AllGrants, LifetimeSeconds: int(math.Ceil(wanted.Seconds()))}
+	request := oidc.ExchangeRequest{ReadOnly: h.ReadOnly, LifetimeSeconds: int(math.Ceil(wanted.Seconds()))}
 	result, err := a.exchange(ctx, a.startingAt(gateway), request, requestTimeout)
-	kind := "This token is read-only"
+	kind := "This token has all your grants"
 	switch {
+	case wantsIDToken(err) && h.ReadOnly:
+		return fmt.Errorf("the cluster cannot issue read-only tokens until it is upgraded: %w", err)
 	case wantsIDToken(err):
 		result = oidc.ExchangeResponse{Token: a.IDToken, Expiry: time.Now().Add(a.idRemaining())}
 		kind = "The gateway issues no tokens of its own yet, so this is your ID token. It has all your grants"
 	case err != nil:
 		return err
-	case h.AllGrants:
-		kind = "This token has all your grants"
+	case h.ReadOnly:
+		kind = "This token is read-only"
 	}
 	lifetime := time.Until(result.Expiry)
 	fmt.Fprintf(h.Notes, "%s, and expires in %s (%s).\n", kind, textfmt.Duration(lifetime), result.Expiry.UTC().Format(time.RFC3339))
 	if h.Lifetime > lifetime+time.Minute {
-		fmt.Fprintln(h.Notes, "warning: the gateway allows less than --lifetime")
+		fmt.Fprintln(h.Notes, "warning: the gateway allows less than --lifetime; only a --read-only token can outlast the ID token, if the operator allows it")
 	}
 	return h.print(out, nil, result.Token)
 }
