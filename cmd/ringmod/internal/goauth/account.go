@@ -53,6 +53,7 @@ type account struct {
 	Renewed  time.Time `json:"renewed,omitzero"`
 	Failure  string    `json:"failure,omitempty"`
 	TimedOut bool      `json:"timed_out,omitempty"`
+	Refused  bool      `json:"refused,omitempty"`
 	// Exchanged is the end of the last attempt to get Token, and Rejected is when a 401 was last handled.
 	Exchanged time.Time `json:"exchanged,omitzero"`
 	Rejected  time.Time `json:"rejected,omitzero"`

@@ -245,3 +245,26 @@ func TestIDTokenIsNeverPrintedInPlaceOfAReadOnlyToken(t *testing.T) {
 		}
 	}
 }
+
+func TestFirst401AfterAnOutageRenewsTheLogin(t *testing.T) {
+	t.Parallel()
+	w := newWorkstation(t)
+	w.signInAt(w.startGateway("a").URL, 0)
+	w.issuer.SetDown(true)
+	w.wantBearer(w.gateway, "401", "a/first")
+	w.issuer.SetDown(false)
+	w.wantBearer(w.gateway, "401", "a/renewed")
+}
+
+func TestRefusedRenewalIsNotRepeatedForEach401(t *testing.T) {
+	t.Parallel()
+	w := newWorkstation(t)
+	w.signInAt(w.startGateway("a").URL, 0)
+	w.issuer.SetPerson(nil)
+	w.wantBearer(w.gateway, "401", "a/first")
+	before := w.issuer.Requests()
+	w.wantBearer(w.gateway, "401", "a/first")
+	if got := w.issuer.Requests() - before; got != 0 {
+		t.Errorf("the provider got %d more requests", got)
+	}
+}

@@ -42,7 +42,7 @@ func (a *account) needsRenewal(why occasion) bool {
 		paused := a.TimedOut && within(retryEvery, a.Renewed)
 		return a.remaining() < renewBefore && !recent && !paused
 	case why == rejection && within(replaceEvery, a.Rejected):
-		return false
+		return a.Failure != "" && !a.Refused // the provider may have recovered
 	default: // a routine attempt may have given up too early
 		return !recent || a.Failure != ""
 	}
@@ -70,9 +70,13 @@ func (f accountFile) current(ctx context.Context, gateway string, why occasion) 
 	if err != nil || !isDue() {
 		return a, err
 	}
+	lastSeen := a.Renewed
 	err = f.locked(ctx, func() (err error) {
 		if a, err = f.read(); err != nil || !isDue() {
 			return err
+		}
+		if !a.Renewed.Equal(lastSeen) && why == rejection && within(replaceEvery, a.Rejected) {
+			return nil // a concurrent command has just tried
 		}
 		renewed := false
 		if a.needsRenewal(why) {
@@ -84,7 +88,7 @@ func (f accountFile) current(ctx context.Context, gateway string, why occasion) 
 		if renewed || a.needsExchange(why) {
 			a.replaceToken(ctx, gateway, why)
 		}
-		if why == rejection {
+		if why == rejection && (renewed || !within(replaceEvery, a.Rejected)) {
 			a.Rejected = time.Now()
 		}
 		return f.write(a)
@@ -100,7 +104,8 @@ func (f accountFile) renew(ctx context.Context, a *account, why occasion) error 
 	timeout := requestTimeout
 	mayGetGrace := why == routine && a.Token != ""
 	hasValidToken := why != printing && a.idRemaining() > 0
-	if mayGetGrace || hasValidToken {
+	isRetry := why == rejection && within(replaceEvery, a.Rejected)
+	if mayGetGrace || hasValidToken || isRetry {
 		timeout = shortTimeout
 	}
 	start := time.Now()
@@ -120,6 +125,7 @@ func (f accountFile) renew(ctx context.Context, a *account, why occasion) error 
 		}
 	}
 	a.Renewed, a.Failure, a.TimedOut = time.Now(), "", false
+	a.Refused = errors.Is(err, oidc.ErrRefused)
 	if err != nil {
 		a.Failure, a.TimedOut = err.Error(), time.Since(start) >= shortTimeout
 	}
