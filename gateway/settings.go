@@ -21,10 +21,17 @@ func (g *Gateway) awaitSettings(x *exchange, rt *route) bool {
 		return true
 	}
 	err := g.cfg.Settings.Await(x.r.Context())
-	if err != nil {
-		g.deny(x, resource{}, err)
+	if err == nil {
+		return true
 	}
-	return err == nil
+	res, valid := resource{}, true
+	if rt.parse != nil { // so that the response and the log name the module
+		res, valid = rt.parse(g, x, g.pathOf(x.r))
+	}
+	if valid {
+		g.deny(x, res, err)
+	}
+	return false
 }
 
 func (c *Config) gatewayURLs() []string {

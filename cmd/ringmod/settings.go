@@ -32,6 +32,11 @@ has its own file without --own-settings; 0 otherwise.`,
 			"  ringmod settings history",
 		ValidArgs: []string{"apply", "show", "history"},
 		Args: func(cmd *cobra.Command, args []string) error {
+			for _, name := range []string{"auth-file", "rules", "gateways"} {
+				if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "" { // as from a variable that is not set
+					return settings.Usagef("--%s is empty: omit it to keep the setting, or use 'off' to remove it", name)
+				}
+			}
 			valid := len(args) == 1 && slices.Contains(cmd.ValidArgs, args[0])
 			if len(args) == 2 && args[0] == "show" {
 				number, _ = strconv.ParseUint(args[1], 10, 64)

@@ -272,3 +272,22 @@ func TestRestoredSettingsAreReportedAndNeverReplaceLaterOnes(t *testing.T) {
 		w.settle()
 	})
 }
+
+func TestStoppedGatewaysThatMissARevocationAreNamed(t *testing.T) {
+	t.Parallel()
+	runSettingsWorld(t, 1, func(w *settingsWorld) {
+		n1 := w.machines["n1"]
+		w.stop(w.machines["g2"])
+		w.stop(w.machines["g3"])
+		w.revoke()
+		w.apply(n1, "g3")
+		r, err := ringmodv1.NewSettingsServiceClient(w.conn(n1)).ApplySettings(w.t.Context(), &ringmodv1.ApplySettingsRequest{})
+		if err != nil || r.GetChanged() || !slices.Equal(r.GetStoppedGateways(), []string{"g2"}) {
+			w.t.Errorf("got %v, %v", r, err)
+		}
+		time.Sleep(detectionTime)
+		w.wantReported("cluster-settings-differ")
+		w.reconnect()
+		w.awaitOK()
+	})
+}

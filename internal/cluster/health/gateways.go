@@ -88,6 +88,17 @@ func ExpectedGateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
 
 // GatewaysWithCopies is like ExpectedGateways, but includes stopped edges, which may start without their link and serve from their disks.
 func GatewaysWithCopies(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
+	return slices.DeleteFunc(latestRuns(r), isStoppedWithoutCopies)
+}
+
+// StoppedGateways returns the remaining gateways that have been neither replaced nor forgotten.
+func StoppedGateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
+	return sliceutil.Filter(latestRuns(r), isStoppedWithoutCopies)
+}
+
+func isStoppedWithoutCopies(g *ringmodv1.GatewayRun) bool { return g.GetStopped() && !g.GetDiskCache() }
+
+func latestRuns(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
 	all := slices.SortedFunc(maps.Values(newestRuns(r.GetMembers())), func(a, b *ringmodv1.GatewayRun) int {
 		return cmp.Or(cmp.Compare(a.GetAge().AsDuration(), b.GetAge().AsDuration()), cmp.Compare(a.GetBootId(), b.GetBootId()))
 	})
@@ -117,7 +128,7 @@ func GatewaysWithCopies(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
 			return i >= 0
 		})
 	}
-	all = slices.DeleteFunc(all, func(g *ringmodv1.GatewayRun) bool { return g.GetStopped() && !g.GetDiskCache() || g.GetForgotten() })
+	all = slices.DeleteFunc(all, (*ringmodv1.GatewayRun).GetForgotten)
 	slices.SortStableFunc(all, func(a, b *ringmodv1.GatewayRun) int { return cmp.Compare(a.GetId(), b.GetId()) })
 	return all
 }

@@ -22,7 +22,7 @@ func (h settingsHolder) revisions() string {
 	return fmt.Sprint(slices.Sorted(slices.Values(h.GetCurrent())))
 }
 
-// settingsHolders returns the members that have sent a report. A process with both roles can appear twice.
+// settingsHolders returns the members that have sent a report, and stopped edges. A process with both roles can appear twice.
 func (c *cluster) settingsHolders() (all []settingsHolder) {
 	for _, m := range c.members(isNode) {
 		if r := m.GetReport(); r != nil {
@@ -31,6 +31,11 @@ func (c *cluster) settingsHolders() (all []settingsHolder) {
 	}
 	for _, g := range c.reports {
 		all = append(all, settingsHolder{g.GetSettings(), g.GetId(), false, isSettled(g.GetSettings().GetUnchangedFor(), g.GetAge())})
+	}
+	for _, g := range GatewaysWithCopies(c.StatusResponse) {
+		if g.GetStopped() && g.GetSettings() != nil && !g.GetSettings().GetUnknown() { // it may have started again without its link
+			all = append(all, settingsHolder{g.GetSettings(), g.GetId(), false, isSettled(g.GetAge(), nil)})
+		}
 	}
 	return all
 }

@@ -20,6 +20,7 @@ type Confirmation struct {
 	Nodes, SilentNodes       []string
 	Gateways, SilentGateways []string
 	Runs                     []*ringmodv1.GatewayRun // of those gateways that check in
+	Stopped                  []*ringmodv1.GatewayRun // the other gateways, which need not confirm
 }
 
 // Confirm waits for the gateways, and adds them to c. One has confirmed if has accepts its record on one of c.Nodes.
@@ -52,6 +53,7 @@ func (r *Registry) Confirm(ctx context.Context, c *Confirmation, has func(*ringm
 			}
 		}
 	}
+	c.Stopped = health.StoppedGateways(known)
 	addSilent(c, known, confirmed)
 }
 

@@ -25,7 +25,7 @@ import (
 
 const (
 	callTimeout    = 5 * time.Second
-	saveTimeout    = 2 * time.Second
+	saveTimeout    = 4 * time.Second
 	upkeepInterval = 5 * time.Second
 	sampleInterval = 2 * time.Minute
 	self           = "" // stands for this node among its peers

@@ -12,10 +12,12 @@ import (
 const (
 	// laggardWait is how long a gateway that has settings waits for the remaining nodes, which may have newer ones.
 	laggardWait = time.Second
-	// Requests wait for the settings until startupWait after the start, and after that for requestWait if a node is usable.
-	startupWait = 15 * time.Second
-	requestWait = 2 * time.Second
-	readyPoll   = 20 * time.Millisecond
+	// Requests wait for the settings as long as they would for a node: discoveryWait while none is usable, and otherwise
+	// responseWait. The time counts from the first request of each waitPeriod, so that a command does not wait for each file.
+	discoveryWait = 5 * time.Second
+	responseWait  = 15 * time.Second
+	waitPeriod    = 30 * time.Second
+	readyPoll     = 20 * time.Millisecond
 )
 
 // Ready returns an error until the member's gateway knows which settings to use.
@@ -47,13 +49,18 @@ func (s *Store) Await(ctx context.Context) error {
 	if s.ready.Load() {
 		return nil
 	}
-	start := time.Now()
+	s.mu.Lock()
+	if time.Since(s.waitStart) >= waitPeriod {
+		s.waitStart = time.Now()
+	}
+	start := s.waitStart
+	s.mu.Unlock()
 	for {
 		err := s.Ready()
 		if err == nil {
 			return nil
 		}
-		mayArrive := time.Since(s.opened) < startupWait || (time.Since(start) < requestWait && len(s.cfg.Nodes()) > 0)
+		mayArrive := time.Since(start) < discoveryWait || (time.Since(start) < responseWait && len(s.cfg.Nodes()) > 0)
 		if !mayArrive && s.cfg.Unreachable != nil {
 			return cmp.Or(s.cfg.Unreachable(), err)
 		}

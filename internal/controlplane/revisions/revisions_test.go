@@ -90,15 +90,15 @@ func TestGatewayServesOnlyOnceItKnowsUsableSettings(t *testing.T) {
 		wait   time.Duration
 		issues bool
 	}{
-		"no response":          {nil, startupWait, false},
-		"uninformed nodes":     {responses{"a": {}, "b": {}}, startupWait, false},
+		"no response":          {nil, responseWait, false},
+		"uninformed nodes":     {responses{"a": {}, "b": {}}, responseWait, false},
 		"all have none":        {responses{"a": update(), "b": update()}, 0, true},
 		"one is silent":        {responses{"a": update()}, laggardWait, true},
-		"old and silent":       {responses{"a": nil}, startupWait, false},
+		"old and silent":       {responses{"a": nil}, responseWait, false},
 		"old and new":          {responses{"a": nil, "b": update()}, 0, false},
 		"all old":              {responses{"a": nil, "b": nil}, 0, false},
-		"unknown token syntax": {responses{"a": update(&revision{Tokens: "?"})}, startupWait, true},
-		"unknown rule":         {responses{"a": update(&revision{Rules: "future: 1"})}, startupWait, true},
+		"unknown token syntax": {responses{"a": update(&revision{Tokens: "?"})}, responseWait, true},
+		"unknown rule":         {responses{"a": update(&revision{Rules: "future: 1"})}, responseWait, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s, start := newStore(false, "a", "b"), time.Now()
@@ -106,7 +106,7 @@ func TestGatewayServesOnlyOnceItKnowsUsableSettings(t *testing.T) {
 				s.Receive(t.Context(), id, u)
 			}
 			err := s.Await(t.Context())
-			if refused := tt.wait == startupWait; time.Since(start) != tt.wait || (err != nil) != refused || s.Snapshot().IssueTokens != tt.issues {
+			if refused := tt.wait == responseWait; time.Since(start) != tt.wait || (err != nil) != refused || s.Snapshot().IssueTokens != tt.issues {
 				t.Errorf("%s: got %v after %v, and %+v", name, err, time.Since(start), s.Snapshot())
 			}
 		})

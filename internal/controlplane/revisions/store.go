@@ -39,13 +39,13 @@ type Config struct {
 // Store is one member's copy of the settings. It is safe for concurrent use.
 type Store struct {
 	cfg      Config
-	opened   time.Time
 	changed  work.Broadcast
 	snapshot atomic.Pointer[gatewayconfig.Snapshot]
 	ready    atomic.Bool
 
 	mu        sync.Mutex
 	history   History
+	waitStart time.Time       // see Await
 	changedAt time.Time       // of the heads
 	knownAt   time.Time       // zero until the member has all settings, or knows that there are none
 	peers     map[string]peer // those that have responded since the start
@@ -59,7 +59,7 @@ type peer struct{ old, issueTokens bool }
 
 // New returns a Store that does not know the settings yet.
 func New(cfg Config) *Store {
-	s := &Store{cfg: cfg, opened: time.Now(), changedAt: time.Now(), peers: make(map[string]peer)}
+	s := &Store{cfg: cfg, changedAt: time.Now(), peers: make(map[string]peer)}
 	s.snapshot.Store(&gatewayconfig.Snapshot{})
 	s.ready.Store(cfg.Own.GetOwnTokens() && cfg.Own.GetOwnRules())
 	return s

@@ -47,8 +47,8 @@ func (g goal) judge(history revisions.History, has *ringmodv1.SettingsSummary) r
 	return ringmodv1.SettingsResult_SETTINGS_RESULT_CONFIRMED
 }
 
-// confirm sends the settings to all nodes, and waits for the gateways.
-func (s *Service) confirm(ctx context.Context, want goal) (members []*ringmodv1.SettingsMember) {
+// confirm sends the settings to all nodes, and waits for the gateways. It also returns the stopped ones that lack them.
+func (s *Service) confirm(ctx context.Context, want goal) (members []*ringmodv1.SettingsMember, stopped []string) {
 	judge := func(id string, gateway bool, has *ringmodv1.SettingsSummary) *ringmodv1.SettingsMember {
 		return &ringmodv1.SettingsMember{Id: id, Gateway: gateway, Result: want.judge(s.Node.History(), has), Error: has.GetError()}
 	}
@@ -81,5 +81,10 @@ func (s *Service) confirm(ctx context.Context, want goal) (members []*ringmodv1.
 		members = append(members, &ringmodv1.SettingsMember{Id: id})
 	}
 	slices.SortStableFunc(members, func(a, b *ringmodv1.SettingsMember) int { return cmp.Compare(a.GetId(), b.GetId()) })
-	return members
+	for _, g := range c.Stopped {
+		if want.judge(s.Node.History(), g.GetSettings()) == unconfirmed {
+			stopped = append(stopped, g.GetId())
+		}
+	}
+	return members, sliceutil.Unique(stopped)
 }

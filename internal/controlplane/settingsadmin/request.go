@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"unicode"
-	"unicode/utf8"
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/access"
@@ -32,8 +31,8 @@ func Normalize(req *ringmodv1.ApplySettingsRequest) error {
 			return fmt.Errorf("--auth-file: %w", err)
 		case len(hashed) > MaxTokens:
 			return fmt.Errorf("--auth-file: with hashed tokens, it is larger than %s: remove tokens, or use OIDC", textfmt.Size(MaxTokens))
-		case !utf8.ValidString(hashed):
-			return errors.New("--auth-file: save the file as UTF-8")
+		case strings.Contains("\n"+strings.ToLower(hashed), "\nblock sha256:"):
+			return errors.New("--auth-file: a block line with module patterns would grant access: remove the patterns, or rename the token")
 		}
 		req.Tokens = &hashed
 	}

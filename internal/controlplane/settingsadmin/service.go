@@ -124,7 +124,7 @@ func (s *Service) ApplySettings(ctx context.Context, req *ringmodv1.ApplySetting
 		want.key = s.Node.CreateKey(ctx, true)
 		log.WarnContext(ctx, "sign-in tokens revoked by operator", "reason", req.GetReason())
 	}
-	resp.Members = s.confirm(ctx, want)
+	resp.Members, resp.StoppedGateways = s.confirm(ctx, want)
 	return resp, nil
 }
 

@@ -38,6 +38,7 @@ func TestInvalidRequestsAreRefusedWithoutQuotingSecrets(t *testing.T) {
 	for _, req := range []*ringmodv1.ApplySettingsRequest{
 		{Tokens: new("ci hunter2 *")},
 		{Tokens: new("# nothing")},
+		{Tokens: new("block email=leaver@example.com *")},
 		{Rules: new("rulez: []")},
 		{Urls: new("https://a.test,http://b.test")},
 		{Urls: new("https://me:hunter2@a.test")},

@@ -593,9 +593,11 @@ type ApplySettingsResponse struct {
 	// The removed and added lines, without secrets. A long list is truncated.
 	Changes []string `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`
 	// Each node and gateway. In a dry run, only the nodes that did not respond.
-	Members       []*SettingsMember `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Members []*SettingsMember `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
+	// The gateways without a disk cache that have stopped, and may have saved earlier settings.
+	StoppedGateways []string `protobuf:"bytes,5,rep,name=stopped_gateways,json=stoppedGateways,proto3" json:"stopped_gateways,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ApplySettingsResponse) Reset() {
@@ -652,6 +654,13 @@ func (x *ApplySettingsResponse) GetChanges() []string {
 func (x *ApplySettingsResponse) GetMembers() []*SettingsMember {
 	if x != nil {
 		return x.Members
+	}
+	return nil
+}
+
+func (x *ApplySettingsResponse) GetStoppedGateways() []string {
+	if x != nil {
+		return x.StoppedGateways
 	}
 	return nil
 }
@@ -1146,12 +1155,13 @@ const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\x0fnew_signing_key\x18\x06 \x01(\bR\rnewSigningKeyB\t\n" +
 	"\a_tokensB\b\n" +
 	"\x06_rulesB\a\n" +
-	"\x05_urls\"\x99\x01\n" +
+	"\x05_urls\"\xc4\x01\n" +
 	"\x15ApplySettingsResponse\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12\x18\n" +
 	"\achanges\x18\x03 \x03(\tR\achanges\x124\n" +
-	"\amembers\x18\x04 \x03(\v2\x1a.ringmod.v1.SettingsMemberR\amembers\"\x84\x01\n" +
+	"\amembers\x18\x04 \x03(\v2\x1a.ringmod.v1.SettingsMemberR\amembers\x12)\n" +
+	"\x10stopped_gateways\x18\x05 \x03(\tR\x0fstoppedGateways\"\x84\x01\n" +
 	"\x0eSettingsMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\agateway\x18\x02 \x01(\bR\agateway\x122\n" +

@@ -16,6 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/controlplane/settingsadmin"
 	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -133,6 +134,9 @@ func showApplied(out io.Writer, change SettingsChange, r *ringmodv1.ApplySetting
 	}
 	fmt.Fprintln(out)
 	table.Print(out, "")
+	if stopped := r.GetStoppedGateways(); len(stopped) > 0 {
+		fmt.Fprintf(out, "\nStopped: %s. A gateway that starts without reaching a node serves only public modules, but with its old settings.\n", Sanitize(textfmt.List(stopped)))
+	}
 }
 
 // ShowSettings prints a revision, which is the newest if number is 0, or else the history.
