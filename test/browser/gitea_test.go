@@ -70,10 +70,7 @@ func TestGiteaSignInWith200GroupsSurvivesGatewayLossKeyRotationAndAnOutage(t *te
 
 	t.Log("The provider is back.")
 	o.must(o.gitea.Process.Signal(syscall.SIGCONT))
-	systest.Within(t, timeout, "the private module", func() error {
-		_, err := o.goCommand.Run("mod", "download", companyModule+"@v1.0.0")
-		return err
-	})
+	o.wantDownloads(companyModule, openSourceModule)
 }
 
 // office has Gitea, a node, the gateways near and far behind nginx with its default buffers, and a developer's go command.
