@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -206,6 +209,10 @@ func (w *settingsWorld) startEmptyGatewayNextToAnEmptyNode() {
 	}
 	time.Sleep(detectionTime)
 	w.wantToken(g, "unknown", http.StatusServiceUnavailable)
+	_, err := ringmodv1.NewSettingsServiceClient(w.conn(n)).ApplySettings(w.t.Context(), &ringmodv1.ApplySettingsRequest{Tokens: new(""), Rules: new("")})
+	if status.Code(err) != codes.FailedPrecondition {
+		w.t.Fatalf("a change through the empty node returned %v", err)
+	}
 	w.wantProbe(g, "/-/available", http.StatusServiceUnavailable)
 	w.reconnect()
 }

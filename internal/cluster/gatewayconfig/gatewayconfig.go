@@ -34,10 +34,10 @@ type Source interface {
 	Await(ctx context.Context) error
 }
 
-// SigningKey returns the key for new tokens, or nil if none may be issued. It prefers a key that has had time to
-// reach all gateways.
+// SigningKey returns the key for new tokens, or nil if none may be issued. It prefers the newest key that has had
+// time to reach all gateways. Older ones may have been lost with the nodes, so that new gateways lack them.
 func (s *Snapshot) SigningKey() (key *ringmodv1.SigningKey) {
-	const spreadTime = time.Hour
+	const spreadTime = 10 * time.Second
 	if !s.IssueTokens {
 		return nil
 	}

@@ -108,7 +108,10 @@ func latestRuns(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
 			return old.GetCacheId() != 0 && old.GetCacheId() == next.GetCacheId()
 		},
 		func(old, next *ringmodv1.GatewayRun) bool {
-			return old.GetHost() == next.GetHost() && (old.GetId() == next.GetId() || old.GetAddress() == next.GetAddress())
+			// Cloned machines share their host name and listen address.
+			mayBeClone := hasSettings(old) && !old.GetStopped() && !isSilent(old)
+			tookAddress := old.GetAddress() == next.GetAddress() && !mayBeClone
+			return old.GetHost() == next.GetHost() && (old.GetId() == next.GetId() || tookAddress)
 		},
 		func(old, next *ringmodv1.GatewayRun) bool {
 			ended := old.GetStopped() || isSilent(old) && sinceStart(next) < old.GetAge().AsDuration()

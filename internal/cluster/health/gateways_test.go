@@ -41,3 +41,27 @@ func TestFailedGatewayIsDownUnlessANewOneTakesItsPlace(t *testing.T) {
 		}
 	}
 }
+
+func TestGatewayWithSettingsIsExpectedWhileItMayStillServe(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		host    string
+		age     int64
+		stopped bool
+		want    int
+	}{
+		"running on a cloned machine": {"new", 3, false, 2},
+		"cut off":                     {"old", 60, false, 2},
+		"crashed on the same host":    {"new", 60, false, 1},
+		"stopped":                     {"old", 60, true, 1},
+	} {
+		runs := []*ringmodv1.GatewayRun{{BootId: 2, Id: "b", Host: "new", Uptime: &durationpb.Duration{Seconds: 1}}, {
+			BootId: 1, Id: "a", Host: tt.host, Stopped: tt.stopped, Settings: &ringmodv1.SettingsSummary{Current: []uint64{1}},
+			Uptime: &durationpb.Duration{Seconds: 900}, Age: &durationpb.Duration{Seconds: tt.age},
+		}}
+		r := &ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{{Report: &ringmodv1.MemberReport{GatewayRuns: runs}}}}
+		if got := health.ExpectedGateways(r); len(got) != tt.want {
+			t.Errorf("%s: got %v, want %d gateways", name, got, tt.want)
+		}
+	}
+}

@@ -212,3 +212,18 @@ func BenchmarkStoreRevision(b *testing.B) {
 		})
 	}
 }
+
+func TestGatewaysAgreeOnAKeySoonAfterTheNodesHaveLostTheirs(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		lost := keyring{}.next(false)
+		time.Sleep(2 * time.Hour)
+		replacement := keyring{}.next(false)
+		time.Sleep(10 * time.Second)
+		for _, keys := range []keyring{{lost, replacement}, {replacement}} {
+			if (&gatewayconfig.Snapshot{Keys: keys, IssueTokens: true}).SigningKey() != replacement {
+				t.Errorf("a gateway with %d keys signs with the lost one", len(keys))
+			}
+		}
+	})
+}

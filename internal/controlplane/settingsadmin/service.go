@@ -133,9 +133,13 @@ func (s *Service) commit(ctx context.Context, req *ringmodv1.ApplySettingsReques
 ) (*ringmodv1.ApplySettingsResponse, *ringmodv1.SettingsRevision, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	own := s.Node.Summary()
+	if own.GetUnknown() && own.GetError() == "" { // only a damaged file is repaired by applying the settings again
+		return nil, nil, errors.New("the node has not learned the cluster's settings yet: wait until it is ready, or set --addr to another node")
+	}
 	history := s.Node.History()
 	before, lost := history.Effective(), lostRevisions(history, runs)
-	unknown := len(lost) > 0 || s.Node.Summary().GetUnknown()
+	unknown := len(lost) > 0 || own.GetUnknown()
 	doubtful := len(history.Current()) > 1 || history.IsRestored()
 	mustReplace := func(file string) bool { return unknown || (doubtful && file != "") }
 	if (req.Tokens == nil && mustReplace(before.GetTokens())) || (req.Rules == nil && mustReplace(before.GetRules())) {

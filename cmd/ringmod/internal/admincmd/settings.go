@@ -115,7 +115,7 @@ func showApplied(out io.Writer, change SettingsChange, r *ringmodv1.ApplySetting
 	}
 	switch {
 	case !r.GetChanged():
-		fmt.Fprintln(out, "The settings are unchanged.")
+		fmt.Fprintln(out, "The tokens, rules and URLs are unchanged.")
 	case change.DryRun:
 		fmt.Fprintf(out, "This would be revision %d. Nothing was changed.\n", r.GetNumber())
 	default:
