@@ -368,7 +368,7 @@ func TestSmallObjectsAreServedWhenTheDiskFails(t *testing.T) {
 func TestObjectThatCannotBeStoredIsServedFromMemoryForAMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		zip, _ := zipOf(t, 0)
+		zip, _ := zipOf(t, 100) // an empty zip would be compared with its .mod file
 		bodies := map[string]string{infoName: `{"Version":"v1.0.0"}`, modName: modBody, zipName: string(zip)}
 		script := newScripted(bodies)
 		n := newNodeWithBrokenDisk(t, &brokenDisk{step: "create", err: store.ErrReadOnly}, script, 1<<20)
