@@ -113,7 +113,7 @@ func TestHangingProviderDelaysOnlyTheFirstRequestsInGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCompany(t, peopleFile("", allGrants))
 		token := c.signIn(nil)
-		c.fault.Store(new(func(r *http.Request) (*http.Response, error) {
+		c.fault.Store(new(func(r *http.Request) (*http.Response, error) { //nolint:unparam // the signature of a transport
 			<-r.Context().Done()
 			return nil, r.Context().Err()
 		}))

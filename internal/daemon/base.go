@@ -116,7 +116,7 @@ func (b *base) openMember(ctx context.Context, log *slog.Logger, hooks memberHoo
 	tracers, stopTracing := otlp.Start(ctx, b.ID, b.Region, b.log)
 	b.tracers = tracers
 	b.closers = append(b.closers, stopTracing)
-	b.settings = b.newSettings()
+	b.settings = b.newSettings() //nolint:contextcheck // the readiness check has its own timeout
 	if err := b.openMembership(ctx, hooks); err != nil {
 		return err
 	}
