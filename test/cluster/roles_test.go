@@ -48,6 +48,7 @@ var permissionMethods = map[string][]string{
 		"PeerService/Digests", "PeerService/Keys", "PeerService/Tombstones", "PeerService/Outdate", "PeerService/Hosts",
 		"PeerService/FollowModuleIndex", "PeerService/Place", "EgressService/ExchangeEgress", "InventoryService/ScanInventory",
 		"ImpactService/ScanRequirements", "ImpactService/SyncFindings", "AgeService/SyncAges", "SourceService/PingSource", "SeedService/ForgetSeed",
+		"SettingsService/SyncSettings",
 	},
 	"Drain": {
 		"BackupService/Backup", "BackupService/Restore", "BundleService/SyncTrees",
@@ -56,6 +57,7 @@ var permissionMethods = map[string][]string{
 	"Purge": {
 		"AdminService/Purge", "AdminService/Purges", "AdminService/Import", "VulnDBService/PutVulnDB", "AdminService/SetState",
 		"AdminService/Replicas", "AdminService/SetSpec", "UsageService/AcceptLostDownloads", "PlacementService/AcceptLostCopies", "TunnelService/Tunnel",
+		"SettingsService/ApplySettings", "SettingsService/GetSettings",
 	},
 }
 
