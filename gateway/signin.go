@@ -85,7 +85,7 @@ func (x *exchange) writeJSON(v any) {
 }
 
 // useCookie makes a browser's token the credentials of a request that changes nothing. If the token has expired
-// and the person is opening a page, it redirects to the provider, where they are probably still signed in, and returns false.
+// or its key is unknown, and the person is opening a page, it redirects to the provider, where they are probably still signed in, and returns false.
 // A token in its grace period is used instead, because the provider is down.
 func (g *Gateway) useCookie(x *exchange, rt *route, path string) bool {
 	r := x.r
@@ -103,11 +103,20 @@ func (g *Gateway) useCookie(x *exchange, rt *route, path string) bool {
 	x.r = r.Clone(r.Context())
 	x.r.Header.Set("Authorization", "Bearer "+raw)
 	opensPage := rt.kind == kindUI && r.Header.Get("Sec-Fetch-Mode") == "navigate"
-	if opensPage && token.Expired() && g.cfg.Access.Viewer(r.Context(), x.r.Header).Name == "" {
-		next := url.URL{Path: path, RawQuery: r.URL.RawQuery}
-		x.Header().Set("Cache-Control", "no-store")
-		http.Redirect(x, r, at.Path+signInPrefix+"start?next="+url.QueryEscape(next.String()), http.StatusSeeOther)
-		return false
+	if !opensPage {
+		return true
 	}
-	return true
+	v, verdict := g.cfg.Access.Identify(r.Context(), x.r.Header)
+	lapsed, foreign := token.Expired() && v.Name == "", errors.Is(verdict.Err, oidc.ErrSignInToken)
+	if !lapsed && !foreign {
+		return true
+	}
+	next := url.URL{Path: path, RawQuery: r.URL.RawQuery}
+	query := url.Values{"next": {next.String()}}
+	if foreign && token.IsJustIssued() { // this address leads to several clusters, so another sign-in token would not help
+		query.Set("id-token", "true")
+	}
+	x.Header().Set("Cache-Control", "no-store")
+	http.Redirect(x, r, at.Path+signInPrefix+"start?"+query.Encode(), http.StatusSeeOther)
+	return false
 }

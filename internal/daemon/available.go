@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 
@@ -22,12 +21,15 @@ func (g *gatewayRole) available() error {
 		return err
 	}
 	if g.nodes.edge != nil && g.nodes.edge.Available() {
-		return g.settings.Ready()
+		return g.settings.HealthCheck()
 	}
 	if g.nodes.fallback == nil {
 		return fmt.Errorf("%w; there is no upstream to fall back to", nodeErr)
 	}
-	err := cmp.Or(g.state.Known(), g.settings.Ready())
+	err := g.state.Known()
+	if err == nil {
+		err = g.settings.HealthCheck()
+	}
 	if err == nil && g.private.Contains(egress.PublicProbe) {
 		err = errors.New("even " + egress.PublicProbe + " matches --private")
 	}

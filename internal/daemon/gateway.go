@@ -236,7 +236,10 @@ func (g *gatewayRole) ready() error {
 	if g.lockout.Err() != nil {
 		return errLockedOut
 	}
-	return cmp.Or(g.nodes.cluster.Ready(), g.settings.Ready())
+	if err := g.nodes.cluster.Ready(); err != nil {
+		return err
+	}
+	return g.settings.HealthCheck()
 }
 
 // withAvailable adds the load balancer check to the handler of the admin port.

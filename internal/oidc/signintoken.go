@@ -124,3 +124,6 @@ func isCanonical(raw string) bool {
 	}
 	return !strings.ContainsAny(raw, "\r\n")
 }
+
+// IsJustIssued reports whether t claims to be a sign-in token of the last minute.
+func (t *Token) IsJustIssued() bool { return time.Since(t.date(issuedClaim)) < time.Minute }

@@ -78,7 +78,7 @@ var privacyRoutes = map[string][]string{
 	"POST /-/hooks/push":                   {"/-/hooks/push?module={M}"},
 	"PUT /-/publish/MODULE/@v/VERSION.zip": {"/-/publish/{M}/@v/v1.5.0.zip"},
 
-	"GET /-/sign-in/client": nil, "GET /-/sign-in/start": nil, "POST /-/sign-out": nil,
+	"GET /-/sign-in/client": nil, "GET /-/sign-in/start": nil, "POST /-/sign-in/token": nil, "POST /-/sign-out": nil,
 	"POST /-/api/v1/vulns": nil, "POST /-/api/v1/rules/check": nil,
 	"GET /": nil, "GET /-/index": nil, "GET /healthz": nil, "GET /-/available": nil, "GET /robots.txt": nil,
 }

@@ -44,6 +44,16 @@ func (s *Store) Ready() error {
 	return &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter, Text: text + ": ask the proxy operator to check 'ringmod status'"}
 }
 
+// HealthCheck is like Ready, but waits in the first moments of the process. The settings are about to arrive then, and a load
+// balancer would keep clients away for seconds after one failed check.
+func (s *Store) HealthCheck() error {
+	const startupTime = laggardWait + time.Second/2
+	for poll := time.Tick(readyPoll); time.Since(s.opened) < startupTime && s.Ready() != nil; {
+		<-poll
+	}
+	return s.Ready()
+}
+
 // Await implements gatewayconfig.Source.
 func (s *Store) Await(ctx context.Context) error {
 	if s.ready.Load() {

@@ -39,6 +39,7 @@ type Config struct {
 // Store is one member's copy of the settings. It is safe for concurrent use.
 type Store struct {
 	cfg      Config
+	opened   time.Time
 	changed  work.Broadcast
 	snapshot atomic.Pointer[gatewayconfig.Snapshot]
 	ready    atomic.Bool
@@ -59,7 +60,7 @@ type peer struct{ old, issueTokens bool }
 
 // New returns a Store that does not know the settings yet.
 func New(cfg Config) *Store {
-	s := &Store{cfg: cfg, changedAt: time.Now(), peers: make(map[string]peer)}
+	s := &Store{cfg: cfg, opened: time.Now(), changedAt: time.Now(), peers: make(map[string]peer)}
 	s.snapshot.Store(&gatewayconfig.Snapshot{})
 	s.ready.Store(cfg.Own.GetOwnTokens() && cfg.Own.GetOwnRules())
 	return s

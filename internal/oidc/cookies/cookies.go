@@ -87,8 +87,10 @@ func (j Jar) ClearToken(w http.ResponseWriter) { _ = j.SetToken(w, "") }
 type Attempt struct {
 	oidc.Attempt
 
-	Next  string `json:"next"`            // the page to return to
-	Retry bool   `json:"retry,omitempty"` // the provider has refused the scopes of an earlier attempt
+	Next string `json:"next"` // the page to return to
+	// KeepIDToken stores the ID token instead of a sign-in token, which only one cluster accepts.
+	KeepIDToken bool `json:"id_token,omitempty"`
+	Retry       bool `json:"retry,omitempty"` // the provider has refused the scopes of an earlier attempt
 }
 
 // attemptName spreads attempts over a few cookies: several tabs can sign in, but abandoned attempts cannot fill the header.

@@ -74,7 +74,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	jar := jarOf(r)
-	if token, err := oidc.ParseUnverified(jar.Token(r)); starts && err == nil && token.Expired() {
+	if starts && h.isUseless(r.Context(), jar.Token(r)) {
 		jar.ClearToken(w) // or else every page would lead here while the provider is down
 	}
 	if !oidc.IsSecure(&url.URL{Scheme: jar.Scheme, Host: jar.Host}) {
@@ -90,10 +90,23 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		h.fail(w, r, http.StatusBadGateway, err)
 	case starts:
-		start(w, r, provider, cookies.Attempt{Next: r.URL.Query().Get("next")})
+		start(w, r, provider, cookies.Attempt{Next: r.URL.Query().Get("next"), KeepIDToken: r.URL.Query().Has("id-token")})
 	default:
 		h.finish(w, r, provider)
 	}
+}
+
+// isUseless reports whether the gateway redirects a browser with this token to the sign-in.
+func (h *Handler) isUseless(ctx context.Context, raw string) bool {
+	token, err := oidc.ParseUnverified(raw)
+	switch {
+	case err != nil:
+		return false
+	case token.Expired() || !oidc.IsSignInToken(raw):
+		return token.Expired()
+	}
+	_, err = h.cfg.Identify(ctx, raw)
+	return errors.Is(err, oidc.ErrSignInToken)
 }
 
 func (h *Handler) provider(ctx context.Context, client oidc.Client) (*oidc.Provider, error) {
@@ -126,7 +139,7 @@ func (h *Handler) finish(w http.ResponseWriter, r *http.Request, provider *oidc.
 	}
 	credentials, err := provider.Finish(ctx, attempt.Attempt, query)
 	if errors.Is(err, oidc.ErrScope) && !attempt.Retry {
-		start(w, r, provider.WithoutOptionalScopes(), cookies.Attempt{Next: attempt.Next, Retry: true})
+		start(w, r, provider.WithoutOptionalScopes(), cookies.Attempt{Next: attempt.Next, KeepIDToken: attempt.KeepIDToken, Retry: true})
 		return
 	}
 	if err != nil && !errors.Is(err, oidc.ErrRefused) {
@@ -135,7 +148,7 @@ func (h *Handler) finish(w http.ResponseWriter, r *http.Request, provider *oidc.
 	}
 	var token, name string
 	if err == nil {
-		token, name, err = h.exchange(ctx, credentials)
+		token, name, err = h.exchange(ctx, credentials, attempt.KeepIDToken)
 	}
 	if err == nil {
 		err = jarOf(r).SetToken(w, token)
@@ -153,10 +166,12 @@ func (h *Handler) finish(w http.ResponseWriter, r *http.Request, provider *oidc.
 }
 
 // exchange returns the token that the browser keeps, and its reader name.
-func (h *Handler) exchange(ctx context.Context, c oidc.Credentials) (token, name string, err error) {
-	resp, err := h.cfg.Exchange(ctx, oidc.ExchangeRequest{IDToken: c.IDToken, AccessToken: c.AccessToken})
-	if !errors.Is(err, oidc.ErrNoExchange) {
-		return resp.Token, resp.Reader, err
+func (h *Handler) exchange(ctx context.Context, c oidc.Credentials, keepIDToken bool) (token, name string, err error) {
+	if !keepIDToken {
+		resp, err := h.cfg.Exchange(ctx, oidc.ExchangeRequest{IDToken: c.IDToken, AccessToken: c.AccessToken})
+		if !errors.Is(err, oidc.ErrNoExchange) {
+			return resp.Token, resp.Reader, err
+		}
 	}
 	name, err = h.cfg.Identify(ctx, c.IDToken)
 	return c.IDToken, name, err

@@ -268,3 +268,20 @@ func TestRefusedRenewalIsNotRepeatedForEach401(t *testing.T) {
 		t.Errorf("the provider got %d more requests", got)
 	}
 }
+
+func TestSeparateClustersBehindOneURLGetTheIDToken(t *testing.T) {
+	t.Parallel()
+	w := newWorkstation(t)
+	servers := []*httptest.Server{w.startGateway("a"), w.startGateway("b")}
+	var requests, step atomic.Int64
+	balancer := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		servers[requests.Add(step.Load())%2].Config.Handler.ServeHTTP(out, r)
+	}))
+	t.Cleanup(balancer.Close)
+	w.signInAt(balancer.URL, time.Hour)
+	w.wantBearer(balancer.URL, "", "a/first")
+	step.Store(1)
+	w.wantIDToken(balancer.URL, "401", "renewed")
+	w.edit(func(a *account) { a.Exchanged = time.Time{} })
+	w.wantIDToken(balancer.URL, "", "renewed")
+}

@@ -11,6 +11,8 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
@@ -100,6 +102,25 @@ func rejects(ctx context.Context, address, token string) bool {
 	req.Header.Set("Authorization", "Bearer "+token)
 	req.Header.Set("Disable-Module-Fetch", "true")
 	return hasStatus(send(address, req, nil), http.StatusUnauthorized)
+}
+
+// someRefuse reports whether any of the servers behind a gateway's URL refuses a sign-in token that one of them has just issued.
+// A load balancer may also lead to older releases or to separate clusters, which accept only the ID token.
+func someRefuse(ctx context.Context, gateway, token string) bool {
+	const samples = 12
+	ctx, cancel := context.WithTimeout(ctx, shortTimeout)
+	defer cancel()
+	var refused atomic.Bool
+	var requests sync.WaitGroup
+	for range samples {
+		requests.Go(func() {
+			if _, err := requestClient(ctx, gateway, token); hasStatus(err, http.StatusUnauthorized) {
+				refused.Store(true)
+			}
+		})
+	}
+	requests.Wait()
+	return refused.Load()
 }
 
 // exchange trades the account's ID token for a sign-in token at the first gateway that can decide. The timeout is for each gateway.

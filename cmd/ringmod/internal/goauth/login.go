@@ -133,11 +133,10 @@ func firstOffer(ctx context.Context, gateways []string) (_ string, _ oidc.Client
 func (a *account) present(ctx context.Context, gateway string) (oidc.ClientResponse, error) {
 	result, exchangeErr := a.exchange(ctx, []string{gateway}, oidc.ExchangeRequest{}, gatewayTimeout)
 	a.Token, a.Expiry, a.Exchanged = result.Token, result.Expiry, time.Now()
-	accepted, err := requestClient(ctx, gateway, a.bearer())
-	if isRefusal(err) && a.Token != "" { // a load balancer may have chosen an older gateway
+	if a.Token != "" && someRefuse(ctx, gateway, a.Token) {
 		a.Token, a.Expiry = "", time.Time{}
-		accepted, err = requestClient(ctx, gateway, a.IDToken)
 	}
+	accepted, err := requestClient(ctx, gateway, a.bearer())
 	if err != nil && !wantsIDToken(exchangeErr) {
 		err = cmp.Or(exchangeErr, err)
 	}

@@ -33,9 +33,9 @@ func (h *Helper) printPersonal(ctx context.Context, file accountFile, gateway st
 	switch {
 	case wantsIDToken(err) && h.ReadOnly:
 		return fmt.Errorf("the cluster cannot issue read-only tokens until it is upgraded: %w", err)
-	case wantsIDToken(err):
+	case wantsIDToken(err), err == nil && !h.ReadOnly && someRefuse(ctx, gateway, result.Token):
 		result = oidc.ExchangeResponse{Token: a.IDToken, Expiry: time.Now().Add(a.idRemaining())}
-		kind = "The gateway issues no tokens of its own yet, so this is your ID token. It has all your grants"
+		kind = "Not all gateways accept sign-in tokens, so this is your ID token. It has all your grants"
 	case err != nil:
 		return err
 	case h.ReadOnly:

@@ -141,7 +141,10 @@ func (a *account) replaceToken(ctx context.Context, gateway string, why occasion
 	result, err := a.exchange(ctx, a.startingAt(gateway), oidc.ExchangeRequest{}, timeout)
 	a.Exchanged = time.Now()
 	isLastResort := why == rejection && a.Failure == ""
+	unproven := why == rejection || a.Token == ""
 	switch {
+	case err == nil && unproven && someRefuse(ctx, gateway, result.Token):
+		a.Token, a.Expiry = "", time.Time{}
 	case err == nil:
 		a.Token, a.Expiry = result.Token, result.Expiry
 	case wantsIDToken(err), hasStatus(err, http.StatusForbidden), isLastResort:
