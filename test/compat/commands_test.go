@@ -16,9 +16,10 @@ import (
 
 // arguments holds the arguments that these tests pass to each admin command.
 var arguments = map[string][]string{
-	"backup":  {os.DevNull},
-	"restore": {os.DevNull},
-	"audit":   {}, "drain": {"n2"}, "explain": {"example.com/a@v1.0.0"}, "export": {"--output", os.DevNull, "example.com/a@v1.0.0"},
+	"settings": {"apply", "--gateways", "https://go.example.com"},
+	"backup":   {os.DevNull},
+	"restore":  {os.DevNull},
+	"audit":    {}, "drain": {"n2"}, "explain": {"example.com/a@v1.0.0"}, "export": {"--output", os.DevNull, "example.com/a@v1.0.0"},
 	"forget": {"n3", "--force"}, "import": {os.DevNull}, "purge": {"example.com/b@v1.0.0"}, "refresh": {"example.com/a"}, "scrub": {}, "status": {},
 	"publish": {os.DevNull, published + "@v1.0.0"}, "warm": {"example.com/a@v1.0.0"},
 	"list": {}, "replicas": {}, "rules": {"check", "example.com/a@v1.0.0"}, "uses": {"example.com/a"}, "vuln": {},
