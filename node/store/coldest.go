@@ -112,8 +112,11 @@ func (d *Disk) Room(ctx context.Context) (bytes, perObject int64, err error) {
 	}
 	idle, recent := int64(0), scoreAt(time.Now().Add(-halfLife))
 	err = d.eachVersion(ctx, func(v *version) {
+		if !d.isEvictable(v) { // it sets v.class and v.score
+			return
+		}
 		idlePublic := v.class == Public && v.score < recent
-		if d.isEvictable(v) && (v.class == Orphaned || idlePublic) {
+		if v.class == Orphaned || idlePublic {
 			idle += v.bytes
 		}
 	})
