@@ -335,6 +335,8 @@ func (c privacyClient) request(method, gateway, path string) *http.Request {
 		body = fmt.Sprintf(`{"ref":"refs/tags/v1.1.0","project":{"web_url":"https://%s"}}`, c.module)
 	case strings.HasSuffix(path, "/check") && c.setting != "":
 		body = fmt.Sprintf(`{%s,"private":%q}`, versions, c.module)
+	case path == "/-/sign-in/token":
+		body = `{"id_token":"invalid"}`
 	case method == http.MethodPost:
 		body = "{" + versions + "}"
 	}
