@@ -156,10 +156,13 @@ func (c *Cluster) Get(ctx context.Context, req cacheapi.Request) (obj *cacheapi.
 	if req.Confirm != nil {
 		return c.confirm(ctx, req)
 	}
-	if req.Target.Kind == target.Zip {
-		obj, err = c.getZip(ctx, req)
-	} else {
+	switch {
+	case req.Target.Kind != target.Zip:
 		obj, err = c.getSmall(ctx, req)
+	case req.Ahead: // nodes do not send the bytes of a prefetched zip
+		obj, err = withoutBody(c.findOrFetch(ctx, query{req: req, slow: true}))
+	default:
+		obj, err = c.getZip(ctx, req)
 	}
 	c.metrics.request(obj, err)
 	return obj, err
@@ -167,7 +170,11 @@ func (c *Cluster) Get(ctx context.Context, req cacheapi.Request) (obj *cacheapi.
 
 // confirm resumes a transfer at its end, which succeeds only on a node with the same content.
 func (c *Cluster) confirm(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
-	r, err := c.find(ctx, query{req: req, resume: &wire.Resume{Offset: req.Confirm.Size, SHA256: req.Confirm.SHA256}})
+	return withoutBody(c.find(ctx, query{req: req, resume: &wire.Resume{Offset: req.Confirm.Size, SHA256: req.Confirm.SHA256}}))
+}
+
+// withoutBody closes r, and returns its object with an empty body.
+func withoutBody(r reply, err error) (*cacheapi.Object, error) {
 	if err != nil {
 		return nil, err
 	}

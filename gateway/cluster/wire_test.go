@@ -305,3 +305,19 @@ func TestGatewayAbortsTheResponseIfNoNodeCanResume(t *testing.T) {
 		}
 	})
 }
+
+func TestPrefetchOfAZipOfAnySizeSucceedsWithoutItsBytes(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{100, cacheapi.MaxSmallZip, 2 * cacheapi.MaxSmallZip} {
+		synctest.Test(t, func(t *testing.T) {
+			w, set := startNodes(t, pattern(size), "n1", "n2")
+			c := cluster.New(cluster.Config{Cluster: "test", Region: "eu", Peers: set, View: w, SpoolDir: t.TempDir()})
+			req := request(t, zipName)
+			req.Ahead, req.Whole = true, true
+			got, obj, err := get(t, c, req)
+			if err != nil || len(got) > 0 || obj.Size != int64(size) {
+				t.Errorf("prefetching %d bytes returned %+v with %d bytes, %v", size, obj, len(got), err)
+			}
+		})
+	}
+}
