@@ -56,6 +56,9 @@ func (p *Process) localStatus() *ringmodv1.StatusResponse {
 		r.Members = append(r.Members, own)
 	}
 	own.Report = p.report()
+	if p.NodeRole != nil {
+		p.NodeRole.registry.PresumeRunning(own.GetReport())
+	}
 	return r
 }
 

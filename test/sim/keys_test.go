@@ -200,16 +200,8 @@ func (w *keyedWorld) wantHealth(verdict ringmodv1.HealthVerdict, codes ...string
 
 // counter returns the sum of a counter's series.
 func (p *process) counter(name string) (sum float64) {
-	families, err := p.Metrics.Gather()
-	if err != nil {
-		p.w.t.Fatal(err)
-	}
-	for _, f := range families {
-		if f.GetName() == name {
-			for _, m := range f.GetMetric() {
-				sum += m.GetCounter().GetValue()
-			}
-		}
+	for _, m := range p.series(name) {
+		sum += m.GetCounter().GetValue()
 	}
 	return sum
 }

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"time"
 
+	dto "github.com/prometheus/client_model/go"
 	grpcpeer "google.golang.org/grpc/peer"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
@@ -199,16 +200,24 @@ func (p *process) leaks() []string {
 		p.m.id, p.boot, files, pending, spools)}
 }
 
-// metric returns the value of a gauge, or -1 if it does not exist.
-func (p *process) metric(name string) float64 {
+// series returns the series of a metric.
+func (p *process) series(name string) []*dto.Metric {
 	families, err := p.Metrics.Gather()
 	if err != nil {
-		return -1
+		p.w.t.Error(err)
 	}
 	for _, f := range families {
 		if f.GetName() == name {
-			return f.GetMetric()[0].GetGauge().GetValue()
+			return f.GetMetric()
 		}
+	}
+	return nil
+}
+
+// metric returns the value of a gauge, or -1 if it does not exist.
+func (p *process) metric(name string) float64 {
+	if series := p.series(name); len(series) > 0 {
+		return series[0].GetGauge().GetValue()
 	}
 	return -1
 }

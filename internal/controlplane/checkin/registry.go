@@ -69,6 +69,7 @@ type Registry struct {
 type run struct {
 	record *ringmodv1.GatewayRun // without the age and the state of purges
 	seen   time.Time
+	rare   bool // the gateway sends this node only rare heartbeats
 	// behind is closed when the node gets a purge that the gateway has not confirmed. It is nil until it confirms any.
 	behind <-chan struct{}
 	extra  []purge.Tombstone // the gateway's purges that the node lacked when it asked
@@ -143,6 +144,19 @@ func (r *Registry) AddTo(report *ringmodv1.MemberReport) {
 			g.HasPurges = false
 		}
 		report.GatewayRuns = append(report.GatewayRuns, g)
+	}
+}
+
+// PresumeRunning marks the runs in this node's report as just seen, unless their heartbeat is overdue.
+// Without the reports of other nodes, a gateway would otherwise look down between two rare heartbeats.
+func (r *Registry) PresumeRunning(report *ringmodv1.MemberReport) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, g := range report.GetGatewayRuns() {
+		known, age := r.runs[g.GetBootId()], g.GetAge().AsDuration()
+		if known != nil && known.rare && !g.GetStopped() && age < rareHeartbeat+health.GatewayDownAfter {
+			g.Age, g.Uptime = durationpb.New(0), durationpb.New(g.GetUptime().AsDuration()+age)
+		}
 	}
 }
 

@@ -157,6 +157,7 @@ func (s *session) receive() (err error) {
 	if !s.merge(s.record) {
 		return status.Errorf(codes.ResourceExhausted, "too many gateways, the limit is %d", maxRuns)
 	}
+	s.update(g.GetBootId(), func(r *run) { r.rare = !s.last.GetFrequent() })
 	if s.last.Private != nil {
 		s.cfg.OnPrivate(s.last.GetPrivate())
 	}
