@@ -67,21 +67,13 @@ func TestSeedsKeepEveryAcknowledgedChange(t *testing.T) {
 			w.reconnect()
 			w.wantChanges(before)
 
-			stream, err := ringmodv1.NewBackupServiceClient(w.conn(near)).Backup(w.t.Context(), &ringmodv1.BackupRequest{})
-			w.must(err)
-			var parts []*ringmodv1.BackupResponse
-			for part, err := stream.Recv(); err == nil; part, err = stream.Recv() {
-				parts = append(parts, part)
-			}
+			parts := w.backup(near)
 			for _, m := range w.nodes("") {
 				w.kill(m)
 				w.wipe(m)
 			}
 			w.reconnect()
-			for _, part := range slices.Concat(parts, parts) {
-				_, err := ringmodv1.NewBackupServiceClient(w.conn(far)).Restore(w.t.Context(), &ringmodv1.RestoreRequest{Part: part})
-				w.must(err)
-			}
+			w.restoreTwice(far, parts)
 			w.wantChanges(want+", restore cluster "+parts[0].GetHeader().GetCluster(), "purge", "lift", "restore")
 			w.settle()
 		})

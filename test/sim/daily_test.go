@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/daemon"
-	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -138,22 +137,13 @@ func TestBackupRestoresDailyRecordsWithoutCountingThemTwice(t *testing.T) {
 	runDailyWorld(t, 1, func(w *dailyWorld) {
 		time.Sleep(5 * time.Second)
 		n1 := w.machines["n1"]
-		stream, err := ringmodv1.NewBackupServiceClient(w.conn(n1)).Backup(w.t.Context(), &ringmodv1.BackupRequest{})
-		w.must(err)
-		var parts []*ringmodv1.BackupResponse
-		w.must(work.Receive(stream.Recv, func(part *ringmodv1.BackupResponse) error {
-			parts = append(parts, part)
-			return nil
-		}))
+		parts := w.backup(n1)
 		w.stopAndWait(w.everyone()...)
 		for _, m := range w.everyone() {
 			w.wipe(m)
 		}
 		w.repair()
-		for _, part := range append(parts, parts...) {
-			_, err := ringmodv1.NewBackupServiceClient(w.conn(n1)).Restore(w.t.Context(), &ringmodv1.RestoreRequest{Part: part})
-			w.must(err)
-		}
+		w.restoreTwice(n1, parts)
 		w.wantTotals("g1 g2 n1 n2 n3 n4 n5 n6") // they kept running after the backup
 	})
 }

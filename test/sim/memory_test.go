@@ -202,12 +202,7 @@ func TestRestoreMergesWithNewerPurgesOfNodesAndGateways(t *testing.T) {
 		w.must(errors.Join(n1.running.Membership.SetReplicas(ctx, 1), w.machines["n2"].running.handle.PutFinding(finding)))
 		vanity := goimport.Record{Path: "go.example.com/m", Seen: 1, Tag: goimport.Tag{Prefix: "go.example.com/m", VCS: "git", URL: "https://code.example.com/m"}}
 		w.must(vanityOf(w.machines["n2"]).Put(vanity))
-		stream, err := ringmodv1.NewBackupServiceClient(w.conn(n1)).Backup(ctx, &ringmodv1.BackupRequest{})
-		w.must(err)
-		var parts []*ringmodv1.BackupResponse
-		for part, err := stream.Recv(); err == nil; part, err = stream.Recv() {
-			parts = append(parts, part)
-		}
+		parts := w.backup(n1)
 		w.purgeAt("n1", 2, false)
 
 		for _, m := range w.nodes("") {
@@ -218,10 +213,7 @@ func TestRestoreMergesWithNewerPurgesOfNodesAndGateways(t *testing.T) {
 		w.heal()
 		time.Sleep(detectionTime)
 		w.purgeAt("n1", 1, false)
-		for _, part := range slices.Concat(parts, parts) {
-			_, err := ringmodv1.NewBackupServiceClient(w.conn(n1)).Restore(ctx, &ringmodv1.RestoreRequest{Part: part})
-			w.must(err)
-		}
+		w.restoreTwice(n1, parts)
 		time.Sleep(detectionTime)
 		w.wantCodes("n2", "purges-lost")
 		w.wantResponse(g, 2, http.StatusGone)

@@ -239,12 +239,7 @@ func TestRestoredSettingsAreReportedAndNeverReplaceLaterOnes(t *testing.T) {
 	t.Parallel()
 	runSettingsWorld(t, 1, func(w *settingsWorld) {
 		n1, g1, g2 := w.machines["n1"], w.machines["g1"], w.machines["g2"]
-		stream, err := ringmodv1.NewBackupServiceClient(w.conn(n1)).Backup(w.t.Context(), &ringmodv1.BackupRequest{})
-		w.must(err)
-		var parts []*ringmodv1.BackupResponse
-		for part, err := stream.Recv(); err == nil; part, err = stream.Recv() {
-			parts = append(parts, part)
-		}
+		parts := w.backup(n1)
 		restore := func(wantWarning bool) {
 			warned := false
 			for _, part := range parts {

@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -234,6 +235,26 @@ func (w *statusWorld) conn(m *machine) *grpc.ClientConn {
 
 func (w *statusWorld) admin(m *machine) ringmodv1.AdminServiceClient {
 	return ringmodv1.NewAdminServiceClient(w.conn(m))
+}
+
+func (w *statusWorld) backup(at *machine) (parts []*ringmodv1.BackupResponse) {
+	w.t.Helper()
+	stream, err := ringmodv1.NewBackupServiceClient(w.conn(at)).Backup(w.t.Context(), &ringmodv1.BackupRequest{})
+	w.must(err)
+	w.must(work.Receive(stream.Recv, func(part *ringmodv1.BackupResponse) error {
+		parts = append(parts, part)
+		return nil
+	}))
+	return parts
+}
+
+// restoreTwice restores a backup, and then repeats that, which must change nothing.
+func (w *statusWorld) restoreTwice(at *machine, parts []*ringmodv1.BackupResponse) {
+	w.t.Helper()
+	for _, part := range slices.Concat(parts, parts) {
+		_, err := ringmodv1.NewBackupServiceClient(w.conn(at)).Restore(w.t.Context(), &ringmodv1.RestoreRequest{Part: part})
+		w.must(err)
+	}
 }
 
 // checkedStatus returns the status that a node reports, and checks invariants S1 and S2.
