@@ -52,30 +52,20 @@ func (t dailyTask) name(s side, cpus int) string {
 }
 
 // dailyRow measures the tasks that -only selects. A failed one does not stop the others.
-func dailyRow(ctx context.Context, b *bench) (done []comparison, failed error) {
-	all, err := readResults(b.results)
+func dailyRow(ctx context.Context, b *bench) ([]comparison, error) {
+	m, err := b.newMeasurements()
 	if err != nil {
 		return nil, err
 	}
-	measured := map[string]bool{}
 	for _, t := range dailyTasks {
 		for _, s := range dailySides {
 			for _, cpus := range clientCPUs {
-				if name := t.name(s, cpus); b.only.MatchString(name) && !measured[name] && ctx.Err() == nil {
-					measured[name] = true
-					failed = errors.Join(failed, b.measure(all, name, func() (result, error) { return b.runDaily(ctx, t, s, cpus) }))
-				}
+				m.measureOnce(ctx, t.name(s, cpus), func() (result, error) { return b.runDaily(ctx, t, s, cpus) })
 			}
 		}
-		name := t.name(ringmodSide, clientCPUs[0])
-		if base, ours := all[t.name(directSide, clientCPUs[0])], all[name]; base.Seconds > 0 && ours.Seconds > 0 {
-			done = append(done, comparison{
-				base: directSide.name, ours: ringmodSide.name, metrics: []metric{{name: name, unit: "s", atMost: t.atMost}},
-				pairs: []pair{{[]float64{base.Seconds}, []float64{ours.Seconds}, max(base.OtherWork, ours.OtherWork)}},
-			})
-		}
+		m.compareWithDirect(ringmodSide, t.name(ringmodSide, clientCPUs[0]), t.name(directSide, clientCPUs[0]), t.atMost)
 	}
-	return done, failed
+	return m.done, m.failed
 }
 
 func (b *bench) runDaily(ctx context.Context, t dailyTask, s side, cpus int) (r result, err error) {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -34,28 +33,19 @@ func (t headlineTask) scenarios() (direct, ours scenario) {
 func headlineName(s scenario) string { return "headline/" + s.name(prom) }
 
 // headlineRow measures the tasks that -only selects. A failed one does not stop the others.
-func headlineRow(ctx context.Context, b *bench) (done []comparison, failed error) {
-	all, err := readResults(b.results)
+func headlineRow(ctx context.Context, b *bench) ([]comparison, error) {
+	m, err := b.newMeasurements()
 	if err != nil {
 		return nil, err
 	}
-	measured := map[string]bool{}
 	for _, t := range headlineTasks {
 		direct, balanced := t.scenarios()
 		for _, s := range []scenario{direct, balanced} {
-			if name := headlineName(s); b.only.MatchString(name) && !measured[name] && ctx.Err() == nil {
-				measured[name] = true
-				failed = errors.Join(failed, b.measure(all, name, func() (result, error) { return b.runHeadline(ctx, s) }))
-			}
+			m.measureOnce(ctx, headlineName(s), func() (result, error) { return b.runHeadline(ctx, s) })
 		}
-		if base, ours := all[headlineName(direct)], all[headlineName(balanced)]; base.Seconds > 0 && ours.Seconds > 0 {
-			done = append(done, comparison{
-				base: directSide.name, ours: balancedSide.name, metrics: []metric{{name: headlineName(balanced), unit: "s", atMost: 1}},
-				pairs: []pair{{[]float64{base.Seconds}, []float64{ours.Seconds}, max(base.OtherWork, ours.OtherWork)}},
-			})
-		}
+		m.compareWithDirect(balancedSide, headlineName(balanced), headlineName(direct), 1)
 	}
-	return done, failed
+	return m.done, m.failed
 }
 
 func (b *bench) runHeadline(ctx context.Context, s scenario) (r result, err error) {
