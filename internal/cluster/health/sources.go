@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -222,10 +223,11 @@ func (c *cluster) mayRefuseStored() bool {
 }
 
 func gatewayErrors(c *cluster) (found []finding) {
+	mayRefuseStored := sync.OnceValue(c.mayRefuseStored)
 	for _, g := range c.reports {
 		n := g.GetFailures()
 		frequent := n*requestsPerFailure >= g.GetRequests() && (n >= minFailures || n*2 >= g.GetRequests())
-		if n > 0 && (frequent || c.mayRefuseStored()) {
+		if n > 0 && (frequent || mayRefuseStored()) {
 			f := finding{who: c.group(g.GetId()), values: placeholders{
 				"failures": formatCount(uint32(n)), "requests": formatCount(uint32(g.GetRequests())), "error": g.GetLastError(),
 			}}
