@@ -51,8 +51,9 @@ type Config struct {
 	Rules func() *ringmodv1.RulesStatus
 	// Complete fills in the remaining fields of each report. It may be nil.
 	Complete func(*ringmodv1.GatewayReport)
-
-	View func() *ring.View
+	// Outdated makes Run send the next report early, once for each value received. It may be nil.
+	Outdated <-chan struct{}
+	View     func() *ring.View
 	// Nodes is used to send reports. It is nil if the local node calls Reporter.Now instead.
 	Nodes Nodes
 }
@@ -119,15 +120,17 @@ func (r *Reporter) rules() *ringmodv1.RulesStatus {
 // the cluster status.
 func (r *Reporter) Run(ctx context.Context) error {
 	passes := task.Periodic(ctx, "gateway-report")
-	for delay := retryDelay; work.Sleep(ctx, delay) == nil; {
+	_ = work.Sleep(ctx, retryDelay)
+	for ctx.Err() == nil {
 		r.sample()
 		r.rules() // records the time of a rules change even if no report is requested
-		delay = interval
+		delay := interval
 		if r.cfg.Nodes == nil {
 			passes.Succeeded()
 		} else if !r.send(ctx, passes) {
 			delay = retryDelay
 		}
+		work.AwaitFor(ctx, r.cfg.Outdated, delay)
 	}
 	return nil
 }

@@ -74,6 +74,8 @@ func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Proce
 		pool:      &wire.Pool{},
 		refreshes: refresh.New(),
 		private:   privacy.New(o.Private),
+
+		reportOutdated: work.NewSignal(),
 	}}
 	defer func() {
 		if err != nil {

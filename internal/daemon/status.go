@@ -138,6 +138,7 @@ func (b *base) reportGateway(
 		View:         b.members.View,
 		Rules:        rules.Status,
 		Nodes:        withDiskCache(nodes),
+		Outdated:     b.reportOutdated,
 		Complete: func(r *ringmodv1.GatewayReport) {
 			r.Settings, r.Tokens, r.ReloadFailures = b.settings.Summary(), tokens.Status(), b.reloadFailures()
 			if r.GetSettings().GetError() != "" && b.settings.Ready() != nil { // it has no earlier settings to keep using
@@ -168,12 +169,13 @@ func (b *base) aboutGateway() *ringmodv1.GatewayReport {
 // newCheckIn gives about a boot ID, and checks the gateway in under it.
 func (b *base) newCheckIn(about *ringmodv1.GatewayReport) *checkin.Client {
 	about.BootId = max(rand.Uint64(), 1)
-	client := &checkin.Client{About: about, Started: time.Now(), Peers: b.peers, Purges: b.follower, Private: func() *string {
+	client := &checkin.Client{About: about, Started: time.Now(), Peers: b.peers, Purges: b.follower, ReportOutdated: b.reportOutdated}
+	client.Private = func() *string {
 		if b.state.Known() != nil {
 			return nil
 		}
 		return new(b.state.All())
-	}}
+	}
 	b.run("check-in", client.Run)
 	return client
 }

@@ -86,16 +86,6 @@ func (w *dailyWorld) wantTotals(missing string) {
 	}
 }
 
-// stopAndWait stops members one after the other.
-func (w *dailyWorld) stopAndWait(all ...*machine) {
-	for _, m := range all {
-		p := m.running
-		w.stop(m)
-		<-p.done
-	}
-	time.Sleep(time.Second)
-}
-
 func TestSeedsKeepDailyRecordsThroughRestartsAndLosses(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 1, func(t *testing.T, seed uint64) {

@@ -293,3 +293,18 @@ func TestStoppedGatewaysThatMissARevocationAreNamed(t *testing.T) {
 		w.awaitOK()
 	})
 }
+
+func TestStatusShowsAConfirmedRevisionImmediately(t *testing.T) {
+	t.Parallel()
+	runSettingsWorld(t, 1, func(w *settingsWorld) {
+		n1 := w.machines["n1"]
+		w.revoke()
+		w.apply(n1, "")
+		r, err := w.checkedStatus(n1)
+		w.must(err)
+		got := sliceutil.Map(health.Gateways(r), func(g *ringmodv1.GatewayReport) uint64 { return g.GetSettings().GetNumber() })
+		if !slices.Equal(got, []uint64{2, 2, 2}) {
+			w.t.Errorf("the gateways have the revisions %v, want 2", got)
+		}
+	})
+}

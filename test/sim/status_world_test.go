@@ -166,6 +166,16 @@ func (w *statusWorld) repair() {
 	w.awaitOK()
 }
 
+// stopAndWait stops members one after the other.
+func (w *statusWorld) stopAndWait(all ...*machine) {
+	for _, m := range all {
+		p := m.running
+		w.stop(m)
+		<-p.done
+	}
+	time.Sleep(time.Second)
+}
+
 // awaitOK waits until every node reports ok and lists every gateway.
 func (w *statusWorld) awaitOK() {
 	w.t.Helper()

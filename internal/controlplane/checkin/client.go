@@ -30,6 +30,8 @@ type Client struct {
 	Private func() *string
 	// CacheID identifies the disk cache. It is nil without one.
 	CacheID func() uint64
+	// ReportOutdated is notified when settings arrive, and when a node may have lost the gateway's report in a restart.
+	ReportOutdated work.Signal
 }
 
 // Run keeps a stream to each usable node until ctx ends.
@@ -93,7 +95,7 @@ func (c *Client) checkIn(ctx context.Context, conn grpc.ClientConnInterface, nod
 		return err
 	}
 	var batch, rest []*ringmodv1.Tombstone
-	for {
+	for first := true; ; first = false {
 		_ = stream.Send(&ringmodv1.CheckInRequest{ // Recv returns the cause of a failure
 			Run: record(), PurgeDigest: c.Purges.Set.Digest(), Tombstones: batch, Private: c.Private(), Frequent: frequent,
 		})
@@ -103,6 +105,9 @@ func (c *Client) checkIn(ctx context.Context, conn grpc.ClientConnInterface, nod
 		}
 		watchdog.Reset(heartbeatOf(frequent) + heartbeat)
 		c.Settings.Receive(ctx, node, resp.GetSettings())
+		if first || len(resp.GetSettings().GetRevisions()) > 0 {
+			c.ReportOutdated.Notify()
+		}
 		if len(resp.GetTombstones()) > 0 {
 			c.Purges.Take(ctx, resp.GetTombstones())
 		}

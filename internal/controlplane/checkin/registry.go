@@ -75,6 +75,19 @@ type run struct {
 	extra  []purge.Tombstone // the gateway's purges that the node lacked when it asked
 }
 
+// replace stores g, a newer record of the run.
+func (r *run) replace(g *ringmodv1.GatewayRun) {
+	old, age := r.record, g.GetAge().AsDuration()
+	r.record = proto.CloneOf(g)
+	r.record.Settings = cmp.Or(g.GetSettings(), old.GetSettings()) // older nodes drop the field
+	// The age of a record from another node's disk is uncertain, but this node can derive it from an earlier contact.
+	if g.GetRestored() && old != nil && !old.GetRestored() {
+		r.record.Restored = false
+		age = time.Since(r.seen) - (g.GetUptime().AsDuration() - old.GetUptime().AsDuration())
+	}
+	r.seen = time.Now().Add(-max(0, age))
+}
+
 // Open returns a Registry with the stored runs.
 func Open(cfg Config) *Registry {
 	r := &Registry{cfg: cfg, dirty: work.NewSignal(), runs: make(map[uint64]*run), since: time.Now()}
@@ -107,9 +120,7 @@ func (r *Registry) merge(g *ringmodv1.GatewayRun) bool {
 		if known.record == nil || g.GetStopped() || g.GetForgotten() != known.record.GetForgotten() {
 			r.dirty.Notify()
 		}
-		settings := cmp.Or(g.GetSettings(), known.record.GetSettings()) // older nodes drop the field
-		known.record, known.seen = proto.CloneOf(g), time.Now().Add(-max(0, g.GetAge().AsDuration()))
-		known.record.Settings = settings
+		known.replace(g)
 		r.runs[g.GetBootId()] = known
 	}
 	return true
