@@ -198,7 +198,7 @@ func reasons() []reason {
 			cure:   "Raise --disk-limit[ to {limit}] on {who}, on larger disks if necessary.[ Or add {nodes}.][ Less is needed with {weights}.]",
 		}, {
 			code: "evicting-early", verdict: degraded, find: evictingEarly,
-			text:   "{Who} evicted modules that were used only {age} ago.",
+			text:   "{Who} evicted modules only {age} after their last use.",
 			effect: "Modules in use are fetched repeatedly, which increases latency.",
 			cure:   "Raise --disk-limit, use a larger disk, or add a node.[ To move data to the larger disks instead, set {weights}, and restart one node at a time.]",
 		}, {
