@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"path/filepath"
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
@@ -231,6 +232,19 @@ func TestUnverifiedFileIsRefusedIfTheClusterHasOrHadOtherContent(t *testing.T) {
 			if err := f.checkContent(t.Context(), tt.file, s, h1, []byte(ours)); verdictOf(err) != want {
 				t.Errorf("%s, from %s: got %s (%v), want %s", name, origin, verdictOf(err), err, want)
 			}
+		}
+	}
+}
+
+func TestModFileIsComparedWithAStoredZipWithoutATemporaryDirectory(t *testing.T) {
+	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
+	for stored, want := range map[string]string{ours: accepted, theirs: mismatch} {
+		zip := files{zipFile: stored}
+		f := world{own: zip, recorded: zip}.operation(t)
+		s := &route.Supply{Source: cacheapi.Upstream, Close: func() error { return nil }}
+		data, h1 := contentOf(modFile, ours)
+		if err := f.checkContent(t.Context(), modFile, s, h1, data); verdictOf(err) != want {
+			t.Errorf("with %q in the zip: got %s (%v), want %s", stored, verdictOf(err), err, want)
 		}
 	}
 }

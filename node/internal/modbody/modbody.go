@@ -4,6 +4,7 @@ package modbody
 import (
 	"io"
 
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
@@ -23,8 +24,16 @@ func GoMod(t target.Target, body io.ReadCloser) ([]byte, error) {
 	return data, nil
 }
 
-// WithZip calls read with a temporary copy of a zip.
+// WithZip calls read with a zip, after copying it to a temporary file if it is a stream.
 func WithZip[T any](body io.Reader, read func(r io.ReaderAt, size int64) (T, error)) (result T, err error) {
+	stored, seekable := cacheapi.Seekable(body)
+	if content, ok := cacheapi.RandomAccess(body); ok && seekable {
+		size, err := stored.Seek(0, io.SeekEnd)
+		if err != nil {
+			return result, err
+		}
+		return read(content, size)
+	}
 	file, size, err := sysfile.CopyToTemp(io.LimitReader(body, upstream.Limit(target.Zip)))
 	if err != nil {
 		return result, err
