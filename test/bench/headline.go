@@ -26,9 +26,11 @@ var headlineTasks = []headlineTask{
 	{warmLocal, goUpgrade, goUpgrade, "`go get -u ./...`, repeated"},
 }
 
-func (t headlineTask) scenarios() (direct, ours scenario) {
-	return scenario{coldFar, directSide, t.direct}, scenario{t.setup, balancedSide, t.command}
-}
+var headlineSides = []side{ringmodSide, balancedSide}
+
+func (t headlineTask) baseline() scenario { return scenario{coldFar, directSide, t.direct} }
+
+func (t headlineTask) through(s side) scenario { return scenario{t.setup, s, t.command} }
 
 func headlineName(s scenario) string { return "headline/" + s.name(prom) }
 
@@ -38,12 +40,15 @@ func headlineRow(ctx context.Context, b *bench) ([]comparison, error) {
 	if err != nil {
 		return nil, err
 	}
+	measure := func(s scenario) string {
+		m.measureOnce(ctx, headlineName(s), func() (result, error) { return b.runHeadline(ctx, s) })
+		return headlineName(s)
+	}
 	for _, t := range headlineTasks {
-		direct, balanced := t.scenarios()
-		for _, s := range []scenario{direct, balanced} {
-			m.measureOnce(ctx, headlineName(s), func() (result, error) { return b.runHeadline(ctx, s) })
+		direct := measure(t.baseline())
+		for _, s := range headlineSides {
+			m.compareWithDirect(s, measure(t.through(s)), direct, 1)
 		}
-		m.compareWithDirect(balancedSide, headlineName(balanced), headlineName(direct), 1)
 	}
 	return m.done, m.failed
 }
@@ -62,11 +67,12 @@ func (b *bench) runHeadline(ctx context.Context, s scenario) (r result, err erro
 
 func (all results) headlineTable() string {
 	var table strings.Builder
-	table.WriteString(tableHeader("Command", "ringmod ÷ direct", "CPU time of the servers"))
+	table.WriteString(tableHeader("Command", "Server ÷ direct", "Cluster ÷ direct", "CPU time of the server, and of the cluster"))
 	for _, t := range headlineTasks {
-		direct, balanced := t.scenarios()
-		ours := all[headlineName(balanced)]
-		table.WriteString(tableRow(t.label, ratioCell(ours, all[headlineName(direct)]), fmt.Sprintf("%.0f s", ours.ServerCPU)))
+		direct := all[headlineName(t.baseline())]
+		server, cluster := all[headlineName(t.through(ringmodSide))], all[headlineName(t.through(balancedSide))]
+		cpu := fmt.Sprintf("%.0f s, %.0f s", server.ServerCPU, cluster.ServerCPU)
+		table.WriteString(tableRow(t.label, ratioCell(server, direct), ratioCell(cluster, direct), cpu))
 	}
 	return table.String()
 }

@@ -34,7 +34,7 @@
 //	private    modules from git, with -modules and -tags      see repoLayouts in private.go
 //	daily      checks for updates, and go install             see dailyTasks in daily.go
 //	busy       a burst of -jobs CI jobs beside an update bot  see busyMetrics in busy.go
-//	headline   six nodes and two gateways behind nginx        no slower than using upstream directly
+//	headline   one server, and six nodes behind nginx         no slower than using upstream directly
 //
 // The daily row uses -only, -results and -render like the projects row, with names that end in the
 // client's GOMAXPROCS, such as daily/prom/warm/ringmod/go-updates/2. So does the headline row, with

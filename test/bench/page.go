@@ -37,7 +37,7 @@ func rendered(resultsFile string) (map[string]string, error) {
 	if _, ok := all[dailyTasks[0].name(directSide, clientCPUs[0])]; ok {
 		tables["daily"] = all.dailyTable()
 	}
-	if direct, _ := headlineTasks[0].scenarios(); all[headlineName(direct)].Seconds > 0 {
+	if all[headlineName(headlineTasks[0].baseline())].Seconds > 0 {
 		tables["headline"] = all.headlineTable()
 	}
 	if len(all.privateSets()) > 0 {
