@@ -53,7 +53,8 @@ type Config struct {
 	Complete func(*ringmodv1.GatewayReport)
 	// Outdated makes Run send the next report early, once for each value received. It may be nil.
 	Outdated <-chan struct{}
-	View     func() *ring.View
+
+	View func() *ring.View
 	// Nodes is used to send reports. It is nil if the local node calls Reporter.Now instead.
 	Nodes Nodes
 }

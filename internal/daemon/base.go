@@ -56,23 +56,24 @@ type base struct {
 	meter       daily.Meter
 	daily       *daily.Keeper
 
-	reportOutdated work.Signal           // has the gateway send its report early
-	creds          *identity.Credentials // nil without mTLS
-	members        members
-	follower       *purge.Follower     // nil in a process with a node
-	state          *clusterstate.State // nil in a process with a node
-	patterns       *clusterstate.State // nil in a process without a node
-	settings       *revisions.Store
-	lockout        lockout.Tracker
-	advertised     localaddr.Advertised
-	clientURL      string // empty without a gateway
-	sync           *member.Syncer
-	conns          *conns.Set
-	peers          peersync.Cluster
-	pool           *wire.Pool
-	refreshes      *refresh.Orders
-	private        *privacy.Modules
-	handover       *privateguard.Handover
+	reportOutdated work.Signal // has the gateway send its report early
+
+	creds      *identity.Credentials // nil without mTLS
+	members    members
+	follower   *purge.Follower     // nil in a process with a node
+	state      *clusterstate.State // nil in a process with a node
+	patterns   *clusterstate.State // nil in a process without a node
+	settings   *revisions.Store
+	lockout    lockout.Tracker
+	advertised localaddr.Advertised
+	clientURL  string // empty without a gateway
+	sync       *member.Syncer
+	conns      *conns.Set
+	peers      peersync.Cluster
+	pool       *wire.Pool
+	refreshes  *refresh.Orders
+	private    *privacy.Modules
+	handover   *privateguard.Handover
 
 	hosts    *polite.Hosts
 	upstream *source.Guarded
