@@ -63,9 +63,10 @@ type Process struct {
 
 	mu        sync.Mutex
 	log       strings.Builder
-	err       error // result of cmd.Wait
-	killed    bool  // Kill was called while the process ran
-	explained bool  // the test has the exit status from Wait, or has failed with a crash report
+	err       error    // result of cmd.Wait
+	killed    bool     // Kill was called while the process ran
+	orphans   children // its children at the time of Kill
+	explained bool     // the test has the exit status from Wait, or has failed with a crash report
 }
 
 // launch starts command and waits until it prints that it is ready. The command must be ringmod or
@@ -147,6 +148,8 @@ func (p *Process) cleanup() {
 		log := p.Log()
 		fmt.Fprintf(p.t.Output(), "end of the log of %s (pid %d):\n%s\n", p.Name, p.PID(), log[max(0, len(log)-logTail):])
 	}
+	// A git or go command could otherwise write to the test's directories while they are being removed.
+	poll.Until(p.t, startTimeout, "the children of "+p.Name+" to exit", p.orphans.kill)
 }
 
 // exitWasExpected may be called only after the process has exited.
@@ -240,9 +243,12 @@ func (p *Process) Wait() error {
 	return p.err
 }
 
-// Kill sends SIGKILL and waits.
+// Kill sends SIGKILL and waits. As after a real crash, the process's children keep running, at most until the test ends.
 func (p *Process) Kill() {
 	p.mu.Lock()
+	if !p.killed && p.cmd.Process.Signal(syscall.SIGSTOP) == nil { // so that it starts no more children
+		p.orphans = childrenOf(p.PID())
+	}
 	p.killed = p.cmd.Process.Kill() == nil || p.killed
 	p.mu.Unlock()
 	<-p.done

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -85,5 +86,28 @@ func TestFrozenProcessIsUnresponsiveUntilThawed(t *testing.T) {
 	p.Kill()
 	if p.Running() {
 		t.Error("a frozen process survived Kill")
+	}
+}
+
+func TestChildrenOfAProcessEndWithTheTest(t *testing.T) {
+	t.Parallel()
+	for name, end := range map[string]func(*Process){"running": func(*Process) {}, "killed": (*Process).Kill} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			// Like git under a node, the child leads a process group and has a child itself.
+			const script = `setsid sh -c 'sleep 120 >&- & echo ready http=$$,$!; exec >&-; wait' 2>&- & wait`
+			var pids []string
+			t.Cleanup(func() {
+				if slices.ContainsFunc(pids, alive) {
+					t.Errorf("one of the processes %v outlived the test", pids)
+				}
+			})
+			p := launch(t, "n1", nil, nil, []string{"sh", "-c", script})
+			pids = strings.Split(p.HTTP, ",")
+			end(p)
+			if !alive(pids[0]) || !alive(pids[1]) {
+				t.Errorf("one of the processes %v ended before the test", pids)
+			}
+		})
 	}
 }
