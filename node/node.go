@@ -148,7 +148,7 @@ func New(cfg Config) *Node {
 	n.jobs = jobs.New(cfg.Fills, cfg.Refreshes, cfg.Metrics, cfg.Logger)
 	n.routes = &route.Routes{Upstream: cfg.Source, Peers: route.AdaptPeers(cfg.Peers), Archive: route.AdaptArchive(cfg.Archive), Jobs: n.jobs, Log: cfg.Logger}
 	n.documents = document.New(document.Config{
-		Store: cfg.Documents, Files: n.files, Jobs: n.jobs, Routes: n.routes, Purges: cfg.Purges, Object: n.getImmutable, Log: cfg.Logger,
+		Store: cfg.Documents, Files: n.files, Jobs: n.jobs, Routes: n.routes, Purges: cfg.Purges, Object: n.getForDocument, Log: cfg.Logger,
 		Inventories: cfg.Inventories, Regions: cfg.Regions, Hangs: cfg.Hangs, IndexedBelow: cfg.IndexedBelow, Archived: document.ArchivedIn(cfg.Archive),
 		NewLatest: func(m module.Version, private bool) { n.completer.AddLatest(m, private) },
 	})
@@ -317,6 +317,14 @@ func (n *Node) getImmutable(ctx context.Context, req cacheapi.Request) (*cacheap
 		return nil, err
 	}
 	return obj, n.qualifyMiss(ctx, req, fillErr)
+}
+
+// getForDocument serves an immutable object from which a document is computed.
+func (n *Node) getForDocument(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	if req.Ahead {
+		return n.prefetch(ctx, req)
+	}
+	return n.getImmutable(ctx, req)
 }
 
 // mayRefetch reports whether this node may fetch an object again after failing to read its copy.

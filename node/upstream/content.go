@@ -196,14 +196,14 @@ func (c *Client) latestFromList(ctx context.Context, e entry, path string, fetch
 	if err != nil {
 		return nil, fetchErr
 	}
-	resp, fetchErr := c.fetchEntry(ctx, e, t, Validators{}, o)
+	resp, fetchErr := c.fetchThroughCluster(ctx, e, t, o)
 	if fetchErr == nil {
 		resp.Validators = Validators{} // drop the validators, which describe the .info file, not @latest
 	}
 	return resp, fetchErr
 }
 
-// readFile reads one file of a module from e. The version is empty for the version list.
+// readFile reads one file of a module. The version is empty for the version list.
 func (c *Client) readFile(ctx context.Context, e entry, path, version string, kind target.Kind, o call.Options) ([]byte, bool) {
 	t, err := target.ForModule(path, kind)
 	if version != "" {
@@ -212,11 +212,22 @@ func (c *Client) readFile(ctx context.Context, e entry, path, version string, ki
 	if err != nil {
 		return nil, false
 	}
-	resp, fetchErr := c.fetchEntry(ctx, e, t, Validators{}, o)
+	resp, fetchErr := c.fetchThroughCluster(ctx, e, t, o)
 	if fetchErr != nil {
 		return nil, false
 	}
 	defer resp.Body.Close()
 	data, err := io.ReadAll(resp.Body)
 	return data, err == nil
+}
+
+// fetchThroughCluster prefers o.ReadFile for an immutable file. A file that the cluster refuses, such as a purged one,
+// is still read from e, because it determines e's latest version.
+func (c *Client) fetchThroughCluster(ctx context.Context, e entry, t target.Target, o call.Options) (*Response, *cacheapi.Error) {
+	if o.ReadFile != nil && t.Kind.Immutable() {
+		if data, err := o.ReadFile(ctx, t); err == nil {
+			return &Response{Body: io.NopCloser(bytes.NewReader(data)), Size: int64(len(data)), Source: e.sourceName()}, nil
+		}
+	}
+	return c.fetchEntry(ctx, e, t, Validators{}, o)
 }

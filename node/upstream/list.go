@@ -41,6 +41,14 @@ type entry struct {
 	route egress.Source
 }
 
+// sourceName returns the Response.Source of e's files.
+func (e entry) sourceName() string {
+	if e.source != nil {
+		return e.source.host.Name()
+	}
+	return e.name
+}
+
 // isPublic reports whether e is a proxy run by the Go project.
 func (e entry) isPublic() bool {
 	return e.kind == proxyEntry && isGoProject(e.base)

@@ -47,10 +47,7 @@ func nameEntries(list []entry, flag string, route egress.Source) {
 }
 
 func (c *Client) recordOf(e entry) *outcomes.Record {
-	if e.kind == fileEntry {
-		return c.cfg.Hosts.Outcomes().Of(e.name)
-	}
-	return c.cfg.Hosts.Outcomes().Of(e.source.host.Name())
+	return c.cfg.Hosts.Outcomes().Of(e.sourceName())
 }
 
 // fetchRecorded is like fetchEntry, but records the outcome. If hasNext is set, it does not repeat

@@ -28,6 +28,8 @@ type Options struct {
 	Searched string // see cacheapi.Request.Searched
 	Group    string // the repository or module, whose requests may hold only a part of a host's slots
 	Urgent   bool   // queue ahead of the client's other requests, because other clients may depend on the result
+	// ReadFile, if not nil, reads a .info or .mod through the cluster, so that deriving @latest does not fetch it again.
+	ReadFile func(context.Context, target.Target) ([]byte, error)
 }
 
 // IsPrefetch reports whether the operation is a prefetch for which no client is waiting yet.

@@ -238,6 +238,7 @@ func (d *Documents) readUpstream(ctx context.Context, t target.Target, old store
 	if t.Kind == target.Latest && d.Routes.Archive != nil { // fetch unconditionally: older releases stored an @latest from the archive under upstream's ETag, so a 304 could keep it
 		validators = upstream.Validators{}
 	}
+	o.ReadFile = func(ctx context.Context, file target.Target) ([]byte, error) { return d.readFile(ctx, file, o) }
 	resp, err := d.Routes.Upstream.FetchWith(ctx, t, validators, o)
 	if err != nil {
 		return store.Document{}, err
@@ -262,6 +263,19 @@ func (d *Documents) readUpstream(ctx context.Context, t target.Target, old store
 		d.archiveLater(ctx, t, doc)
 	}
 	return doc, nil
+}
+
+// readFile returns a .info or .mod from the cluster. A fill has the priority of the operation that o describes.
+func (d *Documents) readFile(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
+	req := cacheapi.Request{Target: t, Mode: cacheapi.AllowFill, Whole: true, Ahead: o.IsPrefetch()}
+	attempt, cancel := o.UntilClientWaits(ctx)
+	defer cancel()
+	obj, err := d.Object(attempt, req)
+	data, err := cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind))
+	if err != nil && req.Ahead && !o.IsPrefetch() { // a client has begun to wait
+		return d.readFile(ctx, t, o)
+	}
+	return data, err
 }
 
 // demote prepares r for forwarding, after which requests from other nodes cannot join it. It
