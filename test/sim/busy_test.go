@@ -70,6 +70,10 @@ func runBusyDay(t *testing.T, c busyCluster, day workday.Day, restart bool) {
 	t.Logf("developer: %.1f s alone; beside the bot ÷ alone: %.2f; in the burst ÷ alone: %.2f",
 		r.Alone.Seconds(), r.BesideBot.Seconds()/r.Alone.Seconds(), r.InBurst.Seconds()/r.Alone.Seconds())
 	t.Logf("p99 of hits: %v idle, %v in the burst", r.IdleHits, r.BurstHits)
+	// CPU time is free in virtual time, so only a queue or a failover can delay a hit.
+	if !restart && r.BurstHits > 2*r.IdleHits {
+		t.Error("the burst more than doubled the latency of hits")
+	}
 	w.check(r)
 }
 
