@@ -58,11 +58,12 @@ func newOperator(t *testing.T) *operator {
 	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: o.fake}}
 	server.Start()
 	t.Cleanup(server.Close)
+	tag := strings.ReplaceAll(image[1], "+", "-") // the version of a modified checkout ends in "+dirty"
 	values := fmt.Sprintf(`image: {tag: %q}
 settings: {sumdb: %q}
 node: {spread: ScheduleAnyway, resources: {requests: {cpu: 10m}}}
 gateway: {resources: {requests: {cpu: 10m}}}
-`, image[1], o.fake.SumdbKey())
+`, tag, o.fake.SumdbKey())
 	if err := os.WriteFile(filepath.Join(o.dir, "values.yaml"), []byte(values), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +95,7 @@ func (o *operator) run(script string) string {
 	cmd.Env = slices.Concat(os.Environ(), o.env, []string{"REPO=" + repo, "PROGRAM=" + harness.Binary(o.t), "XDG_CONFIG_HOME=" + o.dir + "/config"})
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		pods, _ := exec.CommandContext(o.t.Context(), "kubectl", "describe", "pods").Output()
+		pods, _ := exec.CommandContext(o.t.Context(), "kubectl", "describe", "pods", "--all-namespaces").Output()
 		o.t.Fatalf("%v\n%s\nprinted\n%s\n%s", err, script, out, pods)
 	}
 	return string(out)
