@@ -101,7 +101,9 @@ func Parse(out string) (map[string]http.Header, error) {
 			}
 			byPrefix[strings.TrimSuffix(strings.TrimPrefix(line, "https://"), "/")] = header
 		case field != nil && inHeaders:
-			header.Add(field[1], strings.TrimSpace(field[2]))
+			if header != nil { // like the go command, ignore a set without URLs
+				header.Add(field[1], strings.TrimSpace(field[2]))
+			}
 		default:
 			return nil, errFormat
 		}
