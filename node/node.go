@@ -161,7 +161,7 @@ func New(cfg Config) *Node {
 		Fetch: func(ctx context.Context, t target.Target) error { return n.fills.Store(ctx, t) },
 	})
 	fillCfg := fill.Config{
-		Files: n.files, Jobs: n.jobs, Routes: n.routes, Verifier: cfg.Verifier, Copier: cfg.Copier,
+		Files: n.files, Jobs: n.jobs, Routes: n.routes, Verifier: cfg.Verifier, Copier: cfg.Copier, OpenSource: n.documents.OpenSource,
 		Cluster: cfg.Regions, Records: cfg.Records, CheckPattern: cfg.CheckPattern, ZipFilled: n.completer.Add,
 		Purged: cfg.Purges.Check, Verified: cfg.Verified, Slots: cfg.Fills, Spool: cfg.Spool, Log: cfg.Logger,
 		CheckPrefetchSpace: func(size int64) error { return cfg.Usage().Spare(size) }, ReadOnly: func() bool { return cfg.Usage().ReadOnly },
@@ -338,7 +338,7 @@ func (n *Node) mayRefetch(ctx context.Context, req cacheapi.Request, readErr err
 
 // getFromRepository serves a coordinator that leaves version control to this node.
 func (n *Node) getFromRepository(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
-	resp, err := n.cfg.Source.FetchWith(ctx, req.Target, upstream.Validators{}, call.Options{Delegated: true, Revalidate: req.Revalidate})
+	resp, err := n.cfg.Source.FetchWith(ctx, req.Target, upstream.Validators{}, call.Options{Delegated: true, Revalidate: req.Revalidate, Completion: req.Ahead})
 	if err != nil {
 		return nil, err
 	}

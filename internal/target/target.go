@@ -14,6 +14,7 @@ package target
 
 import (
 	"fmt"
+	"strings"
 
 	"golang.org/x/mod/module"
 )
@@ -106,6 +107,18 @@ func ForVersion(m module.Version, kind Kind) (Target, error) {
 	}
 	return fromParts("", m.Path, "/@v/"+version+ext)
 }
+
+// ProvisionalPrefix precedes the version in the name of a provisional copy. No git ref can contain a tilde.
+const ProvisionalPrefix = "provisional~"
+
+// ForProvisional returns the name under which nodes keep the provisional copy of a version's .info and .mod. It is a Query,
+// so that all releases replicate the copy, and none takes it for a file of the version.
+func ForProvisional(m module.Version) (Target, error) {
+	return ForVersion(module.Version{Path: m.Path, Version: ProvisionalPrefix + m.Version}, Info)
+}
+
+// IsProvisional reports whether t has the form of a result of ForProvisional.
+func (t Target) IsProvisional() bool { return strings.HasPrefix(t.Version, ProvisionalPrefix) }
 
 // ForModule returns the List or Latest target for the module path.
 func ForModule(path string, kind Kind) (Target, error) {

@@ -35,6 +35,22 @@ func TestFilesOfAVersionComeFromOneCommitUntilItIsInvalidated(t *testing.T) {
 	}
 }
 
+func TestFileThatNoClientRequestedDoesNotChooseTheCommitOfItsVersion(t *testing.T) {
+	t.Parallel()
+	h := newHost(t)
+	const name = team + "/@v/v1.0.0.mod"
+	if _, err := h.direct.FetchWith(t.Context(), target.MustParse(name), call.Options{Completion: true}); err != nil {
+		t.Fatal(err)
+	}
+	h.repo.Git("tag", "-f", "v1.0.0", h.repo.Commit(filesOf("moved")))
+	if _, err := h.direct.FetchWith(t.Context(), target.MustParse(team+"/@v/list"), call.Options{Revalidate: true}); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := mustFetch(t, h.direct, name), filesOf("moved")["go.mod"]; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestModulesOfOneRepositoryShareItsListingAndObjects(t *testing.T) {
 	t.Parallel()
 	const modules = 20

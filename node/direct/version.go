@@ -135,7 +135,8 @@ func (a *attempt) resolve(ctx context.Context, name string) (v version, err erro
 	if module.IsPseudoVersion(name) {
 		find = a.pseudoVersion
 	}
-	if v, err = a.findListed(ctx, name, find); err == nil {
+	v, err = a.findListed(ctx, name, find)
+	if err == nil && !a.options.Completion { // a provisional copy must not choose the commit for a later client
 		a.versions.Add(a.keyOf(name), resolved{v.info, a.listed.began})
 	}
 	return v, err

@@ -269,12 +269,26 @@ func (k *Keeper) remove(ctx context.Context, t Tombstone) (err error) {
 		removed, err = k.cfg.Disk.Purge(ctx, t.Name.Name, t.matches)
 	default:
 		removed, err = k.cfg.Disk.PurgeObject(ctx, t.Name.Name)
+		err = errors.Join(err, k.removeProvisional(ctx, t.Name.Name))
 	}
 	k.metrics.objects.Add(float64(removed.Objects))
 	k.metrics.bytes.Add(float64(removed.Bytes))
 	if removed.Objects > 0 {
 		k.log.InfoContext(ctx, "purged objects removed", "key", t.Name.Name, "objects", removed.Objects, "bytes", removed.Bytes)
 	}
+	return err
+}
+
+// removeProvisional removes the provisional copy of the named object, if that is a .mod file.
+func (k *Keeper) removeProvisional(ctx context.Context, name string) error {
+	provisional, ok := provisionalOf(name)
+	if !ok {
+		return nil
+	}
+	if _, err := k.cfg.Disk.Document(provisional); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	_, err := k.cfg.Disk.PurgeObject(ctx, provisional)
 	return err
 }
 

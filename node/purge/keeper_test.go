@@ -320,6 +320,23 @@ func TestPurgeRemovesTheVersionFromTheStoredListAndClearsItsETag(t *testing.T) {
 	})
 }
 
+func TestPurgeRemovesTheProvisionalCopyOfOnlyItsVersion(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		names := []string{dir + "provisional~v1.0.0.info", dir + "provisional~v1.1.0.info"}
+		a := newCluster(t, "a").start("a", newDisk(t, slices.Clone(names)...))
+		for _, name := range names {
+			if err := a.disk.PutDocument(name, store.Document{Body: []byte("{}")}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		purgeVersion(t, a, false)
+		if got := a.disk.stored(); !slices.Equal(got, names[1:]) {
+			t.Errorf("the disk has %q, want %q", got, names[1:])
+		}
+	})
+}
+
 func TestInvalidTombstonesAndInvalidPurgeRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

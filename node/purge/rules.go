@@ -30,6 +30,9 @@ func newRules(all []*Tombstone) *rules {
 			r.prefixes = append(r.prefixes, t)
 		default:
 			r.exact[t.Name.Name] = t
+			if name, ok := provisionalOf(t.Name.Name); ok {
+				r.exact[name] = t
+			}
 		}
 	}
 	r.names = slices.Sorted(maps.Keys(r.exact))
@@ -42,6 +45,16 @@ func newRules(all []*Tombstone) *rules {
 	}
 	r.prefixes = minimal
 	return r
+}
+
+// provisionalOf returns the name of the provisional copy that is purged with a .mod file. ok is false for other files.
+// It does not parse the name, because the index is rebuilt for each change.
+func provisionalOf(name string) (provisional string, ok bool) {
+	version, ok := strings.CutSuffix(name, ".mod")
+	if !ok {
+		return "", false
+	}
+	return strings.Replace(version, "/@v/", "/@v/"+target.ProvisionalPrefix, 1) + ".info", true
 }
 
 func (r *rules) anyExpired() bool {

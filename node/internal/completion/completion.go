@@ -73,9 +73,10 @@ type Completer struct {
 
 // queued is a version in the queue, named by its zip.
 type queued struct {
-	zip    target.Target
-	listed bool // the zip need not be stored
-	due    time.Time
+	zip         target.Target
+	listed      bool // the zip need not be stored
+	provisional bool // its files must not be stored yet
+	due         time.Time
 }
 
 // New returns a Completer, which does nothing until Run is called.
@@ -91,13 +92,21 @@ func (c *Completer) Add(zip target.Target) {
 // AddLatest queues the latest version of a module of which another is stored. go install and go get read
 // its .mod file for retractions and deprecations, even if they select the stored version.
 func (c *Completer) AddLatest(m module.Version, private bool) {
-	queue, delay := c.queue, queueDelay
+	zip, err := target.ForVersion(m, target.Zip)
+	if err != nil {
+		return
+	}
 	if private {
-		queue, delay = c.privateTags, privateTagDelay
+		c.addPrivateTag(zip)
 	}
-	if zip, err := target.ForVersion(m, target.Zip); err == nil {
-		work.TrySend(queue, queued{zip: zip, listed: true, due: time.Now().Add(delay)})
+	provisional := c.cfg.Modules != nil && c.cfg.Modules.HasMovableTags(zip)
+	if provisional || !private {
+		work.TrySend(c.queue, queued{zip: zip, listed: true, provisional: provisional, due: time.Now().Add(queueDelay)})
 	}
+}
+
+func (c *Completer) addPrivateTag(zip target.Target) {
+	work.TrySend(c.privateTags, queued{zip: zip, listed: true, due: time.Now().Add(privateTagDelay)})
 }
 
 // Run completes versions until ctx ends.
@@ -108,6 +117,7 @@ func (c *Completer) Run(ctx context.Context) {
 		group.Go(func() { work.Consume(ctx, c.queue, c.completeNew) })
 	}
 	group.Go(func() { work.Consume(ctx, c.privateTags, c.completeNew) })
+	group.Go(func() { c.renewProvisional(ctx) })
 	passes := task.Periodic(ctx, "version-completion")
 	for delay := firstPass; c.cfg.Tables != nil && work.Sleep(ctx, work.Jitter(delay, 0.2)) == nil; delay = passInterval {
 		if err := passes.Record(errors.Join(c.findIncomplete(ctx), c.completeDue(ctx))); err != nil && ctx.Err() == nil {
@@ -119,6 +129,8 @@ func (c *Completer) Run(ctx context.Context) {
 func (c *Completer) completeNew(ctx context.Context, v queued) {
 	switch {
 	case work.Sleep(ctx, time.Until(v.due)) != nil:
+	case v.provisional:
+		c.fetchProvisional(ctx, v.zip)
 	case v.listed:
 		c.fetch(ctx, c.missingSiblings(v.zip))
 	default:

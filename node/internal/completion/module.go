@@ -6,8 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -27,6 +30,14 @@ type Modules interface {
 	IsInRegion(ctx context.Context, t target.Target) bool
 	// MayHaveNewTag reports whether the module of zip is private and was stored before zip.
 	MayHaveNewTag(ctx context.Context, zip target.Target) bool
+	// HasMovableTags reports whether the module of t is private and comes from its repository.
+	HasMovableTags(t target.Target) bool
+	// FetchProvisional saves a copy of a version's .mod and .info that is used only if the source fails.
+	FetchProvisional(ctx context.Context, m module.Version) error
+	// KeepProvisional is like FetchProvisional, but leaves the fetch to the coordinator of a stored zip.
+	KeepProvisional(ctx context.Context, m module.Version, zip target.Target) error
+	// TakeOutdatedProvisional returns the versions for which a webhook or refresh has followed FetchProvisional, each once.
+	TakeOutdatedProvisional() []module.Version
 }
 
 // ErrNoSource means that a module was imported or published, or that its source has dropped it.
@@ -39,6 +50,32 @@ func (c *Completer) isModuleComplete(path string) bool {
 		zip, _ := resolve.Zip.Target(path, version)
 		return len(c.missingSiblings(zip)) > 0
 	})
+}
+
+// fetchProvisional saves a provisional copy of a new private tag, which is named by its zip.
+func (c *Completer) fetchProvisional(ctx context.Context, zip target.Target) {
+	ctx, cancel := context.WithTimeout(ctx, moduleTimeout)
+	defer cancel()
+	if len(c.missingInRegion(ctx, zip)) == 0 {
+		return
+	}
+	if err := c.cfg.Modules.FetchProvisional(ctx, zip.Module()); err != nil {
+		c.cfg.Log.DebugContext(ctx, "cannot save a provisional copy of a new version", "key", zip.String(), "err", err)
+	}
+}
+
+// renewProvisional fetches provisional copies again after their tags may have moved, until ctx ends.
+func (c *Completer) renewProvisional(ctx context.Context) {
+	for c.cfg.Modules != nil && work.Sleep(ctx, queueDelay) == nil {
+		for _, m := range c.cfg.Modules.TakeOutdatedProvisional() {
+			zip, _ := target.ForVersion(m, target.Zip) // the version has been fetched
+			work.TrySend(c.queue, queued{zip: zip, listed: true, provisional: true})
+		}
+	}
+}
+
+func (c *Completer) missingInRegion(ctx context.Context, zip target.Target) []target.Target {
+	return slices.DeleteFunc(c.missingSiblings(zip), func(t target.Target) bool { return c.cfg.Modules.IsInRegion(ctx, t) })
 }
 
 // completeModule stores the list of a zip's module, and the files of its latest version. A build requests neither,
@@ -68,11 +105,17 @@ func (c *Completer) completeModule(ctx context.Context, zip target.Target) (fetc
 	mayMove := !fetched && time.Since(listed) < privateTagDelay && modules.MayHaveNewTag(ctx, zip)
 	for _, version := range latest {
 		other, _ := resolve.Zip.Target(zip.Path, version) // Consulted returns valid versions
-		files := slices.DeleteFunc(c.missingSiblings(other), func(t target.Target) bool { return modules.IsInRegion(ctx, t) })
+		files := c.missingInRegion(ctx, other)
 		switch {
 		case len(files) == 0:
+		case modules.HasMovableTags(zip):
+			if !isFinal(modules.KeepProvisional(ctx, other.Module(), zip)) {
+				return true, false
+			}
+			fetched = true
+			c.addPrivateTag(other)
 		case mayMove:
-			c.AddLatest(other.Module(), true)
+			c.addPrivateTag(other)
 		case !c.fetch(ctx, files):
 			return true, false
 		default:

@@ -75,8 +75,9 @@ type Documents struct {
 	listLock    work.KeyLock // per module; held while adding a version to its list
 
 	zips            pkgpath.Zips
-	importRefreshes *lru.Cache[string, time.Time] // by module: when Name last requested its list
-	compared        *lru.Cache[string, time.Time] // by document: when newest last asked the other nodes
+	importRefreshes *lru.Cache[string, time.Time]         // by module: when Name last requested its list
+	compared        *lru.Cache[string, time.Time]         // by document: when newest last asked the other nodes
+	provisional     *lru.Cache[module.Version, time.Time] // when this node has fetched each provisional copy
 	mu              sync.Mutex
 	refreshes       map[key]*flight
 	unclaimed       map[string]*prefetched
@@ -88,9 +89,10 @@ type Documents struct {
 func New(cfg Config) *Documents {
 	importRefreshes, _ := lru.New[string, time.Time](maxImportRefreshes)
 	compared, _ := lru.New[string, time.Time](maxCompared)
+	provisional, _ := lru.New[module.Version, time.Time](maxProvisional)
 	return &Documents{
 		Config: cfg, zips: pkgpath.Zips{Log: cfg.Log}, importRefreshes: importRefreshes, compared: compared, unclaimed: map[string]*prefetched{},
-		refreshes: map[key]*flight{}, failures: map[string]failure{}, renewed: map[string]uint64{},
+		refreshes: map[key]*flight{}, failures: map[string]failure{}, renewed: map[string]uint64{}, provisional: provisional,
 	}
 }
 
@@ -104,6 +106,9 @@ type response struct {
 
 // Get serves a list, @latest or query, omitting purged versions.
 func (d *Documents) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	if req.Target.IsProvisional() && req.Mode != cacheapi.Peek {
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Text: "no such branch, tag or commit: " + req.Target.Version}
+	}
 	a, err := d.getFiltered(ctx, req)
 	forClient := req.Mode != cacheapi.Coordinate && !req.Ahead
 	if isPurgedLatest(req.Target, err) && forClient {

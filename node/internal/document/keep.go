@@ -27,10 +27,7 @@ func (d *Documents) Keep(ctx context.Context, t, zip target.Target) (doc store.D
 		return doc, false, err
 	}
 	coordinator := d.Routes.First(cacheapi.Request{Target: zip})
-	if doc = d.findNearby(ctx, t, coordinator); doc.Fetched.IsZero() && !coordinator.Self && d.isJustStored(zip) {
-		_ = work.Sleep(ctx, coordinatorLead)
-		doc = d.findNearby(ctx, t, coordinator)
-	}
+	doc = d.awaitNearby(ctx, t, zip, coordinator)
 	// A source may have come back to supply a version that was not imported.
 	isNew = doc.Fetched.IsZero() || (isSourceless(doc) && !mentions(t, doc.Body, zip.Version))
 	if isNew && d.isPublished(ctx, t) {
@@ -46,6 +43,16 @@ func (d *Documents) Keep(ctx context.Context, t, zip target.Target) (doc store.D
 		return doc, false, completion.ErrNoSource
 	}
 	return doc, isNew, nil
+}
+
+// awaitNearby is like findNearby, but gives c, the coordinator of a new zip, time to fetch the document.
+func (d *Documents) awaitNearby(ctx context.Context, t, zip target.Target, c route.Coordinator) store.Document {
+	doc := d.findNearby(ctx, t, c)
+	if doc.Fetched.IsZero() && !c.Self && d.isJustStored(zip) {
+		_ = work.Sleep(ctx, coordinatorLead)
+		doc = d.findNearby(ctx, t, c)
+	}
+	return doc
 }
 
 // findNearby returns this node's copy of a document. If there is none, it stores that of the region's

@@ -127,6 +127,9 @@ func (d *Documents) whileHanging(ctx context.Context, req cacheapi.Request, star
 			return obj, err
 		}
 	}
+	if d.readProvisional(ctx, t) != nil {
+		return get(ctx, req)
+	}
 	e := d.evidence(ctx, t, errHanging)
 	if absence.Decide(e) == absence.Assumed {
 		return nil, e.Err()

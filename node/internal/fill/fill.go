@@ -34,6 +34,7 @@ import (
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/sumdb"
+	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
 )
 
@@ -67,6 +68,8 @@ type Config struct {
 	Verified func(m module.Version)  // optional; called when a zip is verified, before clients get its last bytes; must not block
 	Slots    int                     // of each jobs.Pool
 	Spool    int64                   // bytes of memory for zips that cannot be written to disk
+	// OpenSource requests a file from upstream or from an import.
+	OpenSource func(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error)
 	// ZipFilled, if set, is called after the fill of a zip, unless that is an import. It must not block.
 	ZipFilled func(zip target.Target)
 	// CheckPattern, if set, fails for a module that is private only on other nodes.

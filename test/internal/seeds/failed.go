@@ -58,5 +58,7 @@ var failed = map[string][]failure{
 	"TestAnswersDependOnlyOnCurrentRefsAndStoredVersions": {
 		{23, "a query produced a pseudo-version that the go command refuses"},
 		{29, "cached lists omitted a version after its purge was lifted"},
+		{416400, "a deleted tag that no client had requested was served, because it was the latest when the module's first zip was stored"},
+		{416411, "such a tag kept its go.mod after it had moved"},
 	},
 }
