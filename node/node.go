@@ -153,7 +153,7 @@ func New(cfg Config) *Node {
 		NewLatest: func(m module.Version, private bool) { n.completer.AddLatest(m, private) },
 	})
 	n.completer = completion.New(completion.Config{
-		Store: cfg.Store, Tables: n.tables, Modules: n.documents, Log: cfg.Logger,
+		Store: cfg.Store, Tables: n.tables, Modules: n.documents, Orders: cfg.Refreshes, Log: cfg.Logger,
 		// A zip that the checksum database has not confirmed may be private, although its pattern has been removed.
 		MayFetch: func(zip target.Target, proof store.Proof) bool {
 			return proof.Verified || len(cfg.Databases) == 0 || n.files.IsPrivate(zip)

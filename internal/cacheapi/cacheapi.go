@@ -60,7 +60,7 @@ type Request struct {
 	// proxies, or rejects the request. The Body of a prefetched zip is empty.
 	Ahead bool
 	// FromRepository makes a node read the object from version control, and neither verify nor store it.
-	// Revalidate is then as in call.Options.
+	// Revalidate is then as in call.Options, and Ahead stands for its Completion.
 	FromRepository, Revalidate bool
 	// Private makes a node refuse the request unless it knows that the module is private.
 	Private bool

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/internal/cluster/feature"
 	"github.com/ringmod/ringmod/internal/config/forwarded"
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/patterns"
@@ -238,6 +239,7 @@ func (o *Options) member(id, addr string) ring.Member {
 	m := ring.Member{ID: id, Epoch: 1, State: ring.Active, Role: ring.Gateway, Region: o.Region, Zone: o.Zone, Weight: 1}
 	if o.Node {
 		m.Role, m.Weight, m.Addr = ring.Node, o.Weight, addr
+		m.Features |= uint64(feature.WholeModules)
 		m = m.WithFetch(o.Fetch)
 		if !o.Bootstrap {
 			m.State = ring.Joining // a state saved by an earlier run takes precedence

@@ -2,12 +2,15 @@ package compat
 
 import (
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
+	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
 const repositoryRoot = "git.example.com/repo"
@@ -64,5 +67,37 @@ func TestRepositoriesAreFetchedInAClusterWithTheLatestRelease(t *testing.T) {
 		wantBody(t, p, path+"/@v/list", "v1.0.0\n")
 		wantBody(t, p, path+"/@v/v1.0.0.mod", "module "+path+"\n")
 		mustGet(t, p, path+"/@v/v1.0.0.zip")
+	}
+}
+
+func TestLatestPrivateTagOutlastsAnOutageInAClusterWithTheLatestRelease(t *testing.T) {
+	t.Parallel()
+	program, host := released(t), gitserver.New(t)
+	c := harness.NewCluster(t, directFlags()...)
+	gateways := []*harness.Process{
+		c.StartServe(harness.Spec{Name: "old", Program: program, Env: host.Env()}),
+		c.StartServe(harness.Spec{Name: "new", Env: host.Env()}),
+	}
+	c.WaitConverged()
+	var paths []string
+	for i := range 8 { // enough for each node to coordinate some zips and some latest versions
+		path := fmt.Sprint(repositoryRoot, i)
+		host.Repo(path).Commit(map[string]string{"go.mod": "module " + path + "\n"}, "v1.0.0", "v1.1.0")
+		mustGet(t, gateways[i%2], path+"/@v/v1.0.0.zip")
+		paths = append(paths, path)
+	}
+	for _, path := range paths {
+		systest.EventuallyWithin(t, 3*time.Minute, "the latest version of "+path+" is stored", func() bool {
+			status, _ := get(t, gateways[1], "cached-only/"+path+"/@v/v1.1.0.info")
+			return status == http.StatusOK
+		})
+	}
+	host.Down("git.example.com")
+	for _, p := range gateways {
+		for _, path := range paths {
+			wantBody(t, p, path+"/@v/list", "v1.0.0\nv1.1.0\n")
+			wantBody(t, p, path+"/@v/v1.1.0.mod", "module "+path+"\n")
+			mustGet(t, p, path+"/@v/v1.1.0.info")
+		}
 	}
 }

@@ -6,10 +6,15 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/daemon"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
+
+// completionPass is long enough for each node to make a pass over its incomplete versions.
+const completionPass = 7 * time.Minute
 
 // repositorySource presents the private modules as coming from version control.
 type repositorySource struct{ ledgerSource }
@@ -41,6 +46,16 @@ func (w retainedWorld) tagAll(version int, v variant) {
 	}
 }
 
+func (w retainedWorld) refreshPrivateModules() {
+	if err := w.admin(w.machines["r1-n1"], func(ctx context.Context, admin ringmodv1.AdminServiceClient) error {
+		_, err := admin.Refresh(ctx, &ringmodv1.RefreshRequest{Subject: &ringmodv1.RefreshRequest_Prefix{Prefix: privateHost}})
+		return err
+	}); err != nil {
+		w.t.Fatal(err)
+	}
+	w.sleep(15 * time.Second)
+}
+
 // wantSmallFiles checks the .info and .mod of a version of each module, at each gateway.
 func (w retainedWorld) wantSmallFiles(version int, want variant) {
 	w.t.Helper()
@@ -59,7 +74,7 @@ func (w retainedWorld) wantSmallFiles(version int, want variant) {
 func TestUnrequestedPrivateTagCanMoveAfterTheFirstBuildOfItsModule(t *testing.T) {
 	t.Parallel()
 	runWithUnrequestedTags(t, func(w retainedWorld) {
-		w.sleep(7 * time.Minute) // includes a pass over the incomplete versions
+		w.sleep(completionPass)
 		w.tagAll(1, 1)
 		w.wantSmallFiles(1, 1)
 	})
@@ -95,13 +110,7 @@ func TestRefreshRenewsTheProvisionalCopyOfAMovedTag(t *testing.T) {
 	t.Parallel()
 	runWithUnrequestedTags(t, func(w retainedWorld) {
 		w.tagAll(1, 1)
-		if err := w.admin(w.machines["r1-n1"], func(ctx context.Context, admin ringmodv1.AdminServiceClient) error {
-			_, err := admin.Refresh(ctx, &ringmodv1.RefreshRequest{Subject: &ringmodv1.RefreshRequest_Prefix{Prefix: privateHost}})
-			return err
-		}); err != nil {
-			w.t.Fatal(err)
-		}
-		w.sleep(15 * time.Second)
+		w.refreshPrivateModules()
 		w.failUpstream()
 		w.wantSmallFiles(1, 1)
 	})
@@ -124,15 +133,103 @@ func TestProvisionalCopyDoesNotBringBackATagThatWasFoundMissing(t *testing.T) {
 	})
 }
 
-func TestUnrequestedPrivateTagIsRestoredFromTheArchiveAfterAnHour(t *testing.T) {
+func TestUnrequestedPrivateTagIsArchivedAfterAnHourDespiteARestart(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow; run by make test-long")
 	}
 	runWithUnrequestedTags(t, func(w retainedWorld) {
-		w.sleep(time.Hour + time.Minute)
+		w.sleep(completionPass)
+		w.restartAll(false)
+		w.sleep(time.Hour)
 		w.failUpstream()
 		w.restartAll(true)
 		w.wantSmallFiles(1, 0)
 	})
+}
+
+func TestRefreshRenewsAProvisionalCopyAfterARestart(t *testing.T) {
+	t.Parallel()
+	runWithUnrequestedTags(t, func(w retainedWorld) {
+		w.restartAll(false)
+		w.tagAll(1, 1)
+		w.refreshPrivateModules()
+		w.failUpstream()
+		w.wantSmallFiles(1, 1)
+	})
+}
+
+func TestFailedRenewalOfAProvisionalCopyIsRetried(t *testing.T) {
+	t.Parallel()
+	runWithUnrequestedTags(t, func(w retainedWorld) {
+		w.tagAll(1, 1)
+		w.failUpstream()
+		w.refreshPrivateModules()
+		w.ledger.record(func() { w.ledger.upstreamFaults.set(false) })
+		w.sleep(completionPass)
+		w.failUpstream()
+		w.wantSmallFiles(1, 1)
+	})
+}
+
+func TestLiftedPrivateTagHasItsNewSmallFilesInAnOutage(t *testing.T) {
+	t.Parallel()
+	for name, wasStored := range map[string]bool{"unrequested": false, "stored": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runWithUnrequestedTags(t, func(w retainedWorld) {
+				for mod := range retainedModules {
+					m, node := publishedFamily.version(mod, 1), w.machines["r1-n1"]
+					if wasStored {
+						w.downloadAll(w.machines["r1-g"], m)
+						w.sleep(10 * time.Second)
+					}
+					purge := w.purgeVersion(node, m)
+					w.ledger.tag(m, 1)
+					w.sleep(time.Second)
+					w.liftPurge(node, purge)
+				}
+				w.wantEverywhere("after the lift", "/@v/list", 0, 1)
+				w.sleep(15 * time.Second)
+				w.failUpstream()
+				w.wantSmallFiles(1, 1)
+			})
+		})
+	}
+}
+
+func TestTagThatBecomesTheLatestHasItsSmallFilesInAnOutage(t *testing.T) {
+	t.Parallel()
+	for name, remove := range map[string]func(retainedWorld, module.Version){
+		"deletion seen in the list": func(w retainedWorld, m module.Version) {
+			w.ledger.untag(m)
+			w.resolve(w.machines["r1-g"], m.Path+"/@v/list")
+		},
+		"deletion seen in a 404": func(w retainedWorld, m module.Version) {
+			w.ledger.untag(m)
+			w.resolve(w.machines["r1-g"], filesOf(m)[0].String())
+		},
+		"purge": func(w retainedWorld, m module.Version) {
+			w.purgeVersion(w.machines["r1-n1"], m)
+			w.resolve(w.machines["r1-g"], m.Path+"/@v/list")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runWithUnrequestedTags(t, func(w retainedWorld) {
+				w.tagAll(2, 0)
+				w.tagAll(3, 0)
+				w.wantEverywhere("after the tags", "/@v/list", 0, 1, 2, 3)
+				w.sleep(documentExpiry)
+				for mod := range retainedModules {
+					remove(w, publishedFamily.version(mod, 3))
+				}
+				w.sleep(15 * time.Second)
+				w.failUpstream()
+				w.sleep(documentExpiry)
+				w.wantEverywhere("in the outage", "/@v/list", 0, 1, 2)
+				w.wantSmallFiles(2, 0)
+			})
+		})
+	}
 }

@@ -7,6 +7,10 @@
 // incomplete versions in the store's log of changes, and keeps them in a table:
 //
 //	name of the zip → empty, or failures(uvarint) next attempt(varint, Unix seconds)
+//
+// A second table has the latest versions of modules, until their .mod and .info are stored:
+//
+//	name of the zip → failures, next attempt, and the other fields of pending (time, time, bool)
 package completion
 
 import (
@@ -18,9 +22,8 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/changes"
 	"github.com/ringmod/ringmod/internal/target"
@@ -35,13 +38,13 @@ const (
 
 	// queueDelay lets the command that requested a zip go first. It may request the other files itself.
 	queueDelay = 3 * time.Second
-	// privateTagDelay leaves time to move a mistaken tag, because storing its .mod file fixes its content.
-	privateTagDelay = time.Hour
-	maxQueued       = 4096
-	workers         = 4
+	maxQueued  = 4096
+	workers    = 4
 
 	firstPass    = 45 * time.Second
 	passInterval = 5 * time.Minute
+	// upgradePassInterval applies while a node of an older release may fetch a zip, and leave its module to the replicas.
+	upgradePassInterval = 15 * time.Second
 	// fetchInterval is the pause after each version that the pass fetches.
 	fetchInterval = 500 * time.Millisecond
 	// maxFailures consecutive failures end a pass, because they suggest an outage.
@@ -60,53 +63,33 @@ type Config struct {
 	Fetch func(ctx context.Context, t target.Target) error
 	// Modules, if set, has the list of each zip's module stored too.
 	Modules Modules
+	Orders  *refresh.Orders // required with Modules
 	Log     *slog.Logger
 }
 
 // Completer completes the versions of one node.
 type Completer struct {
-	cfg                Config
-	queue, privateTags chan queued
-	moduleLock         work.KeyLock
-	next               string // the row at which the next pass continues
+	cfg                     Config
+	queue                   chan queued
+	moduleLock, versionLock work.KeyLock
+	next                    map[string]string // by table: the row at which the next pass continues
 }
 
 // queued is a version in the queue, named by its zip.
 type queued struct {
-	zip         target.Target
-	listed      bool // the zip need not be stored
-	provisional bool // its files must not be stored yet
-	due         time.Time
+	zip    target.Target
+	latest *pending // nil if the zip has just been stored
+	due    time.Time
 }
 
 // New returns a Completer, which does nothing until Run is called.
 func New(cfg Config) *Completer {
-	return &Completer{cfg: cfg, queue: make(chan queued, maxQueued), privateTags: make(chan queued, maxQueued)}
+	return &Completer{cfg: cfg, queue: make(chan queued, maxQueued), next: map[string]string{}}
 }
 
 // Add queues a zip that has just been stored. If the queue is full, the zip is left to the slow pass.
 func (c *Completer) Add(zip target.Target) {
 	work.TrySend(c.queue, queued{zip: zip, due: time.Now().Add(queueDelay)})
-}
-
-// AddLatest queues the latest version of a module of which another is stored. go install and go get read
-// its .mod file for retractions and deprecations, even if they select the stored version.
-func (c *Completer) AddLatest(m module.Version, private bool) {
-	zip, err := target.ForVersion(m, target.Zip)
-	if err != nil {
-		return
-	}
-	if private {
-		c.addPrivateTag(zip)
-	}
-	provisional := c.cfg.Modules != nil && c.cfg.Modules.HasMovableTags(zip)
-	if provisional || !private {
-		work.TrySend(c.queue, queued{zip: zip, listed: true, provisional: provisional, due: time.Now().Add(queueDelay)})
-	}
-}
-
-func (c *Completer) addPrivateTag(zip target.Target) {
-	work.TrySend(c.privateTags, queued{zip: zip, listed: true, due: time.Now().Add(privateTagDelay)})
 }
 
 // Run completes versions until ctx ends.
@@ -116,23 +99,34 @@ func (c *Completer) Run(ctx context.Context) {
 	for range workers {
 		group.Go(func() { work.Consume(ctx, c.queue, c.completeNew) })
 	}
-	group.Go(func() { work.Consume(ctx, c.privateTags, c.completeNew) })
-	group.Go(func() { c.renewProvisional(ctx) })
+	if c.cfg.Tables == nil {
+		return
+	}
+	if c.cfg.Modules != nil {
+		group.Go(func() { c.renewProvisional(ctx) })
+	}
 	passes := task.Periodic(ctx, "version-completion")
-	for delay := firstPass; c.cfg.Tables != nil && work.Sleep(ctx, work.Jitter(delay, 0.2)) == nil; delay = passInterval {
-		if err := passes.Record(errors.Join(c.findIncomplete(ctx), c.completeDue(ctx))); err != nil && ctx.Err() == nil {
-			c.cfg.Log.DebugContext(ctx, "cannot update the table of incomplete versions", "err", err) // the disk reports its own failures
+	for delay := firstPass; work.Sleep(ctx, work.Jitter(delay, 0.2)) == nil; {
+		c.logTableError(ctx, passes.Record(errors.Join(c.findIncomplete(ctx), c.completeDue(ctx), c.completeDueLatest(ctx))))
+		if delay = passInterval; c.hasOlderNode() {
+			delay = upgradePassInterval
 		}
+	}
+}
+
+func (c *Completer) hasOlderNode() bool { return c.cfg.Modules != nil && c.cfg.Modules.HasOlderNode() }
+
+func (c *Completer) logTableError(ctx context.Context, err error) {
+	if err != nil && ctx.Err() == nil {
+		c.cfg.Log.DebugContext(ctx, "cannot update the table of incomplete versions", "err", err) // the disk reports its own failures
 	}
 }
 
 func (c *Completer) completeNew(ctx context.Context, v queued) {
 	switch {
 	case work.Sleep(ctx, time.Until(v.due)) != nil:
-	case v.provisional:
-		c.fetchProvisional(ctx, v.zip)
-	case v.listed:
-		c.fetch(ctx, c.missingSiblings(v.zip))
+	case v.latest != nil:
+		c.completeLatest(ctx, v.zip, *v.latest, false)
 	default:
 		c.complete(ctx, v.zip.String())
 	}
@@ -192,12 +186,13 @@ func isFinal(err error) bool {
 func (c *Completer) findIncomplete(ctx context.Context) error {
 	var pacer work.Pacer
 	lastModule := "" // one version of each module is enough to complete the module
+	hasOlderNode := c.hasOlderNode()
 	isIncomplete := func(name string) bool {
 		zip, ok := c.storedZip(name)
 		if !ok {
 			return false
 		}
-		isNextModule := c.cfg.Modules != nil && zip.Path != lastModule && c.cfg.Modules.Coordinates(zip)
+		isNextModule := c.cfg.Modules != nil && zip.Path != lastModule && (hasOlderNode || c.cfg.Modules.Coordinates(zip))
 		if isNextModule {
 			lastModule = zip.Path
 		}
@@ -229,41 +224,48 @@ func (c *Completer) findIncomplete(ctx context.Context) error {
 	})
 }
 
-// completeDue fetches the files of the versions in the table whose next attempt is due. It reads a
-// limited number of rows, and the next call continues after them.
+// completeDue fetches the files of the incomplete versions whose next attempt is due.
 func (c *Completer) completeDue(ctx context.Context) error {
-	rows, next, err := c.cfg.Tables.Scan(tableName, c.next, int(passInterval/fetchInterval))
+	var updates []table.Change
+	err := c.eachDue(ctx, tableName, func(row table.Row) (fetched, final bool) {
+		if fetched, final = c.complete(ctx, row.Key); final {
+			updates = append(updates, table.Delete(tableName, row.Key))
+		} else {
+			updates = append(updates, table.Put(tableName, row.Key, decodeRetry(row.Value).postponed().encode()))
+		}
+		return fetched, final
+	})
+	return errors.Join(err, table.ApplyInBatches(c.cfg.Tables, updates))
+}
+
+// eachDue calls attempt for the rows of a table that are due. It reads a limited number of rows, and the next call continues after them.
+func (c *Completer) eachDue(ctx context.Context, name string, attempt func(table.Row) (fetched, ok bool)) error {
+	rows, next, err := c.cfg.Tables.Scan(name, c.next[name], int(passInterval/fetchInterval))
 	if err != nil {
 		return err
 	}
-	c.next = next
-	var updates []table.Change
+	c.next[name] = next
 	failures := 0
 	for _, row := range rows {
 		if failures == maxFailures || ctx.Err() != nil {
-			c.next = row.Key
+			c.next[name] = row.Key
 			break
 		}
-		retry := decodeRetry(row.Value)
-		if time.Now().Before(retry.due) {
+		if time.Now().Before(decodeRetry(row.Value).due) {
 			continue
 		}
-		fetched, final := c.complete(ctx, row.Key)
-		if final {
+		fetched, ok := attempt(row)
+		if failures++; ok {
 			failures = 0
-			updates = append(updates, table.Delete(tableName, row.Key))
-		} else {
-			failures++
-			updates = append(updates, table.Put(tableName, row.Key, retry.postponed().encode()))
 		}
 		if fetched {
 			_ = work.Sleep(ctx, fetchInterval)
 		}
 	}
-	return table.ApplyInBatches(c.cfg.Tables, updates)
+	return nil
 }
 
-// retry is the value of a row.
+// retry is the start of a row's value.
 type retry struct {
 	failures uint64
 	due      time.Time
@@ -278,7 +280,6 @@ func (r retry) encode() []byte {
 }
 
 // decodeRetry returns a retry that is due for an empty value.
-func decodeRetry(value []byte) retry {
-	d := table.Decoder{Rest: value}
-	return retry{d.Uvarint(), time.Unix(d.Varint(), 0)}
-}
+func decodeRetry(value []byte) retry { return readRetry(&table.Decoder{Rest: value}) }
+
+func readRetry(d *table.Decoder) retry { return retry{d.Uvarint(), time.Unix(d.Varint(), 0)} }

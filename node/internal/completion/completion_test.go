@@ -14,6 +14,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cluster/refresh"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/local"
@@ -100,7 +102,7 @@ func TestNewZipGetsItsMissingFilesWithinSeconds(t *testing.T) {
 func TestLatestVersionIsFetchedLaterIfItIsPrivate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		for d, want := range map[time.Duration]int{time.Minute: 2, privateTagDelay + time.Minute: 4} {
+		for d, want := range map[time.Duration]int{time.Minute: 2, privateTagDelay - time.Minute: 2, privateTagDelay + 2*passInterval: 4} {
 			f := newFixture(t)
 			c := f.completer()
 			c.AddLatest(module.Version{Path: "corp.example/m", Version: "v1.1.0"}, true)
@@ -110,6 +112,39 @@ func TestLatestVersionIsFetchedLaterIfItIsPrivate(t *testing.T) {
 			cancel()
 			if len(f.requests) != want || f.requests[0] != "a.example/m/@v/v1.1.0.mod" {
 				t.Errorf("after %v: fetched %q, want %d files, the public ones first", d, f.requests, want)
+			}
+		}
+	})
+}
+
+func TestPendingLatestVersionsOutlastARestart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		c := f.completer()
+		c.cfg.MayFetch = func(target.Target, store.Proof) bool { return true }
+		for path, private := range map[string]bool{"corp.example/m": true, "secret.example/m": true, "down.example/m": false, "a.example/m": false} {
+			c.AddLatest(module.Version{Path: path, Version: "v1.1.0"}, private)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 2*queueDelay)
+		defer cancel()
+		c.Run(ctx)
+		got := slices.Compact(slices.Sorted(slices.Values(f.run(2 * privateTagDelay)))) // secret.example is no longer private
+		if want := []string{"corp.example/m/@v/v1.1.0.info", "corp.example/m/@v/v1.1.0.mod", "down.example/m/@v/v1.1.0.mod"}; !slices.Equal(got, want) {
+			t.Errorf("fetched %q, want %q", got, want)
+		}
+		if rows, _, err := f.disk.Tables().Scan(latestTable, "", pageRows); len(rows) != 1 || err != nil {
+			t.Errorf("rows %q and error %v, want only the failing version", rows, err)
+		}
+	})
+}
+
+func FuzzDecodePending(f *testing.F) {
+	f.Add(pending{retry{2, time.Unix(5, 0)}, time.Unix(9, 1), time.Time{}, true}.encode())
+	f.Fuzz(func(t *testing.T, value []byte) {
+		if p, ok := decodePending(value); ok {
+			if again, ok := decodePending(p.encode()); !ok || again != p {
+				t.Errorf("%+v is read back as %+v", p, again)
 			}
 		}
 	})
@@ -152,6 +187,28 @@ func TestRetriesBecomeRarerAcrossRestarts(t *testing.T) {
 			t.Errorf("%d requests in 4 hours and %d in the next 12, want at least 5 and 1 to 3", first, later)
 		}
 	})
+}
+
+// BenchmarkRefresh measures the search for outdated provisional copies among the private tags of the last hour.
+func BenchmarkRefresh(b *testing.B) {
+	for _, n := range []int{500, 5000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			c := newFixture(b).completer()
+			c.cfg.Orders = refresh.New()
+			var rows []table.Change
+			for _, name := range zips("corp.example", n) {
+				rows = append(rows, table.Put(latestTable, name, pending{storeAt: time.Now()}.encode()))
+			}
+			if err := table.ApplyInBatches(c.cfg.Tables, rows); err != nil {
+				b.Fatal(err)
+			}
+			for b.Loop() {
+				if err := c.queueOutdated(b.Context(), time.Time{}); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
 }
 
 // BenchmarkPass measures the first pass over a store in which every version is incomplete, including its pauses, and a later pass.

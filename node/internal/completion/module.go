@@ -10,7 +10,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -32,12 +31,13 @@ type Modules interface {
 	MayHaveNewTag(ctx context.Context, zip target.Target) bool
 	// HasMovableTags reports whether the module of t is private and comes from its repository.
 	HasMovableTags(t target.Target) bool
-	// FetchProvisional saves a copy of a version's .mod and .info that is used only if the source fails.
-	FetchProvisional(ctx context.Context, m module.Version) error
-	// KeepProvisional is like FetchProvisional, but leaves the fetch to the coordinator of a stored zip.
-	KeepProvisional(ctx context.Context, m module.Version, zip target.Target) error
-	// TakeOutdatedProvisional returns the versions for which a webhook or refresh has followed FetchProvisional, each once.
-	TakeOutdatedProvisional() []module.Version
+	// KeepProvisional makes sure that this node has a copy of a version's .mod and .info, for use only if the source fails.
+	// The copy is not older than since. Unless mayFetch is set, it must come from another node.
+	KeepProvisional(ctx context.Context, m module.Version, since time.Time, mayFetch bool) error
+	// Fetches reports whether this node is the first in the cluster to request a zip from its source.
+	Fetches(zip target.Target) bool
+	// HasOlderNode reports whether a running node neither completes modules nor uses provisional copies.
+	HasOlderNode() bool
 }
 
 // ErrNoSource means that a module was imported or published, or that its source has dropped it.
@@ -50,28 +50,6 @@ func (c *Completer) isModuleComplete(path string) bool {
 		zip, _ := resolve.Zip.Target(path, version)
 		return len(c.missingSiblings(zip)) > 0
 	})
-}
-
-// fetchProvisional saves a provisional copy of a new private tag, which is named by its zip.
-func (c *Completer) fetchProvisional(ctx context.Context, zip target.Target) {
-	ctx, cancel := context.WithTimeout(ctx, moduleTimeout)
-	defer cancel()
-	if len(c.missingInRegion(ctx, zip)) == 0 {
-		return
-	}
-	if err := c.cfg.Modules.FetchProvisional(ctx, zip.Module()); err != nil {
-		c.cfg.Log.DebugContext(ctx, "cannot save a provisional copy of a new version", "key", zip.String(), "err", err)
-	}
-}
-
-// renewProvisional fetches provisional copies again after their tags may have moved, until ctx ends.
-func (c *Completer) renewProvisional(ctx context.Context) {
-	for c.cfg.Modules != nil && work.Sleep(ctx, queueDelay) == nil {
-		for _, m := range c.cfg.Modules.TakeOutdatedProvisional() {
-			zip, _ := target.ForVersion(m, target.Zip) // the version has been fetched
-			work.TrySend(c.queue, queued{zip: zip, listed: true, provisional: true})
-		}
-	}
 }
 
 func (c *Completer) missingInRegion(ctx context.Context, zip target.Target) []target.Target {
@@ -103,19 +81,16 @@ func (c *Completer) completeModule(ctx context.Context, zip target.Target) (fetc
 		return true, isFinal(err) || errors.Is(err, ErrNoSource)
 	}
 	mayMove := !fetched && time.Since(listed) < privateTagDelay && modules.MayHaveNewTag(ctx, zip)
+	// In an outage, an older node would serve the list but not the provisional copy.
+	useProvisional := modules.HasMovableTags(zip) && !modules.HasOlderNode()
 	for _, version := range latest {
 		other, _ := resolve.Zip.Target(zip.Path, version) // Consulted returns valid versions
 		files := c.missingInRegion(ctx, other)
 		switch {
 		case len(files) == 0:
-		case modules.HasMovableTags(zip):
-			if !isFinal(modules.KeepProvisional(ctx, other.Module(), zip)) {
-				return true, false
-			}
-			fetched = true
-			c.addPrivateTag(other)
-		case mayMove:
-			c.addPrivateTag(other)
+		case mayMove, useProvisional:
+			c.completeLatest(ctx, other, pending{storeAt: time.Now().Add(privateTagDelay), leads: modules.Fetches(zip)}, false)
+			fetched = fetched || useProvisional
 		case !c.fetch(ctx, files):
 			return true, false
 		default:

@@ -75,9 +75,8 @@ type Documents struct {
 	listLock    work.KeyLock // per module; held while adding a version to its list
 
 	zips            pkgpath.Zips
-	importRefreshes *lru.Cache[string, time.Time]         // by module: when Name last requested its list
-	compared        *lru.Cache[string, time.Time]         // by document: when newest last asked the other nodes
-	provisional     *lru.Cache[module.Version, time.Time] // when this node has fetched each provisional copy
+	importRefreshes *lru.Cache[string, time.Time] // by module: when Name last requested its list
+	compared        *lru.Cache[string, time.Time] // by document: when newest last asked the other nodes
 	mu              sync.Mutex
 	refreshes       map[key]*flight
 	unclaimed       map[string]*prefetched
@@ -89,10 +88,9 @@ type Documents struct {
 func New(cfg Config) *Documents {
 	importRefreshes, _ := lru.New[string, time.Time](maxImportRefreshes)
 	compared, _ := lru.New[string, time.Time](maxCompared)
-	provisional, _ := lru.New[module.Version, time.Time](maxProvisional)
 	return &Documents{
 		Config: cfg, zips: pkgpath.Zips{Log: cfg.Log}, importRefreshes: importRefreshes, compared: compared, unclaimed: map[string]*prefetched{},
-		refreshes: map[key]*flight{}, failures: map[string]failure{}, renewed: map[string]uint64{}, provisional: provisional,
+		refreshes: map[key]*flight{}, failures: map[string]failure{}, renewed: map[string]uint64{},
 	}
 }
 

@@ -9,10 +9,11 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/fill"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/store/storetest"
@@ -252,10 +253,12 @@ func (a fallbackArchive) Presence(context.Context, target.Target) ringmodv1.Arch
 
 // fallbackCluster has files only in another region.
 type fallbackCluster struct {
-	fill.Cluster
+	Regions
 
 	c fallbackCase
 }
+
+func (fallbackCluster) PurgeTime(module.Version) time.Time { return time.Time{} }
 
 type emptyPeers struct{ route.Peers }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cluster/feature"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/completion"
@@ -86,6 +87,16 @@ func (d *Documents) firstInRegion(t target.Target) route.Coordinator {
 
 // Coordinates implements completion.Modules.
 func (d *Documents) Coordinates(zip target.Target) bool { return d.firstInRegion(zip).Self }
+
+// Fetches implements completion.Modules.
+func (d *Documents) Fetches(zip target.Target) bool {
+	return d.Routes.First(cacheapi.Request{Target: zip}).Self
+}
+
+// HasOlderNode implements completion.Modules.
+func (d *Documents) HasOlderNode() bool {
+	return d.Regions != nil && d.Regions.AnyNodeLacks(feature.WholeModules)
+}
 
 // peekInRegion opens the copy of t on another node of the region. That usually takes one call.
 func (d *Documents) peekInRegion(ctx context.Context, t target.Target) (*cacheapi.Object, error) {

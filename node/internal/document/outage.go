@@ -163,18 +163,32 @@ func (d *Documents) reportNewLatest(ctx context.Context, t target.Target, body, 
 	if d.NewLatest == nil || t.Kind == target.Query {
 		return
 	}
-	latest, _ := resolve.Consulted(t.Path, func(file target.Target) ([]byte, error) {
+	latest, known := d.consulted(ctx, t, body), d.consulted(ctx, t, old)
+	if t.Kind == target.List {
+		// A purge changes the stored list, so that does not show which version was the latest before.
+		if allowed := d.consulted(ctx, t, d.Purges.List(t.Path, body)); !slices.Equal(allowed, latest) {
+			latest, known = allowed, nil
+		}
+	}
+	for _, version := range latest {
+		if slices.Contains(known, version) {
+			continue
+		}
+		m, indexed := module.Version{Path: t.Path, Version: version}, d.indexed(ctx, t.Path)
+		isStored := slices.Contains(indexed, version) && d.Regions.PurgeTime(m).IsZero()
+		if len(indexed) > 0 && !isStored {
+			d.NewLatest(m, d.Files.IsPrivate(t))
+		}
+	}
+}
+
+// consulted returns the results of resolve.Consulted that come from body, which is the list or @latest t.
+func (d *Documents) consulted(ctx context.Context, t target.Target, body []byte) []string {
+	versions, _ := resolve.Consulted(t.Path, func(file target.Target) ([]byte, error) {
 		if file.Kind != t.Kind {
 			return d.stored(ctx, file).Body, nil
 		}
 		return body, nil
 	})
-	for _, version := range latest {
-		if !mentions(t, body, version) || mentions(t, old, version) {
-			continue
-		}
-		if stored := d.indexed(ctx, t.Path); len(stored) > 0 && !slices.Contains(stored, version) {
-			d.NewLatest(module.Version{Path: t.Path, Version: version}, d.Files.IsPrivate(t))
-		}
-	}
+	return slices.DeleteFunc(versions, func(version string) bool { return !mentions(t, body, version) })
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/hang"
 	"github.com/ringmod/ringmod/node/store"
@@ -24,9 +25,6 @@ import (
 // This file keeps provisional copies of the .info and .mod of a private tag. Commands need those files in an outage, but
 // storing them fixes the version's content, and the author may still move a tag that no client has requested.
 // A provisional copy therefore counts as no file of the version. It only stands in for a source that fails.
-
-// maxProvisional limits the copies that a node renews after a webhook or refresh.
-const maxProvisional = 4096
 
 // provisionalCopy is the body of the document that target.ForProvisional names.
 type provisionalCopy struct {
@@ -42,36 +40,34 @@ func (d *Documents) HasMovableTags(t target.Target) bool {
 	return ok && d.Files.IsPrivate(t) && sources.SourceOf(t.Path) == egress.Repository(t.Path)
 }
 
+var errNoProvisional = errors.New("no node has a current provisional copy")
+
 // KeepProvisional implements completion.Modules.
-func (d *Documents) KeepProvisional(ctx context.Context, m module.Version, zip target.Target) error {
-	name, err := target.ForProvisional(m)
-	if err != nil {
+func (d *Documents) KeepProvisional(ctx context.Context, m module.Version, since time.Time, mayFetch bool) error {
+	if err := d.Purges.Wait(ctx); err != nil {
 		return err
 	}
-	coordinator := d.Routes.First(cacheapi.Request{Target: zip})
-	if doc := d.awaitNearby(ctx, name, zip, coordinator); !doc.Fetched.IsZero() || !coordinator.Self {
-		return nil
+	if err := d.Purges.CheckVersion(m); err != nil {
+		return err
 	}
-	return d.FetchProvisional(ctx, m)
-}
-
-// FetchProvisional implements completion.Modules.
-func (d *Documents) FetchProvisional(ctx context.Context, m module.Version) error {
-	if last, ok := d.provisional.Peek(m); ok && time.Since(last) < FreshFor {
-		return nil
+	old, fetched := d.newestProvisional(ctx, m)
+	if old.Mod != nil && !fetched.Before(since) {
+		return d.saveProvisional(ctx, m.Path, old, fetched)
 	}
 	requested, files := time.Now(), provisionalCopy{Version: m.Version}
+	if !mayFetch || d.predatesPurge(m, requested) { // a lift has the time of another clock
+		return errNoProvisional
+	}
 	var err error
 	if files.Mod, err = d.fetchWithoutStoring(ctx, m, target.Mod); err == nil {
 		files.Info, err = d.fetchWithoutStoring(ctx, m, target.Info)
 	}
-	switch {
-	case cacheapi.ReasonOf(err).Missing():
-		files = provisionalCopy{Version: m.Version}
-	case err != nil:
+	if isWithdrawn := !fetched.IsZero() && old.Mod == nil; cacheapi.ReasonOf(err).Missing() && !isWithdrawn {
+		d.withdrawProvisional(ctx, m, requested)
+	}
+	if err != nil {
 		return err
 	}
-	d.provisional.Add(m, requested)
 	return d.saveProvisional(ctx, m.Path, files, requested)
 }
 
@@ -87,33 +83,25 @@ func (d *Documents) saveProvisional(ctx context.Context, path string, files prov
 	return err
 }
 
-// TakeOutdatedProvisional implements completion.Modules.
-func (d *Documents) TakeOutdatedProvisional() (outdated []module.Version) {
-	for _, m := range d.provisional.Keys() {
-		if fetched, ok := d.provisional.Peek(m); ok && d.Jobs.Orders.Latest(m.Path).Given.After(fetched) {
-			d.provisional.Remove(m)
-			outdated = append(outdated, m)
-		}
+// withdrawProvisional empties the provisional copy of a version that the source no longer has. It also refreshes
+// the module's list, because in an outage go install would fail on a latest version without files.
+func (d *Documents) withdrawProvisional(ctx context.Context, m module.Version, requested time.Time) {
+	list, err := target.ForModule(m.Path, target.List)
+	if err == nil {
+		err = d.saveProvisional(ctx, m.Path, provisionalCopy{Version: m.Version}, requested)
 	}
-	return outdated
-}
-
-// withdrawProvisional empties the provisional copy of a file that the source no longer has, in the background.
-func (d *Documents) withdrawProvisional(ctx context.Context, t target.Target) {
-	ctx, now := context.WithoutCancel(ctx), time.Now()
-	_ = d.Jobs.Go(func() {
-		if d.readProvisional(ctx, t) != nil {
-			_ = d.saveProvisional(ctx, t.Path, provisionalCopy{Version: t.Version}, now) // the name has just been read
-		}
-	})
+	if err == nil {
+		d.Jobs.Orders.Learn(m.Path, refresh.Number())
+		_, err = d.getOrRefresh(ctx, cacheapi.Request{Target: list})
+	}
+	if err != nil {
+		d.Log.DebugContext(ctx, "cannot remove a deleted tag from its list", "module", m.Path, "err", err)
+	}
 }
 
 func (d *Documents) fetchWithoutStoring(ctx context.Context, m module.Version, kind target.Kind) ([]byte, error) {
 	t, err := target.ForVersion(m, kind)
 	if err != nil {
-		return nil, err
-	}
-	if err := d.Purges.Check(t.String()); err != nil {
 		return nil, err
 	}
 	_, data, err := d.fetchWhole(ctx, t, call.Options{Completion: true})
@@ -156,7 +144,12 @@ func (d *Documents) OpenSource(ctx context.Context, t target.Target, o call.Opti
 		return resp, err
 	}
 	if cacheapi.ReasonOf(err).Missing() {
-		d.withdrawProvisional(ctx, t)
+		ctx, now := context.WithoutCancel(ctx), time.Now()
+		_ = d.Jobs.Go(func() {
+			if d.readProvisional(ctx, t) != nil {
+				d.withdrawProvisional(ctx, t.Module(), now)
+			}
+		})
 	}
 	if sourceFailed := errors.Is(err, hang.ErrHangs) || isSourceFailure(cacheapi.Details(err)); !sourceFailed || provisional() == nil {
 		return nil, err
@@ -165,32 +158,42 @@ func (d *Documents) OpenSource(ctx context.Context, t target.Target, o call.Opti
 	return &upstream.Response{Body: io.NopCloser(bytes.NewReader(data)), Size: int64(len(data)), Source: "direct"}, nil
 }
 
-// mayHaveProvisional is false for a version that was ever purged, because its copy may have the purged content.
 func (d *Documents) mayHaveProvisional(t target.Target) bool {
-	isSmallFile := t.Kind == target.Info || t.Kind == target.Mod
-	return isSmallFile && d.HasMovableTags(t) && (d.Regions == nil || !d.Regions.WasPurged(t))
+	return (t.Kind == target.Info || t.Kind == target.Mod) && d.HasMovableTags(t)
 }
 
-// readProvisional returns the newest provisional copy of t on any node, or nil.
+// predatesPurge reports whether content that was fetched at the given time may have been purged since.
+func (d *Documents) predatesPurge(m module.Version, fetched time.Time) bool {
+	return d.Regions != nil && fetched.Before(d.Regions.PurgeTime(m))
+}
+
+// readProvisional returns t from its newest provisional copy, or nil.
 func (d *Documents) readProvisional(ctx context.Context, t target.Target) []byte {
-	name, err := target.ForProvisional(t.Module())
-	if err != nil || !d.mayHaveProvisional(t) {
+	if !d.mayHaveProvisional(t) {
 		return nil
 	}
-	own := d.stored(ctx, name)
-	newest := own.Body
-	if len(d.indexed(ctx, t.Path)) > 0 {
-		if body, age, err := d.Regions.Read(ctx, name); err == nil && age < time.Since(own.Fetched) {
-			newest = body
+	files, _ := d.newestProvisional(ctx, t.Module())
+	if t.Kind == target.Info {
+		return files.Info
+	}
+	return files.Mod
+}
+
+// newestProvisional returns the newest provisional copy of m on any node, or zero values.
+func (d *Documents) newestProvisional(ctx context.Context, m module.Version) (files provisionalCopy, fetched time.Time) {
+	name, err := target.ForProvisional(m)
+	if err != nil {
+		return files, fetched
+	}
+	newest := d.stored(ctx, name)
+	if len(d.indexed(ctx, m.Path)) > 0 {
+		asked := time.Now() // a slow node must not make the copy of another seem newer
+		if body, age, err := d.Regions.Read(ctx, name); err == nil && asked.Add(-age).After(newest.Fetched) {
+			newest = store.Document{Body: body, Fetched: asked.Add(-age)}
 		}
 	}
-	var files provisionalCopy
-	switch {
-	case json.Unmarshal(newest, &files) != nil:
-		return nil
-	case t.Kind == target.Info:
-		return files.Info
-	default:
-		return files.Mod
+	if d.predatesPurge(m, newest.Fetched) || json.Unmarshal(newest.Body, &files) != nil {
+		return provisionalCopy{}, time.Time{}
 	}
+	return files, newest.Fetched
 }

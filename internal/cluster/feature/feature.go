@@ -1,0 +1,8 @@
+// Package feature names the capabilities that nodes announce, where others must make up for a release without them.
+package feature
+
+// Set is a set of bits in ring.Member.Features. The lowest two bits hold the fetch mode.
+type Set uint64
+
+// WholeModules marks a node that stores a module's list with its first zip, and uses provisional copies.
+const WholeModules Set = 1 << 2
