@@ -231,3 +231,42 @@ func BenchmarkPass(b *testing.B) {
 		})
 	}
 }
+
+// privateModules is a cluster in which v1.1.0 is the latest tag of each module, and has been downloaded.
+type privateModules struct {
+	Modules
+
+	copies []module.Version
+}
+
+func (*privateModules) Keep(context.Context, target.Target, target.Target) (store.Document, bool, error) {
+	return store.Document{Body: []byte("v1.0.0\nv1.1.0\n")}, true, nil
+}
+
+func (p *privateModules) KeepProvisional(_ context.Context, m module.Version, _ time.Time, _ bool) error {
+	p.copies = append(p.copies, m)
+	return nil
+}
+
+func (*privateModules) IsIndexed(context.Context, module.Version) bool { return true }
+func (*privateModules) IsInRegion(context.Context, target.Target) bool { return false }
+func (*privateModules) HasMovableTags(target.Target) bool              { return true }
+func (*privateModules) Fetches(target.Target) bool                     { return true }
+func (*privateModules) HasOlderNode() bool                             { return false }
+
+func TestDownloadedVersionGetsNoProvisionalCopy(t *testing.T) {
+	t.Parallel()
+	for _, zip := range []string{"corp.example/m/@v/v1.0.0.zip", "corp.example/m/@v/v1.1.0.zip"} {
+		c, modules := newFixture(t, zip).completer(), &privateModules{}
+		fills := map[string]int{}
+		c.cfg.Modules = modules
+		c.cfg.Fetch = func(_ context.Context, file target.Target) error { // its write is still queued
+			fills[file.Version]++
+			return nil
+		}
+		c.complete(t.Context(), zip)
+		if len(modules.copies) > 0 || fills["v1.1.0"] != 2 {
+			t.Errorf("%s: provisional copies %v and fills %v, want none and 2 of v1.1.0", zip, modules.copies, fills)
+		}
+	}
+}

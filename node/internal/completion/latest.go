@@ -96,7 +96,8 @@ func (c *Completer) attemptLatest(ctx context.Context, zip target.Target, p pend
 	if !c.cfg.MayFetch(zip, store.Proof{Verified: !p.isPrivate()}) {
 		return true, true
 	}
-	if c.cfg.Modules != nil && c.cfg.Modules.HasMovableTags(zip) {
+	mayMove := p.isPrivate() && (c.cfg.Modules == nil || !c.cfg.Modules.IsIndexed(ctx, zip.Module()))
+	if mayMove && c.cfg.Modules != nil && c.cfg.Modules.HasMovableTags(zip) {
 		if len(c.missingInRegion(ctx, zip)) == 0 {
 			return true, true
 		}
@@ -106,7 +107,7 @@ func (c *Completer) attemptLatest(ctx context.Context, zip target.Target, p pend
 			return isFinal(err), isFinal(err)
 		}
 	}
-	if time.Now().Unix() < p.storeAt.Unix() { // a retry has whole seconds
+	if mayMove && time.Now().Unix() < p.storeAt.Unix() { // a retry has whole seconds
 		return false, true
 	}
 	ok = c.fetch(ctx, c.missingSiblings(zip))

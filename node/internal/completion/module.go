@@ -27,6 +27,8 @@ type Modules interface {
 	Coordinates(zip target.Target) bool
 	// IsInRegion reports whether another node of this region has a file.
 	IsInRegion(ctx context.Context, t target.Target) bool
+	// IsIndexed reports whether any node has stored the zip of a version, which fixes its content.
+	IsIndexed(ctx context.Context, m module.Version) bool
 	// MayHaveNewTag reports whether the module of zip is private and was stored before zip.
 	MayHaveNewTag(ctx context.Context, zip target.Target) bool
 	// HasMovableTags reports whether the module of t is private and comes from its repository.
@@ -84,6 +86,9 @@ func (c *Completer) completeModule(ctx context.Context, zip target.Target) (fetc
 	// In an outage, an older node would serve the list but not the provisional copy.
 	useProvisional := modules.HasMovableTags(zip) && !modules.HasOlderNode()
 	for _, version := range latest {
+		if version == zip.Version { // it has been completed, although the writes may still be queued
+			continue
+		}
 		other, _ := resolve.Zip.Target(zip.Path, version) // Consulted returns valid versions
 		files := c.missingInRegion(ctx, other)
 		switch {

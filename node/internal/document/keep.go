@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
+
+	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
@@ -125,6 +128,11 @@ func (d *Documents) Kept(t target.Target) ([]byte, error) {
 		return nil, errNotKept
 	}
 	return doc.Body, err
+}
+
+// IsIndexed implements completion.Modules. The module index may still name a version that a purge has deleted.
+func (d *Documents) IsIndexed(ctx context.Context, m module.Version) bool {
+	return slices.Contains(d.indexed(ctx, m.Path), m.Version) && d.Regions.PurgeTime(m).IsZero()
 }
 
 // MayHaveNewTag implements completion.Modules.

@@ -174,9 +174,8 @@ func (d *Documents) reportNewLatest(ctx context.Context, t target.Target, body, 
 		if slices.Contains(known, version) {
 			continue
 		}
-		m, indexed := module.Version{Path: t.Path, Version: version}, d.indexed(ctx, t.Path)
-		isStored := slices.Contains(indexed, version) && d.Regions.PurgeTime(m).IsZero()
-		if len(indexed) > 0 && !isStored {
+		m := module.Version{Path: t.Path, Version: version}
+		if len(d.indexed(ctx, t.Path)) > 0 && !d.IsIndexed(ctx, m) {
 			d.NewLatest(m, d.Files.IsPrivate(t))
 		}
 	}
