@@ -44,6 +44,7 @@ func (g *Gateway) viewer(x *exchange, c check) (viewer.Viewer, bool) {
 		return viewer.Viewer{}, true
 	}
 	v, err := g.authz.Viewer(x.r.Context(), x.r.Header)
+	v = g.withoutUnconfirmed(v)
 	if err == nil {
 		return v, true
 	}

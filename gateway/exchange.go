@@ -52,6 +52,7 @@ type exchange struct {
 	fetches   []*queuing.Op // see fetchContext
 	writeTime time.Duration // spent sending the body
 
+	tokens   string          // the cluster's token file, as it was before the request was authorized
 	hasRules bool            // the gateway has a rules file
 	verdict  *engine.Verdict // the decision of a rule that restricts the zip, or nil
 

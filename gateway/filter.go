@@ -55,7 +55,7 @@ func (g *Gateway) serveFiltered(x *exchange, res resource) {
 		x.fail(err)
 		return
 	}
-	e.serve(x, o)
+	g.serveEntry(x, e, o)
 }
 
 // filterOrStale removes the hidden versions from source. If a version's age or go.mod is

@@ -68,7 +68,8 @@ type Config struct {
 	Sumdbs []string
 	// Access maps tokens to the modules they may read. If nil, no token is required.
 	Access *access.List
-	// Settings, if set, delays requests until the cluster's settings are known, and names its gateways.
+	// Settings, if set, delays requests until the cluster's settings are known, and names its gateways. Private
+	// modules are served only while the settings are confirmed.
 	Settings gatewayconfig.Source
 	// Purges are checked before any object is served. If nil, nothing is purged.
 	Purges Purges

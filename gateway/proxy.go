@@ -59,7 +59,7 @@ func (g *Gateway) serveProxy(x *exchange, res resource) {
 	if unfilteredHit && g.recheck(x, e) {
 		x.setTarget(e.target)
 		g.trackRequest(x, res.mode, e).Answer(e.body, 0, false)
-		e.serve(x, e.origin())
+		g.serveEntry(x, e, e.origin())
 		return
 	}
 	switch {

@@ -31,8 +31,8 @@ const (
 func routeTable() []route {
 	return []route{
 		{path: hookPath, method: http.MethodPost, kind: kindHook, check: checkSignature},
-		{path: publish.Prefix, method: http.MethodPut, kind: kindPublish, check: checkPublish},
-		{path: apiPrefix, method: http.MethodPost, kind: kindAPI, check: checkEnumerate}, // the handler also accepts GET
+		{path: publish.Prefix, method: http.MethodPut, kind: kindPublish, check: checkPublish, allModules: true},
+		{path: apiPrefix, method: http.MethodPost, kind: kindAPI, check: checkEnumerate, allModules: true}, // the handler also accepts GET
 		{path: vulnDBPath, kind: kindVulnDB, check: checkValid},
 		{path: vulnDBPath + "/", kind: kindVulnDB, check: checkValid},
 		{path: oidc.ClientPath, kind: kindPage, check: checkValid, serve: (*Gateway).serveSignInClient},
@@ -40,11 +40,11 @@ func routeTable() []route {
 		{path: signInPrefix, kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
 		{path: "/-/sign-out", method: http.MethodPost, kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
 		{path: "/-/static/", kind: kindUI, check: checkPublic, withoutUI: (*Gateway).serveUIDisabled},
-		{path: "/-/m/", kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
-		{path: "/-/search", kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
+		{path: "/-/m/", kind: kindUI, check: checkOptional, allModules: true, withoutUI: (*Gateway).serveUIDisabled},
+		{path: "/-/search", kind: kindUI, check: checkOptional, allModules: true, withoutUI: (*Gateway).serveUIDisabled},
 		{path: "/-/cluster", kind: kindUI, check: checkOptional, live: true, withoutUI: (*Gateway).serveUIDisabled},
-		{path: "/-/security", kind: kindUI, check: checkOptional, live: true, withoutUI: (*Gateway).serveUIDisabled},
-		{path: "/-/changes", kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
+		{path: "/-/security", kind: kindUI, check: checkOptional, allModules: true, live: true, withoutUI: (*Gateway).serveUIDisabled},
+		{path: "/-/changes", kind: kindUI, check: checkOptional, allModules: true, withoutUI: (*Gateway).serveUIDisabled},
 		{path: agePrefix + "DURATION", kind: kindPage, check: checkPublic, match: (*Gateway).isAgeRoot, serve: (*Gateway).serveAgeRoot},
 		{path: agePrefix, check: checkRead, parse: (*Gateway).parseObject, serve: (*Gateway).serveProxy},
 		{path: "/PACKAGE?go-get=1", kind: kindPage, check: checkRead, enabled: hasVanityHosts, match: (*Gateway).isVanity, parse: (*Gateway).parseVanity, serve: (*Gateway).serveVanity},
@@ -54,9 +54,9 @@ func routeTable() []route {
 		{path: "/healthz", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveHealth},
 		{path: "/readyz", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveReady},
 		{path: "/-/available", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveAvailable},
-		{path: indexPath, kind: kindIndex, check: checkEnumerate, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
-		{path: privateIndexPath, kind: kindIndex, check: checkEnumerate, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
-		{path: athensIndexPath, kind: kindIndex, check: checkEnumerate, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
+		{path: indexPath, kind: kindIndex, check: checkEnumerate, allModules: true, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
+		{path: privateIndexPath, kind: kindIndex, check: checkEnumerate, allModules: true, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
+		{path: athensIndexPath, kind: kindIndex, check: checkEnumerate, allModules: true, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
 		{path: "/-/", kind: kindUI, check: checkOptional, match: (*Gateway).isUnknownRoute, withoutUI: (*Gateway).serveUnknownRoute},
 		{path: "/MODULE/@v/", check: checkRead, fallback: true, parse: (*Gateway).parseObject, serve: (*Gateway).serveProxy},
 	}
@@ -115,6 +115,9 @@ type route struct {
 	serve func(*Gateway, *exchange, resource)
 	// withoutUI serves a kindUI route if the web UI is disabled. Metrics then use kindPage.
 	withoutUI func(*Gateway, *exchange, resource)
+	// allModules is set for a route that lists or accepts any module, and so cannot omit the private ones
+	// while the settings are unconfirmed.
+	allModules bool
 	// live is set for a page that refreshes itself by polling.
 	live bool
 }
@@ -267,7 +270,7 @@ func (g *Gateway) dispatch(x *exchange) {
 			return
 		}
 	}
-	if g.authorize(x, rt.check, res) {
+	if g.authorize(x, rt.check, res) && g.checkConfirmed(x, rt, res) {
 		rt.serve(g, x, res)
 	}
 }

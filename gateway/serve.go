@@ -42,7 +42,7 @@ func (g *Gateway) serveMiss(x *exchange, mode cacheapi.Mode) {
 		}
 		if e != nil {
 			trackResponse(q, x.target, e, o, nil)
-			e.serve(x, o)
+			g.serveEntry(x, e, o)
 			return
 		}
 	}
@@ -98,8 +98,10 @@ func (g *Gateway) serveDirect(x *exchange, req cacheapi.Request, q *readahead.Qu
 	smallZip := req.Target.Kind == target.Zip && obj.Size <= cacheapi.MaxSmallZip
 	cacheable := smallZip && seekable && !obj.Unverified
 	if !cacheable || !g.immutable.admits(obj.Size) {
-		x.setOrigin(o)
-		x.serveObject(obj)
+		if isPrivate := x.private || obj.Private; !isPrivate || g.authorizePrivate(x) {
+			x.setOrigin(o)
+			x.serveObject(obj)
+		}
 		return
 	}
 	e, err := readEntry(req.Target, obj, x.private, cacheapi.MaxSmallZip)
@@ -108,7 +110,7 @@ func (g *Gateway) serveDirect(x *exchange, req cacheapi.Request, q *readahead.Qu
 		return
 	}
 	g.immutable.put(e)
-	e.serve(x, o)
+	g.serveEntry(x, e, o)
 }
 
 func (x *exchange) serveObject(obj *cacheapi.Object) {

@@ -1,11 +1,17 @@
 package gateway_test
 
 import (
+	"context"
 	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/oidc/oidctest"
 )
 
 func TestNoModuleIsServedBeforeTheSettingsAreKnown(t *testing.T) {
@@ -56,4 +62,74 @@ func TestClusterTokensCanAppearAndDisappear(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestPrivateModulesNeedConfirmedSettings(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCompany(t, "ci "+adminToken+" * publish=*")
+		c.get(adminToken, privateFile, 200) // it is now in memory
+		c.settings.Unconfirmed.Store(true)
+		for _, path := range []string{
+			privateFile, "/cached-only" + privateFile, "/" + secretModule + "/@v/list", "/" + secretModule + "/@v/v1.0.0.zip",
+			"/-/api/v1/modules", "/-/index/private", "/-/search",
+		} {
+			c.get(adminToken, path, 503)
+		}
+		c.publish(adminToken, 503)
+		c.get("", privateFile, 401) // as for a public module, so that it does not reveal the patterns
+		start := time.Now()
+		c.get(adminToken, publicFile, 200)
+		for method, path := range map[string]string{http.MethodGet: "/-/vulndb", http.MethodPost: "/-/api/v1/vulns"} {
+			if got := c.request(method, adminToken, path, 200); strings.Contains(got, secretModule) {
+				t.Errorf("%s: got %q", path, got)
+			}
+		}
+		if waited := time.Since(start); waited > 0 {
+			t.Errorf("requests about public modules waited for %v", waited)
+		}
+		c.settings.Unconfirmed.Store(false)
+		if got := c.get(adminToken, "/-/vulndb", 200); !strings.Contains(got, secretModule) {
+			t.Errorf("with confirmed settings: got %q", got)
+		}
+	})
+}
+
+func TestWaitingRequestIsAuthorizedAgainBeforeItGetsAPrivateFile(t *testing.T) {
+	t.Parallel()
+	const other = "other other-0123456789abcdef *\n"
+	for _, file := range []string{"v1.0.0.mod", "v1.0.0.zip", "v1.0.1.zip", "list"} {
+		for name, tt := range map[string]struct {
+			meanwhile func(*oidctest.Settings)
+			want      int
+		}{
+			"revoked":          {func(s *oidctest.Settings) { s.SetTokens(other) }, 401},
+			"unrelated change": {func(s *oidctest.Settings) { s.SetTokens(s.Snapshot().Tokens + other) }, 200},
+			"expired":          {func(s *oidctest.Settings) { s.Unconfirmed.Store(true) }, 503},
+		} {
+			synctest.Test(t, func(t *testing.T) {
+				settings := oidctest.NewSettings("ci " + adminToken + " *\n")
+				tokens, err := access.New(access.Config{Settings: settings})
+				if err != nil {
+					t.Fatal(err)
+				}
+				// Only the node knows that the module is private.
+				g, err := gateway.New(gateway.Config{Access: tokens, Settings: settings, Cache: cacheFunc(func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+					tt.meanwhile(settings)
+					body := []byte("v1.0.0\n")
+					if req.Target.Version == "v1.0.1" {
+						body = make([]byte, cacheapi.MaxSmallZip+1)
+					}
+					return storedObject(body, cacheapi.Object{Private: true}), nil
+				})})
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer g.Close()
+				if got := do(g, http.MethodGet, "/"+secretModule+"/@v/"+file, "Authorization", "Bearer "+adminToken).StatusCode; got != tt.want {
+					t.Errorf("%s, %s: got %d, want %d", file, name, got, tt.want)
+				}
+			})
+		}
+	}
 }

@@ -45,6 +45,7 @@ func bindConnection(cmd *cobra.Command, c *admincmd.Client) (read func(override 
 		if err != nil {
 			return err
 		}
+		c.Origins = origins
 		dropUnusedDefaults(flags, origins)
 		if err := readProfile(profile, flags, origins, c); err != nil {
 			return settings.Usagef("%w", err)

@@ -45,7 +45,7 @@ func (o *options) bind(flags *pflag.FlagSet) {
 		flags.StringVar(&o.PublicURL, "public-url", "", "external `URL` of this gateway behind an ingress or reverse proxy, such as https://tools.example.com/go")
 		flags.Var(settings.Words(&o.TrustedProxies), "trusted-proxies", "IP `addresses` or CIDR prefixes of the reverse proxies whose X-Forwarded-For header identifies the client, such as 10.0.0.5,10.1.0.0/16 (repeatable)")
 		flags.Var(settings.Items(&o.VanityHosts), "vanity-host", "vanity import `host` whose go-get requests this gateway serves, such as go.example.com (repeatable)")
-		flags.Var(settings.Path(&o.AuthFile), "auth-file", "token `file` that enables client authentication, with one 'name token patterns' entry per line; also configures OIDC and company sign-in")
+		flags.Var(settings.Path(&o.AuthFile), "auth-file", "token `file` that enables client authentication, with one 'name token patterns' entry per line; also configures OIDC and company sign-in; 'cluster' requires the file of the shared settings")
 		flags.StringVar(&o.ZipMemory, "zip-memory", "", "`size` of the memory for frequently requested zips, such as 512MiB or 25%, or 'off' (default: an eighth of the container's or machine's memory, at most 1GiB)")
 		o.bindRules(flags)
 		flags.BoolVar(&o.OwnSettings, "own-settings", false, "declare that this gateway's --auth-file and --rules, or their absence, are meant to differ from those of the other gateways")
@@ -61,7 +61,7 @@ func (o *options) bindDiskCache(flags *pflag.FlagSet) {
 }
 
 func (o *options) bindRules(flags *pflag.FlagSet) {
-	flags.Var(settings.Path(&o.RulesFile), "rules", "YAML `file` of rules that deny module versions by name, age, vulnerability or license; reloaded on change")
+	flags.Var(settings.Path(&o.RulesFile), "rules", "YAML `file` of rules that deny module versions by name, age, vulnerability or license; reloaded on change; 'cluster' requires the file of the shared settings")
 }
 
 func (o *options) bindHooks(flags *pflag.FlagSet) {

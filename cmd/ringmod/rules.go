@@ -7,6 +7,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/rules"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/daemon"
 )
 
 func rulesCommand() *cobra.Command {
@@ -43,6 +44,9 @@ Exit status: 3 if a version is denied, 2 if the rules file is invalid or PROJECT
 			c.Out, c.ErrOut = cmd.OutOrStdout(), cmd.ErrOrStderr()
 			rulesFlagSet = c.File != ""
 			origins, err := completeFlags(cmd)
+			if daemon.MeansCluster(c.File) { // as from a gateway's variable
+				c.File, rulesFlagSet = "", false
+			}
 			if err == nil && c.Timeout <= 0 {
 				err = origins.Explain(settings.Usagef("--timeout must be positive, got %v", c.Timeout))
 			}

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -9,24 +11,25 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/daemon"
 )
 
 func settingsCommand() *cobra.Command {
 	c, change := &admincmd.Client{}, admincmd.SettingsChange{}
-	var number uint64
-	cmd := bindClient(&cobra.Command{
+	var number, expected uint64
+	cmd := &cobra.Command{
 		Use:   "settings apply|show [REVISION]|history",
 		Short: "Set or show the tokens and rules of all gateways",
 		Long: `'apply' validates the given files, prints what changes, stores them on the nodes, and waits
 until every gateway uses them. Omitted settings are kept, and repeating the command changes
-nothing. Tokens leave this machine only as hashes. A gateway's own --auth-file or --rules
-takes precedence.
+nothing. Tokens leave this machine only as hashes. Start the gateways with '--auth-file cluster',
+so that they never serve without the tokens. A gateway's local file takes precedence.
 
 'show' prints the newest or the given revision without its secrets. 'history' lists the last
 20 revisions, with who applied them and when.
 
-Exit status: 2 if a file is invalid; 1 if a member did not respond, runs an older release, or
-has its own file without --own-settings; 0 otherwise.`,
+Exit status: 2 if a file is invalid; 1 if the change was refused, or a member may still serve
+private modules with other settings; 0 otherwise.`,
 		Example: "  ringmod settings apply --auth-file tokens --rules rules.yaml --dry-run\n" +
 			"  ringmod settings apply --auth-file tokens --reason 'revoke the old CI token'\n" +
 			"  ringmod settings history",
@@ -45,7 +48,7 @@ has its own file without --own-settings; 0 otherwise.`,
 			switch {
 			case !valid:
 				return settings.Usagef("specify 'apply', 'history', or 'show' and at most one revision number; see '%s --help'", cmd.CommandPath())
-			case args[0] != "apply" && change != admincmd.SettingsChange{}:
+			case args[0] != "apply" && (change != admincmd.SettingsChange{} || cmd.Flags().Changed("if-revision")):
 				return settings.Usagef("'%s' changes nothing; use these flags with 'apply'", args[0])
 			}
 			return nil
@@ -56,15 +59,45 @@ has its own file without --own-settings; 0 otherwise.`,
 			}
 			return c.ShowSettings(cmd.Context(), number, args[0] == "history")
 		},
-	}, c)
+	}
+	bindClient(cmd, c)
+	readEnvironment := cmd.PreRunE
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
+		given := change
+		if err := readEnvironment(cmd, args); err != nil || args[0] != "apply" {
+			return err
+		}
+		if cmd.Flags().Changed("if-revision") {
+			change.IfRevision = &expected
+		}
+		return cmp.Or(
+			resolveFile(c, "auth-file", given.AuthFile, &change.AuthFile),
+			resolveFile(c, "rules", given.RulesFile, &change.RulesFile),
+		)
+	}
 	flags := cmd.Flags()
 	flags.Var(settings.Path(&change.AuthFile), "auth-file", "token `file` for all gateways, or 'off' to require no tokens")
 	flags.Var(settings.Path(&change.RulesFile), "rules", "rules `file` for all gateways, or 'off'")
 	flags.StringVar(&change.URLs, "gateways", "", "comma-separated `URLs` of the gateways, which one 'ringmod login' then covers, or 'off'")
 	flags.StringVar(&change.Reason, "reason", "", "`text` to record with the change")
+	flags.Uint64Var(&expected, "if-revision", 0, "fail instead of overwriting a change of the same setting that was made after the revision with this `number`")
 	flags.BoolVar(&change.NewSigningKey, "new-signing-key", false, "invalidate all sign-in tokens, as after the theft of a gateway's key")
 	flags.BoolVar(&change.DryRun, "dry-run", false, "print what would change, and change nothing")
-	c.Timeout = 30 * time.Second // the node waits for unresponsive members several times
+	c.Timeout = time.Minute // the node may wait for the settings of an unresponsive gateway to expire
 	flags.Lookup("timeout").DefValue = c.Timeout.String()
 	return cmd
+}
+
+// resolveFile checks a file flag of 'settings apply', which had the value given on the command line. It says if a
+// variable names the file, because that may be an outdated one that was meant for a gateway.
+func resolveFile(c *admincmd.Client, flag, given string, file *string) error {
+	switch {
+	case daemon.MeansCluster(given):
+		return settings.Usagef("--%s cluster is a setting of gateways: name the file that the cluster should store", flag)
+	case daemon.MeansCluster(*file):
+		*file = ""
+	case *file != given:
+		fmt.Fprintf(c.ErrOut, "Using --%s %s from the variable %s.\n", flag, admincmd.Sanitize(*file), c.Origins.Source(flag))
+	}
+	return nil
 }

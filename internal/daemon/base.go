@@ -17,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/consistency/holdings"
+	"github.com/ringmod/ringmod/internal/controlplane/checkin"
 	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
 	"github.com/ringmod/ringmod/internal/controlplane/lockout"
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
@@ -80,6 +81,7 @@ type base struct {
 	via      string // Via header of upstream requests
 
 	routing         *cluster.Cluster // nil in a process with a node
+	checkIn         *checkin.Client  // likewise
 	gatewayReporter *report.Reporter // nil without a gateway in this process
 
 	drops    []func(func(name string) bool) // callbacks that discard in-memory state after a purge

@@ -28,6 +28,7 @@ func (o *Options) Check() error {
 		o.checkTrustedProxies,
 		o.checkHostLimits,
 	}
+	o.resolveSharedFiles()
 	for _, check := range checks {
 		if err := check(); err != nil {
 			return err

@@ -21,7 +21,6 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/daily"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/controlplane/checkin"
 	"github.com/ringmod/ringmod/internal/controlplane/lockout"
 	"github.com/ringmod/ringmod/internal/privateguard"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -45,7 +44,6 @@ type gatewayRole struct {
 	usage    *usage.Recorder
 	server   *http.Server
 	checks   inflight.HealthChecks
-	checkIn  *checkin.Client   // nil in a process with a node
 	requests *inflight.Handler // nil unless the listener is a sharedListener
 }
 

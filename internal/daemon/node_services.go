@@ -218,7 +218,7 @@ func (n *NodeRole) allConns() localnode.Conns {
 func (n *NodeRole) serveGateways() *checkin.Registry {
 	registry := checkin.Open(checkin.Config{
 		Peers: n.peers, Conns: n.allConns(), Tables: n.disk.Tables(), Purges: n.Purges, OnPrivate: n.patterns.LearnFromGateway,
-		Settings: n.settings, Ending: n.server.ending, Logger: n.log,
+		Members: n.Membership.Members, Settings: n.settings, Ending: n.server.ending, Logger: n.log,
 	})
 	ringmodv1.RegisterGatewayServiceServer(n.server.services, registry)
 	n.run("gateways", registry.Run)

@@ -85,6 +85,8 @@ type Options struct {
 	VanityHosts        []string
 	AuthFile           string
 	RulesFile          string
+	RequireTokens      bool // Check sets it in place of an AuthFile that MeansCluster
+	RequireRules       bool // likewise for RulesFile
 	OwnSettings        bool // the tokens and rules are meant to differ from those of other gateways
 	HookSecretFile     string
 	CacheDir           string // where a gateway without a node saves the cluster state; "" saves nothing

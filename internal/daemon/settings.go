@@ -3,6 +3,7 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"os"
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/controlplane/changeadmin"
@@ -12,6 +13,25 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
+
+// MeansCluster reports whether a value of --auth-file or --rules stands for the file of the shared settings.
+// A local file with the same name takes precedence.
+func MeansCluster(value string) bool {
+	if value != "cluster" {
+		return false
+	}
+	info, err := os.Lstat(value)
+	return err != nil || info.IsDir()
+}
+
+func (o *Options) resolveSharedFiles() {
+	if MeansCluster(o.AuthFile) {
+		o.AuthFile, o.RequireTokens = "", true
+	}
+	if MeansCluster(o.RulesFile) {
+		o.RulesFile, o.RequireRules = "", true
+	}
+}
 
 // newSettings returns the member's copy of the cluster settings. Its callbacks use components that are built later.
 func (b *base) newSettings() *revisions.Store {
@@ -23,12 +43,16 @@ func (b *base) newSettings() *revisions.Store {
 		Logger: b.log,
 	}
 	if b.Gateway {
-		cfg.Own = &ringmodv1.SettingsSummary{OwnTokens: b.AuthFile != "", OwnRules: b.RulesFile != "", Intended: b.OwnSettings}
+		cfg.Own = &ringmodv1.SettingsSummary{
+			OwnTokens: b.AuthFile != "", OwnRules: b.RulesFile != "", Intended: b.OwnSettings,
+			RequiresTokens: b.RequireTokens, RequiresRules: b.RequireRules, Expires: !b.isEdge(),
+		}
 	}
 	exposesPrivate := b.hasPrivate() && b.AuthFile == ""
 	switch {
 	case !b.Node:
 		cfg.Unreachable = func() error { return cmp.Or(b.lockout.Refusal(), b.routing.Ready()) }
+		cfg.RequestConfirmation = func(ctx context.Context) { b.checkIn.RequestConfirmation(ctx) }
 	case cfg.Seeded && !exposesPrivate:
 		cfg.ServesAlone = func() bool { return !b.Membership.Seeks() && len(b.members.View().Current().Regions()) == 0 }
 	}

@@ -141,7 +141,8 @@ func (b *base) reportGateway(
 		Outdated:     b.reportOutdated,
 		Complete: func(r *ringmodv1.GatewayReport) {
 			r.Settings, r.Tokens, r.ReloadFailures = b.settings.Summary(), tokens.Status(), b.reloadFailures()
-			if r.GetSettings().GetError() != "" && b.settings.Ready() != nil { // it has no earlier settings to keep using
+			lacksFallback := r.GetSettings().GetError() != "" && b.settings.Ready() != nil // it has no earlier settings to keep using
+			if lacksFallback || b.settings.LacksRequiredFile() {
 				r.Settings.Unknown = true
 			}
 		},

@@ -14,13 +14,13 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/member/membertest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
 
-// settingsWorld has two regions with two nodes and a gateway each, and the edge g3. Its token file has the token
-// "kept" and those in valid.
+// settingsWorld has shared settings, whose token file has the token "kept" and those in valid. Module 1 is private.
 type settingsWorld struct {
 	*statusWorld
 
@@ -29,11 +29,13 @@ type settingsWorld struct {
 
 func secretOf(name string) string { return name + "-0123456789abcdef" }
 
+// runSettingsWorld runs a test on two regions with two nodes and a gateway each, and the edge g3.
 func runSettingsWorld(t *testing.T, seed uint64, test func(*settingsWorld)) {
 	t.Helper()
 	runStatusWorld(t, seed, func(base *statusWorld) {
 		w := &settingsWorld{statusWorld: base, valid: strings.Fields("a b c d e f g h i j")}
 		w.options = func(m *machine, o *daemon.Options) {
+			o.Private = modulePath(1)
 			if m.id == "g3" {
 				o.DiskCache = "64MiB"
 			}
@@ -54,24 +56,34 @@ func (w *settingsWorld) revoke() string {
 	return name
 }
 
-// prepare returns a function that applies the file, plus some more tokens, and returns the members that did not confirm.
-func (w *settingsWorld) prepare(at *machine, more ...string) func() []string {
+// tokenFile returns the file with some more tokens.
+func (w *settingsWorld) tokenFile(more ...string) *string {
 	var file string
 	for _, name := range slices.Concat([]string{"kept"}, more, w.valid) {
 		file += name + " " + secretOf(name) + " *\n"
 	}
+	return &file
+}
+
+func unconfirmedIn(r *ringmodv1.ApplySettingsResponse) (ids []string) {
+	for _, m := range r.GetMembers() {
+		if m.GetResult() != ringmodv1.SettingsResult_SETTINGS_RESULT_CONFIRMED {
+			ids = append(ids, m.GetId())
+		}
+	}
+	return ids
+}
+
+// prepare returns a function that applies the file, plus some more tokens, and returns the members that did not confirm.
+func (w *settingsWorld) prepare(at *machine, more ...string) func() []string {
+	file := w.tokenFile(more...)
 	client := ringmodv1.NewSettingsServiceClient(w.conn(at))
-	return func() (failed []string) {
-		r, err := client.ApplySettings(w.t.Context(), &ringmodv1.ApplySettingsRequest{Tokens: &file, Rules: new("")})
+	return func() []string {
+		r, err := client.ApplySettings(w.t.Context(), &ringmodv1.ApplySettingsRequest{Tokens: file, Rules: new("")})
 		if err != nil {
 			w.t.Error(err)
 		}
-		for _, m := range r.GetMembers() {
-			if m.GetResult() != ringmodv1.SettingsResult_SETTINGS_RESULT_CONFIRMED {
-				failed = append(failed, m.GetId())
-			}
-		}
-		return failed
+		return unconfirmedIn(r)
 	}
 }
 
@@ -82,13 +94,32 @@ func (w *settingsWorld) apply(at *machine, unconfirmed string, more ...string) {
 	}
 }
 
+// statusFor requests a file with the token of the given name, or without one if that is empty.
+func (w *settingsWorld) statusFor(g *machine, name string, t target.Target) (status int, detail string) {
+	client, token := w.clients.client(g), ""
+	defer client.CloseIdleConnections()
+	if name != "" {
+		token = secretOf(name)
+	}
+	status, _, detail = w.requestAs(token, g.host, client, http.MethodGet, t.String(), nil)
+	return status, detail
+}
+
+func (w *settingsWorld) wantStatusFor(g *machine, name string, t target.Target, want int) {
+	w.t.Helper()
+	if got, detail := w.statusFor(g, name, t); got != want {
+		w.t.Fatalf("%s returned %d for %s with token %q (%s), want %d", g.id, got, t, name, detail, want)
+	}
+}
+
 func (w *settingsWorld) wantToken(g *machine, name string, want int) {
 	w.t.Helper()
-	client := w.clients.client(g)
-	defer client.CloseIdleConnections()
-	if got, _, detail := w.requestAs(secretOf(name), g.host, client, http.MethodGet, file(0, 0, ".mod").String(), nil); got != want {
-		w.t.Fatalf("%s returned %d for token %s (%s), want %d", g.id, got, name, detail, want)
-	}
+	w.wantStatusFor(g, name, file(0, 0, ".mod"), want)
+}
+
+func (w *settingsWorld) wantPrivate(g *machine, name string, want int) {
+	w.t.Helper()
+	w.wantStatusFor(g, name, file(1, 0, ".mod"), want)
 }
 
 func (w *settingsWorld) wantEnforced(gateways ...*machine) {
@@ -114,6 +145,9 @@ func (w *settingsWorld) settle() {
 	w.t.Helper()
 	w.apply(w.anyOf(w.members(ring.Node)), "")
 	w.wantEnforced(w.members(ring.Gateway)...)
+	for _, g := range w.members(ring.Gateway) {
+		w.wantPrivate(g, "kept", http.StatusOK)
+	}
 	w.awaitOK()
 }
 
@@ -162,19 +196,21 @@ func (w *settingsWorld) restartEdgeOffline() {
 	w.stop(edge)
 	w.restart(edge)
 	w.wantEnforced(edge)
+	w.wantPrivate(edge, "kept", http.StatusOK)
 	w.revoke()
 	w.apply(w.anyOf(w.members(ring.Node)), "g3")
 	w.reconnect()
 }
 
 func (w *settingsWorld) revokeAfterALongCut() {
-	added := w.addMember("r1", ring.Gateway) // it must not be taken for a replacement
+	added := w.addMember("r1", ring.Gateway) // it counts as a replacement
 	w.isolate(w.machines["g1"])
 	time.Sleep(detectionTime)
 	w.run(added)
 	time.Sleep(2*health.GatewayForgetAfter + time.Minute)
-	w.revoke()
-	w.apply(w.anyOf(w.members(ring.Node)), "g1")
+	name := w.revoke()
+	w.apply(w.anyOf(w.members(ring.Node)), "")
+	w.wantPrivate(w.machines["g1"], name, http.StatusServiceUnavailable)
 	w.reconnect()
 	w.stop(added)
 	added.gone = true

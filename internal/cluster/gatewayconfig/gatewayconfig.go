@@ -13,6 +13,10 @@ import (
 // KeyLifetime is how long after its creation a signing key verifies tokens. A key normally signs for one day.
 const KeyLifetime = 8 * 24 * time.Hour
 
+// Validity is how long a node's confirmation lets a gateway serve private modules. Nodes rely on this value
+// when they decide that a silent gateway is harmless, so a later release must not raise it.
+const Validity = 30 * time.Second
+
 // Snapshot is the settings in force at one time. It is never modified, so a new pointer signals a change.
 type Snapshot struct {
 	Tokens string        // a valid token file, or "" if the cluster has none
@@ -29,9 +33,13 @@ type Snapshot struct {
 type Source interface {
 	// Snapshot is cheap, and never returns nil. Its result is valid only if Await has succeeded.
 	Snapshot() *Snapshot
-	// Await returns nil once the gateway knows the settings, or that there are none; from then on it is cheap.
-	// It waits for a limited time, and then returns a *cacheapi.Error with the reason Busy.
+	// Await returns nil if the gateway knows the settings, or that there are none, and has the files that it
+	// requires; it is then cheap. It waits for a limited time, and then returns a *cacheapi.Error with the reason Busy.
 	Await(ctx context.Context) error
+	// IsConfirmed reports whether the settings are recent enough at the given time to serve private modules. It is cheap.
+	IsConfirmed(now time.Time) bool
+	// AwaitConfirmed is like Await, but waits for IsConfirmed.
+	AwaitConfirmed(ctx context.Context) error
 }
 
 // SigningKey returns the key for new tokens, or nil if none may be issued. It prefers the newest key that has had

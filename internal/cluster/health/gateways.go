@@ -16,7 +16,8 @@ const (
 	GatewayDownAfter = 20 * time.Second
 	// GatewayForgetAfter is how long a running cluster reports such a gateway.
 	GatewayForgetAfter = forgetAfter
-	// EdgeForgetAfter replaces it for a gateway with a disk cache, which keeps serving for that long, or with cluster settings.
+	// EdgeForgetAfter replaces it for a gateway with a disk cache, which keeps serving for that long, or with cluster
+	// settings that never expire.
 	EdgeForgetAfter = 72 * time.Hour
 	// startSlack allows for network delay when a start is compared with a last contact.
 	startSlack = 500 * time.Millisecond
@@ -24,14 +25,17 @@ const (
 
 // ForgetAfter returns how long a running cluster reports g after its last contact.
 func ForgetAfter(g *ringmodv1.GatewayRun) time.Duration {
-	if isEdge(g) || hasSettings(g) {
+	if isEdge(g) || keepsSettings(g) {
 		return EdgeForgetAfter
 	}
 	return GatewayForgetAfter
 }
 
-// hasSettings reports whether g would keep accepting revoked tokens if it were only cut off.
-func hasSettings(g *ringmodv1.GatewayRun) bool { return len(g.GetSettings().GetCurrent()) > 0 }
+// keepsSettings reports whether g, an edge or a gateway of release 0.7.0, would keep serving private modules to
+// revoked tokens if it were only cut off.
+func keepsSettings(g *ringmodv1.GatewayRun) bool {
+	return len(g.GetSettings().GetCurrent()) > 0 && !g.GetSettings().GetExpires()
+}
 
 // isEdge includes a run that released its cache, because that must outlast the runs that it replaced.
 func isEdge(g *ringmodv1.GatewayRun) bool { return g.GetDiskCache() || g.GetCacheId() != 0 }
@@ -109,14 +113,14 @@ func latestRuns(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
 		},
 		func(old, next *ringmodv1.GatewayRun) bool {
 			// Cloned machines share their host name and listen address.
-			mayBeClone := hasSettings(old) && !old.GetStopped() && !isSilent(old)
+			mayBeClone := keepsSettings(old) && !old.GetStopped() && !isSilent(old)
 			tookAddress := old.GetAddress() == next.GetAddress() && !mayBeClone
 			return old.GetHost() == next.GetHost() && (old.GetId() == next.GetId() || tookAddress)
 		},
 		func(old, next *ringmodv1.GatewayRun) bool {
 			ended := old.GetStopped() || isSilent(old) && sinceStart(next) < old.GetAge().AsDuration()
 			// An edge that is only cut off still serves, and regions can have several sites.
-			mayStillServe := old.GetDiskCache() || (hasSettings(old) && !old.GetStopped())
+			mayStillServe := old.GetDiskCache() || (keepsSettings(old) && !old.GetStopped())
 			replacedInRegion := old.GetRegion() == next.GetRegion() && !mayStillServe
 			return ended && (replacedInRegion || old.GetId() == next.GetId())
 		},

@@ -69,7 +69,7 @@ func judge(r *ringmodv1.StatusResponse, now time.Time, aud audience) *ringmodv1.
 		}
 	}
 	if !public && h.GetVerdict() == ok {
-		h.Advice = regionLossAdvice(c)
+		h.Advice = append(settingsAdvice(c), regionLossAdvice(c)...)
 	}
 	slices.SortStableFunc(h.Reasons, func(a, b *ringmodv1.HealthReason) int { return cmp.Compare(b.GetVerdict(), a.GetVerdict()) })
 	return h

@@ -227,9 +227,14 @@ func reasons() []reason {
 			effect: "The previous content stays in use, but a restart with this file can fail.",
 			cure:   "Correct the file, and validate it with `ringmod check`. It is reloaded without a restart.",
 		}, {
+			code: "settings-missing", verdict: failing, find: settingsMissing, causes: []string{"no-nodes"},
+			text:   "{Who} {is} waiting for {files} from the cluster settings.",
+			effect: "Requests for modules get 503 there.",
+			cure:   "Run `ringmod settings apply` with {flags}, or restore a backup. If the cluster already has the settings, check {its} link to the other members.",
+		}, {
 			code: "settings-conflict", verdict: degraded, find: settingsConflict,
-			text:   "The cluster settings have revisions that were applied concurrently[, on {who}].",
-			effect: "Only the tokens that are in all of them work. The rules come from one of them.",
+			text:   "Concurrent revisions of the cluster settings have changed the same setting[, on {who}].",
+			effect: "If that is the token file, only the tokens that are in all of them work. Otherwise one of them applies.",
 			cure:   "Run `ringmod settings apply` with the files that should be in force.",
 		}, {
 			code: "settings-restored", verdict: degraded, find: settingsRestored,
@@ -239,7 +244,7 @@ func reasons() []reason {
 		}, {
 			code: "cluster-settings-differ", verdict: degraded, find: clusterSettingsDiffer, causes: []string{"no-nodes", "join-failed"},
 			text:   "{Who} {is} not up to date with the cluster settings[: {error}].",
-			effect: "Outdated tokens and rules may be in force. A gateway that does not know the settings serves no modules.",
+			effect: "Outdated tokens and rules may be in force. If no node has the token file, private modules may get 503.",
 			cure:   "Upgrade {them} if necessary, and check {its} log and link to the nodes. Then run `ringmod settings apply` with the current files.",
 		}, {
 			code: "tokens-invalid", verdict: degraded, find: tokensInvalid,

@@ -3,6 +3,7 @@ package health
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -60,7 +61,45 @@ func (c *cluster) currentSettings(match func(settingsHolder) bool) []finding {
 }
 
 func settingsConflict(c *cluster) []finding {
-	return c.currentSettings(func(h settingsHolder) bool { return len(h.GetCurrent()) > 1 })
+	return c.currentSettings(func(h settingsHolder) bool { return len(h.GetCurrent()) > 1 && !h.GetMerged() })
+}
+
+// missingFiles reports which of the files that a gateway requires are not in its settings.
+func missingFiles(s *ringmodv1.SettingsSummary) (tokens, rules bool) {
+	return s.GetRequiresTokens() && !s.GetHasTokens(), s.GetRequiresRules() && !s.GetHasRules()
+}
+
+// IsWaiting reports whether a gateway serves nothing, because its settings lack a file that it requires.
+func IsWaiting(s *ringmodv1.SettingsSummary) bool {
+	tokens, rules := missingFiles(s)
+	return tokens || rules
+}
+
+// settingsMissing gives a gateway time to receive the files if a node has them.
+func settingsMissing(c *cluster) []finding {
+	holders := c.settingsHolders()
+	var names, files, flags []string
+	for _, h := range holders {
+		tokens, rules := missingFiles(h.SettingsSummary)
+		mayArrive := slices.ContainsFunc(holders, func(n settingsHolder) bool {
+			return n.node && (n.GetHasTokens() || !tokens) && (n.GetHasRules() || !rules)
+		})
+		if mayArrive && !h.settled {
+			continue
+		}
+		if tokens {
+			names, files, flags = append(names, h.id), append(files, "tokens"), append(flags, "--auth-file")
+		}
+		if rules {
+			names, files, flags = append(names, h.id), append(files, "rules"), append(flags, "--rules")
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return []finding{{who: gatewayGroup(unique(names)...), values: placeholders{
+		"files": strings.Join(unique(files), " and "), "flags": strings.Join(unique(flags), " and "),
+	}}}
 }
 
 func settingsRestored(c *cluster) []finding { return c.currentSettings(settingsHolder.GetRestored) }
@@ -72,14 +111,15 @@ func clusterSettingsDiffer(c *cluster) []finding {
 	newest := sliceutil.Filter(holders, func(h settingsHolder) bool { return h.GetNumber() == number })
 	want := mostCommon(sliceutil.Map(newest, settingsHolder.revisions))
 	rolledOut := slices.ContainsFunc(newest, func(h settingsHolder) bool { return h.settled && h.revisions() == want })
-	all := failures{}
+	all, older := failures{}, failures{}
 	for _, h := range holders {
 		overdue := rolledOut && h.settled && h.revisions() != want
 		switch {
 		case h.SettingsSummary == nil && number > 0:
-			all.add(h.id, "", "an older release does not support them")
+			older.add(h.id, "", "an older release does not support them")
 		case h.GetError() != "":
 			all.add(h.id, "", h.GetError())
+		case !h.node && IsWaiting(h.SettingsSummary): // see settingsMissing
 		case h.settled && h.GetUnknown():
 			all.add(h.id, "", "no node has sent them or confirmed that there are none")
 		case overdue && h.GetNumber() == number:
@@ -95,6 +135,10 @@ func clusterSettingsDiffer(c *cluster) []finding {
 		}) {
 			found[i].verdict, found[i].effect = failing, "A gateway that does not know the settings returns 503 for all modules."
 		}
+	}
+	for _, f := range older.findings(c.group) {
+		f.effect = "A gateway of that release ignores them. Unless it has its own --auth-file, it serves all modules to everyone."
+		found = append(found, f)
 	}
 	return found
 }

@@ -63,6 +63,9 @@ func (o *Origins) FromProfile(flags *pflag.FlagSet, use, ignore []string, file s
 	return nil
 }
 
+// Source names the variable or the line of a file that set a flag, or returns "".
+func (o *Origins) Source(flag string) string { return o.sources[flag] }
+
 // IsDefault reports whether a flag got its value from a variable such as RINGMOD_DEFAULT_HTTP_ADDR.
 func (o *Origins) IsDefault(flag string) bool {
 	return o.sources[flag] == variableName(defaultPrefix, flag)

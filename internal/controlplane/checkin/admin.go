@@ -34,7 +34,7 @@ func (a Admin) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (resp *ri
 		}
 	}
 	c := &Confirmation{Nodes: resp.GetConfirmed(), SilentNodes: resp.GetUnconfirmed()}
-	a.Registry.Confirm(ctx, c, (*ringmodv1.GatewayRun).GetHasPurges)
+	a.Registry.Confirm(ctx, c, health.GatewaysWithCopies, (*ringmodv1.GatewayRun).GetHasPurges)
 	resp.Unconfirmed = c.SilentNodes
 	resp.ConfirmedGateways, resp.UnconfirmedGateways = c.Gateways, c.SilentGateways
 	return resp, nil
@@ -94,7 +94,7 @@ func (a Admin) Purges(req *ringmodv1.PurgesRequest, stream grpc.ServerStreamingS
 		}
 	}
 	var gaps []*ringmodv1.Gap
-	for _, name := range health.UnmetSeeds(a.Registry.pullAll(stream.Context())) {
+	for _, name := range health.UnmetSeeds(a.Registry.Survey(stream.Context())) {
 		gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: name})
 	}
 	return a.AdminServiceServer.Purges(req, withGaps{stream, coverage.New(gaps...)})
@@ -112,18 +112,37 @@ func (w withGaps) Send(r *ringmodv1.PurgesResponse) error {
 	return w.ServerStreamingServer.Send(r)
 }
 
-func (r *Registry) pullAll(ctx context.Context) *ringmodv1.StatusResponse {
+// Survey returns the reports of all usable nodes, and merges their records.
+func (r *Registry) Survey(ctx context.Context) *ringmodv1.StatusResponse {
 	return r.pull(ctx, append(r.cfg.Peers.UsableIDs(), r.cfg.Peers.Self))
 }
 
-// SetState also forgets gateways that are not in the member table.
+// SetState also forgets the gateways and the removed members that are not in the member table.
 func (a Admin) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (*ringmodv1.SetStateResponse, error) {
+	resp, err := a.forgetMember(ctx, req)
+	if err != nil && status.Code(err) != codes.NotFound {
+		return nil, err
+	}
+	if err == nil && resp.GetMember().GetRole() == ringmodv1.Role_ROLE_NODE {
+		a.Registry.forgetNode(resp.GetMember())
+		return resp, nil
+	}
+	removed := a.Registry.forgetRemoved(req.GetMemberId())
+	if removed == nil || err == nil {
+		return resp, err
+	}
+	identity.LogOf(a.Registry.cfg.Logger, identity.OperatorOf(ctx)).WarnContext(ctx, "member forgotten by operator", "member", removed.GetId())
+	return &ringmodv1.SetStateResponse{Member: &ringmodv1.Member{Id: removed.GetId(), State: req.GetState()}}, nil
+}
+
+// forgetMember forgets a member of the member table, or a gateway that checks in.
+func (a Admin) forgetMember(ctx context.Context, req *ringmodv1.SetStateRequest) (*ringmodv1.SetStateResponse, error) {
 	resp, err := a.AdminServiceServer.SetState(ctx, req)
 	if status.Code(err) != codes.NotFound && resp.GetMember().GetRole() != ringmodv1.Role_ROLE_GATEWAY {
 		return resp, err
 	}
 	id, force := req.GetMemberId(), req.GetForce() || err == nil
-	for _, g := range health.GatewaysWithCopies(a.Registry.pullAll(ctx)) {
+	for _, g := range health.GatewaysWithSettings(a.Registry.Survey(ctx)) {
 		switch {
 		case g.GetId() != id:
 		case force || g.GetStopped() || g.GetRestored() || g.GetAge().AsDuration() > heartbeat+callTimeout:

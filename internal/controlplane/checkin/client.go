@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -32,7 +33,12 @@ type Client struct {
 	CacheID func() uint64
 	// ReportOutdated is notified when settings arrive, and when a node may have lost the gateway's report in a restart.
 	ReportOutdated work.Signal
+
+	confirming singleflight.Group
 }
+
+// RequestConfirmation keeps trying a node for longer than a connection waits before it reconnects.
+const confirmationTimeout, confirmationRetry = 5 * time.Second, 250 * time.Millisecond
 
 // Run keeps a stream to each usable node until ctx ends.
 func (c *Client) Run(ctx context.Context) error {
@@ -59,6 +65,56 @@ func (c *Client) Run(ctx context.Context) error {
 		return err
 	}})
 	return nil
+}
+
+// RequestConfirmation implements revisions.Config.RequestConfirmation, for a gateway whose heartbeats have not renewed
+// its settings. Like a request for a module, it also tries the nodes that appear to be down. Concurrent calls share the work.
+func (c *Client) RequestConfirmation(ctx context.Context) {
+	work.Await(ctx, c.confirming.DoChan("", func() (any, error) {
+		call := fanout.Call[struct{}]{Conns: c.Peers.Nodes, Timeout: confirmationTimeout}
+		call.Remote = func(ctx context.Context, conn grpc.ClientConnInterface, node string) (struct{}, error) {
+			err := c.fetchSettings(ctx, conn, node)
+			for status.Code(err) == codes.Unavailable && work.Sleep(ctx, confirmationRetry) == nil {
+				err = c.fetchSettings(ctx, conn, node)
+			}
+			return struct{}{}, err
+		}
+		for range fanout.Stream(context.WithoutCancel(ctx), peersync.IDs(c.Peers.Others()), call) {
+			if c.Settings.IsConfirmed(time.Now()) {
+				break
+			}
+		}
+		return struct{}{}, nil
+	}))
+}
+
+// fetchSettings checks in with a node only until it has sent its settings.
+func (c *Client) fetchSettings(ctx context.Context, conn grpc.ClientConnInterface, node string) error {
+	stream, err := ringmodv1.NewGatewayServiceClient(conn).CheckIn(ctx)
+	for more := true; more && err == nil; {
+		var resp *ringmodv1.CheckInResponse
+		resp, err = c.exchange(ctx, stream, node, &ringmodv1.CheckInRequest{Run: c.record()})
+		more = len(resp.GetSettings().GetRevisions()) > 0 && !resp.GetSettings().GetComplete()
+	}
+	return err
+}
+
+// exchange sends one request, and applies the settings in its response.
+func (c *Client) exchange(
+	ctx context.Context, stream ringmodv1.GatewayService_CheckInClient, node string, req *ringmodv1.CheckInRequest,
+) (*ringmodv1.CheckInResponse, error) {
+	requested := time.Now()
+	_ = stream.Send(req) // Recv returns the cause of a failure
+	resp, err := stream.Recv()
+	if err != nil {
+		return nil, err
+	}
+	c.Settings.Receive(ctx, node, resp.GetSettings())
+	c.Settings.Confirm(requested, resp.GetSettings())
+	if len(resp.GetSettings().GetRevisions()) > 0 {
+		c.ReportOutdated.Notify()
+	}
+	return resp, nil
 }
 
 // Stop tells the nodes that the gateway stops on purpose. If released is set, they stop expecting its disk cache to return.
@@ -96,16 +152,14 @@ func (c *Client) checkIn(ctx context.Context, conn grpc.ClientConnInterface, nod
 	}
 	var batch, rest []*ringmodv1.Tombstone
 	for first := true; ; first = false {
-		_ = stream.Send(&ringmodv1.CheckInRequest{ // Recv returns the cause of a failure
+		resp, err := c.exchange(ctx, stream, node, &ringmodv1.CheckInRequest{
 			Run: record(), PurgeDigest: c.Purges.Set.Digest(), Tombstones: batch, Private: c.Private(), Frequent: frequent,
 		})
-		resp, err := stream.Recv()
 		if err != nil {
 			return err
 		}
 		watchdog.Reset(heartbeatOf(frequent) + heartbeat)
-		c.Settings.Receive(ctx, node, resp.GetSettings())
-		if first || len(resp.GetSettings().GetRevisions()) > 0 {
+		if first {
 			c.ReportOutdated.Notify()
 		}
 		if len(resp.GetTombstones()) > 0 {

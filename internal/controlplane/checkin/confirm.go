@@ -11,20 +11,25 @@ import (
 )
 
 const (
-	confirmTimeout = 3 * time.Second // together with the wait for a frozen node, within the command's default timeout
-	confirmPoll    = 50 * time.Millisecond
+	confirmTimeout = 3 * time.Second       // together with the wait for a frozen node, within the command's default timeout
+	confirmPoll    = 50 * time.Millisecond // doubles up to maxConfirmPoll
+	maxConfirmPoll = 400 * time.Millisecond
 )
 
 // Confirmation lists the members that have confirmed a change, and those that have not.
 type Confirmation struct {
 	Nodes, SilentNodes       []string
 	Gateways, SilentGateways []string
-	Runs                     []*ringmodv1.GatewayRun // of those gateways that check in
-	Stopped                  []*ringmodv1.GatewayRun // the other gateways, which need not confirm
+	Runs                     []*ringmodv1.GatewayRun   // of those gateways that check in
+	Stopped                  []*ringmodv1.GatewayRun   // the other gateways, which need not confirm
+	Reports                  *ringmodv1.StatusResponse // of those of Nodes that responded
 }
 
-// Confirm waits for the gateways, and adds them to c. One has confirmed if has accepts its record on one of c.Nodes.
-func (r *Registry) Confirm(ctx context.Context, c *Confirmation, has func(*ringmodv1.GatewayRun) bool) {
+// Confirm waits for the gateways that expected finds in the nodes' reports, and adds them to c.
+// One has confirmed if has accepts its record on one of c.Nodes.
+func (r *Registry) Confirm(
+	ctx context.Context, c *Confirmation, expected func(*ringmodv1.StatusResponse) []*ringmodv1.GatewayRun, has func(*ringmodv1.GatewayRun) bool,
+) {
 	limit := confirmTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(deadline)*3/4)
@@ -33,7 +38,7 @@ func (r *Registry) Confirm(ctx context.Context, c *Confirmation, has func(*ringm
 	defer cancel()
 	confirmed := make(map[uint64]bool)
 	known := r.pull(context.WithoutCancel(ctx), []string{r.cfg.Peers.Self})
-	for more := true; more; more = len(c.SilentGateways) > 0 && work.Sleep(ctx, confirmPoll) == nil {
+	for poll := confirmPoll; ; poll = min(2*poll, maxConfirmPoll) {
 		latest := r.pull(ctx, c.Nodes)
 		for _, m := range latest.GetMembers() {
 			for _, g := range m.GetReport().GetGatewayRuns() {
@@ -44,7 +49,7 @@ func (r *Registry) Confirm(ctx context.Context, c *Confirmation, has func(*ringm
 			known = latest
 		}
 		c.Gateways, c.SilentGateways = nil, nil
-		c.Runs = health.GatewaysWithCopies(known)
+		c.Runs = expected(known)
 		for _, g := range c.Runs {
 			if confirmed[g.GetBootId()] {
 				c.Gateways = append(c.Gateways, g.GetId())
@@ -52,8 +57,11 @@ func (r *Registry) Confirm(ctx context.Context, c *Confirmation, has func(*ringm
 				c.SilentGateways = append(c.SilentGateways, g.GetId())
 			}
 		}
+		if len(c.SilentGateways) == 0 || work.Sleep(ctx, poll) != nil {
+			break
+		}
 	}
-	c.Stopped = health.StoppedGateways(known)
+	c.Stopped, c.Reports = health.StoppedGateways(known), known
 	addSilent(c, known, confirmed)
 }
 
@@ -75,9 +83,4 @@ func addSilent(c *Confirmation, known *ringmodv1.StatusResponse, confirmed map[u
 		}
 	}
 	c.SilentGateways = slices.Compact(slices.Sorted(slices.Values(c.SilentGateways)))
-}
-
-// Runs returns the gateways that any usable node expects to serve.
-func (r *Registry) Runs(ctx context.Context) []*ringmodv1.GatewayRun {
-	return health.GatewaysWithCopies(r.pullAll(ctx))
 }

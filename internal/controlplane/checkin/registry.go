@@ -2,7 +2,7 @@
 // is down and can confirm that a purge or new settings have reached it. See docs/design/gateway-state.md.
 //
 // It decides which gateways and edges 'ringmod purge' reports as unconfirmed, and finds the purges that only
-// gateways remember.
+// gateways remember. It also remembers the removed nodes from which gateways could get outdated settings.
 package checkin
 
 import (
@@ -24,13 +24,14 @@ import (
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
 
 const (
-	// The row runsKey of runsTable is a MemberReport with only the runs and the clock.
+	// The row runsKey of runsTable is a MemberReport with only the runs, the removed members and the clock.
 	runsTable, runsKey = "gateways", "runs"
 	saveInterval       = time.Minute
 	syncInterval       = 30 * time.Second
@@ -43,6 +44,7 @@ const (
 // Config configures a Registry.
 type Config struct {
 	Peers    peersync.Cluster
+	Members  func() []member.Status
 	Conns    fanout.Conns // also reaches this node
 	Tables   table.DB
 	Purges   *purge.Set
@@ -59,11 +61,15 @@ type Registry struct {
 
 	cfg     Config
 	dirty   work.Signal
+	resync  work.Signal
 	arrived work.Broadcast // a new run
 
 	mu    sync.Mutex
 	runs  map[uint64]*run // by boot ID
 	since time.Time       // the cluster has been running since then; its downtime does not count against gateways
+
+	removed map[string]*ringmodv1.RemovedMember // by ID; the records are never modified
+	present map[string]bool                     // see noticeRemovals
 }
 
 type run struct {
@@ -80,6 +86,10 @@ func (r *run) replace(g *ringmodv1.GatewayRun) {
 	old, age := r.record, g.GetAge().AsDuration()
 	r.record = proto.CloneOf(g)
 	r.record.Settings = cmp.Or(g.GetSettings(), old.GetSettings()) // older nodes drop the field
+	// Nodes of release 0.7.0 drop the following fields, which never change in a run.
+	if s, before := r.record.GetSettings(), old.GetSettings(); before.GetExpires() {
+		s.Expires, s.RequiresTokens, s.RequiresRules = true, before.GetRequiresTokens(), before.GetRequiresRules()
+	}
 	// The age of a record from another node's disk is uncertain, but this node can derive it from an earlier contact.
 	if g.GetRestored() && old != nil && !old.GetRestored() {
 		r.record.Restored = false
@@ -90,14 +100,21 @@ func (r *run) replace(g *ringmodv1.GatewayRun) {
 
 // Open returns a Registry with the stored runs.
 func Open(cfg Config) *Registry {
-	r := &Registry{cfg: cfg, dirty: work.NewSignal(), runs: make(map[uint64]*run), since: time.Now()}
+	r := &Registry{
+		cfg: cfg, dirty: work.NewSignal(), resync: work.NewSignal(), since: time.Now(),
+		runs: make(map[uint64]*run), removed: make(map[string]*ringmodv1.RemovedMember),
+	}
 	var saved ringmodv1.MemberReport
 	if values, err := cfg.Tables.Get(runsTable, runsKey); err == nil && proto.Unmarshal(values[0], &saved) == nil { // other nodes have copies
 		for _, g := range saved.GetGatewayRuns() {
 			g.Restored, g.Age = true, durationpb.New(g.GetAge().AsDuration()+max(0, time.Since(saved.GetClock().AsTime())))
 			r.merge(g)
 		}
+		for _, m := range saved.GetRemovedMembers() {
+			r.mergeRemoval(m)
+		}
 	}
+	r.noticeRemovals()
 	return r
 }
 
@@ -134,11 +151,15 @@ func (r *Registry) update(boot uint64, change func(*run)) {
 	}
 }
 
-// AddTo adds the runs to a node's report.
+// AddTo adds the runs and the removed members to a node's report.
 func (r *Registry) AddTo(report *ringmodv1.MemberReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	report.ClusterUptime = durationpb.New(time.Since(r.since))
+	r.noticeRemovals()
+	for _, id := range slices.Sorted(maps.Keys(r.removed)) {
+		report.RemovedMembers = append(report.RemovedMembers, r.removed[id])
+	}
 	for _, boot := range slices.Sorted(maps.Keys(r.runs)) {
 		known := r.runs[boot]
 		missed := min(time.Since(known.seen), time.Since(r.since))
@@ -182,12 +203,24 @@ func (r *Registry) Run(ctx context.Context) error {
 	var loop sync.WaitGroup
 	defer loop.Wait()
 	loop.Go(func() {
-		r.cfg.Peers.Run(ctx, peersync.Loop{Task: "gateways", Retry: heartbeat, Sample: syncInterval, Exchange: func(ctx context.Context, peer ring.Member) error {
-			if len(r.pull(ctx, []string{peer.ID}).GetMembers()) == 0 {
-				return fanout.ErrNoNode
-			}
-			return nil
-		}})
+		r.cfg.Peers.Run(ctx, peersync.Loop{
+			Task: "gateways", Retry: heartbeat, Sample: syncInterval, Resync: r.resync,
+			Exchange: func(ctx context.Context, peer ring.Member) error {
+				if len(r.pull(ctx, []string{peer.ID}).GetMembers()) == 0 {
+					return fanout.ErrNoNode
+				}
+				return nil
+			},
+		})
+	})
+	loop.Go(func() {
+		for ctx.Err() == nil {
+			changed := r.cfg.Peers.Changed()
+			r.mu.Lock()
+			r.noticeRemovals()
+			r.mu.Unlock()
+			work.Await(ctx, changed)
+		}
 	})
 	for ctx.Err() == nil {
 		changed := false
@@ -207,7 +240,7 @@ func (r *Registry) Run(ctx context.Context) error {
 	return nil
 }
 
-// pull merges the runs that the given nodes know, and returns the reports of those that respond.
+// pull merges the runs and the removed members that the given nodes know, and returns the reports of those that respond.
 func (r *Registry) pull(ctx context.Context, ids []string) *ringmodv1.StatusResponse {
 	all := &ringmodv1.StatusResponse{}
 	for _, result := range fanout.All(ctx, ids, fanout.Call[*ringmodv1.StatusResponse]{
@@ -220,6 +253,9 @@ func (r *Registry) pull(ctx context.Context, ids []string) *ringmodv1.StatusResp
 		r.mu.Lock()
 		if uptime := m.GetReport().GetClusterUptime().AsDuration(); uptime > time.Since(r.since) {
 			r.since = time.Now().Add(-uptime)
+		}
+		for _, removed := range m.GetReport().GetRemovedMembers() {
+			r.mergeRemoval(removed)
 		}
 		r.mu.Unlock()
 		for _, g := range m.GetReport().GetGatewayRuns() {

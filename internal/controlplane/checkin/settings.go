@@ -36,11 +36,19 @@ func (s *session) nextSettings() *ringmodv1.SettingsUpdate {
 	update := s.cfg.Settings.Offer(slices.Concat(theirs.GetCurrent(), theirs.GetKeys(), s.offered), true)
 	s.offered = append(s.offered, revisions.IDs(update)...)
 	update.IssueTokens = !s.HasOldGateways()
-	hasSettings := func(g *ringmodv1.SettingsSummary) bool { return len(g.GetCurrent()) > 0 }
-	if len(s.cfg.Settings.History()) == 0 && s.anyRunning(hasSettings) { // the nodes have lost them
-		update.Complete = false
-	}
+	update.Complete = update.GetComplete() && !s.hasLostSettings(theirs)
 	return update
+}
+
+// hasLostSettings reports whether gateways have settings that the node cannot confirm, because they may have been
+// replaced by ones that it has lost. If the node has a token file, that file also limits what the gateway grants.
+func (s *session) hasLostSettings(theirs *ringmodv1.SettingsSummary) bool {
+	history := s.cfg.Settings.History()
+	if len(history) == 0 {
+		return s.anyRunning(func(g *ringmodv1.SettingsSummary) bool { return len(g.GetCurrent()) > 0 })
+	}
+	isUnknown := func(id uint64) bool { return !history.Includes(id) }
+	return theirs.GetHasTokens() && slices.ContainsFunc(theirs.GetCurrent(), isUnknown) && !s.cfg.Settings.Summary().GetHasTokens()
 }
 
 // sendSettings responds until the gateway has been offered all settings.

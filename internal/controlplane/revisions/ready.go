@@ -34,14 +34,38 @@ func (s *Store) Ready() error {
 	case s.invalid != nil || s.damaged != nil:
 		text = "this gateway cannot load the cluster's tokens and rules"
 	case s.knownAt.IsZero():
-		if alone {
+		if alone && s.missing() == "" {
 			return nil
 		}
+	case s.missing() != "":
+		text = "this gateway requires " + s.missing() + " from the cluster, and none have been applied"
 	case foundNodes && s.hasHeard(nodes), time.Since(s.knownAt) >= laggardWait:
 		s.ready.Store(true)
 		return nil
 	}
+	return refusal(text)
+}
+
+func refusal(text string) error {
 	return &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter, Text: text + ": ask the proxy operator to check 'ringmod status'"}
+}
+
+// missing names a file that the gateway requires and the settings lack, or returns "". It requires s.mu.
+func (s *Store) missing() string {
+	switch {
+	case s.cfg.Own.GetRequiresTokens() && !s.hasTokens:
+		return "tokens"
+	case s.cfg.Own.GetRequiresRules() && !s.hasRules:
+		return "rules"
+	}
+	return ""
+}
+
+// LacksRequiredFile reports whether the gateway requires a file that the settings lack.
+func (s *Store) LacksRequiredFile() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.missing() != ""
 }
 
 // HealthCheck is like Ready, but waits in the first moments of the process. The settings are about to arrive then, and a load
@@ -69,6 +93,9 @@ func (s *Store) Await(ctx context.Context) error {
 		err := s.Ready()
 		if err == nil {
 			return nil
+		}
+		if s.LacksRequiredFile() && s.isCurrent(time.Now()) { // only an operator can change that
+			return err
 		}
 		mayArrive := time.Since(start) < discoveryWait || (time.Since(start) < responseWait && len(s.cfg.Nodes()) > 0)
 		if !mayArrive && s.cfg.Unreachable != nil {

@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -57,10 +56,13 @@ func (h History) Replaces(id uint64) bool {
 	return slices.ContainsFunc(h, func(r *revision) bool { return slices.Contains(r.GetReplaces(), id) })
 }
 
+// Includes reports whether h contains a revision or a successor of it.
+func (h History) Includes(id uint64) bool { return h.Has(id) || h.Replaces(id) }
+
 // Heads returns the revisions that no other replaces.
 func (h History) Heads() History { return h.with(nil, 0) }
 
-// Current returns the heads that differ in content. More than one is a conflict.
+// Current returns the heads that differ in content.
 func (h History) Current() (current History) {
 	for _, r := range h.Heads() {
 		if !slices.ContainsFunc(current, func(other *revision) bool { return SameContent(r, other) }) {
@@ -78,33 +80,16 @@ func SameContent(a, b *revision) bool {
 	return a.GetTokens() == b.GetTokens() && a.GetRules() == b.GetRules() && slices.Equal(a.GetUrls(), b.GetUrls())
 }
 
-// Effective returns the content in force, with the highest number.
-func (h History) Effective() *revision {
-	current := h.Current()
-	if len(current) == 0 {
-		return &revision{}
-	}
-	newest := current[0]
-	effective := &revision{Number: newest.GetNumber(), Urls: newest.GetUrls()}
-	var files []string
-	for _, r := range current { // the removal of a file never wins a conflict
-		effective.Rules = cmp.Or(effective.GetRules(), r.GetRules())
-		if r.GetTokens() != "" {
-			files = append(files, r.GetTokens())
-			effective.Tokens = r.GetTokens()
-		}
-	}
-	if len(files) > 1 {
-		effective.Tokens = access.Intersect(files...)
-	}
-	return effective
-}
-
 // Next returns a revision with the content in force, which replaces those of h and the lost ones.
 func (h History) Next(lost History) *revision {
 	next := h.Effective()
 	all := slices.Concat(h.Heads(), lost)
 	next.Replaces = all.IDs()
+	for _, p := range Parts() { // however old they are, so that a change of that part supersedes them
+		if origin := p.origin(next); origin != 0 && !slices.Contains(next.GetReplaces(), origin) {
+			next.Replaces = append(next.Replaces, origin)
+		}
+	}
 	for i := range maxReplaced { // the nearest ancestors of each head come first
 		for _, r := range all {
 			if i < len(r.GetReplaces()) && !slices.Contains(next.GetReplaces(), r.GetReplaces()[i]) {
@@ -117,7 +102,10 @@ func (h History) Next(lost History) *revision {
 		next.Number = max(next.GetNumber(), r.GetNumber())
 	}
 	next.Number++
-	next.Id = rand.Uint64()
+	next.Id = max(rand.Uint64(), 1)
 	next.Time = timestamppb.Now()
+	for _, p := range sliceutil.Filter(Parts(), h.Conflicts) {
+		p.Set(next, p.Of(next))
+	}
 	return next
 }

@@ -35,7 +35,7 @@ func tokens(t testing.TB, names ...string) string {
 
 func after(tokens string, parents ...*revision) *revision {
 	r := History(parents).Next(nil)
-	r.Tokens = tokens
+	Tokens.Set(r, tokens)
 	return r
 }
 

@@ -33,7 +33,9 @@ type Config struct {
 	ServesAlone func() bool
 	// Unreachable, if set, returns an error while the gateway reaches no node.
 	Unreachable func() error
-	Logger      *slog.Logger
+	// RequestConfirmation, if set, calls the nodes until one has confirmed the settings, all have responded, or ctx ends.
+	RequestConfirmation func(ctx context.Context)
+	Logger              *slog.Logger
 }
 
 // Store is one member's copy of the settings. It is safe for concurrent use.
@@ -44,12 +46,17 @@ type Store struct {
 	snapshot atomic.Pointer[gatewayconfig.Snapshot]
 	ready    atomic.Bool
 
+	usable      atomic.Bool               // the settings are known and valid
+	confirmedAt atomic.Pointer[time.Time] // see Confirm
+
 	mu        sync.Mutex
 	history   History
 	waitStart time.Time       // see Await
 	changedAt time.Time       // of the heads
 	knownAt   time.Time       // zero until the member has all settings, or knows that there are none
 	peers     map[string]peer // those that have responded since the start
+	hasTokens bool            // the revisions in force have a token file
+	hasRules  bool            // likewise
 	invalid   error           // why this release cannot use the revisions in force
 	damaged   error           // why the saved settings are lost
 	unsaved   error
@@ -90,7 +97,7 @@ func (s *Store) Summary() *ringmodv1.SettingsSummary {
 	current := s.history.Current()
 	summary := &ringmodv1.SettingsSummary{
 		Current: current.IDs(), Keys: keyring(s.Snapshot().Keys).ids(), Unknown: s.knownAt.IsZero(), Restored: current.IsRestored(),
-		UnchangedFor: durationpb.New(time.Since(s.changedAt)),
+		UnchangedFor: durationpb.New(time.Since(s.changedAt)), HasTokens: s.hasTokens, HasRules: s.hasRules, Merged: s.history.IsMerged(),
 	}
 	proto.Merge(summary, s.cfg.Own)
 	err := s.damaged
@@ -158,7 +165,7 @@ func (s *Store) merge(ctx context.Context, u *ringmodv1.SettingsUpdate, issueTok
 	}
 	if !slices.Equal(before.Heads(), s.history.Heads()) {
 		s.changedAt = time.Now()
-		if s.invalid = load(s.history, &next); s.invalid != nil {
+		if s.invalid = s.load(&next); s.invalid != nil {
 			s.cfg.Logger.ErrorContext(ctx, "cannot use the cluster settings: upgrade this member", "err", s.invalid)
 		} else {
 			s.cfg.Logger.InfoContext(ctx, "loaded the cluster settings", "revision", s.history[0].GetNumber())
@@ -166,26 +173,32 @@ func (s *Store) merge(ctx context.Context, u *ringmodv1.SettingsUpdate, issueTok
 	}
 	next.Keys, next.IssueTokens = keys, issueTokens
 	s.snapshot.Store(&next)
+	s.usable.Store(!s.knownAt.IsZero() && s.invalid == nil)
 	s.changed.Notify()
 }
 
-// load copies the content in force to a snapshot, except for a file that is invalid.
-func load(h History, to *gatewayconfig.Snapshot) error {
+// load copies the content in force to a snapshot. The previous file stays in place of an invalid one. It also stays
+// if the gateway requires a file that was removed, for the requests that Await has just admitted. It requires s.mu.
+func (s *Store) load(to *gatewayconfig.Snapshot) error {
+	effective := s.history.Effective()
+	s.hasTokens, s.hasRules = effective.GetTokens() != "", effective.GetRules() != ""
+	if s.missing() != "" {
+		s.ready.Store(false)
+	}
 	var tokensErr, rulesErr error
-	for _, r := range h.Current() {
+	for _, r := range s.history.versions(Tokens) {
 		if r.GetTokens() != "" && tokensErr == nil {
 			_, tokensErr = access.Normalize([]byte(r.GetTokens()))
 		}
 	}
-	effective := h.Effective()
-	if tokensErr == nil {
+	if tokensErr == nil && (s.hasTokens || !s.cfg.Own.GetRequiresTokens()) {
 		to.Tokens = effective.GetTokens()
 	}
 	var rules *policy.Rules
-	if effective.GetRules() != "" {
+	if s.hasRules {
 		rules, rulesErr = policy.Parse([]byte(effective.GetRules()))
 	}
-	if rulesErr == nil {
+	if rulesErr == nil && (s.hasRules || !s.cfg.Own.GetRequiresRules()) {
 		to.Rules = rules
 	}
 	to.URLs = effective.GetUrls()

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -16,7 +17,7 @@ func describe(before, after *ringmodv1.SettingsRevision) []string {
 	changes := slices.Concat(
 		compare("tokens", before.GetTokens(), after.GetTokens(), access.Redact),
 		compare("rules", before.GetRules(), after.GetRules(), strings.Clone),
-		compare("gateways", strings.Join(before.GetUrls(), "\n"), strings.Join(after.GetUrls(), "\n"), strings.Clone),
+		compare("gateways", revisions.URLs.Of(before), revisions.URLs.Of(after), strings.Clone),
 	)
 	if before.GetTokens() != "" && after.GetTokens() == "" {
 		changes = append(changes, "tokens: none are required any more, so every client can download all modules")

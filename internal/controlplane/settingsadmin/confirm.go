@@ -4,54 +4,59 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/controlplane/checkin"
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/textfmt"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-const unconfirmed = ringmodv1.SettingsResult_SETTINGS_RESULT_UNSPECIFIED
+const (
+	roundTime  = 10 * time.Second // the most that a round takes with unresponsive members
+	roundPause = 100 * time.Millisecond
+)
 
-// goal is what each member must have.
-type goal struct {
-	content *ringmodv1.SettingsRevision
-	key     uint64 // 0 for any
+// outcome is what one round has learned about the members.
+type outcome struct {
+	members         []*ringmodv1.SettingsMember
+	stopped, silent []*ringmodv1.GatewayRun // the gateways that lack the change, but need not confirm it
+	reports         *ringmodv1.StatusResponse
+	// pending is set if all nodes have responded, and some results may improve without an operator.
+	pending bool
 }
 
-// judge returns the result of a member with the given summary, which is nil for an older release.
-func (g goal) judge(history revisions.History, has *ringmodv1.SettingsSummary) ringmodv1.SettingsResult {
-	heads := history.Heads()
-	held := sliceutil.Filter(heads, func(r *ringmodv1.SettingsRevision) bool { return slices.Contains(has.GetCurrent(), r.GetId()) })
-	lacksRevision := len(held) == 0 && len(heads) > 0
-	lacksKey := g.key != 0 && !slices.Contains(has.GetKeys(), g.key)
-	hasOther := len(has.GetCurrent()) > 1 || (len(held) > 0 && !revisions.SameContent(held[0], g.content))
-	overrides := (has.GetOwnTokens() && g.content.GetTokens() != "") || (has.GetOwnRules() && g.content.GetRules() != "")
-	switch {
-	case has == nil:
-		return ringmodv1.SettingsResult_SETTINGS_RESULT_OLD_RELEASE
-	case lacksRevision || lacksKey:
-		return unconfirmed
-	case hasOther:
-		return ringmodv1.SettingsResult_SETTINGS_RESULT_CONFLICT
-	case has.GetError() != "":
-		return ringmodv1.SettingsResult_SETTINGS_RESULT_FAILED
-	case overrides && has.GetIntended():
-		return ringmodv1.SettingsResult_SETTINGS_RESULT_INTENDED
-	case overrides:
-		return ringmodv1.SettingsResult_SETTINGS_RESULT_OWN_FILE
+// confirm sends the settings to all nodes, and waits until each gateway has them or its own have expired.
+func (s *Service) confirm(ctx context.Context, want goal, resp *ringmodv1.ApplySettingsResponse) {
+	lastRound := time.Now().Add(health.ExpiresAfter + roundTime)
+	if deadline, ok := ctx.Deadline(); ok && deadline.Add(-roundTime).Before(lastRound) {
+		lastRound = deadline.Add(-roundTime)
 	}
-	return ringmodv1.SettingsResult_SETTINGS_RESULT_CONFIRMED
+	o := s.round(ctx, want)
+	for o.pending && time.Now().Before(lastRound) && work.Sleep(ctx, roundPause) == nil {
+		o = s.round(ctx, want)
+	}
+	resp.Members, resp.StoppedGateways, resp.SilentGateways = o.members, idsOf(o.stopped), idsOf(o.silent)
+	older := sliceutil.Filter(o.stopped, func(g *ringmodv1.GatewayRun) bool { return !g.GetSettings().GetExpires() && g.GetCacheId() == 0 })
+	if len(older) > 0 {
+		resp.Warnings = append(resp.Warnings, "Upgrade "+textfmt.List(idsOf(older))+" before the next start. An older release may serve private modules to revoked tokens.")
+	}
+	if waiting := health.RunningGateways(o.reports, want.leavesWaiting); len(waiting) > 0 {
+		resp.Warnings = append(resp.Warnings, "No module is served by "+textfmt.List(waiting)+" until you apply each file whose flag is set to 'cluster' there.")
+	}
 }
 
-// confirm sends the settings to all nodes, and waits for the gateways. It also returns the stopped ones that lack them.
-func (s *Service) confirm(ctx context.Context, want goal) (members []*ringmodv1.SettingsMember, stopped []string) {
-	judge := func(id string, gateway bool, has *ringmodv1.SettingsSummary) *ringmodv1.SettingsMember {
-		return &ringmodv1.SettingsMember{Id: id, Gateway: gateway, Result: want.judge(s.Node.History(), has), Error: has.GetError()}
-	}
+func idsOf(runs []*ringmodv1.GatewayRun) []string {
+	return sliceutil.Unique(sliceutil.Map(runs, (*ringmodv1.GatewayRun).GetId))
+}
+
+func (s *Service) round(ctx context.Context, want goal) (o outcome) {
 	c := &checkin.Confirmation{SilentNodes: s.missingNodes()}
 	for _, r := range append(s.Node.ExchangeAll(ctx), revisions.Result{ID: s.Self, Summary: s.Node.SavedSummary(ctx)}) {
 		if r.Err != nil && status.Code(r.Err) != codes.Unimplemented {
@@ -59,32 +64,75 @@ func (s *Service) confirm(ctx context.Context, want goal) (members []*ringmodv1.
 			continue
 		}
 		c.Nodes = append(c.Nodes, r.ID)
-		members = append(members, judge(r.ID, false, r.Summary))
+		o.members = append(o.members, s.judge(want, r.ID, false, r.Summary))
+		o.pending = o.pending || hasUnknown(s.Node.History(), r.Summary) // from a concurrent command
+	}
+	var removed []*ringmodv1.RemovedMember
+	if want.content.GetTokens() != "" {
+		removed = s.Gateways.Removed()
+	}
+	// A gateway that is silent here may be in contact with any node that is.
+	reachesAll := len(c.SilentNodes) == 0 && len(removed) == 0
+	s.confirmGateways(ctx, want, c, reachesAll, &o)
+	for _, m := range removed {
+		o.add(removedMember(m))
+	}
+	for _, id := range c.SilentNodes {
+		o.add(&ringmodv1.SettingsMember{Id: id})
+	}
+	o.pending = o.pending && reachesAll && len(c.SilentNodes) == 0
+	slices.SortStableFunc(o.members, func(a, b *ringmodv1.SettingsMember) int { return cmp.Compare(a.GetId(), b.GetId()) })
+	return o
+}
+
+// confirmGateways adds the gateways to c and o. Their settings can count as expired only if reachesAll is set.
+func (s *Service) confirmGateways(ctx context.Context, want goal, c *checkin.Confirmation, reachesAll bool, o *outcome) {
+	var expired []*ringmodv1.GatewayRun
+	expected := func(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
+		all, isComplete := health.GatewaysWithSettings(r), reachesAll && len(r.GetMembers()) == len(c.Nodes)
+		hasExpired := func(g *ringmodv1.GatewayRun) bool { return isComplete && health.HasExpired(r, g) }
+		expired = sliceutil.Filter(all, hasExpired)
+		return slices.DeleteFunc(all, hasExpired)
 	}
 	results := make(map[uint64]*ringmodv1.SettingsMember)
-	s.Gateways.Confirm(ctx, c, func(g *ringmodv1.GatewayRun) bool {
+	s.Gateways.Confirm(ctx, c, expected, func(g *ringmodv1.GatewayRun) bool {
 		if g.GetSettings() == nil { // the record may come from an older node
 			return false
 		}
-		results[g.GetBootId()] = judge(g.GetId(), true, g.GetSettings())
-		return results[g.GetBootId()].GetResult() != unconfirmed
+		result := s.judge(want, g.GetId(), true, g.GetSettings())
+		results[g.GetBootId()] = result
+		return result.GetResult() != unconfirmed && !hasUnknown(s.Node.History(), g.GetSettings())
 	})
 	for _, g := range c.Runs {
-		members = append(members, cmp.Or(results[g.GetBootId()], judge(g.GetId(), true, nil)))
+		result := cmp.Or(results[g.GetBootId()], s.judge(want, g.GetId(), true, nil))
+		o.members = append(o.members, result)
+		o.pending = o.pending || (result.GetResult() == unconfirmed && g.GetSettings().GetExpires())
 	}
 	for _, id := range c.SilentGateways {
-		if !slices.ContainsFunc(c.Runs, func(g *ringmodv1.GatewayRun) bool { return g.GetId() == id }) {
-			members = append(members, &ringmodv1.SettingsMember{Id: id, Gateway: true})
-		}
+		o.add(&ringmodv1.SettingsMember{Id: id, Gateway: true})
 	}
-	for _, id := range sliceutil.Unique(c.SilentNodes) {
-		members = append(members, &ringmodv1.SettingsMember{Id: id})
+	lacksChange := func(g *ringmodv1.GatewayRun) bool {
+		return want.judge(s.Node.History(), g.GetSettings()) == unconfirmed
 	}
-	slices.SortStableFunc(members, func(a, b *ringmodv1.SettingsMember) int { return cmp.Compare(a.GetId(), b.GetId()) })
-	for _, g := range c.Stopped {
-		if want.judge(s.Node.History(), g.GetSettings()) == unconfirmed {
-			stopped = append(stopped, g.GetId())
-		}
+	o.stopped, o.silent, o.reports = sliceutil.Filter(c.Stopped, lacksChange), sliceutil.Filter(expired, lacksChange), c.Reports
+}
+
+// add adds a member that has not confirmed, unless it is already listed.
+func (o *outcome) add(m *ringmodv1.SettingsMember) {
+	if !slices.ContainsFunc(o.members, func(other *ringmodv1.SettingsMember) bool {
+		return other.GetId() == m.GetId() && other.GetGateway() == m.GetGateway()
+	}) {
+		o.members = append(o.members, m)
 	}
-	return members, sliceutil.Unique(stopped)
+}
+
+func (s *Service) judge(want goal, id string, gateway bool, has *ringmodv1.SettingsSummary) *ringmodv1.SettingsMember {
+	return &ringmodv1.SettingsMember{Id: id, Gateway: gateway, Result: want.judge(s.Node.History(), has), Error: has.GetError()}
+}
+
+func removedMember(m *ringmodv1.RemovedMember) *ringmodv1.SettingsMember {
+	if m.GetId() != m.GetNode() {
+		return &ringmodv1.SettingsMember{Id: m.GetId(), Gateway: true, Error: "it may be cut off together with " + m.GetNode()}
+	}
+	return &ringmodv1.SettingsMember{Id: m.GetId(), Error: "it was removed, but may only be cut off; if it is permanently lost, run 'ringmod forget " + m.GetId() + "'"}
 }

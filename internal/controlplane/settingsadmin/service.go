@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/controlplane/changelog"
 	"github.com/ringmod/ringmod/internal/controlplane/checkin"
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
@@ -74,17 +74,21 @@ func (s *Service) missingNodes() []string {
 
 // GetSettings implements ringmodv1.SettingsServiceServer.
 func (s *Service) GetSettings(ctx context.Context, req *ringmodv1.GetSettingsRequest) (*ringmodv1.GetSettingsResponse, error) {
-	runs := s.Gateways.Runs(ctx)
+	reports := s.Gateways.Survey(ctx)
 	resp := &ringmodv1.GetSettingsResponse{Unreachable: s.catchUp(ctx)}
 	history := s.Node.History()
-	if len(history) == 0 && (s.Node.Summary().GetUnknown() || len(lostRevisions(history, runs)) > 0) {
+	if len(history) == 0 && (s.Node.Summary().GetUnknown() || len(lostRevisions(history, reports)) > 0) {
 		return nil, status.Error(codes.FailedPrecondition, "the node has lost the settings, or has yet to learn them: start the other nodes, restore a backup or apply the files")
 	}
-	resp.Current = history.Current().IDs()
+	resp.Current, resp.Merged = history.Current().IDs(), history.IsMerged()
 	for _, r := range history {
 		r = proto.CloneOf(r)
-		r.Replaces = nil
+		r.Replaces, r.Origins = nil, nil
 		if resp.GetRevision() == nil && (req.GetNumber() == 0 || req.GetNumber() == r.GetNumber()) {
+			if req.GetNumber() == 0 && resp.GetMerged() {
+				inForce := history.Effective()
+				r.Tokens, r.Rules, r.Urls = inForce.GetTokens(), inForce.GetRules(), inForce.GetUrls()
+			}
 			r.Tokens = access.Redact(r.GetTokens())
 			resp.Revision = proto.CloneOf(r)
 		}
@@ -103,84 +107,70 @@ func (s *Service) ApplySettings(ctx context.Context, req *ringmodv1.ApplySetting
 	if err := Normalize(req); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	runs := s.Gateways.Runs(ctx) // first, so that the nodes have all that a concurrent command has given them
+	reports := s.Gateways.Survey(ctx) // first, so that the nodes have all that a concurrent command has given the gateways
 	unreachable := s.catchUp(ctx)
-	if len(unreachable) > 0 { // those nodes may have what appears to be lost, so let it conflict
-		runs = nil
-	}
 	unrecorded := s.Node.Unrecorded() // the new revision may displace them
-	resp, next, change, err := s.commit(ctx, req, runs)
+	p, err := s.commit(ctx, req, reports, len(unreachable) == 0)
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
+	resp := &ringmodv1.ApplySettingsResponse{
+		Number: p.number, Changed: p.entry != nil, Changes: p.changes, CheckedRevision: req.IfRevision != nil,
+		Notes: health.SettingsNotes(reports, p.content.GetTokens() != "", p.content.GetRules() != ""),
 	}
 	if req.GetDryRun() {
 		resp.Members = sliceutil.Map(unreachable, func(id string) *ringmodv1.SettingsMember { return &ringmodv1.SettingsMember{Id: id} })
 		return resp, nil
 	}
-	want := goal{content: next}
 	log := identity.LogOf(s.Logger, identity.OperatorOf(ctx))
 	if resp.GetChanged() {
 		log.WarnContext(ctx, "cluster settings changed by operator", "revision", resp.GetNumber(), "reason", req.GetReason())
-		s.Node.Record(ctx, append([]*ringmodv1.Change{change}, unrecorded...)...)
+		p.entry.Actor = identity.ActorOf(ctx)
+		s.Node.Record(ctx, append([]*ringmodv1.Change{p.entry}, unrecorded...)...)
 	}
 	if req.GetNewSigningKey() {
-		want.key = s.Node.CreateKey(ctx, true)
+		p.key = s.Node.CreateKey(ctx, true)
 		log.WarnContext(ctx, "sign-in tokens revoked by operator", "reason", req.GetReason())
 		s.Node.Record(ctx, &ringmodv1.Change{
 			Kind: changelog.Settings, Subject: "signing key", Detail: "revoked all sign-in tokens", Reason: req.GetReason(), Actor: identity.ActorOf(ctx),
 		})
 	}
-	resp.Members, resp.StoppedGateways = s.confirm(ctx, want)
+	s.confirm(ctx, p.goal, resp)
 	return resp, nil
 }
 
-// commit returns the revision that req describes and its entry for the list of changes.
-// It stores the revision unless nothing changes or req is a dry run.
-func (s *Service) commit(ctx context.Context, req *ringmodv1.ApplySettingsRequest, runs []*ringmodv1.GatewayRun,
-) (*ringmodv1.ApplySettingsResponse, *ringmodv1.SettingsRevision, *ringmodv1.Change, error) {
+// commit stores the revision that req describes, unless nothing changes or req is a dry run.
+// hasAll is set if all nodes have just sent their revisions.
+func (s *Service) commit(ctx context.Context, req *ringmodv1.ApplySettingsRequest, reports *ringmodv1.StatusResponse, hasAll bool) (*plan, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	own := s.Node.Summary()
 	if own.GetUnknown() && own.GetError() == "" { // only a damaged file is repaired by applying the settings again
-		return nil, nil, nil, errors.New("the node has not learned the cluster's settings yet: wait until it is ready, or set --addr to another node")
+		return nil, errors.New("the node has not learned the cluster's settings yet: wait until it is ready, or set --addr to another node")
 	}
-	history := s.Node.History()
-	before, lost := history.Effective(), lostRevisions(history, runs)
-	unknown := len(lost) > 0 || own.GetUnknown()
-	doubtful := len(history.Current()) > 1 || history.IsRestored()
-	mustReplace := func(file string) bool { return unknown || (doubtful && file != "") }
-	if (req.Tokens == nil && mustReplace(before.GetTokens())) || (req.Rules == nil && mustReplace(before.GetRules())) {
-		return nil, nil, nil, errors.New("the settings are in conflict, restored or lost, so no file can be kept: specify both --auth-file and --rules, with 'off' for none")
+	from := basis{history: s.Node.History(), damaged: own.GetUnknown()}
+	if hasAll { // otherwise a node may have what appears to be lost, so let it conflict
+		from.lost = lostRevisions(from.history, reports)
 	}
-	next := history.Next(lost)
-	next.Operator, next.Reason = identity.OperatorOf(ctx), req.GetReason()
-	next.Tokens, next.Rules = *cmp.Or(req.Tokens, &next.Tokens), *cmp.Or(req.Rules, &next.Rules)
-	if req.Urls != nil {
-		next.Urls = splitURLs(req.GetUrls())
+	p, err := from.plan(req)
+	if err == nil {
+		err = p.checkRemovals(reports)
 	}
-	if !unknown && !doubtful && revisions.SameContent(before, next) {
-		return &ringmodv1.ApplySettingsResponse{Number: before.GetNumber()}, next, nil, nil
+	if err != nil {
+		return nil, err
 	}
-	if !req.GetDryRun() {
-		s.Node.Merge(ctx, &ringmodv1.SettingsUpdate{Revisions: revisions.History{next}, Complete: true})
+	if p.entry != nil && !req.GetDryRun() {
+		p.content.Operator = identity.OperatorOf(ctx)
+		s.Node.Merge(ctx, &ringmodv1.SettingsUpdate{Revisions: revisions.History{p.content}, Complete: true})
 	}
-	changes := describe(before, next)
-	for _, r := range lost {
-		changes = append(changes, fmt.Sprintf("replaces revision %d, which only gateways have and which was not compared", r.GetNumber()))
-	}
-	if unknown {
-		before = nil
-	}
-	entry := changelog.OfRevision(before, next)
-	entry.Actor = identity.ActorOf(ctx)
-	return &ringmodv1.ApplySettingsResponse{Number: next.GetNumber(), Changed: true, Changes: changes}, next, entry, nil
+	return p, nil
 }
 
 // lostRevisions returns the IDs and numbers of the revisions that only gateways know.
-func lostRevisions(history revisions.History, runs []*ringmodv1.GatewayRun) (lost revisions.History) {
-	for _, g := range runs {
+func lostRevisions(history revisions.History, reports *ringmodv1.StatusResponse) (lost revisions.History) {
+	for _, g := range health.GatewaysWithSettings(reports) {
 		for _, id := range g.GetSettings().GetCurrent() {
-			if !history.Has(id) && !history.Replaces(id) && !lost.Has(id) {
+			if !history.Includes(id) && !lost.Has(id) {
 				lost = append(lost, &ringmodv1.SettingsRevision{Id: id, Number: g.GetSettings().GetNumber()})
 			}
 		}

@@ -5,33 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
-
-func TestMemberConfirmsOnlyIfItUsesTheRevision(t *testing.T) {
-	t.Parallel()
-	type summary = ringmodv1.SettingsSummary
-	history := revisions.History{{Id: 3, Tokens: "other", Replaces: []uint64{1}}, {Id: 2, Tokens: "new", Replaces: []uint64{1}}, {Id: 1, Tokens: "new"}}
-	ours, key := []uint64{2}, []uint64{9}
-	for has, want := range map[*summary]string{
-		nil:                               "OLD_RELEASE",
-		{Keys: key}:                       "UNSPECIFIED",
-		{Current: []uint64{1}, Keys: key}: "UNSPECIFIED",
-		{Current: ours}:                   "UNSPECIFIED",
-		{Current: ours, Keys: key}:        "CONFIRMED",
-		{Current: ours, Keys: key, OwnRules: true}:                  "CONFIRMED",
-		{Current: ours, Keys: key, OwnTokens: true}:                 "OWN_FILE",
-		{Current: ours, Keys: key, OwnTokens: true, Intended: true}: "INTENDED",
-		{Current: ours, Keys: key, Error: "disk full"}:              "FAILED",
-		{Current: []uint64{3}, Keys: key}:                           "CONFLICT",
-		{Current: []uint64{2, 7}, Keys: key}:                        "CONFLICT",
-	} {
-		if got := (goal{history[1], key[0]}).judge(history, has); got.String() != "SETTINGS_RESULT_"+want {
-			t.Errorf("%v: got %v, want %s", has, got, want)
-		}
-	}
-}
 
 func TestInvalidRequestsAreRefusedWithoutQuotingSecrets(t *testing.T) {
 	t.Parallel()

@@ -18,6 +18,8 @@ import (
 type Settings struct {
 	// Unknown makes Await fail after ten seconds.
 	Unknown atomic.Bool
+	// Unconfirmed makes AwaitConfirmed wait for five seconds, and fail if it is still set then.
+	Unconfirmed atomic.Bool
 
 	snapshot atomic.Pointer[gatewayconfig.Snapshot]
 }
@@ -51,4 +53,18 @@ func (s *Settings) Await(ctx context.Context) error {
 	}
 	_ = work.Sleep(ctx, 10*time.Second)
 	return &cacheapi.Error{Reason: cacheapi.Busy, Text: "the settings are unknown"}
+}
+
+// IsConfirmed implements gatewayconfig.Source.
+func (s *Settings) IsConfirmed(time.Time) bool { return !s.Unconfirmed.Load() }
+
+// AwaitConfirmed implements gatewayconfig.Source.
+func (s *Settings) AwaitConfirmed(ctx context.Context) error {
+	if s.Unconfirmed.Load() {
+		_ = work.Sleep(ctx, 5*time.Second)
+	}
+	if s.Unconfirmed.Load() {
+		return &cacheapi.Error{Reason: cacheapi.Busy, Text: "the settings are not confirmed"}
+	}
+	return nil
 }

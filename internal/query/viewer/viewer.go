@@ -18,6 +18,20 @@ type Viewer struct {
 	Read []patterns.Set
 	// Admin permits reader names and cluster details.
 	Admin bool
+	// Reduced is set if Without has hidden modules, so that the client may expect results about them.
+	Reduced bool
+}
+
+// Without returns a copy of v that cannot read the modules that match some comma-separated patterns.
+func (v Viewer) Without(exclude string) Viewer {
+	if exclude == "" {
+		return v
+	}
+	v.Read, v.Reduced = slices.Clone(v.Read), true
+	for i, s := range v.Read {
+		v.Read[i].Exclude = strings.TrimPrefix(s.Exclude+","+exclude, ",")
+	}
+	return v
 }
 
 // Unrestricted returns a viewer that may see everything.

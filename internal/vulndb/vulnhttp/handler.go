@@ -86,6 +86,11 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "records about private modules need a token: use https://token:TOKEN@HOST"+prefix, http.StatusUnauthorized)
 		return
 	}
+	if client.Reduced && len(v.hidden) > 0 && needsAllRecords(s, v, name) {
+		header.Set("Retry-After", "30")
+		http.Error(w, "records about private modules are unavailable until this gateway reaches a node: ask the operator to check 'ringmod status'", http.StatusServiceUnavailable)
+		return
+	}
 	if err := coverage.Check(coverage.ForViewer(client.SeesCauses(), s.Gaps()...)); err != nil && needsAllRecords(s, v, name) {
 		header.Set("Retry-After", "30")
 		http.Error(w, "cannot serve the vulnerability database: "+err.Error(), http.StatusServiceUnavailable)

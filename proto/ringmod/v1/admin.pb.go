@@ -1066,9 +1066,11 @@ type MemberReport struct {
 	// The working set of the node's region, as far as the node knows. Unset by older releases.
 	WorkingSet *WorkingSet `protobuf:"bytes,67,opt,name=working_set,json=workingSet,proto3" json:"working_set,omitempty"`
 	// The unused files that displace modules in use. Unset if none are known.
-	Retained      *Retained `protobuf:"bytes,68,opt,name=retained,proto3" json:"retained,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Retained *Retained `protobuf:"bytes,68,opt,name=retained,proto3" json:"retained,omitempty"`
+	// The nodes that were removed from the member table, and the gateways that were silent then.
+	RemovedMembers []*RemovedMember `protobuf:"bytes,69,rep,name=removed_members,json=removedMembers,proto3" json:"removed_members,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MemberReport) Reset() {
@@ -1521,6 +1523,87 @@ func (x *MemberReport) GetRetained() *Retained {
 	return nil
 }
 
+func (x *MemberReport) GetRemovedMembers() []*RemovedMember {
+	if x != nil {
+		return x.RemovedMembers
+	}
+	return nil
+}
+
+// RemovedMember is a node that was removed without draining it, or a gateway that was silent at
+// that time. Unless it is settled, it may be running behind a network partition.
+type RemovedMember struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required. The member's ID.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Required. The ID of the removed node, which is id for the node itself.
+	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	// The epoch of that node's last entry.
+	Epoch uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// Whether the node has returned, or an operator has forgotten the node or this member.
+	Settled       bool `protobuf:"varint,4,opt,name=settled,proto3" json:"settled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemovedMember) Reset() {
+	*x = RemovedMember{}
+	mi := &file_ringmod_v1_admin_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemovedMember) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemovedMember) ProtoMessage() {}
+
+func (x *RemovedMember) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_admin_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemovedMember.ProtoReflect.Descriptor instead.
+func (*RemovedMember) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *RemovedMember) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *RemovedMember) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *RemovedMember) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *RemovedMember) GetSettled() bool {
+	if x != nil {
+		return x.Settled
+	}
+	return false
+}
+
 // SourceProblem is a series of bad outcomes of one kind, of one node's requests to one source.
 type SourceProblem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1542,7 +1625,7 @@ type SourceProblem struct {
 
 func (x *SourceProblem) Reset() {
 	*x = SourceProblem{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[10]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1554,7 +1637,7 @@ func (x *SourceProblem) String() string {
 func (*SourceProblem) ProtoMessage() {}
 
 func (x *SourceProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[10]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1567,7 +1650,7 @@ func (x *SourceProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceProblem.ProtoReflect.Descriptor instead.
 func (*SourceProblem) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SourceProblem) GetSource() string {
@@ -1629,7 +1712,7 @@ type RejectedCredentials struct {
 
 func (x *RejectedCredentials) Reset() {
 	*x = RejectedCredentials{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[11]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1641,7 +1724,7 @@ func (x *RejectedCredentials) String() string {
 func (*RejectedCredentials) ProtoMessage() {}
 
 func (x *RejectedCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[11]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1654,7 +1737,7 @@ func (x *RejectedCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectedCredentials.ProtoReflect.Descriptor instead.
 func (*RejectedCredentials) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RejectedCredentials) GetEntry() string {
@@ -1702,7 +1785,7 @@ type Rejection struct {
 
 func (x *Rejection) Reset() {
 	*x = Rejection{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[12]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1714,7 +1797,7 @@ func (x *Rejection) String() string {
 func (*Rejection) ProtoMessage() {}
 
 func (x *Rejection) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[12]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1727,7 +1810,7 @@ func (x *Rejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejection.ProtoReflect.Descriptor instead.
 func (*Rejection) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Rejection) GetPeer() string {
@@ -1794,7 +1877,7 @@ type ArchiveReport struct {
 
 func (x *ArchiveReport) Reset() {
 	*x = ArchiveReport{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[13]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1806,7 +1889,7 @@ func (x *ArchiveReport) String() string {
 func (*ArchiveReport) ProtoMessage() {}
 
 func (x *ArchiveReport) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[13]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1819,7 +1902,7 @@ func (x *ArchiveReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveReport.ProtoReflect.Descriptor instead.
 func (*ArchiveReport) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ArchiveReport) GetUrl() string {
@@ -1934,7 +2017,7 @@ type ClosedPort struct {
 
 func (x *ClosedPort) Reset() {
 	*x = ClosedPort{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[14]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1946,7 +2029,7 @@ func (x *ClosedPort) String() string {
 func (*ClosedPort) ProtoMessage() {}
 
 func (x *ClosedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[14]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1959,7 +2042,7 @@ func (x *ClosedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClosedPort.ProtoReflect.Descriptor instead.
 func (*ClosedPort) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ClosedPort) GetMember() string {
@@ -2030,7 +2113,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[15]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2042,7 +2125,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[15]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2055,7 +2138,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *HostReport) GetHost() string {
@@ -2155,7 +2238,7 @@ type HostQueue struct {
 
 func (x *HostQueue) Reset() {
 	*x = HostQueue{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[16]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2167,7 +2250,7 @@ func (x *HostQueue) String() string {
 func (*HostQueue) ProtoMessage() {}
 
 func (x *HostQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[16]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2180,7 +2263,7 @@ func (x *HostQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostQueue.ProtoReflect.Descriptor instead.
 func (*HostQueue) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HostQueue) GetRequests() uint32 {
@@ -2246,7 +2329,7 @@ type ChecksumDatabase struct {
 
 func (x *ChecksumDatabase) Reset() {
 	*x = ChecksumDatabase{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[17]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2258,7 +2341,7 @@ func (x *ChecksumDatabase) String() string {
 func (*ChecksumDatabase) ProtoMessage() {}
 
 func (x *ChecksumDatabase) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[17]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2271,7 +2354,7 @@ func (x *ChecksumDatabase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumDatabase.ProtoReflect.Descriptor instead.
 func (*ChecksumDatabase) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ChecksumDatabase) GetName() string {
@@ -2351,7 +2434,7 @@ type RegionStatus struct {
 
 func (x *RegionStatus) Reset() {
 	*x = RegionStatus{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[18]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2363,7 +2446,7 @@ func (x *RegionStatus) String() string {
 func (*RegionStatus) ProtoMessage() {}
 
 func (x *RegionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[18]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2376,7 +2459,7 @@ func (x *RegionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegionStatus.ProtoReflect.Descriptor instead.
 func (*RegionStatus) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RegionStatus) GetRegion() string {
@@ -2437,7 +2520,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[19]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2449,7 +2532,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[19]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2462,7 +2545,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ExplainRequest) GetSubject() isExplainRequest_Subject {
@@ -2541,7 +2624,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[20]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2553,7 +2636,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[20]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2566,7 +2649,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ExplainResponse) GetObjects() []*Explanation {
@@ -2655,7 +2738,7 @@ type HeldModule struct {
 
 func (x *HeldModule) Reset() {
 	*x = HeldModule{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[21]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2667,7 +2750,7 @@ func (x *HeldModule) String() string {
 func (*HeldModule) ProtoMessage() {}
 
 func (x *HeldModule) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[21]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2680,7 +2763,7 @@ func (x *HeldModule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldModule.ProtoReflect.Descriptor instead.
 func (*HeldModule) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *HeldModule) GetVersions() []*HeldVersion {
@@ -2730,7 +2813,7 @@ type HeldVersion struct {
 
 func (x *HeldVersion) Reset() {
 	*x = HeldVersion{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[22]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2742,7 +2825,7 @@ func (x *HeldVersion) String() string {
 func (*HeldVersion) ProtoMessage() {}
 
 func (x *HeldVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[22]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2755,7 +2838,7 @@ func (x *HeldVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldVersion.ProtoReflect.Descriptor instead.
 func (*HeldVersion) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *HeldVersion) GetVersion() string {
@@ -2826,7 +2909,7 @@ type Advice struct {
 
 func (x *Advice) Reset() {
 	*x = Advice{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[23]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2838,7 +2921,7 @@ func (x *Advice) String() string {
 func (*Advice) ProtoMessage() {}
 
 func (x *Advice) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[23]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2851,7 +2934,7 @@ func (x *Advice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Advice.ProtoReflect.Descriptor instead.
 func (*Advice) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Advice) GetLatest() string {
@@ -2897,7 +2980,7 @@ type Retraction struct {
 
 func (x *Retraction) Reset() {
 	*x = Retraction{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2909,7 +2992,7 @@ func (x *Retraction) String() string {
 func (*Retraction) ProtoMessage() {}
 
 func (x *Retraction) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2922,7 +3005,7 @@ func (x *Retraction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retraction.ProtoReflect.Descriptor instead.
 func (*Retraction) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Retraction) GetLow() string {
@@ -2967,7 +3050,7 @@ type Explanation struct {
 
 func (x *Explanation) Reset() {
 	*x = Explanation{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2979,7 +3062,7 @@ func (x *Explanation) String() string {
 func (*Explanation) ProtoMessage() {}
 
 func (x *Explanation) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2992,7 +3075,7 @@ func (x *Explanation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Explanation.ProtoReflect.Descriptor instead.
 func (*Explanation) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Explanation) GetTarget() string {
@@ -3059,7 +3142,7 @@ type Rank struct {
 
 func (x *Rank) Reset() {
 	*x = Rank{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3071,7 +3154,7 @@ func (x *Rank) String() string {
 func (*Rank) ProtoMessage() {}
 
 func (x *Rank) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3084,7 +3167,7 @@ func (x *Rank) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rank.ProtoReflect.Descriptor instead.
 func (*Rank) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Rank) GetRegion() string {
@@ -3164,7 +3247,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3176,7 +3259,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3189,7 +3272,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DrainRequest) GetNodeId() string {
@@ -3237,7 +3320,7 @@ type DrainResponse struct {
 
 func (x *DrainResponse) Reset() {
 	*x = DrainResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3249,7 +3332,7 @@ func (x *DrainResponse) String() string {
 func (*DrainResponse) ProtoMessage() {}
 
 func (x *DrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3262,7 +3345,7 @@ func (x *DrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResponse.ProtoReflect.Descriptor instead.
 func (*DrainResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DrainResponse) GetState() MemberState {
@@ -3350,7 +3433,7 @@ type SetStateRequest struct {
 
 func (x *SetStateRequest) Reset() {
 	*x = SetStateRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3362,7 +3445,7 @@ func (x *SetStateRequest) String() string {
 func (*SetStateRequest) ProtoMessage() {}
 
 func (x *SetStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3375,7 +3458,7 @@ func (x *SetStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetStateRequest.ProtoReflect.Descriptor instead.
 func (*SetStateRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SetStateRequest) GetMemberId() string {
@@ -3412,7 +3495,7 @@ type SetStateResponse struct {
 
 func (x *SetStateResponse) Reset() {
 	*x = SetStateResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3424,7 +3507,7 @@ func (x *SetStateResponse) String() string {
 func (*SetStateResponse) ProtoMessage() {}
 
 func (x *SetStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3437,7 +3520,7 @@ func (x *SetStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetStateResponse.ProtoReflect.Descriptor instead.
 func (*SetStateResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SetStateResponse) GetMember() *Member {
@@ -3465,7 +3548,7 @@ type ReplicasRequest struct {
 
 func (x *ReplicasRequest) Reset() {
 	*x = ReplicasRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3477,7 +3560,7 @@ func (x *ReplicasRequest) String() string {
 func (*ReplicasRequest) ProtoMessage() {}
 
 func (x *ReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3490,7 +3573,7 @@ func (x *ReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReplicasRequest) GetReplicas() uint32 {
@@ -3515,7 +3598,7 @@ type ReplicasResponse struct {
 
 func (x *ReplicasResponse) Reset() {
 	*x = ReplicasResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3527,7 +3610,7 @@ func (x *ReplicasResponse) String() string {
 func (*ReplicasResponse) ProtoMessage() {}
 
 func (x *ReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3540,7 +3623,7 @@ func (x *ReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ReplicasResponse) GetReplicas() uint32 {
@@ -3583,7 +3666,7 @@ type NodeReplicas struct {
 
 func (x *NodeReplicas) Reset() {
 	*x = NodeReplicas{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3595,7 +3678,7 @@ func (x *NodeReplicas) String() string {
 func (*NodeReplicas) ProtoMessage() {}
 
 func (x *NodeReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3608,7 +3691,7 @@ func (x *NodeReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReplicas.ProtoReflect.Descriptor instead.
 func (*NodeReplicas) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NodeReplicas) GetId() string {
@@ -3674,7 +3757,7 @@ type PurgeRequest struct {
 
 func (x *PurgeRequest) Reset() {
 	*x = PurgeRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3686,7 +3769,7 @@ func (x *PurgeRequest) String() string {
 func (*PurgeRequest) ProtoMessage() {}
 
 func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3699,7 +3782,7 @@ func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PurgeRequest) GetSubject() isPurgeRequest_Subject {
@@ -3815,7 +3898,7 @@ type PurgeResponse struct {
 
 func (x *PurgeResponse) Reset() {
 	*x = PurgeResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3827,7 +3910,7 @@ func (x *PurgeResponse) String() string {
 func (*PurgeResponse) ProtoMessage() {}
 
 func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3840,7 +3923,7 @@ func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeResponse.ProtoReflect.Descriptor instead.
 func (*PurgeResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PurgeResponse) GetTombstones() []*Tombstone {
@@ -3901,7 +3984,7 @@ type PurgesRequest struct {
 
 func (x *PurgesRequest) Reset() {
 	*x = PurgesRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3913,7 +3996,7 @@ func (x *PurgesRequest) String() string {
 func (*PurgesRequest) ProtoMessage() {}
 
 func (x *PurgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3926,7 +4009,7 @@ func (x *PurgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgesRequest.ProtoReflect.Descriptor instead.
 func (*PurgesRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 // PurgesResponse is one page in the response stream of AdminService.Purges. At least
@@ -3943,7 +4026,7 @@ type PurgesResponse struct {
 
 func (x *PurgesResponse) Reset() {
 	*x = PurgesResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3955,7 +4038,7 @@ func (x *PurgesResponse) String() string {
 func (*PurgesResponse) ProtoMessage() {}
 
 func (x *PurgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3968,7 +4051,7 @@ func (x *PurgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgesResponse.ProtoReflect.Descriptor instead.
 func (*PurgesResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PurgesResponse) GetPurges() []*PurgeRecord {
@@ -4017,7 +4100,7 @@ type PurgeRecord struct {
 
 func (x *PurgeRecord) Reset() {
 	*x = PurgeRecord{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4029,7 +4112,7 @@ func (x *PurgeRecord) String() string {
 func (*PurgeRecord) ProtoMessage() {}
 
 func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4042,7 +4125,7 @@ func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRecord.ProtoReflect.Descriptor instead.
 func (*PurgeRecord) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PurgeRecord) GetName() string {
@@ -4133,7 +4216,7 @@ type ScrubRequest struct {
 
 func (x *ScrubRequest) Reset() {
 	*x = ScrubRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4145,7 +4228,7 @@ func (x *ScrubRequest) String() string {
 func (*ScrubRequest) ProtoMessage() {}
 
 func (x *ScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4158,7 +4241,7 @@ func (x *ScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubRequest.ProtoReflect.Descriptor instead.
 func (*ScrubRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ScrubRequest) GetNodeIds() []string {
@@ -4215,7 +4298,7 @@ type ScrubResponse struct {
 
 func (x *ScrubResponse) Reset() {
 	*x = ScrubResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4227,7 +4310,7 @@ func (x *ScrubResponse) String() string {
 func (*ScrubResponse) ProtoMessage() {}
 
 func (x *ScrubResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4240,7 +4323,7 @@ func (x *ScrubResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubResponse.ProtoReflect.Descriptor instead.
 func (*ScrubResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ScrubResponse) GetNodeId() string {
@@ -4315,7 +4398,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4327,7 +4410,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4340,7 +4423,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ScrubFinding) GetTarget() string {
@@ -4381,7 +4464,7 @@ type AuditRequest struct {
 
 func (x *AuditRequest) Reset() {
 	*x = AuditRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4393,7 +4476,7 @@ func (x *AuditRequest) String() string {
 func (*AuditRequest) ProtoMessage() {}
 
 func (x *AuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4406,7 +4489,7 @@ func (x *AuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRequest.ProtoReflect.Descriptor instead.
 func (*AuditRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{42}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AuditRequest) GetModules() []string {
@@ -4458,7 +4541,7 @@ type AuditResponse struct {
 
 func (x *AuditResponse) Reset() {
 	*x = AuditResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4470,7 +4553,7 @@ func (x *AuditResponse) String() string {
 func (*AuditResponse) ProtoMessage() {}
 
 func (x *AuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4483,7 +4566,7 @@ func (x *AuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditResponse.ProtoReflect.Descriptor instead.
 func (*AuditResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *AuditResponse) GetNodeId() string {
@@ -4579,7 +4662,7 @@ type AuditFinding struct {
 
 func (x *AuditFinding) Reset() {
 	*x = AuditFinding{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4591,7 +4674,7 @@ func (x *AuditFinding) String() string {
 func (*AuditFinding) ProtoMessage() {}
 
 func (x *AuditFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4604,7 +4687,7 @@ func (x *AuditFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFinding.ProtoReflect.Descriptor instead.
 func (*AuditFinding) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *AuditFinding) GetTarget() string {
@@ -4720,7 +4803,7 @@ type HeldRequest struct {
 
 func (x *HeldRequest) Reset() {
 	*x = HeldRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4732,7 +4815,7 @@ func (x *HeldRequest) String() string {
 func (*HeldRequest) ProtoMessage() {}
 
 func (x *HeldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4745,7 +4828,7 @@ func (x *HeldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldRequest.ProtoReflect.Descriptor instead.
 func (*HeldRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{45}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *HeldRequest) GetName() string {
@@ -4817,7 +4900,7 @@ type HeldResponse struct {
 
 func (x *HeldResponse) Reset() {
 	*x = HeldResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4829,7 +4912,7 @@ func (x *HeldResponse) String() string {
 func (*HeldResponse) ProtoMessage() {}
 
 func (x *HeldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4842,7 +4925,7 @@ func (x *HeldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldResponse.ProtoReflect.Descriptor instead.
 func (*HeldResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{46}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *HeldResponse) GetVersions() []string {
@@ -4919,7 +5002,7 @@ type SetSpecRequest struct {
 
 func (x *SetSpecRequest) Reset() {
 	*x = SetSpecRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4931,7 +5014,7 @@ func (x *SetSpecRequest) String() string {
 func (*SetSpecRequest) ProtoMessage() {}
 
 func (x *SetSpecRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4944,7 +5027,7 @@ func (x *SetSpecRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSpecRequest.ProtoReflect.Descriptor instead.
 func (*SetSpecRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{47}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SetSpecRequest) GetSpec() *RingSpec {
@@ -4968,7 +5051,7 @@ type SetSpecResponse struct {
 
 func (x *SetSpecResponse) Reset() {
 	*x = SetSpecResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4980,7 +5063,7 @@ func (x *SetSpecResponse) String() string {
 func (*SetSpecResponse) ProtoMessage() {}
 
 func (x *SetSpecResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4993,7 +5076,7 @@ func (x *SetSpecResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSpecResponse.ProtoReflect.Descriptor instead.
 func (*SetSpecResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{48}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SetSpecResponse) GetView() *View {
@@ -5044,7 +5127,7 @@ type ImportRequest struct {
 
 func (x *ImportRequest) Reset() {
 	*x = ImportRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5056,7 +5139,7 @@ func (x *ImportRequest) String() string {
 func (*ImportRequest) ProtoMessage() {}
 
 func (x *ImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5069,7 +5152,7 @@ func (x *ImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRequest.ProtoReflect.Descriptor instead.
 func (*ImportRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{49}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ImportRequest) GetTarget() string {
@@ -5148,7 +5231,7 @@ type ImportResponse struct {
 
 func (x *ImportResponse) Reset() {
 	*x = ImportResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5160,7 +5243,7 @@ func (x *ImportResponse) String() string {
 func (*ImportResponse) ProtoMessage() {}
 
 func (x *ImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5173,7 +5256,7 @@ func (x *ImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportResponse.ProtoReflect.Descriptor instead.
 func (*ImportResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{50}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ImportResponse) GetTarget() string {
@@ -5225,7 +5308,7 @@ type PublishRequest struct {
 
 func (x *PublishRequest) Reset() {
 	*x = PublishRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5237,7 +5320,7 @@ func (x *PublishRequest) String() string {
 func (*PublishRequest) ProtoMessage() {}
 
 func (x *PublishRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5250,7 +5333,7 @@ func (x *PublishRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest.ProtoReflect.Descriptor instead.
 func (*PublishRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{51}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PublishRequest) GetModule() *ModuleVersion {
@@ -5310,7 +5393,7 @@ type PublishResponse struct {
 
 func (x *PublishResponse) Reset() {
 	*x = PublishResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5322,7 +5405,7 @@ func (x *PublishResponse) String() string {
 func (*PublishResponse) ProtoMessage() {}
 
 func (x *PublishResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5335,7 +5418,7 @@ func (x *PublishResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResponse.ProtoReflect.Descriptor instead.
 func (*PublishResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{52}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PublishResponse) GetOutcome() PublishOutcome {
@@ -5394,7 +5477,7 @@ type PublishedFile struct {
 
 func (x *PublishedFile) Reset() {
 	*x = PublishedFile{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[53]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5406,7 +5489,7 @@ func (x *PublishedFile) String() string {
 func (*PublishedFile) ProtoMessage() {}
 
 func (x *PublishedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[53]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5419,7 +5502,7 @@ func (x *PublishedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedFile.ProtoReflect.Descriptor instead.
 func (*PublishedFile) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{53}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PublishedFile) GetPath() string {
@@ -5453,7 +5536,7 @@ type RefreshRequest struct {
 
 func (x *RefreshRequest) Reset() {
 	*x = RefreshRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[54]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5465,7 +5548,7 @@ func (x *RefreshRequest) String() string {
 func (*RefreshRequest) ProtoMessage() {}
 
 func (x *RefreshRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[54]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5478,7 +5561,7 @@ func (x *RefreshRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshRequest.ProtoReflect.Descriptor instead.
 func (*RefreshRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{54}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RefreshRequest) GetSubject() isRefreshRequest_Subject {
@@ -5560,7 +5643,7 @@ type RefreshResponse struct {
 
 func (x *RefreshResponse) Reset() {
 	*x = RefreshResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[55]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5572,7 +5655,7 @@ func (x *RefreshResponse) String() string {
 func (*RefreshResponse) ProtoMessage() {}
 
 func (x *RefreshResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[55]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5585,7 +5668,7 @@ func (x *RefreshResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshResponse.ProtoReflect.Descriptor instead.
 func (*RefreshResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{55}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RefreshResponse) GetObjects() []*Refreshed {
@@ -5629,7 +5712,7 @@ type Refreshed struct {
 
 func (x *Refreshed) Reset() {
 	*x = Refreshed{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[56]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5641,7 +5724,7 @@ func (x *Refreshed) String() string {
 func (*Refreshed) ProtoMessage() {}
 
 func (x *Refreshed) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[56]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5654,7 +5737,7 @@ func (x *Refreshed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refreshed.ProtoReflect.Descriptor instead.
 func (*Refreshed) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{56}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Refreshed) GetTarget() string {
@@ -5709,7 +5792,7 @@ type CopyReport struct {
 
 func (x *CopyReport) Reset() {
 	*x = CopyReport{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[57]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5721,7 +5804,7 @@ func (x *CopyReport) String() string {
 func (*CopyReport) ProtoMessage() {}
 
 func (x *CopyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[57]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5734,7 +5817,7 @@ func (x *CopyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyReport.ProtoReflect.Descriptor instead.
 func (*CopyReport) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{57}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CopyReport) GetMissingBytes() uint64 {
@@ -5817,7 +5900,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\x81\x15\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xc5\x15\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -5888,12 +5971,18 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x0freload_failures\x18B \x03(\v2\x17.ringmod.v1.LoadFailureR\x0ereloadFailures\x127\n" +
 	"\vworking_set\x18C \x01(\v2\x16.ringmod.v1.WorkingSetR\n" +
 	"workingSet\x120\n" +
-	"\bretained\x18D \x01(\v2\x14.ringmod.v1.RetainedR\bretainedB\x12\n" +
+	"\bretained\x18D \x01(\v2\x14.ringmod.v1.RetainedR\bretained\x12B\n" +
+	"\x0fremoved_members\x18E \x03(\v2\x19.ringmod.v1.RemovedMemberR\x0eremovedMembersB\x12\n" +
 	"\x10_moved_per_milleB\x0f\n" +
 	"\r_purge_digestB\f\n" +
 	"\n" +
 	"_caught_upB\x11\n" +
-	"\x0f_private_digest\"\xeb\x01\n" +
+	"\x0f_private_digest\"c\n" +
+	"\rRemovedMember\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x18\n" +
+	"\asettled\x18\x04 \x01(\bR\asettled\"\xeb\x01\n" +
 	"\rSourceProblem\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x121\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1d.ringmod.v1.SourceProblemKindR\x04kind\x12\x14\n" +
@@ -6292,7 +6381,7 @@ func file_ringmod_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
+var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
 var file_ringmod_v1_admin_proto_goTypes = []any{
 	(HealthVerdict)(0),            // 0: ringmod.v1.HealthVerdict
 	(SourceProblemKind)(0),        // 1: ringmod.v1.SourceProblemKind
@@ -6308,227 +6397,229 @@ var file_ringmod_v1_admin_proto_goTypes = []any{
 	(*HealthReason)(nil),          // 11: ringmod.v1.HealthReason
 	(*MemberStatus)(nil),          // 12: ringmod.v1.MemberStatus
 	(*MemberReport)(nil),          // 13: ringmod.v1.MemberReport
-	(*SourceProblem)(nil),         // 14: ringmod.v1.SourceProblem
-	(*RejectedCredentials)(nil),   // 15: ringmod.v1.RejectedCredentials
-	(*Rejection)(nil),             // 16: ringmod.v1.Rejection
-	(*ArchiveReport)(nil),         // 17: ringmod.v1.ArchiveReport
-	(*ClosedPort)(nil),            // 18: ringmod.v1.ClosedPort
-	(*HostReport)(nil),            // 19: ringmod.v1.HostReport
-	(*HostQueue)(nil),             // 20: ringmod.v1.HostQueue
-	(*ChecksumDatabase)(nil),      // 21: ringmod.v1.ChecksumDatabase
-	(*RegionStatus)(nil),          // 22: ringmod.v1.RegionStatus
-	(*ExplainRequest)(nil),        // 23: ringmod.v1.ExplainRequest
-	(*ExplainResponse)(nil),       // 24: ringmod.v1.ExplainResponse
-	(*HeldModule)(nil),            // 25: ringmod.v1.HeldModule
-	(*HeldVersion)(nil),           // 26: ringmod.v1.HeldVersion
-	(*Advice)(nil),                // 27: ringmod.v1.Advice
-	(*Retraction)(nil),            // 28: ringmod.v1.Retraction
-	(*Explanation)(nil),           // 29: ringmod.v1.Explanation
-	(*Rank)(nil),                  // 30: ringmod.v1.Rank
-	(*DrainRequest)(nil),          // 31: ringmod.v1.DrainRequest
-	(*DrainResponse)(nil),         // 32: ringmod.v1.DrainResponse
-	(*SetStateRequest)(nil),       // 33: ringmod.v1.SetStateRequest
-	(*SetStateResponse)(nil),      // 34: ringmod.v1.SetStateResponse
-	(*ReplicasRequest)(nil),       // 35: ringmod.v1.ReplicasRequest
-	(*ReplicasResponse)(nil),      // 36: ringmod.v1.ReplicasResponse
-	(*NodeReplicas)(nil),          // 37: ringmod.v1.NodeReplicas
-	(*PurgeRequest)(nil),          // 38: ringmod.v1.PurgeRequest
-	(*PurgeResponse)(nil),         // 39: ringmod.v1.PurgeResponse
-	(*PurgesRequest)(nil),         // 40: ringmod.v1.PurgesRequest
-	(*PurgesResponse)(nil),        // 41: ringmod.v1.PurgesResponse
-	(*PurgeRecord)(nil),           // 42: ringmod.v1.PurgeRecord
-	(*ScrubRequest)(nil),          // 43: ringmod.v1.ScrubRequest
-	(*ScrubResponse)(nil),         // 44: ringmod.v1.ScrubResponse
-	(*ScrubFinding)(nil),          // 45: ringmod.v1.ScrubFinding
-	(*AuditRequest)(nil),          // 46: ringmod.v1.AuditRequest
-	(*AuditResponse)(nil),         // 47: ringmod.v1.AuditResponse
-	(*AuditFinding)(nil),          // 48: ringmod.v1.AuditFinding
-	(*HeldRequest)(nil),           // 49: ringmod.v1.HeldRequest
-	(*HeldResponse)(nil),          // 50: ringmod.v1.HeldResponse
-	(*SetSpecRequest)(nil),        // 51: ringmod.v1.SetSpecRequest
-	(*SetSpecResponse)(nil),       // 52: ringmod.v1.SetSpecResponse
-	(*ImportRequest)(nil),         // 53: ringmod.v1.ImportRequest
-	(*ImportResponse)(nil),        // 54: ringmod.v1.ImportResponse
-	(*PublishRequest)(nil),        // 55: ringmod.v1.PublishRequest
-	(*PublishResponse)(nil),       // 56: ringmod.v1.PublishResponse
-	(*PublishedFile)(nil),         // 57: ringmod.v1.PublishedFile
-	(*RefreshRequest)(nil),        // 58: ringmod.v1.RefreshRequest
-	(*RefreshResponse)(nil),       // 59: ringmod.v1.RefreshResponse
-	(*Refreshed)(nil),             // 60: ringmod.v1.Refreshed
-	(*CopyReport)(nil),            // 61: ringmod.v1.CopyReport
-	(*View)(nil),                  // 62: ringmod.v1.View
-	(*Traffic)(nil),               // 63: ringmod.v1.Traffic
-	(*Member)(nil),                // 64: ringmod.v1.Member
-	(*durationpb.Duration)(nil),   // 65: google.protobuf.Duration
-	(*CertificateStatus)(nil),     // 66: ringmod.v1.CertificateStatus
-	(*timestamppb.Timestamp)(nil), // 67: google.protobuf.Timestamp
-	(*GatewayReport)(nil),         // 68: ringmod.v1.GatewayReport
-	(*UpstreamRoute)(nil),         // 69: ringmod.v1.UpstreamRoute
-	(*KeyStatus)(nil),             // 70: ringmod.v1.KeyStatus
-	(*GatewayRun)(nil),            // 71: ringmod.v1.GatewayRun
-	(*Placement)(nil),             // 72: ringmod.v1.Placement
-	(*SettingsSummary)(nil),       // 73: ringmod.v1.SettingsSummary
-	(*LoadFailure)(nil),           // 74: ringmod.v1.LoadFailure
-	(*WorkingSet)(nil),            // 75: ringmod.v1.WorkingSet
-	(*Retained)(nil),              // 76: ringmod.v1.Retained
-	(Role)(0),                     // 77: ringmod.v1.Role
-	(HostState)(0),                // 78: ringmod.v1.HostState
-	(*Capacity)(nil),              // 79: ringmod.v1.Capacity
-	(*Coverage)(nil),              // 80: ringmod.v1.Coverage
-	(*Change)(nil),                // 81: ringmod.v1.Change
-	(*Tombstone)(nil),             // 82: ringmod.v1.Tombstone
-	(MemberState)(0),              // 83: ringmod.v1.MemberState
-	(*Holding)(nil),               // 84: ringmod.v1.Holding
-	(*ErrorDetail)(nil),           // 85: ringmod.v1.ErrorDetail
-	(*ReplicaSetting)(nil),        // 86: ringmod.v1.ReplicaSetting
-	(*RingSpec)(nil),              // 87: ringmod.v1.RingSpec
+	(*RemovedMember)(nil),         // 14: ringmod.v1.RemovedMember
+	(*SourceProblem)(nil),         // 15: ringmod.v1.SourceProblem
+	(*RejectedCredentials)(nil),   // 16: ringmod.v1.RejectedCredentials
+	(*Rejection)(nil),             // 17: ringmod.v1.Rejection
+	(*ArchiveReport)(nil),         // 18: ringmod.v1.ArchiveReport
+	(*ClosedPort)(nil),            // 19: ringmod.v1.ClosedPort
+	(*HostReport)(nil),            // 20: ringmod.v1.HostReport
+	(*HostQueue)(nil),             // 21: ringmod.v1.HostQueue
+	(*ChecksumDatabase)(nil),      // 22: ringmod.v1.ChecksumDatabase
+	(*RegionStatus)(nil),          // 23: ringmod.v1.RegionStatus
+	(*ExplainRequest)(nil),        // 24: ringmod.v1.ExplainRequest
+	(*ExplainResponse)(nil),       // 25: ringmod.v1.ExplainResponse
+	(*HeldModule)(nil),            // 26: ringmod.v1.HeldModule
+	(*HeldVersion)(nil),           // 27: ringmod.v1.HeldVersion
+	(*Advice)(nil),                // 28: ringmod.v1.Advice
+	(*Retraction)(nil),            // 29: ringmod.v1.Retraction
+	(*Explanation)(nil),           // 30: ringmod.v1.Explanation
+	(*Rank)(nil),                  // 31: ringmod.v1.Rank
+	(*DrainRequest)(nil),          // 32: ringmod.v1.DrainRequest
+	(*DrainResponse)(nil),         // 33: ringmod.v1.DrainResponse
+	(*SetStateRequest)(nil),       // 34: ringmod.v1.SetStateRequest
+	(*SetStateResponse)(nil),      // 35: ringmod.v1.SetStateResponse
+	(*ReplicasRequest)(nil),       // 36: ringmod.v1.ReplicasRequest
+	(*ReplicasResponse)(nil),      // 37: ringmod.v1.ReplicasResponse
+	(*NodeReplicas)(nil),          // 38: ringmod.v1.NodeReplicas
+	(*PurgeRequest)(nil),          // 39: ringmod.v1.PurgeRequest
+	(*PurgeResponse)(nil),         // 40: ringmod.v1.PurgeResponse
+	(*PurgesRequest)(nil),         // 41: ringmod.v1.PurgesRequest
+	(*PurgesResponse)(nil),        // 42: ringmod.v1.PurgesResponse
+	(*PurgeRecord)(nil),           // 43: ringmod.v1.PurgeRecord
+	(*ScrubRequest)(nil),          // 44: ringmod.v1.ScrubRequest
+	(*ScrubResponse)(nil),         // 45: ringmod.v1.ScrubResponse
+	(*ScrubFinding)(nil),          // 46: ringmod.v1.ScrubFinding
+	(*AuditRequest)(nil),          // 47: ringmod.v1.AuditRequest
+	(*AuditResponse)(nil),         // 48: ringmod.v1.AuditResponse
+	(*AuditFinding)(nil),          // 49: ringmod.v1.AuditFinding
+	(*HeldRequest)(nil),           // 50: ringmod.v1.HeldRequest
+	(*HeldResponse)(nil),          // 51: ringmod.v1.HeldResponse
+	(*SetSpecRequest)(nil),        // 52: ringmod.v1.SetSpecRequest
+	(*SetSpecResponse)(nil),       // 53: ringmod.v1.SetSpecResponse
+	(*ImportRequest)(nil),         // 54: ringmod.v1.ImportRequest
+	(*ImportResponse)(nil),        // 55: ringmod.v1.ImportResponse
+	(*PublishRequest)(nil),        // 56: ringmod.v1.PublishRequest
+	(*PublishResponse)(nil),       // 57: ringmod.v1.PublishResponse
+	(*PublishedFile)(nil),         // 58: ringmod.v1.PublishedFile
+	(*RefreshRequest)(nil),        // 59: ringmod.v1.RefreshRequest
+	(*RefreshResponse)(nil),       // 60: ringmod.v1.RefreshResponse
+	(*Refreshed)(nil),             // 61: ringmod.v1.Refreshed
+	(*CopyReport)(nil),            // 62: ringmod.v1.CopyReport
+	(*View)(nil),                  // 63: ringmod.v1.View
+	(*Traffic)(nil),               // 64: ringmod.v1.Traffic
+	(*Member)(nil),                // 65: ringmod.v1.Member
+	(*durationpb.Duration)(nil),   // 66: google.protobuf.Duration
+	(*CertificateStatus)(nil),     // 67: ringmod.v1.CertificateStatus
+	(*timestamppb.Timestamp)(nil), // 68: google.protobuf.Timestamp
+	(*GatewayReport)(nil),         // 69: ringmod.v1.GatewayReport
+	(*UpstreamRoute)(nil),         // 70: ringmod.v1.UpstreamRoute
+	(*KeyStatus)(nil),             // 71: ringmod.v1.KeyStatus
+	(*GatewayRun)(nil),            // 72: ringmod.v1.GatewayRun
+	(*Placement)(nil),             // 73: ringmod.v1.Placement
+	(*SettingsSummary)(nil),       // 74: ringmod.v1.SettingsSummary
+	(*LoadFailure)(nil),           // 75: ringmod.v1.LoadFailure
+	(*WorkingSet)(nil),            // 76: ringmod.v1.WorkingSet
+	(*Retained)(nil),              // 77: ringmod.v1.Retained
+	(Role)(0),                     // 78: ringmod.v1.Role
+	(HostState)(0),                // 79: ringmod.v1.HostState
+	(*Capacity)(nil),              // 80: ringmod.v1.Capacity
+	(*Coverage)(nil),              // 81: ringmod.v1.Coverage
+	(*Change)(nil),                // 82: ringmod.v1.Change
+	(*Tombstone)(nil),             // 83: ringmod.v1.Tombstone
+	(MemberState)(0),              // 84: ringmod.v1.MemberState
+	(*Holding)(nil),               // 85: ringmod.v1.Holding
+	(*ErrorDetail)(nil),           // 86: ringmod.v1.ErrorDetail
+	(*ReplicaSetting)(nil),        // 87: ringmod.v1.ReplicaSetting
+	(*RingSpec)(nil),              // 88: ringmod.v1.RingSpec
 }
 var file_ringmod_v1_admin_proto_depIdxs = []int32{
-	62,  // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
+	63,  // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
 	12,  // 1: ringmod.v1.StatusResponse.members:type_name -> ringmod.v1.MemberStatus
-	22,  // 2: ringmod.v1.StatusResponse.regions:type_name -> ringmod.v1.RegionStatus
+	23,  // 2: ringmod.v1.StatusResponse.regions:type_name -> ringmod.v1.RegionStatus
 	10,  // 3: ringmod.v1.StatusResponse.health:type_name -> ringmod.v1.Health
 	7,   // 4: ringmod.v1.StatusResponse.rotations:type_name -> ringmod.v1.Rotation
-	63,  // 5: ringmod.v1.StatusResponse.traffic:type_name -> ringmod.v1.Traffic
+	64,  // 5: ringmod.v1.StatusResponse.traffic:type_name -> ringmod.v1.Traffic
 	8,   // 6: ringmod.v1.Rotation.groups:type_name -> ringmod.v1.RotationGroup
 	9,   // 7: ringmod.v1.RotationGroup.uses:type_name -> ringmod.v1.RotationKey
 	9,   // 8: ringmod.v1.RotationGroup.trusts:type_name -> ringmod.v1.RotationKey
 	0,   // 9: ringmod.v1.Health.verdict:type_name -> ringmod.v1.HealthVerdict
 	11,  // 10: ringmod.v1.Health.reasons:type_name -> ringmod.v1.HealthReason
 	0,   // 11: ringmod.v1.HealthReason.verdict:type_name -> ringmod.v1.HealthVerdict
-	64,  // 12: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
-	65,  // 13: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
-	65,  // 14: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
+	65,  // 12: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
+	66,  // 13: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
+	66,  // 14: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
 	13,  // 15: ringmod.v1.MemberStatus.report:type_name -> ringmod.v1.MemberReport
-	65,  // 16: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
-	65,  // 17: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
-	65,  // 18: ringmod.v1.MemberReport.time_left:type_name -> google.protobuf.Duration
-	19,  // 19: ringmod.v1.MemberReport.hosts:type_name -> ringmod.v1.HostReport
-	21,  // 20: ringmod.v1.MemberReport.checksum_databases:type_name -> ringmod.v1.ChecksumDatabase
-	65,  // 21: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
-	66,  // 22: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	67,  // 23: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
-	18,  // 24: ringmod.v1.MemberReport.closed_ports:type_name -> ringmod.v1.ClosedPort
-	68,  // 25: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
-	17,  // 26: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
-	69,  // 27: ringmod.v1.MemberReport.routes:type_name -> ringmod.v1.UpstreamRoute
-	70,  // 28: ringmod.v1.MemberReport.keys:type_name -> ringmod.v1.KeyStatus
-	71,  // 29: ringmod.v1.MemberReport.gateway_runs:type_name -> ringmod.v1.GatewayRun
-	65,  // 30: ringmod.v1.MemberReport.cluster_uptime:type_name -> google.protobuf.Duration
-	16,  // 31: ringmod.v1.MemberReport.rejections:type_name -> ringmod.v1.Rejection
-	61,  // 32: ringmod.v1.MemberReport.copy_all:type_name -> ringmod.v1.CopyReport
-	15,  // 33: ringmod.v1.MemberReport.rejected_credentials:type_name -> ringmod.v1.RejectedCredentials
-	72,  // 34: ringmod.v1.MemberReport.placements:type_name -> ringmod.v1.Placement
-	14,  // 35: ringmod.v1.MemberReport.source_problems:type_name -> ringmod.v1.SourceProblem
-	73,  // 36: ringmod.v1.MemberReport.settings:type_name -> ringmod.v1.SettingsSummary
-	74,  // 37: ringmod.v1.MemberReport.reload_failures:type_name -> ringmod.v1.LoadFailure
-	75,  // 38: ringmod.v1.MemberReport.working_set:type_name -> ringmod.v1.WorkingSet
-	76,  // 39: ringmod.v1.MemberReport.retained:type_name -> ringmod.v1.Retained
-	1,   // 40: ringmod.v1.SourceProblem.kind:type_name -> ringmod.v1.SourceProblemKind
-	65,  // 41: ringmod.v1.SourceProblem.age:type_name -> google.protobuf.Duration
-	65,  // 42: ringmod.v1.SourceProblem.last_age:type_name -> google.protobuf.Duration
-	65,  // 43: ringmod.v1.RejectedCredentials.age:type_name -> google.protobuf.Duration
-	77,  // 44: ringmod.v1.Rejection.role:type_name -> ringmod.v1.Role
-	65,  // 45: ringmod.v1.Rejection.clock_offset:type_name -> google.protobuf.Duration
-	65,  // 46: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
-	65,  // 47: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
-	65,  // 48: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
-	65,  // 49: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
-	78,  // 50: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
-	65,  // 51: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
-	65,  // 52: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
-	20,  // 53: ringmod.v1.HostReport.queue:type_name -> ringmod.v1.HostQueue
-	65,  // 54: ringmod.v1.HostReport.content_age:type_name -> google.protobuf.Duration
-	65,  // 55: ringmod.v1.HostQueue.longest_wait:type_name -> google.protobuf.Duration
-	65,  // 56: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
-	65,  // 57: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
-	79,  // 58: ringmod.v1.RegionStatus.capacity:type_name -> ringmod.v1.Capacity
-	4,   // 59: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
-	29,  // 60: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
-	48,  // 61: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
-	27,  // 62: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
-	25,  // 63: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
-	80,  // 64: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
-	81,  // 65: ringmod.v1.ExplainResponse.changes:type_name -> ringmod.v1.Change
-	26,  // 66: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
-	65,  // 67: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
-	28,  // 68: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
-	30,  // 69: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
-	82,  // 70: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
-	83,  // 71: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
-	84,  // 72: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
-	85,  // 73: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
-	65,  // 74: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
-	65,  // 75: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
-	83,  // 76: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
-	65,  // 77: ringmod.v1.DrainResponse.time_left:type_name -> google.protobuf.Duration
-	83,  // 78: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
-	64,  // 79: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
-	86,  // 80: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
-	37,  // 81: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
-	4,   // 82: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
-	82,  // 83: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	50,  // 84: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
-	42,  // 85: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
-	80,  // 86: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
-	65,  // 87: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
-	65,  // 88: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
-	45,  // 89: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
-	85,  // 90: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
-	48,  // 91: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
-	85,  // 92: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
-	4,   // 93: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
-	65,  // 94: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
-	65,  // 95: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
-	65,  // 96: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
-	65,  // 97: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
-	26,  // 98: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
-	80,  // 99: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
-	2,   // 100: ringmod.v1.HeldResponse.go_mod:type_name -> ringmod.v1.GoModOutcome
-	87,  // 101: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
-	62,  // 102: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
-	85,  // 103: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
-	4,   // 104: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
-	3,   // 105: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
-	57,  // 106: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
-	57,  // 107: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
-	4,   // 108: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
-	60,  // 109: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
-	85,  // 110: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
-	65,  // 111: ringmod.v1.CopyReport.lag:type_name -> google.protobuf.Duration
-	5,   // 112: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
-	23,  // 113: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
-	31,  // 114: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
-	33,  // 115: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
-	35,  // 116: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
-	38,  // 117: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
-	40,  // 118: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
-	43,  // 119: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
-	46,  // 120: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
-	49,  // 121: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
-	51,  // 122: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
-	53,  // 123: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
-	58,  // 124: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
-	55,  // 125: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
-	6,   // 126: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
-	24,  // 127: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
-	32,  // 128: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
-	34,  // 129: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
-	36,  // 130: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
-	39,  // 131: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
-	41,  // 132: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
-	44,  // 133: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
-	47,  // 134: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
-	50,  // 135: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
-	52,  // 136: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
-	54,  // 137: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
-	59,  // 138: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
-	56,  // 139: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
-	126, // [126:140] is the sub-list for method output_type
-	112, // [112:126] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	66,  // 16: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
+	66,  // 17: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
+	66,  // 18: ringmod.v1.MemberReport.time_left:type_name -> google.protobuf.Duration
+	20,  // 19: ringmod.v1.MemberReport.hosts:type_name -> ringmod.v1.HostReport
+	22,  // 20: ringmod.v1.MemberReport.checksum_databases:type_name -> ringmod.v1.ChecksumDatabase
+	66,  // 21: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
+	67,  // 22: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
+	68,  // 23: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
+	19,  // 24: ringmod.v1.MemberReport.closed_ports:type_name -> ringmod.v1.ClosedPort
+	69,  // 25: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
+	18,  // 26: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
+	70,  // 27: ringmod.v1.MemberReport.routes:type_name -> ringmod.v1.UpstreamRoute
+	71,  // 28: ringmod.v1.MemberReport.keys:type_name -> ringmod.v1.KeyStatus
+	72,  // 29: ringmod.v1.MemberReport.gateway_runs:type_name -> ringmod.v1.GatewayRun
+	66,  // 30: ringmod.v1.MemberReport.cluster_uptime:type_name -> google.protobuf.Duration
+	17,  // 31: ringmod.v1.MemberReport.rejections:type_name -> ringmod.v1.Rejection
+	62,  // 32: ringmod.v1.MemberReport.copy_all:type_name -> ringmod.v1.CopyReport
+	16,  // 33: ringmod.v1.MemberReport.rejected_credentials:type_name -> ringmod.v1.RejectedCredentials
+	73,  // 34: ringmod.v1.MemberReport.placements:type_name -> ringmod.v1.Placement
+	15,  // 35: ringmod.v1.MemberReport.source_problems:type_name -> ringmod.v1.SourceProblem
+	74,  // 36: ringmod.v1.MemberReport.settings:type_name -> ringmod.v1.SettingsSummary
+	75,  // 37: ringmod.v1.MemberReport.reload_failures:type_name -> ringmod.v1.LoadFailure
+	76,  // 38: ringmod.v1.MemberReport.working_set:type_name -> ringmod.v1.WorkingSet
+	77,  // 39: ringmod.v1.MemberReport.retained:type_name -> ringmod.v1.Retained
+	14,  // 40: ringmod.v1.MemberReport.removed_members:type_name -> ringmod.v1.RemovedMember
+	1,   // 41: ringmod.v1.SourceProblem.kind:type_name -> ringmod.v1.SourceProblemKind
+	66,  // 42: ringmod.v1.SourceProblem.age:type_name -> google.protobuf.Duration
+	66,  // 43: ringmod.v1.SourceProblem.last_age:type_name -> google.protobuf.Duration
+	66,  // 44: ringmod.v1.RejectedCredentials.age:type_name -> google.protobuf.Duration
+	78,  // 45: ringmod.v1.Rejection.role:type_name -> ringmod.v1.Role
+	66,  // 46: ringmod.v1.Rejection.clock_offset:type_name -> google.protobuf.Duration
+	66,  // 47: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
+	66,  // 48: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
+	66,  // 49: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
+	66,  // 50: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
+	79,  // 51: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
+	66,  // 52: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
+	66,  // 53: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
+	21,  // 54: ringmod.v1.HostReport.queue:type_name -> ringmod.v1.HostQueue
+	66,  // 55: ringmod.v1.HostReport.content_age:type_name -> google.protobuf.Duration
+	66,  // 56: ringmod.v1.HostQueue.longest_wait:type_name -> google.protobuf.Duration
+	66,  // 57: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
+	66,  // 58: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
+	80,  // 59: ringmod.v1.RegionStatus.capacity:type_name -> ringmod.v1.Capacity
+	4,   // 60: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
+	30,  // 61: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
+	49,  // 62: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
+	28,  // 63: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
+	26,  // 64: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
+	81,  // 65: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
+	82,  // 66: ringmod.v1.ExplainResponse.changes:type_name -> ringmod.v1.Change
+	27,  // 67: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
+	66,  // 68: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
+	29,  // 69: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
+	31,  // 70: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
+	83,  // 71: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
+	84,  // 72: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
+	85,  // 73: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
+	86,  // 74: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
+	66,  // 75: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
+	66,  // 76: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
+	84,  // 77: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
+	66,  // 78: ringmod.v1.DrainResponse.time_left:type_name -> google.protobuf.Duration
+	84,  // 79: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
+	65,  // 80: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
+	87,  // 81: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
+	38,  // 82: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
+	4,   // 83: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
+	83,  // 84: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	51,  // 85: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
+	43,  // 86: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
+	81,  // 87: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
+	66,  // 88: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
+	66,  // 89: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
+	46,  // 90: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
+	86,  // 91: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
+	49,  // 92: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
+	86,  // 93: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
+	4,   // 94: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
+	66,  // 95: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
+	66,  // 96: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
+	66,  // 97: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
+	66,  // 98: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
+	27,  // 99: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
+	81,  // 100: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
+	2,   // 101: ringmod.v1.HeldResponse.go_mod:type_name -> ringmod.v1.GoModOutcome
+	88,  // 102: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
+	63,  // 103: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
+	86,  // 104: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
+	4,   // 105: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
+	3,   // 106: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
+	58,  // 107: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
+	58,  // 108: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
+	4,   // 109: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
+	61,  // 110: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
+	86,  // 111: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
+	66,  // 112: ringmod.v1.CopyReport.lag:type_name -> google.protobuf.Duration
+	5,   // 113: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
+	24,  // 114: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
+	32,  // 115: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
+	34,  // 116: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
+	36,  // 117: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
+	39,  // 118: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
+	41,  // 119: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
+	44,  // 120: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
+	47,  // 121: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
+	50,  // 122: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
+	52,  // 123: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
+	54,  // 124: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
+	59,  // 125: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
+	56,  // 126: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
+	6,   // 127: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
+	25,  // 128: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
+	33,  // 129: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
+	35,  // 130: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
+	37,  // 131: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
+	40,  // 132: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
+	42,  // 133: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
+	45,  // 134: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
+	48,  // 135: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
+	51,  // 136: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
+	53,  // 137: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
+	55,  // 138: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
+	60,  // 139: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
+	57,  // 140: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
+	127, // [127:141] is the sub-list for method output_type
+	113, // [113:127] is the sub-list for method input_type
+	113, // [113:113] is the sub-list for extension type_name
+	113, // [113:113] is the sub-list for extension extendee
+	0,   // [0:113] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_admin_proto_init() }
@@ -6548,31 +6639,31 @@ func file_ringmod_v1_admin_proto_init() {
 	file_ringmod_v1_placement_proto_init()
 	file_ringmod_v1_settings_proto_init()
 	file_ringmod_v1_admin_proto_msgTypes[9].OneofWrappers = []any{}
-	file_ringmod_v1_admin_proto_msgTypes[19].OneofWrappers = []any{
+	file_ringmod_v1_admin_proto_msgTypes[20].OneofWrappers = []any{
 		(*ExplainRequest_Module)(nil),
 		(*ExplainRequest_Target)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[22].OneofWrappers = []any{}
-	file_ringmod_v1_admin_proto_msgTypes[26].OneofWrappers = []any{}
-	file_ringmod_v1_admin_proto_msgTypes[31].OneofWrappers = []any{}
-	file_ringmod_v1_admin_proto_msgTypes[34].OneofWrappers = []any{
+	file_ringmod_v1_admin_proto_msgTypes[23].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[27].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[32].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[35].OneofWrappers = []any{
 		(*PurgeRequest_Module)(nil),
 		(*PurgeRequest_Target)(nil),
 		(*PurgeRequest_Prefix)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[54].OneofWrappers = []any{
+	file_ringmod_v1_admin_proto_msgTypes[55].OneofWrappers = []any{
 		(*RefreshRequest_Module)(nil),
 		(*RefreshRequest_Target)(nil),
 		(*RefreshRequest_Prefix)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[56].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[57].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_admin_proto_rawDesc), len(file_ringmod_v1_admin_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   58,
+			NumMessages:   59,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

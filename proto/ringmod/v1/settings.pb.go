@@ -37,7 +37,7 @@ const (
 	SettingsResult_SETTINGS_RESULT_OWN_FILE SettingsResult = 3
 	// Likewise, but --own-settings marks that as intended.
 	SettingsResult_SETTINGS_RESULT_INTENDED SettingsResult = 4
-	// It also has a revision that was applied concurrently.
+	// It has a concurrent change of the same part, or a later one that undoes this change.
 	SettingsResult_SETTINGS_RESULT_CONFLICT SettingsResult = 5
 	// It cannot use or save the revision.
 	SettingsResult_SETTINGS_RESULT_FAILED SettingsResult = 6
@@ -114,7 +114,9 @@ type SettingsRevision struct {
 	// The URLs at which people reach the gateways.
 	Urls []string `protobuf:"bytes,9,rep,name=urls,proto3" json:"urls,omitempty"`
 	// Whether this copy came from a backup.
-	Restored      bool `protobuf:"varint,10,opt,name=restored,proto3" json:"restored,omitempty"`
+	Restored bool `protobuf:"varint,10,opt,name=restored,proto3" json:"restored,omitempty"`
+	// Where its parts come from. Unset by older releases, whose revisions count as changing all parts.
+	Origins       *SettingsOrigins `protobuf:"bytes,11,opt,name=origins,proto3" json:"origins,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -219,6 +221,78 @@ func (x *SettingsRevision) GetRestored() bool {
 	return false
 }
 
+func (x *SettingsRevision) GetOrigins() *SettingsOrigins {
+	if x != nil {
+		return x.Origins
+	}
+	return nil
+}
+
+// SettingsOrigins has, for each part of a revision, the ID of the revision that last changed
+// it. An ID is 0 if the part has never been set.
+type SettingsOrigins struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The token file.
+	Tokens uint64 `protobuf:"fixed64,1,opt,name=tokens,proto3" json:"tokens,omitempty"`
+	// The rules file.
+	Rules uint64 `protobuf:"fixed64,2,opt,name=rules,proto3" json:"rules,omitempty"`
+	// The gateways' URLs.
+	Urls          uint64 `protobuf:"fixed64,3,opt,name=urls,proto3" json:"urls,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SettingsOrigins) Reset() {
+	*x = SettingsOrigins{}
+	mi := &file_ringmod_v1_settings_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SettingsOrigins) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SettingsOrigins) ProtoMessage() {}
+
+func (x *SettingsOrigins) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_settings_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SettingsOrigins.ProtoReflect.Descriptor instead.
+func (*SettingsOrigins) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *SettingsOrigins) GetTokens() uint64 {
+	if x != nil {
+		return x.Tokens
+	}
+	return 0
+}
+
+func (x *SettingsOrigins) GetRules() uint64 {
+	if x != nil {
+		return x.Rules
+	}
+	return 0
+}
+
+func (x *SettingsOrigins) GetUrls() uint64 {
+	if x != nil {
+		return x.Urls
+	}
+	return 0
+}
+
 // SigningKey signs and verifies sign-in tokens.
 type SigningKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -236,7 +310,7 @@ type SigningKey struct {
 
 func (x *SigningKey) Reset() {
 	*x = SigningKey{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[1]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -248,7 +322,7 @@ func (x *SigningKey) String() string {
 func (*SigningKey) ProtoMessage() {}
 
 func (x *SigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[1]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -261,7 +335,7 @@ func (x *SigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SigningKey.ProtoReflect.Descriptor instead.
 func (*SigningKey) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{1}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *SigningKey) GetId() uint64 {
@@ -309,7 +383,7 @@ type SettingsUpdate struct {
 
 func (x *SettingsUpdate) Reset() {
 	*x = SettingsUpdate{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[2]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -321,7 +395,7 @@ func (x *SettingsUpdate) String() string {
 func (*SettingsUpdate) ProtoMessage() {}
 
 func (x *SettingsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[2]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -334,7 +408,7 @@ func (x *SettingsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsUpdate.ProtoReflect.Descriptor instead.
 func (*SettingsUpdate) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{2}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SettingsUpdate) GetRevisions() []*SettingsRevision {
@@ -368,7 +442,7 @@ func (x *SettingsUpdate) GetIssueTokens() bool {
 // SettingsSummary identifies the settings that a member has. It has no secrets.
 type SettingsSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The revisions that no other replaces, newest first. Several are a conflict.
+	// The revisions that no other replaces, newest first. Several are a conflict, unless merged is set.
 	Current []uint64 `protobuf:"fixed64,1,rep,packed,name=current,proto3" json:"current,omitempty"`
 	// The highest number among them.
 	Number uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
@@ -378,23 +452,36 @@ type SettingsSummary struct {
 	Unknown bool `protobuf:"varint,4,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	// Whether a current revision came from a backup.
 	Restored bool `protobuf:"varint,5,opt,name=restored,proto3" json:"restored,omitempty"`
-	// Whether the member's gateway has --auth-file.
+	// Whether the member's gateway has a local --auth-file.
 	OwnTokens bool `protobuf:"varint,6,opt,name=own_tokens,json=ownTokens,proto3" json:"own_tokens,omitempty"`
-	// Whether it has --rules.
+	// Whether it has a local --rules file.
 	OwnRules bool `protobuf:"varint,7,opt,name=own_rules,json=ownRules,proto3" json:"own_rules,omitempty"`
 	// Whether it has --own-settings, which marks differences as intended.
 	Intended bool `protobuf:"varint,8,opt,name=intended,proto3" json:"intended,omitempty"`
 	// The time since the member started or its current revisions changed.
 	UnchangedFor *durationpb.Duration `protobuf:"bytes,9,opt,name=unchanged_for,json=unchangedFor,proto3" json:"unchanged_for,omitempty"`
 	// Why the member cannot use or save the settings. Empty if it can.
-	Error         string `protobuf:"bytes,10,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,10,opt,name=error,proto3" json:"error,omitempty"`
+	// Whether the member's gateway has --auth-file cluster.
+	RequiresTokens bool `protobuf:"varint,11,opt,name=requires_tokens,json=requiresTokens,proto3" json:"requires_tokens,omitempty"`
+	// Whether it has --rules cluster.
+	RequiresRules bool `protobuf:"varint,12,opt,name=requires_rules,json=requiresRules,proto3" json:"requires_rules,omitempty"`
+	// Whether the current revisions have a token file. Unset by older releases.
+	HasTokens bool `protobuf:"varint,13,opt,name=has_tokens,json=hasTokens,proto3" json:"has_tokens,omitempty"`
+	// Whether they have a rules file. Unset by older releases.
+	HasRules bool `protobuf:"varint,14,opt,name=has_rules,json=hasRules,proto3" json:"has_rules,omitempty"`
+	// Whether the member's gateway stops serving private modules under these tokens 30 seconds
+	// after a node last confirmed them. Unset by edges and older releases.
+	Expires bool `protobuf:"varint,15,opt,name=expires,proto3" json:"expires,omitempty"`
+	// Whether there are several current revisions, of which no two change the same part.
+	Merged        bool `protobuf:"varint,16,opt,name=merged,proto3" json:"merged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SettingsSummary) Reset() {
 	*x = SettingsSummary{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[3]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -406,7 +493,7 @@ func (x *SettingsSummary) String() string {
 func (*SettingsSummary) ProtoMessage() {}
 
 func (x *SettingsSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[3]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -419,7 +506,7 @@ func (x *SettingsSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsSummary.ProtoReflect.Descriptor instead.
 func (*SettingsSummary) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{3}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SettingsSummary) GetCurrent() []uint64 {
@@ -492,6 +579,48 @@ func (x *SettingsSummary) GetError() string {
 	return ""
 }
 
+func (x *SettingsSummary) GetRequiresTokens() bool {
+	if x != nil {
+		return x.RequiresTokens
+	}
+	return false
+}
+
+func (x *SettingsSummary) GetRequiresRules() bool {
+	if x != nil {
+		return x.RequiresRules
+	}
+	return false
+}
+
+func (x *SettingsSummary) GetHasTokens() bool {
+	if x != nil {
+		return x.HasTokens
+	}
+	return false
+}
+
+func (x *SettingsSummary) GetHasRules() bool {
+	if x != nil {
+		return x.HasRules
+	}
+	return false
+}
+
+func (x *SettingsSummary) GetExpires() bool {
+	if x != nil {
+		return x.Expires
+	}
+	return false
+}
+
+func (x *SettingsSummary) GetMerged() bool {
+	if x != nil {
+		return x.Merged
+	}
+	return false
+}
+
 // ApplySettingsRequest is the request of SettingsService.ApplySettings.
 type ApplySettingsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -507,13 +636,16 @@ type ApplySettingsRequest struct {
 	DryRun bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// If true, also invalidate all sign-in tokens.
 	NewSigningKey bool `protobuf:"varint,6,opt,name=new_signing_key,json=newSigningKey,proto3" json:"new_signing_key,omitempty"`
+	// If set, fail if a part that the request changes differs from what it was in the revision
+	// with this number. 0 stands for a cluster without settings. Older releases ignore it.
+	IfRevision    *uint64 `protobuf:"varint,7,opt,name=if_revision,json=ifRevision,proto3,oneof" json:"if_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ApplySettingsRequest) Reset() {
 	*x = ApplySettingsRequest{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[4]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -525,7 +657,7 @@ func (x *ApplySettingsRequest) String() string {
 func (*ApplySettingsRequest) ProtoMessage() {}
 
 func (x *ApplySettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[4]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -538,7 +670,7 @@ func (x *ApplySettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplySettingsRequest.ProtoReflect.Descriptor instead.
 func (*ApplySettingsRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{4}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ApplySettingsRequest) GetTokens() string {
@@ -583,6 +715,13 @@ func (x *ApplySettingsRequest) GetNewSigningKey() bool {
 	return false
 }
 
+func (x *ApplySettingsRequest) GetIfRevision() uint64 {
+	if x != nil && x.IfRevision != nil {
+		return *x.IfRevision
+	}
+	return 0
+}
+
 // ApplySettingsResponse is the response of SettingsService.ApplySettings.
 type ApplySettingsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -596,13 +735,21 @@ type ApplySettingsResponse struct {
 	Members []*SettingsMember `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
 	// The gateways without a disk cache that have stopped, and may have saved earlier settings.
 	StoppedGateways []string `protobuf:"bytes,5,rep,name=stopped_gateways,json=stoppedGateways,proto3" json:"stopped_gateways,omitempty"`
+	// The gateways that have crashed or are cut off, and whose settings have expired.
+	SilentGateways []string `protobuf:"bytes,6,rep,name=silent_gateways,json=silentGateways,proto3" json:"silent_gateways,omitempty"`
+	// Likely mistakes, as sentences.
+	Warnings []string `protobuf:"bytes,7,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// Risks of the gateways' configuration, as sentences.
+	Notes []string `protobuf:"bytes,8,rep,name=notes,proto3" json:"notes,omitempty"`
+	// Whether the node has checked the request's if_revision.
+	CheckedRevision bool `protobuf:"varint,9,opt,name=checked_revision,json=checkedRevision,proto3" json:"checked_revision,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ApplySettingsResponse) Reset() {
 	*x = ApplySettingsResponse{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[5]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -614,7 +761,7 @@ func (x *ApplySettingsResponse) String() string {
 func (*ApplySettingsResponse) ProtoMessage() {}
 
 func (x *ApplySettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[5]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -627,7 +774,7 @@ func (x *ApplySettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplySettingsResponse.ProtoReflect.Descriptor instead.
 func (*ApplySettingsResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{5}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ApplySettingsResponse) GetNumber() uint64 {
@@ -665,6 +812,34 @@ func (x *ApplySettingsResponse) GetStoppedGateways() []string {
 	return nil
 }
 
+func (x *ApplySettingsResponse) GetSilentGateways() []string {
+	if x != nil {
+		return x.SilentGateways
+	}
+	return nil
+}
+
+func (x *ApplySettingsResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *ApplySettingsResponse) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+func (x *ApplySettingsResponse) GetCheckedRevision() bool {
+	if x != nil {
+		return x.CheckedRevision
+	}
+	return false
+}
+
 // SettingsMember is a member's result of a change.
 type SettingsMember struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -674,7 +849,7 @@ type SettingsMember struct {
 	Gateway bool `protobuf:"varint,2,opt,name=gateway,proto3" json:"gateway,omitempty"`
 	// Its result.
 	Result SettingsResult `protobuf:"varint,3,opt,name=result,proto3,enum=ringmod.v1.SettingsResult" json:"result,omitempty"`
-	// The cause of SETTINGS_RESULT_FAILED.
+	// The cause of SETTINGS_RESULT_FAILED. For SETTINGS_RESULT_UNSPECIFIED, the cause and fix, if known.
 	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -682,7 +857,7 @@ type SettingsMember struct {
 
 func (x *SettingsMember) Reset() {
 	*x = SettingsMember{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[6]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -694,7 +869,7 @@ func (x *SettingsMember) String() string {
 func (*SettingsMember) ProtoMessage() {}
 
 func (x *SettingsMember) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[6]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -707,7 +882,7 @@ func (x *SettingsMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsMember.ProtoReflect.Descriptor instead.
 func (*SettingsMember) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{6}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SettingsMember) GetId() string {
@@ -741,7 +916,7 @@ func (x *SettingsMember) GetError() string {
 // GetSettingsRequest is the request of SettingsService.GetSettings.
 type GetSettingsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The revision whose content to return, or 0 for the newest.
+	// The revision whose content to return, or 0 for the newest, with any concurrent changes that were merged.
 	Number        uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -749,7 +924,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[7]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -761,7 +936,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[7]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -774,7 +949,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{7}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetSettingsRequest) GetNumber() uint64 {
@@ -794,14 +969,16 @@ type GetSettingsResponse struct {
 	// The IDs of those in force.
 	Current []uint64 `protobuf:"fixed64,3,rep,packed,name=current,proto3" json:"current,omitempty"`
 	// The nodes that did not respond, and may have later revisions.
-	Unreachable   []string `protobuf:"bytes,4,rep,name=unreachable,proto3" json:"unreachable,omitempty"`
+	Unreachable []string `protobuf:"bytes,4,rep,name=unreachable,proto3" json:"unreachable,omitempty"`
+	// Whether several are in force without a conflict.
+	Merged        bool `protobuf:"varint,5,opt,name=merged,proto3" json:"merged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[8]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -813,7 +990,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[8]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -826,7 +1003,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{8}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetSettingsResponse) GetRevision() *SettingsRevision {
@@ -857,6 +1034,13 @@ func (x *GetSettingsResponse) GetUnreachable() []string {
 	return nil
 }
 
+func (x *GetSettingsResponse) GetMerged() bool {
+	if x != nil {
+		return x.Merged
+	}
+	return false
+}
+
 // SyncSettingsRequest is the request of SettingsService.SyncSettings.
 type SyncSettingsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -872,7 +1056,7 @@ type SyncSettingsRequest struct {
 
 func (x *SyncSettingsRequest) Reset() {
 	*x = SyncSettingsRequest{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[9]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -884,7 +1068,7 @@ func (x *SyncSettingsRequest) String() string {
 func (*SyncSettingsRequest) ProtoMessage() {}
 
 func (x *SyncSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[9]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -897,7 +1081,7 @@ func (x *SyncSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSettingsRequest.ProtoReflect.Descriptor instead.
 func (*SyncSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{9}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SyncSettingsRequest) GetHave() []uint64 {
@@ -938,7 +1122,7 @@ type SyncSettingsResponse struct {
 
 func (x *SyncSettingsResponse) Reset() {
 	*x = SyncSettingsResponse{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[10]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -950,7 +1134,7 @@ func (x *SyncSettingsResponse) String() string {
 func (*SyncSettingsResponse) ProtoMessage() {}
 
 func (x *SyncSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[10]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -963,7 +1147,7 @@ func (x *SyncSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSettingsResponse.ProtoReflect.Descriptor instead.
 func (*SyncSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{10}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SyncSettingsResponse) GetHave() []uint64 {
@@ -1011,7 +1195,7 @@ type TokensStatus struct {
 
 func (x *TokensStatus) Reset() {
 	*x = TokensStatus{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[11]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1023,7 +1207,7 @@ func (x *TokensStatus) String() string {
 func (*TokensStatus) ProtoMessage() {}
 
 func (x *TokensStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[11]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1036,7 +1220,7 @@ func (x *TokensStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokensStatus.ProtoReflect.Descriptor instead.
 func (*TokensStatus) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{11}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TokensStatus) GetDigest() string {
@@ -1080,7 +1264,7 @@ type LoadFailure struct {
 
 func (x *LoadFailure) Reset() {
 	*x = LoadFailure{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[12]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1092,7 +1276,7 @@ func (x *LoadFailure) String() string {
 func (*LoadFailure) ProtoMessage() {}
 
 func (x *LoadFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[12]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1105,7 +1289,7 @@ func (x *LoadFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadFailure.ProtoReflect.Descriptor instead.
 func (*LoadFailure) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{12}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LoadFailure) GetName() string {
@@ -1127,7 +1311,7 @@ var File_ringmod_v1_settings_proto protoreflect.FileDescriptor
 const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\n" +
 	"\x19ringmod/v1/settings.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17ringmod/v1/change.proto\"\x98\x02\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17ringmod/v1/change.proto\"\xcf\x02\n" +
 	"\x10SettingsRevision\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x1a\n" +
@@ -1139,7 +1323,12 @@ const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\x05rules\x18\b \x01(\tR\x05rules\x12\x12\n" +
 	"\x04urls\x18\t \x03(\tR\x04urls\x12\x1a\n" +
 	"\brestored\x18\n" +
-	" \x01(\bR\brestored\"\x98\x01\n" +
+	" \x01(\bR\brestored\x125\n" +
+	"\aorigins\x18\v \x01(\v2\x1b.ringmod.v1.SettingsOriginsR\aorigins\"S\n" +
+	"\x0fSettingsOrigins\x12\x16\n" +
+	"\x06tokens\x18\x01 \x01(\x06R\x06tokens\x12\x14\n" +
+	"\x05rules\x18\x02 \x01(\x06R\x05rules\x12\x12\n" +
+	"\x04urls\x18\x03 \x01(\x06R\x04urls\"\x98\x01\n" +
 	"\n" +
 	"SigningKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1b\n" +
@@ -1150,7 +1339,7 @@ const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\trevisions\x18\x01 \x03(\v2\x1c.ringmod.v1.SettingsRevisionR\trevisions\x12*\n" +
 	"\x04keys\x18\x02 \x03(\v2\x16.ringmod.v1.SigningKeyR\x04keys\x12\x1a\n" +
 	"\bcomplete\x18\x03 \x01(\bR\bcomplete\x12!\n" +
-	"\fissue_tokens\x18\x04 \x01(\bR\vissueTokens\"\xbb\x02\n" +
+	"\fissue_tokens\x18\x04 \x01(\bR\vissueTokens\"\xf9\x03\n" +
 	"\x0fSettingsSummary\x12\x18\n" +
 	"\acurrent\x18\x01 \x03(\x06R\acurrent\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x12\n" +
@@ -1163,35 +1352,50 @@ const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\bintended\x18\b \x01(\bR\bintended\x12>\n" +
 	"\runchanged_for\x18\t \x01(\v2\x19.google.protobuf.DurationR\funchangedFor\x12\x14\n" +
 	"\x05error\x18\n" +
-	" \x01(\tR\x05error\"\xde\x01\n" +
+	" \x01(\tR\x05error\x12'\n" +
+	"\x0frequires_tokens\x18\v \x01(\bR\x0erequiresTokens\x12%\n" +
+	"\x0erequires_rules\x18\f \x01(\bR\rrequiresRules\x12\x1d\n" +
+	"\n" +
+	"has_tokens\x18\r \x01(\bR\thasTokens\x12\x1b\n" +
+	"\thas_rules\x18\x0e \x01(\bR\bhasRules\x12\x18\n" +
+	"\aexpires\x18\x0f \x01(\bR\aexpires\x12\x16\n" +
+	"\x06merged\x18\x10 \x01(\bR\x06merged\"\x94\x02\n" +
 	"\x14ApplySettingsRequest\x12\x1b\n" +
 	"\x06tokens\x18\x01 \x01(\tH\x00R\x06tokens\x88\x01\x01\x12\x19\n" +
 	"\x05rules\x18\x02 \x01(\tH\x01R\x05rules\x88\x01\x01\x12\x17\n" +
 	"\x04urls\x18\x03 \x01(\tH\x02R\x04urls\x88\x01\x01\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x17\n" +
 	"\adry_run\x18\x05 \x01(\bR\x06dryRun\x12&\n" +
-	"\x0fnew_signing_key\x18\x06 \x01(\bR\rnewSigningKeyB\t\n" +
+	"\x0fnew_signing_key\x18\x06 \x01(\bR\rnewSigningKey\x12$\n" +
+	"\vif_revision\x18\a \x01(\x04H\x03R\n" +
+	"ifRevision\x88\x01\x01B\t\n" +
 	"\a_tokensB\b\n" +
 	"\x06_rulesB\a\n" +
-	"\x05_urls\"\xc4\x01\n" +
+	"\x05_urlsB\x0e\n" +
+	"\f_if_revision\"\xca\x02\n" +
 	"\x15ApplySettingsResponse\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12\x18\n" +
 	"\achanges\x18\x03 \x03(\tR\achanges\x124\n" +
 	"\amembers\x18\x04 \x03(\v2\x1a.ringmod.v1.SettingsMemberR\amembers\x12)\n" +
-	"\x10stopped_gateways\x18\x05 \x03(\tR\x0fstoppedGateways\"\x84\x01\n" +
+	"\x10stopped_gateways\x18\x05 \x03(\tR\x0fstoppedGateways\x12'\n" +
+	"\x0fsilent_gateways\x18\x06 \x03(\tR\x0esilentGateways\x12\x1a\n" +
+	"\bwarnings\x18\a \x03(\tR\bwarnings\x12\x14\n" +
+	"\x05notes\x18\b \x03(\tR\x05notes\x12)\n" +
+	"\x10checked_revision\x18\t \x01(\bR\x0fcheckedRevision\"\x84\x01\n" +
 	"\x0eSettingsMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\agateway\x18\x02 \x01(\bR\agateway\x122\n" +
 	"\x06result\x18\x03 \x01(\x0e2\x1a.ringmod.v1.SettingsResultR\x06result\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\",\n" +
 	"\x12GetSettingsRequest\x12\x16\n" +
-	"\x06number\x18\x01 \x01(\x04R\x06number\"\xc3\x01\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\"\xdb\x01\n" +
 	"\x13GetSettingsResponse\x128\n" +
 	"\brevision\x18\x01 \x01(\v2\x1c.ringmod.v1.SettingsRevisionR\brevision\x126\n" +
 	"\ahistory\x18\x02 \x03(\v2\x1c.ringmod.v1.SettingsRevisionR\ahistory\x12\x18\n" +
 	"\acurrent\x18\x03 \x03(\x06R\acurrent\x12 \n" +
-	"\vunreachable\x18\x04 \x03(\tR\vunreachable\"\x8f\x01\n" +
+	"\vunreachable\x18\x04 \x03(\tR\vunreachable\x12\x16\n" +
+	"\x06merged\x18\x05 \x01(\bR\x06merged\"\x8f\x01\n" +
 	"\x13SyncSettingsRequest\x12\x12\n" +
 	"\x04have\x18\x01 \x03(\x06R\x04have\x122\n" +
 	"\x06update\x18\x02 \x01(\v2\x1a.ringmod.v1.SettingsUpdateR\x06update\x120\n" +
@@ -1235,54 +1439,56 @@ func file_ringmod_v1_settings_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_settings_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_ringmod_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_ringmod_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_ringmod_v1_settings_proto_goTypes = []any{
 	(SettingsResult)(0),           // 0: ringmod.v1.SettingsResult
 	(*SettingsRevision)(nil),      // 1: ringmod.v1.SettingsRevision
-	(*SigningKey)(nil),            // 2: ringmod.v1.SigningKey
-	(*SettingsUpdate)(nil),        // 3: ringmod.v1.SettingsUpdate
-	(*SettingsSummary)(nil),       // 4: ringmod.v1.SettingsSummary
-	(*ApplySettingsRequest)(nil),  // 5: ringmod.v1.ApplySettingsRequest
-	(*ApplySettingsResponse)(nil), // 6: ringmod.v1.ApplySettingsResponse
-	(*SettingsMember)(nil),        // 7: ringmod.v1.SettingsMember
-	(*GetSettingsRequest)(nil),    // 8: ringmod.v1.GetSettingsRequest
-	(*GetSettingsResponse)(nil),   // 9: ringmod.v1.GetSettingsResponse
-	(*SyncSettingsRequest)(nil),   // 10: ringmod.v1.SyncSettingsRequest
-	(*SyncSettingsResponse)(nil),  // 11: ringmod.v1.SyncSettingsResponse
-	(*TokensStatus)(nil),          // 12: ringmod.v1.TokensStatus
-	(*LoadFailure)(nil),           // 13: ringmod.v1.LoadFailure
-	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
-	(*ChangeSync)(nil),            // 16: ringmod.v1.ChangeSync
+	(*SettingsOrigins)(nil),       // 2: ringmod.v1.SettingsOrigins
+	(*SigningKey)(nil),            // 3: ringmod.v1.SigningKey
+	(*SettingsUpdate)(nil),        // 4: ringmod.v1.SettingsUpdate
+	(*SettingsSummary)(nil),       // 5: ringmod.v1.SettingsSummary
+	(*ApplySettingsRequest)(nil),  // 6: ringmod.v1.ApplySettingsRequest
+	(*ApplySettingsResponse)(nil), // 7: ringmod.v1.ApplySettingsResponse
+	(*SettingsMember)(nil),        // 8: ringmod.v1.SettingsMember
+	(*GetSettingsRequest)(nil),    // 9: ringmod.v1.GetSettingsRequest
+	(*GetSettingsResponse)(nil),   // 10: ringmod.v1.GetSettingsResponse
+	(*SyncSettingsRequest)(nil),   // 11: ringmod.v1.SyncSettingsRequest
+	(*SyncSettingsResponse)(nil),  // 12: ringmod.v1.SyncSettingsResponse
+	(*TokensStatus)(nil),          // 13: ringmod.v1.TokensStatus
+	(*LoadFailure)(nil),           // 14: ringmod.v1.LoadFailure
+	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
+	(*ChangeSync)(nil),            // 17: ringmod.v1.ChangeSync
 }
 var file_ringmod_v1_settings_proto_depIdxs = []int32{
-	14, // 0: ringmod.v1.SettingsRevision.time:type_name -> google.protobuf.Timestamp
-	14, // 1: ringmod.v1.SigningKey.created:type_name -> google.protobuf.Timestamp
-	1,  // 2: ringmod.v1.SettingsUpdate.revisions:type_name -> ringmod.v1.SettingsRevision
-	2,  // 3: ringmod.v1.SettingsUpdate.keys:type_name -> ringmod.v1.SigningKey
-	15, // 4: ringmod.v1.SettingsSummary.unchanged_for:type_name -> google.protobuf.Duration
-	7,  // 5: ringmod.v1.ApplySettingsResponse.members:type_name -> ringmod.v1.SettingsMember
-	0,  // 6: ringmod.v1.SettingsMember.result:type_name -> ringmod.v1.SettingsResult
-	1,  // 7: ringmod.v1.GetSettingsResponse.revision:type_name -> ringmod.v1.SettingsRevision
-	1,  // 8: ringmod.v1.GetSettingsResponse.history:type_name -> ringmod.v1.SettingsRevision
-	3,  // 9: ringmod.v1.SyncSettingsRequest.update:type_name -> ringmod.v1.SettingsUpdate
-	16, // 10: ringmod.v1.SyncSettingsRequest.changes:type_name -> ringmod.v1.ChangeSync
-	3,  // 11: ringmod.v1.SyncSettingsResponse.update:type_name -> ringmod.v1.SettingsUpdate
-	4,  // 12: ringmod.v1.SyncSettingsResponse.summary:type_name -> ringmod.v1.SettingsSummary
-	16, // 13: ringmod.v1.SyncSettingsResponse.changes:type_name -> ringmod.v1.ChangeSync
-	15, // 14: ringmod.v1.TokensStatus.unchanged_for:type_name -> google.protobuf.Duration
-	13, // 15: ringmod.v1.TokensStatus.issuers:type_name -> ringmod.v1.LoadFailure
-	5,  // 16: ringmod.v1.SettingsService.ApplySettings:input_type -> ringmod.v1.ApplySettingsRequest
-	8,  // 17: ringmod.v1.SettingsService.GetSettings:input_type -> ringmod.v1.GetSettingsRequest
-	10, // 18: ringmod.v1.SettingsService.SyncSettings:input_type -> ringmod.v1.SyncSettingsRequest
-	6,  // 19: ringmod.v1.SettingsService.ApplySettings:output_type -> ringmod.v1.ApplySettingsResponse
-	9,  // 20: ringmod.v1.SettingsService.GetSettings:output_type -> ringmod.v1.GetSettingsResponse
-	11, // 21: ringmod.v1.SettingsService.SyncSettings:output_type -> ringmod.v1.SyncSettingsResponse
-	19, // [19:22] is the sub-list for method output_type
-	16, // [16:19] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	15, // 0: ringmod.v1.SettingsRevision.time:type_name -> google.protobuf.Timestamp
+	2,  // 1: ringmod.v1.SettingsRevision.origins:type_name -> ringmod.v1.SettingsOrigins
+	15, // 2: ringmod.v1.SigningKey.created:type_name -> google.protobuf.Timestamp
+	1,  // 3: ringmod.v1.SettingsUpdate.revisions:type_name -> ringmod.v1.SettingsRevision
+	3,  // 4: ringmod.v1.SettingsUpdate.keys:type_name -> ringmod.v1.SigningKey
+	16, // 5: ringmod.v1.SettingsSummary.unchanged_for:type_name -> google.protobuf.Duration
+	8,  // 6: ringmod.v1.ApplySettingsResponse.members:type_name -> ringmod.v1.SettingsMember
+	0,  // 7: ringmod.v1.SettingsMember.result:type_name -> ringmod.v1.SettingsResult
+	1,  // 8: ringmod.v1.GetSettingsResponse.revision:type_name -> ringmod.v1.SettingsRevision
+	1,  // 9: ringmod.v1.GetSettingsResponse.history:type_name -> ringmod.v1.SettingsRevision
+	4,  // 10: ringmod.v1.SyncSettingsRequest.update:type_name -> ringmod.v1.SettingsUpdate
+	17, // 11: ringmod.v1.SyncSettingsRequest.changes:type_name -> ringmod.v1.ChangeSync
+	4,  // 12: ringmod.v1.SyncSettingsResponse.update:type_name -> ringmod.v1.SettingsUpdate
+	5,  // 13: ringmod.v1.SyncSettingsResponse.summary:type_name -> ringmod.v1.SettingsSummary
+	17, // 14: ringmod.v1.SyncSettingsResponse.changes:type_name -> ringmod.v1.ChangeSync
+	16, // 15: ringmod.v1.TokensStatus.unchanged_for:type_name -> google.protobuf.Duration
+	14, // 16: ringmod.v1.TokensStatus.issuers:type_name -> ringmod.v1.LoadFailure
+	6,  // 17: ringmod.v1.SettingsService.ApplySettings:input_type -> ringmod.v1.ApplySettingsRequest
+	9,  // 18: ringmod.v1.SettingsService.GetSettings:input_type -> ringmod.v1.GetSettingsRequest
+	11, // 19: ringmod.v1.SettingsService.SyncSettings:input_type -> ringmod.v1.SyncSettingsRequest
+	7,  // 20: ringmod.v1.SettingsService.ApplySettings:output_type -> ringmod.v1.ApplySettingsResponse
+	10, // 21: ringmod.v1.SettingsService.GetSettings:output_type -> ringmod.v1.GetSettingsResponse
+	12, // 22: ringmod.v1.SettingsService.SyncSettings:output_type -> ringmod.v1.SyncSettingsResponse
+	20, // [20:23] is the sub-list for method output_type
+	17, // [17:20] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_settings_proto_init() }
@@ -1291,14 +1497,14 @@ func file_ringmod_v1_settings_proto_init() {
 		return
 	}
 	file_ringmod_v1_change_proto_init()
-	file_ringmod_v1_settings_proto_msgTypes[4].OneofWrappers = []any{}
+	file_ringmod_v1_settings_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_settings_proto_rawDesc), len(file_ringmod_v1_settings_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

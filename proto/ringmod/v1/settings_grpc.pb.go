@@ -33,7 +33,8 @@ type SettingsServiceClient interface {
 	// ApplySettings stores a revision, unless nothing changes, and waits for all members.
 	//
 	// Errors: InvalidArgument for an invalid file or URL; FailedPrecondition if the node
-	// cannot tell what the parts that the request omits contain.
+	// cannot tell what the parts that the request omits contain, if a part has changed since
+	// if_revision, or if the request removes a file that a running gateway requires.
 	ApplySettings(ctx context.Context, in *ApplySettingsRequest, opts ...grpc.CallOption) (*ApplySettingsResponse, error)
 	// GetSettings lists the revisions, and returns the content of one without its secrets.
 	//
@@ -90,7 +91,8 @@ type SettingsServiceServer interface {
 	// ApplySettings stores a revision, unless nothing changes, and waits for all members.
 	//
 	// Errors: InvalidArgument for an invalid file or URL; FailedPrecondition if the node
-	// cannot tell what the parts that the request omits contain.
+	// cannot tell what the parts that the request omits contain, if a part has changed since
+	// if_revision, or if the request removes a file that a running gateway requires.
 	ApplySettings(context.Context, *ApplySettingsRequest) (*ApplySettingsResponse, error)
 	// GetSettings lists the revisions, and returns the content of one without its secrets.
 	//

@@ -47,6 +47,8 @@ type Client struct {
 	Reason                    string // recorded in the list of changes
 	CommandID                 uint64 // see identity.Command
 
+	Origins *settings.Origins // of the flags that were not on the command line
+
 	Out    io.Writer // receives results
 	ErrOut io.Writer // receives warnings and, if it is a terminal, progress
 }

@@ -101,8 +101,10 @@ func (c *Client) checkMembers(ctx context.Context, ids []string) error {
 		return err
 	}
 	for _, id := range ids {
-		if !slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == id || missesSeed(m, id) }) &&
-			!slices.ContainsFunc(health.GatewaysWithCopies(r), func(g *ringmodv1.GatewayRun) bool { return g.GetId() == id }) {
+		isListed := slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == id || missesSeed(m, id) })
+		isGateway := slices.ContainsFunc(health.GatewaysWithSettings(r), func(g *ringmodv1.GatewayRun) bool { return g.GetId() == id })
+		isRemoved := slices.ContainsFunc(health.RemovedMembers(r), func(m *ringmodv1.RemovedMember) bool { return m.GetId() == id })
+		if !isListed && !isGateway && !isRemoved {
 			return fmt.Errorf("unknown member %q: no node was removed; see 'ringmod status' for the IDs", id)
 		}
 	}

@@ -11,6 +11,10 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/config/settings"
@@ -25,13 +29,14 @@ type SettingsChange struct {
 	AuthFile, RulesFile, URLs string // "" keeps the setting, and "off" removes it
 	Reason                    string
 	NewSigningKey, DryRun     bool
+	IfRevision                *uint64
 }
 
 func (s SettingsChange) request(warnings io.Writer) (req *ringmodv1.ApplySettingsRequest, err error) {
 	if s.AuthFile+s.RulesFile+s.URLs == "" && !s.NewSigningKey {
 		return nil, errors.New("specify what to apply: --auth-file, --rules, --gateways or --new-signing-key")
 	}
-	req = &ringmodv1.ApplySettingsRequest{Reason: s.Reason, NewSigningKey: s.NewSigningKey, DryRun: s.DryRun}
+	req = &ringmodv1.ApplySettingsRequest{Reason: s.Reason, NewSigningKey: s.NewSigningKey, DryRun: s.DryRun, IfRevision: s.IfRevision}
 	if req.Tokens, err = readSetting(s.AuthFile, settingsadmin.MaxTokens); err != nil {
 		return nil, fmt.Errorf("--auth-file: %w", err)
 	}
@@ -70,10 +75,13 @@ func (c *Client) ApplySettings(ctx context.Context, change SettingsChange) error
 		return settings.Usagef("%w", err)
 	}
 	r, err := Call(ctx, c, func(ctx context.Context, conn *Conn) (*ringmodv1.ApplySettingsResponse, error) {
-		return ringmodv1.NewSettingsServiceClient(conn).ApplySettings(ctx, req)
+		return apply(ctx, ringmodv1.NewSettingsServiceClient(conn), req)
 	})
 	if err != nil {
 		return err
+	}
+	for _, text := range r.GetWarnings() {
+		fmt.Fprintln(c.ErrOut, "Warning:", Sanitize(text))
 	}
 	var failed []string
 	for _, m := range r.GetMembers() {
@@ -89,6 +97,22 @@ func (c *Client) ApplySettings(ctx context.Context, change SettingsChange) error
 	return cmp.Or(c.Print(r, func() { showApplied(c.Out, change, r) }), err)
 }
 
+// apply sends req. If it has a condition, a dry run first shows that the node does not ignore it.
+func apply(ctx context.Context, node ringmodv1.SettingsServiceClient, req *ringmodv1.ApplySettingsRequest) (*ringmodv1.ApplySettingsResponse, error) {
+	if req.IfRevision != nil {
+		trial := proto.CloneOf(req)
+		trial.DryRun = true
+		r, err := node.ApplySettings(ctx, trial)
+		if err == nil && !r.GetCheckedRevision() {
+			return nil, status.Error(codes.FailedPrecondition, "the node's release ignores --if-revision, so nothing was applied: upgrade it, or set --addr to another node")
+		}
+		if err != nil || req.GetDryRun() {
+			return r, err
+		}
+	}
+	return node.ApplySettings(ctx, req)
+}
+
 func incompleteSettings(unreachable []string) error {
 	if len(unreachable) == 0 {
 		return nil
@@ -97,7 +121,7 @@ func incompleteSettings(unreachable []string) error {
 }
 
 var settingsResults = map[ringmodv1.SettingsResult]string{
-	ringmodv1.SettingsResult_SETTINGS_RESULT_UNSPECIFIED: "NOT CONFIRMED: it gets the settings when it reaches a node that has them",
+	ringmodv1.SettingsResult_SETTINGS_RESULT_UNSPECIFIED: "NOT CONFIRMED:",
 	ringmodv1.SettingsResult_SETTINGS_RESULT_CONFIRMED:   "confirmed",
 	ringmodv1.SettingsResult_SETTINGS_RESULT_OLD_RELEASE: "OLDER RELEASE: upgrade it",
 	ringmodv1.SettingsResult_SETTINGS_RESULT_OWN_FILE:    "OWN FILE: remove its --auth-file or --rules, or set --own-settings",
@@ -121,21 +145,34 @@ func showApplied(out io.Writer, change SettingsChange, r *ringmodv1.ApplySetting
 	default:
 		fmt.Fprintf(out, "Stored revision %d.\n", r.GetNumber())
 	}
-	if change.DryRun {
-		return
+	if !change.DryRun {
+		showMembers(out, r)
 	}
+	for _, note := range r.GetNotes() {
+		fmt.Fprintf(out, "\nNote: %s\n", Sanitize(note))
+	}
+}
+
+func showMembers(out io.Writer, r *ringmodv1.ApplySettingsResponse) {
 	table := newTable("MEMBER", "ROLE", "RESULT")
 	for _, m := range r.GetMembers() {
 		role := "node"
 		if m.GetGateway() {
 			role = "gateway"
 		}
-		table.Row(m.GetId(), role, strings.TrimSpace(settingsResults[m.GetResult()]+" "+m.GetError()))
+		detail := m.GetError()
+		if m.GetResult() == ringmodv1.SettingsResult_SETTINGS_RESULT_UNSPECIFIED {
+			detail = cmp.Or(detail, "it gets the settings when it reaches a node that has them")
+		}
+		table.Row(m.GetId(), role, strings.TrimSpace(settingsResults[m.GetResult()]+" "+detail))
 	}
 	fmt.Fprintln(out)
 	table.Print(out, "")
 	if stopped := r.GetStoppedGateways(); len(stopped) > 0 {
 		fmt.Fprintf(out, "\nStopped: %s. A gateway that starts without reaching a node serves only public modules, but with its old settings.\n", Sanitize(textfmt.List(stopped)))
+	}
+	if silent := r.GetSilentGateways(); len(silent) > 0 {
+		fmt.Fprintf(out, "\nUnresponsive: %s. A gateway that is only cut off serves only public modules, but with its old settings.\n", Sanitize(textfmt.List(silent)))
 	}
 }
 
@@ -152,9 +189,9 @@ func (c *Client) ShowSettings(ctx context.Context, number uint64, history bool) 
 		case shown == nil:
 			fmt.Fprintln(c.Out, "No shared settings were found. 'ringmod settings apply' sets them.")
 		case history:
-			showRevisions(c.Out, r.GetCurrent(), r.GetHistory()...)
+			showRevisions(c.Out, r, r.GetHistory()...)
 		default:
-			showRevisions(c.Out, r.GetCurrent(), shown)
+			showRevisions(c.Out, r, shown)
 			showSetting(c.Out, "Tokens", shown.GetTokens())
 			showSetting(c.Out, "Rules", shown.GetRules())
 			showSetting(c.Out, "Gateways", strings.Join(shown.GetUrls(), "\n"))
@@ -162,14 +199,17 @@ func (c *Client) ShowSettings(ctx context.Context, number uint64, history bool) 
 	}), incompleteSettings(r.GetUnreachable()))
 }
 
-func showRevisions(out io.Writer, current []uint64, all ...*ringmodv1.SettingsRevision) {
+func showRevisions(out io.Writer, stored *ringmodv1.GetSettingsResponse, all ...*ringmodv1.SettingsRevision) {
+	current := stored.GetCurrent()
 	table := newTable("REVISION", "STATE", "APPLIED", "OPERATOR", "REASON")
 	for _, r := range all {
 		state := "current"
 		switch {
 		case !slices.Contains(current, r.GetId()):
 			state = "replaced"
-		case len(current) > 1:
+		case stored.GetMerged() && !r.GetRestored():
+			state = "merged"
+		case len(current) > 1 && !stored.GetMerged():
 			state = "CONFLICT"
 		case r.GetRestored():
 			state = "restored"

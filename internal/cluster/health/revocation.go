@@ -1,0 +1,115 @@
+package health
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
+	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/textfmt"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// ExpiresAfter is how long a gateway must be silent before its settings count as expired. It allows for clocks of different speed.
+const ExpiresAfter = gatewayconfig.Validity + time.Second
+
+// GatewaysWithSettings is like GatewaysWithCopies, but includes the gateways that count as replaced and may only be cut off.
+func GatewaysWithSettings(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
+	latest, all := latestRuns(r), GatewaysWithCopies(r)
+	for _, g := range newestRuns(r.GetMembers()) {
+		isOrRestarts := func(other *ringmodv1.GatewayRun) bool {
+			return other.GetId() == g.GetId() && other.GetHost() == g.GetHost()
+		}
+		ended := g.GetStopped() || g.GetForgotten()
+		if g.GetSettings().GetExpires() && !ended && !slices.ContainsFunc(latest, isOrRestarts) {
+			all = append(all, g)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *ringmodv1.GatewayRun) int { return cmp.Compare(a.GetId(), b.GetId()) })
+	return all
+}
+
+// HasExpired reports whether g has stopped serving private modules, because no node has confirmed its settings.
+// r must have the reports of all nodes that g could reach.
+func HasExpired(r *ringmodv1.StatusResponse, g *ringmodv1.GatewayRun) bool {
+	silence := g.GetAge().AsDuration()
+	for _, m := range r.GetMembers() { // a node forgets its last contacts when it restarts
+		silence = min(silence, m.GetReport().GetUptime().AsDuration())
+	}
+	return g.GetSettings().GetExpires() && silence >= ExpiresAfter
+}
+
+// NewerRemoval reports whether a replaces b, which is nil or a record of the same member.
+func NewerRemoval(a, b *ringmodv1.RemovedMember) bool {
+	if b == nil || a.GetEpoch() != b.GetEpoch() {
+		return b == nil || a.GetEpoch() > b.GetEpoch()
+	}
+	return a.GetSettled() && !b.GetSettled()
+}
+
+// RemovedMembers returns the members that may serve with outdated settings behind a network partition, sorted by ID: the nodes
+// that the cluster has removed automatically, and the gateways that were silent then.
+func RemovedMembers(r *ringmodv1.StatusResponse) []*ringmodv1.RemovedMember {
+	newest := make(map[string]*ringmodv1.RemovedMember)
+	for _, m := range r.GetMembers() {
+		for _, removed := range m.GetReport().GetRemovedMembers() {
+			if NewerRemoval(removed, newest[removed.GetId()]) {
+				newest[removed.GetId()] = removed
+			}
+		}
+	}
+	open := slices.DeleteFunc(slices.Collect(maps.Values(newest)), func(m *ringmodv1.RemovedMember) bool {
+		node := newest[m.GetNode()]
+		return m.GetSettled() || node.GetSettled() || node.GetEpoch() != m.GetEpoch()
+	})
+	slices.SortFunc(open, func(a, b *ringmodv1.RemovedMember) int { return cmp.Compare(a.GetId(), b.GetId()) })
+	return open
+}
+
+// RunningGateways returns the sorted IDs of the running gateways whose settings match, including those in a node's
+// process. It omits releases without cluster settings.
+func RunningGateways(r *ringmodv1.StatusResponse, match func(*ringmodv1.SettingsSummary) bool) (ids []string) {
+	for _, g := range ExpectedGateways(r) {
+		if !isSilent(g) && g.GetSettings() != nil && match(g.GetSettings()) {
+			ids = append(ids, g.GetId())
+		}
+	}
+	for _, m := range r.GetMembers() {
+		id, settings := m.GetMember().GetId(), m.GetReport().GetSettings()
+		hasGateway := slices.ContainsFunc(m.GetReport().GetGateways(), func(g *ringmodv1.GatewayReport) bool { return g.GetId() == id })
+		if hasGateway && settings != nil && match(settings) {
+			ids = append(ids, id)
+		}
+	}
+	return unique(ids)
+}
+
+// SettingsNotes names the gateways that would serve without the cluster's token file or rules if they failed to find them.
+func SettingsNotes(r *ringmodv1.StatusResponse, hasTokens, hasRules bool) (notes []string) {
+	note := func(flag, risk string, isIndependent func(*ringmodv1.SettingsSummary) bool) {
+		if ids := RunningGateways(r, func(s *ringmodv1.SettingsSummary) bool { return !isIndependent(s) }); len(ids) > 0 {
+			notes = append(notes, "Set "+flag+" cluster on "+textfmt.List(ids)+". Without it, a gateway that does not find the shared "+risk+".")
+		}
+	}
+	if hasTokens {
+		note("--auth-file", "tokens serves all modules to everyone", func(s *ringmodv1.SettingsSummary) bool { return s.GetOwnTokens() || s.GetRequiresTokens() })
+	}
+	if hasRules {
+		note("--rules", "rules enforces none", func(s *ringmodv1.SettingsSummary) bool { return s.GetOwnRules() || s.GetRequiresRules() })
+	}
+	return notes
+}
+
+func settingsAdvice(c *cluster) []string {
+	holders := c.settingsHolders()
+	hasTokens, hasRules := slices.ContainsFunc(holders, settingsHolder.GetHasTokens), slices.ContainsFunc(holders, settingsHolder.GetHasRules)
+	advice := SettingsNotes(c.StatusResponse, hasTokens, hasRules)
+	nodes := unique(sliceutil.Map(RemovedMembers(c.StatusResponse), (*ringmodv1.RemovedMember).GetNode))
+	if hasTokens && len(nodes) > 0 {
+		advice = append(advice, "`ringmod settings apply` cannot confirm a revocation while an automatically removed node may only be cut off. "+
+			"Restart "+textfmt.List(nodes)+", or run `ringmod forget` for each node that is permanently lost.")
+	}
+	return advice
+}

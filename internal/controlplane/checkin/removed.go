@@ -1,0 +1,96 @@
+package checkin
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/sliceutil"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// The cluster removes a node that stays down, although it may only be cut off. It would then keep confirming its outdated
+// settings to the gateways that reach it. The member table does not say who removed a node, so the registry keeps a record of
+// each removal, which only the node's return or an operator settles.
+
+// maxRemoved limits those records. Settled ones make room for others.
+const maxRemoved = 256
+
+// noticeRemovals compares the member table with the one of its previous call. It requires r.mu.
+func (r *Registry) noticeRemovals() {
+	present := make(map[string]bool)
+	for _, m := range r.cfg.Members() {
+		node := m.Entry
+		if node.Role != ring.Node {
+			continue
+		}
+		present[node.ID] = !node.State.IsTombstone()
+		if known := r.removed[node.ID]; known != nil && node.Epoch > known.GetEpoch() && node.State != ring.Forgotten {
+			r.settle(known)
+		}
+		if node.State != ring.Forgotten || !r.present[node.ID] {
+			continue
+		}
+		r.mergeRemoval(&ringmodv1.RemovedMember{Id: node.ID, Node: node.ID, Epoch: node.Epoch})
+		for _, g := range r.runs {
+			if !g.record.GetStopped() && time.Since(g.seen) >= rareHeartbeat+health.GatewayDownAfter {
+				r.mergeRemoval(&ringmodv1.RemovedMember{Id: g.record.GetId(), Node: node.ID, Epoch: node.Epoch})
+			}
+		}
+		r.resync.Notify() // another node knows if it was an operator
+	}
+	r.present = present
+}
+
+// settle requires r.mu.
+func (r *Registry) settle(m *ringmodv1.RemovedMember) {
+	m = proto.CloneOf(m)
+	m.Settled = true
+	r.mergeRemoval(m)
+}
+
+// mergeRemoval stores m unless a newer record is known. It requires r.mu.
+func (r *Registry) mergeRemoval(m *ringmodv1.RemovedMember) {
+	if !health.NewerRemoval(m, r.removed[m.GetId()]) {
+		return
+	}
+	r.removed[m.GetId()] = m
+	if len(r.removed) > maxRemoved {
+		isOpenNode := func(m *ringmodv1.RemovedMember) bool { return m.GetId() == m.GetNode() && !m.GetSettled() }
+		leastNeeded := slices.MinFunc(slices.Collect(maps.Values(r.removed)), func(a, b *ringmodv1.RemovedMember) int {
+			return cmp.Or(sliceutil.TrueFirst(!isOpenNode(a), !isOpenNode(b)), cmp.Compare(a.GetEpoch(), b.GetEpoch()), cmp.Compare(a.GetId(), b.GetId()))
+		})
+		delete(r.removed, leastNeeded.GetId())
+	}
+	r.dirty.Notify()
+}
+
+// forgetNode records that an operator has forgotten a node, given its entry in the member table.
+func (r *Registry) forgetNode(node *ringmodv1.Member) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mergeRemoval(&ringmodv1.RemovedMember{Id: node.GetId(), Node: node.GetId(), Epoch: node.GetEpoch(), Settled: true})
+}
+
+// forgetRemoved is like forgetNode for a member without an entry. It returns the member's record, or nil if there is none.
+func (r *Registry) forgetRemoved(id string) *ringmodv1.RemovedMember {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	known := r.removed[id]
+	if known != nil {
+		r.settle(known)
+	}
+	return known
+}
+
+// Removed is [health.RemovedMembers] for the records that this node has.
+func (r *Registry) Removed() []*ringmodv1.RemovedMember {
+	report := &ringmodv1.MemberReport{}
+	r.AddTo(report)
+	return health.RemovedMembers(&ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{{Report: report}}})
+}

@@ -1,0 +1,493 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
+	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/node/member/membertest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// runWaitingWorld runs a test on regions with the given numbers of nodes, and one gateway each that has --auth-file cluster.
+func runWaitingWorld(t *testing.T, seed uint64, nodes []int, test func(*settingsWorld)) {
+	t.Helper()
+	runStatusWorld(t, seed, func(base *statusWorld) {
+		w := &settingsWorld{statusWorld: base}
+		for i := range 100 {
+			w.valid = append(w.valid, fmt.Sprint("t", i))
+		}
+		w.options = func(_ *machine, o *daemon.Options) { o.Private, o.RequireTokens = modulePath(1), o.Gateway }
+		w.addRegions(nodes...)
+		w.heal()
+		time.Sleep(detectionTime)
+		test(w)
+	})
+}
+
+// runProtectedWorld is like runWaitingWorld, but applies the tokens first.
+func runProtectedWorld(t *testing.T, seed uint64, nodes []int, test func(*settingsWorld)) {
+	t.Helper()
+	runWaitingWorld(t, seed, nodes, func(w *settingsWorld) {
+		w.settle()
+		test(w)
+	})
+}
+
+// send is like 'ringmod settings apply' with its default timeout.
+func (w *settingsWorld) send(at *machine, req *ringmodv1.ApplySettingsRequest) (*ringmodv1.ApplySettingsResponse, error) {
+	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
+	defer cancel()
+	return ringmodv1.NewSettingsServiceClient(w.conn(at)).ApplySettings(ctx, req)
+}
+
+func (w *settingsWorld) forgetMember(at *machine, id string) error {
+	_, err := w.admin(at).SetState(w.t.Context(), &ringmodv1.SetStateRequest{MemberId: id, State: ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN})
+	return err
+}
+
+// faultyOperator applies random faults and commands to a world, while strangers keep requesting a private module.
+type faultyOperator struct {
+	*settingsWorld
+
+	backups  [][]*ringmodv1.BackupResponse
+	requests sync.WaitGroup
+	served   atomic.Int64 // private files for the valid token
+
+	mu       sync.Mutex
+	enforced []string // the tokens whose revocation has succeeded since the last restore that warned
+	restores int
+}
+
+func (o *faultyOperator) some(all []*machine, match func(*machine) bool) []*machine {
+	return sliceutil.Filter(all, func(m *machine) bool { return match(m) && o.rand.IntN(3) == 0 })
+}
+
+func isRunning(m *machine) bool { return m.running != nil }
+
+func isResponsive(m *machine) bool { return m.running != nil && !m.frozen }
+
+// atAnyNode runs a command against a responsive node, if there is one.
+func (o *faultyOperator) atAnyNode(command func(*machine)) {
+	if nodes := sliceutil.Filter(o.members(ring.Node), isResponsive); len(nodes) > 0 {
+		command(o.anyOf(nodes))
+	}
+}
+
+func (o *faultyOperator) loseDisks(all []*machine) {
+	o.logEvent("disks lost: %s", ids(all))
+	for _, m := range all {
+		if o.thaw(m); isRunning(m) {
+			o.crash(m)
+		}
+		o.wipe(m)
+	}
+}
+
+func (o *faultyOperator) start(all []*machine) {
+	o.logEvent("start %s", ids(all))
+	for _, m := range all {
+		if o.thaw(m); !isRunning(m) {
+			o.restart(m)
+		}
+	}
+}
+
+func (o *faultyOperator) end(all []*machine) {
+	clean := o.rand.IntN(2) == 0
+	o.logEvent("end %s, cleanly: %t", ids(all), clean)
+	for _, m := range all {
+		if o.thaw(m); clean {
+			o.stopAndWait(m)
+		} else {
+			o.crash(m)
+		}
+	}
+}
+
+func (o *faultyOperator) partition(side []*machine) {
+	o.logEvent("isolate %s", ids(side))
+	rest := sliceutil.Filter(o.everyone(), func(m *machine) bool { return !slices.Contains(side, m) })
+	o.addCut(cut{from: side, to: rest, both: true, kind: membertest.All})
+}
+
+func (o *faultyOperator) endPartitions() {
+	o.logEvent("partitions end")
+	o.cuts = nil
+	o.applyCuts()
+}
+
+func (o *faultyOperator) applyTokens(at *machine) (succeeded bool) {
+	r, err := o.send(at, &ringmodv1.ApplySettingsRequest{Tokens: o.tokenFile(), Rules: new("")})
+	o.logEvent("tokens up to %v revoked at %s: %v, unconfirmed: %v", o.revoked[max(0, len(o.revoked)-1):], at.id, err, unconfirmedIn(r))
+	if succeeded = err == nil && len(unconfirmedIn(r)) == 0; succeeded {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.enforced = slices.Clone(o.revoked)
+	}
+	return succeeded
+}
+
+func (o *faultyOperator) revokeAnywhere() {
+	o.revoke()
+	o.atAnyNode(func(at *machine) { o.applyTokens(at) })
+}
+
+func (o *faultyOperator) applyRules(at *machine) {
+	_, err := o.send(at, &ringmodv1.ApplySettingsRequest{Rules: new(fmt.Sprintf("rules: [{modules: denied.test/m%d, deny: No.}]", o.rand.IntN(1000)))})
+	o.logEvent("rules applied at %s: %v", at.id, err)
+}
+
+func (o *faultyOperator) restoreAt(at *machine) {
+	o.mu.Lock()
+	before := o.enforced
+	o.enforced = nil // until the restore has ended without a warning
+	o.restores++
+	o.mu.Unlock()
+	warned := false
+	for _, part := range o.backups[o.rand.IntN(len(o.backups))] {
+		ctx, cancel := context.WithTimeout(o.t.Context(), time.Minute)
+		r, err := ringmodv1.NewBackupServiceClient(o.conn(at)).Restore(ctx, &ringmodv1.RestoreRequest{Part: part})
+		cancel()
+		warned = warned || r.GetRestoredSettings() || err != nil
+	}
+	if o.logEvent("restore at %s, warned or failed: %t", at.id, warned); !warned {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.enforced = before
+	}
+}
+
+// probe starts requests at every gateway. They may wait for a node while further events happen.
+func (o *faultyOperator) probe() {
+	o.mu.Lock()
+	names, restores := slices.Concat([]string{"kept", ""}, o.enforced[max(0, len(o.enforced)-3):]), o.restores
+	o.mu.Unlock()
+	for _, g := range sliceutil.Filter(o.members(ring.Gateway), isRunning) {
+		for _, name := range names {
+			private := file(1, 0, []string{".mod", ".zip"}[o.rand.IntN(2)])
+			o.requests.Go(func() {
+				status, _ := o.statusFor(g, name, private)
+				o.mu.Lock()
+				defer o.mu.Unlock()
+				switch {
+				case status != http.StatusOK:
+				case name == "kept":
+					o.served.Add(1)
+				case name == "" || o.restores == restores:
+					o.t.Errorf("%v: %s served %s to the token %q", o.elapsed(), g.id, private, name)
+				}
+			})
+		}
+	}
+}
+
+// wait lets time pass, usually less than it takes to detect a fault, but sometimes enough to remove a node.
+func (o *faultyOperator) wait() {
+	times := []time.Duration{0, time.Second, 3 * time.Second, 12 * time.Second, 25 * time.Second, 40 * time.Second}
+	time.Sleep(times[o.rand.IntN(len(times))])
+}
+
+// episode combines a few faults with a revocation, and then ends the faults in a random order.
+func (o *faultyOperator) episode() {
+	always := func(*machine) bool { return true }
+	oneGateway := func() []*machine { return []*machine{o.anyOf(o.members(ring.Gateway))} }
+	oneMachine := func() []*machine { return append(oneGateway(), o.anyOf(o.members(ring.Node))) }
+	faults := []func(){
+		func() { o.partition(oneGateway()) },
+		func() { o.end(sliceutil.Filter(oneGateway(), isRunning)) },
+		func() { o.freeze(oneGateway()[0]) },
+		func() { o.partition(oneMachine()); time.Sleep(removalTime) },
+		func() { o.end(sliceutil.Filter(oneMachine(), isRunning)); time.Sleep(removalTime) },
+	}
+	further := []func(){
+		func() { o.partition(o.some(o.everyone(), always)) },
+		func() { o.end(o.some(o.everyone(), isRunning)) },
+		func() { o.loseDisks(o.some(o.everyone(), always)) },
+		func() { o.loseDisks(o.members(ring.Node)); o.start(o.members(ring.Node)) },
+		func() { o.loseDisks(o.everyone()); o.start(o.everyone()) },
+		func() { o.start(o.some(o.everyone(), always)) },
+		func() { o.start(o.members(ring.Gateway)) },
+		func() { o.atAnyNode(o.applyRules) },
+		func() { o.atAnyNode(o.restoreAt) },
+		o.revokeAnywhere,
+		o.endPartitions,
+	}
+	steps := []func(){faults[o.rand.IntN(len(faults))], o.revokeAnywhere}
+	for range 4 {
+		steps = append(steps, further[o.rand.IntN(len(further))])
+	}
+	repairs := []func(){o.endPartitions, func() { o.start(o.members(ring.Node)) }, func() { o.start(o.members(ring.Gateway)) }}
+	for _, i := range o.rand.Perm(len(repairs)) {
+		steps = append(steps, repairs[i])
+	}
+	for _, step := range steps {
+		step()
+		o.probe()
+		o.wait()
+		o.probe()
+	}
+}
+
+// recover applies the files after all faults have ended, which must succeed and bring back the private module.
+func (o *faultyOperator) recover() {
+	o.t.Helper()
+	time.Sleep(time.Minute)
+	o.probe()
+	for start := time.Now(); !o.applyTokens(o.anyOf(o.members(ring.Node))); time.Sleep(detectionTime) {
+		if time.Since(start) > repairTime {
+			o.t.Fatal("the settings cannot be applied although all members are running")
+		}
+	}
+	for _, g := range o.members(ring.Gateway) {
+		o.wantPrivate(g, "kept", http.StatusOK)
+	}
+	o.backups = append(o.backups, o.backup(o.anyOf(o.members(ring.Node))))
+}
+
+func TestSeedsGiveNoPrivateFileToAStrangerOrARevokedToken(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 2, func(t *testing.T, seed uint64) {
+		t.Helper()
+		runProtectedWorld(t, seed, []int{2, 2}, func(w *settingsWorld) {
+			o := &faultyOperator{settingsWorld: w}
+			defer o.requests.Wait()
+			o.recover()
+			for i := 0; i < 5 && !t.Failed(); i++ {
+				o.episode()
+				o.recover()
+			}
+			if o.served.Load() == 0 {
+				t.Error("no probe got the private module")
+			}
+		})
+	})
+}
+
+func TestGatewayThatRequiresTokensServesNothingUntilTheyAreApplied(t *testing.T) {
+	t.Parallel()
+	runWaitingWorld(t, 1, []int{2}, func(w *settingsWorld) {
+		n1, g1 := w.machines["n1"], w.machines["g1"]
+		wantWaiting := func() {
+			w.t.Helper()
+			w.wantToken(g1, "", http.StatusServiceUnavailable)
+			w.wantPrivate(g1, "", http.StatusServiceUnavailable)
+			w.wantProbe(g1, "/-/available", http.StatusServiceUnavailable)
+			w.wantReported("settings-missing")
+		}
+		wantWaiting()
+		r, err := w.send(n1, &ringmodv1.ApplySettingsRequest{Rules: new("rules: []")})
+		if err != nil || len(unconfirmedIn(r)) > 0 || len(r.GetWarnings()) != 1 || len(r.GetNotes()) != 1 {
+			t.Errorf("with only rules: got %v, %v", r, err)
+		}
+		wantWaiting()
+		w.settle()
+		if _, err := w.send(n1, &ringmodv1.ApplySettingsRequest{Tokens: new("")}); status.Code(err) != codes.FailedPrecondition {
+			t.Errorf("removing the tokens: got %v", err)
+		}
+		w.wantEnforced(g1)
+
+		w.stopAndWait(g1)
+		_, err = w.send(n1, &ringmodv1.ApplySettingsRequest{Tokens: new("")})
+		w.must(err)
+		w.restart(g1)
+		time.Sleep(detectionTime)
+		wantWaiting()
+	})
+}
+
+func TestGatewaysThatDoNotRequireTheTokensAreNamedInANote(t *testing.T) {
+	t.Parallel()
+	runProtectedWorld(t, 1, []int{2}, func(w *settingsWorld) {
+		n1 := w.machines["n1"]
+		w.options = func(_ *machine, o *daemon.Options) { o.Private = modulePath(1) }
+		w.run(w.addMember("r1", ring.Gateway))
+		w.awaitOK()
+		applied, err := w.send(n1, &ringmodv1.ApplySettingsRequest{Tokens: w.tokenFile()})
+		w.must(err)
+		r, err := w.checkedStatus(n1)
+		w.must(err)
+		notes := applied.GetNotes()
+		if len(notes) != 1 || !strings.Contains(notes[0], "g2") || strings.Contains(notes[0], "g1") || len(unconfirmedIn(applied))+len(applied.GetWarnings()) > 0 {
+			t.Fatalf("got %v", applied)
+		}
+		if !isOK(r) || !slices.Contains(r.GetHealth().GetAdvice(), notes[0]) {
+			t.Errorf("got %v", r.GetHealth())
+		}
+	})
+}
+
+func TestRevocationSucceedsOnceASilentGatewayHasStoppedServingPrivateModules(t *testing.T) {
+	t.Parallel()
+	runProtectedWorld(t, 1, []int{2, 2}, func(w *settingsWorld) {
+		n1, g2 := w.machines["n1"], w.machines["g2"]
+		w.wantToken(g2, w.valid[0], http.StatusOK)
+		w.addCut(cut{from: []*machine{g2}, to: w.members(ring.Node), both: true, kind: membertest.All})
+		start, name := time.Now(), w.revoke()
+		w.wantPrivate(g2, name, http.StatusOK) // from memory
+		r, err := w.send(n1, &ringmodv1.ApplySettingsRequest{Tokens: w.tokenFile()})
+		took := time.Since(start)
+		if err != nil || len(unconfirmedIn(r)) > 0 || !slices.Equal(r.GetSilentGateways(), []string{"g2"}) || took > gatewayconfig.Validity+5*time.Second {
+			t.Fatalf("after %v: got %v, %v", took, r, err)
+		}
+		w.wantPrivate(g2, name, http.StatusServiceUnavailable)
+		w.wantToken(g2, "kept", http.StatusOK)
+		w.wantReported("gateway-down")
+
+		w.crash(g2)
+		g2.gone = true
+		w.run(w.addMember("r2", ring.Gateway))
+		w.awaitOK()
+		w.revoke()
+		w.settle()
+	})
+}
+
+func TestRemovedNodeAndItsGatewayStayUnconfirmedUntilItReturnsOrIsForgotten(t *testing.T) {
+	t.Parallel()
+	runProtectedWorld(t, 1, []int{2, 2}, func(w *settingsWorld) {
+		n1, n4, g2 := w.machines["n1"], w.machines["n4"], w.machines["g2"]
+		w.isolate(n4, g2)
+		time.Sleep(3 * removalTime)
+		others := []*machine{n1, w.machines["n2"], w.machines["n3"]}
+		for _, m := range others {
+			w.crash(m)
+		}
+		for _, m := range others {
+			w.restart(m)
+		}
+		time.Sleep(time.Minute)
+		name := w.revoke()
+		w.apply(n1, "g2 n4")
+		w.wantPrivate(g2, name, http.StatusOK)
+		w.reconnect()
+		w.settle()
+
+		w.crash(n4)
+		time.Sleep(removalTime)
+		if !testing.Short() {
+			time.Sleep(25 * time.Hour) // its entry leaves the member table
+		}
+		w.apply(n1, "n4")
+		w.must(w.forgetMember(w.machines["n2"], "n4"))
+		w.apply(n1, "")
+
+		n3 := w.machines["n3"]
+		w.crash(n3)
+		w.crash(g2)
+		time.Sleep(time.Minute)
+		w.revoke()
+		w.apply(n1, "g2 n3")
+		w.must(w.forgetMember(w.machines["n2"], "n3"))
+		time.Sleep(5 * time.Second)
+		w.apply(n1, "")
+	})
+}
+
+func TestPrivateModulesAreServedWhileAGatewayReachesAnyOneNode(t *testing.T) {
+	t.Parallel()
+	runProtectedWorld(t, 1, []int{3, 3}, func(w *settingsWorld) {
+		g1, nodes := w.machines["g1"], w.members(ring.Node)
+		build := func(d time.Duration) {
+			w.t.Helper()
+			for end := time.Now().Add(d); time.Until(end) > 0; time.Sleep(time.Second) {
+				w.wantPrivate(g1, "kept", http.StatusOK)
+			}
+		}
+		for _, n := range nodes {
+			c := cut{from: []*machine{g1}, to: sliceutil.Filter(nodes, func(m *machine) bool { return m != n }), both: true, kind: membertest.All}
+			w.logEvent("g1 reaches only %s", n.id)
+			w.addCut(c)
+			build(3 * gatewayconfig.Validity)
+			w.removeCut(c)
+			build(time.Duration(w.rand.IntN(20)) * time.Second)
+		}
+		for _, n := range nodes {
+			w.logEvent("restart %s", n.id)
+			w.stop(n)
+			build(10 * time.Second)
+			w.restart(n)
+			build(5 * time.Second)
+		}
+		w.logEvent("freeze g1")
+		w.freeze(g1)
+		time.Sleep(3 * gatewayconfig.Validity)
+		w.thaw(g1)
+		build(5 * time.Second)
+	})
+}
+
+func TestConcurrentChangesOfTokensAndRulesAreMerged(t *testing.T) {
+	t.Parallel()
+	runProtectedWorld(t, 1, []int{2, 2}, func(w *settingsWorld) {
+		n1, n3 := w.machines["n1"], w.machines["n3"]
+		deny := func(mod int) *ringmodv1.ApplySettingsRequest {
+			return &ringmodv1.ApplySettingsRequest{Rules: new("rules: [{modules: " + modulePath(mod) + ", deny: No.}]")}
+		}
+		wantBoth := func(mod int, added string) {
+			w.t.Helper()
+			w.wantEnforced(w.members(ring.Gateway)...)
+			for _, g := range w.members(ring.Gateway) {
+				w.wantStatusFor(g, added, file(mod, 0, ".zip"), http.StatusForbidden)
+			}
+		}
+		w.conn(n1)
+		w.conn(n3)
+		for round := range 10 {
+			w.revoke()
+			var commands sync.WaitGroup
+			mod, added := 2+round%2, fmt.Sprint("added", round)
+			for at, req := range map[*machine]*ringmodv1.ApplySettingsRequest{n1: {Tokens: w.tokenFile(added)}, n3: deny(mod)} {
+				commands.Go(func() {
+					if at == n3 {
+						time.Sleep(time.Duration(round) * 10 * time.Millisecond)
+					}
+					if r, err := w.send(at, req); err != nil || len(unconfirmedIn(r)) > 0 {
+						t.Errorf("round %d at %s: got %v, %v", round, at.id, r, err)
+					}
+				})
+			}
+			commands.Wait()
+			wantBoth(mod, added)
+		}
+
+		w.isolate(append(w.nodes("r1"), w.machines["g1"])...)
+		w.revoke()
+		_, err := w.send(n1, &ringmodv1.ApplySettingsRequest{Tokens: w.tokenFile("last")})
+		w.must(err)
+		_, err = w.send(n3, deny(2))
+		w.must(err)
+		w.reconnect()
+		wantBoth(2, "last")
+		w.awaitOK()
+		for _, m := range w.everyone() {
+			w.crash(m)
+		}
+		w.repair()
+		wantBoth(2, "last")
+
+		parts := w.backup(n1)
+		for _, m := range w.everyone() {
+			w.crash(m)
+			w.wipe(m)
+		}
+		w.heal()
+		time.Sleep(time.Minute)
+		w.restoreTwice(n1, parts)
+		time.Sleep(detectionTime)
+		wantBoth(2, "last")
+	})
+}
