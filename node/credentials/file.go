@@ -17,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/pemfile"
 	"github.com/ringmod/ringmod/internal/config/reload"
+	"github.com/ringmod/ringmod/internal/config/secret"
 	"github.com/ringmod/ringmod/internal/config/yamlfile"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/node/credentials/internal/githubapp"
@@ -106,8 +107,8 @@ func (r *reader) entry(e *Entry, key, fields *yaml.Node) error {
 		}
 		seen[name.Value] = true
 		var err error
-		if secret := secrets[name.Value]; secret != nil {
-			*secret, err = r.secret(name.Value, value)
+		if field := secrets[name.Value]; field != nil {
+			*field, err = r.secret(name.Value, value)
 		} else if text := plain[name.Value]; text != nil {
 			*text, err = r.text(value)
 		} else if name.Value == "host" {
@@ -204,14 +205,6 @@ func literals(pattern string) (n int) {
 	return n
 }
 
-// looksLikeReference maps a field name to a regexp for inline secrets that are probably file paths
-// or variables, and are therefore rejected. A token is judged by its first characters, a password
-// by its whole value. A real secret that matches must be given with file:PATH.
-var looksLikeReference = map[string]*regexp.Regexp{
-	"token":    regexp.MustCompile(`^(/|~/|\$)`),
-	"password": regexp.MustCompile(`^(~?/[\w.-]+/[\w./-]+|~/[\w.-]+|\$[A-Z_]+|\$\{\w+\})$`),
-}
-
 // isInvalidChar reports whether c is invisible or is whitespace, which netrc values cannot contain.
 func isInvalidChar(c rune) bool { return unicode.IsSpace(c) || !unicode.IsGraphic(c) }
 
@@ -235,11 +228,11 @@ func (r *reader) secret(name string, value *yaml.Node) (string, error) {
 		}
 		subject += " in " + file
 		keyAdvice = "copy the unencrypted key again, from its BEGIN line to its END line"
-	} else if p := looksLikeReference[name]; p != nil && p.MatchString(text) {
+	} else if secret.LooksLikeReference(name, text) {
 		return "", lineError(value, "a "+name+" that starts with /, ~/ or $ looks like a path or variable: use file:PATH; if this is the actual "+name+", store it in a file")
 	} else {
 		r.inline = r.inline || name != "known-hosts"
-		r.warnIfPath(name, value)
+		r.warnIfMistaken(name, value)
 	}
 	text, problem := normalizeSecret(name, text, keyAdvice)
 	if problem != "" {
@@ -248,28 +241,32 @@ func (r *reader) secret(name string, value *yaml.Node) (string, error) {
 	return text, nil
 }
 
-// mayBePath matches relative and Windows paths, misspellings of "file:", and common file extensions.
-var mayBePath = regexp.MustCompile(`(?i)^(@?\.\.?[/\\]|@~?/|[a-z]:[/\\]|file[:=])|\.(token|txt|secret|key|pat)$`)
-
-// warnIfPath logs once if an inline value seems to lack "file:". That is not an error, because it may be the real secret.
-func (r *reader) warnIfPath(name string, value *yaml.Node) {
-	isPath := false
+// warnIfMistaken logs once if an inline value seems to lack "file:", or to be a placeholder. That is not an error, because it may be the real secret.
+func (r *reader) warnIfMistaken(name string, value *yaml.Node) {
+	isPath, isPlaceholder := false, false
 	switch name {
 	case "known-hosts":
 		isPath = len(strings.Fields(value.Value)) == 1
 	case "password", "token":
 		info, err := os.Stat(filepath.Join(filepath.Dir(r.file), value.Value))
 		isFile := err == nil && info.Mode().IsRegular()
-		isPath = isFile || mayBePath.MatchString(value.Value)
+		isPath = isFile || secret.MayBePath(value.Value)
+		isPlaceholder = secret.IsPlaceholder(value.Value)
 	}
-	if key := name + ": " + value.Value; isPath && !r.warned[key] {
+	key := name + ": " + value.Value
+	switch {
+	case r.warned[key]:
+	case isPath:
 		r.warned[key] = true
 		r.log.Warn("value looks like a path, but is used literally: to read the file, use file:PATH", "file", r.file, "line", value.Line, "key", name)
+	case isPlaceholder:
+		r.warned[key] = true
+		r.log.Warn("value looks like a placeholder, but is used literally: replace it with the secret", "file", r.file, "line", value.Line, "key", name)
 	}
 }
 
 // normalizeSecret returns a secret in the form that git and ssh accept, or why it is invalid.
-func normalizeSecret(name, text, keyAdvice string) (secret, problem string) {
+func normalizeSecret(name, text, keyAdvice string) (normalized, problem string) {
 	switch name {
 	case "password", "token":
 		if strings.ContainsFunc(text, isInvalidChar) {
