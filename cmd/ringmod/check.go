@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -60,13 +61,13 @@ Exit status: 2 if a file is invalid or unreadable, 0 otherwise, even with warnin
 }
 
 // checkNamedFiles checks only the files on the command line, so that the result does not depend on the machine.
-func (o *options) checkNamedFiles(cmd *cobra.Command) (err error) {
-	if o.Private == "" {
-		o.Private = "*"
-	} else if o.Private, err = patterns.Parse(o.Private); err != nil {
+func (o *options) checkNamedFiles(cmd *cobra.Command) error {
+	private, err := patterns.Parse(o.Private)
+	if err != nil {
 		return settings.Usagef("--private: %w", err)
 	}
-	valid, err := o.printValidFiles(cmd)
+	o.Private = cmp.Or(private, "*") // without patterns, accept all credentials
+	valid, err := o.printValidFiles(cmd, private)
 	if err == nil && valid == 0 {
 		return settings.Usagef("specify a file to check, such as --auth-file, --credentials, --rules or --config")
 	}
@@ -90,8 +91,11 @@ func checkServer(cmd *cobra.Command, args []string) error {
 			return err
 		}
 	}
-	if _, err := o.printValidFiles(cmd); err != nil {
+	if _, err := o.printValidFiles(cmd, o.Private); err != nil {
 		return o.origins.Explain(err)
+	}
+	if file := o.origins.EmptyFile; file != "" {
+		warningLogger(cmd.ErrOrStderr()).Warn("the configuration file sets nothing", "path", file)
 	}
 	for _, variable := range o.origins.Unknown {
 		warningLogger(cmd.ErrOrStderr()).Warn("ignoring unknown environment variable", "variable", variable)
@@ -122,8 +126,8 @@ func readAsServer(cmd *cobra.Command, name string) (_ *options, err error) {
 	return o, o.origins.Explain(err)
 }
 
-func (o *options) printValidFiles(cmd *cobra.Command) (count int, _ error) {
-	valid, err := o.CheckFiles(warningLogger(cmd.ErrOrStderr()))
+func (o *options) printValidFiles(cmd *cobra.Command, private string) (count int, _ error) {
+	valid, err := o.CheckFiles(warningLogger(cmd.ErrOrStderr()), private)
 	for _, f := range valid {
 		if f.Digest == "" {
 			fmt.Fprintf(cmd.OutOrStdout(), "%s is valid.\n", f.Path)

@@ -59,3 +59,49 @@ func TestCheckNamesInvalidFilesAndWritesNothing(t *testing.T) { //nolint:paralle
 		t.Errorf("the directory has changed: %v, %v", entries, err)
 	}
 }
+
+func TestCheckRefusesPlaceholdersAndWarnsOfLikelyMistakes(t *testing.T) { //nolint:paralleltest // changes the directory
+	t.Chdir(t.TempDir())
+	for name, text := range map[string]string{
+		"variable":      "ci ${HUNTER2_CI_TOKEN} *\n",
+		"empty-hash":    "ci sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855 *\n",
+		"swapped":       "hunter2-0123456789abcdef payments-release-pipeline *\n",
+		"open":          "anyone - *\n",
+		"public":        "anyone - *,!git.example.com\n",
+		"hook":          "SECRET=${{ secrets.HUNTER2 }}\n",
+		"hook-unset":    "HUNTER2_HOOK_SECRET=\n",
+		"credentials":   "git.example.com: {token: <hunter2>}",
+		"open.yaml":     "upstream: off\nsumdb: off\nprivate: git.example.com\nauth-file: open\n",
+		"comments.yaml": "# private: git.example.com\nauth-file:\n",
+		"empty.yaml":    "",
+	} {
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, tt := range []struct {
+		args             string
+		status, warnings int
+	}{
+		{"--auth-file variable", 2, 0},
+		{"--auth-file empty-hash", 2, 0},
+		{"--hook-secret-file hook", 2, 0},
+		{"--hook-secret-file hook-unset", 2, 0},
+		{"--auth-file swapped", 0, 1},
+		{"--auth-file open", 0, 0},
+		{"--auth-file open --private git.example.com", 0, 1},
+		{"--auth-file public --private git.example.com", 0, 0},
+		{"--auth-file open --credentials credentials", 0, 1},
+		{"--config open.yaml", 0, 1},
+		{"gateway --config open.yaml", 0, 1},
+		{"--config comments.yaml", 0, 1},
+		{"--config empty.yaml", 0, 1},
+	} {
+		var out strings.Builder
+		status := run(t.Context(), strings.Fields("check "+tt.args), &out, &out)
+		text := strings.ToLower(out.String())
+		if status != tt.status || strings.Count(text, "level=warn") != tt.warnings || strings.Contains(text, "hunter2") {
+			t.Errorf("check %s: got status %d and %q, want %d and %d warnings, without secrets", tt.args, status, &out, tt.status, tt.warnings)
+		}
+	}
+}

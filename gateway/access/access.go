@@ -98,9 +98,10 @@ func OpenWith(file string, cfg oidc.Config) (*List, error) {
 }
 
 // Run keeps the keys of the file's OIDC issuers current until ctx is done. If Run is not called,
-// keys are fetched only when tokens arrive.
+// keys are fetched only when tokens arrive. Run also logs a warning if private modules need no token.
 func (l *List) Run(ctx context.Context) {
 	passes := task.Periodic(ctx, "tokens")
+	var exposure string
 	for ok := true; ok; ok = work.Sleep(ctx, keyRefreshInterval) == nil {
 		s := l.current(ctx)
 		l.verifier.Refresh(ctx, s.issuers)
@@ -110,6 +111,7 @@ func (l *List) Run(ctx context.Context) {
 		if l.failure(s) == "" {
 			passes.Succeeded()
 		}
+		exposure = l.logExposure(ctx, s.table, exposure)
 	}
 }
 
@@ -200,6 +202,7 @@ type table struct {
 	blocked   map[blockKey]bool
 	lines     []entry
 	warnings  []string
+	unfilled  []error // for each line with a placeholder in place of a secret
 	// verified caches accepted OIDC tokens by hash. It is part of the table, so a reload empties it.
 	verified *lru.Cache[[sha256.Size]byte, identity]
 }

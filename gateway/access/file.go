@@ -15,6 +15,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/config/secret"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
@@ -48,6 +49,9 @@ func parse(data []byte, worldReadable bool) (*table, error) {
 		}
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", n, err)
+		}
+		if field := unfilledField(fields); field != "" {
+			t.unfilled = append(t.unfilled, fmt.Errorf("line %d: %s %w", n, field, secret.ErrPlaceholder))
 		}
 		if text := likelyMistake(fields); text != "" {
 			t.warnings = append(t.warnings, fmt.Sprintf("line %d: %s", n, text))
@@ -103,7 +107,7 @@ func (t *table) add(fields []string) (plaintext bool, err error) {
 	if trusted {
 		return false, t.addTrust(fields)
 	}
-	r, err := parseRule(name, token, fields[2])
+	r, err := parseRule(secret.ShownName(name), token, fields[2])
 	if err != nil {
 		return false, err
 	}

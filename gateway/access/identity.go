@@ -46,14 +46,20 @@ func (l *List) authenticate(ctx context.Context, s *state, h http.Header) (ident
 		if !present {
 			return nil, Verdict{}
 		}
+		// An empty token is ignored, even if the file has its hash, as CI systems set secrets to "" in jobs for forks.
+		if isBlank(token) {
+			return nil, Verdict{Shown: true}
+		}
 		var err error
 		if id, err = l.identify(ctx, s, token, values[0]); len(id) == 0 {
-			// An empty token is ignored, as CI systems set secrets to "" in jobs for forks.
-			return nil, Verdict{Shown: true, Unknown: token != "", Err: err}
+			return nil, Verdict{Shown: true, Unknown: true, Err: err}
 		}
 	}
 	return id, Verdict{Name: id[0].name, Shown: true}
 }
+
+// isBlank reports whether a token has nothing but quotes and white space.
+func isBlank(token string) bool { return strings.Trim(textfile.Unquote(token), "\"' \t\r\n") == "" }
 
 // identify returns a token's identity or a rejection error, or neither for an unknown token.
 func (l *List) identify(ctx context.Context, s *state, token, header string) (identity, error) {

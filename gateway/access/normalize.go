@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/ringmod/ringmod/internal/config/secret"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -88,9 +89,9 @@ func (t *table) namesNotIn(other *table) string {
 		case isBlock(e):
 			names = append(names, strings.Join(e, " "))
 		case slices.Contains(e[3:], admin):
-			names = append(names, e[0]+" (admin)")
+			names = append(names, secret.ShownName(e[0])+" (admin)")
 		default:
-			names = append(names, e[0])
+			names = append(names, secret.ShownName(e[0]))
 		}
 	}
 	return textfmt.Line(strings.Join(names, ", "), maxText)
@@ -113,14 +114,15 @@ func Normalize(data []byte) (string, error) {
 	return text, nil
 }
 
-// Redact hides the secrets and shortens the hashes in lines that Normalize returned.
+// Redact hides the secrets and the names that look like tokens, and shortens the hashes, in lines that Normalize returned.
 func Redact(normalized string) string {
 	const shortHash = len(hashField) + 8
 	lines := strings.Split(normalized, "\n")
 	for n, line := range lines {
 		fields := strings.Split(line, " ")
+		fields[0] = secret.ShownName(fields[0])
 		for i, field := range fields {
-			if name, _, ok := strings.Cut(field, "="); ok && (name == "web-secret" || name == "public-secret") {
+			if name, _, ok := strings.Cut(field, "="); ok && isSecretField(name) {
 				fields[i] = name + "=(hidden)"
 			} else if strings.HasPrefix(field, hashField) && len(field) > shortHash {
 				fields[i] = field[:shortHash] + "..."

@@ -41,6 +41,8 @@ func isSignIn(fields []string) bool {
 	return len(fields) > 1 && fields[0] == "sign-in" && isTrust(fields[:2]) && (len(fields) == 2 || strings.Contains(fields[2], "="))
 }
 
+func isSecretField(name string) bool { return name == "web-secret" || name == "public-secret" }
+
 func parseSignIn(fields []string) (*signIn, error) {
 	issuer, err := parseIssuer(fields[1])
 	if err != nil {

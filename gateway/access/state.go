@@ -99,6 +99,9 @@ func (l *List) logChange(ctx context.Context, old, s *state) {
 	for _, warning := range s.warnings {
 		log.WarnContext(ctx, "the token file may have a mistake", "err", warning)
 	}
+	for _, err := range s.unfilled {
+		log.WarnContext(ctx, "the token file was not filled in", "err", err)
+	}
 	switch {
 	case old.settings == nil: // the process is starting
 	case s.table == noFile:

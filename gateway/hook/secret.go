@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/config/reload"
+	"github.com/ringmod/ringmod/internal/config/secret"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
@@ -54,6 +55,9 @@ func parseSecrets(data []byte, log *slog.Logger) (all [][]byte, err error) {
 			return nil, fmt.Errorf("too many secrets (maximum %d)", maxSecrets)
 		}
 		secrets++
+		if secret.IsPlaceholder(string(line)) || secret.IsPlaceholder(textfile.Value(string(line))) {
+			log.Warn("the webhook secret can be guessed", "err", fmt.Errorf("line %d: the secret %w", n, secret.ErrPlaceholder))
+		}
 		all = append(all, candidateSecrets(line, log.With("line", n))...)
 	}
 	if len(all) == 0 {

@@ -1,6 +1,8 @@
 package daemon
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,6 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/gossipkey"
 	"github.com/ringmod/ringmod/internal/config/pemfile"
 	"github.com/ringmod/ringmod/internal/config/reload"
+	"github.com/ringmod/ringmod/internal/config/secret"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/oidc"
@@ -21,8 +24,9 @@ import (
 type ValidFile struct{ Path, Digest string }
 
 // CheckFiles loads the files that a process reads after Resolve, and logs their warnings. It writes nothing, and does not
-// use the network. The error describes all invalid files.
-func (o *Options) CheckFiles(log *slog.Logger) (valid []ValidFile, failed error) {
+// use the network. The error describes all invalid files, and those with placeholders, of which a process only warns.
+// private has the patterns that anonymous access should not cover.
+func (o *Options) CheckFiles(log *slog.Logger, private string) (valid []ValidFile, failed error) {
 	check := func(flag, path string, load func(path string) (digest string, _ error)) {
 		if path == "" {
 			return
@@ -33,13 +37,7 @@ func (o *Options) CheckFiles(log *slog.Logger) (valid []ValidFile, failed error)
 			valid = append(valid, ValidFile{path, digest})
 		}
 	}
-	check("--auth-file", o.AuthFile, func(path string) (string, error) {
-		tokens, err := access.OpenWith(path, oidc.Config{Logger: log})
-		if err != nil {
-			return "", err
-		}
-		return tokens.Status().GetDigest(), nil
-	})
+	check("--auth-file", o.AuthFile, func(path string) (string, error) { return tokensDigest(path, private, log) })
 	check("--rules", o.RulesFile, rulesDigest)
 	check("--credentials", o.Credentials, func(path string) (string, error) {
 		return noDigest(credentials.Open(credentials.Config{File: path, Private: o.Private, Logger: log}))
@@ -47,7 +45,11 @@ func (o *Options) CheckFiles(log *slog.Logger) (valid []ValidFile, failed error)
 	check("--git-config", o.GitConfig, func(path string) (string, error) {
 		return noDigest(credentials.Open(credentials.Config{GitConfig: path}))
 	})
-	check("--hook-secret-file", o.HookSecretFile, func(path string) (string, error) { return noDigest(hook.OpenSecrets(path, log)) })
+	check("--hook-secret-file", o.HookSecretFile, func(path string) (string, error) {
+		trap := newPlaceholderTrap(path, log)
+		_, err := hook.OpenSecrets(path, slog.New(trap))
+		return "", cmp.Or(err, *trap.caught)
+	})
 	if o.ClusterKeyFile != "" { // it can replace the remaining files
 		return valid, failed
 	}
@@ -73,6 +75,51 @@ func (o *Options) CheckFiles(log *slog.Logger) (valid []ValidFile, failed error)
 }
 
 func noDigest(_ any, err error) (string, error) { return "", err }
+
+func tokensDigest(path, private string, log *slog.Logger) (string, error) {
+	trap := newPlaceholderTrap(path, log)
+	var normalized string
+	tokens, err := access.New(access.Config{
+		File: path, OIDC: oidc.Config{Logger: slog.New(trap)},
+		OnFileChange: func(_, after, _ string) { normalized = after },
+	})
+	if err := cmp.Or(err, *trap.caught); err != nil {
+		return "", err
+	}
+	warnings, err := access.Vet([]byte(normalized), private)
+	for _, text := range warnings {
+		log.Warn("the token file may have a mistake", "err", text)
+	}
+	return tokens.Status().GetDigest(), err
+}
+
+// placeholderTrap turns a loader's warnings about placeholders into errors, and passes other records on.
+// The file cannot be read again for that purpose, because it may be a pipe.
+type placeholderTrap struct {
+	slog.Handler
+
+	path   string
+	caught *error // shared with the results of WithAttrs
+}
+
+func newPlaceholderTrap(path string, log *slog.Logger) placeholderTrap {
+	return placeholderTrap{Handler: log.Handler(), path: path, caught: new(error)}
+}
+
+func (t placeholderTrap) WithAttrs(attrs []slog.Attr) slog.Handler {
+	t.Handler = t.Handler.WithAttrs(attrs)
+	return t
+}
+
+func (t placeholderTrap) Handle(ctx context.Context, r slog.Record) error {
+	for attr := range r.Attrs {
+		if err, ok := attr.Value.Any().(error); ok && errors.Is(err, secret.ErrPlaceholder) {
+			*t.caught = errors.Join(*t.caught, fmt.Errorf("%s: %w", t.path, err))
+			return nil
+		}
+	}
+	return t.Handler.Handle(ctx, r)
+}
 
 func rulesDigest(path string) (string, error) {
 	data, err := reload.Read(path, policy.MaxFile)

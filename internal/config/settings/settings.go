@@ -28,6 +28,8 @@ type Origins struct {
 	Unknown []string
 	// Ignored lists the keys of the file that only other commands use.
 	Ignored []string
+	// EmptyFile is the name of the file, if none of its keys has a value.
+	EmptyFile string
 
 	sources map[string]string // by flag name
 }
@@ -128,7 +130,11 @@ func (o *Origins) fromFile(flags *pflag.FlagSet, others []string, file string) e
 	if err != nil {
 		return err
 	}
+	o.EmptyFile = file
 	for i := 0; i+1 < len(keys); i += 2 {
+		if text, _ := scalar(keys[i+1]); Clean(text) != "" {
+			o.EmptyFile = ""
+		}
 		if err := o.fromKey(flags, others, keys[i], keys[i+1], file); err != nil {
 			return fmt.Errorf("line %d: %w", keys[i].Line, err)
 		}

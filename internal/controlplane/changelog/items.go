@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/ringmod/ringmod/internal/config/secret"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -91,9 +92,9 @@ func defineTokens(normalized string) definitions {
 	d := definitions{}
 	for _, line := range slices.Sorted(strings.Lines(normalized)) {
 		name, rest, _ := strings.Cut(line, " ")
-		isBlock := name == "block" && (strings.HasPrefix(rest, "email=") || strings.HasPrefix(rest, "sub="))
+		isBlock := name == "block" && (strings.HasPrefix(rest, "email=") || strings.HasPrefix(rest, "sub=") || strings.HasPrefix(rest, "claim."))
 		if !isBlock {
-			d.add("token", name, rest)
+			d.add("token", secret.ShownName(name), rest)
 			continue
 		}
 		for field := range strings.FieldsSeq(rest) {

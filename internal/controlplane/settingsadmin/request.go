@@ -25,6 +25,9 @@ const (
 // Normalize validates req, and replaces its tokens with their hashes. Errors name the flags of 'ringmod settings apply'.
 func Normalize(req *ringmodv1.ApplySettingsRequest) error {
 	if req.GetTokens() != "" {
+		if _, err := access.Vet([]byte(req.GetTokens()), ""); err != nil { // first, because a hash hides a placeholder
+			return fmt.Errorf("--auth-file: %w", err)
+		}
 		hashed, err := access.Normalize([]byte(req.GetTokens()))
 		switch {
 		case err != nil:
@@ -55,6 +58,13 @@ func Normalize(req *ringmodv1.ApplySettingsRequest) error {
 		}
 	}
 	return nil
+}
+
+// PrivateWarnings returns a warning if a normalized token file, which may be empty, lets anonymous clients read
+// modules that match the comma-separated patterns in private.
+func PrivateWarnings(tokens, private string) []string {
+	warnings, _ := access.Vet([]byte(tokens), private) // a stored revision may have placeholders
+	return warnings
 }
 
 func splitURLs(list string) (urls []string) {
