@@ -30,7 +30,8 @@ With --config or the name of a server command, check that server's configuration
 its RINGMOD_* variables and the files that they name. The default is serve, and also
 gateway if the file has keys that serve ignores.
 
-Exit status: 2 if a file is invalid or unreadable, 0 otherwise, even with warnings.`,
+Exit status: 2 if a file is invalid or unreadable, or has a placeholder in place of a token
+or a webhook secret; 0 otherwise, even with warnings.`,
 		Example: "  ringmod check --auth-file tokens --rules rules.yaml\n" +
 			"  ringmod check --credentials credentials.yaml --private git.example.com\n" +
 			"  ringmod check gateway --config /etc/ringmod/ringmod.yaml",
@@ -53,7 +54,7 @@ Exit status: 2 if a file is invalid or unreadable, 0 otherwise, even with warnin
 	flags.Var(settings.Path(&o.AuthFile), "auth-file", "token `file` to check")
 	flags.Var(settings.Path(&o.RulesFile), "rules", "rules `file` to check")
 	flags.Var(settings.Path(&o.Credentials), "credentials", "credentials `file` to check")
-	flags.Var(settings.Lines(&o.Private), "private", "private module `patterns` that must cover the entries of --credentials")
+	flags.Var(settings.Lines(&o.Private), "private", "private module `patterns`, to compare with --credentials and with anonymous access")
 	flags.Var(settings.Path(&o.GitConfig), "git-config", "git configuration `file` to check")
 	flags.Var(settings.Path(&o.HookSecretFile), "hook-secret-file", "`file` of webhook secrets to check")
 	flags.Var(settings.Path(&o.config), "config", "configuration `file` to check, with the files that it names")

@@ -87,7 +87,7 @@ func TestNamesAreShownAndGeneratedTokensAreNot(t *testing.T) {
 	}
 }
 
-// FuzzShownName checks that a substitute is one field that is not replaced again, and that any text can be classified.
+// FuzzShownName checks that a substitute is one field without the name, and that any text can be classified.
 func FuzzShownName(f *testing.F) {
 	for _, seed := range []string{"ci", "ci-JX2wq5bTdcqHmS", "${{ secrets.X }}", "\xff`"} {
 		f.Add(seed)
@@ -96,7 +96,7 @@ func FuzzShownName(f *testing.F) {
 		if IsVariable(text) && !IsPlaceholder(text) {
 			t.Errorf("the variable %q is not a placeholder", text)
 		}
-		if shown := ShownName(text); shown != text && (ShownName(shown) != shown || strings.Contains(shown, " ")) {
+		if shown := ShownName(text); shown != text && (strings.Contains(shown, text) || strings.Contains(shown, " ")) {
 			t.Errorf("%q is shown as %q", text, shown)
 		}
 	})
