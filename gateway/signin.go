@@ -84,9 +84,9 @@ func (x *exchange) writeJSON(v any) {
 	}
 }
 
-// useCookie makes a browser's token the credentials of a request that changes nothing. If the token has expired
-// or its key is unknown, and the person is opening a page, it redirects to the provider, where they are probably still signed in, and returns false.
-// A token in its grace period is used instead, because the provider is down.
+// useCookie makes a browser's token the credentials of a request that changes nothing. If the token has expired, lacks a claim for
+// a block or has an unknown key, and the person is opening a page, it redirects to the provider, where they are probably still signed in,
+// and returns false. A token in its grace period is used instead, because the provider is down.
 func (g *Gateway) useCookie(x *exchange, rt *route, path string) bool {
 	r := x.r
 	readOnly := r.Method == http.MethodGet || r.Method == http.MethodHead
@@ -108,7 +108,8 @@ func (g *Gateway) useCookie(x *exchange, rt *route, path string) bool {
 	}
 	v, verdict := g.cfg.Access.Identify(r.Context(), x.r.Header)
 	lapsed, foreign := token.Expired() && v.Name == "", errors.Is(verdict.Err, oidc.ErrSignInToken)
-	if !lapsed && !foreign {
+	unchecked := errors.Is(verdict.Err, oidc.ErrUnchecked) && oidc.IsSignInToken(raw) && !token.IsJustIssued() // or the next one would be no better
+	if !lapsed && !foreign && !unchecked {
 		return true
 	}
 	next := url.URL{Path: path, RawQuery: r.URL.RawQuery}

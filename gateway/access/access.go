@@ -199,10 +199,15 @@ type table struct {
 	trusts    []*trust
 	people    []*trust // those of trusts that are for people
 	issuers   []string // the distinct issuers in trusts
-	blocked   map[blockKey]bool
 	lines     []entry
 	warnings  []string
 	unfilled  []error // for each line with a placeholder in place of a secret
+
+	blocked         map[blockKey]bool
+	blocksAddresses bool                       // blocked has an address
+	blockedClaims   map[string]map[string]bool // the lowercase values of each claim
+	absentClaims    sync.Map                   // the claims of blocks that a person was logged to lack
+
 	// verified caches accepted OIDC tokens by hash. It is part of the table, so a reload empties it.
 	verified *lru.Cache[[sha256.Size]byte, identity]
 }

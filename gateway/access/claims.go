@@ -24,6 +24,10 @@ func (t *trust) usesGroups() bool {
 	return t.groups != nil || slices.ContainsFunc(t.conditions, func(c condition) bool { return c.claim == t.signIn.groupsClaim })
 }
 
+func (t *trust) usesAddress() bool {
+	return t.domains != nil || slices.ContainsFunc(t.conditions, func(c condition) bool { return c.claim == "email" || c.claim == "email_verified" })
+}
+
 // selectClaims returns the part of an ID token for which the lines for people decide as for the whole token.
 // No other file grants more for that part than for the whole.
 func (t *table) selectClaims(token *oidc.Token) map[string][]string {

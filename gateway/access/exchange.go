@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
@@ -28,12 +29,13 @@ func (l *List) Exchange(ctx context.Context, req oidc.ExchangeRequest) (resp oid
 	if err != nil {
 		return resp, retryable(err)
 	}
-	id, complete, err := l.admit(ctx, s.table, token, req.AccessToken)
+	person, err := l.admit(ctx, s.table, token, req.AccessToken)
 	if err != nil {
 		return resp, err
 	}
 	terms := oidc.SignInTerms{KeyID: key.GetId(), ReadOnly: req.ReadOnly, Issued: time.Now().Truncate(time.Second), Expiry: token.Expiry, IDExpiry: token.Expiry}
-	if complete {
+	terms.Blockable, terms.Cleared = s.compactBlockable(person.blockable)
+	if person.complete {
 		terms.Selection = s.signIn.selection
 	}
 	if req.LifetimeSeconds > 0 {
@@ -45,33 +47,82 @@ func (l *List) Exchange(ctx context.Context, req oidc.ExchangeRequest) (resp oid
 	if err != nil {
 		return resp, &cacheapi.Error{Reason: cacheapi.Busy, Text: "cannot sign the token: " + err.Error()}
 	}
-	l.cfg.OIDC.Logger.InfoContext(ctx, "issued a sign-in token", "reader", id[0].name, "issuer", token.Issuer,
+	l.cfg.OIDC.Logger.InfoContext(ctx, "issued a sign-in token", "reader", person.name, "issuer", token.Issuer,
 		"subject", claimText(token.Values("sub")), "read_only", req.ReadOnly, "expires", terms.Expiry.UTC())
-	return oidc.ExchangeResponse{Token: raw, Expiry: terms.Expiry.UTC(), Reader: id[0].name}, nil
+	return oidc.ExchangeResponse{Token: raw, Expiry: terms.Expiry.UTC(), Reader: person.name}, nil
 }
 
-// admit adds any missing groups to a verified ID token, and matches it against the lines for people.
-// complete is false if the groups could not be read, but a line accepts the person without them.
-func (l *List) admit(ctx context.Context, t *table, token *oidc.Token, accessToken string) (_ identity, complete bool, _ error) {
+// admission describes a person whom a line accepts.
+type admission struct {
+	name string
+	// complete is false if UserInfo failed, and its claims might have matched another line.
+	complete  bool
+	blockable map[string][]string // see table.blockableClaims
+}
+
+// admit completes a verified ID token from UserInfo, and matches it against the blocks and the lines for people.
+func (l *List) admit(ctx context.Context, t *table, token *oidc.Token, accessToken string) (admission, error) {
 	if !t.signIn.isClientOf(token) {
-		return nil, false, oidc.ErrAudience
+		return admission{}, oidc.ErrAudience
 	}
-	if err := t.checkBlocks(token); err != nil {
-		return nil, false, err
+	if err := t.checkBlocks(token, nil); err != nil {
+		return admission{}, err
 	}
-	var infoErr error
 	lacksGroups := len(token.Values(t.signIn.groupsClaim)) == 0 && slices.ContainsFunc(t.people, (*trust).usesGroups)
-	if lacksGroups && accessToken != "" {
-		if infoErr = l.verifier.AddUserInfo(ctx, token, accessToken, t.signIn.groupsClaim); infoErr != nil {
-			l.cfg.OIDC.Logger.WarnContext(ctx, "cannot read a person's groups", "issuer", token.Issuer, "err", infoErr)
+	lacksAddress := isAddressIncomplete(token)
+	missing := t.missingForBlocks(token)
+	var info *oidc.Token
+	var infoErr error
+	if accessToken != "" && (lacksGroups || lacksAddress || len(missing) > 0) {
+		if info, infoErr = l.verifier.UserInfo(ctx, token, accessToken); infoErr != nil {
+			l.cfg.OIDC.Logger.WarnContext(ctx, "cannot read a person's claims from UserInfo", "issuer", token.Issuer, "err", infoErr)
 		}
+	}
+	if info == nil && len(missing) > 0 {
+		return admission{}, cmp.Or(retryable(infoErr), uncheckedError(missing[0]))
+	}
+	// Other claims of UserInfo, which people can often edit, stay out of the token, so that they satisfy no condition.
+	if info != nil && lacksGroups {
+		token.CopyClaim(info, t.signIn.groupsClaim)
+	}
+	if info != nil && lacksAddress {
+		copyVerifiedAddress(token, info)
+	}
+	blockable := t.blockableClaims(token, info)
+	if err := cmp.Or(t.checkBlocks(token, blockable), l.checkAbsent(ctx, t, token, blockable)); err != nil {
+		return admission{}, err
+	}
+	mightGrantMore := lacksGroups || (lacksAddress && slices.ContainsFunc(t.people, (*trust).usesAddress))
+	if !mightGrantMore {
+		infoErr = nil
 	}
 	id, err := t.match(token, t.people)
 	if err == nil {
-		return id, infoErr == nil, nil
+		return admission{name: id[0].name, complete: infoErr == nil, blockable: blockable}, nil
 	}
 	if other, _ := t.match(token, t.trusts); other != nil { // a line with audience= accepts only the ID token itself
-		return nil, false, oidc.ErrNoExchange
+		return admission{}, oidc.ErrNoExchange
 	}
-	return nil, false, cmp.Or(retryable(infoErr), err)
+	return admission{}, cmp.Or(retryable(infoErr), err)
+}
+
+// checkAbsent handles the claims of blocks for which the provider has sent no value. It refuses a person whose values
+// were left out for their number, and otherwise warns once, because the name of the claim may be wrong.
+func (l *List) checkAbsent(ctx context.Context, t *table, token *oidc.Token, blockable map[string][]string) error {
+	for _, claim := range t.missingForBlocks(token) {
+		if len(blockable[claim]) > 0 {
+			continue
+		}
+		if token.IsOmitted(claim) || (claim == t.signIn.groupsClaim && token.Value("hasgroups") == "true") {
+			return &cacheapi.Error{Reason: cacheapi.Denied, Text: "the token file blocks by the claim " + claim + ", which is too long for the provider to send"}
+		}
+		if claim == "email" && t.blockedClaims[claim] == nil && strings.Contains(token.Value("preferred_username"), "@") {
+			continue
+		}
+		if _, logged := t.absentClaims.LoadOrStore(claim, true); !logged {
+			l.cfg.OIDC.Logger.WarnContext(ctx, "a block cannot match a person who lacks its claim",
+				"claim", claim, "issuer", token.Issuer, "subject", claimText(token.Values("sub")))
+		}
+	}
+	return nil
 }

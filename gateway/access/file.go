@@ -32,7 +32,7 @@ var errWorldReadable = errors.New("the file contains plaintext tokens or secrets
 var errOnlyExclusions = errors.New("module patterns have only exclusions (!): add a pattern to include, such as *")
 
 func parse(data []byte, worldReadable bool) (*table, error) {
-	t := &table{readers: make(map[[sha256.Size]byte]identity), blocked: make(map[blockKey]bool)}
+	t := &table{readers: make(map[[sha256.Size]byte]identity), blocked: make(map[blockKey]bool), blockedClaims: make(map[string]map[string]bool)}
 	n := 0
 	for line := range bytes.Lines(textfile.Decode(data)) {
 		n++

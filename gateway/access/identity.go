@@ -87,6 +87,9 @@ func (l *List) identify(ctx context.Context, s *state, token, header string) (id
 	if err != nil {
 		return nil, retryable(err)
 	}
+	if err := t.checkIDTokenBlocks(verified); err != nil {
+		return nil, err
+	}
 	if id, err = t.match(verified, t.trusts); err == nil {
 		t.verified.Add(sum, id)
 	}
@@ -104,11 +107,8 @@ func retryable(err error) error {
 func earlier(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
 
 // match returns the rules of the lines that accept a verified token. It sets
-// id[0].expires to the time until which the result may be cached.
+// id[0].expires to the time until which the result may be cached. The caller checks the blocks.
 func (t *table) match(token *oidc.Token, lines []*trust) (id identity, err error) {
-	if err := t.checkBlocks(token); err != nil {
-		return nil, err
-	}
 	var audience string
 	var expired error
 	var unmet []string

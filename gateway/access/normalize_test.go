@@ -55,6 +55,7 @@ func TestIntersectKeepsCommonGrantsAndAllBlocks(t *testing.T) {
 func FuzzNormalize(f *testing.F) {
 	f.Add(developers+"block email=a@b.test sub=1 # c", "block "+ciToken+" * admin\nx - a.test")
 	f.Add(signInLine+" grace=1d omit-scope=groups"+peopleLine+"group=go audience=", developers+trustLine+" claim.sub=1")
+	f.Add(developers+"block claim.a=1 claim.b=2 claim.https://a.test/c='3,4' # claim.d", "ci ${RINGMOD_CI_TOKEN} *\nblock claim.a=1")
 	f.Fuzz(func(t *testing.T, a, b string) {
 		a, _ = access.Normalize([]byte(a))
 		b, _ = access.Normalize([]byte(b))
@@ -69,7 +70,10 @@ func FuzzNormalize(f *testing.F) {
 func TestMalformedBlocksAndSignInFieldsAreRejected(t *testing.T) {
 	t.Parallel()
 	var files []string
-	for _, rest := range []string{"", "a@b.test", "email=", "email=a", "email=*@b.test", "email=@b.test", "email=dev:a@b.test", "email=<a@b.test>", "sub=1;2", "group=go", ciToken} {
+	for _, rest := range []string{
+		"", "a@b.test", "email=", "email=a", "email=*@b.test", "email=@b.test", "email=dev:a@b.test", "email=<a@b.test>", "sub=1;2", "group=go", ciToken,
+		"claim.=1", "claim.oid", "claim.oid=", "claim.oid=a*", "claim.a,b=1", "claim.{oid}=1", "oid=1",
+	} {
 		files = append(files, developers+"block "+rest)
 	}
 	for _, field := range []string{"grace=73h", "grace=-1h", "grace=soon", "grace-modules=yes", "read-only-lifetime=4d", "omit-scope=openid"} {
@@ -97,6 +101,7 @@ func TestLikelyMistakesLoadWithAWarning(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]int{
 		peopleLine + "group=ops;dev": 1, peopleLine + "group=[dev]": 1, peopleLine + "domain=a.test|b.test": 1, peopleLine + "claim.roles=a;b": 1,
+		"block sub=1,claim.oid=2": 1, "block claim.oid=1,email=a@b.test": 1, "block claim.oid=YQ==,2": 0,
 		"block email=someone@example.com *": 1, peopleLine + "group=a%3Bb claim.sub=auth0|1 publish=a.test;b.test": 0,
 	} {
 		var log bytes.Buffer

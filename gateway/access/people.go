@@ -83,6 +83,23 @@ func verifiedEmail(token *oidc.Token) string {
 	return token.Value("email")
 }
 
+// isAddressIncomplete reports whether a token has no address, or does not say whether it is verified.
+func isAddressIncomplete(token *oidc.Token) bool {
+	return token.Values("email") == nil || (token.Values("email_verified") == nil && token.Values("xms_edov") == nil)
+}
+
+// copyVerifiedAddress copies the address from UserInfo if that response itself calls it verified, and the token does not contradict it.
+func copyVerifiedAddress(token, info *oidc.Token) {
+	address := info.Value("email")
+	verified := address != "" && info.Value("email_verified") == "true"
+	sameAddress := token.Values("email") == nil || token.Value("email") == address
+	denied := token.Value("email_verified") == "false" || token.Value("xms_edov") == "false"
+	if verified && sameAddress && !denied {
+		token.CopyClaim(info, "email")
+		token.CopyClaim(info, "email_verified")
+	}
+}
+
 // verifiedDomain returns the lower-case domain of verifiedEmail. Anyone who has ever received mail at
 // an address can keep a personal Google account for it, so only hd shows that the company manages one.
 func verifiedDomain(token *oidc.Token) string {

@@ -1,6 +1,7 @@
 package access_test
 
 import (
+	"log/slog"
 	"maps"
 	"runtime"
 	"strings"
@@ -147,5 +148,28 @@ func TestWebSecretIsNeverPartOfThePublicClient(t *testing.T) {
 		if web.ID != want || web.Secret != "hidden" {
 			t.Errorf("%s: got the web client %+v", fields, web)
 		}
+	}
+}
+
+func TestBlockByAClaimThatTheProviderLacksIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+	var log strings.Builder
+	issuer := oidctest.New(t, "https://issuer.test")
+	issuer.SetUserInfo(oidctest.Claims{"sub": "1"})
+	l, err := access.New(access.Config{
+		Settings: oidctest.NewSettings(developers + "block claim.odi=1"),
+		OIDC:     oidc.Config{Transport: issuer, Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	req := oidc.ExchangeRequest{IDToken: issuer.Token(oidctest.Claims{"aud": "cli", "sub": "1", "groups": "go"}), AccessToken: oidctest.AccessToken}
+	for range 2 {
+		if _, err := l.Exchange(t.Context(), req); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if strings.Count(log.String(), "claim=odi") != 1 {
+		t.Errorf("got the log %q", &log)
 	}
 }

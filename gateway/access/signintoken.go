@@ -51,7 +51,7 @@ func (l *List) identifySignIn(ctx context.Context, s *state, raw, header string)
 	if !s.signIn.isClientOf(token) {
 		return nil, errOtherClient
 	}
-	if err := s.checkBlocks(token); err != nil { // first, because another exchange would not help
+	if err := s.checkSignInBlocks(token, terms); err != nil { // first, because another exchange would not help a blocked person
 		return nil, err
 	}
 	token.Expiry = s.signIn.expiryOf(terms)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -14,6 +15,8 @@ import (
 
 // foreignListSyntax has the characters with which other formats write lists.
 const foreignListSyntax = ";[]{}<>"
+
+var joinedBlocks = regexp.MustCompile(`,(email|sub|claim\.[^,=]+)=`)
 
 // Warnings describes the lines of a token file that are valid, but probably not what their author meant.
 // It returns nil for an invalid file, and leaves placeholders to [Vet].
@@ -99,6 +102,8 @@ func unfilledField(fields []string) string {
 // likelyMistake returns a warning about a valid line, or "".
 func likelyMistake(fields []string) string {
 	switch {
+	case isBlock(fields) && slices.ContainsFunc(fields[1:], joinedBlocks.MatchString):
+		return "the text after a comma is matched as a value: separate email=, sub= and claim.NAME= with spaces"
 	case isSignIn(fields), isBlock(fields):
 		return ""
 	case secret.LooksRandom(fields[0]):

@@ -18,7 +18,7 @@ const TokenPath = "/-/sign-in/token"
 // ExchangeRequest requests a sign-in token. It is sent as a body, because an ID token may be too long for a header.
 type ExchangeRequest struct {
 	IDToken string `json:"id_token"`
-	// AccessToken lets the gateway read groups that the ID token lacks. It is optional.
+	// AccessToken lets the gateway read claims that the ID token lacks. It is optional.
 	AccessToken string `json:"access_token,omitempty"`
 	// ReadOnly excludes publishing and admin. Only such a token can outlast the ID token.
 	ReadOnly bool `json:"read_only,omitempty"`
@@ -38,6 +38,8 @@ var (
 	ErrNoExchange = errors.New("this gateway cannot issue a sign-in token now: send the ID token instead")
 	// ErrSignInToken means that no valid key of the cluster signed a sign-in token.
 	ErrSignInToken = errors.New("the sign-in token is altered, from another cluster, or signed with a withdrawn key: run 'ringmod login'")
+	// ErrUnchecked means that a person's token may be valid, but does not show whether the person is blocked.
+	ErrUnchecked = errors.New("the token lacks a claim by which the token file blocks people")
 )
 
 const (
@@ -47,11 +49,13 @@ const (
 	readOnlyClaim  = "rm_ro"
 	issuedClaim    = "rm_iat"
 	idExpiryClaim  = "rm_exp"
+	blockableClaim = "rm_blk"
+	clearedClaim   = "rm_clr"
 )
 
 var signInAlgorithms = []jose.SignatureAlgorithm{jose.HS256}
 
-// SignInTerms are the parts of a sign-in token that do not describe the person.
+// SignInTerms are the parts of a sign-in token other than the claims that grant access.
 type SignInTerms struct {
 	KeyID uint64
 	// Selection identifies the conditions by which the person's claims were selected.
@@ -59,6 +63,11 @@ type SignInTerms struct {
 	ReadOnly  bool
 	// IDExpiry is that of the ID token.
 	Issued, Expiry, IDExpiry time.Time
+	// Blockable has all of the person's values, possibly none, of further claims. They can match a block, but never
+	// grant access. It is nil only in the tokens of release 0.7.0.
+	Blockable map[string][]string
+	// Cleared identifies the blocks that did not match claims with too many values for Blockable.
+	Cleared []string
 }
 
 // IsSignInToken reports whether raw has the type of a sign-in token. It verifies nothing.
@@ -83,6 +92,11 @@ func NewSignInToken(person map[string][]string, terms SignInTerms, secret []byte
 	claims[issuedClaim] = terms.Issued.Unix()
 	claims[selectionClaim] = terms.Selection
 	claims[readOnlyClaim] = terms.ReadOnly
+	claims[blockableClaim] = terms.Blockable
+	delete(claims, clearedClaim) // a provider's claim must not pass for it
+	if len(terms.Cleared) > 0 {
+		claims[clearedClaim] = terms.Cleared
+	}
 	options := new(jose.SignerOptions).WithType(signInType).WithHeader("kid", strconv.FormatUint(terms.KeyID, 16))
 	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.HS256, Key: secret}, options)
 	if err != nil {
@@ -112,7 +126,21 @@ func VerifySignInToken(raw string, secretOf func(keyID uint64) []byte) (*Token, 
 	return t, SignInTerms{
 		KeyID: keyID, Selection: t.Value(selectionClaim), ReadOnly: t.Value(readOnlyClaim) != "false",
 		Issued: t.date(issuedClaim), Expiry: t.Expiry, IDExpiry: t.date(idExpiryClaim),
+		Blockable: t.object(blockableClaim), Cleared: t.Values(clearedClaim),
 	}, nil
+}
+
+// object returns the values of each member of a claim, or nil if the claim is not a JSON object.
+func (t *Token) object(claim string) map[string][]string {
+	members, ok := t.claims[claim].(map[string]any)
+	if !ok {
+		return nil
+	}
+	inner, values := Token{claims: members}, make(map[string][]string, len(members))
+	for name := range members {
+		values[name] = inner.Values(name)
+	}
+	return values
 }
 
 // isCanonical rejects other spellings of a token: go-jose ignores line breaks and the unused bits of base64.

@@ -3,6 +3,7 @@ package oidc_test
 import (
 	"errors"
 	"net/url"
+	"reflect"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 func FuzzVerifySignInToken(f *testing.F) {
 	secret := []byte("0123456789abcdef0123456789abcdef")
 	want := oidc.SignInTerms{KeyID: 1 << 63, Selection: "a", ReadOnly: true, Issued: time.Unix(1, 0), IDExpiry: time.Unix(2, 0), Expiry: time.Unix(3, 0)}
+	want.Blockable, want.Cleared = map[string][]string{"oid": {"1"}, "email": nil}, []string{"#a"}
 	token, err := oidc.NewSignInToken(map[string][]string{"sub": {"1"}, "exp": {"9"}, "rm_ro": {"false"}}, want, secret)
 	if err != nil {
 		f.Fatal(err)
@@ -25,7 +27,7 @@ func FuzzVerifySignInToken(f *testing.F) {
 	f.Add(token + "\n")
 	f.Fuzz(func(t *testing.T, raw string) {
 		_, got, err := oidc.VerifySignInToken(raw, func(uint64) []byte { return secret })
-		if (err == nil) != (raw == token) || (err == nil && got != want) {
+		if (err == nil) != (raw == token) || (err == nil && !reflect.DeepEqual(got, want)) {
 			t.Errorf("%q: got %+v, %v", raw, got, err)
 		}
 	})

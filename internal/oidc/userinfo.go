@@ -19,34 +19,36 @@ const userInfoTimeout = 5 * time.Second
 // ErrAccessToken means that an access token is for another person or sign-in than the ID token.
 var ErrAccessToken = errors.New("the access token does not belong to the ID token")
 
-// AddUserInfo copies a claim from the issuer's UserInfo endpoint, if it has one, into a verified token.
-// The error wraps ErrAccessToken, ErrRefused or ErrUnavailable.
-func (v *Verifier) AddUserInfo(ctx context.Context, t *Token, accessToken, claim string) error {
+// UserInfo returns the claims that the issuer's UserInfo endpoint has for the person of a verified token. There are
+// none if it has no such endpoint. The error wraps ErrAccessToken, ErrRefused or ErrUnavailable.
+func (v *Verifier) UserInfo(ctx context.Context, t *Token, accessToken string) (*Token, error) {
 	if hash := t.Value("at_hash"); hash != "" && !isAccessTokenHash(hash, accessToken) {
-		return ErrAccessToken
+		return nil, ErrAccessToken
 	}
 	ctx, cancel := context.WithTimeout(ctx, userInfoTimeout)
 	defer cancel()
 	client := secureClient(v.cfg.Transport, t.Issuer)
 	_, document, err := discover(ctx, client, t.Issuer)
 	if err != nil {
-		return fmt.Errorf("%w: %w", ErrUnavailable, err)
+		return nil, fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
 	if document.UserInfo == "" {
-		return nil
+		return &Token{}, nil
 	}
 	info, err := getUserInfo(ctx, client, document.UserInfo, accessToken)
 	switch {
 	case errors.Is(err, ErrRefused):
-		return err
+		return nil, err
 	case err != nil:
-		return fmt.Errorf("%w: UserInfo: %w", ErrUnavailable, err)
+		return nil, fmt.Errorf("%w: UserInfo: %w", ErrUnavailable, err)
 	case info.Value("sub") == "" || info.Value("sub") != t.Value("sub"):
-		return ErrAccessToken
+		return nil, ErrAccessToken
 	}
-	t.claims[claim] = info.claims[claim]
-	return nil
+	return info, nil
 }
+
+// CopyClaim replaces a claim of t with that of source.
+func (t *Token) CopyClaim(source *Token, claim string) { t.claims[claim] = source.claims[claim] }
 
 func getUserInfo(ctx context.Context, client *http.Client, url, accessToken string) (*Token, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)

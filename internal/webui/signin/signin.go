@@ -106,7 +106,7 @@ func (h *Handler) isUseless(ctx context.Context, raw string) bool {
 		return token.Expired()
 	}
 	_, err = h.cfg.Identify(ctx, raw)
-	return errors.Is(err, oidc.ErrSignInToken)
+	return errors.Is(err, oidc.ErrSignInToken) || errors.Is(err, oidc.ErrUnchecked)
 }
 
 func (h *Handler) provider(ctx context.Context, client oidc.Client) (*oidc.Provider, error) {
