@@ -1,11 +1,14 @@
 package sim
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -95,4 +98,90 @@ func TestJoinsAndAutomaticRemovalsAreListedOnce(t *testing.T) {
 		w.reconnect()
 		w.wantChanges("join n1, join n2, join n3, join n4, join n5, join n5, join n5", "join")
 	})
+}
+
+// runRollout runs steps in a cluster whose gateways have their own token files and rules:
+//
+//   - "g1=old" starts a gateway with the files "old".
+//   - "g1/x=old" starts g1 under the ID g1x, like a gateway without --node-id.
+//   - "-g1" stops a gateway.
+//
+// want is the gateways that get an entry for each of their files.
+func runRollout(t *testing.T, steps, want string) {
+	t.Helper()
+	runStatusWorld(t, 1, func(w *statusWorld) {
+		write := func(name, text string) string {
+			path := filepath.Join(w.dir, name)
+			w.must(os.WriteFile(path, []byte(text), 0o600))
+			return path
+		}
+		ids, files := map[*machine]string{}, map[*machine]string{}
+		w.options = func(m *machine, o *daemon.Options) {
+			if name := files[m]; name != "" {
+				o.NodeID = ids[m]
+				o.AuthFile = write(m.id+".tokens", name+" "+secretOf(name)+" *\n")
+				o.RulesFile = write(m.id+".yaml", "rules: [{modules: "+name+".test, deny: Unmaintained.}]\n")
+			}
+		}
+		first := w.addMember("r1", ring.Node)
+		w.addMember("r2", ring.Node)
+		w.repair()
+		for step := range strings.FieldsSeq(steps) {
+			if name, isStop := strings.CutPrefix(step, "-"); isStop {
+				w.stopAndWait(w.machines[name])
+				continue
+			}
+			gateway, file, _ := strings.Cut(step, "=")
+			name, suffix, _ := strings.Cut(gateway, "/")
+			if w.machines[name] == nil {
+				w.setKey(w.add(name, "r1", "", ring.Gateway), false)
+			}
+			m := w.machines[name]
+			ids[m] = name + suffix
+			files[m] = file
+			w.restart(m)
+			time.Sleep(30 * time.Second)
+		}
+		var entries []string
+		for id := range strings.FieldsSeq(want) {
+			entries = append(entries, "file "+id+" --auth-file", "file "+id+" --rules")
+		}
+		slices.Sort(entries)
+		got, _ := (&settingsWorld{statusWorld: w}).changesAt(first, false, "file")
+		if want := strings.Join(entries, ", "); got != want {
+			w.t.Errorf("got  %s\nwant %s", got, want)
+		}
+	})
+}
+
+func TestReturnToAnEarlierFileIsRecorded(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct{ steps, want string }{
+		"replaced gateways":     {"g1=old -g1 g2=new -g2 g3=old", "g1 g2 g3"},
+		"overlapping rollouts":  {"g1=old g2=new -g1 g3=old -g2 g4=new", "g1 g2 g3 g4"},
+		"several gateways":      {"g1=old g2=old g3=new -g1 g4=new -g2 g5=old -g3 g6=old", "g1 g3 g5"},
+		"restarts with new IDs": {"g1=old g2=new -g1 g1/a=new -g1 g1/b=old", "g1 g2 g1b"},
+		"edit while stopped":    {"g1=old -g1 g1=new -g1 g1=old", "g1 g1 g1"},
+		"earlier gateway":       {"g1=old -g1 g2=new -g2 g1=old", "g1 g2 g1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runRollout(t, tt.steps, tt.want)
+		})
+	}
+}
+
+func TestStartWithAFileThatIsInUseIsNotRecorded(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct{ steps, want string }{
+		"restarts and additions":     {"g1=old -g1 g1=old g2=old -g1 -g2 g3=old", "g1"},
+		"additions during a rollout": {"g1=old g2=new g3=old g4=new -g1 g5=old -g3 g6=old", "g1 g2"},
+		"last gateway of a rollout":  {"g1=old g2=old -g1 g1=new -g2 g2=old", "g1 g1"},
+		"lasting difference":         {"g1=lab g2=main -g1 g1=lab -g2 g2=main -g1 g1/a=lab -g1 g1/b=lab", "g1 g2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runRollout(t, tt.steps, tt.want)
+		})
+	}
 }

@@ -18,6 +18,9 @@ import (
 
 const maxPending = 100 // edits that wait for a node
 
+// Values of ReportFileRequest.flag.
+const tokensFlag, rulesFlag = "--auth-file", "--rules"
+
 // FileReporter tells the nodes about the edits of one of a gateway's own files.
 type FileReporter struct {
 	gateway string
@@ -33,12 +36,12 @@ func NewFileReporter(gateway string, client Client, log *slog.Logger) *FileRepor
 
 // Tokens implements access.Config.OnFileChange.
 func (r *FileReporter) Tokens(before, after, digest string) {
-	r.add("--auth-file", digest, before == "", changelog.DiffTokens(before, after))
+	r.add(tokensFlag, digest, before == "", changelog.DiffTokens(before, after))
 }
 
 // Rules implements engine.Config.OnFileChange.
 func (r *FileReporter) Rules(before, after *policy.Rules) {
-	r.add("--rules", after.Digest(), before == nil, changelog.DiffRules(before, after))
+	r.add(rulesFlag, after.Digest(), before == nil, changelog.DiffRules(before, after))
 }
 
 func (r *FileReporter) add(flag, digest string, started bool, items []*ringmodv1.ChangeItem) {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/controlplane/changelog"
@@ -57,19 +59,17 @@ func (s *Service) list(req *ringmodv1.ListChangesRequest) *ringmodv1.ListChanges
 // ReportFile implements ringmodv1.ChangeServiceServer.
 func (s *Service) ReportFile(ctx context.Context, req *ringmodv1.ReportFileRequest) (*ringmodv1.ReportFileResponse, error) {
 	caller, _ := identity.Caller(ctx)
-	c := &change{Id: req.GetId(), Kind: changelog.File, Subject: cmp.Or(caller.ID, req.GetGateway()) + " " + req.GetFlag(), Digest: req.GetDigest(), Items: req.GetItems()}
-	if req.GetTime().IsValid() && req.GetTime().AsTime().Before(time.Now()) { // an entry from the future would never be dropped
-		c.Time = req.GetTime()
+	file := loadedFile{gateway: cmp.Or(caller.ID, req.GetGateway()), flag: req.GetFlag(), digest: req.GetDigest(), loaded: time.Now()}
+	if req.GetTime().IsValid() && req.GetTime().AsTime().Before(file.loaded) { // an entry from the future would never be dropped
+		file.loaded = req.GetTime().AsTime()
+	}
+	c := &change{
+		Id: req.GetId(), Time: timestamppb.New(file.loaded), Kind: changelog.File,
+		Subject: file.gateway + " " + file.flag, Digest: file.digest, Items: req.GetItems(),
 	}
 	if req.GetStarted() {
-		own := s.Node.Changes().Select(func(e *change) bool { return e.GetSubject() == c.GetSubject() }, changelog.File)
-		same := s.Node.Changes().Select(func(e *change) bool { return e.GetDigest() == c.GetDigest() }, changelog.File)
-		switch {
-		case len(own) > 0 && own[0].GetDigest() != c.GetDigest():
-			c.Detail = "edited while the gateway was stopped"
-		case len(same) == 0:
-			c.Detail = "the gateway started with a new file"
-		default:
+		c.Detail = s.describeStart(ctx, file)
+		if c.GetDetail() == "" {
 			return &ringmodv1.ReportFileResponse{}, nil
 		}
 	}
