@@ -9,8 +9,13 @@ import (
 
 func TestPurgeThroughAReleasedNodeIsStillListedAfterItsLift(t *testing.T) {
 	t.Parallel()
+	eachReleaseFrom(t, releasesWithoutSettings-1, purgeIsStillListedAfterItsLift)
+}
+
+func purgeIsStillListedAfterItsLift(t *testing.T, program string) {
+	t.Helper()
 	c := harness.NewCluster(t, "--upstream", "off", "--sumdb", "off")
-	old, n2 := c.StartNode(harness.Spec{Name: "n1", Program: released(t)}), c.StartNode(harness.Spec{Name: "n2"})
+	old, n2 := c.StartNode(harness.Spec{Name: "n1", Program: program}), c.StartNode(harness.Spec{Name: "n2"})
 	c.WaitConverged()
 	for _, flags := range [][]string{{"--addr", old.GRPC, "--reason", "leak"}, {"--addr", n2.GRPC, "--lift"}} {
 		if exit, out, text := harness.Run(t, nil, append([]string{"purge", "example.com/a@v1.0.0"}, flags...)...); exit != 0 {

@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// arguments holds the arguments that these tests pass to each admin command.
+// arguments holds the arguments that these tests pass to each command.
 var arguments = map[string][]string{
 	"settings": {"apply", "--gateways", "https://go.example.com"},
 	"backup":   {os.DevNull},
@@ -24,6 +24,7 @@ var arguments = map[string][]string{
 	"publish": {os.DevNull, published + "@v1.0.0"}, "warm": {"example.com/a@v1.0.0"},
 	"list": {}, "replicas": {}, "rules": {"check", "example.com/a@v1.0.0"}, "uses": {"example.com/a"}, "vuln": {},
 	"rotate": {os.DevNull}, "changes": {},
+	"check": {"serve"}, // reads variables only for a server
 }
 
 // option is a flag as described in a command's help.

@@ -43,6 +43,26 @@ func released(t *testing.T) string {
 	return *releasedProgram
 }
 
+// releasesWithoutSettings is the number of releases up to 0.6.0. They lack shared settings, the list
+// of changes, daily records, saved lists and provisional copies.
+const releasesWithoutSettings = 6
+
+// lastWithoutSettings returns the path of the binary of 0.6.0.
+func lastWithoutSettings(t *testing.T) string {
+	t.Helper()
+	return releases(t)[releasesWithoutSettings-1].program
+}
+
+// releases returns all releases, oldest first.
+func releases(t *testing.T) []release {
+	t.Helper()
+	last := release{"last", released(t)}
+	if len(earlier) == 0 {
+		t.Fatal("-earlier is not set: run make compat")
+	}
+	return slices.Concat(earlier, []release{last})
+}
+
 // eachRelease runs a test with the binary of every release.
 func eachRelease(t *testing.T, test func(t *testing.T, program string)) {
 	t.Helper()
@@ -53,11 +73,7 @@ func eachRelease(t *testing.T, test func(t *testing.T, program string)) {
 // test. skip is the number to omit.
 func eachReleaseFrom(t *testing.T, skip int, test func(t *testing.T, program string)) {
 	t.Helper()
-	last := release{"last", released(t)}
-	if len(earlier) == 0 {
-		t.Fatal("-earlier is not set: run make compat")
-	}
-	for _, r := range slices.Concat(earlier[skip:], []release{last}) {
+	for _, r := range releases(t)[skip:] {
 		t.Run(r.name, func(t *testing.T) {
 			t.Parallel()
 			test(t, r.program)

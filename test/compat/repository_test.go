@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"bytes"
 	"fmt"
 	"net/http"
 	"os"
@@ -8,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 	"github.com/ringmod/ringmod/test/internal/systest"
@@ -72,7 +74,29 @@ func TestRepositoriesAreFetchedInAClusterWithTheLatestRelease(t *testing.T) {
 
 func TestLatestPrivateTagOutlastsAnOutageInAClusterWithTheLatestRelease(t *testing.T) {
 	t.Parallel()
-	program, host := released(t), gitserver.New(t)
+	latestPrivateTagOutlastsAnOutage(t, released(t), func(c *harness.Cluster, path string) bool {
+		for _, node := range c.Running() { // no request shows a provisional copy while the host is up
+			index, _ := os.ReadFile(filepath.Join(c.DataDir(node.Name), "index.db"))
+			if !bytes.Contains(index, []byte(path+"/@v/"+target.ProvisionalPrefix+"v1.1.0.info")) {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+func TestLatestPrivateTagIsStoredBesideANodeWithoutProvisionalCopies(t *testing.T) {
+	t.Parallel()
+	latestPrivateTagOutlastsAnOutage(t, lastWithoutSettings(t), func(c *harness.Cluster, path string) bool {
+		status, _ := get(t, c.Member("new"), "cached-only/"+path+"/@v/v1.1.0.info")
+		return status == http.StatusOK
+	})
+}
+
+// latestPrivateTagOutlastsAnOutage starts the outage once isKept reports that the cluster has v1.1.0 of each module.
+func latestPrivateTagOutlastsAnOutage(t *testing.T, program string, isKept func(c *harness.Cluster, path string) bool) {
+	t.Helper()
+	host := gitserver.New(t)
 	c := harness.NewCluster(t, directFlags()...)
 	gateways := []*harness.Process{
 		c.StartServe(harness.Spec{Name: "old", Program: program, Env: host.Env()}),
@@ -87,10 +111,7 @@ func TestLatestPrivateTagOutlastsAnOutageInAClusterWithTheLatestRelease(t *testi
 		paths = append(paths, path)
 	}
 	for _, path := range paths {
-		systest.EventuallyWithin(t, 3*time.Minute, "the latest version of "+path+" is stored", func() bool {
-			status, _ := get(t, gateways[1], "cached-only/"+path+"/@v/v1.1.0.info")
-			return status == http.StatusOK
-		})
+		systest.EventuallyWithin(t, 3*time.Minute, "the latest version of "+path+" is kept", func() bool { return isKept(c, path) })
 	}
 	host.Down("git.example.com")
 	for _, p := range gateways {

@@ -19,7 +19,7 @@ import (
 func TestRevocationNamesEachGatewayThatMayStillAcceptTheToken(t *testing.T) {
 	t.Parallel()
 	const kept, revoked = "kept-0123456789abcdef", "gone-0123456789abcdef"
-	program, dir := released(t), t.TempDir()
+	program, dir := lastWithoutSettings(t), t.TempDir()
 	before, after := filepath.Join(dir, "before"), filepath.Join(dir, "after")
 	if err := errors.Join(os.WriteFile(before, []byte("a "+kept+" *\nb "+revoked+" *\n"), 0o600), os.WriteFile(after, []byte("a "+kept+" *\n"), 0o600)); err != nil {
 		t.Fatal(err)
