@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -215,9 +214,5 @@ func TestCompatHelpersExtractJSONFieldsAndMetricLabels(t *testing.T) {
 
 func denyingRules(t *testing.T) string {
 	t.Helper()
-	file := filepath.Join(t.TempDir(), "rules.yaml")
-	if err := os.WriteFile(file, []byte("rules:\n  - modules: example.com/a\n    deny: Unmaintained.\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return file
+	return writeFile(t, "rules:\n  - modules: example.com/a\n    deny: Unmaintained.\n")
 }

@@ -36,6 +36,16 @@ func run(t *testing.T, program string, args ...string) {
 	}
 }
 
+// writeFile returns the path of a new private file with the given content.
+func writeFile(t *testing.T, content string) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
 // Every object and document in a release's data directory must be served without an upstream, and
 // purged versions must stay purged.
 func TestDataDirectoryOfAnOlderReleaseIsFullyReadable(t *testing.T) {

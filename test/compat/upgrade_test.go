@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -26,11 +27,30 @@ type balancer struct {
 	turn     atomic.Int64
 }
 
-func (b *balancer) get(name string) (*http.Response, error) {
+func (b *balancer) get(name, token string) (*http.Response, error) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	gateway := b.gateways[b.turn.Add(1)%int64(len(b.gateways))]
-	return gateway.Client().Get(gateway.URL() + "/" + name)
+	return getWithToken(gateway, name, token)
+}
+
+// getWithToken requests a target from p. An empty token makes the request anonymous.
+func getWithToken(p *harness.Process, name, token string) (*http.Response, error) {
+	if token == "" {
+		return p.Client().Get(p.URL() + "/" + name)
+	}
+	return p.Client().Get("http://token:" + token + "@" + p.HTTP + "/" + name)
+}
+
+// statusOf returns the status of a response to getWithToken.
+func statusOf(t *testing.T, p *harness.Process, name, token string) int {
+	t.Helper()
+	resp, err := getWithToken(p, name, token)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	return resp.StatusCode
 }
 
 func (b *balancer) set(gateways ...*harness.Process) {
@@ -39,11 +59,20 @@ func (b *balancer) set(gateways ...*harness.Process) {
 	b.gateways = gateways
 }
 
-// traffic is a group of clients that read objects until they are stopped.
+// The shared token file of these tests lets anyone read public modules, and readerToken all.
+const (
+	privateHost  = "corp.example"
+	readerToken  = "reader-0123456789abcdef"
+	sharedTokens = "ci " + readerToken + " *\npublic - *,!" + privateHost + "\n"
+)
+
+// traffic is a group of clients that read objects until they are stopped. They request each private
+// object with and without a token.
 type traffic struct {
 	to        balancer
 	want      map[string][]byte
 	completed atomic.Int64
+	paced     atomic.Bool // the clients pause between objects
 	stopping  atomic.Bool
 	clients   sync.WaitGroup
 }
@@ -54,11 +83,14 @@ func (tr *traffic) start(t *testing.T, clients int) {
 		tr.clients.Go(func() {
 			for !tr.stopping.Load() {
 				for name, want := range tr.want { // map iteration makes the order random
-					if err := tr.to.read(name, want); err != nil {
+					if err := tr.to.check(name, want); err != nil {
 						t.Errorf("%s %v", time.Now().Format("15:04:05.000"), err)
 						return
 					}
 					tr.completed.Add(1)
+					if tr.paced.Load() {
+						time.Sleep(100 * time.Millisecond)
+					}
 				}
 			}
 		})
@@ -82,10 +114,37 @@ func (tr *traffic) more(t *testing.T) {
 	}
 }
 
+// sustain keeps up a light load for d, so that the members' timers expire.
+func (tr *traffic) sustain(t *testing.T, d time.Duration) {
+	t.Helper()
+	tr.paced.Store(true)
+	defer tr.paced.Store(false)
+	for start := time.Now(); time.Since(start) < d; {
+		tr.more(t)
+	}
+}
+
+// check returns an error unless the named target can be read, and needs a token if it is private.
+func (b *balancer) check(name string, want []byte) error {
+	if !strings.HasPrefix(name, privateHost) {
+		return b.read(name, "", want)
+	}
+	resp, err := b.get(name, "")
+	if err != nil {
+		return err
+	}
+	_, _ = io.Copy(io.Discard, resp.Body) // keeps the connection
+	resp.Body.Close()
+	if resp.StatusCode != http.StatusUnauthorized {
+		return fmt.Errorf("%s: status %d without a token, want 401", resp.Request.URL, resp.StatusCode)
+	}
+	return b.read(name, readerToken, want)
+}
+
 // read requests the named target and returns an error unless the response has status 200 and the
 // given body.
-func (b *balancer) read(name string, want []byte) error {
-	resp, err := b.get(name)
+func (b *balancer) read(name, token string, want []byte) error {
+	resp, err := b.get(name, token)
 	if err != nil {
 		return err
 	}
@@ -97,54 +156,112 @@ func (b *balancer) read(name string, want []byte) error {
 	return nil
 }
 
+// rollout is a cluster with shared settings whose members are replaced while clients read.
+type rollout struct {
+	*harness.Cluster
+
+	nodes, gateways []string
+	upstream        *upstreamtest.Server
+	load            *traffic
+}
+
+// startRollout starts the cluster with the latest release, and its load.
+func startRollout(t *testing.T) *rollout {
+	t.Helper()
+	program, fake := released(t), upstreamtest.New(t)
+	r := &rollout{
+		Cluster: harness.NewCluster(t, "--upstream", fake.URL, "--private", privateHost),
+		nodes:   []string{"n1", "n2", "n3"}, gateways: []string{"g1", "g2"}, upstream: fake, load: &traffic{want: map[string][]byte{}},
+	}
+	for _, name := range r.nodes {
+		r.StartNode(harness.Spec{Name: name, Program: program, Flags: []string{"--private-upstream", fake.URL}})
+	}
+	for _, name := range r.gateways {
+		r.StartGateway(harness.Spec{Name: name, Program: program, Env: []string{"TMPDIR=/nonexistent"}}) // disables the spool, so that zip requests reach the nodes
+	}
+	r.WaitConverged()
+	applySettings(t, program, r.Member("n1"), "--auth-file", writeFile(t, sharedTokens))
+	for i := range 10 {
+		for _, host := range []string{"example.com", privateHost} {
+			m := upstreamtest.Module{Path: fmt.Sprintf("%s/m%d", host, i), Version: "v1.0.0", Pad: 200 << 10}
+			fake.Add(m)
+			r.Place(fake, m)
+			maps.Copy(r.load.want, harness.Files(fake, m))
+		}
+	}
+	r.load.to.set(r.Member("g1"), r.Member("g2"))
+	r.load.start(t, 8)
+	return r
+}
+
+func (r *rollout) replaceNodes(t *testing.T, program string) {
+	t.Helper()
+	for _, name := range r.nodes {
+		r.load.more(t)
+		r.Member(name).Stop()
+		r.load.more(t)
+		r.RestartProgram(name, program).WaitReady(time.Minute)
+	}
+	r.load.more(t)
+}
+
+func (r *rollout) replaceGateways(t *testing.T, program string) {
+	t.Helper()
+	const privateZip = privateHost + "/m0/@v/v1.0.0.zip"
+	for i, name := range r.gateways {
+		r.load.more(t)
+		r.load.to.set(r.Member(r.gateways[1-i]))
+		r.Member(name).Stop()
+		gateway := r.RestartProgram(name, program)
+		if statusOf(t, gateway, privateZip, "") == http.StatusOK {
+			t.Errorf("%s served %s without a token while it started", name, privateZip)
+		}
+		gateway.WaitReady(time.Minute)
+		r.load.to.set(r.Member("g1"), r.Member("g2"))
+	}
+	r.load.more(t)
+}
+
 // The nodes and gateways of a cluster that runs the latest release are upgraded one at a time while
-// clients read. No request may fail or reach upstream.
+// clients read, and then rolled back in the same order. No request may fail, and no file be fetched again.
 func TestRollingUpgradeUnderLoadFailsNoRequests(t *testing.T) {
 	t.Parallel()
-	program := released(t)
-	fake := upstreamtest.New(t)
-	c := harness.NewCluster(t, "--upstream", fake.URL)
-	nodes, gateways := []string{"n1", "n2", "n3"}, []string{"g1", "g2"}
-	for _, name := range nodes {
-		c.StartNode(harness.Spec{Name: name, Program: program})
+	type step = func(r *rollout, t *testing.T, program string)
+	for name, tt := range map[string]struct {
+		first, second step
+		mixedFor      time.Duration
+	}{
+		"nodes first": {first: (*rollout).replaceNodes, second: (*rollout).replaceGateways},
+		// The upgraded gateways depend on older nodes for longer than one confirmation of their settings lasts.
+		"gateways first": {first: (*rollout).replaceGateways, second: (*rollout).replaceNodes, mixedFor: 35 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := startRollout(t)
+			tt.first(r, t, harness.Binary(t))
+			r.load.sustain(t, tt.mixedFor)
+			tt.second(r, t, harness.Binary(t))
+			r.wantHealthy(t)
+			tt.first(r, t, released(t))
+			tt.second(r, t, released(t))
+			r.wantHealthy(t)
+			r.load.stop()
+			if got := systest.WithoutLists(r.upstream.Requests()); len(got) > 0 {
+				t.Errorf("upstream requests %q, want none", got)
+			}
+		})
 	}
-	for _, name := range gateways {
-		c.StartGateway(harness.Spec{Name: name, Program: program, Env: []string{"TMPDIR=/nonexistent"}}) // disables the spool, so that zip requests reach the nodes
-	}
-	c.WaitConverged()
-	load := &traffic{want: map[string][]byte{}}
-	for i := range 20 {
-		m := upstreamtest.Module{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0", Pad: 200 << 10}
-		fake.Add(m)
-		c.Place(fake, m)
-		maps.Copy(load.want, harness.Files(fake, m))
-	}
-	load.to.set(c.Member("g1"), c.Member("g2"))
-	load.start(t, 8)
-	for _, name := range nodes {
-		load.more(t)
-		c.Member(name).Stop()
-		load.more(t)
-		c.Upgrade(name).WaitReady(time.Minute)
-	}
-	for i, name := range gateways {
-		load.more(t)
-		load.to.set(c.Member(gateways[1-i]))
-		c.Member(name).Stop()
-		c.Upgrade(name).WaitReady(time.Minute)
-		load.to.set(c.Member("g1"), c.Member("g2"))
-	}
-	c.WaitConverged()
-	load.more(t)
-	load.stop()
-	if got := fake.Requests(); len(got) > 0 {
-		t.Errorf("upstream requests %q, want none", got)
-	}
+}
+
+func (r *rollout) wantHealthy(t *testing.T) {
+	t.Helper()
+	r.WaitConverged()
+	r.load.more(t)
 	systest.Within(t, 30*time.Second, "the status lists exactly the running members", func() error {
-		r, err := ringmodv1.NewAdminServiceClient(c.Member("n1").Conn()).Status(t.Context(), &ringmodv1.StatusRequest{})
-		if err == nil && (len(r.GetHealth().GetReasons()) > 0 || len(r.GetMembers()) != len(c.Running()) ||
-			len(health.Gateways(r)) != len(gateways) || len(health.ExpectedGateways(r)) != len(gateways)) {
-			err = fmt.Errorf("%v", r)
+		status, err := ringmodv1.NewAdminServiceClient(r.Member("n1").Conn()).Status(t.Context(), &ringmodv1.StatusRequest{})
+		if err == nil && (len(status.GetHealth().GetReasons()) > 0 || len(status.GetMembers()) != len(r.Running()) ||
+			len(health.Gateways(status)) != len(r.gateways) || len(health.ExpectedGateways(status)) != len(r.gateways)) {
+			err = fmt.Errorf("%v", status)
 		}
 		return err
 	})

@@ -108,10 +108,16 @@ func (c *Cluster) SetReplicas(n int) {
 // Upgrade is like [Cluster.Restart], but switches to the binary built from this work tree.
 func (c *Cluster) Upgrade(name string) *Process {
 	c.t.Helper()
+	return c.RestartProgram(name, "")
+}
+
+// RestartProgram is like [Cluster.Restart], but switches to the given binary. See [Spec.Program].
+func (c *Cluster) RestartProgram(name, program string) *Process {
+	c.t.Helper()
 	c.mu.Lock()
 	m := *c.members[name]
 	c.mu.Unlock()
-	m.spec.Program = ""
+	m.spec.Program = program
 	return c.start(&m)
 }
 
