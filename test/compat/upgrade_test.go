@@ -174,10 +174,10 @@ func startRollout(t *testing.T) *rollout {
 		nodes:   []string{"n1", "n2", "n3"}, gateways: []string{"g1", "g2"}, upstream: fake, load: &traffic{want: map[string][]byte{}},
 	}
 	for _, name := range r.nodes {
-		r.StartNode(harness.Spec{Name: name, Program: program, Flags: []string{"--private-upstream", fake.URL}})
+		r.startNode(name, program)
 	}
 	for _, name := range r.gateways {
-		r.StartGateway(harness.Spec{Name: name, Program: program, Env: []string{"TMPDIR=/nonexistent"}}) // disables the spool, so that zip requests reach the nodes
+		r.startGateway(name, program)
 	}
 	r.WaitConverged()
 	applySettings(t, program, r.Member("n1"), "--auth-file", writeFile(t, sharedTokens))
@@ -194,13 +194,21 @@ func startRollout(t *testing.T) *rollout {
 	return r
 }
 
+func (r *rollout) startNode(name, program string) *harness.Process {
+	return r.StartNode(harness.Spec{Name: name, Program: program, Flags: []string{"--private-upstream", r.upstream.URL}})
+}
+
+func (r *rollout) startGateway(name, program string) *harness.Process {
+	return r.StartGateway(harness.Spec{Name: name, Program: program, Env: []string{"TMPDIR=/nonexistent"}}) // disables the spool, so that zip requests reach the nodes
+}
+
 func (r *rollout) replaceNodes(t *testing.T, program string) {
 	t.Helper()
 	for _, name := range r.nodes {
 		r.load.more(t)
 		r.Member(name).Stop()
 		r.load.more(t)
-		r.RestartProgram(name, program).WaitReady(time.Minute)
+		r.startNode(name, program).WaitReady(time.Minute)
 	}
 	r.load.more(t)
 }
@@ -212,7 +220,7 @@ func (r *rollout) replaceGateways(t *testing.T, program string) {
 		r.load.more(t)
 		r.load.to.set(r.Member(r.gateways[1-i]))
 		r.Member(name).Stop()
-		gateway := r.RestartProgram(name, program)
+		gateway := r.startGateway(name, program)
 		if statusOf(t, gateway, privateZip, "") == http.StatusOK {
 			t.Errorf("%s served %s without a token while it started", name, privateZip)
 		}

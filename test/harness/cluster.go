@@ -108,16 +108,10 @@ func (c *Cluster) SetReplicas(n int) {
 // Upgrade is like [Cluster.Restart], but switches to the binary built from this work tree.
 func (c *Cluster) Upgrade(name string) *Process {
 	c.t.Helper()
-	return c.RestartProgram(name, "")
-}
-
-// RestartProgram is like [Cluster.Restart], but switches to the given binary. See [Spec.Program].
-func (c *Cluster) RestartProgram(name, program string) *Process {
-	c.t.Helper()
 	c.mu.Lock()
 	m := *c.members[name]
 	c.mu.Unlock()
-	m.spec.Program = program
+	m.spec.Program = ""
 	return c.start(&m)
 }
 
