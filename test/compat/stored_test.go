@@ -68,7 +68,11 @@ func dataDirectoryIsFullyReadable(t *testing.T, program string) {
 		}
 		stored[name] = body
 	}
-	run(t, program, "purge", "example.com/bad@v1.0.0", "--reason", "leaked", "--addr", old.GRPC)
+	purge := []string{"purge", "example.com/bad@v1.0.0", "--reason", "leaked", "--addr", old.GRPC}
+	if _, help, _ := harness.RunProgram(t, program, nil, "purge", "--help"); strings.Contains(help, "--include-go-mod") {
+		purge = append(purge, "--include-go-mod") // releases without the flag always include it
+	}
+	run(t, program, purge...)
 	old.Stop()
 
 	maps.Copy(stored, contents(t, filepath.Join(dir, "objects")))
