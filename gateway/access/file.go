@@ -107,7 +107,7 @@ func (t *table) add(fields []string) (plaintext bool, err error) {
 	if trusted {
 		return false, t.addTrust(fields)
 	}
-	r, err := parseRule(secret.ShownName(name), token, fields[2])
+	r, err := parseRule(name, token, fields[2])
 	if err != nil {
 		return false, err
 	}

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/config/secret"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -68,7 +67,7 @@ func parseTrust(fields []string, people *signIn) (*trust, error) {
 	if len(fields) < 3 || strings.Contains(fields[2], "=") {
 		return nil, errors.New("the third field, after name and issuer, must list GOPRIVATE patterns, or * for all")
 	}
-	t := &trust{issuer: issuer, rule: rule{name: secret.ShownName(fields[0])}}
+	t := &trust{issuer: issuer, rule: rule{name: fields[0]}}
 	if t.read, err = parseTemplate(fields[2]); err != nil {
 		return nil, fmt.Errorf("the third field must list GOPRIVATE patterns: %w", err)
 	}
