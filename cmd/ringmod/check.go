@@ -67,6 +67,9 @@ func (o *options) checkNamedFiles(cmd *cobra.Command) error {
 	if err != nil {
 		return settings.Usagef("--private: %w", err)
 	}
+	if daemon.MeansCluster(o.AuthFile) || daemon.MeansCluster(o.RulesFile) {
+		return settings.Usagef("'cluster' is a setting of gateways: name the file that you apply, or add 'gateway' to check a gateway's settings")
+	}
 	o.Private = cmp.Or(private, "*") // without patterns, accept all credentials
 	valid, err := o.printValidFiles(cmd, private)
 	if err == nil && valid == 0 {

@@ -74,6 +74,7 @@ func TestCheckRefusesPlaceholdersAndWarnsOfLikelyMistakes(t *testing.T) { //noli
 		"open.yaml":     "upstream: off\nsumdb: off\nprivate: git.example.com\nauth-file: open\n",
 		"comments.yaml": "# private: git.example.com\nauth-file:\n",
 		"empty.yaml":    "",
+		"shared.yaml":   "upstream: off\nsumdb: off\nauth-file: cluster\nrules: cluster\n",
 	} {
 		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -96,6 +97,8 @@ func TestCheckRefusesPlaceholdersAndWarnsOfLikelyMistakes(t *testing.T) { //noli
 		{"gateway --config open.yaml", 0, 1},
 		{"--config comments.yaml", 0, 1},
 		{"--config empty.yaml", 0, 1},
+		{"--config shared.yaml", 0, 0},
+		{"--auth-file cluster", 2, 0},
 	} {
 		var out strings.Builder
 		status := run(t.Context(), strings.Fields("check "+tt.args), &out, &out)

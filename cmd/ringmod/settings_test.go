@@ -198,3 +198,27 @@ func TestPrivatePatternsDefaultToGOPRIVATE(t *testing.T) {
 		t.Errorf("--private none: %v", err)
 	}
 }
+
+func TestClusterMeansTheSharedFileUnlessALocalFileHasThatName(t *testing.T) { //nolint:paralleltest // changes the directory
+	for _, tt := range []struct {
+		name   string
+		create func() error
+		shared bool
+	}{
+		{"nothing", func() error { return nil }, true},
+		{"a directory", func() error { return os.Mkdir("cluster", 0o700) }, true},
+		{"a file", func() error { return os.WriteFile("cluster", nil, 0o600) }, false},
+	} {
+		t.Chdir(t.TempDir())
+		if err := tt.create(); err != nil {
+			t.Fatal(err)
+		}
+		o, err := serveOptions(t, "--upstream", "off", "--auth-file", "cluster", "--rules", "cluster")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if o.RequireTokens != tt.shared || o.RequireRules != tt.shared || (o.AuthFile+o.RulesFile == "") != tt.shared {
+			t.Errorf("with %s named cluster: got %v, %v, %q and %q", tt.name, o.RequireTokens, o.RequireRules, o.AuthFile, o.RulesFile)
+		}
+	}
+}

@@ -72,7 +72,7 @@ func TestRevocationNamesEachGatewayThatMayStillAcceptTheToken(t *testing.T) {
 	gateway("old", program, "--auth-file", before)
 	gateway("own", "", "--auth-file", before)
 	gateway("lab", "", "--auth-file", before, "--own-settings")
-	frozen := gateway("frozen", "")
+	frozen := gateway("frozen", releases(t)[releasesWithoutSettings].program) // the settings of 0.7.0 never expire
 	c.WaitConverged()
 	wantApply(before, "exit 1 revision 1 lab:INTENDED old:OLD_RELEASE own:OWN_FILE")
 	frozen.Freeze()
@@ -80,4 +80,30 @@ func TestRevocationNamesEachGatewayThatMayStillAcceptTheToken(t *testing.T) {
 	wantApply(after, "exit 1 revision 2 frozen:UNSPECIFIED lab:INTENDED old:OLD_RELEASE own:OWN_FILE")
 	wantStatus(revoked, http.StatusUnauthorized)
 	wantStatus(kept, http.StatusOK)
+}
+
+func TestOlderReleasesRefuseToStartWithTheValueCluster(t *testing.T) {
+	t.Parallel()
+	for _, r := range releases(t)[:releasesWithoutSettings+1] {
+		status, out, errOut := harness.RunProgram(t, r.program, nil, "serve", "--auth-file", "cluster", "--upstream", "off", "--data-dir", t.TempDir(),
+			"--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0")
+		if status <= 0 || !strings.Contains(errOut, "open cluster") {
+			t.Errorf("%s: got status %d: %s%s", r.name, status, out, errOut)
+		}
+	}
+}
+
+func TestConditionalChangeIsNotSentToANodeThatIgnoresTheCondition(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, "--upstream", "off", "--sumdb", "off")
+	node := c.StartNode(harness.Spec{Name: "n1", Program: releases(t)[releasesWithoutSettings].program})
+	c.WaitConverged()
+	if status, out := node.Command(t.Context(), "settings", "apply", "--auth-file", systest.TokenFile(t), "--if-revision", "7"); status != 1 {
+		t.Errorf("got status %d: %s", status, out)
+	}
+	_, out := node.Command(t.Context(), "settings", "history", "--json")
+	var r ringmodv1.GetSettingsResponse
+	if err := protojson.Unmarshal([]byte(out), &r); err != nil || len(r.GetHistory()) > 0 {
+		t.Errorf("got %v and the history %s", err, out)
+	}
 }

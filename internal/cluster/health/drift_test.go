@@ -107,6 +107,10 @@ func TestMembersWithoutTheNewestSettingsAreReportedAfterARollout(t *testing.T) {
 		"error":                    {applied, "settings{number:2 current:20 error:'secret' RECENT}", gateway},
 		"conflict":                 {conflict, "settings{number:1 current:[11,10]}", "DEGRADED settings-conflict"},
 		"conflict resolved":        {applied, conflict, "OK"},
+		"merged":                   {"settings{number:1 current:[10,11] merged:true}", "settings{number:1 current:[10,11] merged:true}", "OK"},
+		"waiting for tokens":       {none, "settings{requires_tokens:true RECENT}", "FAILING settings-missing g1"},
+		"waiting for rules":        {second, "settings{number:2 current:20 requires_rules:true}", "FAILING settings-missing g1"},
+		"tokens are on their way":  {"settings{number:2 current:20 has_tokens:true}", "settings{requires_tokens:true RECENT}", "OK"},
 		"restore confirmed":        {applied, restored, "OK"},
 		"restore behind a gateway": {restored, second, "DEGRADED settings-restored cluster-settings-differ"},
 	} {
@@ -116,11 +120,36 @@ func TestMembersWithoutTheNewestSettingsAreReportedAfterARollout(t *testing.T) {
 	}
 }
 
-func TestGatewayWithClusterSettingsIsRememberedLikeAnEdge(t *testing.T) {
+func TestOlderGatewayIsNotDescribedAsServingNothing(t *testing.T) {
 	t.Parallel()
-	for want, current := range map[time.Duration][]uint64{health.GatewayForgetAfter: nil, health.EdgeForgetAfter: {10}} {
-		if got := health.ForgetAfter(&ringmodv1.GatewayRun{Settings: &ringmodv1.SettingsSummary{Current: current}}); got != want {
-			t.Errorf("revisions %v: got %v, want %v", current, got, want)
+	effect := func(gateway *ringmodv1.SettingsSummary) *ringmodv1.HealthReason {
+		r := healthtest.Healthy()
+		for _, m := range r.GetMembers() {
+			m.Report.Settings = &ringmodv1.SettingsSummary{Number: 1, Current: []uint64{10}}
+			for _, g := range m.GetReport().GetGateways() {
+				g.Settings = gateway
+			}
+		}
+		return reasonOf(r, "cluster-settings-differ")
+	}
+	older, unknown, behind := effect(nil), effect(&ringmodv1.SettingsSummary{Unknown: true}), effect(&ringmodv1.SettingsSummary{})
+	if older == nil || older.GetEffect() == unknown.GetEffect() || older.GetEffect() == behind.GetEffect() {
+		t.Errorf("got %v for an older release, %v for unknown settings and %v for outdated ones", older, unknown, behind)
+	}
+}
+
+func TestOnlyAGatewayWhoseSettingsNeverExpireIsRememberedLikeAnEdge(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		settings *ringmodv1.SettingsSummary
+		want     time.Duration
+	}{
+		{&ringmodv1.SettingsSummary{}, health.GatewayForgetAfter},
+		{&ringmodv1.SettingsSummary{Current: []uint64{10}, Expires: true}, health.GatewayForgetAfter},
+		{&ringmodv1.SettingsSummary{Current: []uint64{10}}, health.EdgeForgetAfter},
+	} {
+		if got := health.ForgetAfter(&ringmodv1.GatewayRun{Settings: tt.settings}); got != tt.want {
+			t.Errorf("%v: got %v, want %v", tt.settings, got, tt.want)
 		}
 	}
 }

@@ -75,7 +75,9 @@ func keepsChange(before, after, later string) bool {
 	if later == "" {
 		return after == ""
 	}
-	return !haveCommonLine(subtract(before, after), subtract(later, after)) && !haveCommonLine(subtract(after, before), subtract(after, later))
+	restoresLine := haveCommonLine(subtract(before, after), subtract(later, after))
+	dropsLine := haveCommonLine(subtract(after, before), subtract(after, later))
+	return !restoresLine && !dropsLine
 }
 
 func haveCommonLine(a, b []string) bool {

@@ -60,9 +60,9 @@ func Normalize(req *ringmodv1.ApplySettingsRequest) error {
 	return nil
 }
 
-// PrivateWarnings returns a warning if a normalized token file, which may be empty, lets anonymous clients read
+// privateWarnings returns a warning if a normalized token file, which may be empty, lets anonymous clients read
 // modules that match the comma-separated patterns in private.
-func PrivateWarnings(tokens, private string) []string {
+func privateWarnings(tokens, private string) []string {
 	warnings, _ := access.Vet([]byte(tokens), private) // a stored revision may have placeholders
 	return warnings
 }

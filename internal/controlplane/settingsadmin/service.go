@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/controlplane/changelog"
 	"github.com/ringmod/ringmod/internal/controlplane/checkin"
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
@@ -33,6 +34,7 @@ type Service struct {
 	Node     *revisions.Node
 	Gateways *checkin.Registry
 	Missing  func() []*ringmodv1.Gap // the nodes that this one knows of, but that are not in its view
+	Private  *privacy.Modules
 	Logger   *slog.Logger
 
 	mu sync.Mutex // held from reading the history until the next revision is in it
@@ -116,7 +118,8 @@ func (s *Service) ApplySettings(ctx context.Context, req *ringmodv1.ApplySetting
 	}
 	resp := &ringmodv1.ApplySettingsResponse{
 		Number: p.number, Changed: p.entry != nil, Changes: p.changes, CheckedRevision: req.IfRevision != nil,
-		Notes: health.SettingsNotes(reports, p.content.GetTokens() != "", p.content.GetRules() != ""),
+		Notes:    health.SettingsNotes(reports, p.content.GetTokens() != "", p.content.GetRules() != ""),
+		Warnings: privateWarnings(p.content.GetTokens(), string(s.Private.Patterns())),
 	}
 	if req.GetDryRun() {
 		resp.Members = sliceutil.Map(unreachable, func(id string) *ringmodv1.SettingsMember { return &ringmodv1.SettingsMember{Id: id} })

@@ -48,7 +48,7 @@ func TestChangedSecretsAreReportedButNotShown(t *testing.T) {
 func TestOnlyAnonymousAccessToPrivateModulesCausesAWarning(t *testing.T) {
 	t.Parallel()
 	for tokens, want := range map[string]int{"": 0, "anyone - *,!git.example.com\n": 0, "anyone - *\n": 1} {
-		if got := PrivateWarnings(tokens, "git.example.com"); len(got) != want {
+		if got := privateWarnings(tokens, "git.example.com"); len(got) != want {
 			t.Errorf("%q: got %q", tokens, got)
 		}
 	}

@@ -114,6 +114,20 @@ func TestPrivateRecordsLeaveNoTraceForOtherViewers(t *testing.T) {
 	}
 }
 
+func TestReaderWhosePrivateModulesAreWithheldGetsNoIncompleteIndex(t *testing.T) {
+	t.Parallel()
+	with, without := handler(vulndbtest.Snapshot(t, modified, public, private), nil), handler(vulndbtest.Snapshot(t, modified, public), nil)
+	reader := viewer.NewContext(t.Context(), viewer.Viewer{Read: []patterns.Set{{Include: "*"}}}.Without(private.Module))
+	for _, name := range []string{"index/modules.json", "index/vulns.json", "vulndb.zip"} {
+		if w := request(reader, with, "GET", name, ""); w.Code != http.StatusServiceUnavailable {
+			t.Errorf("%s: got status %d with a private record", name, w.Code)
+		}
+		if w := request(reader, without, "GET", name, ""); w.Code != http.StatusOK {
+			t.Errorf("%s: got status %d without private records", name, w.Code)
+		}
+	}
+}
+
 func TestResponsesThatDependOnAGapAreUnavailable(t *testing.T) {
 	t.Parallel()
 	main := vulndbtest.Snapshot(t, modified, public).Databases()[0]
