@@ -38,7 +38,9 @@ node:
 
 gateway:
   replicas: 2 # set to null if a HorizontalPodAutoscaler manages the count
-  settings: {} # flags of 'ringmod gateway', such as public-url, web-ui and disk-cache
+  # Flags of 'ringmod gateway', such as public-url, web-ui and disk-cache. With shared settings, set auth-file and
+  # rules to "cluster", instead of using secrets.tokens and rules below; see docs/operate/settings.md.
+  settings: {}
   env: {}
   resources:
     requests: {cpu: 500m, memory: 384Mi} # includes zip-memory, which is 128MiB unless you set it or a memory limit

@@ -1078,6 +1078,20 @@ spec:
       for: 5m
       labels:
         severity: ticket
+    - alert: RingmodSettingsMissing
+      annotations:
+        cause: The settings were never applied, the nodes have lost them, or a new region
+          cannot reach the others.
+        cure: Run `ringmod status`. Restore the link, or run `ringmod settings apply`
+          with the current files.
+        runbook: docs/reference/health-codes.md#settings-missing
+        summary: A gateway serves no modules, because it lacks the shared tokens or
+          rules that it requires
+      expr: max by (cluster, namespace, release, reason) (ringmod_health{namespace="default",release="ringmod",reason="settings-missing"})
+        == 1
+      for: 5m
+      labels:
+        severity: page
     - alert: RingmodSettingsOutdated
       annotations:
         cause: A member lacks the current revision, two revisions conflict, or the settings
@@ -1127,7 +1141,7 @@ spec:
         runbook: docs/reference/health-codes.md#codes
         summary: The cluster has been degraded for an hour ({{ $labels.reason }})
       expr: |
-        max by (cluster, namespace, release, reason) (ringmod_health{namespace="default",release="ringmod",reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|capacity-low|upstream-queue|disk-read-only|credentials-rejected|settings-(conflict|restored)|cluster-settings-differ|certificate-.*|sumdb-(down|refused)"}) == 1
+        max by (cluster, namespace, release, reason) (ringmod_health{namespace="default",release="ringmod",reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|capacity-low|upstream-queue|disk-read-only|credentials-rejected|settings-(conflict|restored|missing)|cluster-settings-differ|certificate-.*|sumdb-(down|refused)"}) == 1
       for: 1h
       labels:
         severity: ticket

@@ -224,6 +224,20 @@ func TestAlertFiresUntilRestoredSettingsAreApplied(t *testing.T) {
 	w.awaitNoAlerts("after the settings were applied")
 }
 
+func TestAlertFiresUntilRequiredTokensAreApplied(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	fake := upstreamtest.New(t)
+	c, _ := systest.StartCluster(t, fake, 1, 0)
+	c.StartGateway(harness.Spec{Name: "g1", Flags: []string{"--auth-file", "cluster"}})
+	w := watch(t, c, nil, fake)
+	w.fires("RingmodSettingsMissing", "reason", "settings-missing")
+	if status, out := c.Member("n1").Command(t.Context(), "settings", "apply", "--auth-file", systest.TokenFile(t)); status != 0 {
+		t.Fatalf("status %d: %s", status, out)
+	}
+	w.awaitNoAlerts("after the tokens were applied")
+}
+
 func TestAlertFiresIfTheModulesInUseDoNotFit(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)

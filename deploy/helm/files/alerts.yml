@@ -223,6 +223,16 @@ groups:
           cure: Run `ringmod status` for the error, and test the connection from the gateway.
           runbook: docs/reference/health-codes.md#issuer-down
 
+      - alert: RingmodSettingsMissing
+        expr: max by (cluster, namespace, release, reason) (ringmod_health{reason="settings-missing"}) == 1
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: A gateway serves no modules, because it lacks the shared tokens or rules that it requires
+          cause: The settings were never applied, the nodes have lost them, or a new region cannot reach the others.
+          cure: Run `ringmod status`. Restore the link, or run `ringmod settings apply` with the current files.
+          runbook: docs/reference/health-codes.md#settings-missing
+
       # A member of an older release exports no revision, and counts as having none.
       - alert: RingmodSettingsOutdated
         expr: |
@@ -259,7 +269,7 @@ groups:
 
       - alert: RingmodDegraded
         expr: |
-          max by (cluster, namespace, release, reason) (ringmod_health{reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|capacity-low|upstream-queue|disk-read-only|credentials-rejected|settings-(conflict|restored)|cluster-settings-differ|certificate-.*|sumdb-(down|refused)"}) == 1
+          max by (cluster, namespace, release, reason) (ringmod_health{reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|capacity-low|upstream-queue|disk-read-only|credentials-rejected|settings-(conflict|restored|missing)|cluster-settings-differ|certificate-.*|sumdb-(down|refused)"}) == 1
         for: 1h
         labels: {severity: ticket}
         annotations:

@@ -77,6 +77,12 @@ spec:
             {{- if not $trust.optional }}
             {{- $identity | indent 12 }}
             {{- end }}
+            {{- if and $v.secrets.tokens (index $settings "auth-file") }}
+            {{- fail "set either secrets.tokens or gateway.settings.auth-file" }}
+            {{- end }}
+            {{- if and $v.rules (index $settings "rules") }}
+            {{- fail "set either rules or gateway.settings.rules" }}
+            {{- end }}
             {{- if $v.secrets.tokens }}
             - --auth-file=/etc/ringmod-tokens/tokens
             {{- end }}
