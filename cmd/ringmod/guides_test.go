@@ -38,8 +38,8 @@ func TestMain(m *testing.M) {
 // guideShell is the bash prelude for the commands of a page. It simulates one terminal: a
 // foreground server is stopped before the next one starts, while servers started with & keep
 // running. It waits until a gateway is ready, because a script, unlike a person, would continue
-// before the nodes are discovered. The make command does only a dry run, because 'make test' would
-// run this test recursively.
+// before the nodes are discovered. One that requires the shared tokens is not ready before a later command.
+// The make command does only a dry run, because 'make test' would run this test recursively.
 const guideShell = `set -eu -o pipefail
 go() { case "$1 ${2-}" in 'run ./cmd/ringmod') ringmod "${@:3}";; *) command go "$@"; esac; }
 make() { command make -C "$REPOSITORY" -n "$@" >/dev/null; }
@@ -54,7 +54,7 @@ ringmod() {
 		kill -0 "$(cat "$out.pid")" || { cat "$out.log"; exit 1; }
 		sleep 0.05
 	done
-	case $1 in gateway | serve) until answers "$(sed 's/.*admin=//; s/:/\//' "$out")"; do sleep 0.05; done; esac
+	case $* in *'--auth-file cluster'*) ;; gateway* | serve*) until answers "$(sed 's/.*admin=//; s/:/\//' "$out")"; do sleep 0.05; done; esac
 }
 stop() {
 	for pid; do

@@ -217,6 +217,11 @@ func TestKubernetesGuideWorks(t *testing.T) {
 	})
 	stop := o.forward("ringmod-node-0", "8082")
 	o.purgeAfterAnEdgeRollout()
+	o.during("requiring tokens", func() {
+		o.run("echo 'anyone - *,!git.example.com' >tokens")
+		o.follow("tokens")
+		o.ready()
+	})
 	o.warmAndExport()
 	o.during("rotating the keys", func() { o.rotate(3) })
 	o.during("removing nodes", func() {
