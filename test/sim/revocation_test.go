@@ -397,6 +397,63 @@ func TestRemovedNodeAndItsGatewayStayUnconfirmedUntilItReturnsOrIsForgotten(t *t
 	})
 }
 
+func TestNodeThatOnlyAGatewayRemembersStaysUnconfirmed(t *testing.T) {
+	t.Parallel()
+	runProtectedWorld(t, 1, []int{2, 2}, func(w *settingsWorld) {
+		n1, n4, g2 := w.machines["n1"], w.machines["n4"], w.machines["g2"]
+		others := []*machine{n1, w.machines["n2"], w.machines["n3"]}
+		w.addCut(cut{from: []*machine{n4, g2}, to: append(others, w.machines["g1"]), both: true, kind: membertest.All})
+		configure := w.options
+		w.options = func(m *machine, o *daemon.Options) {
+			configure(m, o)
+			o.Join = w.seeds(n4)[:1] // an unreachable seed would be unconfirmed anyway
+		}
+		for _, m := range others {
+			w.crash(m)
+			w.wipe(m)
+		}
+		for _, m := range others {
+			w.restart(m)
+		}
+		time.Sleep(2 * time.Minute)
+		name := w.revoke()
+		w.apply(n1, "n4")
+		w.wantPrivate(g2, name, http.StatusOK)
+		w.reconnect()
+		w.settle()
+	})
+}
+
+func TestRevocationAfterTheLossOfAllDisksOutlastsTheConfirmationsOfUnknownGateways(t *testing.T) {
+	t.Parallel()
+	runProtectedWorld(t, 1, []int{2, 2}, func(w *settingsWorld) {
+		g2, nodes := w.machines["g2"], w.members(ring.Node)
+		name := w.revoke()
+		w.wantPrivate(g2, name, http.StatusOK)
+		w.addCut(cut{from: []*machine{g2}, to: nodes, both: true, kind: membertest.All})
+		for _, m := range nodes {
+			w.crash(m)
+			w.wipe(m)
+		}
+		for _, m := range nodes {
+			w.restart(m)
+		}
+		req := &ringmodv1.ApplySettingsRequest{Tokens: w.tokenFile(), Rules: new(""), DryRun: true}
+		for start := time.Now(); time.Since(start) < time.Minute; time.Sleep(time.Second) {
+			if r, _ := w.send(nodes[0], req); r.GetNumber() > 1 { // g1 has checked in
+				break
+			}
+		}
+		w.wantPrivate(g2, name, http.StatusOK)
+		req.DryRun = false
+		r, err := w.send(nodes[0], req)
+		if err != nil || len(unconfirmedIn(r)) > 0 || len(r.GetWarnings()) != 1 {
+			t.Fatalf("got %v, %v", r, err)
+		}
+		w.wantPrivate(g2, name, http.StatusServiceUnavailable)
+	})
+}
+
 func TestPrivateModulesAreServedWhileAGatewayReachesAnyOneNode(t *testing.T) {
 	t.Parallel()
 	runProtectedWorld(t, 1, []int{3, 3}, func(w *settingsWorld) {

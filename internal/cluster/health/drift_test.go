@@ -111,11 +111,28 @@ func TestMembersWithoutTheNewestSettingsAreReportedAfterARollout(t *testing.T) {
 		"waiting for tokens":       {none, "settings{requires_tokens:true RECENT}", "FAILING settings-missing g1"},
 		"waiting for rules":        {second, "settings{number:2 current:20 requires_rules:true}", "FAILING settings-missing g1"},
 		"tokens are on their way":  {"settings{number:2 current:20 has_tokens:true}", "settings{requires_tokens:true RECENT}", "OK"},
+		"nodes lost the tokens":    {none, "settings{number:1 current:10 has_tokens:true expires:true}", "FAILING cluster-settings-differ"},
 		"restore confirmed":        {applied, restored, "OK"},
 		"restore behind a gateway": {restored, second, "DEGRADED settings-restored cluster-settings-differ"},
 	} {
 		if got := judgeReports(t, tt.nodes, tt.gateway); got != tt.want {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		}
+	}
+}
+
+func TestRecordFromAnOlderNodeDoesNotHideThatAGatewayRequiresTokens(t *testing.T) {
+	t.Parallel()
+	report := func(uptime time.Duration, settings *ringmodv1.SettingsSummary) *ringmodv1.MemberStatus {
+		run := &ringmodv1.GatewayRun{Id: "g1", BootId: 1, Uptime: durationpb.New(uptime), Settings: settings}
+		return &ringmodv1.MemberStatus{Report: &ringmodv1.MemberReport{GatewayRuns: []*ringmodv1.GatewayRun{run}}}
+	}
+	for requires, want := range map[bool]int{true: 0, false: 1} {
+		r := &ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{
+			report(time.Minute, &ringmodv1.SettingsSummary{RequiresTokens: requires, Expires: true}), report(time.Hour, &ringmodv1.SettingsSummary{}),
+		}}
+		if got := health.SettingsNotes(r, true, false); len(got) != want {
+			t.Errorf("requires tokens: %t; got %q", requires, got)
 		}
 	}
 }

@@ -57,7 +57,13 @@ func newestRuns(members []*ringmodv1.MemberStatus) map[uint64]*ringmodv1.Gateway
 	newest := make(map[uint64]*ringmodv1.GatewayRun)
 	for _, m := range members {
 		for _, g := range m.GetReport().GetGatewayRuns() {
-			if NewerRun(g, newest[g.GetBootId()]) {
+			other := newest[g.GetBootId()]
+			// Nodes of release 0.7.0 drop this field and later ones. Such a record counts only if the others are outdated.
+			isPartial := other.GetSettings().GetExpires() && !g.GetSettings().GetExpires()
+			completes := other != nil && g.GetSettings().GetExpires() && !other.GetSettings().GetExpires()
+			switch {
+			case isPartial && !isSilent(other) && !g.GetStopped():
+			case completes && !isSilent(g) && !other.GetStopped(), NewerRun(g, other):
 				newest[g.GetBootId()] = g
 			}
 		}

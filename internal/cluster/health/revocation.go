@@ -3,6 +3,7 @@ package health
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -34,11 +35,17 @@ func GatewaysWithSettings(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
 // HasExpired reports whether g has stopped serving private modules, because no node has confirmed its settings.
 // r must have the reports of all nodes that g could reach.
 func HasExpired(r *ringmodv1.StatusResponse, g *ringmodv1.GatewayRun) bool {
-	silence := g.GetAge().AsDuration()
-	for _, m := range r.GetMembers() { // a node forgets its last contacts when it restarts
-		silence = min(silence, m.GetReport().GetUptime().AsDuration())
-	}
+	silence := min(g.GetAge().AsDuration(), ShortestUptime(r)) // a node forgets its last contacts when it restarts
 	return g.GetSettings().GetExpires() && silence >= ExpiresAfter
+}
+
+// ShortestUptime returns the time since the last start of a member in r.
+func ShortestUptime(r *ringmodv1.StatusResponse) time.Duration {
+	shortest := time.Duration(math.MaxInt64)
+	for _, m := range r.GetMembers() {
+		shortest = min(shortest, m.GetReport().GetUptime().AsDuration())
+	}
+	return shortest
 }
 
 // NewerRemoval reports whether a replaces b, which is nil or a record of the same member.
@@ -108,7 +115,7 @@ func settingsAdvice(c *cluster) []string {
 	advice := SettingsNotes(c.StatusResponse, hasTokens, hasRules)
 	nodes := unique(sliceutil.Map(RemovedMembers(c.StatusResponse), (*ringmodv1.RemovedMember).GetNode))
 	if hasTokens && len(nodes) > 0 {
-		advice = append(advice, "`ringmod settings apply` cannot confirm a revocation while an automatically removed node may only be cut off. "+
+		advice = append(advice, "`ringmod settings apply` cannot confirm a revocation while a node that left without a command may only be cut off. "+
 			"Restart "+textfmt.List(nodes)+", or run `ringmod forget` for each node that is permanently lost.")
 	}
 	return advice

@@ -128,12 +128,17 @@ func clusterSettingsDiffer(c *cluster) []finding {
 			all.add(h.id, "", fmt.Sprintf("revision %d has not arrived", number))
 		}
 	}
+	needsConfirmation := func(h settingsHolder) bool { return h.GetHasTokens() && h.GetExpires() && !h.GetOwnTokens() }
+	nodesHaveNone := !slices.ContainsFunc(holders, func(h settingsHolder) bool { return h.node && h.GetNumber() > 0 })
+	lostTokens := nodesHaveNone && slices.ContainsFunc(holders, needsConfirmation)
 	found := all.findings(c.group)
 	for i, f := range found {
 		if slices.ContainsFunc(c.reports, func(g *ringmodv1.GatewayReport) bool {
 			return slices.Contains(f.who.names, g.GetId()) && c.refusesModules(g)
 		}) {
 			found[i].verdict, found[i].effect = failing, "A gateway that does not know the settings returns 503 for all modules."
+		} else if lostTokens {
+			found[i].verdict, found[i].effect = failing, "No node has the token file, so private modules get 503."
 		}
 	}
 	for _, f := range older.findings(c.group) {

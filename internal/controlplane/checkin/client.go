@@ -3,6 +3,7 @@ package checkin
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/singleflight"
@@ -35,6 +36,7 @@ type Client struct {
 	ReportOutdated work.Signal
 
 	confirming singleflight.Group
+	knownNodes atomic.Pointer[[]string] // see CheckInRequest.known_nodes
 }
 
 // RequestConfirmation keeps trying a node for longer than a connection waits before it reconnects.
@@ -111,6 +113,9 @@ func (c *Client) exchange(
 	}
 	c.Settings.Receive(ctx, node, resp.GetSettings())
 	c.Settings.Confirm(requested, resp.GetSettings())
+	if resp.GetSettings().GetComplete() {
+		c.knownNodes.Store(new(peersync.IDs(c.Peers.Others())))
+	}
 	if len(resp.GetSettings().GetRevisions()) > 0 {
 		c.ReportOutdated.Notify()
 	}
@@ -152,9 +157,11 @@ func (c *Client) checkIn(ctx context.Context, conn grpc.ClientConnInterface, nod
 	}
 	var batch, rest []*ringmodv1.Tombstone
 	for first := true; ; first = false {
-		resp, err := c.exchange(ctx, stream, node, &ringmodv1.CheckInRequest{
-			Run: record(), PurgeDigest: c.Purges.Set.Digest(), Tombstones: batch, Private: c.Private(), Frequent: frequent,
-		})
+		req := &ringmodv1.CheckInRequest{Run: record(), PurgeDigest: c.Purges.Set.Digest(), Tombstones: batch, Private: c.Private(), Frequent: frequent}
+		if known := c.knownNodes.Load(); first && known != nil {
+			req.KnownNodes = *known
+		}
+		resp, err := c.exchange(ctx, stream, node, req)
 		if err != nil {
 			return err
 		}

@@ -47,6 +47,19 @@ func (r *Registry) noticeRemovals() {
 	r.present = present
 }
 
+// noticeUnknown treats the nodes that a gateway knew, but that are not in the member table, as removed. The
+// nodes that this one reaches may all have lost their disks, and with them any trace of the others.
+func (r *Registry) noticeUnknown(ids []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.noticeRemovals()
+	for _, id := range ids[:min(len(ids), maxRemoved)] {
+		if _, isListed := r.present[id]; !isListed && ring.CheckName("node id", id, 1, ring.MaxIDLen) == nil {
+			r.mergeRemoval(&ringmodv1.RemovedMember{Id: id, Node: id}) // any entry has a later epoch
+		}
+	}
+}
+
 // settle requires r.mu.
 func (r *Registry) settle(m *ringmodv1.RemovedMember) {
 	m = proto.CloneOf(m)

@@ -154,6 +154,9 @@ func (s *session) receive() (err error) {
 		BootId: g.GetBootId(), Id: g.GetId(), Region: wire.Line(g.GetRegion()), Host: wire.Line(g.GetHost()), Address: wire.Line(g.GetAddress()),
 		Uptime: durationpb.New(g.GetUptime().AsDuration()), Stopped: g.GetStopped(), Settings: wire.BoundSummary(g.GetSettings()),
 	}
+	if nodes := s.last.GetKnownNodes(); len(nodes) > 0 && s.lacksRevision(s.record.GetSettings()) {
+		s.noticeUnknown(nodes)
+	}
 	if !s.merge(s.record) {
 		return status.Errorf(codes.ResourceExhausted, "too many gateways, the limit is %d", maxRuns)
 	}

@@ -43,12 +43,16 @@ func (s *session) nextSettings() *ringmodv1.SettingsUpdate {
 // hasLostSettings reports whether gateways have settings that the node cannot confirm, because they may have been
 // replaced by ones that it has lost. If the node has a token file, that file also limits what the gateway grants.
 func (s *session) hasLostSettings(theirs *ringmodv1.SettingsSummary) bool {
-	history := s.cfg.Settings.History()
-	if len(history) == 0 {
+	if len(s.cfg.Settings.History()) == 0 {
 		return s.anyRunning(func(g *ringmodv1.SettingsSummary) bool { return len(g.GetCurrent()) > 0 })
 	}
-	isUnknown := func(id uint64) bool { return !history.Includes(id) }
-	return theirs.GetHasTokens() && slices.ContainsFunc(theirs.GetCurrent(), isUnknown) && !s.cfg.Settings.Summary().GetHasTokens()
+	return theirs.GetHasTokens() && s.lacksRevision(theirs) && !s.cfg.Settings.Summary().GetHasTokens()
+}
+
+// lacksRevision reports whether a gateway has a revision of which this node has not heard.
+func (s *session) lacksRevision(theirs *ringmodv1.SettingsSummary) bool {
+	history := s.cfg.Settings.History()
+	return slices.ContainsFunc(theirs.GetCurrent(), func(id uint64) bool { return !history.Includes(id) })
 }
 
 // sendSettings responds until the gateway has been offered all settings.

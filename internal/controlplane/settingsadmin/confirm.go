@@ -39,13 +39,18 @@ func (s *Service) confirm(ctx context.Context, want goal, resp *ringmodv1.ApplyS
 		lastRound = deadline.Add(-roundTime)
 	}
 	o := s.round(ctx, want)
+	if want.replacesLost {
+		resp.Warnings = append(resp.Warnings, "The nodes had lost the settings, and may have lost track of members too. "+
+			"Check that all nodes and gateways are listed, because one that is cut off may still accept revoked tokens.")
+		_ = work.Sleep(ctx, min(health.ExpiresAfter-health.ShortestUptime(o.reports), time.Until(lastRound))) // for the gateways that they no longer know
+	}
 	for o.pending && time.Now().Before(lastRound) && work.Sleep(ctx, roundPause) == nil {
 		o = s.round(ctx, want)
 	}
 	resp.Members, resp.StoppedGateways, resp.SilentGateways = o.members, idsOf(o.stopped), idsOf(o.silent)
 	older := sliceutil.Filter(o.stopped, func(g *ringmodv1.GatewayRun) bool { return !g.GetSettings().GetExpires() && g.GetCacheId() == 0 })
 	if len(older) > 0 {
-		resp.Warnings = append(resp.Warnings, "Upgrade "+textfmt.List(idsOf(older))+" before the next start. An older release may serve private modules to revoked tokens.")
+		resp.Warnings = append(resp.Warnings, "Upgrade "+textfmt.List(idsOf(older))+" before the next start. Unlike this release, an older one may serve private modules to revoked tokens.")
 	}
 	if waiting := health.RunningGateways(o.reports, want.leavesWaiting); len(waiting) > 0 {
 		resp.Warnings = append(resp.Warnings, "No module is served by "+textfmt.List(waiting)+" until you apply each file whose flag is set to 'cluster' there.")
@@ -134,5 +139,5 @@ func removedMember(m *ringmodv1.RemovedMember) *ringmodv1.SettingsMember {
 	if m.GetId() != m.GetNode() {
 		return &ringmodv1.SettingsMember{Id: m.GetId(), Gateway: true, Error: "it may be cut off together with " + m.GetNode()}
 	}
-	return &ringmodv1.SettingsMember{Id: m.GetId(), Error: "it was removed, but may only be cut off; if it is permanently lost, run 'ringmod forget " + m.GetId() + "'"}
+	return &ringmodv1.SettingsMember{Id: m.GetId(), Error: "it is no longer a member, but may only be cut off; if it is permanently lost, run 'ringmod forget " + m.GetId() + "'"}
 }

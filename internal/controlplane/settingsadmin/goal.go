@@ -17,6 +17,7 @@ type goal struct {
 	parts           []revisions.Part // that the command names
 	before, content *ringmodv1.SettingsRevision
 	key             uint64 // 0 for any
+	replacesLost    bool   // the content replaces a revision that only gateways have
 }
 
 // judge returns the result of a member with the given summary, which is nil for an older release.

@@ -55,7 +55,7 @@ func (b basis) isDoubtful(p revisions.Part) bool {
 func (b basis) plan(req *ringmodv1.ApplySettingsRequest) (*plan, error) {
 	before, next := b.history.Effective(), b.history.Next(b.lost)
 	next.Reason = req.GetReason()
-	p := &plan{goal: goal{before: before, content: next}}
+	p := &plan{goal: goal{before: before, content: next, replacesLost: len(b.lost) > 0}}
 	var omitted []string
 	for _, part := range revisions.Parts() {
 		value, named := valueOf(req, part)
@@ -84,7 +84,7 @@ func (b basis) plan(req *ringmodv1.ApplySettingsRequest) (*plan, error) {
 	}
 	p.number, p.revisions, p.changes = next.GetNumber(), []uint64{next.GetId()}, describe(before, next)
 	for _, r := range b.lost {
-		p.changes = append(p.changes, fmt.Sprintf("replaces revision %d, which only gateways have and which was not compared", r.GetNumber()))
+		p.changes = append(p.changes, fmt.Sprintf("replaces revision %d, which these nodes have lost and which was not compared", r.GetNumber()))
 	}
 	if b.isUnknown() {
 		before = nil

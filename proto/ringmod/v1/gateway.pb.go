@@ -35,7 +35,10 @@ type CheckInRequest struct {
 	// know them uses them.
 	Private *string `protobuf:"bytes,4,opt,name=private,proto3,oneof" json:"private,omitempty"`
 	// Requests a response after 5 seconds. A gateway sets it for three nodes.
-	Frequent      bool `protobuf:"varint,5,opt,name=frequent,proto3" json:"frequent,omitempty"`
+	Frequent bool `protobuf:"varint,5,opt,name=frequent,proto3" json:"frequent,omitempty"`
+	// In the first request, the IDs of the nodes that the gateway knew when a node last
+	// confirmed its settings. A node that has lost those settings may have lost these too.
+	KnownNodes    []string `protobuf:"bytes,6,rep,name=known_nodes,json=knownNodes,proto3" json:"known_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -103,6 +106,13 @@ func (x *CheckInRequest) GetFrequent() bool {
 		return x.Frequent
 	}
 	return false
+}
+
+func (x *CheckInRequest) GetKnownNodes() []string {
+	if x != nil {
+		return x.KnownNodes
+	}
+	return nil
 }
 
 // CheckInResponse is a node's news.
@@ -174,7 +184,7 @@ var File_ringmod_v1_gateway_proto protoreflect.FileDescriptor
 const file_ringmod_v1_gateway_proto_rawDesc = "" +
 	"\n" +
 	"\x18ringmod/v1/gateway.proto\x12\n" +
-	"ringmod.v1\x1a\x18ringmod/v1/cluster.proto\x1a\x19ringmod/v1/settings.proto\"\xdb\x01\n" +
+	"ringmod.v1\x1a\x18ringmod/v1/cluster.proto\x1a\x19ringmod/v1/settings.proto\"\xfc\x01\n" +
 	"\x0eCheckInRequest\x12(\n" +
 	"\x03run\x18\x01 \x01(\v2\x16.ringmod.v1.GatewayRunR\x03run\x12!\n" +
 	"\fpurge_digest\x18\x02 \x01(\x06R\vpurgeDigest\x125\n" +
@@ -182,7 +192,9 @@ const file_ringmod_v1_gateway_proto_rawDesc = "" +
 	"tombstones\x18\x03 \x03(\v2\x15.ringmod.v1.TombstoneR\n" +
 	"tombstones\x12\x1d\n" +
 	"\aprivate\x18\x04 \x01(\tH\x00R\aprivate\x88\x01\x01\x12\x1a\n" +
-	"\bfrequent\x18\x05 \x01(\bR\bfrequentB\n" +
+	"\bfrequent\x18\x05 \x01(\bR\bfrequent\x12\x1f\n" +
+	"\vknown_nodes\x18\x06 \x03(\tR\n" +
+	"knownNodesB\n" +
 	"\n" +
 	"\b_private\"\xa9\x01\n" +
 	"\x0fCheckInResponse\x125\n" +

@@ -75,7 +75,11 @@ func (c *Client) ApplySettings(ctx context.Context, change SettingsChange) error
 		return settings.Usagef("%w", err)
 	}
 	r, err := Call(ctx, c, func(ctx context.Context, conn *Conn) (*ringmodv1.ApplySettingsResponse, error) {
-		return apply(ctx, ringmodv1.NewSettingsServiceClient(conn), req)
+		r, err := apply(ctx, ringmodv1.NewSettingsServiceClient(conn), req)
+		if status.Code(err) == codes.DeadlineExceeded && !change.DryRun {
+			fmt.Fprintln(c.ErrOut, "Warning: The change may have been stored. See 'ringmod settings history', or repeat the command.")
+		}
+		return r, err
 	})
 	if err != nil {
 		return err
