@@ -87,7 +87,7 @@ func TestOlderReleasesRefuseToStartWithTheValueCluster(t *testing.T) {
 	for _, r := range releases(t)[:releasesWithoutSettings+1] {
 		status, out, errOut := harness.RunProgram(t, r.program, nil, "serve", "--auth-file", "cluster", "--upstream", "off", "--data-dir", t.TempDir(),
 			"--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0")
-		if status <= 0 || !strings.Contains(errOut, "open cluster") {
+		if status <= 0 || !strings.Contains(errOut, "cluster: no such file") {
 			t.Errorf("%s: got status %d: %s%s", r.name, status, out, errOut)
 		}
 	}
