@@ -43,8 +43,9 @@ type entry struct {
 
 	// unclaimed is non-nil only for a prefetched entry. Its value is true if the prefetch had to
 	// fetch the object from upstream or the archive and the entry has had no hit yet.
-	unclaimed *atomic.Bool
-	recheckAt *atomic.Pointer[time.Time] // when the next recheck is due; nil if the content cannot change
+	unclaimed   *atomic.Bool
+	recheckAt   *atomic.Pointer[time.Time] // when the next recheck is due; nil unless the entry is a file of a version
+	replaceable bool                       // the nodes may replace the content
 }
 
 // claim reports whether this is the first hit on an entry that readahead had to fetch.
@@ -74,7 +75,9 @@ func readEntry(t target.Target, obj *cacheapi.Object, private bool, limit int64)
 	private = private || obj.Private
 	e := &entry{target: t, header: newHeader(t.Kind, &complete, private), sha256: digest, h1: obj.H1, body: body, private: private, unverified: obj.Unverified}
 	e.header.ranges = true
-	if _, verified := obj.Proof(); !verified && (t.Kind == target.Mod || t.Kind == target.Zip) {
+	if t.Kind.Immutable() && !t.Kind.Sumdb() {
+		_, verified := obj.Proof()
+		e.replaceable = !verified && t.Kind != target.Info
 		e.recheckAt = new(atomic.Pointer[time.Time])
 		e.recheckAt.Store(new(now.Add(recheckInterval)))
 	}
@@ -112,10 +115,11 @@ func (e *entry) newerThan(other *entry) bool {
 	return e.fetched.After(other.fetched)
 }
 
-// extends reports whether e is an undated list (built from cached and archived versions) that has
-// every version in the other list. If so, e may also have versions that were published later.
+// extends reports whether e is a list that has every version in the other list, and is either undated (built from cached and
+// archived versions) or the same response of the source. If so, e may also have versions that were stored later.
 func (e *entry) extends(other *entry) bool {
-	if !e.undated || e.target.Kind != target.List {
+	isSameResponse := other.fetched.Sub(e.fetched) < time.Second // the times include the delays between members
+	if (!e.undated && !isSameResponse) || e.target.Kind != target.List {
 		return false
 	}
 	versions := slices.Sorted(target.Versions(e.body))

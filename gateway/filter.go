@@ -22,6 +22,9 @@ import (
 // maxFiltered is the size in bytes of the largest object that readLarge accepts.
 const maxFiltered = 16 << 20
 
+// staleAgesWait is how long a stale list waits for the ages of all its versions.
+const staleAgesWait = 2 * time.Second
+
 // filters reports whether t is a list, @latest or query that must go through serveFiltered.
 func (g *Gateway) filters(t target.Target, res resource) bool {
 	switch {
@@ -63,8 +66,17 @@ func (g *Gateway) serveFiltered(x *exchange, res resource) {
 // age, marked as stale.
 func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o origin) (*entry, origin, error) {
 	last := filtered{minAge: res.minAge, generation: g.cfg.Policy.Generation(), expires: x.start.Add(cacheapi.MaxStale)}
-	s := g.newSelection(x.fetchContext(), source.target.Path, res)
+	ctx, isStaleList := x.fetchContext(), source.stale && source.target.Kind == target.List
+	if isStaleList { // the ages probably come from the source that has failed
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, staleAgesWait)
+		defer cancel()
+	}
+	s := g.newSelection(ctx, source.target.Path, res)
 	body, err := g.filter(x, res, s, source)
+	if err != nil && ctx.Err() != nil {
+		err = unavailable(err)
+	}
 	switch {
 	case err == nil:
 		last.entry = source.withBody(body)
@@ -74,11 +86,26 @@ func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o orig
 			e = e.asStale(x.start)
 			return e, e.origin(), nil
 		}
+		if source.target.Kind == target.List {
+			return g.filterDated(x, res, source)
+		}
 		return nil, o, unavailable(err)
 	}
 	source.filtered.put(last)
 	g.mutable.recount(source.target.String())
 	return last.entry, o, err
+}
+
+// filterDated filters a list while ages are unavailable. Below the newest allowed version, it omits those that have no stored age.
+func (g *Gateway) filterDated(x *exchange, res resource, source *entry) (*entry, origin, error) {
+	ctx, path := x.fetchContext(), source.target.Path
+	stored := g.newSelection(ctx, path, resource{minAge: res.minAge, mode: cacheapi.OnlyIfCached})
+	body, err := g.newSelection(ctx, path, res).ListNewest(source.body, stored.Decide)
+	if err != nil {
+		return nil, origin{}, unavailable(err)
+	}
+	e := source.withBody(body).asStale(x.start)
+	return e, e.origin(), nil
 }
 
 // unavailable converts a filtering error to Busy, so that it does not look like a missing module.
@@ -148,11 +175,7 @@ func (g *Gateway) newSelection(ctx context.Context, path string, res resource) *
 			return decisions, nil
 		},
 		GoMod: func(version string) ([]byte, error) {
-			data, err := g.readFile(ctx, module.Version{Path: path, Version: version}, target.Mod, res.mode)
-			if reason := cacheapi.ReasonOf(err); reason.Absent() || reason == cacheapi.Malformed || reason == cacheapi.Denied || reason == cacheapi.Mismatch {
-				return nil, nil // the go command could not read it either
-			}
-			return data, err
+			return orUnreadable(g.readModForRules(ctx, module.Version{Path: path, Version: version}, res.mode))
 		},
 		Known: func() ([]string, error) {
 			if g.cfg.KnownVersions == nil {
@@ -165,6 +188,28 @@ func (g *Gateway) newSelection(ctx context.Context, path string, res resource) *
 			return g.cfg.Purges.CheckVersion(m) == nil && (!cachedOnly || g.isDownloadable(ctx, m))
 		},
 	}
+}
+
+// orUnreadable drops the error for a go.mod that the go command could not read either.
+func orUnreadable(data []byte, err error) ([]byte, error) {
+	if reason := cacheapi.ReasonOf(err); reason.Absent() || reason == cacheapi.Malformed || reason == cacheapi.Denied || reason == cacheapi.Mismatch {
+		return nil, nil
+	}
+	return data, err
+}
+
+// readModForRules is like readFile for a go.mod, but leaves a private tag movable.
+func (g *Gateway) readModForRules(ctx context.Context, m module.Version, mode cacheapi.Mode) ([]byte, error) {
+	t, err := target.ForVersion(m, target.Mod)
+	isPrivateTag := err == nil && g.isPrivate(t) && !module.IsPseudoVersion(m.Version)
+	if !isPrivateTag || g.immutable.get(t.String()) != nil {
+		return g.readFile(ctx, m, target.Mod, mode)
+	}
+	if err := g.cfg.Purges.CheckVersion(m); err != nil {
+		return nil, err
+	}
+	obj, err := g.get(ctx, cacheapi.Request{Target: t, Mode: mode, Refresh: g.cfg.Refreshes.Latest(m.Path).Number, Provisional: true})
+	return cacheapi.ReadAtMost(obj, err, maxFiltered)
 }
 
 func (g *Gateway) readFile(ctx context.Context, m module.Version, kind target.Kind, mode cacheapi.Mode) ([]byte, error) {

@@ -49,6 +49,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/config/forwarded"
+	"github.com/ringmod/ringmod/internal/modules/completion"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -166,7 +167,9 @@ type Gateway struct {
 	pageSlots  chan struct{}     // semaphore for web UI pages
 	prefetcher *readahead.Reader // nil if readahead is disabled
 
-	completions *completions
+	completions *completion.Queue
+	completed   *lru.Cache[completion.Item, time.Time] // when each was last queued
+	uses        pendingUses
 	flights     flights
 	parents     *lru.Cache[string, bool] // see noteParents
 	// Mutable responses have their own cache, so that immutable objects cannot evict them. Once a
@@ -204,7 +207,7 @@ func New(cfg Config) (*Gateway, error) {
 		mutable:   newMemory(cfg.Memory / 4),
 	}
 	g.parents, _ = lru.New[string, bool](maxParents)
-	g.completions = newCompletions()
+	g.startCompletions()
 	g.authz.Memory = g.hashInMemory
 	g.tiles = tileLog{log: g.log, sums: make(map[tileKey]*tileSum)}
 	var err error
@@ -223,7 +226,7 @@ func New(cfg Config) (*Gateway, error) {
 
 // Close stops readahead, frees the zips in memory and flushes the access log. Call it after the last request.
 func (g *Gateway) Close() {
-	g.completions.cancel()
+	g.completions.Stop()
 	g.prefetcher.Close()
 	g.hotZips.Close()
 	g.tiles.flushAll()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ringmod/ringmod/internal/modules/completion"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -95,7 +96,7 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) (*metrics, error) {
 		return m, nil
 	}
 	var errs []error
-	for _, c := range []prometheus.Collector{m.requests, m.inFlight, m.bytes, m.ignored, duration, memory, zips} {
+	for _, c := range []prometheus.Collector{m.requests, m.inFlight, m.bytes, m.ignored, duration, memory, zips, completion.BacklogMetric("gateway", g.completions.Len)} {
 		errs = append(errs, reg.Register(c))
 	}
 	return m, errors.Join(errs...)

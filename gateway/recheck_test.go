@@ -26,6 +26,7 @@ func TestUnverifiedFileInMemoryChangesOnlyIfTheNodesHaveOtherContent(t *testing.
 					t.Fatalf("got %q, want %q", got, content)
 				}
 			}
+			synctest.Wait()
 			if n := len(f.requests()) - before; n != requests || time.Since(start) >= time.Second {
 				t.Errorf("%d requests in %v, want %d", n, time.Since(start), requests)
 			}
@@ -42,6 +43,31 @@ func TestUnverifiedFileInMemoryChangesOnlyIfTheNodesHaveOtherContent(t *testing.
 		want("first", 1)
 		f.serve(zipPath, []byte("second"), cacheapi.Object{H1: "h1:second", Verified: true})
 		want("second", 2)
-		want("second", 0)
+		want("second", 1) // which tells the nodes that the file is in use
+	})
+}
+
+func TestHitsOnAVerifiedFileReachTheNodesOnceAMinuteWithoutWaiting(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCache(t)
+		g := newGateway(t, gateway.Config{Cache: f})
+		f.serve(zipPath, []byte("zip"), cacheapi.Object{H1: "h1:zip", Verified: true})
+		do(g, http.MethodGet, "/"+zipPath)
+		f.on(zipPath, func(ctx context.Context, _ cacheapi.Request) (*cacheapi.Object, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+		before := len(f.requests())
+		for range 200 {
+			time.Sleep(time.Second)
+			start := time.Now()
+			if got := do(g, http.MethodGet, "/"+zipPath).StatusCode; got != http.StatusOK || time.Since(start) > 0 {
+				t.Fatalf("got status %d after %v", got, time.Since(start))
+			}
+		}
+		if n := len(f.requests()) - before; n != 3 {
+			t.Errorf("%d requests in 200 s, want 3", n)
+		}
 	})
 }

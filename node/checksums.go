@@ -42,7 +42,10 @@ func (n *Node) getSumdb(ctx context.Context, req cacheapi.Request) (*cacheapi.Ob
 	if !route.MayFill(req.Mode) {
 		return nil, fault.NotCached(t)
 	}
-	options := call.Options{Import: req.Import}
+	if err := n.paceLookup(ctx, req); err != nil {
+		return nil, err
+	}
+	options := call.Options{Import: req.Import, Completion: req.Background}
 	if req.Ahead { // the prefetch has low priority until a client waits for the same lookup
 		options.Demand = context.WithoutCancel(ctx)
 	}
@@ -51,7 +54,8 @@ func (n *Node) getSumdb(ctx context.Context, req cacheapi.Request) (*cacheapi.Ob
 	if err != nil {
 		// Record failures only for lookups, because a missing tile may exist a moment later. The
 		// failure of a prefetch must not affect clients, so record it only if it is a 404 or 410.
-		if t.Kind == target.SumdbLookup && (!req.Ahead || cacheapi.ReasonOf(err).Missing()) {
+		isCached := !req.Background && (!req.Ahead || cacheapi.ReasonOf(err).Missing())
+		if t.Kind == target.SumdbLookup && isCached {
 			n.jobs.RecordFailure(t, err, requested)
 		}
 		return nil, err

@@ -12,6 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
@@ -279,14 +280,16 @@ func TestStaleListAndLatestIncludeCachedVersionsThatUpstreamDidNotList(t *testin
 		script := newScripted(map[string]string{
 			listName: "v1.0.0\n", latest: `{"Version":"v1.0.0"}`,
 			versions + "v1.1.0.info": `{"Version":"v1.1.0"}`, versions + "v1.1.0.mod": "module example.com/m\n",
+			versions + "v1.2.0.info":                               `{"Version":"v1.2.0"}`, // without its zip
 			versions + "v1.1.1-0.20260101000000-abcdefabcdef.info": `{"Version":"v1.1.1-0.20260101000000-abcdefabcdef"}`,
 		})
-		n, _ := newNode(t, node.Config{Upstream: script})
+		n, mem := newNode(t, node.Config{Upstream: script})
 		for name := range script.bodies {
 			if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)}); err != nil {
 				t.Fatal(err)
 			}
 		}
+		storetest.Put(t, mem, versions+"v1.1.0.zip", "zip", "")
 		time.Sleep(time.Hour)
 		script.set(func() { script.fail = &cacheapi.Error{Reason: cacheapi.Slow, Text: "no answer"} })
 		for name, want := range map[string]string{listName: "v1.0.0\nv1.1.0\n", latest: `{"Version":"v1.1.0"}`} {

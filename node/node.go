@@ -9,7 +9,7 @@
 //   - internal/document serves mutable data: version lists, @latest and queries.
 //   - internal/fill fetches, verifies and stores immutable objects, once for all concurrent
 //     requests.
-//   - internal/completion finds the .mod files, .info files and lists that stored zips lack.
+//   - internal/incomplete queues the stored zips that lack a .mod file, .info file or list.
 //   - internal/route selects the nodes to try before upstream.
 //   - internal/jobs runs fills and document fetches and caches their failures.
 //   - internal/local reads and writes local objects, including pending writes.
@@ -53,17 +53,19 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cluster/docindex"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
+	"github.com/ringmod/ringmod/internal/modules/completion"
 	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/internal/completion"
 	"github.com/ringmod/ringmod/node/internal/document"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/fill"
+	"github.com/ringmod/ringmod/node/internal/incomplete"
 	"github.com/ringmod/ringmod/node/internal/jobs"
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
@@ -111,6 +113,10 @@ type Config struct {
 	Verifier  *verify.Verifier
 	// Used, if set, reports when and how often an object's version was read; see store.Disk.Used.
 	Used func(name string) (last time.Time, recent float64)
+	// Pacer limits the upstream requests of background work. If nil, all modules share the default rate.
+	Pacer *completion.Pacer
+	// DocumentIndex, if set, indexes Documents. With it, a refresh order replaces provisional copies.
+	DocumentIndex *docindex.Index
 	// Readahead enables prefetches, which run only if upstream and the disk have spare capacity.
 	Readahead bool
 	Usage     func() store.Usage // reports disk usage; if nil, the disk is assumed to have room
@@ -128,14 +134,15 @@ type Config struct {
 
 // Node serves cached objects and fetches missing ones. Its methods may be called concurrently.
 type Node struct {
-	cfg       Config
-	files     *local.Files
-	tables    table.DB // of the store; may be nil
-	jobs      *jobs.Jobs
-	routes    *route.Routes
-	fills     *fill.Fills
-	documents *document.Documents
-	completer *completion.Completer
+	cfg        Config
+	files      *local.Files
+	tables     table.DB // of the store; may be nil
+	jobs       *jobs.Jobs
+	routes     *route.Routes
+	fills      *fill.Fills
+	documents  *document.Documents
+	incomplete *incomplete.Tracker
+	turns      work.KeyLock // by file; held while a background fill waits for its turn, and runs
 
 	lastRequest atomic.Int64 // of a client, in Unix nanoseconds
 }
@@ -150,19 +157,15 @@ func New(cfg Config) *Node {
 	n.documents = document.New(document.Config{
 		Store: cfg.Documents, Files: n.files, Jobs: n.jobs, Routes: n.routes, Purges: cfg.Purges, Object: n.getForDocument, Log: cfg.Logger,
 		Inventories: cfg.Inventories, Regions: cfg.Regions, Hangs: cfg.Hangs, IndexedBelow: cfg.IndexedBelow, Archived: document.ArchivedIn(cfg.Archive),
-		NewLatest: func(m module.Version, private bool) { n.completer.AddLatest(m, private) },
+		Records: cfg.Records, Pacer: cfg.Pacer, Listed: func(list target.Target) { n.incomplete.Add(list) },
 	})
-	n.completer = completion.New(completion.Config{
-		Store: cfg.Store, Tables: n.tables, Modules: n.documents, Orders: cfg.Refreshes, Log: cfg.Logger,
-		// A zip that the checksum database has not confirmed may be private, although its pattern has been removed.
-		MayFetch: func(zip target.Target, proof store.Proof) bool {
-			return proof.Verified || len(cfg.Databases) == 0 || n.files.IsPrivate(zip)
-		},
-		Fetch: func(ctx context.Context, t target.Target) error { return n.fills.Store(ctx, t) },
+	n.incomplete = incomplete.New(incomplete.Config{
+		Node: completer{Node: n}, Store: cfg.Store, Tables: n.tables, Verifies: len(cfg.Databases) > 0, Archives: n.documents.Archived != nil,
+		Used: cfg.Used, Source: cfg.Pacer.Source, Log: cfg.Logger,
 	})
 	fillCfg := fill.Config{
-		Files: n.files, Jobs: n.jobs, Routes: n.routes, Verifier: cfg.Verifier, Copier: cfg.Copier, OpenSource: n.documents.OpenSource,
-		Cluster: cfg.Regions, Records: cfg.Records, CheckPattern: cfg.CheckPattern, ZipFilled: n.completer.Add,
+		Files: n.files, Jobs: n.jobs, Routes: n.routes, Verifier: cfg.Verifier, Copier: cfg.Copier,
+		Cluster: cfg.Regions, Records: cfg.Records, CheckPattern: cfg.CheckPattern, ZipFilled: n.incomplete.Add,
 		Purged: cfg.Purges.Check, Verified: cfg.Verified, Slots: cfg.Fills, Spool: cfg.Spool, Log: cfg.Logger,
 		CheckPrefetchSpace: func(size int64) error { return cfg.Usage().Spare(size) }, ReadOnly: func() bool { return cfg.Usage().ReadOnly },
 	}
@@ -183,6 +186,7 @@ func (cfg *Config) setDefaults() {
 		cfg.Purges = noPurges{}
 	}
 	cfg.Refreshes = cmp.Or(cfg.Refreshes, refresh.New())
+	cfg.Pacer = cmp.Or(cfg.Pacer, &completion.Pacer{})
 	if cfg.Used == nil {
 		cfg.Used = func(string) (time.Time, float64) { return time.Time{}, 0 }
 	}
@@ -214,12 +218,6 @@ func (n *Node) Run(ctx context.Context, grace time.Duration) error {
 	return nil
 }
 
-// CompleteVersions fetches the missing .mod files, .info files and lists of stored zips until ctx is done.
-func (n *Node) CompleteVersions(ctx context.Context) error {
-	n.completer.Run(ctx)
-	return nil
-}
-
 // Drop cancels the fills of objects for which purged(name) is true. Requests that wait for those
 // fills fail with the purge error.
 func (n *Node) Drop(purged func(name string) bool) { n.fills.Drop(purged) }
@@ -247,7 +245,7 @@ func (n *Node) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object,
 		req.Import = call.FromContext(ctx).Import // from the deprecated upstream.WithBundle
 	}
 	n.cfg.Refreshes.Learn(t.Path, req.Refresh)
-	if req.Mode == cacheapi.AllowFill && !req.Ahead {
+	if req.Mode == cacheapi.AllowFill && req.HasClient() {
 		n.lastRequest.Store(time.Now().UnixNano())
 	}
 	forwardedLookup := t.Kind == target.SumdbLookup && req.Mode == cacheapi.Coordinate
@@ -270,6 +268,9 @@ func (n *Node) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object,
 	}
 	if req.Ahead {
 		return n.prefetch(ctx, req)
+	}
+	if req.Background || req.Provisional {
+		return n.getUnrequested(ctx, req)
 	}
 	if !t.Kind.Immutable() {
 		return n.documents.DespiteOutage(ctx, req, n.documents.Get)
@@ -294,10 +295,13 @@ func (n *Node) getImmutable(ctx context.Context, req cacheapi.Request) (*cacheap
 		return obj, err
 	}
 	obj, err := n.files.Open(ctx, req.Target)
-	if err == nil && req.Ahead {
+	if err == nil && !req.HasClient() {
 		return obj, nil
 	}
 	if err == nil {
+		if req.Target.Kind == target.Zip && req.Mode != cacheapi.Peek {
+			n.incomplete.Use(req.Target)
+		}
 		n.cfg.Metrics.Answered(req.Target.Kind, cacheapi.Disk)
 		return obj, nil
 	}
@@ -312,7 +316,7 @@ func (n *Node) getImmutable(ctx context.Context, req cacheapi.Request) (*cacheap
 	if req.Mode == cacheapi.Peek {
 		return nil, fault.NotCached(req.Target)
 	}
-	obj, fillErr := n.documents.DespiteOutage(ctx, req, n.fills.Get)
+	obj, fillErr := n.documents.DespiteOutage(ctx, req, n.documents.OrProvisional(n.fills.Get))
 	if unreadable && cacheapi.ReasonOf(fillErr) == cacheapi.NotCached {
 		return nil, err
 	}
@@ -323,6 +327,9 @@ func (n *Node) getImmutable(ctx context.Context, req cacheapi.Request) (*cacheap
 func (n *Node) getForDocument(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	if req.Ahead {
 		return n.prefetch(ctx, req)
+	}
+	if req.Background {
+		return n.getUnrequested(ctx, req)
 	}
 	return n.getImmutable(ctx, req)
 }

@@ -60,7 +60,7 @@ func (c *Cluster) awaitNode(ctx context.Context, limit time.Duration) bool {
 // lastResort fetches directly from upstream if allowed, or else reports the nodes as unreachable.
 func (c *Cluster) lastResort(ctx context.Context, q query, cause error) (reply, error) {
 	mutablePrefetch := q.req.Ahead && !q.req.Target.Kind.Immutable()
-	allowsFetch := q.req.Mode == cacheapi.AllowFill && q.resume == nil && !mutablePrefetch
+	allowsFetch := q.req.Mode == cacheapi.AllowFill && q.resume == nil && !mutablePrefetch && !q.req.Background
 	if c.cfg.Upstream == nil || !allowsFetch || privacy.Patterns(c.cfg.Private).Match(q.req.Target.Path) {
 		return reply{}, c.unreachable(cause)
 	}

@@ -158,6 +158,7 @@ func (c *Client) Ages(ctx context.Context, q policy.AgeQuery) ([]policy.Age, err
 	}
 	req := &ringmodv1.AgesRequest{
 		Module: q.Path, Versions: versions, CachedOnly: q.CachedOnly, Download: q.Download, Private: c.cfg.Private.Contains(q.Path),
+		Background: q.Background,
 	}
 	f := c.flights.join(ctx, req, func(ctx context.Context) ([]policy.Age, error) { return c.fetch(ctx, req, q.H1) })
 	var giveUp <-chan time.Time
@@ -192,7 +193,7 @@ func (c *Client) fetch(ctx context.Context, req *ringmodv1.AgesRequest, held str
 	for part := range slices.Chunk(req.GetVersions(), maxVersions) {
 		got, err := c.call(ctx, &ringmodv1.AgesRequest{
 			Module: req.GetModule(), Versions: part, CachedOnly: req.GetCachedOnly(), Download: req.GetDownload(), Private: req.GetPrivate(),
-			Client: uint64(queuing.From(ctx).Client()),
+			Background: req.GetBackground(), Client: uint64(queuing.From(ctx).Client()),
 		})
 		if err != nil {
 			return nil, err

@@ -76,12 +76,12 @@ func (s *Service) date(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ring
 	switch public := s.cfg.Database != nil && !req.GetPrivate() && !s.cfg.Private.Contains(req.GetModule()); {
 	case public:
 		err = s.each(ctx, len(versions), func(i int) (err error) {
-			records[i], err = s.lookup(ctx, versions[i], req.GetCachedOnly())
+			records[i], err = s.lookup(ctx, versions[i], req)
 			return err
 		})
 	case req.GetDownload():
 		err = s.each(ctx, len(versions), func(i int) (err error) {
-			records[i].h1, err = s.zipHash(ctx, versions[i], req.GetCachedOnly())
+			records[i].h1, err = s.zipHash(ctx, versions[i], req)
 			return err
 		})
 	}
@@ -130,11 +130,11 @@ func (s *Service) each(ctx context.Context, n int, do func(i int) error) error {
 }
 
 // lookup returns the record of m, and makes sure that an observation covers it.
-func (s *Service) lookup(ctx context.Context, m module.Version, cachedOnly bool) (record, error) {
+func (s *Service) lookup(ctx context.Context, m module.Version, req *ringmodv1.AgesRequest) (record, error) {
 	r, ok := s.records.Get(m)
 	if !ok {
 		var err error
-		if r, err = s.fetchRecord(ctx, m, cachedOnly); err != nil || !r.exists() {
+		if r, err = s.fetchRecord(ctx, m, req); err != nil || !r.exists() {
 			return record{}, err
 		}
 		s.records.Add(m, r)
@@ -146,12 +146,12 @@ func (s *Service) lookup(ctx context.Context, m module.Version, cachedOnly bool)
 	return r, nil
 }
 
-func (s *Service) fetchRecord(ctx context.Context, m module.Version, cachedOnly bool) (r record, err error) {
+func (s *Service) fetchRecord(ctx context.Context, m module.Version, req *ringmodv1.AgesRequest) (r record, err error) {
 	t, err := target.ForLookup(s.cfg.Database.Name(), m)
 	if err != nil {
 		return r, nil //nolint:nilerr // an invalid version has no record
 	}
-	obj, err := s.get(ctx, t, cachedOnly)
+	obj, err := s.get(ctx, t, req)
 	data, err := cacheapi.ReadAtMost(obj, err, cacheapi.MaxText)
 	if cacheapi.ReasonOf(err).Absent() {
 		return r, nil
@@ -164,13 +164,13 @@ func (s *Service) fetchRecord(ctx context.Context, m module.Version, cachedOnly 
 
 // zipHash returns the hash of the zip that a client would receive, or "" if it is not cached and
 // must not be fetched.
-func (s *Service) zipHash(ctx context.Context, m module.Version, cachedOnly bool) (string, error) {
+func (s *Service) zipHash(ctx context.Context, m module.Version, req *ringmodv1.AgesRequest) (string, error) {
 	t, err := target.ForVersion(m, target.Zip)
 	if err != nil {
 		return "", nil // an invalid version has no zip
 	}
-	obj, err := s.get(ctx, t, cachedOnly)
-	if cachedOnly && cacheapi.ReasonOf(err) == cacheapi.NotCached {
+	obj, err := s.get(ctx, t, req)
+	if req.GetCachedOnly() && cacheapi.ReasonOf(err) == cacheapi.NotCached {
 		return "", nil
 	}
 	if err != nil {
@@ -183,9 +183,9 @@ func (s *Service) zipHash(ctx context.Context, m module.Version, cachedOnly bool
 	return obj.H1, nil
 }
 
-func (s *Service) get(ctx context.Context, t target.Target, cachedOnly bool) (*cacheapi.Object, error) {
-	if !cachedOnly {
-		return s.cfg.Get(ctx, cacheapi.Request{Target: t, Whole: true})
+func (s *Service) get(ctx context.Context, t target.Target, req *ringmodv1.AgesRequest) (*cacheapi.Object, error) {
+	if !req.GetCachedOnly() {
+		return s.cfg.Get(ctx, cacheapi.Request{Target: t, Whole: true, Background: req.GetBackground()})
 	}
 	obj, err := s.cfg.Get(ctx, cacheapi.Request{Target: t, Whole: true, Mode: cacheapi.OnlyIfCached})
 	if cacheapi.ReasonOf(err) == cacheapi.NotCached {

@@ -50,7 +50,7 @@ func newFlights[T any](log *slog.Logger) *flights[T] {
 
 // join returns the flight for req, and starts it with do if there is none.
 func (fs *flights[T]) join(ctx context.Context, req *ringmodv1.AgesRequest, do func(context.Context) (T, error)) *flight[T] {
-	key := fmt.Sprintln(req.GetCachedOnly(), req.GetDownload(), req.GetPrivate(), req.GetModule(), strings.Join(req.GetVersions(), "\x00"))
+	key := fmt.Sprintln(req.GetCachedOnly(), req.GetDownload(), req.GetPrivate(), req.GetBackground(), req.GetModule(), strings.Join(req.GetVersions(), "\x00"))
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	if f := fs.running[key]; f != nil {

@@ -59,6 +59,12 @@ type Request struct {
 	// Ahead marks a prefetch. The node fetches the object at low priority and only from module
 	// proxies, or rejects the request. The Body of a prefetched zip is empty.
 	Ahead bool
+	// Background marks a request that no client has caused; see package completion. The node paces it, accepts a saved
+	// list of any age, and does not count a use. It implies Provisional.
+	Background bool
+	// Provisional keeps the request from making a private version permanent. Unless a client has done so, the
+	// response is a provisional copy of the .info or .mod.
+	Provisional bool
 	// FromRepository makes a node read the object from version control, and neither verify nor store it.
 	// Revalidate is then as in call.Options, and Ahead stands for its Completion.
 	FromRepository, Revalidate bool
@@ -74,6 +80,9 @@ type Request struct {
 	// Searched is the region in which the calling node has already looked for copies, or "".
 	Searched string
 }
+
+// HasClient reports whether the request is neither a prefetch nor background work.
+func (r Request) HasClient() bool { return !r.Ahead && !r.Background }
 
 // Import supplies the files that a client has sent.
 type Import struct {
@@ -127,7 +136,7 @@ type Object struct {
 	H1       string
 	Verified bool
 
-	// Unverified marks an immutable object that bypassed the nodes and so was not verified. It is
+	// Unverified marks an immutable object that bypassed the nodes or, with Stale, a provisional copy. It is
 	// kept out of the gateway's memory cache, and clients must not cache it.
 	Unverified bool
 

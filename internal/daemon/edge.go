@@ -46,6 +46,7 @@ func (b *base) openEdge(nodes *nodeClient, downloads *usage.Recorder, drop func(
 		Trusted:   func() bool { return b.state.Known() == nil && b.lockout.Refusal() == nil },
 		Connected: func() bool { return !b.state.Contact().IsZero() && nodes.cluster.Reachable() > 0 },
 		CanFetch:  nodes.fallback.CanFetch,
+		IsPrivate: b.private.Contains,
 		Drop:      drop,
 		Metrics:   b.Metrics,
 		Logger:    b.log,

@@ -173,6 +173,9 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	return n, nil
 }
 
+// Backlog returns the number of versions and modules that the node has yet to prepare for an outage.
+func (n *NodeRole) Backlog() int { return n.node.Backlog() }
+
 func (n *NodeRole) ready() error {
 	if err := n.disk.Dead(); err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/consistency/holdings"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
+	"github.com/ringmod/ringmod/internal/modules/completion"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/copies"
@@ -29,25 +30,27 @@ func (b *base) openCache(
 	s storage, copier *copies.Keeper, r sources, a nodeArchive, purger *purge.Keeper, modules *modindex.Keeper, later *lateComponents,
 ) (nodeCache, error) {
 	cfg := node.Config{
-		Store:        store.Watch(copier.Store(), later.stored), // records the hashes of new files
-		Documents:    copier.Documents(),
-		Source:       r.upstream,
-		Peers:        r.peers,
-		Verifier:     s.verifier,
-		Verified:     modules.Add,
-		IndexedBelow: modules.HasModuleBelow,
-		Hangs:        r.hangs,
-		Fills:        b.fills(),
-		Hot:          s.disk.Hot(),
-		Used:         s.disk.Used,
-		Purges:       purges{b.Purges, purger},
-		Refreshes:    b.refreshes,
-		Private:      b.private.Own(),
-		CheckPattern: b.upstream.Guard.CheckPattern,
-		Readahead:    b.Readahead,
-		Usage:        s.disk.Usage,
-		Metrics:      b.nodeMetrics,
-		Logger:       b.log,
+		Store:         store.Watch(copier.Store(), later.stored), // records the hashes of new files
+		Documents:     indexedDocuments{copier.Documents(), s.documents},
+		DocumentIndex: s.documents,
+		Pacer:         b.newPacer(),
+		Source:        r.upstream,
+		Peers:         r.peers,
+		Verifier:      s.verifier,
+		Verified:      modules.Add,
+		IndexedBelow:  modules.HasModuleBelow,
+		Hangs:         r.hangs,
+		Fills:         b.fills(),
+		Hot:           s.disk.Hot(),
+		Used:          s.disk.Used,
+		Purges:        purges{b.Purges, purger},
+		Refreshes:     b.refreshes,
+		Private:       b.private.Own(),
+		CheckPattern:  b.upstream.Guard.CheckPattern,
+		Readahead:     b.Readahead,
+		Usage:         s.disk.Usage,
+		Metrics:       b.nodeMetrics,
+		Logger:        b.log,
 	}
 	if a.keeper != nil {
 		cfg.Store, cfg.Archive = a.keeper.Store(cfg.Store), a.keeper
@@ -90,6 +93,7 @@ func (b *base) openCache(
 	if !b.Offline && !b.upstream.Offline() {
 		b.run("version-completion", n.CompleteVersions)
 	}
+	b.Metrics.MustRegister(completion.BacklogMetric("node", n.Backlog))
 	return nodeCache{n, dbs, records, suspects, quorum}, nil
 }
 

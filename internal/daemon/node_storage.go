@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cluster/docindex"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/antientropy"
@@ -24,6 +25,7 @@ import (
 type storage struct {
 	disk      Disk
 	inventory *inventory.Inventory
+	documents *docindex.Index
 	orphans   *antientropy.Orphans
 	verifier  *verify.Verifier // shared by fills and the inspector, so that they use the same workers
 	inspector *node.Inspector
@@ -73,6 +75,7 @@ func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, 
 	b.closers = append(b.closers, func() { _ = s.disk.Close() })
 	node.RegisterDisk(b.Metrics, s.disk.Usage)
 	s.inventory = inventory.New(s.disk)
+	s.documents = newDocumentIndex(s.disk)
 	return s, nil
 }
 
@@ -146,6 +149,7 @@ func (b *base) newReplication(s storage, later *lateComponents) replication {
 		Store:        s.disk,
 		Pulls:        copier,
 		Hints:        copier,
+		Documents:    s.documents,
 		Orphans:      s.orphans,
 		PullUnused:   b.cannotRefetch(),
 		HasSpareRoom: func() bool { return hasSpareRoom(s.disk.Usage()) },

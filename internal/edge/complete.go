@@ -3,83 +3,95 @@ package edge
 import (
 	"bytes"
 	"context"
-	"time"
-
-	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
-	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/modules/completion"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/store"
 )
 
-const (
-	// completionDelay lets the command that requested a zip go first. It may request the other files itself.
-	completionDelay   = 3 * time.Second
-	completionTimeout = time.Minute
-	completionWorkers = 4
-)
+// This file stores the files that another go command may need while the link is down. See package completion.
 
-// storedZip is a zip whose other files the disk may lack.
-type storedZip struct {
-	target   target.Target
-	verified bool // by the checksum database
-	queued   time.Time
+func (c *Cache) newCompletions() *completion.Queue {
+	return completion.NewQueue(completion.Config{
+		Holdings: func(item completion.Item) completion.Holdings {
+			return holdings{c, item.Version, map[target.Target]bool{}}
+		},
+		Fetch:  c.fetchMissing,
+		Source: completion.ByHost(c.cfg.IsPrivate),
+		Done: func(_ context.Context, item completion.Item, err error) {
+			if err != nil {
+				c.completed.Remove(item.String()) // the next use of the zip repeats it
+			}
+		},
+		Log: c.cfg.Logger,
+	})
 }
 
-// queueCompletion schedules complete, unless it has already run for the zip in this process.
-func (c *Cache) queueCompletion(zip target.Target, verified bool) {
+// queueCompletion queues a zip, unless that has happened before in this process.
+func (c *Cache) queueCompletion(zip target.Target) {
 	if zip.Kind != target.Zip {
 		return
 	}
-	if known, _ := c.completed.ContainsOrAdd(zip.String(), true); !known && !work.TrySend(c.completions, storedZip{zip, verified, time.Now()}) {
+	if known, _ := c.completed.ContainsOrAdd(zip.String(), true); !known && !c.completions.Add(completion.Item{Target: zip}) {
 		c.completed.Remove(zip.String())
 	}
 }
 
-// complete stores the .mod file, .info file and checksum record of a zip, and its module's list, which another go command may
-// need while the link is down. After a failure, the next use of the zip repeats it.
-func (c *Cache) complete(ctx context.Context, zip storedZip) {
-	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
-	defer cancel()
-	ready := work.Sleep(ctx, completionDelay-time.Since(zip.queued)) == nil && c.cfg.Connected()
-	if !ready || cacheapi.IsOutage(c.fetchRest(ctx, zip)) || ctx.Err() != nil {
-		c.completed.Remove(zip.target.String())
+// queueLatest queues a module whose list or @latest a node has just sent for a client, if the disk has one of its zips.
+func (c *Cache) queueLatest(ctx context.Context, t target.Target) {
+	if t.Kind != target.List && t.Kind != target.Latest {
+		return
+	}
+	if len(c.filesBelow(ctx, t.Path, "/@v/", 1, func(k target.Kind) bool { return k == target.Zip })) > 0 {
+		list, _ := target.ForModule(t.Path, target.List) // the path is valid
+		c.completions.Add(completion.Item{Target: list})
 	}
 }
 
-func (c *Cache) fetchRest(ctx context.Context, zip storedZip) error {
-	if err := c.fetchMetadata(ctx, zip.target.Module(), zip.verified); cacheapi.IsOutage(err) {
+// holdings implements completion.Holdings for a version, which may be "".
+type holdings struct {
+	*Cache
+
+	version string
+	checked map[target.Target]bool // the documents that Saved has read
+}
+
+// Has ignores provisional copies, because a node may have replaced them. A go.mod counts only together with its checksum record.
+func (h holdings) Has(ctx context.Context, t target.Target) bool {
+	obj := h.open(store.Unused(ctx), t.String())
+	if obj == nil {
+		return false
+	}
+	_ = obj.Body.Close()
+	if databases := *h.databases.Load(); obj.Verified && len(databases) > 0 {
+		lookup, err := target.ForLookup(databases[0].Name(), t.Module())
+		return err != nil || h.read(store.Unused(ctx), lookup.String()).Object != nil
+	}
+	return true
+}
+
+func (h holdings) Saved(ctx context.Context, t target.Target) ([]byte, error) {
+	saved := h.read(ctx, t.String()+savedSuffix)
+	mayPredateZip := !h.checked[t] && !bytes.Contains(saved.data, []byte(h.version))
+	h.checked[t] = true
+	if saved.Object == nil || string(saved.data) == absentMark || mayPredateZip {
+		return nil, completion.ErrNotSaved
+	}
+	return saved.data, nil
+}
+
+func (c *Cache) fetchMissing(ctx context.Context, _ completion.Item, t target.Target) error {
+	if !c.cfg.Connected() {
+		return errDisconnected
+	}
+	obj, err := c.Get(ctx, cacheapi.Request{Target: t, Background: true})
+	if err := cacheapi.Discard(obj, err); err != nil {
 		return err
 	}
-	versions, err := resolve.Consulted(zip.target.Path, func(t target.Target) ([]byte, error) {
-		saved := c.read(ctx, t.String()+savedSuffix)
-		if bytes.Contains(saved.data, []byte(zip.target.Version)) {
-			return saved.data, nil
-		}
-		obj, err := c.Get(ctx, cacheapi.Request{Target: t})
-		return cacheapi.ReadAtMost(obj, err, maxBuffered)
-	})
-	for _, version := range versions {
-		if err := c.fetchMetadata(ctx, module.Version{Path: zip.target.Path, Version: version}, zip.verified); cacheapi.IsOutage(err) {
-			return err
-		}
+	if databases := *c.databases.Load(); obj.Verified && len(databases) > 0 {
+		_, err = databases[0].LookupWith(ctx, t.Module(), call.Options{})
 	}
-	return err
-}
-
-func (c *Cache) fetchMetadata(ctx context.Context, m module.Version, withRecord bool) error {
-	for _, kind := range []target.Kind{target.Mod, target.Info} {
-		file, _ := target.ForVersion(m, kind)
-		if err := cacheapi.Discard(c.Get(ctx, cacheapi.Request{Target: file})); cacheapi.IsOutage(err) {
-			return err
-		}
-	}
-	databases := *c.databases.Load()
-	if !withRecord || len(databases) == 0 {
-		return nil
-	}
-	_, err := databases[0].LookupWith(ctx, m, call.Options{})
 	return err
 }

@@ -22,6 +22,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/modules/completion"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
@@ -58,7 +59,8 @@ type Config struct {
 	// Connected reports whether a node has sent its purges, and one is reachable now.
 	Connected func() bool
 	// CanFetch reports whether the gateway can get a module from upstream without a node.
-	CanFetch func(path string) bool
+	CanFetch  func(path string) bool
+	IsPrivate func(path string) bool
 	// Drop evicts objects from the gateway's memory.
 	Drop    func(match func(name string) bool)
 	Metrics prometheus.Registerer
@@ -83,7 +85,7 @@ type Cache struct {
 	rechecked *lru.Cache[string, time.Time]
 	facts     *lru.Cache[string, *moduleFacts] // by module path
 
-	completions chan storedZip
+	completions *completion.Queue
 	completed   *lru.Cache[string, bool] // zips that are whole or queued
 
 	zips pkgpath.Zips
@@ -98,7 +100,7 @@ func New(cfg Config) *Cache {
 	c.cfg.Disk.Class = func(string) store.Class { return store.Lasting } // the class of all other objects, so only use matters
 	c.cfg.Disk.IgnoreFrequency = true                                    // or a full disk would evict what was just warmed
 	c.rechecked, _ = lru.New[string, time.Time](maxRemembered)
-	c.completions = make(chan storedZip, maxWrites)
+	c.completions = c.newCompletions()
 	c.completed, _ = lru.New[string, bool](maxRemembered)
 	c.facts, _ = lru.New[string, *moduleFacts](maxRemembered / 8)
 	c.writes.byName = map[string]*write{}
@@ -106,6 +108,9 @@ func New(cfg Config) *Cache {
 	c.writes.zips = make(chan string, maxWrites)
 	c.openDatabases()
 
+	if cfg.Metrics != nil {
+		cfg.Metrics.MustRegister(completion.BacklogMetric("edge", c.completions.Len))
+	}
 	to := promutil.To(cfg.Metrics)
 	to.Gauge("ringmod_disk_cache_bytes", "Bytes counted against --disk-cache.", func() float64 { return float64(c.Report().GetUsed()) })
 	to.Gauge("ringmod_disk_cache_hit_ratio", "Share of the zips served since the start that an edge had in memory or on its disk.",
@@ -118,6 +123,7 @@ func (c *Cache) Run(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
+		defer c.completions.Stop()
 		for ctx.Err() == nil {
 			c.maintain(ctx)
 		}
@@ -159,9 +165,6 @@ func (c *Cache) maintain(ctx context.Context) {
 	for range concurrency {
 		workers.Go(func() { c.runWrites(ctx, c.writes.small) })
 		workers.Go(func() { c.runWrites(ctx, c.writes.zips) })
-	}
-	for range completionWorkers {
-		workers.Go(func() { work.Consume(ctx, c.completions, c.complete) })
 	}
 	workers.Go(func() { c.runRechecks(ctx, disk) })
 	workers.Go(func() { c.keepDownloads(ctx, disk.Tables()) })

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/completion"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/purge"
@@ -64,7 +65,8 @@ func (s *site) restart() {
 	s.Cache = New(Config{
 		Disk: store.DiskConfig{Dir: s.dir, Limit: store.Limit{Bytes: 4 << 20}}, Owner: s.owner, Get: s.fromNodes, Purges: s.purges, Downloads: s,
 		Trusted: func() bool { return true }, Connected: func() bool { return !s.cut.Load() },
-		CanFetch: func(string) bool { return false }, Drop: func(func(string) bool) {}, Logger: slog.New(slog.DiscardHandler),
+		IsPrivate: func(path string) bool { return path == "a.b/c" },
+		CanFetch:  func(string) bool { return false }, Drop: func(func(string) bool) {}, Logger: slog.New(slog.DiscardHandler),
 	})
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var running sync.WaitGroup
@@ -179,7 +181,7 @@ func TestIsolatedEdgeServesTheWholeVersionOfAZipWithoutWaitingForUpstream(t *tes
 		s.files.Store("a.b/c/@v/list", "v1.0.0\nv1.9.0")
 		s.files.Store("a.b/c/@v/v1.9.0.mod", "latest")
 		s.want(zipName, "old")
-		time.Sleep(2 * completionDelay)
+		time.Sleep(2 * completion.Delay)
 		s.cut.Store(true)
 		s.hanging.Store(true)
 		s.want(modName, "old")

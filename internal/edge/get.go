@@ -41,14 +41,14 @@ func (c *Cache) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object
 	if t.Kind.Immutable() {
 		if obj := c.open(ctx, t.String()); obj != nil {
 			c.queueRecheck(t, obj)
-			c.queueCompletion(t, obj.Verified)
+			c.queueCompletion(t)
 			return obj, nil
 		}
 	}
 	if t.Kind == target.Zip {
 		return c.fetchZip(ctx, req)
 	}
-	if req.Mode == cacheapi.AllowFill && !req.Ahead && pkgpath.Possible(t) {
+	if req.Mode == cacheapi.AllowFill && req.HasClient() && pkgpath.Possible(t) {
 		return c.fetchOrDerive(ctx, req)
 	}
 	return c.fetchSmall(ctx, req)
@@ -103,7 +103,8 @@ func (c *Cache) fetchSmall(ctx context.Context, req cacheapi.Request) (_ *cachea
 	t, name := req.Target, req.Target.String()+savedSuffix
 	s := c.stateFor(name)
 	var saved buffered
-	canChange := !t.Kind.Immutable() || t.Kind == target.Info
+	mayBeProvisional := t.Kind == target.Mod && c.cfg.IsPrivate(t.Path)
+	canChange := !t.Kind.Immutable() || t.Kind == target.Info || mayBeProvisional
 	if canChange {
 		saved = c.read(ctx, name)
 	}
@@ -115,19 +116,22 @@ func (c *Cache) fetchSmall(ctx context.Context, req cacheapi.Request) (_ *cachea
 		got, err = whileConnected(ctx, c, ask)
 		bypassedNodes := err == nil && !got.isFromNode()
 		if cacheapi.IsOutage(err) || bypassedNodes {
-			return replay(saved, err)
+			return replay(t, saved, err)
 		}
 	}
 
 	savedContent := saved.Object != nil && string(saved.data) != absentMark
-	ordinaryRequest := req.Mode == cacheapi.AllowFill && !req.Ahead
+	ordinaryRequest := req.Mode == cacheapi.AllowFill && req.HasClient()
 	switch {
-	case err == nil && t.Kind.Immutable():
+	case err == nil && t.Kind.Immutable() && !got.Stale: // not a provisional copy
 		c.queue(&write{state: s, name: t.String(), data: got.data, meta: *got.Object})
 	case err == nil && got.isFromNode():
 		c.save(s, name, saved, got.data)
+		if ordinaryRequest {
+			c.queueLatest(ctx, t)
+		}
 	case cacheapi.Details(err).Assumed && savedContent && c.canReplay(ctx, t, saved):
-		return replay(saved, err)
+		return replay(t, saved, err)
 	case canChange && cacheapi.ReasonOf(err).Absent() && ordinaryRequest && c.cfg.Connected():
 		c.save(s, name, saved, []byte(absentMark))
 	}
@@ -143,6 +147,9 @@ func (c *Cache) canReplay(ctx context.Context, t target.Target, saved buffered) 
 	if saved.Object == nil || t.Kind.Sumdb() {
 		return saved.Object != nil
 	}
+	if string(saved.data) != absentMark && t.Kind.Immutable() {
+		return !c.cfg.Purges.Purged(t.String())
+	}
 	if string(saved.data) != absentMark {
 		_, err := resolve.Filter(c.cfg.Purges, t, saved.data)
 		return err == nil
@@ -156,8 +163,9 @@ func (c *Cache) canReplay(ctx context.Context, t target.Target, saved buffered) 
 }
 
 // replay returns a saved response in place of one that failed with cause.
-func replay(saved buffered, cause error) (*cacheapi.Object, error) {
+func replay(t target.Target, saved buffered, cause error) (*cacheapi.Object, error) {
 	saved.Age, saved.Stale = max(time.Second, time.Since(saved.ModTime)), true
+	saved.Unverified = t.Kind.Immutable() // a provisional copy
 	if string(saved.data) != absentMark {
 		return saved.Object, nil
 	}

@@ -161,6 +161,6 @@ func (c *Cache) commit(ctx context.Context, w *write) error {
 		return fmt.Errorf("committing the file: %w", err)
 	}
 	c.completed.Remove(w.name) // its other files may have been evicted with an earlier copy
-	c.queueCompletion(w.zip, meta.Verified)
+	c.queueCompletion(w.zip)
 	return nil
 }

@@ -46,6 +46,8 @@ type AgeQuery struct {
 	H1 string
 	// NoWait makes the query fail instead of waiting for a node. The lookup continues.
 	NoWait bool
+	// Background is as in cacheapi.Request.
+	Background bool
 }
 
 // Ages dates module versions.

@@ -67,7 +67,7 @@ func (g *Guarded) send(ctx context.Context, t target.Target, o call.Options, req
 		}
 		return resp.Body, nil
 	}
-	if g.Monitor == nil || importing || g.Offline() {
+	if g.Monitor == nil || importing || o.Completion || g.Offline() {
 		_, err = fetch(ctx)
 		return resp, err
 	}

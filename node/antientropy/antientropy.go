@@ -34,6 +34,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/cluster/docindex"
 	"github.com/ringmod/ringmod/internal/cluster/peersync/regioncopy"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
@@ -106,6 +107,9 @@ type Config struct {
 	Caller  func(ctx context.Context) string
 	Metrics prometheus.Registerer // optional
 	Logger  *slog.Logger          // optional
+
+	// Documents, if set, indexes the documents of Store, which are then compared too.
+	Documents *docindex.Index
 
 	// PullUnused also replicates the objects that were not used recently. Set it if they cannot be fetched again.
 	PullUnused bool

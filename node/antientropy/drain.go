@@ -261,7 +261,8 @@ func (r *round) trackProgress(ctx context.Context) {
 	for work.Sleep(ctx, progressInterval) == nil {
 		sums := heirSums{}
 		for id, parts := range r.plan.heirs {
-			sums[id], _ = r.digests(ctx, id, parts, r.sums) // an heir that fails counts as empty
+			differing, _ := r.digests(ctx, id, parts, r.sums) // an heir that fails counts as empty
+			sums[id] = differing.objects
 		}
 		var left remainder
 		for p := range ring.Partition(ring.Partitions) {

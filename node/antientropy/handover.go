@@ -59,8 +59,8 @@ func (r *round) handOver(ctx context.Context) (left remainder) {
 			r.heirFailed(id, err)
 			continue
 		}
-		sums[id] = differing
-		r.noteEmptied(id, differing)
+		sums[id] = differing.objects
+		r.noteEmptied(id, differing.objects)
 	}
 	if r.plan.leaving && !r.verifying {
 		tracking, stop := context.WithCancel(ctx)

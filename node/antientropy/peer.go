@@ -40,29 +40,40 @@ func sumOf(d *ringmodv1.PartitionDigest) (p ring.Partition, s store.Sum, ok bool
 	return ring.Partition(d.GetPartition()), s, true
 }
 
-// digests sends a peer the local sums of the given partitions, and returns the peer's sums for
-// those partitions in which they differ.
-func (c *Comparer) digests(ctx context.Context, id string, parts []ring.Partition, sums []store.Sum) (map[ring.Partition]store.Sum, error) {
+// differences are the partitions in which a peer differs from this node.
+type differences struct {
+	objects   map[ring.Partition]store.Sum // the peer's sums
+	documents []ring.Partition
+}
+
+// digests sends a peer the local sums of the given partitions.
+func (c *Comparer) digests(ctx context.Context, id string, parts []ring.Partition, sums []store.Sum) (d differences, _ error) {
+	hasDocuments := c.loadDocuments(ctx)
 	conn, err := c.cfg.Nodes.Conn(id)
 	if err != nil {
-		return nil, err
+		return d, err
 	}
 	view := c.cfg.View()
 	_, notified := c.notified.Load(id)
 	overflowed := c.cfg.Hints != nil && c.cfg.Hints.Unsynced(id)
 	req := &ringmodv1.DigestsRequest{
 		Caller: c.cfg.Self, Unannounced: overflowed || c.restarted.Load() && !notified, ViewDigest: view.Digest(), ViewSeq: view.Seq(),
+		Documents: hasDocuments,
 	}
 	requested := make(map[ring.Partition]bool, len(parts))
 	for _, p := range parts {
 		requested[p] = true
-		req.Digests = append(req.Digests, digestOf(p, sums[p]))
+		digest := digestOf(p, sums[p])
+		if hasDocuments {
+			digest.Documents = c.cfg.Documents.Sum(p)
+		}
+		req.Digests = append(req.Digests, digest)
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	resp, err := ringmodv1.NewPeerServiceClient(conn).Digests(ctx, req)
 	if err != nil {
-		return nil, err
+		return d, err
 	}
 	c.notified.Store(id, true)
 	if req.GetUnannounced() && len(resp.GetDigests()) > 0 {
@@ -72,23 +83,29 @@ func (c *Comparer) digests(ctx context.Context, id string, parts []ring.Partitio
 		c.cfg.Hints.Synced(id)
 	}
 	c.compareViews(id, resp.GetViewDigest(), resp.GetViewSeq())
-	differing := make(map[ring.Partition]store.Sum, len(resp.GetDigests()))
-	for _, d := range resp.GetDigests() {
-		p, s, ok := sumOf(d)
+	d.objects = make(map[ring.Partition]store.Sum, len(resp.GetDigests()))
+	for _, digest := range resp.GetDigests() {
+		p, s, ok := sumOf(digest)
 		if !ok || !requested[p] {
-			return nil, fmt.Errorf("%w: digest of a partition that was not requested", errInvalidResponse)
+			return d, fmt.Errorf("%w: digest of a partition that was not requested", errInvalidResponse)
 		}
-		differing[p] = s
+		d.objects[p] = s
 		if s == sums[p] {
-			delete(differing, p)
+			delete(d.objects, p)
 		}
 	}
-	return differing, nil
+	for _, p := range resp.GetDifferingDocuments() {
+		if !hasDocuments || p >= ring.Partitions || !requested[ring.Partition(p)] {
+			return d, fmt.Errorf("%w: documents of a partition that was not requested", errInvalidResponse)
+		}
+		d.documents = append(d.documents, ring.Partition(p))
+	}
+	return d, nil
 }
 
 func (c *Comparer) keysOf(ctx context.Context, id string, p ring.Partition, visit func(*ringmodv1.Key) error) error {
 	last, n := uint64(0), 0
-	return c.keys(ctx, id, p, nil, func(k *ringmodv1.Key) error {
+	return c.keys(ctx, id, &ringmodv1.KeysRequest{Partition: uint32(p)}, func(k *ringmodv1.Key) error {
 		if n++; k.GetHash() < last || n > maxKeys {
 			return fmt.Errorf("%w: keys are out of order or too many", errInvalidResponse)
 		}
@@ -100,7 +117,7 @@ func (c *Comparer) keysOf(ctx context.Context, id string, p ring.Partition, visi
 // copiesOf calls visit with the peer's Copy of each object in hashes (at most maxPage of them).
 func (c *Comparer) copiesOf(ctx context.Context, id string, p ring.Partition, hashes []uint64, visit func(hash uint64, theirs *ringmodv1.Copy)) error {
 	n := 0
-	return c.keys(ctx, id, p, hashes, func(k *ringmodv1.Key) error {
+	return c.keys(ctx, id, &ringmodv1.KeysRequest{Partition: uint32(p), Hashes: hashes}, func(k *ringmodv1.Key) error {
 		if n++; n > 2*maxPage {
 			return fmt.Errorf("%w: more copies than requested", errInvalidResponse)
 		}
@@ -109,7 +126,7 @@ func (c *Comparer) copiesOf(ctx context.Context, id string, p ring.Partition, ha
 	})
 }
 
-func (c *Comparer) keys(ctx context.Context, id string, p ring.Partition, hashes []uint64, visit func(*ringmodv1.Key) error) error {
+func (c *Comparer) keys(ctx context.Context, id string, req *ringmodv1.KeysRequest, visit func(*ringmodv1.Key) error) error {
 	conn, err := c.cfg.Nodes.Conn(id)
 	if err != nil {
 		return err
@@ -117,7 +134,7 @@ func (c *Comparer) keys(ctx context.Context, id string, p ring.Partition, hashes
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	view := c.cfg.View()
-	req := &ringmodv1.KeysRequest{Partition: uint32(p), Hashes: hashes, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
+	req.ViewDigest, req.ViewSeq = view.Digest(), view.Seq()
 	stream, err := ringmodv1.NewPeerServiceClient(conn).Keys(ctx, req)
 	if err != nil {
 		return err

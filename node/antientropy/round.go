@@ -141,11 +141,13 @@ func (r *round) compareWith(ctx context.Context, id string) {
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	parts := r.plan.partners[id]
-	differing, err := r.digests(ctx, id, parts, r.sums)
+	found, err := r.digests(ctx, id, parts, r.sums)
 	if err != nil {
 		r.peerFailed(ctx, id, err)
 		return
 	}
+	r.pullDocuments(ctx, id, found.documents)
+	differing := found.objects
 	r.metrics.compared.Add(float64(len(parts)))
 	r.metrics.differing.Add(float64(len(differing)))
 	// Hide the timeout from work.Each, so that remaining partitions fail instead of being skipped.

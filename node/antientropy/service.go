@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io/fs"
 	"iter"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -36,6 +37,7 @@ func (c *Comparer) Digests(ctx context.Context, req *ringmodv1.DigestsRequest) (
 	if err != nil {
 		return nil, err
 	}
+	hasDocuments := c.loadDocuments(ctx)
 	resp := &ringmodv1.DigestsResponse{}
 	seen := make([]bool, ring.Partitions)
 	for _, d := range req.GetDigests() {
@@ -46,6 +48,9 @@ func (c *Comparer) Digests(ctx context.Context, req *ringmodv1.DigestsRequest) (
 		seen[p] = true
 		if theirs != sums[p] {
 			resp.Digests = append(resp.Digests, digestOf(p, sums[p]))
+		}
+		if hasDocuments && req.GetDocuments() && !slices.Contains([]uint64{0, d.GetDocuments()}, c.cfg.Documents.Sum(p)) {
+			resp.DifferingDocuments = append(resp.DifferingDocuments, uint32(p))
 		}
 	}
 	view := c.cfg.View()
@@ -77,6 +82,9 @@ func (c *Comparer) Keys(req *ringmodv1.KeysRequest, stream grpc.ServerStreamingS
 	}
 	c.compareViews(c.cfg.Caller(ctx), req.GetViewDigest(), req.GetViewSeq())
 	pages := &keyPager{c: c, stream: stream, size: maxPage}
+	if req.GetDocuments() {
+		return c.sendDocuments(ctx, ring.Partition(req.GetPartition()), pages)
+	}
 	if len(req.GetHashes()) > 0 {
 		pages.size = copyBatch
 		for _, hash := range req.GetHashes() {

@@ -70,7 +70,7 @@ func (r *request) recordOutcome(ctx context.Context, host *polite.Host, began ti
 		host.Dropped()
 	case e.reason == cacheapi.Busy:
 		e.throttled, e.retryAfter = host.Name(), host.Refused(pause, pause > 0, "the host is refusing requests: "+e.matched)
-	case e.unreachable && !r.lacksHost(ctx, e):
+	case e.unreachable && !r.options.Completion && !r.lacksHost(ctx, e):
 		host.Failed(r.target.String(), began, false, &cacheapi.Error{Reason: e.reason, Source: source, Text: "cannot reach " + host.Name() + ": " + e.matched})
 	default:
 		host.Dropped()

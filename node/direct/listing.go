@@ -33,6 +33,8 @@ type listing struct {
 	fetchURL string // to which that redirects
 	began    time.Time
 	large    bool // see largeListing
+	// unrequested marks the listing of background work. No later client gets it, because it could hide a new tag.
+	unrequested bool
 }
 
 // repository is what the module paths of one repository share, apart from the clone.
@@ -54,8 +56,8 @@ type repositories struct {
 }
 
 // use notes a request for a module path. It returns how old a listing may be: reuse pays only while
-// several paths are requested or if it is large, and otherwise each request sees the host's present refs.
-func (rs *repositories) use(key, path string) (_ *repository, maxAge time.Duration, lastURL string) {
+// several paths are requested or if it is large, and otherwise each request sees the host's present refs. Background work leaves no trace.
+func (rs *repositories) use(key, path string, isBackground bool) (_ *repository, maxAge time.Duration, lastURL string) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if rs.byKey == nil || len(rs.byKey) >= maxRemembered {
@@ -63,6 +65,9 @@ func (rs *repositories) use(key, path string) (_ *repository, maxAge time.Durati
 	}
 	repo := cmp.Or(rs.byKey[key], &repository{reuse: minListingReuse})
 	rs.byKey[key] = repo
+	if isBackground {
+		return repo, repo.reuse, repo.url
+	}
 	if repo.path != path {
 		repo.path, repo.usedByOther = path, repo.used
 	}
@@ -102,18 +107,23 @@ func (r *request) listing(ctx context.Context, loc location, notBefore time.Time
 	if err := r.checkRobots(ctx, loc); err != nil {
 		return listing{}, err
 	}
-	repo, maxAge, lastURL := r.repositories.use(r.repositoryKey(loc), r.target.Path)
+	repo, maxAge, lastURL := r.repositories.use(r.repositoryKey(loc), r.target.Path, r.options.Completion)
 	if oldest := r.oldest(maxAge); oldest.After(notBefore) {
 		notBefore = oldest
 	}
-	l, began, err := repo.listing.Get(ctx, r.background, notBefore, func(ctx context.Context) (listing, error) {
+	list := func(ctx context.Context) (listing, error) {
 		start := time.Now()
 		l, err := r.listRefs(ctx, loc, lastURL)
 		if err == nil {
 			r.repositories.noteListing(repo, l, time.Since(start))
 		}
+		l.unrequested = r.options.Completion
 		return l, err
-	})
+	}
+	l, began, err := repo.listing.Get(ctx, r.background, notBefore, list)
+	if l.unrequested && !r.options.Completion && began.Before(r.began) {
+		l, began, err = repo.listing.Get(ctx, r.background, r.began, list)
+	}
 	l.began = began
 	return l, err
 }

@@ -28,7 +28,7 @@ func (r *request) noteRejection(host string, err error) {
 	e, ok := errors.AsType[*hostError](err)
 	sentCredentials := func() bool { return e.hasLogin || (!e.discovery && r.authenticated(e)) }
 	refused := ok && e.rejected && r.private && sentCredentials()
-	if !refused && !errors.Is(err, credentials.ErrRejected) {
+	if r.options.Completion || (!refused && !errors.Is(err, credentials.ErrRejected)) {
 		return
 	}
 	all, path, secrets := r.cfg.Credentials, r.target.Path, r.entry.Fingerprint()

@@ -56,7 +56,7 @@ func workload(large bool) string {
 // If not, the pause is that for a host that is overloaded. Once failures have outlasted the retries of a request,
 // none is repeated until one succeeds, because that would multiply the host's load and delay every fallback.
 func (r *request) planRetry(host *outcomes.Record, large bool, e *hostError, earlier int) (pause time.Duration, retry bool) {
-	if e.transience == lasting {
+	if e.transience == lasting || r.options.Completion { // background work has its own retries
 		return 0, false
 	}
 	outage, ongoing := host.Problem(outcomes.Errors, workload(large))

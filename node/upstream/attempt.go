@@ -148,7 +148,7 @@ func (c *Client) send(ctx context.Context, r request, header http.Header) (*http
 		delay := c.backoff(n)
 		late := time.Now().Add(max(delay, f.err.RetryAfter)).After(deadline)
 		final := !f.retry || n == maxAttempts || late || !f.host.Patient()
-		if f.unavailable && (final || f.host != h) {
+		if f.unavailable && !r.options.Completion && (final || f.host != h) {
 			f.host.Failed(r.name, began, f.connected, f.err)
 		}
 		if final {

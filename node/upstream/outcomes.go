@@ -58,7 +58,8 @@ func (c *Client) fetchRecorded(ctx context.Context, e entry, hasNext bool, t tar
 		return nil, err
 	}
 	resp, err := c.fetchEntry(ctx, e, t, v, o)
-	if e.kind == proxyEntry && (ctx.Err() == nil || o.Probe) {
+	isEvidence := (ctx.Err() == nil || o.Probe) && (err == nil || !o.Completion)
+	if e.kind == proxyEntry && isEvidence {
 		c.record(e, t, err, o.Probe)
 	}
 	if err == nil {

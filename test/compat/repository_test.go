@@ -3,9 +3,9 @@ package compat
 import (
 	"bytes"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -74,28 +74,13 @@ func TestRepositoriesAreFetchedInAClusterWithTheLatestRelease(t *testing.T) {
 
 func TestLatestPrivateTagOutlastsAnOutageInAClusterWithTheLatestRelease(t *testing.T) {
 	t.Parallel()
-	latestPrivateTagOutlastsAnOutage(t, released(t), func(c *harness.Cluster, path string) bool {
-		for _, node := range c.Running() { // no request shows a provisional copy while the host is up
+	program := released(t)
+	isKept := func(c *harness.Cluster, path string) bool { // no request shows a provisional copy while the host is up
+		return !slices.ContainsFunc(c.Running(), func(node *harness.Process) bool {
 			index, _ := os.ReadFile(filepath.Join(c.DataDir(node.Name), "index.db"))
-			if !bytes.Contains(index, []byte(path+"/@v/"+target.ProvisionalPrefix+"v1.1.0.info")) {
-				return false
-			}
-		}
-		return true
-	})
-}
-
-func TestLatestPrivateTagIsStoredBesideANodeWithoutProvisionalCopies(t *testing.T) {
-	t.Parallel()
-	latestPrivateTagOutlastsAnOutage(t, lastWithoutSettings(t), func(c *harness.Cluster, path string) bool {
-		status, _ := get(t, c.Member("new"), "cached-only/"+path+"/@v/v1.1.0.info")
-		return status == http.StatusOK
-	})
-}
-
-// latestPrivateTagOutlastsAnOutage starts the outage once isKept reports that the cluster has v1.1.0 of each module.
-func latestPrivateTagOutlastsAnOutage(t *testing.T, program string, isKept func(c *harness.Cluster, path string) bool) {
-	t.Helper()
+			return !bytes.Contains(index, []byte(path+"/@v/"+target.ProvisionalPrefix+"v1.1.0.info"))
+		})
+	}
 	host := gitserver.New(t)
 	c := harness.NewCluster(t, directFlags()...)
 	gateways := []*harness.Process{

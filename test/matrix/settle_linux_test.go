@@ -2,23 +2,19 @@ package matrix
 
 import (
 	"fmt"
-	"io/fs"
 	"net/http"
-	"os"
-	"path"
-	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
 // settle brings a prepared cluster to its state on the next day: background work is done, and neither a fresh
 // response nor a gateway's memory can hide a fault.
 func (r *row) settle() {
-	r.waitForWholeVersions()
+	r.waitForBacklog()
 	if !r.topology.offline {
 		r.expireResponses()
 	}
@@ -46,26 +42,10 @@ func (r *row) expireResponses() {
 	systest.EventuallyWithin(r.t, time.Minute+systest.Timeout, "the 404 to expire", hasStatus(http.StatusOK))
 }
 
-// waitForWholeVersions waits until the .mod and .info file of each stored zip are stored too, and those of a public module's latest
-// version, which follow its list. After a timeout, it gives up without failing the row, so that the cells show which commands are affected.
-func (r *row) waitForWholeVersions() {
-	deadline := time.Now().Add(systest.Timeout)
-	systest.EventuallyWithin(r.t, 2*systest.Timeout, "whole versions", func() bool {
-		var missing []string
-		for _, zip := range r.stored("*/*/*/@v/*.zip") {
-			own, newest := strings.TrimSuffix(zip, ".zip"), path.Join(path.Dir(zip), latest)
-			missing = append(missing, own+".mod", own+".info")
-			if isOnline(r) && strings.HasPrefix(zip, publicHost) {
-				missing = append(missing, newest+".mod", newest+".info")
-			}
-		}
-		missing = slices.DeleteFunc(missing, func(name string) bool { return len(r.cluster.Holders(name)) > 0 })
-		if len(missing) > 0 && time.Now().After(deadline) {
-			r.t.Logf("no node has %q", missing)
-			return true
-		}
-		return len(missing) == 0
-	})
+// waitForBacklog waits until no member has anything left to fetch for an outage.
+func (r *row) waitForBacklog() {
+	hasBacklog := func(p *harness.Process) bool { return p.Metric("ringmod_completion_backlog") > 0 }
+	systest.EventuallyWithin(r.t, 5*time.Minute, "an empty backlog", func() bool { return !slices.ContainsFunc(r.cluster.Running(), hasBacklog) })
 }
 
 // waitForReplicas waits until no file or checksum proof is stored only on the node that may fail. Only an offline
@@ -82,13 +62,4 @@ func (r *row) waitForReplicas() {
 		}
 		return nil
 	})
-}
-
-// stored returns the names of the objects that match a glob pattern on any node.
-func (r *row) stored(pattern string) (names []string) {
-	for _, p := range r.cluster.Running() {
-		matches, _ := fs.Glob(os.DirFS(filepath.Join(r.cluster.DataDir(p.Name), "objects")), pattern) // the pattern is valid
-		names = append(names, matches...)
-	}
-	return names
 }

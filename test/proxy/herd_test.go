@@ -45,7 +45,7 @@ func TestConcurrentRequestsForAZipShareOneFetch(t *testing.T) {
 	group.Wait()
 	systest.Eventually(t, "the version to be completed", func() bool { return fake.Count("/@v/list") > 0 })
 	const get = "GET /example.com/m/@v/"
-	if got, want := fake.Requests(), []string{get + "v1.0.0.zip", get + "v1.0.0.mod", get + "v1.0.0.info", get + "list"}; !slices.Equal(got, want) {
+	if got, want := fake.Requests(), []string{get + "v1.0.0.zip", get + "v1.0.0.info", get + "v1.0.0.mod", get + "list"}; !slices.Equal(got, want) {
 		t.Errorf("upstream requests %q, want %q", got, want)
 	}
 }

@@ -40,7 +40,7 @@ func TestListOfABuiltModuleOutlastsAnOutageAndAFullRestart(t *testing.T) {
 	t.Parallel()
 	runRetained(t, false, func(w retainedWorld) {
 		w.buildOldVersions(retainedModules)
-		w.sleep(15 * time.Second)
+		w.awaitBacklog()
 		w.failUpstream()
 		w.restartAll(false)
 		w.wantLastResponses("after a restart")
@@ -51,10 +51,10 @@ func TestListOfABuiltModuleIsRestoredFromTheArchive(t *testing.T) {
 	t.Parallel()
 	runRegions(t, func(*daemon.Options, *daemon.Machine) {}, func(w retainedWorld) {
 		w.buildOldVersions(retainedModules)
-		w.sleep(time.Minute)
+		w.awaitBacklog()
 		w.failUpstream()
 		w.restartAll(true)
-		w.wantLastResponses("after the loss of all disks")
+		w.wantEverywhere("after the loss of all disks", "/@v/list", 0, 1)
 	})
 }
 

@@ -3,12 +3,12 @@ package sim
 import (
 	"context"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/daemon"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -16,28 +16,27 @@ import (
 // completionPass is long enough for each node to make a pass over its incomplete versions.
 const completionPass = 7 * time.Minute
 
-// repositorySource presents the private modules as coming from version control.
-type repositorySource struct{ ledgerSource }
-
-func (s repositorySource) SourceOf(path string) egress.Source {
-	if isPrivate(path) {
-		return egress.Repository(path)
-	}
-	return s.ledgerSource.SourceOf(path)
-}
-
 // runWithUnrequestedTags runs a test after version 0 of each module has been built. Version 1 is the latest.
 func runWithUnrequestedTags(t *testing.T, test func(w retainedWorld)) {
 	t.Helper()
-	runRegions(t, func(_ *daemon.Options, m *daemon.Machine) {
-		if source, ok := m.Upstream.(ledgerSource); ok {
-			m.Upstream = repositorySource{source}
-		}
-	}, func(w retainedWorld) {
+	runRegions(t, func(*daemon.Options, *daemon.Machine) {}, func(w retainedWorld) {
 		w.buildOldVersions(retainedModules)
-		w.sleep(30 * time.Second)
+		w.awaitBacklog()
 		test(w)
 	})
+}
+
+// awaitBacklog waits until no node has anything to fetch for an outage.
+func (w retainedWorld) awaitBacklog() {
+	w.t.Helper()
+	isBusy := func(p *process) bool { return p.NodeRole.Backlog() > 0 }
+	w.sleep(time.Second)
+	for start := time.Now(); slices.ContainsFunc(w.nodesUp(""), isBusy); w.sleep(time.Second) {
+		if time.Since(start) > 2*time.Minute {
+			w.t.Fatal("the nodes still have a backlog")
+		}
+	}
+	w.sleep(2 * time.Second) // for replication
 }
 
 func (w retainedWorld) tagAll(version int, v variant) {
@@ -53,7 +52,7 @@ func (w retainedWorld) refreshPrivateModules() {
 	}); err != nil {
 		w.t.Fatal(err)
 	}
-	w.sleep(15 * time.Second)
+	w.awaitBacklog()
 }
 
 // wantSmallFiles checks the .info and .mod of a version of each module, at each gateway.
@@ -80,7 +79,7 @@ func TestUnrequestedPrivateTagCanMoveAfterTheFirstBuildOfItsModule(t *testing.T)
 	})
 }
 
-func TestProvisionalCopyOutlastsARestartAndBecomesPermanentOnceServed(t *testing.T) {
+func TestProvisionalCopyOutlastsARestartAndNeverBecomesPermanent(t *testing.T) {
 	t.Parallel()
 	runWithUnrequestedTags(t, func(w retainedWorld) {
 		w.failUpstream()
@@ -89,8 +88,8 @@ func TestProvisionalCopyOutlastsARestartAndBecomesPermanentOnceServed(t *testing
 
 		w.tagAll(1, 1)
 		w.ledger.record(func() { w.ledger.upstreamFaults.set(false) })
-		w.restartAll(false)
-		w.wantSmallFiles(1, 0)
+		w.sleep(documentExpiry)
+		w.wantSmallFiles(1, 1)
 	})
 }
 
@@ -100,7 +99,7 @@ func TestNewlyListedPrivateTagHasItsSmallFilesInAnOutage(t *testing.T) {
 		w.tagAll(2, 0)
 		w.sleep(documentExpiry)
 		w.wantEverywhere("after the tag", "/@v/list", 0, 1, 2)
-		w.sleep(30 * time.Second)
+		w.awaitBacklog()
 		w.failUpstream()
 		w.wantSmallFiles(2, 0)
 	})
@@ -133,17 +132,21 @@ func TestProvisionalCopyDoesNotBringBackATagThatWasFoundMissing(t *testing.T) {
 	})
 }
 
-func TestUnrequestedPrivateTagIsArchivedAfterAnHourDespiteARestart(t *testing.T) {
+func TestListsAndProvisionalCopiesOutlastTheReplacementOfEachDisk(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("slow; run by make test-long")
-	}
-	runWithUnrequestedTags(t, func(w retainedWorld) {
-		w.sleep(completionPass)
-		w.restartAll(false)
-		w.sleep(time.Hour)
+	withReplicas(t, func(*daemon.Options, *daemon.Machine) {}, func(w retainedWorld) {
+		w.buildOldVersions(retainedModules)
+		w.awaitBacklog()
 		w.failUpstream()
-		w.restartAll(true)
+		for _, m := range w.nodes("") {
+			w.loseDisk(m)
+			w.heal()
+			if _, err := w.converge(convergeTimeout); err != nil {
+				t.Fatal(err)
+			}
+			w.sleep(5 * time.Second)
+		}
+		w.wantEverywhere("with new disks", "/@v/list", 0, 1)
 		w.wantSmallFiles(1, 0)
 	})
 }
@@ -190,7 +193,7 @@ func TestLiftedPrivateTagHasItsNewSmallFilesInAnOutage(t *testing.T) {
 					w.liftPurge(node, purge)
 				}
 				w.wantEverywhere("after the lift", "/@v/list", 0, 1)
-				w.sleep(15 * time.Second)
+				w.awaitBacklog()
 				w.failUpstream()
 				w.wantSmallFiles(1, 1)
 			})
@@ -224,7 +227,7 @@ func TestTagThatBecomesTheLatestHasItsSmallFilesInAnOutage(t *testing.T) {
 				for mod := range retainedModules {
 					remove(w, publishedFamily.version(mod, 3))
 				}
-				w.sleep(15 * time.Second)
+				w.awaitBacklog()
 				w.failUpstream()
 				w.sleep(documentExpiry)
 				w.wantEverywhere("in the outage", "/@v/list", 0, 1, 2)

@@ -44,8 +44,33 @@ func runRetained(t *testing.T, offline bool, test func(w retainedWorld)) {
 // runRegions runs a test on three regions, each with two nodes and a gateway.
 func runRegions(t *testing.T, configure func(*daemon.Options, *daemon.Machine), test func(w retainedWorld)) {
 	t.Helper()
+	runEmpty(t, 1, configure, func(w retainedWorld) {
+		w.addRegions("r1", "r2", "r3")
+		test(w)
+	})
+}
+
+// withReplicas runs a test on five nodes with two replicas, and the gateways r1-g and r1-e. There is no archive.
+func withReplicas(t *testing.T, configure func(*daemon.Options, *daemon.Machine), test func(w retainedWorld)) {
+	t.Helper()
+	runEmpty(t, 2, func(o *daemon.Options, m *daemon.Machine) {
+		o.Archive, m.Archive = "", nil
+		configure(o, m)
+	}, func(w retainedWorld) {
+		for n := range 5 {
+			w.run(w.add(fmt.Sprint("r1-n", n+1), "r1", "", ring.Node))
+		}
+		w.run(w.add("r1-g", "r1", "", ring.Gateway))
+		w.run(w.add("r1-e", "r1", "", ring.Gateway))
+		w.settle()
+		test(w)
+	})
+}
+
+func runEmpty(t *testing.T, replicas int, configure func(*daemon.Options, *daemon.Machine), test func(w retainedWorld)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := retainedWorld{newArchiveWorld(t, &archivePlan{plan: &plan{seed: 1, replicas: 1, near: 500 * time.Microsecond, far: retainedDelay}})}
+		w := retainedWorld{newArchiveWorld(t, &archivePlan{plan: &plan{seed: 1, replicas: replicas, near: 500 * time.Microsecond, far: retainedDelay}})}
 		defer func() {
 			_ = w.operator.Shutdown()
 			for _, leak := range w.shutdown() {
@@ -57,7 +82,6 @@ func runRegions(t *testing.T, configure func(*daemon.Options, *daemon.Machine), 
 			withArchive(p, o, m)
 			configure(o, m)
 		}
-		w.addRegions("r1", "r2", "r3")
 		test(w)
 	})
 }

@@ -18,7 +18,7 @@ type Options struct {
 	Demand      context.Context //nolint:containedctx // only its cancellation is used
 	Probe       bool            // do not queue, retry or fall back to version control
 	Background  bool            // obey robots.txt
-	Completion  bool            // only a stored module causes the request, so its source may have dropped it long ago
+	Completion  bool            // no client has caused the request, so its failure is no reason for an alarm
 	Relay       bool            // another node has requested this checksum database file, so do not forward it again
 	Revalidate  bool            // do not reuse a repository's earlier refs
 	Delegated   bool            // another node has tried the module proxies, and leaves version control to this one

@@ -69,7 +69,7 @@ func judge(r *ringmodv1.StatusResponse, now time.Time, aud audience) *ringmodv1.
 		}
 	}
 	if !public && h.GetVerdict() == ok {
-		h.Advice = append(settingsAdvice(c), regionLossAdvice(c)...)
+		h.Advice = slices.Concat(settingsAdvice(c), regionLossAdvice(c), backlogAdvice(c))
 	}
 	slices.SortStableFunc(h.Reasons, func(a, b *ringmodv1.HealthReason) int { return cmp.Compare(b.GetVerdict(), a.GetVerdict()) })
 	return h

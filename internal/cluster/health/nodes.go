@@ -237,3 +237,18 @@ func copiesLate(c *cluster) []finding {
 func indexRebuilding(c *cluster) []finding {
 	return c.findingFor(c.members(func(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetRebuildingIndex() }), nil)
 }
+
+// minNotedBacklog is the backlog that takes about a minute or more.
+const minNotedBacklog = 50
+
+func backlogAdvice(c *cluster) []string {
+	backlog := 0
+	for _, m := range c.GetMembers() {
+		backlog += int(m.GetReport().GetCompletionBacklog())
+	}
+	if backlog < minNotedBacklog {
+		return nil
+	}
+	return []string{"The nodes are still preparing " + textfmt.Number(backlog, "version", "versions") + " for an outage. " +
+		"Until they finish, go install and go mod download may need the sources of those modules."}
+}

@@ -69,3 +69,23 @@ func TestFullTablesForgetTheirOldestEntries(t *testing.T) {
 		}
 	})
 }
+
+func TestFailuresDoNotCountIfTheSourceHasRespondedSinceTheyBegan(t *testing.T) {
+	t.Parallel()
+	for _, responded := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			record, began := outcomes.NewTable().Of("mirror"), time.Now()
+			time.Sleep(time.Second)
+			if responded {
+				record.Responded()
+			}
+			isDown := false
+			for i := range outcomes.FailureThreshold {
+				isDown = record.Failed(strconv.Itoa(i), began, false, &cacheapi.Error{Reason: cacheapi.Broken})
+			}
+			if isDown == responded {
+				t.Errorf("with a later response = %t, the source is down = %t", responded, isDown)
+			}
+		})
+	}
+}

@@ -17,14 +17,12 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
-	"github.com/ringmod/ringmod/internal/cluster/feature"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
-	"github.com/ringmod/ringmod/ring"
 )
 
 // completeHoldingsTimeout limits the wait for a node without which an import would fail.
@@ -56,11 +54,6 @@ func (c *Cluster) WasPurged(t target.Target) bool { return !c.LastPurge(t.Module
 
 // PurgeTime calls LastPurge.
 func (c *Cluster) PurgeTime(m module.Version) time.Time { return c.LastPurge(m) }
-
-// AnyNodeLacks reports whether a usable node runs a release without f.
-func (c *Cluster) AnyNodeLacks(f feature.Set) bool {
-	return slices.ContainsFunc(c.Peers.Usable(), func(node ring.Member) bool { return feature.Set(node.Features)&f != f })
-}
 
 // Holdings implements the interface Cluster of node/internal/fill.
 func (c *Cluster) Holdings(ctx context.Context, complete bool, files ...target.Target) (map[string][]*ringmodv1.Holding, error) {

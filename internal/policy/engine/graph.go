@@ -81,7 +81,7 @@ func (e *Engine) requirements(ctx context.Context, m module.Version, cachedOnly 
 	if err != nil {
 		return nil
 	}
-	data := ReadText(ctx, e.cfg.Get, t, cachedOnly)
+	data, isProvisional := readText(ctx, e.cfg.Get, t, cachedOnly)
 	if data == nil {
 		return nil
 	}
@@ -92,23 +92,32 @@ func (e *Engine) requirements(ctx context.Context, m module.Version, cachedOnly 
 			}
 		}
 	})
-	e.graph.put(m, required)
+	if !isProvisional {
+		e.graph.put(m, required)
+	}
 	return required
 }
 
-// ReadText returns a list or go.mod, or nil if it is unavailable.
-func ReadText(ctx context.Context, get func(context.Context, cacheapi.Request) (*cacheapi.Object, error), t target.Target, cachedOnly bool) []byte {
+type getter = func(context.Context, cacheapi.Request) (*cacheapi.Object, error)
+
+// ReadText returns a list or go.mod, or nil if it is unavailable. It makes no private version permanent.
+func ReadText(ctx context.Context, get getter, t target.Target, cachedOnly bool) []byte {
+	data, _ := readText(ctx, get, t, cachedOnly)
+	return data
+}
+
+func readText(ctx context.Context, get getter, t target.Target, cachedOnly bool) (_ []byte, isProvisional bool) {
 	if get == nil {
-		return nil
+		return nil, false
 	}
-	req := cacheapi.Request{Target: t}
+	req := cacheapi.Request{Target: t, Provisional: t.Kind.Immutable()}
 	if cachedOnly {
 		req.Mode = cacheapi.OnlyIfCached
 	}
 	obj, err := get(ctx, req)
 	data, err := cacheapi.ReadAtMost(obj, err, cacheapi.MaxText)
-	if err != nil || obj.Unverified {
-		return nil
+	if err != nil || (obj.Unverified && !obj.Stale) {
+		return nil, false
 	}
-	return data
+	return data, obj.Unverified
 }

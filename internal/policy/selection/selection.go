@@ -17,11 +17,15 @@ import (
 
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/target"
 )
 
 // batch is how many pseudo-versions are decided together, which bounds the lookups for one that is
 // old enough.
 const batch = 16
+
+// maxNewest limits the versions that ListNewest decides one at a time.
+const maxNewest = 200
 
 // Selection filters one response about one module. It is not safe for concurrent use.
 type Selection struct {
@@ -48,8 +52,54 @@ func (s *Selection) Expires() time.Time { return s.expires }
 // List returns the body of @v/list without the lines of hidden versions.
 func (s *Selection) List(list []byte) ([]byte, error) {
 	m := resolve.FromList(s.Path, list, s.read)
-	if err := s.decide(m.Listed); err != nil || s.unfiltered() {
+	if err := s.decide(m.Listed); err != nil {
 		return list, err
+	}
+	return s.filter(m, list)
+}
+
+// ListNewest is like List, but calls Decide only down to the versions that the go command reads for "latest". It passes
+// the others to decideRest. If that is nil, they stay listed.
+func (s *Selection) ListNewest(list []byte, decideRest func(versions []string) ([]policy.Decision, error)) ([]byte, error) {
+	m, decided := resolve.FromList(s.Path, list, s.read), map[string]bool{}
+	isDecided := func(version string) bool { return decided[version] }
+	for remaining := list; len(decided) < maxNewest; remaining = s.without(m, list) {
+		newest, _ := resolve.Consulted(s.Path, func(t target.Target) ([]byte, error) {
+			if t.Kind != target.List {
+				return nil, nil
+			}
+			return remaining, nil
+		})
+		if newest = slices.DeleteFunc(newest, isDecided); len(newest) == 0 {
+			break
+		}
+		if err := s.decide(newest); err != nil {
+			return nil, err
+		}
+		for _, version := range newest {
+			decided[version] = true
+		}
+	}
+	if decideRest != nil {
+		if err := s.decideWith(decideRest, slices.DeleteFunc(slices.Clone(m.Listed), isDecided)); err != nil {
+			return nil, err
+		}
+	}
+	return s.filter(m, list)
+}
+
+func (s *Selection) filter(m *resolve.Module, list []byte) ([]byte, error) {
+	if s.unfiltered() {
+		return list, nil
+	}
+	filtered := s.without(m, list)
+	return filtered, s.err
+}
+
+// without returns the list of m without the hidden versions, and those that must be omitted with them.
+func (s *Selection) without(m *resolve.Module, list []byte) []byte {
+	if len(s.hidden) == 0 {
+		return list
 	}
 	kept := make(map[string]bool, len(m.Listed))
 	for _, v := range m.Without(s.isHidden).Listed {
@@ -64,7 +114,7 @@ func (s *Selection) List(list []byte) ([]byte, error) {
 			break
 		}
 	}
-	return filtered, s.err
+	return filtered
 }
 
 // Resolve returns the version that replaces upstream's answer to "latest" or a version prefix, or ""
@@ -132,12 +182,14 @@ func compareCommits(a, b string) int {
 }
 
 // decide records the decisions about versions. The go command ignores invalid ones.
-func (s *Selection) decide(versions []string) error {
+func (s *Selection) decide(versions []string) error { return s.decideWith(s.Decide, versions) }
+
+func (s *Selection) decideWith(decide func([]string) ([]policy.Decision, error), versions []string) error {
 	versions = slices.DeleteFunc(slices.Clone(versions), func(v string) bool { return !semver.IsValid(v) })
 	if len(versions) == 0 {
 		return nil
 	}
-	decisions, err := s.Decide(versions)
+	decisions, err := decide(versions)
 	if err != nil {
 		return err
 	}

@@ -86,7 +86,8 @@ func Get(ctx context.Context, cc grpc.ClientConnInterface, req cacheapi.Request,
 	if err != nil {
 		return nil, s.fail(err)
 	}
-	if req.Ahead && req.Target.Kind == target.Zip { // older nodes send a prefetched zip's data, which the caller does not need
+	obj.Unverified = obj.Stale && req.Target.Kind.Immutable() // a provisional copy
+	if req.Ahead && req.Target.Kind == target.Zip {           // older nodes send a prefetched zip's data, which the caller does not need
 		_ = obj.Body.Close()
 		obj.Body = http.NoBody
 	}
@@ -99,7 +100,7 @@ func request(req cacheapi.Request, o Options) *ringmodv1.GetRequest {
 		ViewDigest: t.GetViewDigest(), ViewSeq: t.GetViewSeq(), RequestId: t.GetRequestId(), CallerRegion: t.GetCallerRegion(),
 		Freshness: t.GetFreshness(),
 		Target:    req.Target.String(), Whole: req.Whole, Mode: modeOf(req.Mode), Refresh: req.Refresh, Ahead: req.Ahead,
-		FromRepository: req.FromRepository, Revalidate: req.Revalidate, Private: req.Private,
+		FromRepository: req.FromRepository, Revalidate: req.Revalidate, Private: req.Private, Background: req.Background, Provisional: req.Provisional,
 		Hops:   uint32(min(max(MaxHops-req.Hops, 0), MaxHops)), // the wire field counts the remaining hops
 		Fanout: uint32(max(o.Fanout, 0)), MaxInline: MaxInline, Scope: ringmodv1.Scope(req.Scope),
 	}

@@ -17,9 +17,10 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
-	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/modules/completion"
+	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
@@ -63,8 +64,11 @@ type Config struct {
 	Archived    *Archived   // may be nil
 	// IndexedBelow, if set, reports whether the module index has a module below a path.
 	IndexedBelow func(path string) bool
-	// NewLatest, if set, is called when upstream lists a new latest version of a stored module. It must not block.
-	NewLatest func(m module.Version, private bool)
+	// Records, if set, has the hashes of the private files that clients have made permanent.
+	Records content.Records
+	Pacer   *completion.Pacer
+	// Listed is called with the list of a stored module after a request to its source. It must not block.
+	Listed func(list target.Target)
 }
 
 // Documents serves and refreshes the documents of one node.
@@ -73,10 +77,12 @@ type Documents struct {
 
 	replaceLock work.KeyLock // per document; held while replacing it
 	listLock    work.KeyLock // per module; held while adding a version to its list
+	keepLock    work.KeyLock // per document; held while fetching it in the background
 
 	zips            pkgpath.Zips
 	importRefreshes *lru.Cache[string, time.Time] // by module: when Name last requested its list
 	compared        *lru.Cache[string, time.Time] // by document: when newest last asked the other nodes
+	searches        *lru.Cache[string, search]    // by module
 	mu              sync.Mutex
 	refreshes       map[key]*flight
 	unclaimed       map[string]*prefetched
@@ -88,15 +94,16 @@ type Documents struct {
 func New(cfg Config) *Documents {
 	importRefreshes, _ := lru.New[string, time.Time](maxImportRefreshes)
 	compared, _ := lru.New[string, time.Time](maxCompared)
+	searches, _ := lru.New[string, search](maxSearches)
 	return &Documents{
-		Config: cfg, zips: pkgpath.Zips{Log: cfg.Log}, importRefreshes: importRefreshes, compared: compared, unclaimed: map[string]*prefetched{},
+		Config: cfg, zips: pkgpath.Zips{Log: cfg.Log}, importRefreshes: importRefreshes, compared: compared, searches: searches, unclaimed: map[string]*prefetched{},
 		refreshes: map[key]*flight{}, failures: map[string]failure{}, renewed: map[string]uint64{},
 	}
 }
 
-// response is a document as served. If Fetched is zero, a node computed it without upstream.
+// response is a document as served.
 type response struct {
-	store.Document
+	document
 
 	source cacheapi.Source
 	stale  bool
@@ -115,60 +122,63 @@ func (d *Documents) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Ob
 	if err != nil {
 		return nil, err
 	}
-	isUpstreamLatest := req.Target.Kind == target.Latest && !a.Fetched.IsZero()
+	isUpstreamLatest := req.Target.Kind == target.Latest && a.isSaved()
 	if isUpstreamLatest && forClient && req.Mode != cacheapi.Peek {
 		a = d.supersede(ctx, req, a)
 	}
 	d.Jobs.Metrics.Answered(req.Target.Kind, a.source)
-	obj := d.Files.Object(req.Target, local.Small{Data: a.Body}, a.source)
+	return d.object(req.Target, a), nil
+}
+
+func (d *Documents) object(t target.Target, a response) *cacheapi.Object {
+	obj := d.Files.Object(t, local.Small{Data: a.Body}, a.source)
 	obj.Stale = a.stale
-	if a.Fetched.IsZero() && !a.stale {
+	if a.origin == computed && !a.stale {
 		obj.TTL = shortTTL
-	} else if !a.Fetched.IsZero() {
-		obj.Age = max(0, time.Since(a.Fetched))
+	} else if a.isSaved() {
+		obj.Age = max(0, time.Since(a.encode().Fetched))
 		obj.Stale = a.stale || obj.Age > FreshFor // the document may have expired while d.supersede was waiting
 		// The TTL ends when the background refresh is due. Older documents get at most shortTTL.
 		obj.TTL = max(refreshAfter-obj.Age, min(shortTTL, FreshFor-obj.Age), 0)
 	}
-	return obj, nil
+	return obj
 }
 
 // getFiltered returns the document for req without purged versions. It fails if the module or the
 // selected version is purged.
-func (d *Documents) getFiltered(ctx context.Context, req cacheapi.Request) (response, error) {
-	t := req.Target
-	a, err := d.getUnfiltered(ctx, req)
-	if err == nil {
-		err = d.Purges.Check(t.String()) // the target may have been purged in the meantime
+func (d *Documents) getFiltered(ctx context.Context, req cacheapi.Request) (a response, err error) {
+	switch {
+	case req.Ahead:
+		a, err = d.prefetch(ctx, req)
+	case req.Mode == cacheapi.Peek:
+		a, err = d.peek(ctx, req)
+	default:
+		a, err = d.getOrRefresh(ctx, req)
 	}
 	if err != nil {
+		return response{}, err
+	}
+	return d.forCaller(ctx, req, a)
+}
+
+// forCaller removes the purged versions from a. Unless another node is the caller, it adds the local versions to a source's list.
+func (d *Documents) forCaller(ctx context.Context, req cacheapi.Request, a response) (_ response, err error) {
+	t := req.Target
+	forNode := req.Mode == cacheapi.Coordinate || req.Mode == cacheapi.Peek
+	if t.Kind == target.List && a.isSaved() && !forNode {
+		a.Body = withLocal(a.Body, d.localVersions(ctx, t, a))
+	}
+	if err := d.Purges.Check(t.String()); err != nil { // the target may have been purged in the meantime
 		return response{}, err
 	}
 	a.Body, err = resolve.Filter(d.Purges, t, a.Body)
 	return a, err
 }
 
-// getUnfiltered returns the document for req, including purged versions. If it is a stale list,
-// newly cached or archived versions are added to it, except in Peek mode.
-func (d *Documents) getUnfiltered(ctx context.Context, req cacheapi.Request) (response, error) {
-	if req.Ahead {
-		return d.prefetch(ctx, req)
-	}
-	if req.Mode == cacheapi.Peek {
-		return d.peek(ctx, req)
-	}
-	a, err := d.getOrRefresh(ctx, req)
-	isStaleList := req.Target.Kind == target.List && a.stale && !a.Fetched.IsZero()
-	if err == nil && isStaleList {
-		a.Document = d.withAvailable(ctx, req.Target, a.Document)
-	}
-	return a, err
-}
-
 // peek returns the stored document. Peers accept no locally resolved response, but replicate a sourceless list.
 func (d *Documents) peek(ctx context.Context, req cacheapi.Request) (response, error) {
 	doc := d.stored(ctx, req.Target)
-	if d.isUsable(doc) || (req.Hops > 0 && isSourceless(doc)) {
+	if d.isUsable(doc) || (req.Hops > 0 && doc.origin == sourceless) {
 		return response{doc, cacheapi.Disk, !d.isFresh(req.Target, doc)}, nil
 	}
 	return response{}, fault.NotCached(req.Target)
@@ -196,7 +206,7 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cacheapi.Request) (res
 		return response{doc, cacheapi.Disk, false}, nil
 	case !mayFetch:
 		return d.withoutUpstream(ctx, req, doc, offline)
-	case backingOff && usable && !isSourceless(doc):
+	case backingOff && usable && doc.origin != sourceless:
 		return d.withoutUpstream(ctx, req, doc, nil)
 	}
 	if err := d.Jobs.CachedNotFound(t); err != nil {
@@ -212,7 +222,7 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cacheapi.Request) (res
 		return d.refreshed(ctx, req, doc, r, started)
 	case ctx.Err() != nil:
 		return response{}, ctx.Err()
-	case offline != nil && !doc.Fetched.IsZero():
+	case offline != nil && doc.isSaved():
 		return d.withoutUpstream(ctx, req, doc, offline)
 	case usable:
 		return response{doc, cacheapi.Disk, true}, nil
@@ -246,16 +256,16 @@ func (d *Documents) await(ctx context.Context, t target.Target, r *flight, limit
 }
 
 // stored returns the stored document for t, or the zero document.
-func (d *Documents) stored(ctx context.Context, t target.Target) store.Document {
+func (d *Documents) stored(ctx context.Context, t target.Target) document {
 	defer local.BeginDiskWait(ctx)()
 	doc, err := d.Store.Document(t.String())
 	if err == nil {
-		return doc
+		return decode(doc)
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		d.Log.ErrorContext(ctx, "failed to read cached document", "key", t.String(), "err", err)
 	}
-	return store.Document{}
+	return document{}
 }
 
 // refreshWait returns how long a request waits for r before it gets the stored document. A source that is
@@ -276,7 +286,7 @@ func refreshWait(req cacheapi.Request, usable bool, r *flight) time.Duration {
 }
 
 // refreshed returns the result of the finished refresh r, or a fallback if it failed.
-func (d *Documents) refreshed(ctx context.Context, req cacheapi.Request, old store.Document, r *flight, started bool) (response, error) {
+func (d *Documents) refreshed(ctx context.Context, req cacheapi.Request, old document, r *flight, started bool) (response, error) {
 	source := cacheapi.Inflight
 	if started {
 		source = r.source
@@ -292,7 +302,7 @@ func (d *Documents) refreshed(ctx context.Context, req cacheapi.Request, old sto
 		return d.withoutUpstream(ctx, req, d.stored(ctx, req.Target), r.err)
 	case r.err != nil:
 		return d.withoutUpstream(ctx, req, old, r.err)
-	case r.doc.Fetched.IsZero() && r.stale && d.isUsable(old):
+	case r.doc.origin == computed && r.stale && d.isUsable(old):
 		return response{old, cacheapi.Disk, true}, nil
 	default:
 		return response{r.doc, source, r.stale}, nil
@@ -300,9 +310,9 @@ func (d *Documents) refreshed(ctx context.Context, req cacheapi.Request, old sto
 }
 
 // isUsable reports whether doc may be served when there is no newer one.
-func (d *Documents) isUsable(doc store.Document) bool {
-	if isSourceless(doc) {
+func (d *Documents) isUsable(doc document) bool {
+	if doc.origin == sourceless {
 		return d.Routes.Upstream.Offline() && len(doc.Body) > 0
 	}
-	return !doc.Fetched.IsZero()
+	return doc.origin == fromSource
 }

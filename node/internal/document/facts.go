@@ -125,10 +125,10 @@ func infoOf(m *resolve.Module, version string) []byte {
 	return m.Read(version, resolve.Info)
 }
 
-func (d *Documents) storedList(ctx context.Context, path string) store.Document {
+func (d *Documents) storedList(ctx context.Context, path string) document {
 	t, err := target.ForModule(path, target.List)
 	if err != nil {
-		return store.Document{}
+		return document{}
 	}
 	return d.stored(ctx, t)
 }

@@ -14,14 +14,13 @@ import (
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/internal/writeonce"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 // withoutUpstream returns the response when upstream has supplied no new document. cause is the
 // reason, or nil if upstream was not contacted. If upstream is off or no longer has the module, the
 // response is normally computed from the cached and archived versions. During an outage, the source's last
 // response is repeated. Without one the request fails, so that no client silently gets an older version.
-func (d *Documents) withoutUpstream(ctx context.Context, req cacheapi.Request, doc store.Document, cause error) (response, error) {
+func (d *Documents) withoutUpstream(ctx context.Context, req cacheapi.Request, doc document, cause error) (response, error) {
 	t, f := req.Target, &fallback{req: req, cause: cause}
 	if f.needsSource() {
 		doc = d.newest(ctx, t, doc)
@@ -57,7 +56,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cacheapi.Request, d
 		}
 	}
 	a, err := f.compute(ctx, f.readPeers(ctx, indexed))
-	if err == nil && isDropped(t, cause) && f.list.Fetched.IsZero() {
+	if err == nil && isDropped(t, cause) && !f.list.isSaved() {
 		d.markSourceless(ctx, t, nil)
 	}
 	return a, err
@@ -69,7 +68,7 @@ type fallback struct {
 
 	req          cacheapi.Request
 	cause        error
-	list         store.Document // the module's version list
+	list         document // the module's version list
 	archive      *route.ArchiveRead
 	archiveKnown bool // the archive was read, or is known to lack the module
 }
@@ -124,7 +123,7 @@ func (f *fallback) loadLastList(ctx context.Context) {
 // the source would have given. Call loadLastList first.
 func (f *fallback) wouldGuess(ctx context.Context) bool {
 	hasTags := slices.ContainsFunc(f.listed, func(v string) bool { return !module.IsPseudoVersion(v) })
-	return !hasTags && !isSourceless(f.list) && !f.wasPublished(ctx)
+	return !hasTags && f.list.origin != sourceless && !f.wasPublished(ctx)
 }
 
 // wasPublished reports whether 'ringmod publish' added the module's latest stored version. That is known without the archive.
@@ -159,13 +158,19 @@ func (f *fallback) compute(ctx context.Context, peersKnown bool) (response, erro
 	}
 	if m.Offline = f.final(); !m.Offline { // upstream may be only temporarily down, so list all versions that are known to exist
 		m.Listed = m.Available.With(resolve.Info)
+		if f.list.origin == fromSource && f.req.Target.Kind != target.Query { // a version that has only small files may have been withdrawn
+			m.Listed = m.Available.With(resolve.Zip)
+		}
 		if f.isUsable(f.list) {
 			m.Listed = append(m.Listed, f.listed...)
 		}
 	}
+	if f.needsSource() && f.req.Target.Kind == target.Latest {
+		f.addProvisional(ctx, m)
+	}
 	uncertain := f.maySelectWrongVersion(m)
 	allReached := f.archiveKnown && peersKnown && len(unreachable) == 0
-	a := response{source: cacheapi.Disk, stale: !f.final() || !allReached || uncertain}
+	a := response{document: newComputed(nil), source: cacheapi.Disk, stale: !f.final() || !allReached || uncertain}
 	if f.archive.Done {
 		a.source = cacheapi.Archive
 	}

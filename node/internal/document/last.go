@@ -13,32 +13,19 @@ import (
 
 // This file finds the last response of a module's source in the cluster or the archive, and archives new ones.
 
-const (
-	// sourcelessAge is the age of a list that did not come from a source, because the module was imported or
-	// its source lacks it. Any list from a source replaces it. An age is the only mark that all releases replicate.
-	sourcelessAge = 25 * 365 * 24 * time.Hour
-	maxCompared   = 4096
-)
-
-func sourceless(list []byte) store.Document {
-	return store.Document{Body: list, Fetched: time.Now().Add(-sourcelessAge)}
-}
-
-// isSourceless allows for bumpTime and for changes of the clock.
-func isSourceless(doc store.Document) bool {
-	return !doc.Fetched.IsZero() && time.Since(doc.Fetched) > sourcelessAge*4/5
-}
+const maxCompared = 4096
 
 // markSourceless lets a module without a stored list resolve among its stored files while its source fails.
 func (d *Documents) markSourceless(ctx context.Context, list target.Target, body []byte) {
-	d.archiveLater(ctx, list, d.save(ctx, list, sourceless(body)))
+	d.archiveLater(ctx, list, d.save(ctx, list, newSourceless(body)))
 }
 
 // newest returns the newest copy of a document in any region, given that of this node. Regions refresh their
 // copies independently, so this one may be months behind.
-func (d *Documents) newest(ctx context.Context, t target.Target, doc store.Document) store.Document {
+func (d *Documents) newest(ctx context.Context, t target.Target, doc document) document {
 	last, _ := d.compared.Get(t.String())
-	isCurrent := !doc.Fetched.IsZero() && min(time.Since(last), time.Since(doc.Fetched)) < FreshFor
+	isRecent := doc.origin == fromSource && time.Since(doc.Fetched) < FreshFor
+	isCurrent := isRecent || (doc.isSaved() && time.Since(last) < FreshFor)
 	if isCurrent || len(d.indexed(ctx, t.Path)) == 0 {
 		return doc
 	}
@@ -46,28 +33,28 @@ func (d *Documents) newest(ctx context.Context, t target.Target, doc store.Docum
 	if ctx.Err() == nil {
 		d.compared.Add(t.String(), time.Now())
 	}
-	isSame := !doc.Fetched.IsZero() && !isSourceless(doc) && bytes.Equal(body, doc.Body)
+	isSame := doc.origin == fromSource && bytes.Equal(body, doc.Body)
 	if err != nil || isSame || verify.Form(t, body) != nil {
 		return doc
 	}
-	return d.save(ctx, t, store.Document{Body: body, Fetched: time.Now().Add(-age)})
+	return d.save(ctx, t, decodeAged(body, age, time.Now()))
 }
 
 // orArchived returns doc or, if that is zero, the archive's copy.
-func (d *Documents) orArchived(ctx context.Context, t target.Target, doc store.Document) store.Document {
-	if !doc.Fetched.IsZero() || d.Archived == nil || t.Kind == target.Query {
+func (d *Documents) orArchived(ctx context.Context, t target.Target, doc document) document {
+	if doc.isSaved() || d.Archived == nil || t.Kind == target.Query {
 		return doc
 	}
 	body, fetched, err := d.Archived.Get(ctx, t)
 	if err != nil {
 		return doc
 	}
-	return d.save(ctx, t, expired(store.Document{Body: body, Fetched: fetched}))
+	return d.save(ctx, t, expired(decode(store.Document{Body: body, Fetched: fetched})))
 }
 
 // expired returns doc with a time at which it is no longer fresh.
-func expired(doc store.Document) store.Document {
-	if time.Since(doc.Fetched) < FreshFor {
+func expired(doc document) document {
+	if doc.origin == fromSource && time.Since(doc.Fetched) < FreshFor {
 		doc.Fetched = time.Now().Add(-FreshFor)
 	}
 	return doc
@@ -75,23 +62,23 @@ func expired(doc store.Document) store.Document {
 
 // archiveLater copies the list or @latest of a stored module to the archive. If that fails,
 // the archive keeps an earlier response until the next change.
-func (d *Documents) archiveLater(ctx context.Context, t target.Target, doc store.Document) {
+func (d *Documents) archiveLater(ctx context.Context, t target.Target, doc document) {
 	if d.Archived == nil || t.Kind == target.Query {
 		return
 	}
 	ctx = context.WithoutCancel(ctx)
 	_ = d.Jobs.Go(func() {
-		if isSourceless(doc) || len(d.indexed(ctx, t.Path)) > 0 {
+		if doc.origin == sourceless || len(d.indexed(ctx, t.Path)) > 0 {
 			d.archive(ctx, t, doc)
 		}
 	})
 }
 
-func (d *Documents) archive(ctx context.Context, t target.Target, doc store.Document) {
+func (d *Documents) archive(ctx context.Context, t target.Target, doc document) {
 	if d.Archived == nil {
 		return
 	}
-	if err := d.Archived.Put(ctx, t, doc.Body, doc.Fetched); err != nil {
+	if err := d.Archived.Put(ctx, t, doc.Body, doc.encode().Fetched); err != nil {
 		d.Log.DebugContext(ctx, "cannot archive the response of a source", "key", t.String(), "err", err)
 	}
 }

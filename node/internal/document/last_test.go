@@ -36,7 +36,7 @@ func TestArchivedResponseStandsInOnlyForAMissingOneAndIsNeverFresh(t *testing.T)
 	} {
 		d, file := documentsWithVersion(t), target.MustParse("example.com/m/"+tt.file)
 		d.Archived, d.Routes.Archive = newArchived(t), fallbackArchive{state: "version"}
-		d.archive(t.Context(), file, store.Document{Body: []byte(bodyWith(file, tt.archived)), Fetched: time.Now().Add(-tt.age)})
+		d.archive(t.Context(), file, decode(store.Document{Body: []byte(bodyWith(file, tt.archived)), Fetched: time.Now().Add(-tt.age)}))
 		if tt.own != "" {
 			putDocument(t, d, file.String(), bodyWith(file, tt.own), time.Hour)
 		}
@@ -44,7 +44,7 @@ func TestArchivedResponseStandsInOnlyForAMissingOneAndIsNeverFresh(t *testing.T)
 		if served := tt.want != ""; (err == nil) != served || r.stale != served {
 			t.Errorf("%s: got %+v, %v", name, r, err)
 		}
-		for _, got := range []store.Document{r.Document, d.stored(t.Context(), file), d.orArchived(t.Context(), file, r.Document)} {
+		for _, got := range []document{r.document, d.stored(t.Context(), file), d.orArchived(t.Context(), file, r.document)} {
 			if string(got.Body) != bodyWith(file, strings.Fields(tt.want)...) || time.Since(got.Fetched) < max(FreshFor, tt.age) {
 				t.Errorf("%s: got %q of %v, want %q", name, got.Body, got.Fetched, tt.want)
 			}
@@ -57,8 +57,8 @@ func TestArchivedListDeterminesTheLatestVersionDuringAnOutage(t *testing.T) {
 	for listed, want := range map[string]string{inArchive: inArchive, "v1.9.0": ""} {
 		d := documentsWithVersion(t)
 		d.Archived, d.Routes.Archive = newArchived(t), fallbackArchive{state: "version"}
-		d.archive(t.Context(), target.MustParse("example.com/m/@v/list"), store.Document{Body: []byte(listed + "\n"), Fetched: time.Now()})
-		r, err := d.withoutUpstream(t.Context(), cacheapi.Request{Target: target.MustParse("example.com/m/@latest")}, store.Document{}, errHanging)
+		d.archive(t.Context(), target.MustParse("example.com/m/@v/list"), decode(store.Document{Body: []byte(listed + "\n"), Fetched: time.Now()}))
+		r, err := d.withoutUpstream(t.Context(), cacheapi.Request{Target: target.MustParse("example.com/m/@latest")}, document{}, errHanging)
 		if target.VersionOf(r.Body) != want || cacheapi.ReasonOf(err).Absent() {
 			t.Errorf("with %s listed: got %q, %v", listed, r.Body, err)
 		}
@@ -81,7 +81,7 @@ func TestArchiveKeepsTheNewestResponseWithoutItsOrigin(t *testing.T) {
 func TestCanceledComparisonWithOtherRegionsIsRepeated(t *testing.T) {
 	t.Parallel()
 	d, list := documentsWithVersion(t), target.MustParse("example.com/m/@v/list")
-	old := store.Document{Body: []byte("v1.0.0\n"), Fetched: time.Now().Add(-2 * time.Hour)}
+	old := decode(store.Document{Body: []byte("v1.0.0\n"), Fetched: time.Now().Add(-2 * time.Hour)})
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	d.Regions = fallbackCluster{c: fallbackCase{cluster: "version"}}

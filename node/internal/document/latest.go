@@ -62,7 +62,7 @@ func (d *Documents) supersede(ctx context.Context, req cacheapi.Request, a respo
 		return a
 	}
 	list, err := d.list(ctx, req)
-	listUnavailable := err != nil || (list.Fetched.IsZero() && list.stale)
+	listUnavailable := err != nil || (list.origin == computed && list.stale)
 	if listUnavailable { // keep upstream's @latest, because the later version may be retracted
 		return a
 	}

@@ -6,12 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
-	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/hang"
@@ -47,7 +44,7 @@ func (d *Documents) DespiteOutage(ctx context.Context, req cacheapi.Request, get
 		}
 		return obj, err
 	}
-	isInternal := req.Hops > 0 || req.Ahead || req.Import != nil
+	isInternal := req.Hops > 0 || !req.HasClient() || req.Import != nil
 	if req.Mode != cacheapi.AllowFill || isInternal || !pkgpath.Possible(req.Target) {
 		return get(ctx, req)
 	}
@@ -127,8 +124,8 @@ func (d *Documents) whileHanging(ctx context.Context, req cacheapi.Request, star
 			return obj, err
 		}
 	}
-	if d.readProvisional(ctx, t) != nil {
-		return get(ctx, req)
+	if data := d.readProvisional(ctx, t); data != nil {
+		return d.provisionalObject(t, data), nil
 	}
 	e := d.evidence(ctx, t, errHanging)
 	if absence.Decide(e) == absence.Assumed {
@@ -156,38 +153,4 @@ func (d *Documents) whileHanging(ctx context.Context, req cacheapi.Request, star
 func (d *Documents) getStale(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	req.Mode = cacheapi.OnlyIfCached
 	return d.Get(ctx, req)
-}
-
-// reportNewLatest calls Config.NewLatest if a list or @latest has changed in that way.
-func (d *Documents) reportNewLatest(ctx context.Context, t target.Target, body, old []byte) {
-	if d.NewLatest == nil || t.Kind == target.Query {
-		return
-	}
-	latest, known := d.consulted(ctx, t, body), d.consulted(ctx, t, old)
-	if t.Kind == target.List {
-		// A purge changes the stored list, so that does not show which version was the latest before.
-		if allowed := d.consulted(ctx, t, d.Purges.List(t.Path, body)); !slices.Equal(allowed, latest) {
-			latest, known = allowed, nil
-		}
-	}
-	for _, version := range latest {
-		if slices.Contains(known, version) {
-			continue
-		}
-		m := module.Version{Path: t.Path, Version: version}
-		if len(d.indexed(ctx, t.Path)) > 0 && !d.IsIndexed(ctx, m) {
-			d.NewLatest(m, d.Files.IsPrivate(t))
-		}
-	}
-}
-
-// consulted returns the results of resolve.Consulted that come from body, which is the list or @latest t.
-func (d *Documents) consulted(ctx context.Context, t target.Target, body []byte) []string {
-	versions, _ := resolve.Consulted(t.Path, func(file target.Target) ([]byte, error) {
-		if file.Kind != t.Kind {
-			return d.stored(ctx, file).Body, nil
-		}
-		return body, nil
-	})
-	return slices.DeleteFunc(versions, func(version string) bool { return !mentions(t, body, version) })
 }

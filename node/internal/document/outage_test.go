@@ -13,7 +13,6 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/route"
-	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/store/storetest"
 	"github.com/ringmod/ringmod/node/verify"
 )
@@ -127,7 +126,7 @@ func TestStoredVersionsAreListedDuringAnOutageOnlyIfTheSourceHadDroppedTheModule
 		{"@latest", cacheapi.Error{Reason: cacheapi.NotFound}, false},
 	} {
 		d, file := documentsWithVersion(t), target.MustParse("example.com/m/"+tt.file)
-		if _, err := d.withoutUpstream(t.Context(), cacheapi.Request{Target: file}, store.Document{}, &tt.earlier); err != nil {
+		if _, err := d.withoutUpstream(t.Context(), cacheapi.Request{Target: file}, document{}, &tt.earlier); err != nil {
 			t.Fatal(err)
 		}
 		_, err := d.Get(t.Context(), cacheapi.Request{Target: file})
@@ -166,7 +165,7 @@ func TestOfflineNodeSelectsNoVersionThatAnUnreachableNodeCouldOverrule(t *testin
 	} {
 		d := documentsWithVersion(t)
 		d.Inventories = func(context.Context, string, bool) (resolve.Inventory, bool) { return tt.others, true }
-		r, err := d.withoutUpstream(t.Context(), cacheapi.Request{Target: target.MustParse("example.com/" + tt.file)}, store.Document{}, fallbackCauses["offline"])
+		r, err := d.withoutUpstream(t.Context(), cacheapi.Request{Target: target.MustParse("example.com/" + tt.file)}, document{}, fallbackCauses["offline"])
 		if busy := cacheapi.ReasonOf(err) == cacheapi.Busy; busy != tt.busy || (!busy && target.VersionOf(r.Body) != onDisk) {
 			t.Errorf("%s: got %q, %v", name, r.Body, err)
 		}
@@ -205,7 +204,7 @@ func TestOnlyAValidListOfAnotherRegionReplacesASourcelessOne(t *testing.T) {
 	for body, want := range map[string]bool{onDisk + "\n": true, "<html>": false} {
 		d := documentsWithVersion(t)
 		d.Regions = remoteList{body: body}
-		if got := d.newest(t.Context(), target.MustParse("example.com/m/@v/list"), sourceless([]byte(onDisk+"\n"))); d.isUsable(got) != want {
+		if got := d.newest(t.Context(), target.MustParse("example.com/m/@v/list"), newSourceless([]byte(onDisk+"\n"))); d.isUsable(got) != want {
 			t.Errorf("%q: got %+v", body, got)
 		}
 	}
@@ -261,7 +260,7 @@ func TestUnreachableVersionIsListedExceptAmongTheDownloadableOnes(t *testing.T) 
 			return resolve.Inventory{tt.unreachable: resolve.Unreachable}, true
 		}
 		req := cacheapi.Request{Target: target.MustParse("example.com/m/@v/list"), Scope: tt.scope}
-		r, err := d.withoutUpstream(t.Context(), req, store.Document{}, fallbackCauses["offline"])
+		r, err := d.withoutUpstream(t.Context(), req, document{}, fallbackCauses["offline"])
 		if err != nil || string(r.Body) != tt.want || r.stale != (tt.unreachable != onDisk) {
 			t.Errorf("%+v: got %q, stale = %t, %v", tt, r.Body, r.stale, err)
 		}
@@ -327,7 +326,7 @@ func TestModuleNeedsNoSourceOnlyIfItsLatestVersionWasPublished(t *testing.T) {
 		d := documentsWithVersion(t)
 		d.Routes.Archive = tt.archive
 		storetest.Put(t, d.Files.Store, "example.com/m/@v/"+tt.published+".info", infoFrom(verify.Published, tt.published), "")
-		r, err := d.withoutUpstream(t.Context(), cacheapi.Request{Target: target.MustParse("example.com/m/@v/list")}, store.Document{}, errHanging)
+		r, err := d.withoutUpstream(t.Context(), cacheapi.Request{Target: target.MustParse("example.com/m/@v/list")}, document{}, errHanging)
 		if (err == nil) != tt.want {
 			t.Errorf("%s: got %q, %v", name, r.Body, err)
 		}

@@ -56,7 +56,7 @@ func (d *Documents) Examine(ctx context.Context, t target.Target, accept func(co
 // WasListed implements pkgpath.Paths.
 func (d *Documents) WasListed(ctx context.Context, path string) bool {
 	list := d.storedList(ctx, path)
-	return len(list.Body) > 0 && !isSourceless(list)
+	return len(list.Body) > 0 && list.origin == fromSource
 }
 
 // IsStored implements pkgpath.Paths.

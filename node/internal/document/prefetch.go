@@ -11,7 +11,6 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/route"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 const (
@@ -24,7 +23,7 @@ const (
 
 // prefetched is a document, or the error that it is missing.
 type prefetched struct {
-	doc   store.Document
+	doc   document
 	err   error
 	order uint64 // see flight.order
 	from  route.Coordinator
@@ -72,7 +71,7 @@ func (d *Documents) prefetch(ctx context.Context, req cacheapi.Request) (respons
 		return response{r.prefetched.doc, source, false}, r.prefetched.err
 	case r.err != nil:
 		return response{}, fault.Prefetch(r.err)
-	case r.stale || r.doc.Fetched.IsZero():
+	case r.stale || r.doc.origin == computed:
 		return response{}, fault.NotPrefetchable(t)
 	default:
 		return response{r.doc, source, false}, nil
@@ -108,7 +107,7 @@ func (d *Documents) findUnclaimed(t target.Target, claim bool) *prefetched {
 }
 
 // claimOrFetch is like fetch, but a client's flight uses a prefetched response, and a prefetch does not cache an absence.
-func (d *Documents) claimOrFetch(ctx context.Context, t target.Target, old store.Document, r *flight) error {
+func (d *Documents) claimOrFetch(ctx context.Context, t target.Target, old document, r *flight) error {
 	p := r.prefetched // if a client has joined just after the response
 	if p == nil && !r.options.IsPrefetch() {
 		if p = d.findUnclaimed(t, true); p != nil {
@@ -143,7 +142,7 @@ func (d *Documents) claimRemotely(ctx context.Context, t target.Target, c route.
 }
 
 // setResult makes doc the result of r, and stores it unless r is a prefetch.
-func (d *Documents) setResult(ctx context.Context, t target.Target, r *flight, doc store.Document) {
+func (d *Documents) setResult(ctx context.Context, t target.Target, r *flight, doc document) {
 	if r.options.IsPrefetch() && !r.stale {
 		r.prefetched = &prefetched{doc: doc, order: r.order, from: r.first}
 		return

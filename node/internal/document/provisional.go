@@ -1,30 +1,40 @@
 package document
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"io"
+	"maps"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
-	"github.com/ringmod/ringmod/internal/cluster/egress"
-	"github.com/ringmod/ringmod/internal/cluster/refresh"
+	"github.com/ringmod/ringmod/internal/modules/modhash"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/hang"
+	"github.com/ringmod/ringmod/node/internal/fault"
+	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// This file keeps provisional copies of the .info and .mod of a private tag. Commands need those files in an outage, but
+// This file keeps provisional copies of the .info and .mod of a private version. Commands need those files in an outage, but
 // storing them fixes the version's content, and the author may still move a tag that no client has requested.
-// A provisional copy therefore counts as no file of the version. It only stands in for a source that fails.
+// A provisional copy is a document like any other. It stands in for a source that fails, and never becomes a file of the version.
+
+// maxRenewedCopies limits the copies of one module that a webhook replaces. Those of older tags are rarely needed.
+const maxRenewedCopies = 4
+
+var errNoProvisional = &cacheapi.Error{Reason: cacheapi.NotCached, Text: "there is no current provisional copy"}
 
 // provisionalCopy is the body of the document that target.ForProvisional names.
 type provisionalCopy struct {
@@ -32,71 +42,142 @@ type provisionalCopy struct {
 	Info, Mod []byte // nil if the tag has been deleted
 }
 
-// HasMovableTags implements completion.Modules. A proxy fixes a version's content when it is first requested.
-func (d *Documents) HasMovableTags(t target.Target) bool {
-	sources, ok := d.Routes.Upstream.(interface {
-		SourceOf(path string) egress.Source
-	})
-	return ok && d.Files.IsPrivate(t) && sources.SourceOf(t.Path) == egress.Repository(t.Path)
+func (p provisionalCopy) file(kind target.Kind) []byte {
+	if kind == target.Info {
+		return p.Info
+	}
+	return p.Mod
 }
 
-var errNoProvisional = errors.New("no node has a current provisional copy")
+func versionOfCopy(name target.Target) module.Version {
+	return module.Version{Path: name.Path, Version: strings.TrimPrefix(name.Version, target.ProvisionalPrefix)}
+}
 
-// KeepProvisional implements completion.Modules.
-func (d *Documents) KeepProvisional(ctx context.Context, m module.Version, since time.Time, mayFetch bool) error {
-	if err := d.Purges.Wait(ctx); err != nil {
-		return err
+// IsMovable reports whether t is the .info or .mod of a private version whose zip no client has requested.
+func (d *Documents) IsMovable(ctx context.Context, t target.Target) bool {
+	return (t.Kind == target.Info || t.Kind == target.Mod) && d.Files.IsPrivate(t) && !d.IsDownloaded(ctx, t)
+}
+
+// IsDownloaded reports whether the cluster has stored the zip of t's version. The module index may still name one that a purge has deleted.
+func (d *Documents) IsDownloaded(ctx context.Context, t target.Target) bool {
+	zip, _ := t.Sibling(target.Zip)
+	if _, err := d.Files.Store.Stat(zip.String()); err == nil {
+		return true
 	}
-	if err := d.Purges.CheckVersion(m); err != nil {
-		return err
+	return slices.Contains(d.indexed(ctx, t.Path), t.Version) && d.Regions.PurgeTime(t.Module()).IsZero()
+}
+
+// parseProvisional returns the files in a copy of m. ok is false if it is invalid, or if its content may have been purged since.
+func (d *Documents) parseProvisional(m module.Version, doc document) (files provisionalCopy, ok bool) {
+	predatesPurge := d.Regions != nil && doc.Fetched.Before(d.Regions.PurgeTime(m))
+	if predatesPurge || json.Unmarshal(doc.Body, &files) != nil {
+		return provisionalCopy{}, false
 	}
-	old, fetched := d.newestProvisional(ctx, m)
-	if old.Mod != nil && !fetched.Before(since) {
-		return d.saveProvisional(ctx, m.Path, old, fetched)
+	return files, true
+}
+
+// HasProvisional reports whether this node has a provisional copy of m that no refresh has outdated.
+func (d *Documents) HasProvisional(ctx context.Context, m module.Version) bool {
+	name, err := target.ForProvisional(m)
+	return err == nil && d.isCurrentCopy(ctx, cacheapi.Request{Target: name, Background: true})
+}
+
+// isCurrentCopy reports whether this node's provisional copy will do for req. A rule needs a fresh one.
+func (d *Documents) isCurrentCopy(ctx context.Context, req cacheapi.Request) bool {
+	doc := d.stored(ctx, req.Target)
+	files, _ := d.parseProvisional(versionOfCopy(req.Target), doc)
+	isOutdated := doc.Fetched.Before(d.Jobs.Orders.Latest(req.Target.Path).Given)
+	return files.Mod != nil && !isOutdated && (req.Background || time.Since(doc.Fetched) < FreshFor)
+}
+
+// GetProvisional serves a request that must not make a version permanent. Its target is a file for which IsMovable
+// is true or, from another node, the copy itself.
+func (d *Documents) GetProvisional(ctx context.Context, req cacheapi.Request) (_ *cacheapi.Object, err error) {
+	t := req.Target
+	if !t.IsProvisional() {
+		if req.Target, err = target.ForProvisional(t.Module()); err != nil {
+			return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
+		}
+	}
+	if !d.isCurrentCopy(ctx, req) {
+		err = d.throughCoordinator(ctx, req, func() error {
+			if d.isCurrentCopy(ctx, req) {
+				return nil
+			}
+			return d.FetchProvisional(ctx, req)
+		})
+	}
+	doc := d.stored(ctx, req.Target)
+	files, ok := d.parseProvisional(versionOfCopy(req.Target), doc)
+	switch {
+	case err != nil:
+		return nil, err
+	case !ok:
+		return nil, errNoProvisional
+	case t.IsProvisional():
+		return d.object(t, response{doc, cacheapi.Disk, false}), nil
+	case files.Mod == nil:
+		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Text: "the source no longer has " + t.Describe()}
+	}
+	return d.provisionalObject(t, files.file(t.Kind)), nil
+}
+
+func (d *Documents) provisionalObject(t target.Target, data []byte) *cacheapi.Object {
+	obj := d.Files.Object(t, local.Small{Data: data}, cacheapi.Disk)
+	obj.Stale, obj.Unverified = true, true
+	return obj
+}
+
+// FetchProvisional replaces the provisional copy that req names with what the source has now.
+func (d *Documents) FetchProvisional(ctx context.Context, req cacheapi.Request) (err error) {
+	name, m := req.Target, versionOfCopy(req.Target)
+	switch {
+	case d.Routes.Upstream.Offline():
+		return fault.Offline(name)
+	case !d.Files.IsPrivate(name):
+		return errNoProvisional
+	case req.Background:
+		if err := d.pace(ctx, name, 2); err != nil {
+			return err
+		}
 	}
 	requested, files := time.Now(), provisionalCopy{Version: m.Version}
-	if !mayFetch || d.predatesPurge(m, requested) { // a lift has the time of another clock
-		return errNoProvisional
-	}
-	var err error
 	if files.Mod, err = d.fetchWithoutStoring(ctx, m, target.Mod); err == nil {
 		files.Info, err = d.fetchWithoutStoring(ctx, m, target.Info)
 	}
-	if isWithdrawn := !fetched.IsZero() && old.Mod == nil; cacheapi.ReasonOf(err).Missing() && !isWithdrawn {
-		d.withdrawProvisional(ctx, m, requested)
+	if cacheapi.ReasonOf(err).Missing() {
+		return d.withdrawProvisional(ctx, name, requested)
 	}
 	if err != nil {
 		return err
 	}
-	return d.saveProvisional(ctx, m.Path, files, requested)
+	return d.saveProvisional(ctx, name, files, requested)
 }
 
-func (d *Documents) saveProvisional(ctx context.Context, path string, files provisionalCopy, fetched time.Time) error {
-	name, err := target.ForProvisional(module.Version{Path: path, Version: files.Version})
-	if err != nil {
-		return err
-	}
+func (d *Documents) saveProvisional(ctx context.Context, name target.Target, files provisionalCopy, fetched time.Time) error {
 	body, err := json.Marshal(files)
 	if err == nil && int64(len(body)) <= upstream.Limit(name.Kind) { // other nodes would refuse a larger one
-		d.save(ctx, name, store.Document{Body: body, Fetched: fetched})
+		d.save(ctx, name, document{store.Document{Body: body, Fetched: fetched}, fromSource})
 	}
 	return err
 }
 
-// withdrawProvisional empties the provisional copy of a version that the source no longer has. It also refreshes
-// the module's list, because in an outage go install would fail on a latest version without files.
-func (d *Documents) withdrawProvisional(ctx context.Context, m module.Version, requested time.Time) {
+// withdrawProvisional empties the copy of a version that the source no longer has. It then fetches the
+// module's list again, because in an outage go install would fail on a latest version without files.
+func (d *Documents) withdrawProvisional(ctx context.Context, name target.Target, requested time.Time) error {
+	m := versionOfCopy(name)
+	old, ok := d.parseProvisional(m, d.stored(ctx, name))
+	if err := d.saveProvisional(ctx, name, provisionalCopy{Version: m.Version}, requested); err != nil {
+		return err
+	}
+	if wasEmpty := ok && old.Mod == nil; wasEmpty {
+		return nil
+	}
 	list, err := target.ForModule(m.Path, target.List)
-	if err == nil {
-		err = d.saveProvisional(ctx, m.Path, provisionalCopy{Version: m.Version}, requested)
+	if err == nil && d.fetchToKeep(ctx, list) == nil {
+		d.Listed(list)
 	}
-	if err == nil {
-		d.Jobs.Orders.Learn(m.Path, refresh.Number())
-		_, err = d.getOrRefresh(ctx, cacheapi.Request{Target: list})
-	}
-	if err != nil {
-		d.Log.DebugContext(ctx, "cannot remove a deleted tag from its list", "module", m.Path, "err", err)
-	}
+	return err
 }
 
 func (d *Documents) fetchWithoutStoring(ctx context.Context, m module.Version, kind target.Kind) ([]byte, error) {
@@ -104,96 +185,118 @@ func (d *Documents) fetchWithoutStoring(ctx context.Context, m module.Version, k
 	if err != nil {
 		return nil, err
 	}
-	_, data, err := d.fetchWhole(ctx, t, call.Options{Completion: true})
+	resp, err := d.Routes.Upstream.FetchWith(ctx, t, upstream.Validators{}, call.Options{Completion: true})
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	data, err := io.ReadAll(resp.Body) // the upstream client limits the size
 	if err != nil {
 		return nil, err
 	}
 	return data, verify.Form(t, data)
 }
 
-// fetchWhole fetches a small file into memory, so that the response stays readable after ctx has ended.
-func (d *Documents) fetchWhole(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, []byte, error) {
-	resp, err := d.Routes.Upstream.FetchWith(ctx, t, upstream.Validators{}, o)
-	if err != nil {
-		return nil, nil, err
-	}
-	defer resp.Body.Close()
-	data, err := io.ReadAll(resp.Body) // the upstream client limits the size
-	if err != nil {
-		return nil, nil, err
-	}
-	resp.Body = io.NopCloser(bytes.NewReader(data))
-	return resp, data, nil
-}
-
-// OpenSource requests an immutable file from its source, for a fill. If the source fails or hangs, it returns the file's
-// provisional copy instead, which the fill checks and stores like any response.
-func (d *Documents) OpenSource(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
-	if o.Import != nil || !d.mayHaveProvisional(t) {
-		return d.Routes.Upstream.FetchWith(ctx, t, upstream.Validators{}, o)
-	}
-	provisional := sync.OnceValue(func() []byte { return d.readProvisional(ctx, t) })
-	stopWaiting := func(ctx context.Context) bool {
-		return d.Hangs != nil && len(d.indexed(ctx, t.Path)) > 0 && d.Hangs.Check(ctx, t) && provisional() != nil
-	}
-	resp, err := hang.Call(ctx, d.Log, stopWaiting, func(ctx context.Context) (*upstream.Response, error) {
-		resp, _, err := d.fetchWhole(ctx, t, o)
-		return resp, err
-	})
-	if err == nil || ctx.Err() != nil {
-		return resp, err
-	}
-	if cacheapi.ReasonOf(err).Missing() {
-		ctx, now := context.WithoutCancel(ctx), time.Now()
-		_ = d.Jobs.Go(func() {
-			if d.readProvisional(ctx, t) != nil {
-				d.withdrawProvisional(ctx, t.Module(), now)
-			}
-		})
-	}
-	if sourceFailed := errors.Is(err, hang.ErrHangs) || isSourceFailure(cacheapi.Details(err)); !sourceFailed || provisional() == nil {
-		return nil, err
-	}
-	data := provisional()
-	return &upstream.Response{Body: io.NopCloser(bytes.NewReader(data)), Size: int64(len(data)), Source: "direct"}, nil
-}
-
-func (d *Documents) mayHaveProvisional(t target.Target) bool {
-	return (t.Kind == target.Info || t.Kind == target.Mod) && d.HasMovableTags(t)
-}
-
-// predatesPurge reports whether content that was fetched at the given time may have been purged since.
-func (d *Documents) predatesPurge(m module.Version, fetched time.Time) bool {
-	return d.Regions != nil && fetched.Before(d.Regions.PurgeTime(m))
-}
-
-// readProvisional returns t from its newest provisional copy, or nil.
-func (d *Documents) readProvisional(ctx context.Context, t target.Target) []byte {
-	if !d.mayHaveProvisional(t) {
-		return nil
-	}
-	files, _ := d.newestProvisional(ctx, t.Module())
-	if t.Kind == target.Info {
-		return files.Info
-	}
-	return files.Mod
-}
-
-// newestProvisional returns the newest provisional copy of m on any node, or zero values.
-func (d *Documents) newestProvisional(ctx context.Context, m module.Version) (files provisionalCopy, fetched time.Time) {
-	name, err := target.ForProvisional(m)
-	if err != nil {
-		return files, fetched
-	}
-	newest := d.stored(ctx, name)
-	if len(d.indexed(ctx, m.Path)) > 0 {
-		asked := time.Now() // a slow node must not make the copy of another seem newer
-		if body, age, err := d.Regions.Read(ctx, name); err == nil && asked.Add(-age).After(newest.Fetched) {
-			newest = store.Document{Body: body, Fetched: asked.Add(-age)}
+// OutdatedCopies returns those of the given provisional copies that this node coordinates, and that predate a refresh.
+func (d *Documents) OutdatedCopies(ctx context.Context, names []target.Target) []target.Target {
+	byPath := map[string][]target.Target{}
+	for _, name := range names {
+		if d.Jobs.Orders.Latest(name.Path).Number > 0 && d.Routes.First(cacheapi.Request{Target: name}).Self {
+			byPath[name.Path] = append(byPath[name.Path], name)
 		}
 	}
-	if d.predatesPurge(m, newest.Fetched) || json.Unmarshal(newest.Body, &files) != nil {
-		return provisionalCopy{}, time.Time{}
+	var outdated []target.Target
+	for copies := range maps.Values(byPath) {
+		slices.SortFunc(copies, func(a, b target.Target) int {
+			return semver.Compare(versionOfCopy(b).Version, versionOfCopy(a).Version)
+		})
+		for _, name := range copies[:min(len(copies), maxRenewedCopies)] {
+			m := versionOfCopy(name)
+			mod, _ := target.ForVersion(m, target.Mod)
+			if files, _ := d.parseProvisional(m, d.stored(ctx, name)); files.Mod != nil && d.IsMovable(ctx, mod) && !d.HasProvisional(ctx, m) {
+				outdated = append(outdated, name)
+			}
+		}
 	}
-	return files, newest.Fetched
+	return outdated
+}
+
+// OrProvisional returns a getter that is like fill, but returns a file's provisional copy while its source fails or hangs.
+func (d *Documents) OrProvisional(fill getter) getter {
+	return func(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+		t := req.Target
+		isSmall := t.Kind == target.Info || t.Kind == target.Mod
+		if !isSmall || !d.Files.IsPrivate(t) || req.Mode != cacheapi.AllowFill || req.Import != nil || req.Ahead {
+			return fill(ctx, req)
+		}
+		provisional := sync.OnceValue(func() []byte { return d.readProvisional(ctx, t) })
+		stopWaiting := func(ctx context.Context) bool {
+			return d.Hangs != nil && len(d.indexed(ctx, t.Path)) > 0 && d.Hangs.Check(ctx, t) && provisional() != nil
+		}
+		obj, err := hang.Call(ctx, d.Log, stopWaiting, func(ctx context.Context) (*cacheapi.Object, error) { return fill(ctx, req) })
+		if err == nil || ctx.Err() != nil {
+			return obj, err
+		}
+		if cacheapi.ReasonOf(err).Missing() {
+			d.withdrawLater(ctx, t)
+		}
+		if sourceFailed := errors.Is(err, hang.ErrHangs) || isSourceFailure(cacheapi.Details(err)); !sourceFailed || provisional() == nil {
+			return nil, err
+		}
+		return d.provisionalObject(t, provisional()), nil
+	}
+}
+
+// addProvisional lets m read the provisional copy of its latest version.
+func (d *Documents) addProvisional(ctx context.Context, m *resolve.Module) {
+	latest, readStored := m.Authority(), m.Read
+	files := map[resolve.Files][]byte{}
+	for _, file := range []resolve.Files{resolve.Info, resolve.Mod} {
+		if t, err := file.Target(m.Path, latest); err == nil && !m.Available.Has(latest, file) {
+			files[file] = d.readProvisional(ctx, t)
+		}
+		if files[file] != nil {
+			m.Available[latest] |= file
+		}
+	}
+	m.Read = func(version string, file resolve.Files) []byte {
+		if version == latest && files[file] != nil {
+			return files[file]
+		}
+		return readStored(version, file)
+	}
+}
+
+// withdrawLater withdraws the provisional copy of t's version, if there is one.
+func (d *Documents) withdrawLater(ctx context.Context, t target.Target) {
+	ctx, now := context.WithoutCancel(ctx), time.Now()
+	_ = d.Jobs.Go(func() {
+		if name, err := target.ForProvisional(t.Module()); err == nil && d.readProvisional(ctx, t) != nil {
+			_ = d.withdrawProvisional(ctx, name, now) // the names are valid
+		}
+	})
+}
+
+// readProvisional returns t from the newest provisional copy on any node. It returns nil if there is none, or if the version
+// may have other content, because a client has requested it.
+func (d *Documents) readProvisional(ctx context.Context, t target.Target) []byte {
+	name, err := target.ForProvisional(t.Module())
+	if err != nil || !d.IsMovable(ctx, t) {
+		return nil
+	}
+	newest := d.stored(ctx, name)
+	if len(d.indexed(ctx, t.Path)) > 0 {
+		asked := time.Now() // a slow node must not make the copy of another seem newer
+		if body, age, err := d.Regions.Read(ctx, name); err == nil && decodeAged(body, age, asked).isNewer(newest) {
+			newest = decodeAged(body, age, asked)
+		}
+	}
+	files, _ := d.parseProvisional(t.Module(), newest)
+	if mod, _ := t.Sibling(target.Mod); d.Records != nil && files.Mod != nil {
+		hashes, err := d.Records.Hashes(ctx, mod)
+		if err != nil || (len(hashes) > 0 && !slices.Contains(hashes, modhash.Mod(files.Mod))) {
+			return nil
+		}
+	}
+	return files.file(t.Kind)
 }

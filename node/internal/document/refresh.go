@@ -65,8 +65,8 @@ type flight struct {
 	abandoned chan struct{}     // closed by Abandon, because the refresh may be blocked on a dead disk
 
 	// The result, which is valid once done is closed.
-	doc    store.Document // Fetched is zero if a node computed the document from cached and archived versions
-	stale  bool           // no node could get a fresh document
+	doc    document
+	stale  bool // no node could get a fresh document
 	source cacheapi.Source
 	err    error
 
@@ -76,7 +76,7 @@ type flight struct {
 
 // refresh joins the running refresh for req, or starts one if there is none or it predates the
 // latest refresh order. A request from another node joins only a refresh that contacts upstream.
-func (d *Documents) refresh(ctx context.Context, req cacheapi.Request, old store.Document) (r *flight, started bool, err error) {
+func (d *Documents) refresh(ctx context.Context, req cacheapi.Request, old document) (r *flight, started bool, err error) {
 	t, first := req.Target, d.Routes.First(req)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -109,7 +109,7 @@ func (d *Documents) refresh(ctx context.Context, req cacheapi.Request, old store
 		if req.Ahead && d.endPrefetch(r, err) {
 			err = d.Jobs.Do(ctx, t, r.options, timeout, fetch)
 		}
-		d.finish(r, err, !old.Fetched.IsZero())
+		d.finish(r, err, old.isSaved())
 	}); err != nil {
 		return nil, false, err
 	}
@@ -176,13 +176,12 @@ func (d *Documents) backoffState(t target.Target) (last failure, backingOff bool
 }
 
 // fetch refreshes t from upstream or another node, and puts the result in r.
-func (d *Documents) fetch(ctx context.Context, t target.Target, old store.Document, r *flight) error {
-	current, err := d.Store.Document(t.String())
-	if err == nil && current.Fetched.After(old.Fetched) && d.isFresh(t, current) {
+func (d *Documents) fetch(ctx context.Context, t target.Target, old document, r *flight) error {
+	if current := d.stored(ctx, t); current.isNewer(old) && d.isFresh(t, current) {
 		r.doc = current // another refresh has finished since the caller read the old document
 		return nil
 	}
-	err = d.Routes.Failover().Run(ctx, t, r.first, func(c route.Coordinator) error {
+	err := d.Routes.Failover().Run(ctx, t, r.first, func(c route.Coordinator) error {
 		switch {
 		case r.options.IsPrefetch() && c != r.first: // a prefetch does not fail over
 			r.incomplete = true
@@ -211,7 +210,7 @@ func (d *Documents) fetch(ctx context.Context, t target.Target, old store.Docume
 	}
 	// Another node in the region may have a newer document than this one.
 	found, regionErr := d.Routes.Region(ctx, t, func(s *route.Supply) error { return d.receive(ctx, t, s, r) })
-	foundNewer := found && regionErr == nil && r.doc.Fetched.After(old.Fetched)
+	foundNewer := found && regionErr == nil && r.doc.isNewer(old)
 	if foundNewer && !cacheapi.ReasonOf(err).Absent() && d.isUsable(r.doc) {
 		r.stale = true
 		return nil
@@ -219,7 +218,7 @@ func (d *Documents) fetch(ctx context.Context, t target.Target, old store.Docume
 	return err
 }
 
-func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old store.Document, r *flight) error {
+func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old document, r *flight) error {
 	doc, err := d.readUpstream(ctx, t, old, r.options)
 	if err == nil {
 		d.setResult(ctx, t, r, doc)
@@ -228,9 +227,9 @@ func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old stor
 }
 
 // readUpstream returns upstream's current document, without storing it on this node.
-func (d *Documents) readUpstream(ctx context.Context, t target.Target, old store.Document, o call.Options) (store.Document, error) {
+func (d *Documents) readUpstream(ctx context.Context, t target.Target, old document, o call.Options) (document, error) {
 	if d.Routes.Upstream.Offline() {
-		return store.Document{}, fault.Offline(t)
+		return document{}, fault.Offline(t)
 	}
 	// Count the age from the request, because a slow response may be outdated on arrival.
 	requested, watch := time.Now(), queuing.From(ctx).Stopwatch()
@@ -241,33 +240,35 @@ func (d *Documents) readUpstream(ctx context.Context, t target.Target, old store
 	o.ReadFile = func(ctx context.Context, file target.Target) ([]byte, error) { return d.readFile(ctx, file, o) }
 	resp, err := d.Routes.Upstream.FetchWith(ctx, t, validators, o)
 	if err != nil {
-		return store.Document{}, err
+		return document{}, err
 	}
 	defer resp.Body.Close()
-	doc := store.Document{Fetched: requested.Add(watch.Queued() - resp.Age), Source: resp.Source, ETag: resp.Validators.ETag, LastModified: resp.Validators.LastModified}
+	doc := document{origin: fromSource, Document: store.Document{
+		Fetched: requested.Add(watch.Queued() - resp.Age), Source: resp.Source, ETag: resp.Validators.ETag, LastModified: resp.Validators.LastModified,
+	}}
 	if resp.NotModified {
 		doc.Body, doc.ETag, doc.LastModified = old.Body, old.ETag, old.LastModified
 	} else if doc.Body, err = io.ReadAll(resp.Body); err != nil { // the upstream client limits the size
-		return store.Document{}, err
+		return document{}, err
 	}
 	if err := verify.Form(t, doc.Body); err != nil {
-		return store.Document{}, route.WithSource(err, resp.Source)
+		return document{}, route.WithSource(err, resp.Source)
 	}
 	resp.Delivery.Accept()
-	if t.Kind == target.List {
-		doc.Body = d.withArchived(ctx, t, doc.Body, old.Body)
-	}
 	d.Jobs.Metrics.Supplied(t.Kind, route.FromUpstream)
 	if !bytes.Equal(doc.Body, old.Body) {
-		d.reportNewLatest(ctx, t, doc.Body, old.Body)
 		d.archiveLater(ctx, t, doc)
+	}
+	if t.Kind != target.Query && !o.Completion && d.IsStored(t.Path) {
+		list, _ := target.ForModule(t.Path, target.List) // the path is valid
+		d.Listed(list)
 	}
 	return doc, nil
 }
 
 // readFile returns a .info or .mod from the cluster. A fill has the priority of the operation that o describes.
 func (d *Documents) readFile(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
-	req := cacheapi.Request{Target: t, Mode: cacheapi.AllowFill, Whole: true, Ahead: o.IsPrefetch()}
+	req := cacheapi.Request{Target: t, Mode: cacheapi.AllowFill, Whole: true, Ahead: o.IsPrefetch(), Background: o.Completion}
 	attempt, cancel := o.UntilClientWaits(ctx)
 	defer cancel()
 	obj, err := d.Object(attempt, req)
@@ -294,7 +295,7 @@ func (d *Documents) demote(r *flight) bool {
 }
 
 // joinDirect fetches from upstream on this node, in a separate flight that other nodes can join.
-func (d *Documents) joinDirect(ctx context.Context, t target.Target, old store.Document, r *flight) error {
+func (d *Documents) joinDirect(ctx context.Context, t target.Target, old document, r *flight) error {
 	direct, _, err := d.refresh(ctx, cacheapi.Request{Target: t, Mode: cacheapi.Coordinate}, old)
 	if err != nil {
 		return err
@@ -319,30 +320,30 @@ func (d *Documents) receive(ctx context.Context, t target.Target, s *route.Suppl
 		return err
 	}
 	r.source, r.stale = s.Source, s.Object.Stale
-	if s.Object.Age == 0 && (s.Object.Stale || s.Object.TTL == shortTTL) { // these values mark a response that was computed from cached and archived versions
-		r.doc = store.Document{Body: doc.Body}
+	if doc.origin == computed {
+		r.doc = doc
 		return nil
 	}
 	d.setResult(ctx, t, r, doc)
 	return nil
 }
 
-func read(t target.Target, s *route.Supply) (store.Document, error) {
-	doc := store.Document{Fetched: time.Now().Add(-s.Object.Age)}
-	var err error
-	if doc.Body, err = s.ReadAll(t); err == nil {
-		err = verify.Form(t, doc.Body)
+// read decodes another node's response.
+func read(t target.Target, s *route.Supply) (document, error) {
+	received := time.Now()
+	body, err := s.ReadAll(t)
+	if err == nil {
+		err = verify.Form(t, body)
 	}
-	return doc, err
+	if isComputed := s.Object.Age == 0 && (s.Object.Stale || s.Object.TTL == shortTTL); isComputed { // see Documents.object
+		return newComputed(body), err
+	}
+	return decodeAged(body, s.Object.Age, received), err
 }
 
 // Take stores another node's document, unless the stored one is newer.
 func (d *Documents) Take(ctx context.Context, t target.Target, obj *cacheapi.Object) error {
-	doc, err := read(t, route.NodeSupply(obj))
-	if err == nil {
-		d.save(ctx, t, doc)
-	}
-	return err
+	return d.saver(ctx, t)(route.NodeSupply(obj))
 }
 
 // mentions reports whether body lists version or, if t is not a list, resolves to it.

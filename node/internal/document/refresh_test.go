@@ -15,6 +15,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
+	"github.com/ringmod/ringmod/internal/modules/completion"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/jobs"
@@ -44,6 +45,7 @@ func newDocuments(up route.Upstream, archive route.Archive) *Documents {
 	return New(Config{
 		Store: mem, Files: &local.Files{Store: mem, Writes: local.NewWriteBehind(mem, log), Log: log}, Jobs: running,
 		Routes: &route.Routes{Upstream: route.AdaptUpstream(up), Archive: route.AdaptArchive(archive), Jobs: running, Log: log}, Purges: noPurges{}, Log: log,
+		Pacer: &completion.Pacer{}, Listed: func(target.Target) {},
 	})
 }
 

@@ -7,7 +7,6 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cluster/feature"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fill"
@@ -31,8 +30,6 @@ type Regions interface {
 	Read(ctx context.Context, t target.Target) (data []byte, age time.Duration, err error)
 	// PurgeTime returns the time of a version's last purge or lift, or zero.
 	PurgeTime(m module.Version) time.Time
-	// AnyNodeLacks reports whether a usable node runs a release without a feature.
-	AnyNodeLacks(f feature.Set) bool
 }
 
 // indexed returns the versions of a module whose zips any region may have, except purged ones.

@@ -7,7 +7,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/route"
-	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
@@ -15,8 +14,8 @@ import (
 const maxRenewed = 64 << 10
 
 // isFresh reports whether doc is younger than FreshFor and postdates the latest refresh order.
-func (d *Documents) isFresh(t target.Target, doc store.Document) bool {
-	if age := time.Since(doc.Fetched); age < 0 || age >= FreshFor {
+func (d *Documents) isFresh(t target.Target, doc document) bool {
+	if age := time.Since(doc.Fetched); doc.origin != fromSource || age < 0 || age >= FreshFor {
 		return false
 	}
 	number := d.Jobs.Orders.Latest(t.Path).Number

@@ -134,9 +134,6 @@ func (w world) operation(t *testing.T) *operation {
 		Files:  &local.Files{Store: mem, Writes: local.NewWriteBehind(mem, log), Log: log},
 		Routes: &route.Routes{Upstream: w, Jobs: running, Log: log},
 		Jobs:   running, Verifier: verify.New(1), Cluster: w, Records: w, Log: log,
-		OpenSource: func(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
-			return w.FetchWith(ctx, t, upstream.Validators{}, o)
-		},
 	})
 	if !w.public {
 		f.Files.Private = "a.b"

@@ -27,14 +27,12 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
-	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/jobs"
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/sumdb"
-	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
 )
 
@@ -43,9 +41,6 @@ const (
 	// maxAttempts limits Get's attempts, as when the object is evicted before it is read.
 	maxAttempts         = 3
 	maxRemotePrefetches = 64
-	// While more than busyFills fills are running, Store waits for up to maxYield.
-	busyFills = 8
-	maxYield  = 10 * time.Second
 )
 
 // Copier replicates stored objects to other nodes. *copies.Keeper implements it.
@@ -68,8 +63,6 @@ type Config struct {
 	Verified func(m module.Version)  // optional; called when a zip is verified, before clients get its last bytes; must not block
 	Slots    int                     // of each jobs.Pool
 	Spool    int64                   // bytes of memory for zips that cannot be written to disk
-	// OpenSource requests a file from upstream or from an import.
-	OpenSource func(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error)
 	// ZipFilled, if set, is called after the fill of a zip, unless that is an import. It must not block.
 	ZipFilled func(zip target.Target)
 	// CheckPattern, if set, fails for a module that is private only on other nodes.
@@ -134,31 +127,10 @@ func (f *Fills) Get(ctx context.Context, req cacheapi.Request) (obj *cacheapi.Ob
 	switch {
 	case req.Ahead && err != nil && ctx.Err() == nil:
 		err = fault.Prefetch(err)
-	case !req.Ahead && err == nil:
+	case req.HasClient() && err == nil:
 		f.Jobs.Metrics.Answered(req.Target.Kind, obj.Source)
 	}
 	return obj, err
-}
-
-// Store fills a .info or .mod file that no client has requested. Other fills go first, and it does not count as a miss.
-func (f *Fills) Store(ctx context.Context, t target.Target) error {
-	for start := time.Now(); f.Running() > busyFills && time.Since(start) < maxYield; {
-		if err := work.Sleep(ctx, time.Second); err != nil {
-			return err
-		}
-	}
-	if f.ReadOnly() {
-		return fault.Disk(store.ErrReadOnly)
-	}
-	if err := f.Purged(t.String()); err != nil {
-		return err
-	}
-	req := cacheapi.Request{Target: t}
-	running, started, err := f.join(ctx, req)
-	if err != nil {
-		return err
-	}
-	return cacheapi.Discard(f.follow(ctx, running, req, started))
 }
 
 func (f *Fills) join(ctx context.Context, req cacheapi.Request) (running *flight, started bool, err error) {
@@ -184,7 +156,9 @@ func (f *Fills) join(ctx context.Context, req cacheapi.Request) (running *flight
 	}
 	running, started, err = f.flights.start(ctx, req, f.Routes.First(req))
 	if started {
-		options := call.Options{Import: req.Import, Demand: running.demand, Searched: req.Searched, Revalidate: f.Cluster != nil && f.Cluster.WasPurged(t)}
+		options := call.Options{
+			Import: req.Import, Demand: running.demand, Searched: req.Searched, Completion: req.Background, Revalidate: f.Cluster != nil && f.Cluster.WasPurged(t),
+		}
 		if err := f.Jobs.Go(func() { f.newOperation(options).run(t, running) }); err != nil { //nolint:contextcheck // the fill has its own context
 			f.flights.remove(running)
 			running.finish(local.Small{}, err) // other requests may already have joined
@@ -461,7 +435,7 @@ func (f *Fills) JoinUnreplicated(ctx context.Context, req cacheapi.Request) (*ca
 	if errors.Is(err, errUnstored) || running.needsRetry(req, err) || retryImport {
 		return nil, nil // the caller checks the disk again
 	}
-	if err == nil && !req.Ahead {
+	if err == nil && req.HasClient() {
 		f.Jobs.Metrics.Answered(req.Target.Kind, obj.Source)
 	}
 	return obj, err

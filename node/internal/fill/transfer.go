@@ -59,7 +59,7 @@ func (f *operation) awaitLookupIfBusy(ctx context.Context, t target.Target) (don
 
 // openUpstream requests t from upstream or from an import. The caller must close the body.
 func (f *operation) openUpstream(ctx context.Context, t target.Target) (*upstream.Response, error) {
-	resp, err := f.OpenSource(ctx, t, f.options)
+	resp, err := f.Routes.Upstream.FetchWith(ctx, t, upstream.Validators{}, f.options)
 	if err != nil || t.Kind != target.Zip || f.options.Import != nil {
 		return resp, err
 	}

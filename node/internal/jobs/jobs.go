@@ -134,7 +134,9 @@ func (j *Jobs) Do(ctx context.Context, t target.Target, o call.Options, timeout 
 	if o.IsPrefetch() && err != nil && !cacheapi.ReasonOf(err).Missing() {
 		return err // a failed prefetch affects no client
 	}
-	j.RecordFailure(t, err, start)
+	if !o.Completion { // a "not found" that no client has seen must not hide a new tag
+		j.RecordFailure(t, err, start)
+	}
 	_, isCacheErr := errors.AsType[*cacheapi.Error](err)
 	switch {
 	case err != nil && j.stopping.Err() != nil:
@@ -158,7 +160,7 @@ func (j *Jobs) logResult(ctx context.Context, t target.Target, o call.Options, e
 	level := slog.LevelWarn
 	reason := cacheapi.ReasonOf(err)
 	switch {
-	case reason.Absent(), errors.Is(err, polite.ErrLeftAlone), o.Import != nil:
+	case reason.Absent(), errors.Is(err, polite.ErrLeftAlone), o.Import != nil, o.Completion && reason != cacheapi.Mismatch:
 		level = slog.LevelDebug
 	case reason == cacheapi.Mismatch || reason == cacheapi.Internal:
 		level = slog.LevelError

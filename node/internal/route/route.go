@@ -77,6 +77,18 @@ func (r *Routes) First(req cacheapi.Request) Coordinator {
 	return r.Failover().First(req.Target)
 }
 
+// FirstInRegion returns the first coordinator of t in this region.
+func (r *Routes) FirstInRegion(t target.Target) Coordinator {
+	if r.Peers != nil {
+		for _, c := range r.Peers.Coordinators(t) {
+			if !c.Far {
+				return c
+			}
+		}
+	}
+	return Coordinator{Self: true}
+}
+
 // Failover returns the failover policy for this node's fills.
 func (r *Routes) Failover() Failover {
 	return Failover{Peers: r.Peers, NoSource: !r.HasSource(), Offline: r.Upstream.Offline(), OnFailure: r.Jobs.Metrics.Takeovers.Inc, Log: r.Log}

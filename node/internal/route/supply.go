@@ -124,6 +124,18 @@ func (r *Routes) Request(ctx context.Context, t target.Target, c Coordinator, o 
 	if req.Ahead && t.Kind.Immutable() { // Routes.Prefetch has already made c fetch t, so only read its copy
 		req.Mode, req.Ahead = cacheapi.Peek, false
 	}
+	return r.send(ctx, req, c)
+}
+
+// RequestFor is like Request, for a request that may have Background or Provisional set.
+func (r *Routes) RequestFor(ctx context.Context, req cacheapi.Request, c Coordinator) (*cacheapi.Object, error) {
+	t := req.Target
+	return r.send(ctx, cacheapi.Request{
+		Target: t, Mode: cacheapi.Coordinate, Hops: 1, Refresh: r.Jobs.Orders.Latest(t.Path).Number, Background: req.Background, Provisional: req.Provisional,
+	}, c)
+}
+
+func (r *Routes) send(ctx context.Context, req cacheapi.Request, c Coordinator) (*cacheapi.Object, error) {
 	obj, err := r.Peers.Coordinate(ctx, c.ID, req)
 	r.Jobs.Metrics.Forwarded(err)
 	if err != nil {

@@ -147,8 +147,8 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 }
 
 func (s *service) recordUse(req cacheapi.Request, size int64) {
-	forClient := req.Mode == cacheapi.AllowFill && !req.Ahead
-	forOtherRegion := req.Mode == cacheapi.Coordinate && req.Searched != s.cfg.Region
+	forClient := req.Mode == cacheapi.AllowFill && req.HasClient()
+	forOtherRegion := req.Mode == cacheapi.Coordinate && req.Searched != s.cfg.Region && !req.Background
 	isStored := req.Target.Kind.Immutable() && !req.FromRepository && size >= 0
 	if s.cfg.Used != nil && isStored && (forClient || forOtherRegion) {
 		s.cfg.Used(req.Target.String(), size)
@@ -245,6 +245,7 @@ func parseGet(req *ringmodv1.GetRequest) (cacheapi.Request, error) {
 	return cacheapi.Request{
 		Target: t, Mode: modeOf(req.GetMode()), Hops: wire.MaxHops - int(req.GetHops()), Refresh: req.GetRefresh(), Ahead: req.GetAhead(),
 		Scope: scopeOf(req.GetScope()), FromRepository: req.GetFromRepository(), Revalidate: req.GetRevalidate(), Private: req.GetPrivate(),
+		Background: req.GetBackground(), Provisional: req.GetProvisional(),
 		// A request for a specific SHA-256 must wait, because an unfinished fill has no digest yet.
 		Whole: req.GetWhole() || len(req.GetWantSha256()) > 0,
 	}, nil

@@ -1069,8 +1069,10 @@ type MemberReport struct {
 	Retained *Retained `protobuf:"bytes,68,opt,name=retained,proto3" json:"retained,omitempty"`
 	// The nodes that were removed from the member table, and the gateways that were silent then.
 	RemovedMembers []*RemovedMember `protobuf:"bytes,69,rep,name=removed_members,json=removedMembers,proto3" json:"removed_members,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The versions and modules whose files the node has yet to fetch for an outage.
+	CompletionBacklog uint32 `protobuf:"varint,70,opt,name=completion_backlog,json=completionBacklog,proto3" json:"completion_backlog,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *MemberReport) Reset() {
@@ -1528,6 +1530,13 @@ func (x *MemberReport) GetRemovedMembers() []*RemovedMember {
 		return x.RemovedMembers
 	}
 	return nil
+}
+
+func (x *MemberReport) GetCompletionBacklog() uint32 {
+	if x != nil {
+		return x.CompletionBacklog
+	}
+	return 0
 }
 
 // RemovedMember is a node that was removed without draining it, or a gateway that was silent at
@@ -5900,7 +5909,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xc5\x15\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xf4\x15\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -5972,7 +5981,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\vworking_set\x18C \x01(\v2\x16.ringmod.v1.WorkingSetR\n" +
 	"workingSet\x120\n" +
 	"\bretained\x18D \x01(\v2\x14.ringmod.v1.RetainedR\bretained\x12B\n" +
-	"\x0fremoved_members\x18E \x03(\v2\x19.ringmod.v1.RemovedMemberR\x0eremovedMembersB\x12\n" +
+	"\x0fremoved_members\x18E \x03(\v2\x19.ringmod.v1.RemovedMemberR\x0eremovedMembers\x12-\n" +
+	"\x12completion_backlog\x18F \x01(\rR\x11completionBacklogB\x12\n" +
 	"\x10_moved_per_milleB\x0f\n" +
 	"\r_purge_digestB\f\n" +
 	"\n" +

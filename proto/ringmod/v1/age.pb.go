@@ -36,7 +36,9 @@ type AgesRequest struct {
 	// The caller treats the module as private, even if the node does not.
 	Private bool `protobuf:"varint,5,opt,name=private,proto3" json:"private,omitempty"`
 	// As in GetRequest.
-	Client        uint64 `protobuf:"fixed64,6,opt,name=client,proto3" json:"client,omitempty"`
+	Client uint64 `protobuf:"fixed64,6,opt,name=client,proto3" json:"client,omitempty"`
+	// As in GetRequest.
+	Background    bool `protobuf:"varint,7,opt,name=background,proto3" json:"background,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -111,6 +113,13 @@ func (x *AgesRequest) GetClient() uint64 {
 		return x.Client
 	}
 	return 0
+}
+
+func (x *AgesRequest) GetBackground() bool {
+	if x != nil {
+		return x.Background
+	}
+	return false
 }
 
 // AgesResponse has the ages in the order of the request.
@@ -841,7 +850,7 @@ var File_ringmod_v1_age_proto protoreflect.FileDescriptor
 const file_ringmod_v1_age_proto_rawDesc = "" +
 	"\n" +
 	"\x14ringmod/v1/age.proto\x12\n" +
-	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb0\x01\n" +
+	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd0\x01\n" +
 	"\vAgesRequest\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x1a\n" +
 	"\bversions\x18\x02 \x03(\tR\bversions\x12\x1f\n" +
@@ -849,7 +858,10 @@ const file_ringmod_v1_age_proto_rawDesc = "" +
 	"cachedOnly\x12\x1a\n" +
 	"\bdownload\x18\x04 \x01(\bR\bdownload\x12\x18\n" +
 	"\aprivate\x18\x05 \x01(\bR\aprivate\x12\x16\n" +
-	"\x06client\x18\x06 \x01(\x06R\x06client\"l\n" +
+	"\x06client\x18\x06 \x01(\x06R\x06client\x12\x1e\n" +
+	"\n" +
+	"background\x18\a \x01(\bR\n" +
+	"background\"l\n" +
 	"\fAgesResponse\x12*\n" +
 	"\x04ages\x18\x01 \x03(\v2\x16.ringmod.v1.VersionAgeR\x04ages\x12\x18\n" +
 	"\apending\x18\x02 \x01(\bR\apending\x12\x16\n" +

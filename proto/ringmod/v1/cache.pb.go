@@ -391,7 +391,13 @@ type GetRequest struct {
 	Private bool `protobuf:"varint,19,opt,name=private,proto3" json:"private,omitempty"`
 	// A hash of the client's token name and address, by which the receiver shares upstream
 	// capacity fairly. 0 for background work and unknown clients.
-	Client        uint64 `protobuf:"fixed64,20,opt,name=client,proto3" json:"client,omitempty"`
+	Client uint64 `protobuf:"fixed64,20,opt,name=client,proto3" json:"client,omitempty"`
+	// Whether no client has caused the request. The receiver paces its upstream requests,
+	// accepts a saved list of any age, and does not count a use. It implies provisional.
+	Background bool `protobuf:"varint,21,opt,name=background,proto3" json:"background,omitempty"`
+	// Whether the request must not make a private version permanent. Unless a client has
+	// done so, the response is a provisional copy of the .info or .mod, marked as stale.
+	Provisional   bool `protobuf:"varint,22,opt,name=provisional,proto3" json:"provisional,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -564,6 +570,20 @@ func (x *GetRequest) GetClient() uint64 {
 		return x.Client
 	}
 	return 0
+}
+
+func (x *GetRequest) GetBackground() bool {
+	if x != nil {
+		return x.Background
+	}
+	return false
+}
+
+func (x *GetRequest) GetProvisional() bool {
+	if x != nil {
+		return x.Provisional
+	}
+	return false
 }
 
 // Freshness limits the age of a mutable object: a list, @latest, a query or a checksum
@@ -1883,7 +1903,7 @@ var File_ringmod_v1_cache_proto protoreflect.FileDescriptor
 const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/cache.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16ringmod/v1/error.proto\"\xed\x04\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16ringmod/v1/error.proto\"\xaf\x05\n" +
 	"\n" +
 	"GetRequest\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12$\n" +
@@ -1912,7 +1932,11 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"revalidate\x18\x12 \x01(\bR\n" +
 	"revalidate\x12\x18\n" +
 	"\aprivate\x18\x13 \x01(\bR\aprivate\x12\x16\n" +
-	"\x06client\x18\x14 \x01(\x06R\x06client\"`\n" +
+	"\x06client\x18\x14 \x01(\x06R\x06client\x12\x1e\n" +
+	"\n" +
+	"background\x18\x15 \x01(\bR\n" +
+	"background\x12 \n" +
+	"\vprovisional\x18\x16 \x01(\bR\vprovisional\"`\n" +
 	"\tFreshness\x122\n" +
 	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12\x1f\n" +
 	"\vallow_stale\x18\x02 \x01(\bR\n" +

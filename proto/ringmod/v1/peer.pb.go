@@ -338,7 +338,11 @@ type PartitionDigest struct {
 	// SHA-256. For a checksum lookup, 32 zero bytes replace the content's SHA-256.
 	SumHigh uint64 `protobuf:"fixed64,4,opt,name=sum_high,json=sumHigh,proto3" json:"sum_high,omitempty"`
 	// The lower 64 bits of that sum.
-	SumLow        uint64 `protobuf:"fixed64,5,opt,name=sum_low,json=sumLow,proto3" json:"sum_low,omitempty"`
+	SumLow uint64 `protobuf:"fixed64,5,opt,name=sum_low,json=sumLow,proto3" json:"sum_low,omitempty"`
+	// The sum modulo 2^64 over the partition's lists, @latest responses and provisional
+	// copies. Each contributes the xxHash64 of its target, a zero byte and its content.
+	// Set only in a request with DigestsRequest.documents.
+	Documents     uint64 `protobuf:"fixed64,6,opt,name=documents,proto3" json:"documents,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -408,6 +412,13 @@ func (x *PartitionDigest) GetSumLow() uint64 {
 	return 0
 }
 
+func (x *PartitionDigest) GetDocuments() uint64 {
+	if x != nil {
+		return x.Documents
+	}
+	return 0
+}
+
 // DigestsRequest is the request of PeerService.Digests.
 type DigestsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -422,7 +433,9 @@ type DigestsRequest struct {
 	Unannounced bool `protobuf:"varint,4,opt,name=unannounced,proto3" json:"unannounced,omitempty"`
 	// The caller's ID, which the receiver uses to fetch a newer view. The ID in the
 	// caller's certificate takes precedence. May be empty.
-	Caller        string `protobuf:"bytes,5,opt,name=caller,proto3" json:"caller,omitempty"`
+	Caller string `protobuf:"bytes,5,opt,name=caller,proto3" json:"caller,omitempty"`
+	// Whether to compare PartitionDigest.documents too.
+	Documents     bool `protobuf:"varint,6,opt,name=documents,proto3" json:"documents,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -492,6 +505,13 @@ func (x *DigestsRequest) GetCaller() string {
 	return ""
 }
 
+func (x *DigestsRequest) GetDocuments() bool {
+	if x != nil {
+		return x.Documents
+	}
+	return false
+}
+
 // DigestsResponse is the response of PeerService.Digests.
 type DigestsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -501,9 +521,12 @@ type DigestsResponse struct {
 	// The digest of the responder's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,2,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
 	// The highest epoch in the responder's view, or 0 if it has no view yet.
-	ViewSeq       uint64 `protobuf:"varint,3,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ViewSeq uint64 `protobuf:"varint,3,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
+	// The partitions in which the responder has documents, and not the same as the caller.
+	// Releases before 0.8.0 name none.
+	DifferingDocuments []uint32 `protobuf:"varint,4,rep,packed,name=differing_documents,json=differingDocuments,proto3" json:"differing_documents,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *DigestsResponse) Reset() {
@@ -557,6 +580,13 @@ func (x *DigestsResponse) GetViewSeq() uint64 {
 	return 0
 }
 
+func (x *DigestsResponse) GetDifferingDocuments() []uint32 {
+	if x != nil {
+		return x.DifferingDocuments
+	}
+	return nil
+}
+
 // KeysRequest is the request of PeerService.Keys.
 type KeysRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -568,7 +598,10 @@ type KeysRequest struct {
 	// The digest of the caller's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,3,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
 	// The highest epoch in the caller's view, or 0 if it has no view yet.
-	ViewSeq       uint64 `protobuf:"varint,4,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
+	ViewSeq uint64 `protobuf:"varint,4,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
+	// Whether to return the partition's documents instead of its objects, in any order and
+	// with Key.copy set. See PartitionDigest.documents.
+	Documents     bool `protobuf:"varint,5,opt,name=documents,proto3" json:"documents,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -629,6 +662,13 @@ func (x *KeysRequest) GetViewSeq() uint64 {
 		return x.ViewSeq
 	}
 	return 0
+}
+
+func (x *KeysRequest) GetDocuments() bool {
+	if x != nil {
+		return x.Documents
+	}
+	return false
 }
 
 // KeysResponse is one page in the response stream of PeerService.Keys.
@@ -1581,31 +1621,35 @@ const file_ringmod_v1_peer_proto_rawDesc = "" +
 	"\vview_digest\x18\x02 \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
 	"\bview_seq\x18\x03 \x01(\x04R\aviewSeq\x12+\n" +
-	"\x11supports_handover\x18\x04 \x01(\bR\x10supportsHandover\"\x8f\x01\n" +
+	"\x11supports_handover\x18\x04 \x01(\bR\x10supportsHandover\"\xad\x01\n" +
 	"\x0fPartitionDigest\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\x12\x19\n" +
 	"\bsum_high\x18\x04 \x01(\x06R\asumHigh\x12\x17\n" +
-	"\asum_low\x18\x05 \x01(\x06R\x06sumLow\"\xbd\x01\n" +
+	"\asum_low\x18\x05 \x01(\x06R\x06sumLow\x12\x1c\n" +
+	"\tdocuments\x18\x06 \x01(\x06R\tdocuments\"\xdb\x01\n" +
 	"\x0eDigestsRequest\x125\n" +
 	"\adigests\x18\x01 \x03(\v2\x1b.ringmod.v1.PartitionDigestR\adigests\x12\x1f\n" +
 	"\vview_digest\x18\x02 \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
 	"\bview_seq\x18\x03 \x01(\x04R\aviewSeq\x12 \n" +
 	"\vunannounced\x18\x04 \x01(\bR\vunannounced\x12\x16\n" +
-	"\x06caller\x18\x05 \x01(\tR\x06caller\"\x84\x01\n" +
+	"\x06caller\x18\x05 \x01(\tR\x06caller\x12\x1c\n" +
+	"\tdocuments\x18\x06 \x01(\bR\tdocuments\"\xb5\x01\n" +
 	"\x0fDigestsResponse\x125\n" +
 	"\adigests\x18\x01 \x03(\v2\x1b.ringmod.v1.PartitionDigestR\adigests\x12\x1f\n" +
 	"\vview_digest\x18\x02 \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
-	"\bview_seq\x18\x03 \x01(\x04R\aviewSeq\"\x7f\n" +
+	"\bview_seq\x18\x03 \x01(\x04R\aviewSeq\x12/\n" +
+	"\x13differing_documents\x18\x04 \x03(\rR\x12differingDocuments\"\x9d\x01\n" +
 	"\vKeysRequest\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x16\n" +
 	"\x06hashes\x18\x02 \x03(\x06R\x06hashes\x12\x1f\n" +
 	"\vview_digest\x18\x03 \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
-	"\bview_seq\x18\x04 \x01(\x04R\aviewSeq\"o\n" +
+	"\bview_seq\x18\x04 \x01(\x04R\aviewSeq\x12\x1c\n" +
+	"\tdocuments\x18\x05 \x01(\bR\tdocuments\"o\n" +
 	"\fKeysResponse\x12#\n" +
 	"\x04keys\x18\x01 \x03(\v2\x0f.ringmod.v1.KeyR\x04keys\x12\x1f\n" +
 	"\vview_digest\x18\x02 \x01(\x06R\n" +

@@ -1,0 +1,58 @@
+package daemon
+
+import (
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/cluster/docindex"
+	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/modules/completion"
+	"github.com/ringmod/ringmod/node/polite"
+	"github.com/ringmod/ringmod/node/store"
+)
+
+// newPacer gives this node its share of the rate of background work, which grows with a raised --host-rate.
+func (b *base) newPacer() *completion.Pacer {
+	return &completion.Pacer{
+		SourceOf: func(path string) string { return string(b.upstream.SourceOf(path)) },
+		Scale:    func() float64 { return polite.Share(b.members.View(), b.ID) * max(b.HostRate/polite.DefaultRate, 1) },
+		IsBusy: func(source string) bool {
+			return slices.ContainsFunc(b.hosts.Reports(math.MaxInt), func(r polite.Report) bool {
+				return (r.Queue.Queued > 0 || r.State == polite.Held) && b.servesSource(r.Host, egress.Source(source))
+			})
+		},
+	}
+}
+
+// servesSource reports whether a host gets the requests for a source.
+func (b *base) servesSource(host string, source egress.Source) bool {
+	isPublic := slices.ContainsFunc(b.upstream.Entries(), func(entry string) bool { return strings.HasSuffix(entry, host) })
+	switch source {
+	case egress.Public:
+		return isPublic
+	case egress.Private:
+		return slices.Contains(b.upstream.Hosts(), host) && strings.Contains(strings.ToLower(b.PrivateUpstream), host)
+	default:
+		return egress.Repository(strings.TrimSuffix(host, ":443")) == source
+	}
+}
+
+func newDocumentIndex(disk Disk) *docindex.Index {
+	return &docindex.Index{Names: disk.DocumentNames, Tables: disk.Tables(), Read: func(name string) ([]byte, error) {
+		doc, err := disk.Document(name)
+		return doc.Body, err
+	}}
+}
+
+// indexedDocuments keeps an index up to date.
+type indexedDocuments struct {
+	store.Documents
+
+	index *docindex.Index
+}
+
+func (d indexedDocuments) PutDocument(name string, doc store.Document) error {
+	defer d.index.Update(name)
+	return d.Documents.PutDocument(name, doc)
+}

@@ -1,0 +1,217 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/upstream"
+)
+
+// backgroundLog records the requests that no client has caused.
+type backgroundLog struct {
+	refuse bool // they fail, so that they have no effect
+
+	mu    sync.Mutex
+	times map[target.Target][]time.Time
+}
+
+type backgroundSource struct {
+	ledgerSource
+
+	log *backgroundLog
+}
+
+func (s backgroundSource) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+	if o.Completion {
+		s.log.mu.Lock()
+		s.log.times[t] = append(s.log.times[t], time.Now())
+		s.log.mu.Unlock()
+	}
+	if o.Completion && s.log.refuse {
+		return nil, upstreamError(cacheapi.Broken, "answered 500")
+	}
+	return s.ledgerSource.FetchWith(ctx, t, v, o)
+}
+
+// runWithBackgroundLog is like withReplicas. r1-e is an edge, and both gateways have a minimum age that exempts private modules.
+func runWithBackgroundLog(t *testing.T, refuse bool, test func(w retainedWorld)) map[target.Target][]time.Time {
+	t.Helper()
+	log, rules := &backgroundLog{refuse: refuse, times: map[target.Target][]time.Time{}}, filepath.Join(t.TempDir(), "rules")
+	if err := os.WriteFile(rules, []byte(`rules: [{modules: "`+publicHost+`/none", min-age: 7d}]`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cacheDir := t.TempDir()
+	withReplicas(t, func(o *daemon.Options, m *daemon.Machine) {
+		if source, ok := m.Upstream.(ledgerSource); ok {
+			m.Upstream = backgroundSource{source, log}
+		}
+		if !o.Node {
+			o.RulesFile = rules
+		}
+		if o.NodeID == "r1-e" {
+			o.DiskCache, o.CacheDir = "64MiB", cacheDir
+		}
+	}, test)
+	return log.times
+}
+
+// editingDay has authors change tags and clients run commands, and records all that either could notice.
+type editingDay struct {
+	retainedWorld
+
+	rand    *rand.Rand
+	results []string
+	// withoutInfo has the versions whose .info only background work may have stored. Their tags stay, because
+	// that file is served after a deletion, like the zip.
+	withoutInfo map[module.Version]bool
+}
+
+const editedModules, editedVersions = 3, 5
+
+func (d *editingDay) version(mod, n int) module.Version {
+	if mod == 0 {
+		return upstreamFamily.version(upstreamFamily.modules-1, n%upstreamFamily.versions)
+	}
+	return publishedFamily.version(mod, n)
+}
+
+func (d *editingDay) get(gw *machine, t target.Target) (body []byte, ok bool) {
+	status, body, _ := d.request(gw.host, d.clients.client(gw), t.String(), nil)
+	result := fmt.Sprint(status)
+	if status == http.StatusOK && t.Kind.Immutable() {
+		result = fmt.Sprint("variant ", variantOf(t, body))
+	} else if status == http.StatusOK {
+		result = fmt.Sprint(slices.Sorted(target.Versions(body)))
+	}
+	d.results = append(d.results, fmt.Sprint(gw.id, " ", t, ": ", result))
+	return body, status == http.StatusOK
+}
+
+func (d *editingDay) step() {
+	m := d.version(d.rand.IntN(editedModules), d.rand.IntN(editedVersions))
+	gw, content, files := d.gateways()[d.rand.IntN(2)], variant(d.rand.IntN(maxVariants)), filesOf(m)
+	if !isPrivate(m.Path) {
+		content = 0
+	}
+	switch action := d.rand.IntN(12); {
+	case action < 5:
+		d.ledger.tag(m, content)
+	case action == 5 && !d.withoutInfo[m]:
+		d.ledger.untag(m)
+	case action == 6: // go mod tidy
+		if _, ok := d.get(gw, files[1]); ok {
+			d.get(gw, files[2])
+			d.withoutInfo[m] = true
+		}
+	case action == 7: // go install, which reads the latest go.mod for retractions
+		if list, ok := d.get(gw, listOf(m.Path)); ok && len(list) > 0 {
+			d.get(gw, filesOf(module.Version{Path: m.Path, Version: slices.Max(strings.Fields(string(list)))})[1])
+		}
+		fallthrough
+	case action < 10: // go mod download
+		for _, t := range files {
+			if _, ok := d.get(gw, t); !ok {
+				break
+			}
+		}
+	default:
+		d.get(gw, listOf(m.Path))
+	}
+}
+
+func runEditingDay(t *testing.T, seed uint64, withBackground bool) (results []string, backgroundRequests int) {
+	t.Helper()
+	log := runWithBackgroundLog(t, !withBackground, func(w retainedWorld) {
+		d := &editingDay{retainedWorld: w, rand: rand.New(rand.NewPCG(seed, 0)), withoutInfo: map[module.Version]bool{}}
+		for mod := range editedModules {
+			for n := range 3 {
+				w.ledger.tag(d.version(mod, n), 0)
+			}
+		}
+		for range 70 {
+			// No sum of these pauses is close to an age at which a list is refreshed.
+			next := time.Now().Add(7 * time.Second * time.Duration([]int{1, 1, 1, 2, 10}[d.rand.IntN(5)]))
+			d.step()
+			w.sleep(time.Until(next))
+		}
+		w.sleep(completionPass)
+		for mod := 1; mod < editedModules; mod++ {
+			for n := range editedVersions {
+				isStored := func(t target.Target) bool {
+					return slices.ContainsFunc(w.nodes(""), func(m *machine) bool { return m.disk.has(t.String()) })
+				}
+				d.results = append(d.results, fmt.Sprint(d.version(mod, n), " is permanent: ", slices.ContainsFunc(filesOf(d.version(mod, n)), isStored)))
+			}
+		}
+		results = d.results
+	})
+	return results, len(log)
+}
+
+func TestSeedsGiveClientsTheSameResultsWithAndWithoutBackgroundWork(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 2, func(t *testing.T, seed uint64) {
+		t.Helper()
+		with, requests := runEditingDay(t, seed, true)
+		without, _ := runEditingDay(t, seed, false)
+		if requests == 0 {
+			t.Error("there was no background work")
+		}
+		for i := range min(len(with), len(without)) {
+			if with[i] != without[i] {
+				t.Fatalf("with background work: %s\nwithout: %s\nafter:\n%s", with[i], without[i], strings.Join(with[:i], "\n"))
+			}
+		}
+	})
+}
+
+func TestClusterRequestsEachMissingFileOnceAndAtItsPace(t *testing.T) {
+	t.Parallel()
+	const modules = 40
+	log := runWithBackgroundLog(t, false, func(w retainedWorld) {
+		for mod := range modules {
+			for n := range 4 {
+				w.ledger.tag(publishedFamily.version(mod, n), 0)
+			}
+			for n := range 3 {
+				w.download(w.gateways()[n%2], filesOf(publishedFamily.version(mod, n))[2])
+			}
+		}
+		w.sleep(completionPass)
+	})
+	for mod := range modules {
+		latest := publishedFamily.version(mod, 3)
+		for _, file := range []target.Target{listOf(latest.Path), filesOf(latest)[0], filesOf(latest)[1], filesOf(publishedFamily.version(mod, 0))[0]} {
+			if len(log[file]) == 0 {
+				t.Errorf("%s was not requested", file)
+			}
+		}
+	}
+	for file, times := range log {
+		if len(times) > 1 || file.Kind == target.Zip {
+			t.Errorf("%s was requested at %v", file, times)
+		}
+	}
+	all := slices.SortedFunc(slices.Values(slices.Concat(slices.Collect(maps.Values(log))...)), time.Time.Compare)
+	for i, at := range all {
+		if limit := 20 + 2*at.Sub(all[0]).Seconds(); float64(i) > limit {
+			t.Fatalf("%d requests in the first %v", i+1, at.Sub(all[0]))
+		}
+	}
+}
