@@ -3,6 +3,7 @@ package local
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/ringmod/ringmod/node/store"
 )
@@ -11,8 +12,12 @@ import (
 // that makes progress, but stop while the disk hangs, so that the caller fails over.
 type DiskWait struct {
 	waits      atomic.Int32
-	progressed atomic.Bool // the disk has returned data since IsStuck last checked
+	began      atomic.Int64 // when waits last became positive, in Unix nanoseconds
+	progressed atomic.Bool  // the disk has returned data since IsStuck last checked
 }
+
+// minStuck keeps a read that merely coincides with a heartbeat from suppressing it.
+const minStuck = 100 * time.Millisecond
 
 type diskWaitKey struct{}
 
@@ -28,9 +33,15 @@ func BeginDiskWait(ctx context.Context) (done func()) {
 	if !ok {
 		return func() {}
 	}
+	if w.waits.Load() == 0 {
+		w.began.Store(time.Now().UnixNano())
+	}
 	w.waits.Add(1)
 	return func() { w.waits.Add(-1) }
 }
 
 // IsStuck reports whether the RPC is waiting for a disk that made no progress since the last call.
-func (w *DiskWait) IsStuck() bool { return w.waits.Load() > 0 && !w.progressed.Swap(false) }
+func (w *DiskWait) IsStuck() bool {
+	isWaiting := w.waits.Load() > 0 && time.Since(time.Unix(0, w.began.Load())).Abs() >= minStuck
+	return isWaiting && !w.progressed.Swap(false)
+}
