@@ -32,6 +32,9 @@ func (n *Node) CompleteVersions(ctx context.Context) error {
 // Backlog returns the number of versions and modules that wait for CompleteVersions.
 func (n *Node) Backlog() int { return n.incomplete.Backlog() }
 
+// Postponed returns the number of versions and modules that CompleteVersions has failed on, and will try again.
+func (n *Node) Postponed() int { return n.incomplete.Postponed() }
+
 // renewProvisional queues the provisional copies whose tags may have moved, until ctx ends.
 func (n *Node) renewProvisional(ctx context.Context) {
 	defer work.Recover(ctx, n.cfg.Logger, "renewing provisional copies", nil)

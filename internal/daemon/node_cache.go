@@ -6,6 +6,7 @@ import (
 	"github.com/ringmod/ringmod/internal/consistency/holdings"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/modules/completion"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/copies"
@@ -94,6 +95,8 @@ func (b *base) openCache(
 		b.run("version-completion", n.CompleteVersions)
 	}
 	b.Metrics.MustRegister(completion.BacklogMetric("node", n.Backlog))
+	promutil.To(b.Metrics).Gauge("ringmod_completion_postponed", "Versions and modules whose files a node has failed to fetch for an outage, and will try again.",
+		func() float64 { return float64(n.Postponed()) })
 	return nodeCache{n, dbs, records, suspects, quorum}, nil
 }
 

@@ -292,11 +292,24 @@ func (d *Documents) readProvisional(ctx context.Context, t target.Target) []byte
 		}
 	}
 	files, _ := d.parseProvisional(t.Module(), newest)
-	if mod, _ := t.Sibling(target.Mod); d.Records != nil && files.Mod != nil {
+	if files.Mod == nil || d.wasUnlistedSince(ctx, t.Module(), newest.Fetched) {
+		return nil
+	}
+	if mod, _ := t.Sibling(target.Mod); d.Records != nil {
 		hashes, err := d.Records.Hashes(ctx, mod)
 		if err != nil || (len(hashes) > 0 && !slices.Contains(hashes, modhash.Mod(files.Mod))) {
 			return nil
 		}
 	}
 	return files.file(t.Kind)
+}
+
+// wasUnlistedSince reports whether a list that the source has sent after a time lacks the tag m.
+func (d *Documents) wasUnlistedSince(ctx context.Context, m module.Version, since time.Time) bool {
+	t, err := target.ForModule(m.Path, target.List)
+	if err != nil || module.IsPseudoVersion(m.Version) {
+		return false
+	}
+	list := d.newest(ctx, t, d.stored(ctx, t))
+	return list.origin == fromSource && list.Fetched.After(since) && !mentions(t, list.Body, m.Version)
 }

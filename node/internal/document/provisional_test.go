@@ -29,6 +29,7 @@ func TestProvisionalCopyStandsInOnlyForAFailingSourceAndIsNotStored(t *testing.T
 	for name, tt := range map[string]struct {
 		reason             cacheapi.Reason
 		purged             time.Time
+		list               string // of now
 		downloaded, served bool
 	}{
 		"outage":           {reason: cacheapi.Broken, served: true},
@@ -36,6 +37,8 @@ func TestProvisionalCopyStandsInOnlyForAFailingSourceAndIsNotStored(t *testing.T
 		"earlier purge":    {reason: cacheapi.Broken, purged: fetched.Add(-time.Minute), served: true},
 		"later purge":      {reason: cacheapi.Broken, purged: fetched.Add(time.Minute)},
 		"deleted tag":      {reason: cacheapi.NotFound},
+		"listed tag":       {reason: cacheapi.Broken, list: "v1.1.0\n", served: true},
+		"unlisted tag":     {reason: cacheapi.Broken, list: "v1.0.0\n"},
 		"wrong content":    {reason: cacheapi.Mismatch},
 		"the zip is known": {reason: cacheapi.Broken, downloaded: true},
 	} {
@@ -44,6 +47,9 @@ func TestProvisionalCopyStandsInOnlyForAFailingSourceAndIsNotStored(t *testing.T
 		copyName, _ := target.ForProvisional(mod.Module())
 		if err := d.saveProvisional(t.Context(), copyName, provisionalCopy{Version: mod.Version, Mod: []byte("module example.com/m\n")}, fetched); err != nil {
 			t.Fatal(err)
+		}
+		if tt.list != "" {
+			putDocument(t, d, "example.com/m/@v/list", tt.list, 0)
 		}
 		if tt.downloaded {
 			storetest.Put(t, d.Files.Store, "example.com/m/@v/v1.1.0.zip", "", "")

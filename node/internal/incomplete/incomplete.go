@@ -13,6 +13,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -70,6 +71,9 @@ type Tracker struct {
 	queue work.Late[*completion.Queue]
 	seen  *lru.Cache[string, bool] // the zips that have been used since the start
 
+	// The rows of the table that are not in the queue: those that a restart has interrupted, and those that have failed.
+	interrupted, postponed atomic.Int64
+
 	mu   sync.Mutex
 	used []string // those that no pass has examined
 }
@@ -107,10 +111,13 @@ func (k *Tracker) Use(zip target.Target) {
 	}
 }
 
-// Backlog returns the number of items in the queue.
+// Postponed returns the number of items that have failed, and await another attempt.
+func (k *Tracker) Postponed() int { return int(k.postponed.Load()) }
+
+// Backlog returns the number of items that await their first attempt, or are in progress.
 func (k *Tracker) Backlog() int {
 	if q := k.queue.OrZero(); q != nil {
-		return q.Len()
+		return q.Len() + int(k.interrupted.Load())
 	}
 	return 0
 }
@@ -119,30 +126,27 @@ func (k *Tracker) Backlog() int {
 func (k *Tracker) Run(ctx context.Context) {
 	q := completion.NewQueue(completion.Config{Holdings: k.cfg.Node.Holdings, Fetch: k.cfg.Node.Fetch, Source: k.cfg.Source, Done: k.done, Log: k.cfg.Log})
 	k.queue.Set(q)
-	k.deleteOldTable(ctx)
+	if k.cfg.Tables != nil {
+		k.logTableError(ctx, errors.Join(k.deleteOldTable(), k.queueDue(nil)))
+	}
 	passes := task.Periodic(ctx, "version-completion")
 	for delay := firstPass; work.Sleep(ctx, work.Jitter(delay, 0.2)) == nil; delay = passInterval {
 		if k.cfg.Tables != nil {
 			k.logTableError(ctx, passes.Record(errors.Join(k.findIncomplete(ctx), k.queueDue(q))))
 		}
 	}
-	var lists []target.Target
-	for _, item := range q.Stop() {
-		if item.Kind == target.List {
-			lists = append(lists, item.Target)
-		}
-	}
-	k.save(ctx, lists)
+	k.save(ctx, sliceutil.Map(q.Stop(), func(item completion.Item) target.Target { return item.Target }))
 }
 
 // deleteOldTable deletes the private versions that release 0.7.0 was going to make permanent.
-func (k *Tracker) deleteOldTable(ctx context.Context) {
+func (k *Tracker) deleteOldTable() error {
 	const name = "latest-versions"
-	for more := k.cfg.Tables != nil; more; {
+	for {
 		rows, next, err := k.cfg.Tables.Scan(name, "", pageRows)
-		err = errors.Join(err, table.ApplyInBatches(k.cfg.Tables, sliceutil.Map(rows, func(r table.Row) table.Change { return table.Delete(name, r.Key) })))
-		k.logTableError(ctx, err)
-		more = err == nil && next != "" && len(rows) > 0
+		deletions := sliceutil.Map(rows, func(r table.Row) table.Change { return table.Delete(name, r.Key) })
+		if err := errors.Join(err, table.ApplyInBatches(k.cfg.Tables, deletions)); err != nil || next == "" || len(rows) == 0 {
+			return err
+		}
 	}
 }
 
@@ -181,6 +185,7 @@ func (k *Tracker) done(ctx context.Context, item completion.Item, failure error)
 		if next.failures > 1 {
 			next.due = time.Now().Add(retryBackoff.Delay(int(next.failures - 2)))
 		}
+		k.postponed.Add(1)
 		err = k.cfg.Tables.Apply(table.Put(tableName, item.String(), next.encode()))
 	case hasRow:
 		err = k.cfg.Tables.Apply(table.Delete(tableName, item.String()))
@@ -255,15 +260,23 @@ func (k *Tracker) needsWork(ctx context.Context, name string, mayBeUnarchived bo
 	return (len(missing) > 0 || err != nil || mayBeUnarchived) && k.cfg.Node.Coordinates(zip)
 }
 
-// queueDue queues the items of the table whose next attempt is due.
+// queueDue queues the items of the table whose next attempt is due, and counts the others. If q is nil, it counts all.
 func (k *Tracker) queueDue(q *completion.Queue) error {
+	var interrupted, postponed int64
+	defer func() {
+		k.interrupted.Store(interrupted)
+		k.postponed.Store(postponed)
+	}()
 	for from := ""; ; {
 		rows, next, err := k.cfg.Tables.Scan(tableName, from, pageRows)
 		var obsolete []table.Change
 		for _, row := range rows {
 			t, parseErr := target.Parse(row.Key)
 			switch r := decodeRetry(row.Value); {
-			case time.Now().Before(r.due):
+			case q == nil && r.failures == 0:
+				interrupted++
+			case q == nil, time.Now().Before(r.due):
+				postponed++
 			case parseErr != nil || !k.mayFetch(t, r.private):
 				obsolete = append(obsolete, table.Delete(tableName, row.Key))
 			default:

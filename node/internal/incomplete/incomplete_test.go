@@ -90,10 +90,15 @@ func (f *fixture) run(d time.Duration, started func(*Tracker)) []string {
 		Node: f, Store: f.disk, Tables: f.disk.Tables(), Verifies: true, Source: func(string) string { return "" }, Log: slog.New(slog.DiscardHandler),
 		Used: func(name string) (time.Time, float64) { return f.used[name], 0 },
 	})
+	var beside sync.WaitGroup
 	if started != nil {
-		time.AfterFunc(time.Millisecond, func() { started(k) })
+		beside.Go(func() {
+			time.Sleep(time.Millisecond)
+			started(k)
+		})
 	}
 	k.Run(ctx)
+	beside.Wait()
 	return slices.Sorted(slices.Values(f.requests))
 }
 
@@ -155,6 +160,27 @@ func FuzzDecodeRetry(f *testing.F) {
 	f.Fuzz(func(t *testing.T, value []byte) {
 		if r := decodeRetry(value); decodeRetry(r.encode()) != r {
 			t.Errorf("%+v is read back as %+v", r, decodeRetry(r.encode()))
+		}
+	})
+}
+
+func TestInterruptedAndFailedItemsStayCounted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const zip, failing = "a.example/m/@v/v1.0.0.zip", "down.example/m/@v/v1.0.0.zip"
+		f := newFixture(t, zip, failing)
+		f.run(time.Second, func(k *Tracker) {
+			k.Add(target.MustParse(zip))
+			k.Add(target.MustParse(failing))
+		})
+		var restarted, afterPass [2]int
+		f.run(3*firstPass, func(k *Tracker) {
+			restarted = [2]int{k.Backlog(), k.Postponed()}
+			time.Sleep(2 * firstPass)
+			afterPass = [2]int{k.Backlog(), k.Postponed()}
+		})
+		if restarted != [2]int{2, 0} || afterPass != [2]int{0, 1} {
+			t.Errorf("the backlog and the postponed items are %d after the restart, and %d after its first pass", restarted, afterPass)
 		}
 	})
 }
