@@ -316,11 +316,19 @@ func (n *Node) getImmutable(ctx context.Context, req cacheapi.Request) (*cacheap
 	if req.Mode == cacheapi.Peek {
 		return nil, fault.NotCached(req.Target)
 	}
-	obj, fillErr := n.documents.DespiteOutage(ctx, req, n.documents.OrProvisional(n.fills.Get))
+	obj, fillErr := n.fill(ctx, req)
 	if unreadable && cacheapi.ReasonOf(fillErr) == cacheapi.NotCached {
 		return nil, err
 	}
 	return obj, n.qualifyMiss(ctx, req, fillErr)
+}
+
+// fill serves a miss. Only a .info or .mod file can have a stand-in while its source fails.
+func (n *Node) fill(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	if req.Target.Kind == target.Zip {
+		return n.fills.Get(ctx, req)
+	}
+	return n.documents.DespiteOutage(ctx, req, n.documents.OrProvisional(n.fills.Get))
 }
 
 // getForDocument serves an immutable object from which a document is computed.

@@ -1,6 +1,6 @@
 // Package fill fetches, verifies and stores immutable objects, once for all concurrent requests.
 //
-// A fill tries replicas in the region, then the object's coordinators, then the archive and
+// A fill tries replicas in the region, then an import's own copy, then the object's coordinators, which try the archive and
 // upstream. Waiting requests read the data as it arrives, through a flight. If a source fails
 // partway, they continue with the next one, provided that its content is the same.
 //
@@ -220,18 +220,29 @@ func (f *operation) fill(ctx context.Context, t target.Target, fl *flight, o *lo
 	})
 }
 
-// trySources passes sources to the use callback in turn, until a call succeeds or a failure is
-// final. The callback may have consumed part of a source that then failed. If failover reaches this
+// source passes the content of a file to use, if it has that. done is false if the next source should be tried.
+// The callback may have consumed part of a source that then failed.
+type source func(ctx context.Context, t target.Target, use func(*route.Supply) error) (done bool, err error)
+
+// trySources tries the sources of t in order, until one is done. If failover reaches this
 // node while another local fill is fetching t from upstream, that fill is returned.
 //
 // For a zip, use is zipFill.fillFrom. For other files it calls readSmall.
 func (f *operation) trySources(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
-	if done, err := f.Routes.Region(ctx, t, use); done {
-		return nil, err
+	coordinators := func(ctx context.Context, t target.Target, use func(*route.Supply) error) (done bool, err error) {
+		other, err = f.fromCoordinators(ctx, t, fl, use)
+		return true, err
 	}
-	if f.options.Import != nil {
-		return nil, f.fetchFromBundle(ctx, t, use)
+	for _, try := range []source{f.Routes.Region, f.fromImport, coordinators} {
+		if done, err := try(ctx, t, use); done {
+			return other, err
+		}
 	}
+	return nil, fault.NotCached(t)
+}
+
+// fromCoordinators tries the coordinators of t, which may include this node.
+func (f *operation) fromCoordinators(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
 	err = f.Routes.Failover().Run(ctx, t, fl.first, func(c route.Coordinator) (err error) {
 		switch {
 		case f.options.IsPrefetch() && c != fl.first: // a prefetch does not fail over
@@ -335,17 +346,29 @@ func (f *Fills) offlineError(t target.Target) error {
 	return cmp.Or(f.CheckPattern(t.Path), fault.Offline(t))
 }
 
-// fetchFromBundle gets t from the bundle being imported. If no checksum database covers t, the
+// fromImport is the source of the files that an import supplies. If no checksum database covers t, the
 // content must match the hash recorded in the archive, if there is one.
-func (f *operation) fetchFromBundle(ctx context.Context, t target.Target, use func(*route.Supply) error) (err error) {
+func (f *operation) fromImport(ctx context.Context, t target.Target, use func(*route.Supply) error) (done bool, err error) {
+	if f.options.Import == nil {
+		return false, nil
+	}
 	f.startLookup(ctx, t)
-	h1 := ""
+	s := &route.Supply{Source: cacheapi.Upstream, Name: "bundle", Imported: true}
 	if f.database(t) == nil {
-		if h1, err = f.Routes.ArchivedHash(ctx, t); err != nil {
-			return err
+		if s.H1, err = f.Routes.ArchivedHash(ctx, t); err != nil {
+			return true, err
 		}
 	}
-	return f.fetchUpstream(ctx, t, h1, use)
+	body, size, err := f.options.Import.Open(ctx, t)
+	if err != nil {
+		return true, err
+	}
+	defer body.Close()
+	s.Body, s.Size, s.Close = body, size, body.Close
+	if err = use(s); err == nil {
+		f.Jobs.Metrics.Supplied(t.Kind, route.FromUpstream)
+	}
+	return true, err
 }
 
 // startLookup queries the checksum database in the background, so that f.check need not wait.

@@ -57,10 +57,10 @@ func (f *operation) awaitLookupIfBusy(ctx context.Context, t target.Target) (don
 	return func() {}
 }
 
-// openUpstream requests t from upstream or from an import. The caller must close the body.
+// openUpstream requests t from upstream. The caller must close the body.
 func (f *operation) openUpstream(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	resp, err := f.Routes.Upstream.FetchWith(ctx, t, upstream.Validators{}, f.options)
-	if err != nil || t.Kind != target.Zip || f.options.Import != nil {
+	if err != nil || t.Kind != target.Zip {
 		return resp, err
 	}
 	queuing.From(ctx).Keep()

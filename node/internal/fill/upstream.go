@@ -49,7 +49,7 @@ func (f *operation) fetchUpstream(ctx context.Context, t target.Target, h1 strin
 			f.Jobs.Metrics.Supplied(t.Kind, route.FromUpstream)
 			f.fetchPrivateMod(ctx, t)
 			return nil
-		case f.options.Import != nil, !f.isWrongContent(err):
+		case !f.isWrongContent(err):
 			return err
 		case cacheapi.ReasonOf(err) == cacheapi.Mismatch && resp.Source == "direct" && !attempt.options.Revalidate:
 			attempt.options.Revalidate = true // a moved tag may have been restored since the refs were read
@@ -96,8 +96,7 @@ func withFileName(e *cacheapi.Error, t target.Target) *cacheapi.Error {
 // fetchPrivateMod fetches the .mod of a private zip. Conflict detection compares copies of the same
 // file, so it would miss a zip that disagrees with another node's .mod.
 func (f *operation) fetchPrivateMod(ctx context.Context, t target.Target) {
-	isFetchedZip := t.Kind == target.Zip && f.options.Import == nil
-	if !isFetchedZip || f.Cluster == nil || !f.Files.IsPrivate(t) {
+	if t.Kind != target.Zip || f.Cluster == nil || !f.Files.IsPrivate(t) {
 		return
 	}
 	if mod, _ := t.Sibling(target.Mod); !f.Files.Has(ctx, mod) {
@@ -112,8 +111,7 @@ func (f *operation) fetchPrivateMod(ctx context.Context, t target.Target) {
 func (f *operation) checkDatabase(ctx context.Context, db *sumdb.DB, t target.Target, s *route.Supply, h1 string) error {
 	m := t.Module()
 	gaveUp, _ := f.unrecorded.Get(m)
-	isFetched := s.Object == nil && s.Source == cacheapi.Upstream && f.options.Import == nil
-	mayBeLate := isFetched && !f.options.IsPrefetch() && time.Since(gaveUp) > unrecordedFor
+	mayBeLate := s.IsFetched() && !f.options.IsPrefetch() && time.Since(gaveUp) > unrecordedFor
 	for n := 0; ; n++ {
 		err := db.CheckWith(ctx, m, t.Kind, h1, f.options)
 		if !mayBeLate || cacheapi.Details(err).MissingProof.Part != cacheapi.ProofUnknownVersion {
@@ -132,8 +130,7 @@ func (f *operation) checkDatabase(ctx context.Context, db *sumdb.DB, t target.Ta
 // checkNotEmpty refuses a proxy's zip without files if the version has a go.mod. No hash is known that could
 // refuse it, so it would become the version's content. A commit without files has only the .mod that the go command makes up.
 func (z *zipFill) checkNotEmpty(ctx context.Context, s *route.Supply) error {
-	isFromProxy := s.Object == nil && s.Source == cacheapi.Upstream && s.Name != "direct"
-	if !isFromProxy || z.fills.options.Import != nil {
+	if isFromProxy := s.IsFetched() && s.Name != "direct"; !isFromProxy {
 		return nil
 	}
 	files, err := zip.NewReader(z.file, z.written)

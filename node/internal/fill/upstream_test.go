@@ -60,7 +60,7 @@ var (
 
 func TestPublicFileNeedsItsRecordAndOnlyAFetchedOneWaitsForIt(t *testing.T) {
 	t.Parallel()
-	fetched := &route.Supply{Source: cacheapi.Upstream}
+	fetched, imported := &route.Supply{Source: cacheapi.Upstream}, &route.Supply{Source: cacheapi.Upstream, Imported: true}
 	for name, tt := range map[string]struct {
 		file     target.Target
 		goMod    string
@@ -74,7 +74,7 @@ func TestPublicFileNeedsItsRecordAndOnlyAFetchedOneWaitsForIt(t *testing.T) {
 		".mod":                 {modFile, ours, fetched, nil, nil, 0, accepted},
 		"other zip":            {zipFile, theirs, fetched, nil, nil, 0, mismatch},
 		"other .mod":           {modFile, theirs, fetched, nil, nil, 0, mismatch},
-		"other imported zip":   {zipFile, theirs, fetched, &cacheapi.Import{}, nil, 0, mismatch},
+		"other imported zip":   {zipFile, theirs, imported, &cacheapi.Import{}, nil, 0, mismatch},
 		"database down":        {zipFile, ours, fetched, nil, errDatabaseDown, time.Second, broken},
 		"late record":          {zipFile, ours, fetched, nil, errNoRecord, 10 * time.Second, accepted},
 		"late, other zip":      {zipFile, theirs, fetched, nil, errNoRecord, time.Second, mismatch},
@@ -82,8 +82,8 @@ func TestPublicFileNeedsItsRecordAndOnlyAFetchedOneWaitsForIt(t *testing.T) {
 		"late, archived":       {zipFile, ours, &route.Supply{Source: cacheapi.Archive}, nil, errNoRecord, time.Second, broken},
 		"late, forwarded":      {zipFile, ours, route.NodeSupply(&cacheapi.Object{Source: cacheapi.Upstream}), nil, errNoRecord, time.Second, broken},
 		"fetched .info":        {infoFile, ours, fetched, nil, errNoRecord, time.Minute, accepted},
-		"imported .info":       {infoFile, ours, fetched, &cacheapi.Import{}, nil, 0, accepted},
-		"late, imported .info": {infoFile, ours, fetched, &cacheapi.Import{}, errNoRecord, time.Second, broken},
+		"imported .info":       {infoFile, ours, imported, &cacheapi.Import{}, nil, 0, accepted},
+		"late, imported .info": {infoFile, ours, imported, &cacheapi.Import{}, errNoRecord, time.Second, broken},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := world{public: true}.operation(t)
@@ -168,7 +168,7 @@ func TestEmptyZipOfAProxyIsAcceptedOnlyIfTheVersionHasNoGoMod(t *testing.T) {
 		"only a directory": {"dir/", ours, proxy, nil, broken},
 		"unknown .mod":     {"", "", proxy, nil, broken},
 		"generated .mod":   {"", "module a.b/c\n", proxy, nil, accepted},
-		"import":           {"", ours, proxy, &cacheapi.Import{}, accepted},
+		"import":           {"", ours, route.Supply{Source: cacheapi.Upstream, Imported: true}, &cacheapi.Import{}, accepted},
 		"repository":       {"", ours, route.Supply{Source: cacheapi.Upstream, Name: "direct"}, nil, accepted},
 		"archive":          {"", ours, route.Supply{Source: cacheapi.Archive}, nil, accepted},
 		"coordinator":      {"", ours, *route.NodeSupply(&cacheapi.Object{Source: cacheapi.Upstream}), nil, accepted},

@@ -33,6 +33,8 @@ type Supply struct {
 	Close  func() error     // set if the source is upstream; closes Body early
 	Object *cacheapi.Object // set if the source is a node, which verifies what it sends
 	H1     string           // the hash that the archive requires for the object, or ""
+	// Imported is set if a client has sent the content. Source is then Upstream, as in the response.
+	Imported bool
 	// Suspect is set if the source has recently sent wrong content.
 	Suspect bool
 }
@@ -55,6 +57,11 @@ func WithSource(err error, source string) error {
 	named := *e
 	named.Source = source
 	return &named
+}
+
+// IsFetched reports whether this node has fetched the content from upstream.
+func (s *Supply) IsFetched() bool {
+	return s.Object == nil && s.Source == cacheapi.Upstream && !s.Imported
 }
 
 // IsForwarded reports whether a node passes on what it fetched, or what is in another region.
