@@ -142,7 +142,8 @@ func (b *base) serveLicenses(services grpc.ServiceRegistrar, disk Disk, c nodeCa
 	cfg := licenses.Config{Disk: disk, Get: c.node.Get, Scan: b.machine.ScanLicense, Logger: b.log}
 	if cfg.Scan == nil {
 		worker := licensescan.NewWorker()
-		cfg.Scan, b.closers = worker.Call, append(b.closers, worker.Close)
+		cfg.Scan, cfg.Stop = worker.Call, worker.Close
+		b.closers = append(b.closers, worker.Close)
 	}
 	if a.keeper != nil {
 		cfg.Archive = &licenses.Archive{Open: a.keeper.Open, Owns: func(t target.Target) bool {

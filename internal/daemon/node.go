@@ -8,7 +8,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ringmod/ringmod/internal/catalog"
-	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/cluster/peersync/regioncopy"
 	"github.com/ringmod/ringmod/internal/cluster/replicaloss"
 	"github.com/ringmod/ringmod/internal/consistency/holdings"
@@ -76,20 +75,16 @@ type lateComponents struct {
 	scrubber work.Late[*scrub.Scrubber]
 	auditor  work.Late[*audit.Auditor]
 	records  work.Late[*recordlog.Log]
-	licenses work.Late[*licenses.Detector]
 }
 
 // check panics if a link is missing.
 func (l *lateComponents) check() {
-	_ = []any{l.node.Get(), l.vcs.Get(), l.peers.Get(), l.archiver.Get(), l.writes.Get(), l.scrubber.Get(), l.auditor.Get(), l.records.Get(), l.licenses.Get()}
+	_ = []any{l.node.Get(), l.vcs.Get(), l.peers.Get(), l.archiver.Get(), l.writes.Get(), l.scrubber.Get(), l.auditor.Get(), l.records.Get()}
 }
 
-// stored passes a committed object to the components that record its hash and detect its license. The store
-// can recover files before these exist; they find those files in its log of changes.
-func (l *lateComponents) stored(e store.Entry) {
-	l.records.OrZero().Stored(e)
-	l.licenses.OrZero().Stored(e)
-}
+// stored records the hash of a committed object. The store can recover files before the record log exists, which
+// then finds them in the store's log of changes.
+func (l *lateComponents) stored(e store.Entry) { l.records.OrZero().Stored(e) }
 
 func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error) {
 	later := &lateComponents{}
@@ -135,11 +130,11 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	}
 	b.serveDaily(server.services, stored.disk)
 	downloads := b.serveUsage(server.services, stored.disk)
-	later.licenses.Set(b.serveLicenses(server.services, stored.disk, cached, archived))
+	detector := b.serveLicenses(server.services, stored.disk, cached, archived)
 	roster := catalog.OpenRoster(b.ID, b.Membership, stored.disk.Tables())
 	b.run("roster", roster.Run)
 	b.run("address-check", b.watchAddress)
-	b.serveQueries(server.services, roster, stored.disk, later.writes.Get(), archived, downloads, vulnDB, later.licenses.Get())
+	b.serveQueries(server.services, roster, stored.disk, later.writes.Get(), archived, downloads, vulnDB, detector)
 	b.serveAges(server.services, cached, sources.peers)
 	conflicts := holdings.Conflicts{Cluster: b.holdings, Own: cached.node.Holding, Resolve: later.scrubber.Get().Conflict, Suspects: cached.suspects}
 	b.run("conflicts", conflicts.Run)

@@ -22,12 +22,12 @@ import (
 )
 
 const (
-	// queueInterval is how often new zips are examined and results are saved.
-	queueInterval = 30 * time.Second
-	// The first pass over the changed zips starts after firstPass, and the others after passInterval. They
-	// find the zips that the queue missed, such as replicas and those stored by an older release.
-	firstPass    = time.Minute
-	passInterval = 6 * time.Hour
+	// saveInterval is how often results are saved.
+	saveInterval = 30 * time.Second
+	// The first pass over the changed zips starts after firstPass, and the others after passInterval. They find
+	// the zips that no request has needed. Starting the worker for each new zip would cost more than its download.
+	firstPass    = 5 * time.Minute
+	passInterval = time.Hour
 	// A pass pauses for pauseFactor times as long as it has worked.
 	pauseFactor = 9
 	// The result of a removed zip cannot be found by its name. Examining this many rows for each keeps
@@ -64,13 +64,6 @@ func (q *queue) take() []string {
 	return slices.Sorted(maps.Keys(q.names))
 }
 
-// Stored queues a new object for detection if it is a zip. A nil Detector ignores it.
-func (d *Detector) Stored(e store.Entry) {
-	if d != nil && strings.HasSuffix(e.Name, ".zip") {
-		d.queue.add(e.Name)
-	}
-}
-
 // Run detects licenses in the background and maintains the table until ctx ends.
 func (d *Detector) Run(ctx context.Context) error {
 	var group sync.WaitGroup
@@ -82,9 +75,10 @@ func (d *Detector) Run(ctx context.Context) error {
 			if err := passes.Record(d.pass(ctx)); err != nil && ctx.Err() == nil {
 				d.cfg.Logger.WarnContext(ctx, "cannot examine the licenses of all stored zips", "err", err)
 			}
+			d.stopIfUnused()
 		}
 	})
-	ticker := time.Tick(queueInterval)
+	ticker := time.Tick(saveInterval)
 	passes := task.Periodic(ctx, "licenses")
 	for ctx.Err() == nil {
 		select {
@@ -94,6 +88,7 @@ func (d *Detector) Run(ctx context.Context) error {
 		}
 		for _, name := range d.queue.take() {
 			if ctx.Err() == nil {
+				d.noteDemand()
 				d.detectStored(ctx, name)
 			}
 		}
@@ -102,6 +97,17 @@ func (d *Detector) Run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// noteDemand records that something other than the pass needs a detection.
+func (d *Detector) noteDemand() { d.lastDemand.Store(new(time.Now())) }
+
+// stopIfUnused frees the memory of a worker that only the pass has needed.
+func (d *Detector) stopIfUnused() {
+	last := d.lastDemand.Load()
+	if isUnused := last == nil || time.Since(*last) > licensescan.WorkerIdle; isUnused && d.cfg.Stop != nil {
+		d.cfg.Stop()
+	}
 }
 
 // pass examines the zips that have changed since the last pass or, if those are unknown, all zips.

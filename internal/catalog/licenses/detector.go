@@ -13,6 +13,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -54,8 +55,10 @@ type Disk interface {
 type Config struct {
 	Disk Disk
 	// Get is the node's cache.
-	Get     func(context.Context, cacheapi.Request) (*cacheapi.Object, error)
-	Scan    licensescan.ScanFunc
+	Get  func(context.Context, cacheapi.Request) (*cacheapi.Object, error)
+	Scan licensescan.ScanFunc
+	// Stop, if set, frees the resources of Scan until its next call.
+	Stop    func()
 	Archive *Archive     // may be nil
 	Logger  *slog.Logger // may be nil
 }
@@ -70,6 +73,8 @@ type Detector struct {
 	archived  *queue
 	slots     *semaphore.Weighted
 	detecting work.KeyLock
+
+	lastDemand atomic.Pointer[time.Time]
 }
 
 // NewDetector returns a Detector. The caller must call Run.
@@ -99,6 +104,7 @@ func (d *Detector) GetLicenses(ctx context.Context, req *ringmodv1.GetLicensesRe
 		return nil, wire.Status(err)
 	}
 	defer obj.Body.Close()
+	d.noteDemand()
 	return &ringmodv1.GetLicensesResponse{Licenses: d.detect(ctx, t, obj.SHA256, obj.Body, obj.Size), H1: obj.H1, Verified: obj.Verified}, nil
 }
 

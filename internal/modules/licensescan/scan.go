@@ -96,11 +96,14 @@ func Main() {
 	})
 }
 
+// WorkerIdle is how long a worker runs without requests.
+const WorkerIdle = 15 * time.Minute
+
 // NewWorker returns a worker whose Call method is a [ScanFunc]. The caller must close it.
 // The first call has a longer timeout, because licensecheck needs seconds to compile its patterns.
 func NewWorker() *worker.Resident[[]byte, Match] {
 	return worker.NewResident[[]byte, Match](workerArgument, worker.ResidentLimits{
-		FirstTimeout: time.Minute, Timeout: 3 * time.Second, Idle: 15 * time.Minute, Memory: 256 << 20,
+		FirstTimeout: time.Minute, Timeout: 3 * time.Second, Idle: WorkerIdle, Memory: 256 << 20,
 	})
 }
 
