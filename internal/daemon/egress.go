@@ -15,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/direct"
 	"github.com/ringmod/ringmod/node/peer"
+	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/sumdb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -49,6 +50,9 @@ func (b *base) newSources(services grpc.ServiceRegistrar, disk Disk, vcs *direct
 		View:      b.members.View,
 		Nodes:     b.conns,
 		Logger:    b.log,
+		AvoidsUpstream: func() bool {
+			return b.upstream.Offline() || slices.ContainsFunc(b.hosts.Holds(), func(h polite.Hold) bool { return slices.Contains(b.upstreamHosts(), h.Host) })
+		},
 	})
 	b.run("routes", monitor.Run)
 	b.run("peer-history", others.Run)

@@ -59,8 +59,10 @@ type Config struct {
 	Nodes  Nodes
 	// Upstreams lists the hosts of this node's proxies and checksum databases. It may be empty.
 	Upstreams []string
-	Egress    *egress.Monitor // nil means that all routes to upstream are healthy
-	Logger    *slog.Logger    // optional
+	// AvoidsUpstream, if set, reports whether this node has no upstream, or one of Upstreams is throttled or down.
+	AvoidsUpstream func() bool
+	Egress         *egress.Monitor // nil means that all routes to upstream are healthy
+	Logger         *slog.Logger    // optional
 }
 
 // Peers selects and queries the other nodes on behalf of one node.

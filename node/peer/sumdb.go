@@ -10,6 +10,7 @@ import (
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/ring"
 )
 
 func (p *Peers) failover() route.Failover { return route.Failover{Peers: p, Log: p.cfg.Logger} }
@@ -17,15 +18,18 @@ func (p *Peers) failover() route.Failover { return route.Failover{Peers: p, Log:
 // errOwnTurn ends a failover when this node is the next coordinator to try.
 var errOwnTurn = errors.New("this node is the next coordinator")
 
-// FetchLookup is a sumdb.FetchFunc for checksum database lookups. It uses the region's copies and the
-// coordinators, so that the cluster normally sends each lookup upstream once. It returns
+// FetchLookup is a sumdb.FetchFunc for checksum database lookups. It uses the
+// coordinators, which search their regions, so that the cluster normally sends each lookup upstream once. It returns
 // NotCached when this node should query the database itself.
 func (p *Peers) FetchLookup(ctx context.Context, t target.Target, o call.Options) (data []byte, err error) {
 	first := p.failover().First(t)
-	if !first.Self {
-		if data, ok := p.copyOf(ctx, t, o); ok {
-			return data, nil
-		}
+	searched := first.Far || (!first.Self && p.searchesFirst(t, o)) // a coordinator does not search other regions
+	var found bool
+	if searched {
+		data, found = p.copyOf(ctx, t, o)
+	}
+	if found {
+		return data, nil
 	}
 	err = p.failover().Run(ctx, t, first, func(c route.Coordinator) (err error) {
 		if c.Self {
@@ -34,10 +38,27 @@ func (p *Peers) FetchLookup(ctx context.Context, t target.Target, o call.Options
 		data, err = p.forward(ctx, c.ID, t, o)
 		return err
 	})
-	if reason := cacheapi.ReasonOf(err); err == nil || reason.Missing() || reason == cacheapi.Busy {
-		return data, err
+	if err == nil {
+		return data, nil
+	}
+	if reason := cacheapi.ReasonOf(err); reason.Missing() || reason == cacheapi.Busy {
+		if !searched {
+			data, found = p.copyOf(ctx, t, o)
+		}
+		if found {
+			return data, nil
+		}
+		return nil, err
 	}
 	return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "no other node could serve " + t.Describe()}
+}
+
+// searchesFirst reports whether to search the region for a checksum database's file before its source is asked.
+// Otherwise the search follows a failure, because it rarely finds a new file and costs more than fetching one.
+func (p *Peers) searchesFirst(t target.Target, o call.Options) bool {
+	self, ok := p.self(p.cfg.View())
+	hasPoorRoute := !ok || p.preference(self, t) > shared || (p.cfg.AvoidsUpstream != nil && p.cfg.AvoidsUpstream())
+	return hasPoorRoute || o.Import != nil || o.Relay
 }
 
 // forward sends a lookup to a coordinator with the priority in o. If a client starts to wait for
@@ -61,7 +82,7 @@ func (p *Peers) forward(ctx context.Context, id string, t target.Target, o call.
 }
 
 // CopiesBefore returns a source of checksum database files that tries the region's stored copies before
-// the direct source. One proof needs many tiles, so a missing tile or tree head is requested from a
+// the direct source; for a tile, normally only one. One proof needs many tiles, so a missing tile or tree head is requested from a
 // coordinator only if this node should not or cannot reach the database itself.
 func (p *Peers) CopiesBefore(direct sumdb.FetchFunc) sumdb.FetchFunc {
 	return copies{p, direct}.fetch
@@ -73,8 +94,12 @@ type copies struct {
 }
 
 func (r copies) fetch(ctx context.Context, t target.Target, o call.Options) (data []byte, err error) {
+	searchesLater, search := t.Kind == target.SumdbTile && !r.peers.searchesFirst(t, o), r.peers.copyOf
+	if searchesLater {
+		search = r.peers.likelyCopyOf
+	}
 	if t.Kind.Immutable() {
-		if data, ok := r.peers.copyOf(ctx, t, o); ok {
+		if data, ok := search(ctx, t, o); ok {
 			return data, nil
 		}
 	}
@@ -94,7 +119,13 @@ func (r copies) fetch(ctx context.Context, t target.Target, o call.Options) (dat
 	}
 	err = r.peers.failover().Run(ctx, t, first, func(c route.Coordinator) (err error) {
 		if c.Self {
-			data, err = r.direct(ctx, t, o)
+			if data, err = r.direct(ctx, t, o); err == nil || !searchesLater {
+				return err
+			}
+			var found bool
+			if data, found = r.peers.copyOf(ctx, t, o); found {
+				return nil
+			}
 			return err
 		}
 		obj, err := r.peers.Coordinate(ctx, c.ID, cacheapi.Request{Target: t, Mode: cacheapi.Coordinate, Hops: 1})
@@ -106,6 +137,21 @@ func (r copies) fetch(ctx context.Context, t target.Target, o call.Options) (dat
 
 func (p *Peers) copyOf(ctx context.Context, t target.Target, o call.Options) ([]byte, bool) {
 	obj, err := p.peek(ctx, t, o.Lookup, anyCopy)
+	data, err := cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind))
+	return data, err == nil
+}
+
+// likelyCopyOf asks one node of the region for t: the coordinator of o.Lookup, which has just used its tiles, or else the first replica.
+func (p *Peers) likelyCopyOf(ctx context.Context, t target.Target, o call.Options) ([]byte, bool) {
+	placed := t
+	if o.Lookup.Kind == target.SumdbLookup && !p.failover().First(o.Lookup).Far {
+		placed = o.Lookup
+	}
+	nodes := p.ranked(p.cfg.View(), p.cfg.Region, ring.OfTarget(placed))
+	if len(nodes) == 0 || nodes[0].ID == p.cfg.Self {
+		return nil, false
+	}
+	obj, err := p.peekNode(ctx, nodes[0].ID, t, peekTimeout)
 	data, err := cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 	return data, err == nil
 }
