@@ -12,9 +12,11 @@ const (
 	// and zips are predicted.
 	minRoots = 32
 	// maxDepth limits how many levels of requirements are followed for tentativeMod predictions.
-	maxDepth  = 2
-	maxRecent = 64
-	largeZip  = 16 << 20 // assumed size in bytes of the zip of a module that the main module requires
+	maxDepth = 2
+	// A client with this many concurrent requests loads its graph about as fast without tentativeMod predictions, of which many are wrong.
+	fastConcurrency = 8
+	maxRecent       = 64
+	largeZip        = 16 << 20 // assumed size in bytes of the zip of a module that the main module requires
 )
 
 // graph tracks a go command that is loading the module graph. The command first requests the go.mod
@@ -99,7 +101,7 @@ func (c *run) predictFromMod(m module.Version, mod modgraph.Mod, depth int, cert
 			return
 		}
 	}
-	if depth >= maxDepth || c.graph.pastRoots || c.isInstalling() {
+	if depth >= maxDepth || c.graph.needsNoGuesses() || c.isInstalling() {
 		return
 	}
 	for _, req := range mod.Require {
@@ -128,8 +130,10 @@ func (c *run) predictUnpruned(next []module.Version) {
 func (g *graph) isObsolete(t target.Target) bool {
 	superseded := g.newest[t.Path] != t.Version
 	skipped := !g.mixed && t.Path < g.passed()
-	return g.pastRoots || superseded || skipped
+	return g.needsNoGuesses() || superseded || skipped
 }
+
+func (g *graph) needsNoGuesses() bool { return g.pastRoots || g.concurrency >= fastConcurrency }
 
 // passed returns a module path that the go command, which requests modules in path order, has
 // already passed, or "". It ignores the latest requests, as concurrent ones arrive out of order.

@@ -355,3 +355,19 @@ func TestClientStateExpiresUnlessMemoryHitsKeepItAlive(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyAClientWithFewConcurrentRequestsGetsUncertainGoModFiles(t *testing.T) {
+	t.Parallel()
+	for _, concurrency := range []int{2, 2 * fastConcurrency} {
+		synctest.Test(t, func(t *testing.T) {
+			roots, _, mods := project(100)
+			w := newFixture(t, mods)
+			w.requestAll(roots[:20], target.Mod, concurrency) // shows the concurrency
+			before := w.prefetched(target.Mod)
+			w.requestAll(roots[20:60], target.Mod, concurrency)
+			if got := w.prefetched(target.Mod) - before; (got > 0) != (concurrency < fastConcurrency) {
+				t.Errorf("%d go.mod files were prefetched for %d concurrent requests", got, concurrency)
+			}
+		})
+	}
+}
