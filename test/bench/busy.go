@@ -20,7 +20,7 @@ func busyMetrics(s side) []metric {
 		{name: "developer beside the bot ÷ alone", ceiling: 2},
 		{name: "developer in the burst ÷ alone"},
 		{name: "p99 of hits in the burst", unit: "ms"},
-		{name: "p99 of hits in the burst ÷ idle", ceiling: 3},
+		{name: "p99 of hits in the burst ÷ an idle server's", ceiling: 3},
 	}
 	if s.name == goproxySide.name {
 		for i, m := range metrics {
@@ -38,7 +38,7 @@ func busyValues(r workday.Result) []float64 {
 		r.BesideBot.Seconds() / r.Alone.Seconds(),
 		r.InBurst.Seconds() / r.Alone.Seconds(),
 		r.BurstHits.Seconds() * 1000,
-		r.BurstHits.Seconds() / r.IdleHits.Seconds(),
+		r.BurstHits.Seconds() / r.IdleProxyHits.Seconds(),
 	}
 }
 
@@ -76,10 +76,16 @@ func (b *bench) runBusyDay(ctx context.Context, s side) ([]float64, error) {
 	defer public.Close()
 	defer private.Close()
 
+	launcher := *b
+	launcher.env = []string{"RINGMOD_PRIVATE=" + workday.PrivateHost, "RINGMOD_PRIVATE_UPSTREAM=" + private.URL, "RINGMOD_VULNDB=off"}
+	// The idle server shares the CPUs with the clients too, so the ratio shows only what the burst costs inside the busy one.
+	idle, err := launcher.startCold(ctx, ringmodSide, public, source.SumdbKey)
+	if err != nil {
+		return nil, err
+	}
+	defer idle.stop()
 	addr := public.Listener.Addr().String()
 	if s.name != directSide.name {
-		launcher := *b
-		launcher.env = []string{"RINGMOD_PRIVATE=" + workday.PrivateHost, "RINGMOD_PRIVATE_UPSTREAM=" + private.URL, "RINGMOD_VULNDB=off"}
 		servers, err := launcher.startCold(ctx, s, public, source.SumdbKey)
 		if err != nil {
 			return nil, err
@@ -87,12 +93,17 @@ func (b *bench) runBusyDay(ctx context.Context, s side) ([]float64, error) {
 		defer servers.stop()
 		addr = servers[0].addr
 	}
-	r := day.Run(ctx, workday.Network{Dial: func(ctx context.Context, client int) (net.Conn, error) {
-		dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 1, byte(client>>8), byte(client))}}
-		return dialer.DialContext(ctx, "tcp", addr)
-	}})
+	r := day.Run(ctx, workday.Network{Dial: dialerFor(addr), DialIdle: dialerFor(idle[0].addr)})
 	if len(r.Failures) > 0 {
 		fmt.Fprintf(b.out, "busy/%s: first failure: %s: %v\n", s.name, r.Failures[0].Target, r.Failures[0].Err)
 	}
 	return busyValues(r), ctx.Err()
+}
+
+// dialerFor gives each client its own address.
+func dialerFor(addr string) func(context.Context, int) (net.Conn, error) {
+	return func(ctx context.Context, client int) (net.Conn, error) {
+		dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 1, byte(client>>8), byte(client))}}
+		return dialer.DialContext(ctx, "tcp", addr)
+	}
 }

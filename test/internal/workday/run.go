@@ -37,6 +37,8 @@ const (
 type Network struct {
 	// Dial opens a connection from the address of a client. Clients are numbered from 0.
 	Dial func(ctx context.Context, client int) (net.Conn, error)
+	// DialIdle, if not nil, connects to another proxy, which gets only the reader's requests.
+	DialIdle func(ctx context.Context, client int) (net.Conn, error)
 	// DuringBurst, if not nil, is called when the jobs have started.
 	DuringBurst func()
 }
@@ -60,6 +62,7 @@ type Result struct {
 
 	Alone, BesideBot, InBurst time.Duration // the slowest developer's download of one new public module
 	IdleHits, BurstHits       time.Duration // the 99th percentile of requests for cached files
+	IdleProxyHits             time.Duration // the same for Network.DialIdle, during the burst
 }
 
 type run struct {
@@ -81,6 +84,10 @@ func (d Day) Run(ctx context.Context, network Network) Result {
 		cached = append(cached, fmt.Sprintf("%s/cached%d", publicHost, i))
 	}
 	r.download(ctx, readerClient, cached)
+	idleProxy := &run{day: d, network: Network{Dial: network.DialIdle}}
+	if network.DialIdle != nil {
+		idleProxy.download(ctx, readerClient, cached)
+	}
 	r.result.Alone = r.develop(ctx, "alone", 0)
 	idle, endIdle := context.WithTimeout(ctx, idleTime)
 	defer endIdle()
@@ -99,9 +106,13 @@ func (d Day) Run(ctx context.Context, network Network) Result {
 	bursting, endBurst := context.WithCancel(ctx)
 	others.Go(func() { r.result.InBurst = r.develop(ctx, "in-burst", d.ZipTime) })
 	others.Go(func() { r.result.BurstHits = r.read(ctx, cached, bursting.Done()) })
+	if network.DialIdle != nil {
+		others.Go(func() { r.result.IdleProxyHits = idleProxy.read(ctx, cached, bursting.Done()) })
+	}
 	r.burst(ctx)
 	endBurst()
 	others.Wait()
+	r.result.Failures = append(r.result.Failures, idleProxy.result.Failures...)
 	cancel()
 	hanging.Wait()
 	return r.result
