@@ -20,6 +20,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/sys/syscpu"
 	"github.com/ringmod/ringmod/internal/sys/sysmem"
 	"github.com/ringmod/ringmod/internal/sys/systemd"
 )
@@ -97,6 +98,9 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 	defer out.Flush()
 	o.ApplyFileLimit()
 	tuneGC(o.Node)
+	if o.Node && o.Gateway {
+		syscpu.RaiseProcessors(minServeProcessors)
+	}
 	ctx, abortCtx, stop := signalContexts(ctx)
 	defer stop()
 	ready := func(p *daemon.Process) {
@@ -125,6 +129,9 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 		}
 	}
 }
+
+// minServeProcessors keeps hits from waiting behind the hashing of zips in the same process.
+const minServeProcessors = 8
 
 // tuneGC makes garbage collection less frequent, because a gateway's many small objects make each
 // cycle costly. On a node, it also keeps the garbage of large queries from taking the memory that

@@ -12,7 +12,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"runtime"
 	"sync"
 	"sync/atomic"
 
@@ -22,6 +21,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/sys/syscpu"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/internal/gate"
 )
@@ -62,10 +62,10 @@ type scratch struct {
 }
 
 // New returns a Verifier with the given number of worker slots. If workers is not positive, it uses
-// GOMAXPROCS-1, but at least 1, leaving one CPU to poll the network and serve cache hits.
+// the number of CPUs minus 1, but at least 1, leaving one CPU to poll the network and serve cache hits.
 func New(workers int) *Verifier {
 	if workers <= 0 {
-		workers = max(1, runtime.GOMAXPROCS(0)-1)
+		workers = max(1, syscpu.Count()-1)
 	}
 	v := &Verifier{workers: workers, pool: new(sync.Pool), slots: gate.Fixed(gate.Limits{Slots: workers, ShortJobs: true})}
 	v.pool.New = func() any {

@@ -11,11 +11,11 @@ import (
 	"log/slog"
 	"os"
 	"path"
-	"runtime"
 	"time"
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/sys/syscpu"
 	"github.com/ringmod/ringmod/internal/sys/worker"
 	"github.com/ringmod/ringmod/internal/webui/render/fileview"
 	"github.com/ringmod/ringmod/internal/webui/render/rendered"
@@ -64,7 +64,7 @@ func New(c Config) *Renderer {
 
 func defaultLimits() worker.Limits {
 	workers := 1
-	if runtime.GOMAXPROCS(0) >= 4 {
+	if syscpu.Count() >= 4 {
 		workers = 2
 	}
 	return worker.Limits{
