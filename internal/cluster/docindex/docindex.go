@@ -80,6 +80,8 @@ func (x *Index) Update(name string) {
 }
 
 // update indexes some documents of a group, and loads its sums. If isWhole is set, it adds those that have rows, and computes the sums again.
+//
+//nolint:contextcheck,nolintlint // the rows must follow a write even if its caller has left
 func (x *Index) update(group int, documents []target.Target, isWhole bool) error {
 	keys := []string{sumRows + string([]byte{byte(group)})}
 	release, _ := x.locks.Lock(context.Background(), keys[0])

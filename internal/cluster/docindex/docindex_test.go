@@ -8,20 +8,15 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cluster/docindex"
+	"github.com/ringmod/ringmod/internal/table/tabletest"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/ring"
 )
 
 func indexOf(t *testing.T, documents map[string]string) *docindex.Index {
 	t.Helper()
-	disk, err := store.OpenDisk(store.DiskConfig{Dir: t.TempDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = disk.Close() })
 	x := &docindex.Index{
-		Tables: disk.Tables(),
+		Tables: &tabletest.DB{},
 		Names:  func(context.Context) ([]string, error) { return slices.Collect(maps.Keys(documents)), nil },
 		Read: func(name string) ([]byte, error) {
 			if body, ok := documents[name]; ok {

@@ -96,6 +96,8 @@ func NewQueue(cfg Config) *Queue {
 }
 
 // Add queues an item without blocking. It reports false if the queue is full or has stopped.
+//
+//nolint:contextcheck,nolintlint // the work belongs to the queue, and ends with Stop
 func (q *Queue) Add(item Item) bool {
 	name := q.cfg.Source(item.Path)
 	q.mu.Lock()

@@ -222,7 +222,7 @@ func (d *Documents) OutdatedCopies(ctx context.Context, names []target.Target) [
 }
 
 // OrProvisional returns a getter that is like fill, but returns a file's provisional copy while its source fails or hangs.
-func (d *Documents) OrProvisional(fill getter) getter {
+func (d *Documents) OrProvisional(fill getter) func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 	return func(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 		t := req.Target
 		isSmall := t.Kind == target.Info || t.Kind == target.Mod
