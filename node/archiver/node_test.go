@@ -1,8 +1,11 @@
 package archiver
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -341,6 +344,10 @@ func TestImportSucceedsEvenIfItJoinsAFillThatFindsNothing(t *testing.T) {
 	})
 }
 
-// anyBundle is a placeholder bundle that makes a request count as an import. The files come from
-// fakeUpstream, not from the bundle.
-type anyBundle struct{ origin.Source }
+// anyBundle has the zip of every version.
+type anyBundle struct{}
+
+func (anyBundle) Fetch(_ context.Context, t target.Target) (*origin.Response, error) {
+	data := zipOf(t.Module(), "imported")
+	return &origin.Response{Body: io.NopCloser(bytes.NewReader(data)), Size: int64(len(data))}, nil
+}

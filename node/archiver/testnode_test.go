@@ -17,7 +17,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/archive"
@@ -110,11 +109,8 @@ type fakeUpstream struct {
 
 func (u *fakeUpstream) Offline() bool { return u.offline }
 
-func (u *fakeUpstream) Fetch(ctx context.Context, t target.Target, _ origin.Validators) (*origin.Response, error) {
+func (u *fakeUpstream) Fetch(_ context.Context, t target.Target, _ origin.Validators) (*origin.Response, error) {
 	text, ok := u.texts.Load(t.Path)
-	if call.FromContext(ctx).Import != nil {
-		text, ok = "imported", true
-	}
 	if !ok {
 		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "upstream"}
 	}
