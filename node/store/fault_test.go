@@ -401,3 +401,29 @@ func TestDiskThatCorruptsWritesBecomesReadOnly(t *testing.T) {
 		t.Errorf("after an intact probe: %v", err)
 	}
 }
+
+// A probe that outlives Close would write to a directory that another process may have locked.
+func TestCloseWaitsForARunningProbeUntilItTimesOut(t *testing.T) {
+	t.Parallel()
+	for _, takes := range []time.Duration{time.Second, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			d := newFaultyDisk(t)
+			began, ended := make(chan struct{}), make(chan struct{})
+			d.inject("probe", func() error {
+				defer close(ended)
+				close(began)
+				<-time.After(takes)
+				return &syscallError{syscall.EIO}
+			})
+			<-began
+			start := time.Now()
+			if err := d.Close(); err != nil {
+				t.Error(err)
+			}
+			if got, want := time.Since(start), min(takes, probeTimeout); got != want {
+				t.Errorf("with a probe that takes %s, Close took %s, want %s", takes, got, want)
+			}
+			<-ended
+		})
+	}
+}

@@ -172,7 +172,8 @@ func (d *Disk) markDead(cause error) {
 // errCrowdedOut is the cause of read-only mode when other files leave no space for the cache.
 var errCrowdedOut = fmt.Errorf("other files fill the file system: %w", syscall.ENOSPC)
 
-// probeLoop periodically tests writes and reads. A hung probe delays the next round, but not Close.
+// probeLoop periodically tests writes and reads. A hung probe delays the next round. It delays
+// Close only until it times out.
 func (d *Disk) probeLoop(ctx context.Context) {
 	passes := task.Periodic(ctx, "disk-probe")
 	for work.Sleep(ctx, probeInterval) == nil {
@@ -218,7 +219,6 @@ func runProbe(ctx context.Context, probe func() error, report func(error)) {
 		return
 	case <-time.After(probeTimeout):
 		report(errProbeTimeout)
-	case <-ctx.Done():
 	}
 	work.Await(ctx, done) // the timeout was already reported
 }
