@@ -95,13 +95,15 @@ func (n *Node) fillInTurn(ctx context.Context, req cacheapi.Request) (obj *cache
 			return err
 		case !route.MayForward(req):
 			return route.ErrStop
+		case c.Far && cacheapi.Discard(n.routes.Peers.Peek(ctx, req.Target)) == nil: // c would search only its own region
+			return nil
 		}
 		return cacheapi.Discard(n.routes.RequestFor(ctx, req, c))
 	})
 	if err != nil || obj != nil {
 		return obj, err
 	}
-	return n.fills.Get(ctx, req) // copies the coordinator's
+	return n.fills.Get(ctx, req) // copies the other node's
 }
 
 func (n *Node) coordinateInTurn(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
