@@ -143,7 +143,7 @@ func TestLicensesAreDetectedInTheBackgroundAndSurviveARestart(t *testing.T) {
 				t.Fatal("without a rule, a download failed or waited for a scan")
 			}
 		}
-		w.sleep(2 * time.Minute)
+		w.sleep(7 * time.Minute) // until the first periodic pass is over
 		if wrong := w.wrongListings(); wrong != nil {
 			t.Errorf("wrong licenses: %q", wrong)
 		}
@@ -164,6 +164,8 @@ func TestFailedLicenseDetectionRefusesTheZipUntilItSucceeds(t *testing.T) {
 			t.Errorf("got status %d, want 503", got)
 		}
 		w.sleep(2 * time.Minute)
+		w.wrongListings() // this starts another detection
+		w.sleep(time.Second)
 		if wrong := w.wrongListings(); !slices.Equal(wrong, []string{modulePath(licensedModule) + "@v1.0.0[failed]"}) {
 			t.Errorf("got the listings %q, want one failure", wrong)
 		}
