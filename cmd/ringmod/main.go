@@ -28,6 +28,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/winsvc"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
+	"github.com/ringmod/ringmod/internal/sys/reaper"
 	"github.com/ringmod/ringmod/internal/version"
 	"github.com/ringmod/ringmod/internal/webui/render"
 )
@@ -36,8 +37,10 @@ func main() {
 	render.Main()
 	licensescan.Main()
 	escapeProxyVariables()
-	os.Exit(winsvc.Run("ringmod", func(ctx context.Context, stdout, stderr io.Writer) int {
-		return run(ctx, os.Args[1:], stdout, stderr)
+	os.Exit(reaper.Run(func() int {
+		return winsvc.Run("ringmod", func(ctx context.Context, stdout, stderr io.Writer) int {
+			return run(ctx, os.Args[1:], stdout, stderr)
+		})
 	}))
 }
 
