@@ -74,7 +74,8 @@ func (b *budget) capacityLocked(used int64) int64 {
 	if err != nil {
 		return math.MaxInt64 // the file system's size is unknown
 	}
-	return int64(b.limit.Percent / 100 * float64(s.available(used+b.written)))
+	taken := used + b.written
+	return int64(b.limit.Percent / 100 * float64(min(s.available(taken), s.inodes.available(taken))))
 }
 
 // crowded reports whether a percentage limit is set and other files use most of the file system.

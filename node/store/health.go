@@ -110,13 +110,20 @@ func (d *Disk) problem() (problem, fix string) {
 	if absolute, err := filepath.Abs(dir); err == nil {
 		dir = absolute
 	}
+	current, _ := d.space()
 	switch {
 	case dead != nil:
 		return fmt.Sprintf("the disk of %s cannot be read (%v)", dir, stripPath(dead)), "check the system log; other nodes serve its requests"
+	case current.inodes.areExhausted():
+		return fmt.Sprintf("the file system of %s has no free inodes", dir), "delete files there, or give --disk-limit as a percentage; until then nothing is stored"
 	case isFull(cause):
 		return fmt.Sprintf("the disk of %s is full (%v)", dir, stripPath(cause)), "free space there; until then nothing is stored"
 	case cause != nil:
 		return fmt.Sprintf("the disk of %s is failing (%v)", dir, stripPath(cause)), "check the system log; nothing is stored until it recovers"
+	}
+	if n := current.inodes; d.budget.limit.Percent > 0 && n.areCrowded() {
+		return fmt.Sprintf("other files use %.0f%% of the inodes in the file system of %s", 100*float64(n.total-n.free-n.own)/float64(n.total), dir),
+			"delete files there or choose another --data-dir"
 	}
 	s, left, crowded := d.budget.crowded()
 	if !crowded {
@@ -279,7 +286,9 @@ func (d *Disk) checkFreeSpace(cause error) error {
 		return nil //nolint:nilerr // the test write will detect a full disk
 	}
 	minFree := min(64<<20, s.total()/20)
-	if s.free < minFree || (d.budget.limit.Percent > 0 && d.budget.capacity() <= minFree) {
+	limitedByInodes := s.inodes.areScarce() // a small capacity then does not mean that other files fill the disk
+	isCrowdedOut := d.budget.limit.Percent > 0 && !limitedByInodes && d.budget.capacity() <= minFree
+	if s.free < minFree || s.inodes.areExhausted() || isCrowdedOut {
 		return syscall.ENOSPC
 	}
 	return nil

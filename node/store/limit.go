@@ -74,7 +74,10 @@ func ParseLimit(text string) (Limit, error) {
 
 // space is a file system's usage in bytes, as df reports it. Blocks reserved for the superuser
 // count as neither used nor free.
-type space struct{ used, free int64 }
+type space struct {
+	used, free int64
+	inodes     inodes
+}
 
 func (s space) total() int64 { return s.used + s.free }
 

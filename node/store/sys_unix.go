@@ -17,7 +17,7 @@ func spaceOf(dir string) (space, error) {
 
 func spaceIn(st *syscall.Statfs_t) space {
 	size := blockSize(st)
-	return space{used: int64((st.Blocks - st.Bfree) * size), free: int64(st.Bavail * size)}
+	return space{used: int64((st.Blocks - st.Bfree) * size), free: int64(st.Bavail * size), inodes: newInodes(st.Files, st.Ffree)}
 }
 
 // allocated returns the disk space that a file occupies, which may be less than its size.

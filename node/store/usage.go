@@ -110,7 +110,13 @@ func (d *Disk) space() (space, error) {
 	if err := d.Dead(); err != nil {
 		return space{}, err
 	}
-	return spaceOf(d.dir)
+	s, err := spaceOf(d.dir)
+	if err == nil && d.index != nil {
+		if f, err := d.index.current(); err == nil {
+			s.inodes.own = f.total.Load().objects
+		}
+	}
+	return s, err
 }
 
 // spaceWithout is like d.space, but counts the disposable files as free space. The function may be nil.
@@ -120,7 +126,8 @@ func (d *Disk) spaceWithout(disposable func() int64) (space, error) {
 		return s, err
 	}
 	size := min(disposable(), s.used)
-	return space{used: s.used - size, free: s.free + size}, nil
+	s.used, s.free = s.used-size, s.free+size
+	return s, nil
 }
 
 // usedBytes returns the bytes that count against the limit, excluding reservations.
