@@ -48,6 +48,9 @@ const (
 	// does not report route failures. Another region may have a different mirror, address or
 	// credentials.
 	fileFailure
+	// addressFailure: the first failure of a proxy to supply a zip. A filter or the proxy's object store may
+	// refuse only this node's address, so one more node is tried.
+	addressFailure
 )
 
 func classify(ctx context.Context, c Coordinator, err error) failure {
@@ -69,6 +72,16 @@ func classify(ctx context.Context, c Coordinator, err error) failure {
 		return fileFailure
 	}
 	return final
+}
+
+// mayBeDueToAddress reports whether err means that a proxy has refused the zip t or sent something else.
+func mayBeDueToAddress(ctx context.Context, t target.Target, err error) bool {
+	e, responded := errors.AsType[*cacheapi.Error](err)
+	if !responded || t.Kind != target.Zip || isLocal(ctx, err) || e.Unreachable {
+		return false
+	}
+	isFromProxy := e.Source != "" && e.Source != "direct" && !e.SourceIsNode // version control has its own second node
+	return isFromProxy && (e.Reason == cacheapi.Denied || e.Reason == cacheapi.Broken || e.Reason == cacheapi.Mismatch)
 }
 
 // isLocal reports whether err is a local disk error or ctx is done, so no other source can help.
@@ -119,6 +132,9 @@ func (f Failover) Run(ctx context.Context, t target.Target, first Coordinator, t
 			return a.result()
 		}
 		kind := classify(ctx, c, err)
+		if !a.fileFailed && mayBeDueToAddress(ctx, t, err) {
+			kind = addressFailure
+		}
 		if kind == final && c.Far && cacheapi.ReasonOf(err).Missing() {
 			return a.confirmAbsence(ctx, err, try)
 		}
@@ -244,8 +260,8 @@ func (a *attempts) record(ctx context.Context, c Coordinator, kind failure, err 
 		if kind == fileFailure && e.Reason == cacheapi.Slow {
 			a.fileTimeouts++
 		}
-		if kind == fileFailure || !a.fileFailed {
-			a.upstreamErr, a.fileFailed = e, kind == fileFailure
+		if isAboutFile := kind != routeFailure; isAboutFile || !a.fileFailed {
+			a.upstreamErr, a.fileFailed = e, isAboutFile
 		}
 	}
 	if kind == routeFailure {

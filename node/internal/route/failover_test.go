@@ -33,3 +33,35 @@ func TestAbsenceAtAnotherRegionsMirrorIsFinalOnlyIfTheOwnMirrorAgrees(t *testing
 		}
 	}
 }
+
+// oneRegion is a cluster of three nodes.
+type oneRegion struct{ Cluster }
+
+func (oneRegion) Usable(string) bool { return true }
+
+func (oneRegion) Coordinators(target.Target) []Coordinator {
+	return []Coordinator{{ID: "a"}, {ID: "b"}, {ID: "self", Self: true}}
+}
+
+func TestZipThatAProxyRefusesOrReplacesIsTriedOnOneMoreNode(t *testing.T) {
+	t.Parallel()
+	routes := Failover{Peers: oneRegion{}, Log: slog.New(slog.DiscardHandler)}
+	for _, tt := range []struct {
+		file, source string
+		reason       cacheapi.Reason
+		attempts     int
+	}{
+		{"zip", "proxy", cacheapi.Denied, 2}, {"zip", "proxy", cacheapi.Broken, 2}, {"zip", "proxy", cacheapi.Mismatch, 2},
+		{"zip", "proxy", cacheapi.NotFound, 1}, {"zip", "proxy", cacheapi.Busy, 1}, {"zip", "proxy", cacheapi.Slow, 1},
+		{"zip", "direct", cacheapi.Denied, 1}, {"mod", "proxy", cacheapi.Denied, 1},
+	} {
+		file, attempts := target.MustParse("example.com/m/@v/v1.0.0."+tt.file), 0
+		err := routes.Run(t.Context(), file, routes.First(file), func(Coordinator) error {
+			attempts++
+			return &cacheapi.Error{Reason: tt.reason, Source: tt.source}
+		})
+		if cacheapi.ReasonOf(err) != tt.reason || attempts != tt.attempts {
+			t.Errorf("%+v: got %v after %d attempts", tt, err, attempts)
+		}
+	}
+}
