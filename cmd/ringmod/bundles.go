@@ -40,7 +40,10 @@ By default, the command requests the files from the nodes in the region of the n
 --addr. With --gateway, requests go through that gateway and its rules, and need no
 cluster key. To resume after an interruption, run the command again.
 
-Exit status: 1 if a required file could not be fetched, 0 otherwise.`,
+Each file is compared with its hash in go.sum, and a difference is printed with its
+likely cause, such as Git LFS.
+
+Exit status: 1 if a required file could not be fetched or any file differs, 0 otherwise.`,
 		Example: "  ringmod warm go.mod\n" +
 			"  ringmod warm ~/src/*/go.sum --addr node1.example.com:8082\n" +
 			"  go list -m all | ringmod warm -\n" +

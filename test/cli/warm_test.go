@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"encoding/json"
 	"io"
 	"net/http"
 	"os"
@@ -56,5 +57,64 @@ func TestWarmedModulesAreAvailableOffline(t *testing.T) {
 	defer resp.Body.Close()
 	if body, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusNotFound {
 		t.Errorf("the zip of an unselected version: %d, %s, want 404", resp.StatusCode, body)
+	}
+}
+
+func TestWarmNamesEachFileThatDiffersFromGoSumAndItsCause(t *testing.T) {
+	t.Parallel()
+	const pointer = "version https://git-lfs.github.com/spec/v1\noid sha256:0\nsize 7\n"
+	module := func(name, picture string) upstreamtest.Module {
+		return upstreamtest.Module{Path: "example.com/" + name, Version: "v1.0.0", Files: map[string]string{"logo.png": picture}}
+	}
+	original := upstreamtest.New(t, module("lfs", "picture"), module("moved", "picture"), module("same", pointer))
+	g := harness.NewGo(t, "GOPROXY="+original.URL, "GOSUMDB=off")
+	g.Write("go.mod", "module app\n")
+	g.Must("get", "example.com/lfs@v1.0.0", "example.com/moved@v1.0.0", "example.com/same@v1.0.0")
+
+	served := upstreamtest.New(t, module("lfs", pointer), module("moved", "other"), module("same", pointer))
+	p := harness.Serve(t, "--upstream", served.URL, "--sumdb", "off", "--log-level", "error")
+	for _, args := range [][]string{{"--addr", p.GRPC, "go.sum"}, {"--addr", p.GRPC, "go.mod"}, {"--gateway", p.URL(), "go.sum"}} {
+		status, out, stderr := harness.Run(t, nil, "warm", "--json", "--sumdb", "off", "--platform", "none", args[0], args[1], filepath.Join(g.Dir, args[2]))
+		causes := map[string]string{}
+		for line := range strings.Lines(out) {
+			var file struct{ Target, Result, Error string }
+			if json.Unmarshal([]byte(line), &file) == nil && file.Result == "differs" {
+				causes[file.Target] = file.Error
+			}
+		}
+		lfs, moved := causes["example.com/lfs/@v/v1.0.0.zip"], causes["example.com/moved/@v/v1.0.0.zip"]
+		if status != 1 || len(causes) != 2 || !strings.Contains(lfs, "logo.png is a Git LFS pointer") || !strings.Contains(moved, "moved, ") {
+			t.Errorf("%q: status %d, differences %q: %s", args, status, causes, stderr)
+		}
+	}
+}
+
+func TestWarmAndRulesCheckCoverWhatGoModDownloadFetchesInAWorkspace(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/extra", Version: "v1.0.0"}, upstreamtest.Module{
+		Path: "example.com/lib", Version: "v1.0.0", Files: map[string]string{"go.mod": "module example.com/lib\n\ngo 1.21\n\nrequire example.com/extra v1.0.0\n"},
+	})
+	p := systest.ServeVerifying(t, fake, t.TempDir())
+	g := harness.NewGo(t, "GOPROXY="+p.URL()+"/cached-only", "GOSUMDB=off", "GOFLAGS=-modcacherw", "GOWORK=")
+	g.Write("go.mod", "module example.com/main\n\ngo 1.21\n\nrequire example.com/lib v1.0.0\n")
+	g.Write("go.work", "go 1.21\n\nuse .\n")
+	g.Write("rules", "rules: [{modules: example.com/extra, deny: unmaintained}]\n")
+	work, rules := filepath.Join(g.Dir, "go.work"), filepath.Join(g.Dir, "rules")
+
+	if status, out, stderr := harness.Run(t, nil, "warm", "--addr", p.GRPC, "--platform", "none", work); status != 0 {
+		t.Fatalf("warm: status %d: %s%s", status, out, stderr)
+	}
+	g.Must("mod", "download")
+
+	env := []string{"GOMODCACHE=" + t.TempDir(), "GOPROXY=off"}
+	if status, out, stderr := harness.Run(t, env, "rules", "check", "--rules", rules, "--gateway", p.URL(), work); status != 3 {
+		t.Errorf("rules check: status %d, want a denial: %s%s", status, out, stderr)
+	}
+	if status, out, stderr := harness.Run(t, env, "rules", "check", "--rules", rules, work); status != 1 {
+		t.Errorf("rules check without any go.mod: status %d, want a partial result: %s%s", status, out, stderr)
+	}
+	env[0] = "GOMODCACHE=" + g.ModCache
+	if status, out, stderr := harness.Run(t, env, "rules", "check", "--rules", rules, work); status != 3 {
+		t.Errorf("rules check with a module cache: status %d, want a denial: %s%s", status, out, stderr)
 	}
 }

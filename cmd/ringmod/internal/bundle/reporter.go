@@ -39,6 +39,7 @@ type reporter struct {
 	processed, fetched int
 	bytes              int64
 	failed             int
+	different          int // number of files whose hash is not the one in a go.sum
 }
 
 func newReporter(c *admincmd.Client, verb string) *reporter {
@@ -81,6 +82,14 @@ func (r *reporter) done(t target.Target, cached bool, size int64, err error) {
 	if r.progress.IsDue() {
 		r.progress.Printf("%s  %d %s, %s  %d failed", r.progressText(), r.fetched, r.verb, textfmt.Size(uint64(r.bytes)), r.failed)
 	}
+}
+
+// differs counts and prints a file that was fetched, but that the go command would refuse.
+func (r *reporter) differs(t target.Target, d *difference) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.different++
+	r.printResult(t.String(), "differs", 0, d)
 }
 
 func (r *reporter) progressText() string {
@@ -227,7 +236,7 @@ func (r *reporter) drawGraph(found func() int) {
 	}
 }
 
-// finish prints the summary. It returns an error if any file failed.
+// finish prints the summary. It returns an error if any file failed or differs.
 func (r *reporter) finish() error {
 	r.progress.Clear()
 	if !r.json {
@@ -245,8 +254,12 @@ func (r *reporter) finish() error {
 		fmt.Fprintf(r.out, "%s of %s: %d %s (%s), %d already present, %d failed%s.\n", textfmt.Number(r.total, "file", "files"),
 			versions, r.fetched, r.verb, textfmt.Size(uint64(r.bytes)), r.total-r.fetched-r.failed-r.skipped, r.failed, suffix)
 	}
+	var failed, different error
 	if r.failed > 0 {
-		return fmt.Errorf("%s could not be %s", textfmt.Number(r.failed, "file", "files"), r.verb)
+		failed = fmt.Errorf("%s could not be %s", textfmt.Number(r.failed, "file", "files"), r.verb)
 	}
-	return nil
+	if r.different > 0 {
+		different = fmt.Errorf("%s from go.sum", textfmt.Number(r.different, "file differs", "files differ"))
+	}
+	return errors.Join(failed, different)
 }

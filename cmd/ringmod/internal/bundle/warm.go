@@ -78,8 +78,11 @@ func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error
 	var mu sync.Mutex // guards fetched
 	var fetched []target.Target
 	work.Each(ctx, w.Parallel, interleave(targets), func(t target.Target) {
-		cached, size, err := warm(ctx, nodes, t)
+		cached, size, differs, err := warmAndCompare(ctx, nodes, t, todo.Sums(t))
 		report.done(t, cached, size, err)
+		if differs != nil {
+			report.differs(t, differs)
+		}
 		if err == nil {
 			mu.Lock()
 			defer mu.Unlock()
@@ -223,11 +226,16 @@ func warm(ctx context.Context, nodes objectGetter, t target.Target) (cached bool
 		return false, 0, err
 	}
 	defer obj.Body.Close()
-	if obj.Source == cacheapi.Disk || obj.Source == cacheapi.Memory { // already cached, so the body need not be read
+	if isOnNode(obj) { // the body need not be read
 		return true, max(0, obj.Size), nil
 	}
 	size, err = io.Copy(io.Discard, obj.Body)
 	return obj.Source == cacheapi.Edge, size, err
+}
+
+// isOnNode reports whether a node had obj before it was requested.
+func isOnNode(obj *cacheapi.Object) bool {
+	return obj.Source == cacheapi.Disk || obj.Source == cacheapi.Memory
 }
 
 // readList reads the files among args, and parses the other arguments as PATH@VERSION.

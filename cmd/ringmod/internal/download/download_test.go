@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modcache"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
@@ -307,7 +308,7 @@ func FuzzGoSumYieldsOnlyUnambiguousHashes(f *testing.F) {
 		s := sums{}
 		s.add("go.sum", content)
 		for line := range strings.Lines(content) {
-			if w := strings.Fields(line); len(w) == 3 && strings.HasPrefix(w[2], "h1:") && w[2] != emptyModHash {
+			if w := strings.Fields(line); len(w) == 3 && strings.HasPrefix(w[2], "h1:") && w[2] != modlist.EmptyModHash {
 				if got := s.zip(module.Version{Path: w[0], Version: w[1]}).hash; got != "" && got != w[2] {
 					t.Errorf("got %s, although go.sum has %q", got, line)
 				}

@@ -7,13 +7,9 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
 	"github.com/ringmod/ringmod/internal/config/textfile"
-	"github.com/ringmod/ringmod/internal/modules/modhash"
 )
-
-// emptyModHash is the hash of an empty go.mod file. Early Go releases wrote it to go.sum by mistake,
-// so the go command ignores it.
-var emptyModHash = modhash.Mod(nil)
 
 // sums holds the h1 hashes of go.sum files. As there, the version of a go.mod ends in "/go.mod".
 type sums map[module.Version]sum
@@ -37,7 +33,7 @@ func readSums(files []string) (sums, error) {
 func (s sums) add(file, content string) {
 	for line := range strings.Lines(content) {
 		fields := strings.Fields(line)
-		if len(fields) != 3 || !strings.HasPrefix(fields[2], "h1:") || fields[2] == emptyModHash {
+		if len(fields) != 3 || !strings.HasPrefix(fields[2], "h1:") || fields[2] == modlist.EmptyModHash {
 			continue
 		}
 		m := module.Version{Path: fields[0], Version: fields[1]}

@@ -119,6 +119,11 @@ func (l *List) addSums(name string) ([]module.Version, error) {
 	for m, files := range sums.required {
 		l.WantOptional(m, files)
 	}
+	for m, hashes := range sums.sums {
+		for _, sum := range hashes {
+			l.addSum(m, sum)
+		}
+	}
 	return withZip(sums.required), nil
 }
 
@@ -165,6 +170,7 @@ func (l *List) addWork(name string, data []byte) error {
 		return err
 	}
 	l.builds = append(l.builds, workspace)
+	l.sources.addWorkspace(workspace)
 	for _, m := range members {
 		l.sources.addMember(m.dir)
 		alone := newBuild().addMain(m.dir, m.file)

@@ -89,7 +89,7 @@ func (b *build) actual(m module.Version) module.Version {
 
 // Graph adds the files that the go command needs for each main module, workspace and program: the
 // go.mod of every version in the graph (go.dev/ref/mod#graph-pruning), the .info of those in the
-// build list, and the zip of those that can provide a package. The go.mod files that pruning skips are
+// build list, and the zip of those that can provide a package or that "go mod download" fetches. The go.mod files that pruning skips are
 // optional: only some commands read them, and they need not exist. The parallel argument limits
 // concurrent reads of go.mod files. Failed reads are skipped; the caller sees those errors when it
 // fetches the listed files. Graph calls progress often, from the caller's goroutine.
@@ -102,8 +102,11 @@ func (l *List) Graph(ctx context.Context, parallel int, fetch FetchMod, progress
 			return ctx.Err()
 		}
 		w.wantBuildList(providers)
+		if b.workspace {
+			(&Project{build: b}).downloads(ctx, parallel, fetch, read, func(m module.Version) { l.Want(m, true) })
+		}
 	}
-	return nil
+	return ctx.Err()
 }
 
 // walk traverses the module graph of one build. It is not safe for concurrent use.

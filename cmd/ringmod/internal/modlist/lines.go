@@ -113,6 +113,7 @@ func (l *List) addSumLines(lines []line) error {
 	var versions []module.Version
 	for _, line := range lines {
 		if fields := strings.Fields(line.text); len(fields) == 3 {
+			l.addSum(module.Version{Path: fields[0], Version: fields[1]}, Sum{Hash: fields[2], File: l.file, Line: line.n})
 			if m := (module.Version{Path: fields[0], Version: strings.TrimSuffix(fields[1], "/go.mod")}); l.required[m] != 0 {
 				versions = append(versions, m)
 			}

@@ -42,6 +42,7 @@ type List struct {
 	found            int                              // number of Want calls and queries, including duplicates
 	builds           []*build                         // roots of the module graphs that Graph follows
 	programs         map[string]bool                  // paths of the modules that AddProgram added
+	sums             map[module.Version][]Sum         // see addSum
 	toolchains       []Toolchain
 	programToolchain Toolchain
 	file             string // name of the file being parsed, for messages
@@ -55,7 +56,7 @@ type List struct {
 func New() *List {
 	return &List{
 		required: map[module.Version]resolve.Files{}, optional: map[module.Version]resolve.Files{},
-		programs: map[string]bool{}, packages: map[string]bool{},
+		programs: map[string]bool{}, packages: map[string]bool{}, sums: map[module.Version][]Sum{},
 	}
 }
 

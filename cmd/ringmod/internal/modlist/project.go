@@ -57,6 +57,11 @@ func LoadWorkspace(file string) (*Project, error) {
 // Outside a workspace, a go.mod for Go 1.17 or later lists these versions itself, so they are
 // reported before the graph is read. Otherwise, Downloads reports the build list afterward.
 func (p *Project) Downloads(ctx context.Context, parallel int, fetch FetchMod, download func(module.Version)) {
+	p.downloads(ctx, parallel, fetch, map[module.Version]modgraph.Mod{}, download)
+}
+
+// downloads is like Downloads, but does not fetch the go.mod files in known.
+func (p *Project) downloads(ctx context.Context, parallel int, fetch FetchMod, known map[module.Version]modgraph.Mod, download func(module.Version)) {
 	reported := map[module.Version]bool{}
 	report := func(m module.Version) {
 		if actual := p.build.actual(m); actual.Version != "" && !p.build.excluded[m] && !p.build.mains[m.Path] && !reported[actual] {
@@ -70,7 +75,7 @@ func (p *Project) Downloads(ctx context.Context, parallel int, fetch FetchMod, d
 			report(root.module)
 		}
 	}
-	w := newWalk(p.build, New(), map[module.Version]modgraph.Mod{})
+	w := newWalk(p.build, New(), known)
 	for _, root := range w.roots {
 		w.enqueue(root)
 	}

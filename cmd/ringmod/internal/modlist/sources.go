@@ -2,6 +2,7 @@ package modlist
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
@@ -36,6 +38,7 @@ type Sources struct {
 
 	hasOwnCode bool     // the input describes a build, so it is valid even without versions
 	memberDirs []string // of the modules in a workspace
+	workspace  *Project // nil unless the input is one
 }
 
 // addGap records what the input hides. The message must name the fix.
@@ -50,6 +53,36 @@ func (s *Sources) addMember(dir string) {
 	if s != nil {
 		s.memberDirs = append(s.memberDirs, dir)
 	}
+}
+
+// addWorkspace records that the input is a workspace.
+func (s *Sources) addWorkspace(b *build) {
+	if s != nil {
+		s.workspace = &Project{build: b}
+	}
+}
+
+// AddDownloads adds the versions that "go mod download" fetches in a workspace, which are its whole build
+// list. A go.mod that fetch cannot supply is a gap. For other inputs it does nothing.
+func (s *Sources) AddDownloads(ctx context.Context, fetch FetchMod) {
+	if s.workspace == nil {
+		return
+	}
+	const parallel = 16
+	var gap sync.Once
+	s.workspace.Downloads(ctx, parallel, func(ctx context.Context, m module.Version) ([]byte, error) {
+		data, err := fetch(ctx, m)
+		if err != nil && !s.workspace.build.mains[m.Path] { // members may require each other at versions that were never published
+			gap.Do(func() {
+				s.addGap("the build list of the workspace needs the go.mod of %s (%v): use --gateway, or run 'go mod graph' first", m, err)
+			})
+		}
+		return data, err
+	}, func(m module.Version) { s.Versions = append(s.Versions, m) })
+	if ctx.Err() != nil {
+		s.addGap("the build list of the workspace was not read: %v", ctx.Err())
+	}
+	s.Versions = sortedSet(s.Versions)
 }
 
 // skipMain records that the input has a main module.

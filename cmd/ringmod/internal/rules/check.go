@@ -69,6 +69,7 @@ func (c *Checker) Check(ctx context.Context, project string, stdin io.Reader) er
 	if err != nil {
 		return err
 	}
+	c.addWorkspace(ctx, sources)
 	for _, note := range sources.Notes {
 		c.Warn("%s", note)
 	}
