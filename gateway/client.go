@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -34,6 +35,14 @@ func (x *exchange) queueTime() (total time.Duration) {
 		total += op.QueueTime()
 	}
 	return total
+}
+
+// throttledBy returns a host whose rate limit has delayed the request, or "".
+func (x *exchange) throttledBy() (host string) {
+	for _, op := range x.fetches {
+		host = cmp.Or(op.ThrottledBy(), host)
+	}
+	return host
 }
 
 // readaheadClient identifies a go command. It subdivides x.client by credentials and by an unverified

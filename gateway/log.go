@@ -60,6 +60,9 @@ func (g *Gateway) logRequest(x *exchange, took time.Duration) {
 		queued := x.queueTime()
 		attrs = append(attrs, milliseconds("queue_ms", queued), milliseconds("source_ms", max(took-queued-x.writeTime, 0)))
 	}
+	if host := x.throttledBy(); host != "" {
+		attrs = append(attrs, slog.String("throttled_by", host))
+	}
 	if took >= slowRequest {
 		attrs = append(attrs, milliseconds("client_ms", x.writeTime))
 	}

@@ -290,7 +290,7 @@ func hostReports(h *polite.Hosts, upstreams []string) []*ringmodv1.HostReport {
 	for _, r := range reports {
 		p := &ringmodv1.HostReport{Host: wire.Line(r.Host), State: polite.WireState(r.State), Requests: r.Requests, Rate: r.Rate, LastError: wire.Line(r.Trouble)}
 		p.Upstream, p.NoResponse = slices.Contains(upstreams, r.Host), !r.Responded
-		p.Queue = queueReport(r.Queue)
+		p.Queue, p.WaitExceeded = queueReport(r.Queue), r.WaitExceeded
 		if delivered := h.Outcomes().Peek(r.Host).Delivered(); !delivered.IsZero() {
 			p.ContentAge = durationpb.New(time.Since(delivered))
 		}

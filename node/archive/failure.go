@@ -40,7 +40,7 @@ func (b *s3Bucket) failure(err error) error {
 			}
 		}
 		if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-			err = fmt.Errorf("%w: set AWS_CA_BUNDLE to the CA certificate file", err)
+			err = fmt.Errorf("%w: set AWS_CA_BUNDLE or SSL_CERT_FILE to the CA certificate file, and restart", err)
 		}
 		return fmt.Errorf("bucket %s at %s: %w", b.name, endpoint, err)
 	}

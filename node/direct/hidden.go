@@ -133,9 +133,9 @@ func (r *request) probeRepository(ctx context.Context, root string) (exists bool
 			if resp.StatusCode == http.StatusOK {
 				return nil
 			}
-			v := verdictOfStatus(resp.StatusCode)
-			v.ambiguous = v.reason.Absent()
-			return &hostError{verdict: v, url: url, hasLogin: hadLogin(resp), output: fmt.Sprint("the go-import page has no tag, and the repository returned ", v.matched)}
+			failure := responseFailure(resp, fmt.Sprint("the go-import page has no tag, and the repository returned ", resp.StatusCode, " ", http.StatusText(resp.StatusCode)))
+			failure.ambiguous, failure.url, failure.hasLogin = failure.reason.Absent(), url, hadLogin(resp)
+			return failure
 		})
 	})
 	if e, ok := errors.AsType[*hostError](err); ok && e.isMissingRepository() {

@@ -1,6 +1,7 @@
 package direct
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -10,67 +11,64 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
+	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/polite"
 )
 
-// maxHostWait is the longest wait for a host's throttling.
-const maxHostWait = 10 * time.Second
-
 // withHost waits until the limits of a host allow a request, calls send, and records the outcome for the host's backoff.
-// It calls send again after a transient failure. resource names the repository or page.
+// It calls send again after a transient failure or a rate limit. resource names the repository or page.
 func (r *request) withHost(ctx context.Context, name, resource string, large bool, send func() error) error {
 	host, record := r.cfg.Hosts.Host(name, polite.Repository), r.cfg.Hosts.Outcomes().Of(name)
-	for earlier := 0; ; earlier++ {
-		var pause time.Duration
-		var retry bool
-		err := r.withSlot(ctx, host, resource, large, func() error {
-			began := time.Now()
-			err := send()
-			e, failed := errors.AsType[*hostError](err)
-			if err == nil {
-				record.Clear(outcomes.Errors, workload(large))
-			} else if failed && ctx.Err() == nil {
-				pause, retry = r.planRetry(record, large, e, earlier)
-			}
-			if retry && e.transience != overloaded { // a few dropped connections must not mark the host as down
-				host.Dropped()
-			} else {
-				r.recordOutcome(ctx, host, began, pause, err)
-			}
-			return err
-		})
-		if !retry || work.Sleep(ctx, pause) != nil {
-			return err
-		}
-	}
-}
-
-func (r *request) withSlot(ctx context.Context, host *polite.Host, resource string, large bool, send func() error) error {
 	o := r.options
 	o.Group = resource
-	leave, err := host.EnterWith(ctx, large, time.Now().Add(maxHostWait), o)
-	if err != nil {
+	queue := host.NewRequest(large, o)
+	defer queue.Leave()
+	for failures := 0; ; {
+		if err := queue.Turn(ctx); err != nil {
+			return err
+		}
+		began := time.Now()
+		err := send()
+		e, failed := errors.AsType[*hostError](err)
+		failed = failed && ctx.Err() == nil
+		switch {
+		case err == nil:
+			record.Clear(outcomes.Errors, workload(large))
+		case failed && e.reason == cacheapi.Busy:
+			// The host repeats this text for other modules, so it has only the phrase that was recognized.
+			e.throttled, e.retryAfter = host.Name(), queue.Refused(host, e.retryAfter, "the host is refusing requests: "+e.matched)
+			if !queue.Requeue(ctx, host) {
+				return cmp.Or(context.Cause(ctx), err)
+			}
+			continue
+		case failed && r.mayRetry(record, large, e, failures):
+			host.Dropped() // a few dropped connections must not mark the host as down
+			queue.Leave()
+			if work.Sleep(ctx, dropBackoff.Delay(failures)) != nil {
+				return err
+			}
+			failures++
+			continue
+		}
+		r.recordOutcome(ctx, host, resource, began, err)
 		return err
 	}
-	defer leave()
-	if err := host.TurnWith(ctx, time.Now().Add(maxHostWait), r.options); err != nil {
-		return err
-	}
-	return send()
 }
 
-// recordOutcome updates the backoff of a host. If it is busy, a pause that is not zero replaces the usual one.
-func (r *request) recordOutcome(ctx context.Context, host *polite.Host, began time.Time, pause time.Duration, err error) {
+// recordOutcome updates the backoff of a host.
+func (r *request) recordOutcome(ctx context.Context, host *polite.Host, resource string, began time.Time, err error) {
 	// The host repeats these errors for other modules, so they have only the phrase that was recognized.
-	switch e, ok := errors.AsType[*hostError](err); {
+	e, ok := errors.AsType[*hostError](err)
+	timedOut := errors.Is(err, command.ErrStalled) || (ok && e.reason == cacheapi.Slow && !e.unreachable)
+	switch {
 	case err == nil, ok && (e.reason.Absent() || e.reason == cacheapi.Denied):
 		host.Answered()
-	case !ok, ctx.Err() != nil:
+	case ctx.Err() != nil, r.options.Completion:
 		host.Dropped()
-	case e.reason == cacheapi.Busy:
-		e.throttled, e.retryAfter = host.Name(), host.Refused(pause, pause > 0, "the host is refusing requests: "+e.matched)
-	case e.unreachable && !r.options.Completion && !r.lacksHost(ctx, e):
+	case timedOut:
+		host.Failed(resource, began, true, &cacheapi.Error{Reason: cacheapi.Slow, Source: source, Text: "no response from " + host.Name()})
+	case ok && e.unreachable && !r.lacksHost(ctx, e):
 		host.Failed(r.target.String(), began, false, &cacheapi.Error{Reason: e.reason, Source: source, Text: "cannot reach " + host.Name() + ": " + e.matched})
 	default:
 		host.Dropped()

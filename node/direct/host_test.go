@@ -62,7 +62,10 @@ func TestThrottledVanityHostDoesNotThrottleTheCodeHost(t *testing.T) {
 	t.Parallel()
 	s, _ := vanityHost(t)
 	d, _ := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
-	s.Answer("go.example.com", page(http.StatusTooManyRequests, "text/plain", ""))
+	s.Answer("go.example.com", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Retry-After", "600")
+		w.WriteHeader(http.StatusTooManyRequests)
+	})
 	if _, err := fetch(t, d, vanityLib+"/@v/v1.0.0.info"); cacheapi.ReasonOf(err) != cacheapi.Busy || !strings.Contains(err.Error(), "go.example.com") {
 		t.Errorf("got %v", err)
 	}

@@ -178,7 +178,9 @@ func (r *request) readPage(ctx context.Context, path string, logins logins) (pag
 	}
 	if len(tags) == 0 && resp.StatusCode != http.StatusOK { // some static sites put the tags on their error page
 		output := fmt.Sprint("the go-import page returned ", resp.StatusCode, " ", http.StatusText(resp.StatusCode))
-		return p, &hostError{verdict: verdictOfStatus(resp.StatusCode), discovery: true, hasLogin: p.hasLogin, output: output}
+		failure := responseFailure(resp, output)
+		failure.discovery, failure.hasLogin = true, p.hasLogin
+		return p, failure
 	}
 	for _, tag := range tags {
 		if goimport.HasPathPrefix(path, tag.Prefix) && len(p.tags) < maxTagsPerPage && len(tag.VCS+tag.URL+tag.Subdir) <= maxTagSize {
@@ -205,6 +207,13 @@ func pageFailure(err error) error {
 	return e
 }
 
+// responseFailure classifies a response with an unexpected status.
+func responseFailure(resp *http.Response, output string) *hostError {
+	e := &hostError{verdict: verdictOfStatus(resp.StatusCode), output: output}
+	e.applyRetryAfter(resp.StatusCode, resp.Header.Get("Retry-After"))
+	return e
+}
+
 func verdictOfStatus(status int) verdict {
 	v := verdict{reason: cacheapi.Broken, matched: fmt.Sprint(status, " ", http.StatusText(status))}
 	switch status {
@@ -214,8 +223,8 @@ func verdictOfStatus(status int) verdict {
 		v.reason = cacheapi.Gone
 	case http.StatusUnauthorized, http.StatusForbidden:
 		v.reason, v.rejected = cacheapi.Denied, status == http.StatusUnauthorized
-	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
-		v.reason = cacheapi.Busy
+	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		v.transience = dropped
 	}
 	return v
 }

@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/hang"
+	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node/polite"
 )
 
@@ -75,12 +75,12 @@ func (d *Direct) Hangs(ctx context.Context, path string) bool {
 func (r *request) siteHangs(ctx context.Context) bool {
 	site := siteOf(r.target.Path)
 	return !r.isInsecure(r.target.Path) && r.hangs.Check(ctx, site, r.private, func(ctx context.Context) bool {
-		return !r.isThrottled(ctx, site) && r.pingWeb(ctx, strings.TrimSuffix(site, ":443")) != nil && ctx.Err() != nil
+		return !r.isThrottled(site) && r.pingWeb(ctx, strings.TrimSuffix(site, ":443")) != nil && ctx.Err() != nil
 	})
 }
 
-func (d *Direct) isThrottled(ctx context.Context, host string) bool {
-	return cacheapi.ReasonOf(d.cfg.Hosts.Host(host, polite.Repository).PassWith(ctx, time.Now(), call.Options{})) == cacheapi.Busy
+func (d *Direct) isThrottled(host string) bool {
+	return d.cfg.Hosts.Host(host, polite.Repository).IsPaused()
 }
 
 // pingWeb fails unless an HTTPS server sends any response.
@@ -100,7 +100,7 @@ func (d *Direct) pingWeb(ctx context.Context, host string) error {
 // pingRepository implements outcomes.Ping. An HTTP request tests the host most quickly, but only git knows
 // the operator's routes to the host.
 func (r *request) pingRepository(ctx context.Context, loc location) (timedOut bool) {
-	if r.prepare() != nil || r.isThrottled(ctx, loc.hostname()) {
+	if r.prepare() != nil || r.isThrottled(loc.hostname()) {
 		return false
 	}
 	pinging, stop := context.WithCancel(ctx)
@@ -134,7 +134,7 @@ func (r *request) pingRepository(ctx context.Context, loc location) (timedOut bo
 	return waited.Load() && !responded.Load()
 }
 
-// locateUnlessHanging is like locate, but does not wait for a vanity host that hangs if a record can replace it.
+// locateUnlessHanging is like locate, but does not wait for a vanity host that hangs or is throttled if a record can replace it.
 func (r *request) locateUnlessHanging(ctx context.Context) (location, error) {
 	site := siteOf(r.target.Path)
 	isReplaceable := func(ctx context.Context) bool {
@@ -142,7 +142,9 @@ func (r *request) locateUnlessHanging(ctx context.Context) (location, error) {
 		return loc.URL != "" && loc.unconfirmed && siteOf(loc.hostname()) != site
 	}
 	if !r.hangs.Known(site) || !isReplaceable(ctx) {
-		waiting, stop := hang.Until(ctx, r.log, func(ctx context.Context) bool { return isReplaceable(ctx) && r.siteHangs(ctx) })
+		waiting, stop := hang.Until(ctx, r.log, func(ctx context.Context) bool {
+			return isReplaceable(ctx) && (queuing.From(ctx).ThrottledBy() == site || r.siteHangs(ctx))
+		})
 		defer stop()
 		if loc, err := r.locate(waiting); !errors.Is(err, hang.ErrHangs) {
 			return loc, err

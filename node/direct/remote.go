@@ -63,10 +63,13 @@ func (r *request) runConfiguredGit(ctx context.Context, loc location, url, confi
 		}
 		run := c
 		run.Program, run.Env, run.MaxSilence = "git", slices.Concat(v.helperEnv, r.environ(), v.env, env), cmp.Or(c.MaxSilence, maxSilence)
+		run.Env = append(run.Env, httpTraceEnv(v.file("http"))...)
 		err = r.run(ctx, run)
 		if exit, ok := errors.AsType[*command.ExitError](err); ok {
 			output := v.scrub(exit.Stderr)
-			return &hostError{verdict: matchVerdict(output), output: output, url: url, hasLogin: v.hadLogin()}
+			failure := &hostError{verdict: matchVerdict(output), output: output, url: url, hasLogin: v.hadLogin()}
+			failure.applyHTTPTrace(v.file("http"))
+			return failure
 		}
 		return err
 	})

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
@@ -51,13 +52,39 @@ func TestNoMessageOfAHostRemovesAClone(t *testing.T) {
 	}
 }
 
-func TestHostThatStaysOverloadedIsThrottled(t *testing.T) {
+func TestGitWaitsForTheDelayThatTheHostNames(t *testing.T) {
 	t.Parallel()
-	h := newHost(t)
-	h.setProfile(t, gitserver.Profile{Manner: gitserver.GitLab, Overloads: 3})
-	_, err := fetch(t, h.direct, team+"/@v/v1.0.0.mod")
-	if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.Busy || e.RetryAfter <= 0 {
-		t.Errorf("got %v, want Busy with a delay", err)
+	for _, status := range []int{http.StatusForbidden, http.StatusTooManyRequests, http.StatusServiceUnavailable} {
+		t.Run(fmt.Sprint(status), func(t *testing.T) {
+			t.Parallel()
+			h := newHost(t)
+			var notBefore atomic.Pointer[time.Time]
+			var retryAfter atomic.Value
+			retryAfter.Store("2")
+			h.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+				if !r.URL.Query().Has("service") {
+					next.ServeHTTP(w, r)
+					return
+				}
+				if notBefore.CompareAndSwap(nil, new(time.Now().Add(2*time.Second))) {
+					w.Header().Set("Retry-After", retryAfter.Load().(string))
+					w.WriteHeader(status)
+					return
+				}
+				if early := time.Until(*notBefore.Load()); early > 0 {
+					t.Errorf("a request came %v too early", early)
+				}
+				next.ServeHTTP(w, r)
+			})
+			mustFetch(t, h.direct, team+"/@v/v1.0.0.mod")
+
+			retryAfter.Store("600")
+			notBefore.Store(nil)
+			_, err := fetch(t, h.direct, team+"/@v/v1.9.0.mod")
+			if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.Busy || e.RetryAfter != 10*time.Minute {
+				t.Errorf("got %v, want Busy with the named delay", err)
+			}
+		})
 	}
 }
 

@@ -84,6 +84,10 @@ var verdicts = []verdict{
 	{reason: cacheapi.Broken, pattern: anyOf(
 		`CONNECT tunnel failed`, `from proxy after CONNECT`, `Could not resolve proxy`, `proxyconnect tcp`, `Proxy Authentication Required`,
 	), hint: "this node cannot reach the host through its forward proxy (HTTPS_PROXY)"},
+	{reason: cacheapi.Broken, pattern: anyOf(
+		`certificate signed by unknown authority`, `server certificate verification failed`, `certificate signer not trusted`,
+		`unable to get local issuer certificate`, `self.signed certificate`,
+	), hint: "the host's certificate is not trusted; ask the proxy operator to set SSL_CERT_FILE on the nodes to a file that contains its CA, and to restart them"},
 
 	// Denied access and rate limiting.
 	{reason: cacheapi.Denied, pattern: anyOf(notAllowed)},
@@ -100,10 +104,11 @@ var verdicts = []verdict{
 		`DENIED by fallthru`, `access denied or repository not exported`, // gitolite, git daemon
 	)},
 	{reason: cacheapi.Busy, pattern: anyOf(`429 Too Many Requests`, `returned error: 429`, `HTTP Error 429`, `[Rr]ate limit`)},
-	{reason: cacheapi.Busy, transience: overloaded, pattern: anyOf(
-		`503 Service Unavailable`, `returned error: 503`, `HTTP Error 503`, `unable to handle this request due to load`, // the last is GitLab's
+	{reason: cacheapi.Busy, pattern: anyOf(
+		`unable to handle this request due to load`, // GitLab
 		`(?i:(is|are|currently) (overloaded|too busy)|server is busy|under heavy load|too many (concurrent|connections)|maximum (queue size|time in concurrency queue))`,
 	)},
+	{reason: cacheapi.Broken, transience: unavailable, pattern: anyOf(`503 Service Unavailable`, `returned error: 503`, `HTTP Error 503`)},
 	{reason: cacheapi.Denied, rejected: true, pattern: loginRejected},
 	{reason: cacheapi.Denied, pattern: anyOf(`Access denied`, `not authorized to`, `returned error: 403`, `403 Forbidden`, `HTTP Error 403`, `http authorization required`)},
 
@@ -177,7 +182,7 @@ func matchVerdict(output string) verdict {
 			v.matched = text[match[0]:match[1]]
 			v.rejected = v.rejected || (v.ambiguous && loginRejected.MatchString(output))
 			if v.reason == cacheapi.Broken && v.hint == "" {
-				v.transience = transienceOf(output)
+				v.transience = max(v.transience, transienceOf(output))
 			}
 			return v
 		}

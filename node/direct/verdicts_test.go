@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/direct"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -102,7 +104,7 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 		{"unknown words", broken, broken},
 		{"x509: certificate signed by unknown authority", broken, broken},
 		{discovery + "https fetch: Get \"https://git.example.com/team/x?go-get=1\": dial tcp: lookup git.example.com: i/o timeout", slow, slow},
-		{git + "fatal: unable to access 'https://x/': The requested URL returned error: 503", busy, busy},
+		{git + "fatal: unable to access 'https://x/': The requested URL returned error: 503", broken, broken},
 		{git + "ssh: connect to host x port 22: Connection refused" + ssh, broken, broken},
 		{git + "ssh: connect to host x port 22: Connection timed out" + ssh, slow, slow},
 		{git + "kex_exchange_identification: Connection closed by remote host" + ssh, broken, broken},
@@ -125,8 +127,11 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 						return 404, nil
 					}
 				})
-				_, err := fetch(t, d, "git.example.com/team/x/@v/v1.0.0.mod")
+				_, err := d.FetchWith(t.Context(), target.MustParse("git.example.com/team/x/@v/v1.0.0.mod"), call.Options{SkipThrottled: true})
 				e, ok := errors.AsType[*cacheapi.Error](err)
+				if needsCA := strings.Contains(test.output, "certificate"); ok && needsCA != strings.Contains(e.Text, "SSL_CERT_FILE") {
+					t.Errorf("%q: got %v, want the variable only for a certificate error", test.output, err)
+				}
 				if strings.Contains(test.output, "remote: ") && ok && e.Source == "" {
 					t.Errorf("%q: a host's failure is attributed to this node: %v", test.output, err)
 				}

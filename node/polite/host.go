@@ -2,14 +2,13 @@ package polite
 
 import (
 	"errors"
-	"fmt"
 	"math"
 	"sync"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
-	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/internal/work/retryafter"
 )
 
 // State is the availability of a host.
@@ -45,8 +44,7 @@ type Hold struct {
 
 // Host holds the limits and state shared by all of a process's requests to one host.
 //
-// A request calls EnterWith once to take a slot. Each attempt calls TurnWith before it is sent, and the
-// outcome is reported with Answered, Refused, Failed or Dropped.
+// A [Request] waits for them. Its outcome is reported with Answered, Failed or Dropped.
 type Host struct {
 	set   *Hosts
 	name  string
@@ -57,10 +55,9 @@ type Host struct {
 	lastUsed time.Time // guarded by set.mu
 
 	mu         sync.Mutex
-	throttled  *cacheapi.Error // set from a throttling response until a normal one after the delay
-	until      time.Time       // end of that delay
-	throttles  int             // consecutive throttling periods; determines the default delay
-	labelled   bool            // the host has its own metric label
+	throttling throttling
+	waiting    map[*Request]waiter
+	labelled   bool // the host has its own metric label
 	prefetches prefetchBan
 
 	requests    uint64
@@ -75,35 +72,15 @@ func (h *Host) reach() outcomes.Reach { return h.set.outcomes.Peek(h.name).Reach
 // Name returns the host name in lower case.
 func (h *Host) Name() string { return h.name }
 
-// backoffError returns an error if the host's backoff rules out a request. h.mu must be held.
-func (h *Host) backoffError(now, deadline time.Time, prefetch bool) error {
-	left, reach := h.until.Sub(now), h.reach()
-	mustNotTry := prefetch || reach.RetryAt.After(now) || reach.Trying
-	switch {
-	case left > 0 && (prefetch || h.until.After(deadline)):
-		e := *h.throttled
-		e.RetryAfter, e.Err = left, ErrLeftAlone
-		return &e
-	case reach.Down != nil && mustNotTry:
-		e := *reach.Down
-		e.RetryAfter, e.Err = max(reach.RetryAt.Sub(now), outcomes.MinBackoff), ErrLeftAlone
-		e.Text += fmt.Sprintf(" (last failed %s ago, not retried yet)", now.Sub(reach.LastErrorAt).Round(time.Second))
-		if prefetch {
-			e.Reason = cacheapi.Busy
-		}
-		return &e
-	case prefetch && now.Before(h.prefetches.until):
-		return &cacheapi.Error{Reason: cacheapi.Busy, Err: ErrLeftAlone, Text: h.name + " has recently throttled prefetches"}
-	}
-	return nil
-}
-
 // Patient reports whether failed requests should be retried. It returns false if the host is down,
 // or if three different requests in a row have failed.
 func (h *Host) Patient() bool {
 	reach := h.reach()
 	return reach.Down == nil && reach.Failures < outcomes.FailureThreshold
 }
+
+// IsPaused reports whether requests are held back because the host is rate limiting them.
+func (h *Host) IsPaused() bool { return h.current().State == Held }
 
 // IsDown reports whether the host is considered unreachable.
 func (h *Host) IsDown() bool { return h.reach().Down != nil }
@@ -114,15 +91,15 @@ func (h *Host) Answered() {
 	defer h.mu.Unlock()
 	wasDown := h.IsDown()
 	h.record().Responded()
+	now := time.Now()
 	switch {
-	case h.until.After(time.Now()):
-		return // a response to a request that was sent before the throttling began
+	case h.throttling.isPaused(now): // the request was sent before the pause began
 	case wasDown:
 		h.announceRecovery(Down)
-	case h.throttled != nil:
+	case h.throttling.cause != nil:
 		h.announceRecovery(Held)
 	}
-	h.throttled, h.throttles = nil, 0
+	h.throttling.accepted(now)
 }
 
 func (h *Host) announceRecovery(was State) {
@@ -131,37 +108,8 @@ func (h *Host) announceRecovery(was State) {
 }
 
 func (h *Host) logBackoff(state State, until time.Time, err *cacheapi.Error) {
-	h.set.log.Warn("backing off from upstream host", "upstream", h.name, "state", state.String(), "duration_ms", time.Until(until).Milliseconds(), "err", err)
-}
-
-// Refused records a throttling response with the given text, and returns the resulting delay. If
-// hasDelay is set, the delay is d, capped at one hour. Otherwise it is an exponential backoff.
-// Other requests fail with the text, so it must not name a module.
-func (h *Host) Refused(d time.Duration, hasDelay bool, text string) time.Duration {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	now := time.Now()
-	h.record().Responded()
-	h.record().NoteError(text)
-	throttled := h.until.After(now)
-	switch {
-	case hasDelay:
-	case h.prefetches.areRecent(now): // the ban removes the cause, and clients should not pay for it
-		d = prefetchThrottleDelay
-	default:
-		d = work.Backoff{Min: minThrottleBackoff, Max: maxThrottleBackoff}.Ceiling(h.throttles)
-	}
-	d = min(max(d, 0), maxRetryAfter)
-	if !throttled {
-		h.throttles++
-	}
-	until := now.Add(d)
-	if throttled && !until.After(h.until) {
-		return d
-	}
-	h.throttle(until, text)
-	h.set.markChanged(h.name)
-	return d
+	h.set.log.Warn("backing off from upstream host", "upstream", h.name, "state", state.String(), "duration_ms", time.Until(until).Milliseconds(),
+		"waiting", len(h.waiting), "err", err)
 }
 
 // Failed records that all attempts of a request failed; began is when the last one started. Only
@@ -170,7 +118,7 @@ func (h *Host) Refused(d time.Duration, hasDelay bool, text string) time.Duratio
 func (h *Host) Failed(request string, began time.Time, connected bool, err *cacheapi.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.until.After(time.Now()) {
+	if h.throttling.isPaused(time.Now()) {
 		h.record().NoteError(err.Error())
 		return
 	}
@@ -194,33 +142,21 @@ func (h *Host) Unreachable(began time.Time, err *cacheapi.Error) {
 // Dropped records that a request ended without revealing anything about the host's state.
 func (h *Host) Dropped() { h.record().Trying(false) }
 
-// throttle holds requests back until the given time. h.mu must be held.
-func (h *Host) throttle(until time.Time, text string) {
-	err := &cacheapi.Error{Reason: cacheapi.Busy, Source: h.name, Text: text}
-	if h.throttled == nil {
-		h.logBackoff(Held, until, err)
-	}
-	if now := time.Now(); h.prefetches.ban(now) {
-		h.set.log.Warn("not prefetching from a host that limits requests: lower --host-requests or --host-rate",
-			"upstream", h.name, "duration_ms", h.prefetches.until.Sub(now).Milliseconds())
-	}
-	h.throttled, h.until = err, until
-	h.queue.drain()
-}
-
 func (h *Host) learn(at time.Time, hold Hold) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	until, record := at.Add(min(hold.Left, maxRetryAfter)), h.record()
-	switch left := time.Until(until); {
+	now, until, record := time.Now(), at.Add(min(hold.Left, retryafter.Max)), h.record()
+	switch left := until.Sub(now); {
 	case hold.State == OK:
 		record.LearnUp()
+		h.throttling.accepted(now)
 	case hold.Error == nil, left <= 0:
-	case hold.State == Held && until.After(h.until):
+	case hold.State == Held && until.After(h.throttling.until):
 		record.MarkUp()
 		record.NoteError(hold.Error.Text)
-		h.throttle(until, hold.Error.Text)
-	case hold.State == Down && h.throttled == nil && !h.IsDown():
+		h.throttling.expire(now)
+		h.pause(now, until, hold.Error.Text, true)
+	case hold.State == Down && !h.throttling.isPaused(now) && !h.IsDown():
 		record.LearnDown(hold.Error, left)
 		if reach := record.Reach(); reach.Down != nil {
 			h.logBackoff(Down, reach.RetryAt, reach.Down)
@@ -232,8 +168,8 @@ func (h *Host) learn(at time.Time, hold Hold) {
 func (h *Host) current() Hold {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if left := time.Until(h.until); left > 0 {
-		return Hold{Host: h.name, State: Held, Left: left, Error: h.throttled}
+	if left := time.Until(h.throttling.until); left > 0 {
+		return Hold{Host: h.name, State: Held, Left: left, Error: h.throttling.cause}
 	}
 	if reach := h.reach(); reach.Down != nil {
 		return Hold{Host: h.name, State: Down, Left: max(time.Until(reach.RetryAt), 0), Error: reach.Down}

@@ -4,9 +4,10 @@
 //
 // # Guarantees
 //
-//   - A host that returns 429, or 503 with Retry-After, is throttled (Held). Once notified, nodes
-//     wait for the requested delay (at most an hour) and then resume without a burst. The default
-//     delay is 10 seconds and doubles on each repeat, up to 10 minutes.
+//   - A host that returns 429, or 403 or 503 with Retry-After, is throttled (Held): its queue pauses on
+//     all nodes for the requested delay, and then resumes gradually. The default delay is a second
+//     and doubles on each repeat, up to 15 seconds. A refused [Request] returns to the queue. Requests
+//     fail only if the host accepts none for 5 minutes, or names a longer delay.
 //   - A host is Down after 3 different requests fail to connect with no response in between.
 //     Requests then fail immediately with the same error, except for one probe after each backoff.
 //     Any response clears the state. Failures after connecting do not mark the host down, but 3 of
@@ -47,11 +48,8 @@ import (
 )
 
 const (
-	minThrottleBackoff = 10 * time.Second // after a 429 without Retry-After
-	maxThrottleBackoff = 10 * time.Minute
-	maxRetryAfter      = time.Hour // caps the delay that a host or peer can request
-	maxHosts           = 4096
-	rateWindow         = 10 * time.Second // time constant of the exponential moving average in Report.Rate
+	maxHosts   = 4096
+	rateWindow = 10 * time.Second // time constant of the exponential moving average in Report.Rate
 )
 
 // Kind is the type of an upstream host, which determines its limits.

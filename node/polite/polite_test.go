@@ -59,14 +59,22 @@ func TestRequestsPauseWhileThrottledAndResumeWithoutABurst(t *testing.T) {
 		}
 		time.Sleep(25 * time.Second)
 		start := time.Now()
-		for i := range 11 { // the last 5 s of throttling end before the deadline, so Turn waits; there is no burst afterwards
+		var perSecond [5]int // the last 5 s of throttling end before the deadline, so Turn waits
+		for {
 			if err := h.Turn(t.Context(), soon()); err != nil {
 				t.Fatal(err)
 			}
-			want := 5*time.Second + time.Duration(i+1)*100*time.Millisecond
-			if got := time.Since(start); got < want-5*time.Millisecond || got > want+50*time.Millisecond {
-				t.Errorf("turn %d after %v, want %v", i, got, want)
+			second := int(time.Since(start)/time.Second) - 5
+			if second < 0 {
+				t.Fatalf("a request was allowed after %v", time.Since(start))
 			}
+			if second == len(perSecond) {
+				break
+			}
+			perSecond[second]++
+		}
+		if perSecond[0] > 6 || perSecond[4] != 10 {
+			t.Errorf("requests in each second after the pause: %v, want a gradual rise to the limit of 10", perSecond)
 		}
 		h.Answered()
 		if got := h.current(); got.State != OK {
@@ -82,8 +90,8 @@ func TestShorterRetryAfterDoesNotShortenThrottling(t *testing.T) {
 		h.Refused(time.Minute, true, "long")
 		h.Refused(time.Second, true, "short")
 		wantRefusal(t, h, cacheapi.Busy, "long", time.Minute)
-		if got := h.Refused(48*time.Hour, true, "longer"); got != maxRetryAfter {
-			t.Errorf("throttled for %v, want %v", got, maxRetryAfter)
+		if got := h.Refused(48*time.Hour, true, "longer"); got != time.Hour {
+			t.Errorf("throttled for %v, want %v", got, time.Hour)
 		}
 	})
 }
@@ -92,7 +100,7 @@ func TestThrottlingWithoutRetryAfterBacksOffExponentially(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{}).Host("a", Proxy)
-		for _, seconds := range []int{10, 20, 40, 80, 160, 320, 600, 600} {
+		for _, seconds := range []int{1, 2, 4, 8, 15, 15} {
 			want := time.Duration(seconds) * time.Second
 			if err := h.Turn(t.Context(), soon()); err != nil {
 				t.Fatal(err)
@@ -101,11 +109,11 @@ func TestThrottlingWithoutRetryAfterBacksOffExponentially(t *testing.T) {
 				t.Errorf("throttled for %v, want %v", got, want)
 			}
 			h.Refused(0, false, "429") // a concurrent request must not advance the backoff
-			time.Sleep(2 * maxThrottleBackoff)
+			time.Sleep(throttleBackoff.Max)
 		}
 		h.Answered()
-		if got := h.Refused(0, false, "429"); got != 10*time.Second {
-			t.Errorf("after a success, throttled for %v, want 10s", got)
+		if got := h.Refused(0, false, "429"); got != time.Second {
+			t.Errorf("after a success, throttled for %v, want 1s", got)
 		}
 	})
 }
@@ -287,14 +295,14 @@ func TestConcurrencyLimitReservesSlotsForSmallRequests(t *testing.T) {
 			defer mu.Unlock()
 			return active[true], active[false]
 		}
-		if got, _ := count(); got != 6 {
-			t.Errorf("%d concurrent large requests, want 6 of 8 slots", got)
+		if got, _ := count(); got != 5 {
+			t.Errorf("%d concurrent large requests, want 5 of 8 slots, because the sixth is for another client", got)
 		}
 		for range 20 {
 			go enter(false)
 		}
-		if _, got := count(); got != 2 {
-			t.Errorf("%d small requests alongside 6 large ones, want 2", got)
+		if _, got := count(); got != 3 {
+			t.Errorf("%d small requests alongside 5 large ones, want 3", got)
 		}
 		shareDivisor.Store(4)
 		time.Sleep(1500 * time.Millisecond)

@@ -9,8 +9,8 @@ import (
 const (
 	// recentPrefetch is how long after a prefetch a host's throttling is attributed to readahead.
 	recentPrefetch = 5 * time.Second
-	// prefetchThrottleDelay lets the prefetches in progress finish. A client waits longer than that for a list.
-	prefetchThrottleDelay = time.Second
+	// maxPrefetchWait is how long a prefetch waits for the rate limit.
+	maxPrefetchWait = 10 * time.Second
 )
 
 var prefetchBackoff = work.Backoff{Min: time.Hour, Max: 24 * time.Hour}

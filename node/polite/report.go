@@ -22,6 +22,8 @@ type Report struct {
 	Troubled  time.Time     // time of the most recent error
 	Responded bool          // the host has responded at least once
 	Queue     QueueReport
+	// WaitExceeded means that the host is throttled for so long that requests fail instead of waiting.
+	WaitExceeded bool
 }
 
 // Reports returns up to limit hosts: first those that are throttled or down, then the busiest.
@@ -63,9 +65,17 @@ func (h *Host) report() Report {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	now := time.Now()
+	// Between pauses, the queue is still due to the host, and raising a limit would not shorten it.
+	if len(h.waiting) > 0 && hold.State != Down && now.Sub(h.throttling.until) < quietPeriod {
+		hold.State, queue.Queued = Held, len(h.waiting)
+		for _, w := range h.waiting {
+			queue.LongestWait = max(queue.LongestWait, now.Sub(w.since))
+		}
+	}
 	return Report{
-		Host: h.name, State: hold.State, Left: hold.Left, Requests: h.requests, Rate: h.decayedRate(time.Now()), Trouble: reach.LastError, Troubled: reach.LastErrorAt,
-		Responded: !reach.Responded.IsZero(), Queue: queue,
+		Host: h.name, State: hold.State, Left: hold.Left, Requests: h.requests, Rate: h.decayedRate(now), Trouble: reach.LastError, Troubled: reach.LastErrorAt,
+		Responded: !reach.Responded.IsZero(), Queue: queue, WaitExceeded: h.throttling.isHopeless(now),
 	}
 }
 

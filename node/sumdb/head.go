@@ -12,6 +12,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/work/hang"
+	"github.com/ringmod/ringmod/internal/work/queuing"
 )
 
 // maxRecords keeps tree arithmetic far from overflow. The public database has about 10^8 records.
@@ -24,10 +26,16 @@ type head struct {
 }
 
 // LatestWith returns the newest known signed tree head, exactly as the database sent it. It queries the
-// database if the last response is over a minute old. If the query fails, it falls back to the
+// database if the last response is over a minute old. If the query fails or is throttled, it falls back to the
 // stored head, unless there is none or the response failed verification.
 func (d *DB) LatestWith(ctx context.Context, o call.Options) ([]byte, error) {
-	refreshErr := d.refresh(ctx, latestMaxAge, o)
+	isThrottled := func(ctx context.Context) bool {
+		stored := d.head.Load()
+		return queuing.From(ctx).ThrottledBy() != "" && stored != nil && stored.msg != nil
+	}
+	waiting, stop := hang.Until(ctx, d.log, isThrottled)
+	defer stop()
+	refreshErr := d.refresh(waiting, latestMaxAge, o)
 	if offline := cacheapi.ReasonOf(refreshErr) == cacheapi.NotCached; offline && o.Import == nil {
 		d.adoptImportedHead(ctx, o)
 	}

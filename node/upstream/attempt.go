@@ -24,7 +24,6 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node/polite"
 )
 
@@ -109,18 +108,20 @@ type request struct {
 	kind    target.Kind
 	name    string // relative to src.base
 	options call.Options
+	queue   *polite.Request // set by Client.get
 }
 
 type failure struct {
-	err           *cacheapi.Error
-	retry         bool         // another attempt may succeed
-	unavailable   bool         // no response, or a 503 without Retry-After
-	connected     bool         // a connection was established
-	hasRetryAfter bool         // the response had a valid Retry-After header
-	host          *polite.Host // the host that failed, which may be a redirect target or forward proxy
+	err         *cacheapi.Error
+	retry       bool         // another attempt may succeed
+	unavailable bool         // no response, or a 503 without Retry-After
+	connected   bool         // a connection was established
+	throttled   bool         // the host is rate limiting requests
+	host        *polite.Host // the host that failed, which may be a redirect target or forward proxy
 }
 
-// send requests r with the extra header fields, retrying transient failures. The response has
+// send requests r with the extra header fields, retrying transient failures and waiting out
+// rate limits. The caller must call r.queue.Leave. The response has
 // status 200, 206 (for a range request) or 304 (for a conditional one). Errors from send are
 // *cacheapi.Error values, but errors from reading the body are not. Reading fails if the transfer
 // stalls.
@@ -130,13 +131,13 @@ func (c *Client) send(ctx context.Context, r request, header http.Header) (*http
 	if !r.options.Probe {
 		deadline = deadline.Add(c.cfg.Timeouts.Retry)
 	}
-	for n := 1; ; n++ {
-		turn := queuing.From(ctx).Stopwatch()
-		if err := h.TurnWith(ctx, deadline, r.options); err != nil {
+	for n := 1; ; {
+		queued := time.Now()
+		if err := r.queue.Turn(ctx); err != nil {
 			return nil, waitError(ctx, h, err)
 		}
-		deadline = deadline.Add(turn.Queued())
 		began := time.Now()
+		deadline = deadline.Add(began.Sub(queued))
 		resp, f := c.attempt(ctx, r, header)
 		if f == nil {
 			return resp, nil
@@ -144,6 +145,14 @@ func (c *Client) send(ctx context.Context, r request, header http.Header) (*http
 		if ctx.Err() != nil {
 			h.Dropped()
 			return nil, contextError(ctx, h.Name())
+		}
+		if f.throttled {
+			h.Dropped()
+			if !r.queue.Requeue(ctx, f.host) {
+				return nil, waitError(ctx, h, f.err)
+			}
+			deadline = deadline.Add(time.Since(began))
+			continue
 		}
 		delay := c.backoff(n)
 		late := time.Now().Add(max(delay, f.err.RetryAfter)).After(deadline)
@@ -159,6 +168,7 @@ func (c *Client) send(ctx context.Context, r request, header http.Header) (*http
 		if work.Sleep(ctx, delay) != nil {
 			return nil, contextError(ctx, h.Name())
 		}
+		n++
 	}
 }
 
@@ -217,7 +227,7 @@ func (c *Client) attempt(ctx context.Context, r request, header http.Header) (*h
 func (c *Client) classify(ctx context.Context, r request, resp *http.Response, header http.Header, auth string, helped bool) *failure {
 	hop, _ := c.transport.hop(resp.Request)
 	f := checkResponse(r, hop, resp, header)
-	hostIsHealthy := f == nil || (!f.unavailable && f.err.Reason != cacheapi.Busy)
+	hostIsHealthy := f == nil || (!f.unavailable && !f.throttled)
 	if hostIsHealthy {
 		hop.host.Answered()
 	}
@@ -255,9 +265,9 @@ func checkResponse(r request, last *hop, resp *http.Response, header http.Header
 		return nil
 	default:
 		f := statusError(name, resp)
-		if f.err.Reason == cacheapi.Busy {
+		if f.throttled {
 			// The body may name the module, so other requests get only the status.
-			f.err.RetryAfter = last.host.Refused(f.err.RetryAfter, f.hasRetryAfter, statusLine(resp.StatusCode))
+			f.err.RetryAfter = r.queue.Refused(last.host, f.err.RetryAfter, statusLine(resp.StatusCode))
 		}
 		return f
 	}

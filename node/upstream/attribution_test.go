@@ -57,7 +57,7 @@ func TestFailuresOfOneModuleDoNotBlockOtherModulesOnTheSameHost(t *testing.T) {
 }
 
 func slowDown(w http.ResponseWriter, _ *http.Request) {
-	w.Header().Set("Retry-After", "60")
+	w.Header().Set("Retry-After", "600")
 	http.Error(w, "slow down", http.StatusServiceUnavailable)
 }
 

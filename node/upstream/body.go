@@ -44,9 +44,8 @@ func tooLarge(source string, kind target.Kind) *cacheapi.Error {
 type body struct {
 	request
 
-	c       *Client
-	ctx     context.Context //nolint:containedctx // resuming in Read needs the caller's context
-	release func()          // releases the host's concurrency slot
+	c   *Client
+	ctx context.Context //nolint:containedctx // resuming in Read needs the caller's context
 
 	rc        io.ReadCloser
 	size      int64 // -1 while unknown
@@ -157,7 +156,7 @@ func (b *body) interruptedError(err error) error {
 func (b *body) fail(err error) {
 	b.err = err
 	_ = b.rc.Close()
-	b.release()
+	b.queue.Leave()
 }
 
 func (b *body) requestRest(err error) (*http.Response, error) {

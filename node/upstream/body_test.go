@@ -89,7 +89,7 @@ func TestResumeFailsIfTheFileChangedOrIsUnavailable(t *testing.T) {
 		{"410", upstreamtest.Fault{}, upstreamtest.Fault{Status: 410}, cacheapi.Broken, "file changed during the download"},
 		{"403", upstreamtest.Fault{}, upstreamtest.Fault{Status: 403}, cacheapi.Broken, "file changed during the download"},
 		{"416", upstreamtest.Fault{}, upstreamtest.Fault{Status: 416}, cacheapi.Broken, "416"},
-		{"busy", upstreamtest.Fault{}, upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"99"}}}, cacheapi.Busy, "429"},
+		{"busy", upstreamtest.Fault{}, upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"999"}}}, cacheapi.Busy, "429"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

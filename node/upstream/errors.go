@@ -15,22 +15,19 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
-	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/authcmd"
 	"github.com/ringmod/ringmod/internal/textfmt"
+	"github.com/ringmod/ringmod/internal/work/retryafter"
 	"github.com/ringmod/ringmod/node/polite"
 )
 
 const (
 	maxErrorBody = 4 << 10 // maximum bytes of a response body that are searched for an error message
 	maxText      = 400     // maximum bytes of external text, such as a response body, quoted in an error
-
-	maxRetryAfter = time.Hour // caps the Retry-After header
 )
 
 // timeoutError is the cause with which a request is canceled when a source takes too long.
@@ -77,6 +74,9 @@ func requestFailure(host *polite.Host, err, cause error) *failure {
 		failed := broken(host.Name(), e, "%v; ask the proxy operator to check --upstream-auth", e)
 		failed.PartlyAbsent = errors.Is(err, authcmd.ErrAfterNotFound) // the token may still work for the module that has this package
 		return &failure{err: failed, host: host, connected: true}
+	}
+	if e, ok := errors.AsType[*pausedError](err); ok {
+		return &failure{err: e.cause, host: e.host, throttled: true}
 	}
 	if backoffErr, ok := errors.AsType[*cacheapi.Error](err); ok { // the request was held back because a redirect target or forward proxy is in backoff
 		return &failure{err: backoffErr, host: host}
@@ -146,7 +146,7 @@ func dnsError(source string, dns *net.DNSError, err error) *failure {
 func tlsError(source string, err error) *cacheapi.Error {
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		if _, unknown := errors.AsType[x509.UnknownAuthorityError](e.Err); unknown {
-			return broken("the connection to "+source, err, "certificate is signed by untrusted CA %q: set SSL_CERT_FILE on the cache to a file that contains this CA", issuerName(e.UnverifiedCertificates))
+			return broken("the connection to "+source, err, "certificate is signed by untrusted CA %q: set SSL_CERT_FILE on the nodes to a file that contains this CA, and restart them", issuerName(e.UnverifiedCertificates))
 		}
 		return broken(source, err, "certificate verification failed: %s", oneLine(strings.TrimPrefix(e.Err.Error(), "x509: ")))
 	}
@@ -183,19 +183,17 @@ func statusError(source string, resp *http.Response) *failure {
 	}
 	e := &cacheapi.Error{Reason: cacheapi.Broken, Source: source, Text: text}
 	var retry, unavailable bool
-	after, hasRetryAfter := parseRetryAfter(resp.Header.Get("Retry-After"), time.Now())
+	if delay, throttles := retryafter.Throttles(resp.StatusCode, resp.Header.Get("Retry-After")); throttles {
+		e.Reason, e.RetryAfter = cacheapi.Busy, delay
+		return &failure{err: e, throttled: true}
+	}
 	switch status := resp.StatusCode; status {
 	case http.StatusNotFound:
 		e.Reason = cacheapi.NotFound
 	case http.StatusGone:
 		e.Reason = cacheapi.Gone
-	case http.StatusTooManyRequests:
-		e.Reason, e.RetryAfter, retry = cacheapi.Busy, after, true
 	case http.StatusServiceUnavailable:
-		if hasRetryAfter {
-			e.Reason, e.RetryAfter = cacheapi.Busy, after
-		}
-		retry, unavailable = true, !hasRetryAfter
+		retry, unavailable = true, true
 	case http.StatusRequestTimeout, http.StatusBadGateway, http.StatusGatewayTimeout:
 		retry = true
 	case http.StatusProxyAuthRequired:
@@ -213,19 +211,7 @@ func statusError(source string, resp *http.Response) *failure {
 	if e.Reason.Absent() && strings.Contains(body, "terminal prompts disabled") { // the upstream's git needed credentials
 		e.Text += "; if the module is private, ask the proxy operator to add it to --private"
 	}
-	return &failure{err: e, retry: retry, unavailable: unavailable, hasRetryAfter: hasRetryAfter}
-}
-
-// parseRetryAfter parses a delay in seconds or a date (RFC 9110, 10.2.3), capped at maxRetryAfter.
-func parseRetryAfter(value string, now time.Time) (d time.Duration, ok bool) {
-	if seconds, err := strconv.ParseUint(value, 10, 31); err == nil {
-		return min(time.Duration(seconds)*time.Second, maxRetryAfter), true
-	}
-	t, err := http.ParseTime(value)
-	if err != nil {
-		return 0, false
-	}
-	return min(max(t.Sub(now), 0), maxRetryAfter), true
+	return &failure{err: e, retry: retry, unavailable: unavailable}
 }
 
 // messagePattern matches the title of an HTML page or the message of a JSON error document.

@@ -38,20 +38,27 @@ func (c *Client) FetchWith(ctx context.Context, t target.Target, v Validators, o
 	if c.Offline() {
 		return nil, offError()
 	}
-	resp, vcs, best := c.walk(ctx, t, v, o)
-	if vcs && o.Probe {
-		return nil, cmp.Or(best, offError())
+	resp, skipped, err := c.fetchOnce(ctx, t, v, o, true)
+	if err != nil && skipped && ctx.Err() == nil { // no later entry has the file
+		resp, _, err = c.fetchOnce(ctx, t, v, o, false)
 	}
-	if vcs && o.IsPrefetch() && t.Kind.Immutable() {
-		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "modules are not prefetched from version control"}
+	return resp, err
+}
+
+// fetchOnce tries the entries of the list, including "direct". See walk for maySkip and skipped.
+func (c *Client) fetchOnce(ctx context.Context, t target.Target, v Validators, o call.Options, maySkip bool) (_ *Response, skipped bool, err error) {
+	w := c.walk(ctx, t, v, o, maySkip)
+	switch {
+	case w.vcs && o.Probe:
+		return nil, false, cmp.Or(w.err, offError())
+	case w.vcs && o.IsPrefetch() && t.Kind.Immutable():
+		return nil, false, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "modules are not prefetched from version control"}
+	case w.vcs:
+		w.resp, err = c.fromVCS(ctx, w.err, t, o)
+	case w.err != nil:
+		err = w.err
 	}
-	if vcs {
-		return c.fromVCS(ctx, best, t, o)
-	}
-	if best != nil {
-		return nil, best
-	}
-	return resp, nil
+	return w.resp, w.skipped, err
 }
 
 // FetchListedWith is like FetchWith, but stops at the "direct" entry. If it gets that far, vcs is true and
@@ -60,11 +67,14 @@ func (c *Client) FetchListedWith(ctx context.Context, t target.Target, o call.Op
 	if c.Offline() {
 		return nil, false, offError()
 	}
-	resp, vcs, best := c.walk(ctx, t, Validators{}, o)
-	if best != nil {
-		err = best
+	w := c.walk(ctx, t, Validators{}, o, true)
+	if w.err != nil && w.skipped && ctx.Err() == nil {
+		w = c.walk(ctx, t, Validators{}, o, false)
 	}
-	return resp, vcs, err
+	if w.err != nil {
+		err = w.err
+	}
+	return w.resp, w.vcs, err
 }
 
 func (c *Client) listFor(path string) []entry {
@@ -100,40 +110,57 @@ func (c *Client) isUnproxied(path string) bool {
 	return privacy.Patterns(c.cfg.Private).Match(path)
 }
 
-// walk tries the GOPROXY entries in order until one returns the file or ends the search. The result
-// vcs is true if it reached "direct". On failure, best is the most relevant error.
-func (c *Client) walk(ctx context.Context, t target.Target, v Validators, o call.Options) (resp *Response, vcs bool, best *cacheapi.Error) {
+// walked is the result of walk.
+type walked struct {
+	resp    *Response
+	err     *cacheapi.Error // the most relevant one
+	vcs     bool            // it has reached "direct"
+	skipped bool            // it has not waited for a throttled entry
+}
+
+// walk tries the GOPROXY entries in order until one returns the file or ends the search. If maySkip
+// is set, it does not wait for a throttled entry that is followed by "|".
+func (c *Client) walk(ctx context.Context, t target.Target, v Validators, o call.Options, maySkip bool) (w walked) {
 	entries := c.listFor(t.Path)
 	hasOtherEntry := len(entries) > 1 && entries[1].kind != directEntry
 	if v.ETag != "" || hasOtherEntry {
 		v.LastModified = "" // omit Last-Modified if an ETag makes it redundant, or if the value may come from another GOPROXY entry and match by accident
 	}
 	for i, e := range entries {
-		if e.kind == offEntry {
-			return nil, false, cmp.Or(best, offError())
-		}
 		if e.kind == directEntry {
-			return nil, true, best
+			w.vcs = true
+			return w
+		}
+		if e.kind == offEntry {
+			break
 		}
 		if o.Delegated {
 			continue
 		}
-		isPrefetch := o.IsPrefetch()
-		hasNext := e.onError && i+1 < len(entries) && entries[i+1].kind != offEntry
-		resp, err := c.fetchRecorded(ctx, e, hasNext, t, v, o)
+		isPrefetch, attempt := o.IsPrefetch(), o
+		hasNext := hasAlternative(entries, i)
+		attempt.SkipThrottled = maySkip && hasNext
+		resp, err := c.fetchRecorded(ctx, e, hasNext, t, v, attempt)
 		if err == nil {
-			return resp, false, nil
+			return walked{resp: resp}
 		}
 		if isPrefetch && err.Reason == cacheapi.Busy { // the entry may serve a client, whose request would not reach the next one
-			return nil, false, err
+			return walked{err: err, skipped: attempt.SkipThrottled && !o.IsPrefetch()}
 		}
-		best = worse(best, err)
+		w.err = worse(w.err, err)
+		w.skipped = w.skipped || (attempt.SkipThrottled && err.Reason == cacheapi.Busy && !o.Probe)
 		fallsThrough := e.onError || isNotFoundStatus(err)
 		if !fallsThrough || ctx.Err() != nil {
-			return nil, false, best
+			return w
 		}
 	}
-	return nil, false, cmp.Or(best, offError())
+	w.err = cmp.Or(w.err, offError())
+	return w
+}
+
+// hasAlternative reports whether another source is tried after any failure of entries[i].
+func hasAlternative(entries []entry, i int) bool {
+	return entries[i].onError && i+1 < len(entries) && entries[i+1].kind != offEntry
 }
 
 // isNotFoundStatus reports whether err is a 404 or 410, including one whose body reports a failure.
@@ -152,9 +179,9 @@ func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Val
 			resp.Body = countedBody{resp.Body, c.cfg.Received}
 		}
 	case sumdbEntry:
-		return c.get(ctx, request{e.source, t.Kind, t.Rest, o}, v)
+		return c.get(ctx, request{src: e.source, kind: t.Kind, name: t.Rest, options: o}, v)
 	default:
-		resp, err = c.get(ctx, request{e.source, t.Kind, t.String(), o}, v)
+		resp, err = c.get(ctx, request{src: e.source, kind: t.Kind, name: t.String(), options: o}, v)
 	}
 	if err == nil {
 		resp, err = checkContent(t, resp)
@@ -171,13 +198,7 @@ func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Val
 
 // get fetches r. It holds one of the host's concurrency slots until the body ends or is closed.
 func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *cacheapi.Error) {
-	release := func() {}
-	if !r.options.Probe { // route probes take no slot, because stalled requests may hold them all
-		var err error
-		if release, err = r.src.host.EnterWith(ctx, r.kind == target.Zip, time.Now().Add(c.cfg.Timeouts.Retry), r.options); err != nil {
-			return nil, asError(waitError(ctx, r.src.host, err))
-		}
-	}
+	r.queue = r.src.host.NewRequest(r.kind == target.Zip, r.options)
 	header := http.Header{}
 	if v.ETag != "" {
 		header.Set("If-None-Match", v.ETag)
@@ -187,7 +208,7 @@ func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *
 	}
 	resp, err := c.send(ctx, r, header)
 	if err != nil {
-		release()
+		r.queue.Leave()
 		return nil, asError(err)
 	}
 	result := &Response{
@@ -197,11 +218,11 @@ func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *
 	}
 	if resp.StatusCode == http.StatusNotModified {
 		_ = resp.Body.Close()
-		release()
+		r.queue.Leave()
 		result.NotModified, result.Size, result.Body = true, 0, http.NoBody
 		return result, nil
 	}
-	result.Body = &body{request: r, c: c, ctx: ctx, release: release, rc: resp.Body, size: resp.ContentLength, validator: rangeValidator(resp)}
+	result.Body = &body{request: r, c: c, ctx: ctx, rc: resp.Body, size: resp.ContentLength, validator: rangeValidator(resp)}
 	return result, nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/node/polite"
 )
@@ -62,7 +63,7 @@ func (t requestTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 func (h *hopTransport) roundTrip(req *http.Request, o call.Options) (*http.Response, error) {
 	hp, err := h.hop(req)
 	if err == nil {
-		err = h.waitForHosts(req.Context(), hp, o)
+		err = h.checkHosts(req.Context(), hp, o)
 	}
 	if err != nil {
 		return nil, err
@@ -125,19 +126,35 @@ func (h *hopTransport) hop(req *http.Request) (*hop, error) {
 	return hp, err
 }
 
-// waitForHosts waits out any backoff of the redirect target and the forward proxy.
-func (h *hopTransport) waitForHosts(ctx context.Context, hp *hop, o call.Options) error {
-	deadline := time.Now().Add(h.dialer.timeouts.Retry)
+// pausedError is the error of a request that was not sent to a throttled redirect target or forward proxy.
+type pausedError struct {
+	host  *polite.Host
+	cause *cacheapi.Error
+}
+
+func (e *pausedError) Error() string { return e.cause.Error() }
+
+// checkHosts fails during a backoff of the redirect target or the forward proxy.
+func (h *hopTransport) checkHosts(ctx context.Context, hp *hop, o call.Options) error {
 	if hp.from != "" {
 		h.hosts.Host(hp.from, polite.Repository).Answered()
-		if err := hp.host.PassWith(ctx, deadline, o); err != nil {
+		if err := pass(ctx, hp.host, o); err != nil {
 			return err
 		}
 	}
 	if hp.proxy != nil {
-		return hp.proxy.PassWith(ctx, deadline, o)
+		return pass(ctx, hp.proxy, o)
 	}
 	return nil
+}
+
+// pass does not wait for a pause, because the request holds a slot and its timeout is running.
+func pass(ctx context.Context, host *polite.Host, o call.Options) error {
+	err := host.PassWith(ctx, time.Now(), o)
+	if e, ok := errors.AsType[*cacheapi.Error](err); ok && e.Reason == cacheapi.Busy && !o.IsPrefetch() {
+		return &pausedError{host, e}
+	}
+	return err
 }
 
 // attribute sets f.host to the destination host, and mentions any redirect in f's message.

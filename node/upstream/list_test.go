@@ -5,7 +5,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 	"unicode"
 	"unicode/utf8"
 )
@@ -92,31 +91,6 @@ func FuzzOneLine(f *testing.F) {
 			t.Errorf("oneLine(%q) = %q", s, got)
 		}
 	})
-}
-
-func TestRetryAfterIsParsedAsSecondsOrADateAndCappedAtAnHour(t *testing.T) {
-	t.Parallel()
-	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	tests := []struct {
-		value string
-		want  time.Duration
-		ok    bool
-	}{
-		{"", 0, false},
-		{"0", 0, true},
-		{"7", 7 * time.Second, true},
-		{"99999999", time.Hour, true},
-		{"-1", 0, false},
-		{"soon", 0, false},
-		{"Fri, 02 Jan 2026 03:04:15 GMT", 10 * time.Second, true},
-		{"Fri, 02 Jan 2026 03:00:00 GMT", 0, true},
-		{"Fri, 02 Jan 2099 03:00:00 GMT", time.Hour, true},
-	}
-	for _, test := range tests {
-		if got, ok := parseRetryAfter(test.value, now); got != test.want || ok != test.ok {
-			t.Errorf("%q: %v, %v, want %v, %v", test.value, got, ok, test.want, test.ok)
-		}
-	}
 }
 
 func TestParseContentRangeAcceptsOnlyValidByteRanges(t *testing.T) {

@@ -111,7 +111,7 @@ func (c *Client) testSample(ctx context.Context, e entry) {
 	e.source.sample.Store(&sample{s.target, time.Now()})
 	ctx, cancel := context.WithTimeout(ctx, stallProbeTimeout)
 	defer cancel()
-	resp, err := c.fetchRecorded(ctx, e, false, s.target, Validators{}, call.Options{})
+	resp, err := c.fetchRecorded(ctx, e, false, s.target, Validators{}, call.Options{SkipThrottled: true})
 	if err == nil {
 		_ = resp.Body.Close()
 	} else if isRefused && isLoginFailure(err) {

@@ -24,17 +24,17 @@ import (
 func TestRetryAfterHeaderAlsoBlocksLaterRequestsToTheHost(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
-	s.Fault(mod, upstreamtest.Fault{Status: 503, Body: "maintenance", Header: http.Header{"Retry-After": {"30"}}, Times: 1})
+	s.Fault(mod, upstreamtest.Fault{Status: 503, Body: "maintenance", Header: http.Header{"Retry-After": {"600"}}, Times: 1})
 	other := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL + "|" + other.URL})
 	single := client(t, upstream.Config{List: s.URL})
 	_, err := read(t, single, mod)
-	if e := checkError(t, err, cacheapi.Busy, "503 Service Unavailable: maintenance"); e.RetryAfter != 30*time.Second {
-		t.Errorf("RetryAfter %v, want 30s", e.RetryAfter)
+	if e := checkError(t, err, cacheapi.Busy, "503 Service Unavailable: maintenance"); e.RetryAfter != 600*time.Second {
+		t.Errorf("RetryAfter %v, want 10m", e.RetryAfter)
 	}
 	_, err = read(t, single, zip)
-	if e := checkError(t, err, cacheapi.Busy, "503 Service Unavailable"); e.RetryAfter <= 25*time.Second || e.RetryAfter > 30*time.Second {
-		t.Errorf("remembered RetryAfter %v, want a little under 30s", e.RetryAfter)
+	if e := checkError(t, err, cacheapi.Busy, "503 Service Unavailable"); e.RetryAfter <= 550*time.Second || e.RetryAfter > 600*time.Second {
+		t.Errorf("remembered RetryAfter %v, want a little under 10m", e.RetryAfter)
 	}
 	if got := len(s.Requests()); got != 1 {
 		t.Errorf("%d requests, want 1", got)
@@ -44,17 +44,42 @@ func TestRetryAfterHeaderAlsoBlocksLaterRequestsToTheHost(t *testing.T) {
 	}
 }
 
-func TestShortRetryAfterDelaysTheRetry(t *testing.T) {
+func TestThrottledRequestIsSentAgainAfterTheDelay(t *testing.T) {
 	t.Parallel()
-	s := upstreamtest.New(t, mods...)
-	s.Fault(mod, upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"1"}}, Times: 1})
-	c := client(t, upstream.Config{List: s.URL, Timeouts: upstream.Timeouts{Retry: 5 * time.Second}})
-	start := time.Now()
-	if _, err := read(t, c, mod); err != nil {
-		t.Fatal(err)
+	named := http.Header{"Retry-After": {"90"}}
+	for want, faults := range map[time.Duration][]upstreamtest.Fault{
+		time.Second:      {{Status: 429}},
+		90 * time.Second: {{Status: 429, Header: named}, {Status: 403, Header: named}, {Status: 503, Header: named}},
+	} {
+		for _, fault := range faults {
+			synctest.Test(t, func(t *testing.T) {
+				s, dial := inMemory(t)
+				fault.Times = 1
+				s.Fault(zip, fault)
+				start := time.Now()
+				_, err := read(t, client(t, upstream.Config{List: s.URL, Dial: dial}), zip)
+				if took := time.Since(start).Truncate(time.Second); err != nil || took != want || len(s.Requests()) != 2 {
+					t.Errorf("status %d: got %v after %v and %d requests, want success after %v", fault.Status, err, took, len(s.Requests()), want)
+				}
+			})
+		}
 	}
-	if d := time.Since(start); d < 900*time.Millisecond {
-		t.Errorf("retried after %v, want 1s", d)
+}
+
+func TestThrottledEntryIsAwaitedOnlyIfTheNextCannotAnswer(t *testing.T) {
+	t.Parallel()
+	for _, nextHasFile := range []bool{true, false} {
+		first, next := upstreamtest.New(t, mods...), upstreamtest.New(t, mods...)
+		first.Fault(mod, upstreamtest.Fault{Status: 429, Times: 1})
+		want := 1
+		if !nextHasFile {
+			next.Fault(mod, upstreamtest.Fault{Status: 404})
+			want = 2
+		}
+		_, err := read(t, client(t, upstream.Config{List: first.URL + "|" + next.URL}), mod)
+		if got := len(first.Requests()); err != nil || got != want {
+			t.Errorf("the next entry has the file: %v; got %v after %d requests to the first, want %d", nextHasFile, err, got, want)
+		}
 	}
 }
 
@@ -140,7 +165,7 @@ func TestConcurrentRequestsPerHostAreLimited(t *testing.T) {
 	})
 	block := make(chan struct{})
 	s.Fault(".zip", upstreamtest.Fault{Block: block})
-	c := client(t, upstream.Config{List: base, PerHost: 4, Timeouts: upstream.Timeouts{Header: time.Minute}})
+	c := client(t, upstream.Config{List: base, PerHost: 3, Timeouts: upstream.Timeouts{Header: time.Minute}})
 	var wg sync.WaitGroup
 	for _, m := range others {
 		wg.Go(func() {
@@ -149,17 +174,17 @@ func TestConcurrentRequestsPerHostAreLimited(t *testing.T) {
 			}
 		})
 	}
-	waitFor(t, "three zips", func() bool { return active.Load() == 3 })
-	if _, err := read(t, c, mod); err != nil { // zips may take only 3 of the 4 slots, so this request still gets one
+	waitFor(t, "two zips", func() bool { return active.Load() == 2 })
+	if _, err := read(t, c, mod); err != nil { // zips may take only 2 of the 3 slots, so this request still gets one
 		t.Error(err)
 	}
-	if got := peak.Load(); got != 4 {
-		t.Errorf("%d concurrent requests, want 3 zips and the mod", got)
+	if got := peak.Load(); got != 3 {
+		t.Errorf("%d concurrent requests, want 2 zips and the mod", got)
 	}
 	close(block)
 	wg.Wait()
-	if got := peak.Load(); got > 4 {
-		t.Errorf("%d concurrent requests, want at most 4", got)
+	if got := peak.Load(); got > 3 {
+		t.Errorf("%d concurrent requests, want at most 3", got)
 	}
 }
 
@@ -261,7 +286,7 @@ func TestThrottlingResponseBodyIsNotRepeatedForOtherModules(t *testing.T) {
 	const private = "corp.example/hush"
 	for _, status := range []int{http.StatusTooManyRequests, http.StatusServiceUnavailable} {
 		s := upstreamtest.New(t, mods...)
-		s.Fault("", upstreamtest.Fault{Status: status, Body: "cannot fetch " + private, Header: http.Header{"Retry-After": {"60"}}})
+		s.Fault("", upstreamtest.Fault{Status: status, Body: "cannot fetch " + private, Header: http.Header{"Retry-After": {"600"}}})
 		c := client(t, upstream.Config{List: s.URL})
 		_, err := read(t, c, private+"/@v/list")
 		_ = checkError(t, err, cacheapi.Busy, private)

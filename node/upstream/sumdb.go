@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/internal/gate"
 )
 
 // decisionTTL is how long FetchSumdbWith caches its choice of source for a checksum database.
@@ -23,8 +23,8 @@ const decisionTTL = 10 * time.Minute
 const failedDecisionTTL = 10 * time.Second
 
 type sumdbSource struct {
-	lock    chan struct{} // guards the other fields: one caller finds the route while the others wait
-	via     entry         // the GOPROXY entry that serves the database's files, or the database itself
+	lock    *gate.Gate // guards the other fields: one caller finds the route while the others are queued
+	via     entry      // the GOPROXY entry that serves the database's files, or the database itself
 	expires time.Time
 	failed  atomic.Bool // a request through via has failed; needs no lock
 }
@@ -46,6 +46,33 @@ func (c *Client) FetchSumdbWith(ctx context.Context, t target.Target, direct *ur
 	if direct == nil {
 		direct = &url.URL{Scheme: "https", Host: t.DB}
 	}
+	if !c.hasAlternatives() {
+		return c.fetchRouted(ctx, t, direct, o)
+	}
+	// A throttled source fails the first attempt. The second finds another, and the last waits if there is none.
+	impatient := o
+	impatient.SkipThrottled = true
+	for range 2 {
+		resp, err := c.fetchRouted(ctx, t, direct, impatient)
+		if cacheapi.ReasonOf(err) != cacheapi.Busy || o.IsPrefetch() || o.Probe {
+			return resp, err
+		}
+	}
+	return c.fetchRouted(ctx, t, direct, o)
+}
+
+// hasAlternatives reports whether Config.List has a "|" before another source.
+func (c *Client) hasAlternatives() bool {
+	for i := range c.entries {
+		if hasAlternative(c.entries, i) {
+			return true
+		}
+	}
+	return false
+}
+
+// fetchRouted fetches t from the source that routeTo chooses, and notes if that has failed.
+func (c *Client) fetchRouted(ctx context.Context, t target.Target, direct *url.URL, o call.Options) (*Response, error) {
 	routed := false
 	resp, err := c.fetchSumdb(ctx, t, func() (entry, *cacheapi.Error) {
 		route, err := c.routeTo(ctx, t.DB, direct, o)
@@ -102,15 +129,17 @@ func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o call
 	c.mu.Lock()
 	d := c.dbs[db]
 	if d == nil {
-		d = &sumdbSource{lock: make(chan struct{}, 1)}
+		d = &sumdbSource{lock: gate.Fixed(gate.Limits{Slots: 1})}
 		c.dbs[db] = d
 	}
 	c.mu.Unlock()
-	if !work.Send(ctx, d.lock, struct{}{}) {
+	leave, err := d.lock.Enter(ctx, false, call.Options{})
+	if err != nil {
 		return route, contextError(ctx, db)
 	}
-	defer func() { <-d.lock }()
-	if d.failed.Load() && time.Until(d.expires) < decisionTTL-failedDecisionTTL {
+	defer leave()
+	isThrottled := o.SkipThrottled && d.via.source != nil && d.via.source.host.IsPaused()
+	if isThrottled || (d.failed.Load() && time.Until(d.expires) < decisionTTL-failedDecisionTTL) {
 		d.expires = time.Time{}
 	}
 	if time.Now().Before(d.expires) {

@@ -269,7 +269,7 @@ func (c *Client) Run(ctx context.Context) error {
 			switch {
 			case e.kind != proxyEntry:
 			case e.source.host.IsDown():
-				c.probe(ctx, e.source, call.Options{})
+				c.probe(ctx, e.source, call.Options{SkipThrottled: true})
 			case e.source.host.IsStalling():
 				limited, cancel := context.WithTimeout(ctx, stallProbeTimeout)
 				c.probe(limited, e.source, call.Options{Probe: true})
@@ -286,7 +286,7 @@ func (c *Client) Run(ctx context.Context) error {
 // probe sends a request only for its effect on the state of the host.
 func (c *Client) probe(ctx context.Context, s *source, o call.Options) {
 	t := target.MustParse("sumdb/sum.golang.org/supported") // small, and any proxy can respond to it
-	if resp, err := c.get(ctx, request{s, t.Kind, t.String(), o}, Validators{}); err == nil {
+	if resp, err := c.get(ctx, request{src: s, kind: t.Kind, name: t.String(), options: o}, Validators{}); err == nil {
 		_ = resp.Body.Close()
 	}
 	if !s.host.IsDown() {

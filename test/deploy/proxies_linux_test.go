@@ -8,9 +8,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/harness/reserve"
 	"github.com/ringmod/ringmod/test/internal/systest"
@@ -86,6 +88,21 @@ func TestStoppingGatewayLosesNoRequestBehindTheDocumentedHAProxy(t *testing.T) {
 		t.Fatal(err)
 	}
 	systest.StartProxy(t, addr, program, "-db", "-f", file)
+
+	// These requests outlast the first gateway's shutdown.
+	release := make(chan struct{})
+	fake.Fault(".zip", upstreamtest.Fault{Block: release})
+	var queued sync.WaitGroup
+	defer queued.Wait()
+	defer close(release)
+	for i := range 16 {
+		queued.Go(func() {
+			url := "http://" + addr + "/api/go/go/example.com/top/@v/v1.0.0.zip"
+			if out, err := exec.Command("curl", "-fsS", "-o", os.DevNull, "--interface", fmt.Sprint("127.0.2.", 1+i), url).CombinedOutput(); err != nil {
+				t.Errorf("a queued request: %v: %s", err, out)
+			}
+		})
+	}
 
 	stopped := make(chan struct{})
 	time.AfterFunc(5*time.Second, func() { // after two checks

@@ -114,7 +114,7 @@ func TestGoCommandTriesTheNextProxyOnlyAfterA404Or410(t *testing.T) {
 		{name: "403", fault: upstreamtest.Fault{Status: 403, Body: "license not approved"}, status: "403 Forbidden", text: []string{"example.com/m@v1.0.0: denied", "license not approved"}},
 		{name: "502", fault: upstreamtest.Fault{Status: 500, Body: "out of disk"}, status: "502 Bad Gateway", text: []string{"example.com/m@v1.0.0", "upstream error", "500 Internal Server Error: out of disk"}},
 		{name: "502 for a dropped connection", fault: upstreamtest.Fault{Drop: true}, status: "502 Bad Gateway", text: []string{"example.com/m@v1.0.0", "upstream error", "connection reset"}},
-		{name: "503", fault: upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"90"}}}, status: "503 Service Unavailable", text: []string{"example.com/m@v1.0.0", "overloaded", "in 90 s"}},
+		{name: "503", fault: upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"900"}}}, status: "503 Service Unavailable", text: []string{"example.com/m@v1.0.0", "overloaded", "in 900 s"}},
 		{name: "504", fault: upstreamtest.Fault{Block: make(chan struct{})}, status: "504 Gateway Timeout", text: []string{"example.com/m@v1.0.0", "timed out"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -92,7 +92,6 @@ func (u *throttlingUpstream) arrivalsSinceRejection() []time.Duration {
 // then stay within --host-rate.
 func TestClusterRespectsRetryAfterAndTheHostRateLimit(t *testing.T) {
 	t.Parallel()
-	// Retry-After is short enough that clients wait instead of receiving 503.
 	throttleCluster(t, 4*time.Second, func(c *harness.Cluster, host *throttlingUpstream) {
 		systest.Eventually(t, "the other nodes to back off", func() bool { return host.backoffSpread(c, throttledNodes) })
 		close(host.release)
@@ -103,7 +102,7 @@ func TestAllNodesRespectALongRetryAfterEvenIfOneRestarts(t *testing.T) { //nolin
 	if testing.Short() {
 		t.Skip("needs an idle machine; run by make test-long")
 	}
-	refused := throttleCluster(t, 30*time.Second, func(c *harness.Cluster, host *throttlingUpstream) {
+	throttleCluster(t, 30*time.Second, func(c *harness.Cluster, host *throttlingUpstream) {
 		<-time.After(time.Second) // time allowed for notifying the other nodes
 		close(host.release)
 		<-time.After(5 * time.Second)
@@ -111,17 +110,14 @@ func TestAllNodesRespectALongRetryAfterEvenIfOneRestarts(t *testing.T) { //nolin
 		c.Restart("n3") // the restarted node must learn of the backoff from the others
 		c.WaitConverged()
 	})
-	if refused == 0 {
-		t.Error("no client received a 503")
-	}
 }
 
 const throttledNodes = 5
 
 // throttleCluster makes upstream reject one request with 429 and the given Retry-After, and checks
-// that the cluster complies. It returns the number of 503 responses that clients received.
+// that the cluster complies and that no request fails.
 // whileThrottled runs after the 429 and must close host.release.
-func throttleCluster(t *testing.T, retryAfter time.Duration, whileThrottled func(c *harness.Cluster, host *throttlingUpstream)) int {
+func throttleCluster(t *testing.T, retryAfter time.Duration, whileThrottled func(c *harness.Cluster, host *throttlingUpstream)) {
 	t.Helper()
 	const modules, rate, concurrency = 100, 20, 10
 	host := &throttlingUpstream{Server: upstreamtest.NewUnstarted(t), retryAfter: retryAfter, reject: make(chan struct{}), release: make(chan struct{})}
@@ -138,25 +134,11 @@ func throttleCluster(t *testing.T, retryAfter time.Duration, whileThrottled func
 	c.WaitConverged()
 
 	var clients sync.WaitGroup
-	refusals := make(chan systest.Response, 10*modules)
 	for i := range modules {
 		clients.Go(func() {
 			url := fmt.Sprintf("%s/example.com/m%d/@v/v1.0.0.mod", gateway.URL(), i)
-			for {
-				got, err := systest.Fetch(t, url)
-				if err != nil || got.Status == http.StatusOK {
-					if err != nil {
-						t.Errorf("%s: %v", url, err)
-					}
-					return
-				}
-				refusals <- got
-				seconds, err := strconv.Atoi(got.Header.Get("Retry-After"))
-				if got.Status != http.StatusServiceUnavailable || err != nil || seconds > int(retryAfter.Seconds()) {
-					t.Errorf("%s: %d with Retry-After %q: %s", url, got.Status, got.Header.Get("Retry-After"), got.Body)
-					return
-				}
-				<-time.After(time.Duration(seconds) * time.Second)
+			if got, err := systest.Fetch(t, url); err != nil || got.Status != http.StatusOK {
+				t.Errorf("%s: %v, status %d: %s", url, err, got.Status, got.Body)
 			}
 		})
 	}
@@ -171,18 +153,7 @@ func throttleCluster(t *testing.T, retryAfter time.Duration, whileThrottled func
 	// blocked requests.
 	whileThrottled(c, host)
 	clients.Wait()
-	close(refusals)
-
 	host.check(t, rate)
-	name := strings.TrimPrefix(srv.URL, "http://")
-	n := 0
-	for got := range refusals {
-		if n++; !strings.Contains(got.Body, name+" is overloaded; try again in "+got.Header.Get("Retry-After")+" s") {
-			t.Errorf("a client received %q with Retry-After %q", got.Body, got.Header.Get("Retry-After"))
-		}
-	}
-	t.Logf("%d responses were 503", n)
-	return n
 }
 
 // check verifies that no request arrived during Retry-After, and that later requests did not exceed
@@ -204,4 +175,33 @@ func (u *throttlingUpstream) check(t *testing.T, rate int) {
 			}
 		}
 	}
+}
+
+// The requests pass through a gateway and up to two nodes, of which only the last waits for upstream.
+func TestCommandsThatNeedOnlyStoredModulesDoNotWaitForAThrottledUpstream(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/org/tool", Version: "v1.0.0", Files: map[string]string{
+		"go.mod": "module example.com/org/tool\n\ngo 1.21\n", "cmd/x/main.go": "package main\n\nfunc main() {}\n",
+	}})
+	c := harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", "off")
+	for i := range 3 {
+		c.StartNode(harness.Spec{Name: fmt.Sprint("n", i)})
+	}
+	gateway := c.StartGateway(harness.Spec{Name: "g"})
+	c.WaitConverged()
+	newGo := func() *harness.Go {
+		g := harness.NewGo(t, "GOPROXY="+gateway.URL(), "GOSUMDB=off")
+		g.Write("go.mod", "module app\n")
+		return g
+	}
+	newGo().Must("get", "example.com/org/tool@latest")
+
+	const delay = 280 * time.Second
+	fake.Fault("", upstreamtest.Fault{Status: http.StatusTooManyRequests, Header: http.Header{"Retry-After": {fmt.Sprint(delay.Seconds())}}})
+	start := time.Now()
+	newGo().Must("get", "example.com/org/tool/cmd/x@latest")
+	if time.Since(start) >= delay {
+		t.Error("the command waited for upstream")
+	}
+	systest.Eventually(t, "the log to name the host", func() bool { return strings.Contains(gateway.Log(), "throttled_by") })
 }

@@ -34,7 +34,7 @@ var states = []upstreamState{
 	{name: "404", fault: upstreamtest.Fault{Status: 404, Body: "not found: no such module"}, absent: true},
 	{name: "410", fault: upstreamtest.Fault{Status: 410, Body: "withdrawn"}, absent: true},
 	{name: "403", fault: upstreamtest.Fault{Status: 403, Body: "license not approved"}},
-	{name: "429", fault: upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"90"}}}},
+	{name: "429", fault: upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"900"}}}},
 	{name: "500", fault: upstreamtest.Fault{Status: 500, Body: "out of disk"}},
 	{name: "503", fault: upstreamtest.Fault{Status: 503, Body: "maintenance"}},
 	{name: "refused", broken: "refused"},

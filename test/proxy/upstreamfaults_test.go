@@ -39,7 +39,7 @@ func TestNodeReturnsAnErrorAndStoresNothingWhenUpstreamFails(t *testing.T) {
 		{name: "403", fault: upstreamtest.Fault{Status: 403, Body: "blocked by policy"}, status: 403, text: "blocked by policy"},
 		{name: "404", fault: upstreamtest.Fault{Status: 404, Body: "not found: no such version"}, status: 404, text: "not found: example.com/m@v1.0.0", cached: true},
 		{name: "410", fault: upstreamtest.Fault{Status: 410, Body: "gone"}, status: 410, text: "gone", cached: true},
-		{name: "429", fault: upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"30"}}}, status: 503, text: "429", header: map[string]string{"Retry-After": "30"}},
+		{name: "429", fault: upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"600"}}}, status: 503, text: "429", header: map[string]string{"Retry-After": "600"}},
 		{name: "500", fault: upstreamtest.Fault{Status: 500, Body: "oops"}, status: 502, text: "500"},
 		{name: "503", fault: upstreamtest.Fault{Status: 503}, status: 502, text: "503"},
 		{name: "504", fault: upstreamtest.Fault{Status: 504}, status: 502, text: "504"},

@@ -3,6 +3,7 @@ package sim
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -22,6 +23,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work/retryafter"
 	"github.com/ringmod/ringmod/node/member/membertest"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -33,16 +35,15 @@ const (
 	busyProxy = "upstream.test"
 	busyDelay = 10 * time.Millisecond // one way, between regions and to the proxy
 
-	// These mirror node/direct.
-	gitHostWait = 10 * time.Second
-	gitSilence  = 2 * time.Minute
+	gitSilence = 2 * time.Minute // as in node/direct
 )
 
 // busyCluster describes a cluster with one gateway in each of its equal regions.
 type busyCluster struct {
 	nodes, regions int
-	hostRequests   int     // 0 means the default
-	hostRate       float64 // 0 means the default
+	hostRequests   int               // 0 means the default
+	hostRate       float64           // 0 means the default
+	quotas         map[string]*quota // by host
 }
 
 // busyWorld runs a workday.Day. Unlike in the other worlds, members fetch with node/upstream, so that
@@ -177,6 +178,9 @@ func (w *busyWorld) restartNode() {
 // serve responds to a member's request to a host, and records it.
 func (w *busyWorld) serve(host, member string, rw http.ResponseWriter, r *http.Request) {
 	start := time.Now()
+	if !w.cluster.quotas[host].admit(member, rw) {
+		return
+	}
 	w.source.ServeHTTP(rw, r)
 	t := target.MustParse(strings.TrimPrefix(r.URL.Path, "/"))
 	w.mu.Lock()
@@ -222,14 +226,25 @@ func (g *fakeGit) RefsWith(context.Context, string, string, call.Options) (map[s
 func (g *fakeGit) run(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
 	host := g.hosts.Host(workday.PrivateHost, polite.Repository)
 	o.Group = t.Path
-	leave, err := host.EnterWith(ctx, t.Kind == target.Zip, time.Now().Add(gitHostWait), o)
-	if err != nil {
-		return nil, err
+	queue := host.NewRequest(t.Kind == target.Zip, o)
+	defer queue.Leave()
+	for {
+		if err := queue.Turn(ctx); err != nil {
+			return nil, err
+		}
+		resp, err := g.send(ctx, host, t)
+		e, failed := errors.AsType[*cacheapi.Error](err)
+		if !failed || e.Reason != cacheapi.Busy {
+			return resp, err
+		}
+		e.RetryAfter = queue.Refused(host, e.RetryAfter, e.Text)
+		if !queue.Requeue(ctx, host) {
+			return nil, err
+		}
 	}
-	defer leave()
-	if err := host.TurnWith(ctx, time.Now().Add(gitHostWait), o); err != nil {
-		return nil, err
-	}
+}
+
+func (g *fakeGit) send(ctx context.Context, host *polite.Host, t target.Target) (*upstream.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, gitSilence)
 	defer cancel()
 	rec := httptest.NewRecorder()
@@ -237,6 +252,9 @@ func (g *fakeGit) run(ctx context.Context, t target.Target, o call.Options) (*up
 	if ctx.Err() != nil {
 		host.Dropped()
 		return nil, &cacheapi.Error{Reason: cacheapi.Slow, Source: "direct", Text: "git did not finish", Err: ctx.Err()}
+	}
+	if delay, throttles := retryafter.Throttles(rec.Code, rec.Header().Get("Retry-After")); throttles {
+		return nil, &cacheapi.Error{Reason: cacheapi.Busy, Source: host.Name(), Text: "429 Too Many Requests", RetryAfter: delay}
 	}
 	host.Answered()
 	if rec.Code != http.StatusOK {

@@ -75,10 +75,10 @@ func reasons() []reason {
 			effect: "Cached modules are still served; others fail.",
 			cure:   "Nodes retry within 30 seconds. If the error persists, check the network or set another --upstream.",
 		}, {
-			code: "upstream-held", verdict: failing, find: upstreamThrottled,
-			text:   "{Who} is rate limiting requests[: {error}].",
-			effect: "Cached modules are still served; others fail with 503.",
-			cure:   "Requests resume in {left}. Lower --host-rate to stay within the limit.",
+			code: "upstream-held", verdict: degraded, find: upstreamThrottled,
+			text:   "{Who} is rate limiting requests[, with {requests} waiting at {seers}][: {error}].",
+			effect: "Builds that need uncached modules take longer. They fail if it accepts nothing for 5 minutes.",
+			cure:   "Requests resume in {left}. To stay within the limit, set --host-limits for it.",
 		}, {
 			code: "sumdb-down", verdict: failing, find: sumdbDown, causes: []string{"upstream-down"},
 			text:   "{Who} cannot be reached[ from {seers}][: {error}].",

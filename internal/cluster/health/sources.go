@@ -119,9 +119,35 @@ func isProvenUpstream(h *ringmodv1.HostReport) bool { return h.GetUpstream() && 
 
 func hasFailed(g *ringmodv1.GatewayReport) bool { return g.GetFailures() > 0 }
 
+// upstreamThrottled reports each throttled proxy or database, and any other host whose throttling affects requests.
 func upstreamThrottled(c *cluster) (found []finding) {
-	for _, s := range c.hosts(ringmodv1.HostState_HOST_STATE_HELD, func(h *ringmodv1.HostReport) bool { return h.GetUpstream() || c.isDatabase(h.GetHost()) }) {
-		found = append(found, finding{who: group{"upstream", []string{s.name}, true}, values: placeholders{"error": s.lastError, "left": textfmt.Duration(s.throttled)}})
+	requests, isExceeded, isPublic, waiters := map[string]int{}, map[string]bool{}, map[string]bool{}, map[string][]string{}
+	for _, m := range c.current {
+		for _, h := range m.GetReport().GetHosts() {
+			name := h.GetHost()
+			isExceeded[name] = isExceeded[name] || h.GetWaitExceeded()
+			isPublic[name] = isPublic[name] || h.GetUpstream() || c.isDatabase(name)
+			if n := int(h.GetQueue().GetRequests()); n > 0 {
+				requests[name] += n
+				waiters[name] = append(waiters[name], m.GetMember().GetId())
+			}
+		}
+	}
+	matters := func(h *ringmodv1.HostReport) bool {
+		return isPublic[h.GetHost()] || isExceeded[h.GetHost()] || requests[h.GetHost()] > 0
+	}
+	for _, s := range c.hosts(ringmodv1.HostState_HOST_STATE_HELD, matters) {
+		f := finding{who: group{"host", []string{s.name}, false}, values: placeholders{"error": s.lastError, "left": textfmt.Duration(max(s.throttled, time.Second))}}
+		if isPublic[s.name] {
+			f.who.kind, f.who.publicNames = "upstream", true
+		}
+		if n := requests[s.name]; n > 0 {
+			f.values["requests"], f.values["seers"] = textfmt.Number(n, "request", "requests"), c.group(waiters[s.name]...)
+		}
+		if isExceeded[s.name] {
+			f.verdict, f.effect = failing, "Cached modules are still served; others fail with 503, because the wait would exceed 5 minutes."
+		}
+		found = append(found, f)
 	}
 	return found
 }

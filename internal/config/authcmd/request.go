@@ -7,6 +7,8 @@ import (
 	"maps"
 	"net/http"
 	"strings"
+
+	"github.com/ringmod/ringmod/internal/work/retryafter"
 )
 
 const (
@@ -61,7 +63,7 @@ func (h *Helper) Do(r Request) (resp *http.Response, authorized bool, err error)
 		if n > 1 {
 			h.noteRetry(kind{r.Server, last.status}, resp.StatusCode != last.status)
 		}
-		if n == maxSends || !r.isRejection(resp.StatusCode) {
+		if n == maxSends || !r.isRejection(resp) {
 			return resp, x.sent != nil, nil
 		}
 		last = rejection{url: u, status: resp.StatusCode, input: Input(resp)}
@@ -80,11 +82,15 @@ func (h *Helper) Do(r Request) (resp *http.Response, authorized bool, err error)
 }
 
 // isRejection reports whether other credentials may change a response's status.
-func (r Request) isRejection(status int) bool {
+func (r Request) isRejection(resp *http.Response) bool {
+	status := resp.StatusCode
+	if _, throttles := retryafter.Throttles(status, resp.Header.Get("Retry-After")); throttles {
+		return false
+	}
 	switch status {
 	case http.StatusUnauthorized, http.StatusForbidden:
 		return true
-	case http.StatusProxyAuthRequired, http.StatusRequestTimeout, http.StatusTooManyRequests:
+	case http.StatusProxyAuthRequired, http.StatusRequestTimeout:
 		return false
 	}
 	return status/100 == 4 && !r.Probe

@@ -85,6 +85,8 @@ type message struct {
 	trailer *ringmodv1.Trailer
 	chunk   *inChunk
 	queued  bool // a heartbeat of a request that is queued
+
+	throttledBy string // may accompany any heartbeat
 }
 
 // unmarshal decodes a message. It avoids copying the data of a chunk that was sent as an outChunk.
@@ -106,6 +108,7 @@ func (m *message) unmarshal(data mem.BufferSlice) error {
 		m.header = part.Header
 	case *ringmodv1.GetResponse_Progress:
 		m.queued = part.Progress.GetPhase() == ringmodv1.FillPhase_FILL_PHASE_QUEUED
+		m.throttledBy = Line(part.Progress.GetThrottledBy())
 	case *ringmodv1.GetResponse_Trailer:
 		m.trailer = part.Trailer
 	case *ringmodv1.GetResponse_Chunk:

@@ -291,6 +291,7 @@ func (s *stream) header() (*ringmodv1.Header, error) {
 		case m.chunk != nil || m.trailer != nil:
 			return nil, s.protocolError("data before the header")
 		}
+		s.wait.Op.MarkThrottled(m.throttledBy)
 		s.wait.Set(m.queued)
 	}
 }

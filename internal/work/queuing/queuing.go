@@ -7,7 +7,7 @@
 //
 // Each has an [Op] in its context. The client passes down the chain, so that the queue can be fair.
 // Being queued passes up, so that timeouts and logs can tell ringmod's own queues from a slow
-// source. An operation that is queued when its last waiter has left is dropped, and so leaves the
+// source. So does the name of a host whose rate limit causes a long wait. An operation that is queued when its last waiter has left is dropped, and so leaves the
 // operations below it in turn.
 package queuing
 
@@ -44,6 +44,7 @@ type Op struct {
 	kept      bool
 	dropCause error // if set, the operation must not queue
 	dropped   bool
+	throttled string        // see MarkThrottled
 	waits     int           // its own waits, plus the queued operations that it has joined
 	since     time.Time     // when waits became positive
 	total     time.Duration // time queued before that
@@ -93,6 +94,7 @@ func (op *Op) Join(ctx context.Context) (leave func()) {
 	op.update(func() {
 		op.waiters = append(op.waiters, waiter)
 		op.abandoned = false
+		waiter.MarkThrottled(op.throttled)
 		if op.waits > 0 {
 			waiter.addWaits(1)
 		}
@@ -142,6 +144,28 @@ func (op *Op) addWaits(n int) {
 			op.changed(queued)
 		}
 	})
+}
+
+// MarkThrottled records for op and its waiters that a host's rate limit is delaying them by more than a few seconds.
+// The mark lasts as long as they do. An empty name has no effect.
+func (op *Op) MarkThrottled(host string) {
+	if host == "" {
+		return
+	}
+	op.update(func() {
+		if op.throttled != host {
+			op.throttled = host
+			for _, waiter := range op.waiters {
+				waiter.MarkThrottled(host)
+			}
+		}
+	})
+}
+
+// ThrottledBy returns the host of the last MarkThrottled, or "".
+func (op *Op) ThrottledBy() (host string) {
+	op.update(func() { host = op.throttled })
+	return host
 }
 
 // update calls change with op.mu held, and then cancels op if it must not stay queued.

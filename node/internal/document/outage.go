@@ -12,6 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/hang"
+	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node/internal/fault"
 )
 
@@ -34,7 +35,7 @@ type Hangs interface {
 
 var errHanging = &cacheapi.Error{Reason: cacheapi.Slow, Source: "upstream", Text: "the module's source does not respond"}
 
-// DespiteOutage serves a client's request by calling get. If the source fails or hangs, it gives the
+// DespiteOutage serves a client's request by calling get. If the source fails, hangs or is throttled, it gives the
 // response that lets the go command go on with the stored modules; see package pkgpath.
 func (d *Documents) DespiteOutage(ctx context.Context, req cacheapi.Request, get getter) (*cacheapi.Object, error) {
 	if req.Mode == cacheapi.OnlyIfCached && req.Target.Kind == target.Info { // it may join the fill that an earlier path lookup has left
@@ -55,6 +56,8 @@ func (d *Documents) DespiteOutage(ctx context.Context, req cacheapi.Request, get
 	}
 	if err == nil {
 		d.noteIfStale(ctx, t, obj)
+	} else if cacheapi.ReasonOf(err).Missing() && t.Version != "" {
+		d.missing.Add(t.String(), struct{}{})
 	}
 	if err == nil || ctx.Err() != nil || !isSourceFailure(cacheapi.Details(err)) {
 		return obj, err
@@ -106,6 +109,9 @@ func (d *Documents) untilHanging(ctx context.Context, req cacheapi.Request, get 
 		if d.hasPublishedParent(ctx, t) && absence.Decide(d.evidence(ctx, t, errHanging)) == absence.Assumed {
 			return work.Sleep(ctx, publishedPackageDelay-time.Since(start)) == nil
 		}
+		if queuing.From(ctx).ThrottledBy() != "" && !d.isInvalidated(ctx, t) && d.canAnswerThrottled(ctx, req) {
+			return true
+		}
 		if d.Hangs == nil {
 			return false
 		}
@@ -116,11 +122,16 @@ func (d *Documents) untilHanging(ctx context.Context, req cacheapi.Request, get 
 	return hang.Call(ctx, d.Log, isPointless, func(ctx context.Context) (*cacheapi.Object, error) { return get(ctx, req) })
 }
 
+// isAnswer reports whether err is nil, or another result of getStale than "unknown".
+func isAnswer(err error) bool {
+	return !cacheapi.IsOutage(err) && cacheapi.ReasonOf(err) != cacheapi.NotCached
+}
+
 // whileHanging responds without the source. It calls get only if the client cannot do without the file.
 func (d *Documents) whileHanging(ctx context.Context, req cacheapi.Request, start time.Time, get getter) (*cacheapi.Object, error) {
 	t := req.Target
 	if !t.Kind.Immutable() {
-		if obj, err := d.getStale(ctx, req); !cacheapi.IsOutage(err) && cacheapi.ReasonOf(err) != cacheapi.NotCached {
+		if obj, err := d.getStale(ctx, req); isAnswer(err) {
 			return obj, err
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/hang"
+	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/store"
@@ -231,6 +232,9 @@ func (d *Documents) OrProvisional(fill getter) func(context.Context, cacheapi.Re
 		}
 		provisional := sync.OnceValue(func() []byte { return d.readProvisional(ctx, t) })
 		stopWaiting := func(ctx context.Context) bool {
+			if queuing.From(ctx).ThrottledBy() != "" {
+				return provisional() != nil
+			}
 			return d.Hangs != nil && len(d.indexed(ctx, t.Path)) > 0 && d.Hangs.Check(ctx, t) && provisional() != nil
 		}
 		obj, err := hang.Call(ctx, d.Log, stopWaiting, func(ctx context.Context) (*cacheapi.Object, error) { return fill(ctx, req) })

@@ -53,7 +53,7 @@ func TestPrefetchesLeaveSlotsFreeForClients(t *testing.T) {
 		small, large               int // prefetches admitted to an idle gate
 		smallClients, largeClients int // client jobs admitted after those
 	}{
-		{48, 36, 35, 12, 7}, {8, 6, 5, 2, 2}, {4, 3, 2, 1, 1}, {2, 1, 0, 1, 1}, {1, 0, 0, 1, 1},
+		{48, 36, 35, 12, 4}, {8, 6, 5, 2, 1}, {4, 3, 2, 1, 1}, {2, 1, 0, 1, 1}, {1, 0, 0, 1, 1},
 	} {
 		for _, large := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {

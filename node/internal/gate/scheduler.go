@@ -22,6 +22,7 @@ func (l Limits) large() int { return max(l.Slots*3/4, 1) }
 func (l Limits) largeWithPrefetches() int { return max(l.Slots-max(l.Slots/8, 1), 1) }
 
 // reserve returns how many slots busy clients and groups leave free, so that a newcomer need not wait.
+// They leave as many of the slots for large jobs.
 func (l Limits) reserve() int {
 	if l.Slots < 4 || l.ShortJobs {
 		return 0
@@ -148,7 +149,7 @@ func (s *scheduler) next() *job {
 func (s *scheduler) choose(prefetch bool) (best *flow, first *job) {
 	for f := range values[*flow](&s.turns) {
 		isBetter := best == nil || f.active < best.active
-		if f.prefetch != prefetch || !isBetter || !s.hasRoomForFlow(f.flowKey) {
+		if f.prefetch != prefetch || !isBetter || !s.hasRoomForFlow(f) {
 			continue
 		}
 		for j := range values[*job](&f.queued) {
@@ -164,7 +165,7 @@ func (s *scheduler) choose(prefetch bool) (best *flow, first *job) {
 	return best, first
 }
 
-func (s *scheduler) hasRoomForFlow(f flowKey) bool {
+func (s *scheduler) hasRoomForFlow(f *flow) bool {
 	allLarge := s.activeLarge + s.largePrefetches
 	switch {
 	case f.prefetch:
@@ -172,7 +173,9 @@ func (s *scheduler) hasRoomForFlow(f flowKey) bool {
 	case s.onlyReserveIsFree() && s.byClient[f.client] >= s.reserve():
 		return false
 	case f.large:
-		return s.activeLarge < s.large() && allLarge < s.largeWithPrefetches()
+		free := min(s.large()-s.activeLarge, s.largeWithPrefetches()-allLarge)
+		isNewcomer := f.active < s.reserve()
+		return free > s.reserve() || (free > 0 && isNewcomer)
 	}
 	return true
 }

@@ -57,7 +57,7 @@ func (m *model) check(t *testing.T) {
 		}
 	}
 	for j := range m.queued {
-		fits := m.Slots-len(m.running) > m.reserve() && inGroup(j.group) < m.PerGroup && (!j.large || large < m.large())
+		fits := m.Slots-len(m.running) > m.reserve() && inGroup(j.group) < m.PerGroup && (!j.large || large < m.large()-m.reserve())
 		if fits && !j.prefetch {
 			t.Fatalf("%+v waits although %d of %d slots are in use", j.flowKey, len(m.running), m.Slots)
 		}
@@ -176,5 +176,18 @@ func BenchmarkSchedulerWithAFullQueue(b *testing.B) {
 				m.submit(j.client, j.large, j.group)
 			}
 		})
+	}
+}
+
+func TestNewcomersLargeJobStartsBesideThoseOfAnotherClient(t *testing.T) {
+	t.Parallel()
+	for slots := 4; slots <= 64; slots++ {
+		m := &model{scheduler: scheduler{Limits: Limits{Slots: slots}}}
+		for range slots {
+			m.submit(1, true, "")
+		}
+		if j := m.submit(2, true, ""); j.place != nil || m.activeLarge > m.large() {
+			t.Errorf("%d slots: the newcomer waits, or %d large jobs are too many", slots, m.activeLarge)
+		}
 	}
 }

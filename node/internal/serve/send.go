@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/fill"
 	"github.com/ringmod/ringmod/node/internal/local"
@@ -36,6 +37,7 @@ type sender struct {
 	cancel    context.CancelCauseFunc // ends the request, but not the RPC
 	fanout    uint32                  // number of ranks over which callers may spread requests for the object
 	disk      local.DiskWait
+	op        *queuing.Op
 	queued    atomic.Bool
 	heartbeat *time.Timer
 	lock      chan struct{} // mutex that is held while sending; it also guards the fields below
@@ -47,9 +49,10 @@ type sender struct {
 }
 
 // newSender also returns the context in which to serve the request.
-func newSender(ctx context.Context, stream grpc.ServerStreamingServer[ringmodv1.GetResponse], cfg *Config) (context.Context, *sender) {
+func newSender(ctx context.Context, stream grpc.ServerStreamingServer[ringmodv1.GetResponse], cfg *Config, client queuing.Client) (context.Context, *sender) {
 	s := &sender{Config: cfg, stream: stream, canceled: ctx.Done(), lock: make(chan struct{}, 1), phase: ringmodv1.FillPhase_FILL_PHASE_WAITING}
 	ctx, s.cancel = context.WithCancelCause(ctx)
+	ctx, s.op = queuing.Start(ctx, client, s.setQueued)
 	s.lock <- struct{}{}
 	s.heartbeat = time.AfterFunc(wire.Heartbeat, s.sendHeartbeat)
 	<-s.lock
@@ -67,7 +70,7 @@ func (s *sender) sendHeartbeat() {
 		if s.stopped || s.disk.IsStuck() {
 			return nil
 		}
-		progress := &ringmodv1.Progress{Phase: s.phase, Fetched: s.fetched, Total: s.total}
+		progress := &ringmodv1.Progress{Phase: s.phase, Fetched: s.fetched, Total: s.total, ThrottledBy: s.op.ThrottledBy()}
 		if s.queued.Load() {
 			if work.IsClosed(s.Ending) && s.phase == ringmodv1.FillPhase_FILL_PHASE_WAITING { // a restart must not wait for the queue
 				s.cancel(fault.ErrStopping)

@@ -111,9 +111,8 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 		trace.SpanFromContext(ctx).SetAttributes(spans.Key.String(req.GetTarget()))
 	}
 	s.compareView(ctx, req.GetViewDigest(), req.GetViewSeq())
-	ctx, out := newSender(ctx, stream, &s.cfg)
+	ctx, out := newSender(ctx, stream, &s.cfg, queuing.Client(req.GetClient()))
 	defer out.stop()
-	ctx, _ = queuing.Start(ctx, queuing.Client(req.GetClient()), out.setQueued)
 	if parsed.Mode == cacheapi.Peek { // copying an object to another node must not protect it from eviction
 		ctx = store.Unused(ctx)
 	}

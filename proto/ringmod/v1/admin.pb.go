@@ -2115,7 +2115,9 @@ type HostReport struct {
 	// The requests that wait for the host's limits. Unset if none does.
 	Queue *HostQueue `protobuf:"bytes,10,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The time since a file from this proxy last passed verification. Unset if none has.
-	ContentAge    *durationpb.Duration `protobuf:"bytes,11,opt,name=content_age,json=contentAge,proto3" json:"content_age,omitempty"`
+	ContentAge *durationpb.Duration `protobuf:"bytes,11,opt,name=content_age,json=contentAge,proto3" json:"content_age,omitempty"`
+	// Whether the host is throttled for so long that requests fail instead of waiting.
+	WaitExceeded  bool `protobuf:"varint,12,opt,name=wait_exceeded,json=waitExceeded,proto3" json:"wait_exceeded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2225,6 +2227,13 @@ func (x *HostReport) GetContentAge() *durationpb.Duration {
 		return x.ContentAge
 	}
 	return nil
+}
+
+func (x *HostReport) GetWaitExceeded() bool {
+	if x != nil {
+		return x.WaitExceeded
+	}
+	return false
 }
 
 // HostQueue describes the requests of one node that wait for the limits of an upstream host.
@@ -6033,7 +6042,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x04port\x18\x02 \x01(\tR\x04port\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12+\n" +
 	"\x03age\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x14\n" +
-	"\x05error\x18\x05 \x01(\tR\x05error\"\xb2\x03\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error\"\xd7\x03\n" +
 	"\n" +
 	"HostReport\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12+\n" +
@@ -6050,7 +6059,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x05queue\x18\n" +
 	" \x01(\v2\x15.ringmod.v1.HostQueueR\x05queue\x12:\n" +
 	"\vcontent_age\x18\v \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"contentAge\"\xa9\x01\n" +
+	"contentAge\x12#\n" +
+	"\rwait_exceeded\x18\f \x01(\bR\fwaitExceeded\"\xa9\x01\n" +
 	"\tHostQueue\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\rR\brequests\x12<\n" +
 	"\flongest_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\vlongestWait\x12\x14\n" +

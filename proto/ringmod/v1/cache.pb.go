@@ -1067,7 +1067,9 @@ type Progress struct {
 	// the object.
 	Fetched uint64 `protobuf:"varint,2,opt,name=fetched,proto3" json:"fetched,omitempty"`
 	// The size in bytes declared by the source. Unset if unknown.
-	Total         *uint64 `protobuf:"varint,3,opt,name=total,proto3,oneof" json:"total,omitempty"`
+	Total *uint64 `protobuf:"varint,3,opt,name=total,proto3,oneof" json:"total,omitempty"`
+	// The host whose rate limit has delayed the request by more than a few seconds, if any.
+	ThrottledBy   string `protobuf:"bytes,4,opt,name=throttled_by,json=throttledBy,proto3" json:"throttled_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1121,6 +1123,13 @@ func (x *Progress) GetTotal() uint64 {
 		return *x.Total
 	}
 	return 0
+}
+
+func (x *Progress) GetThrottledBy() string {
+	if x != nil {
+		return x.ThrottledBy
+	}
+	return ""
 }
 
 // Chunk is a contiguous range of an object's data.
@@ -1973,11 +1982,12 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\bverified\x18\x0e \x01(\bR\bverified\x12\x16\n" +
 	"\x06single\x18\x0f \x01(\bR\x06singleB\a\n" +
 	"\x05_sizeB\t\n" +
-	"\a_inline\"v\n" +
+	"\a_inline\"\x99\x01\n" +
 	"\bProgress\x12+\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x15.ringmod.v1.FillPhaseR\x05phase\x12\x18\n" +
 	"\afetched\x18\x02 \x01(\x04R\afetched\x12\x19\n" +
-	"\x05total\x18\x03 \x01(\x04H\x00R\x05total\x88\x01\x01B\b\n" +
+	"\x05total\x18\x03 \x01(\x04H\x00R\x05total\x88\x01\x01\x12!\n" +
+	"\fthrottled_by\x18\x04 \x01(\tR\vthrottledByB\b\n" +
 	"\x06_total\"[\n" +
 	"\x05Chunk\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x12\n" +

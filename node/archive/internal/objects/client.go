@@ -31,7 +31,7 @@ func (c Client) Send(req *http.Request) (*http.Response, error) {
 	req.Header.Set("User-Agent", "ringmod")
 	resp, err := c.Transport.RoundTrip(req)
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		err = fmt.Errorf("%w: set SSL_CERT_FILE to the CA certificate file", err)
+		err = fmt.Errorf("%w: set SSL_CERT_FILE to the CA certificate file, and restart", err)
 	}
 	return resp, c.Wrap(err)
 }
