@@ -51,9 +51,14 @@ func TestZipThatAProxyRefusesOrReplacesIsTriedOnOneMoreNode(t *testing.T) {
 		reason       cacheapi.Reason
 		attempts     int
 	}{
-		{"zip", "proxy", cacheapi.Denied, 2}, {"zip", "proxy", cacheapi.Broken, 2}, {"zip", "proxy", cacheapi.Mismatch, 2},
-		{"zip", "proxy", cacheapi.NotFound, 1}, {"zip", "proxy", cacheapi.Busy, 1}, {"zip", "proxy", cacheapi.Slow, 1},
-		{"zip", "direct", cacheapi.Denied, 1}, {"mod", "proxy", cacheapi.Denied, 1},
+		{"zip", "proxy", cacheapi.Denied, 2},
+		{"zip", "proxy", cacheapi.Broken, 2},
+		{"zip", "proxy", cacheapi.Mismatch, 2},
+		{"zip", "proxy", cacheapi.NotFound, 1},
+		{"zip", "proxy", cacheapi.Busy, 1},
+		{"zip", "proxy", cacheapi.Slow, 1},
+		{"zip", "direct", cacheapi.Denied, 1},
+		{"mod", "proxy", cacheapi.Denied, 1},
 	} {
 		file, attempts := target.MustParse("example.com/m/@v/v1.0.0."+tt.file), 0
 		err := routes.Run(t.Context(), file, routes.First(file), func(Coordinator) error {
