@@ -96,6 +96,8 @@ type Config struct {
 	Hangs document.Hangs
 	// IndexedBelow, if set, reports whether the cluster has stored a module below a path.
 	IndexedBelow func(path string) bool
+	// ModulesBelow, if set, lists those modules.
+	ModulesBelow func(path string) []string
 	// Records, if set, supplies the earlier hashes of unverified files, so that a fill refuses changed content even after eviction.
 	Records content.Records
 	// CheckPattern, if set, fails for a module that is private only on other nodes.
@@ -156,8 +158,9 @@ func New(cfg Config) *Node {
 	n.routes = &route.Routes{Upstream: cfg.Source, Peers: route.AdaptPeers(cfg.Peers), Archive: route.AdaptArchive(cfg.Archive), Jobs: n.jobs, Log: cfg.Logger}
 	n.documents = document.New(document.Config{
 		Store: cfg.Documents, Files: n.files, Jobs: n.jobs, Routes: n.routes, Purges: cfg.Purges, Object: n.getForDocument, Log: cfg.Logger,
-		Inventories: cfg.Inventories, Regions: cfg.Regions, Hangs: cfg.Hangs, IndexedBelow: cfg.IndexedBelow, Archived: document.ArchivedIn(cfg.Archive),
-		Records: cfg.Records, Pacer: cfg.Pacer, Listed: func(list target.Target) { n.incomplete.Add(list) },
+		Inventories: cfg.Inventories, Regions: cfg.Regions, Hangs: cfg.Hangs, IndexedBelow: cfg.IndexedBelow, ModulesBelow: cfg.ModulesBelow,
+		Archived: document.ArchivedIn(cfg.Archive),
+		Records:  cfg.Records, Pacer: cfg.Pacer, Listed: func(list target.Target) { n.incomplete.Add(list) },
 	})
 	n.incomplete = incomplete.New(incomplete.Config{
 		Node: completer{Node: n}, Store: cfg.Store, Tables: n.tables, Verifies: len(cfg.Databases) > 0, Archives: n.documents.Archived != nil,

@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
 // hangsAfter reports every source as hanging from a time on.
@@ -70,25 +71,43 @@ func (u *throttledUpstream) Fetch(ctx context.Context, t target.Target, v upstre
 func TestRequestWaitsForAThrottledSourceOnlyIfNothingElseCanAnswer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const saved, unknown, lookup, parent = "example.com/a/@v/list", "example.com/b/@v/list", "example.com/org/@v/v1.0.0.info", "example.com/org/@v/v1.1.0.info"
-		source := &throttledUpstream{scriptedUpstream: newScripted(map[string]string{
-			saved: "v1.0.0\n", unknown: "v1.0.0\n", parent: `{"Version":"v1.1.0","Time":"2024-01-01T00:00:00Z"}`,
-		})}
-		n, _ := newNode(t, node.Config{Upstream: source, IndexedBelow: func(path string) bool { return path == "example.com/org" }})
+		const saved, unknown = "example.com/a/@v/list", "example.com/b/@v/list"
+		info := func(version string) string { return "example.com/org/@v/" + version + ".info" }
+		source := &throttledUpstream{scriptedUpstream: newScripted(map[string]string{saved: "v1.0.0\n", unknown: "v1.0.0\n"})}
+		var stored []string
+		for version, requires := range map[string]string{"v1.0.0": "", "v1.1.0": "require example.com/org v1.1.0\n"} {
+			nested := upstreamtest.Module{Path: "example.com/org/tool", Version: version, Files: map[string]string{"go.mod": "module example.com/org/tool\n" + requires}}
+			name := nested.Path + "/@v/" + version + ".zip"
+			source.bodies[name], _ = nested.File(".zip")
+			stored = append(stored, name)
+		}
+		n, _ := newNode(t, node.Config{
+			Upstream: source, IndexedBelow: func(path string) bool { return path == "example.com/org" },
+			ModulesBelow: func(string) []string { return []string{"example.com/org/tool"} },
+		})
 		get := func(name string) (waited bool, err error) {
 			ctx, _ := queuing.Start(t.Context(), 1, nil)
 			start := time.Now()
 			_, _, err = read(ctx, n, cacheapi.Request{Target: target.MustParse(name), Mode: cacheapi.AllowFill})
 			return time.Since(start) >= time.Minute, err
 		}
-		_, _ = get(saved)
-		_, _ = get(lookup)
+		for _, name := range append(stored, saved) {
+			if _, err := get(name); err != nil {
+				t.Fatal(err)
+			}
+		}
 		time.Sleep(time.Hour)
 		source.pause.Store(int64(4 * time.Minute))
 		for _, step := range []struct {
 			name         string
 			waits, fails bool
-		}{{name: saved}, {name: unknown, waits: true}, {name: lookup, fails: true}, {name: parent, waits: true}} {
+		}{
+			{name: saved},
+			{name: unknown, waits: true},
+			{name: info("v1.0.0"), fails: true},              // a lookup for the nested module
+			{name: info("v1.1.0"), waits: true, fails: true}, // which requires this version
+			{name: info("v1.2.0"), waits: true, fails: true},
+		} {
 			if waited, err := get(step.name); waited != step.waits || (err != nil) != step.fails {
 				t.Errorf("%+v: waited %v, and got %v", step, waited, err)
 			}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -115,6 +116,10 @@ func TestErrorFromTheCoordinatorDeterminesWhetherTheNodeFailsOver(t *testing.T) 
 		{"no node", nil, nil, nil, 1, 0},
 	} {
 		for _, name := range []string{modName, zipName, listName} {
+			test := test
+			if isRefusal := slices.Contains([]cacheapi.Reason{cacheapi.Denied, cacheapi.Broken, cacheapi.Mismatch}, cacheapi.ReasonOf(test.err)); isRefusal && name == zipName {
+				test.called, test.upstreamRequests, test.reason = test.route, 0, 0 // one more node tries a zip
+			}
 			t.Run(test.name+" "+name, func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {

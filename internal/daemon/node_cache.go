@@ -40,6 +40,7 @@ func (b *base) openCache(
 		Verifier:      s.verifier,
 		Verified:      modules.Add,
 		IndexedBelow:  modules.HasModuleBelow,
+		ModulesBelow:  modules.ModulesBelow,
 		Hangs:         r.hangs,
 		Fills:         b.fills(),
 		Hot:           s.disk.Hot(),

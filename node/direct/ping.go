@@ -119,7 +119,7 @@ func (r *request) pingRepository(ctx context.Context, loc location) (timedOut bo
 	}
 	var pings sync.WaitGroup
 	urls := loc.urls(r.isInsecure(r.target.Path))
-	if u, err := url.Parse(urls[0]); err == nil && u.Scheme == "https" && r.entry.SSHKey == "" {
+	if u, err := url.Parse(urls[0]); err == nil && u.Scheme == "https" && r.entry.SSHKey == "" && !r.isThrottled(siteOf(u.Hostname())) {
 		pings.Go(func() { note(r.pingWeb(pinging, u.Host)) })
 		_ = work.Sleep(pinging, webPingWait)
 	}
@@ -148,6 +148,9 @@ func (r *request) locateUnlessHanging(ctx context.Context) (location, error) {
 		defer stop()
 		if loc, err := r.locate(waiting); !errors.Is(err, hang.ErrHangs) {
 			return loc, err
+		}
+		if queuing.From(ctx).ThrottledBy() == site { // the route to it works
+			return location{}, &cacheapi.Error{Reason: cacheapi.Busy, Source: site, Text: "the go-import page is rate limited"}
 		}
 	}
 	return location{}, pageFailure(context.DeadlineExceeded)

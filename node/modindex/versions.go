@@ -34,3 +34,22 @@ func (k *Keeper) HasModuleBelow(path string) bool {
 	k.index.mu.Unlock()
 	return found || k.index.tables != nil && indexorder.HasModuleBelow(k.index.tables, path)
 }
+
+// maxModulesBelow limits the cost of ModulesBelow.
+const maxModulesBelow = 2048
+
+// ModulesBelow returns the modules that have path as a proper prefix and are known to have been stored. If
+// there are thousands, it returns only some. The list is unordered and may have duplicates.
+func (k *Keeper) ModulesBelow(path string) (modules []string) {
+	k.index.mu.Lock()
+	for entry := range k.index.unsaved {
+		if module, _, _ := strings.Cut(entry, "@"); strings.HasPrefix(module, path+"/") {
+			modules = append(modules, module)
+		}
+	}
+	k.index.mu.Unlock()
+	if k.index.tables == nil {
+		return modules
+	}
+	return append(modules, indexorder.ModulesBelow(k.index.tables, path, maxModulesBelow)...)
+}

@@ -200,6 +200,7 @@ func TestCommandsThatNeedOnlyStoredModulesDoNotWaitForAThrottledUpstream(t *test
 	fake.Fault("", upstreamtest.Fault{Status: http.StatusTooManyRequests, Header: http.Header{"Retry-After": {fmt.Sprint(delay.Seconds())}}})
 	start := time.Now()
 	newGo().Must("get", "example.com/org/tool/cmd/x@latest")
+	newGo().Must("install", "-n", "example.com/org/tool/cmd/x@v1.0.0")
 	if time.Since(start) >= delay {
 		t.Error("the command waited for upstream")
 	}

@@ -23,7 +23,7 @@ func (m *Monitor) sendProbe(ctx context.Context, tasks *sync.WaitGroup, r *route
 		defer cancel()
 		defer work.Recover(ctx, m.cfg.Logger, "probing upstream", &err)
 		start := time.Now()
-		err = m.cfg.Probe(ctx, r.source, module, call.Options{Probe: !r.source.isRepository()})
+		err = m.cfg.Probe(ctx, r.source, module, call.Options{Probe: !r.source.isRepository(), SkipThrottled: true})
 		if r.source.classify(err) == responded {
 			r.record().Pinged(time.Since(start))
 			return false, err

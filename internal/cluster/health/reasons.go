@@ -158,7 +158,7 @@ func reasons() []reason {
 		}, {
 			code: "wrong-content", verdict: degraded, find: sourceProblems(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_WRONG_CONTENT),
 			text:   "A source[ ({source})] has sent wrong content to {who} {times}, most recently {age} ago[: {error}].",
-			effect: "No client got it. Those versions fail, unless the upstream list has another source after `|`.",
+			effect: "No client got it. Those versions fail, unless another node or an upstream after `|` gets the right file.",
 			cure:   "Have the mirror's operator delete the file, or restore the moved tag. The report ends with a correct download, or after an hour.",
 		}, {
 			code: "upstream-empty", verdict: degraded, find: sourceProblems(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND),
@@ -188,9 +188,9 @@ func reasons() []reason {
 			cure:   "Free disk space or replace the disk. A recovered disk is used again within 15 seconds.",
 		}, {
 			code: "cache-squeezed", verdict: degraded, find: cacheSqueezed,
-			text:   "Other files on the disk limit the cache of {who} to {room}.",
+			text:   "Other files on the disk, or a lack of inodes, limit the cache of {who} to {room}.",
 			effect: "Modules are evicted early and must be fetched again.",
-			cure:   "Free disk space, move --data-dir to a dedicated disk, or set --disk-limit in bytes.",
+			cure:   "Check `df -h` and `df -i`. Free space or inodes, or move --data-dir to a dedicated disk. If only bytes are short, you can set --disk-limit in bytes.",
 		}, {
 			code: "capacity-low", verdict: degraded, find: capacityLow,
 			text:   "The modules that region {region} uses {problem}[: {used} was used in the last week, and {fits} fits].",

@@ -64,6 +64,8 @@ type Config struct {
 	Archived    *Archived   // may be nil
 	// IndexedBelow, if set, reports whether the module index has a module below a path.
 	IndexedBelow func(path string) bool
+	// ModulesBelow, if set, lists those modules.
+	ModulesBelow func(path string) []string
 	// Records, if set, has the hashes of the private files that clients have made permanent.
 	Records content.Records
 	Pacer   *completion.Pacer
@@ -83,7 +85,6 @@ type Documents struct {
 	importRefreshes *lru.Cache[string, time.Time] // by module: when Name last requested its list
 	compared        *lru.Cache[string, time.Time] // by document: when newest last asked the other nodes
 	searches        *lru.Cache[string, search]    // by module
-	missing         *lru.Cache[string, struct{}]  // the versions and queries that clients were last told do not exist
 	mu              sync.Mutex
 	refreshes       map[key]*flight
 	unclaimed       map[string]*prefetched
@@ -96,10 +97,9 @@ func New(cfg Config) *Documents {
 	importRefreshes, _ := lru.New[string, time.Time](maxImportRefreshes)
 	compared, _ := lru.New[string, time.Time](maxCompared)
 	searches, _ := lru.New[string, search](maxSearches)
-	missing, _ := lru.New[string, struct{}](maxMissing)
 	return &Documents{
 		Config: cfg, zips: pkgpath.Zips{Log: cfg.Log}, importRefreshes: importRefreshes, compared: compared, searches: searches, unclaimed: map[string]*prefetched{},
-		refreshes: map[key]*flight{}, failures: map[string]failure{}, renewed: map[string]uint64{}, missing: missing,
+		refreshes: map[key]*flight{}, failures: map[string]failure{}, renewed: map[string]uint64{},
 	}
 }
 

@@ -56,8 +56,6 @@ func (d *Documents) DespiteOutage(ctx context.Context, req cacheapi.Request, get
 	}
 	if err == nil {
 		d.noteIfStale(ctx, t, obj)
-	} else if cacheapi.ReasonOf(err).Missing() && t.Version != "" {
-		d.missing.Add(t.String(), struct{}{})
 	}
 	if err == nil || ctx.Err() != nil || !isSourceFailure(cacheapi.Details(err)) {
 		return obj, err

@@ -139,3 +139,16 @@ func HasModuleBelow(db table.DB, path string) bool {
 	rows, _, _ := db.Scan(timesTable, path+"/", 1)
 	return len(rows) > 0 && strings.HasPrefix(rows[0].Key, path+"/")
 }
+
+// ModulesBelow returns up to limit modules whose paths start with path and a slash. It reads one row for each.
+func ModulesBelow(db table.DB, path string, limit int) (modules []string) {
+	for from := path + "/"; len(modules) < limit; {
+		rows, _, _ := db.Scan(timesTable, from, 1)
+		if len(rows) == 0 || !strings.HasPrefix(rows[0].Key, path+"/") {
+			break
+		}
+		module, _, _ := strings.Cut(rows[0].Key, "@")
+		modules, from = append(modules, module), module+"@\xff"
+	}
+	return modules
+}
