@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/absence"
@@ -33,7 +34,14 @@ func (d *Documents) canAnswerThrottled(ctx context.Context, req cacheapi.Request
 
 // isNeedlessLookup reports whether t looks up a path above a module, for which the go command ignores errors.
 func (d *Documents) isNeedlessLookup(ctx context.Context, t target.Target) bool {
-	if !d.IsAboveModule(t) || d.isModule(ctx, t) != absence.No {
+	if !d.IsAboveModule(t) {
+		return false
+	}
+	// Even if the path is a module, a version that PATH/vN has is not one of its own.
+	if major := semver.Major(t.Version); major != "" && slices.Contains(d.zipVersions(ctx, t.Path+"/"+major, false), t.Version) {
+		return true
+	}
+	if d.isModule(ctx, t) != absence.No {
 		return false
 	}
 	_, invalid := goimport.FromPath(t.Path) // such as an owner on github.com
