@@ -84,6 +84,8 @@ func TestRequestWaitsForAThrottledSourceOnlyIfNothingElseCanAnswer(t *testing.T)
 		const major = "example.com/org/v2/@v/v2.0.0.zip"
 		source.bodies[major], _ = upstreamtest.Module{Path: "example.com/org/v2", Version: "v2.0.0", Files: map[string]string{"go.mod": "module example.com/org/v2\n"}}.File(".zip")
 		stored = append(stored, major)
+		const own = "example.com/org/@v/v1.3.0.mod"
+		source.bodies[own] = []byte("module example.com/org\n")
 		n, _ := newNode(t, node.Config{
 			Upstream: source, IndexedBelow: func(path string) bool { return path == "example.com/org" },
 			ModulesBelow: func(string) []string { return []string{"example.com/org/tool"} },
@@ -110,11 +112,16 @@ func TestRequestWaitsForAThrottledSourceOnlyIfNothingElseCanAnswer(t *testing.T)
 			{name: info("v1.0.0"), fails: true},              // a lookup for the nested module
 			{name: info("v1.1.0"), waits: true, fails: true}, // which requires this version
 			{name: info("v1.2.0"), waits: true, fails: true},
-			{name: info("v2.0.0"), fails: true}, // a lookup for the next major version
 		} {
 			if waited, err := get(step.name); waited != step.waits || (err != nil) != step.fails {
 				t.Errorf("%+v: waited %v, and got %v", step, waited, err)
 			}
+		}
+		if _, err := get(own); err != nil { // from now on, the path is known as a module
+			t.Fatal(err)
+		}
+		if waited, _ := get(info("v2.0.0")); waited {
+			t.Error("a lookup for the next major version waited")
 		}
 	})
 }
