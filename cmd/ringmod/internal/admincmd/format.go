@@ -52,7 +52,7 @@ func (t *Table) Compact() *Table {
 // Print writes the table with indent before each line.
 func (t *Table) Print(out io.Writer, indent string) {
 	var b bytes.Buffer
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	w := tabwriter.NewWriter(&b, 0, 0, columnGap, ' ', 0)
 	for _, row := range *t {
 		fmt.Fprintln(w, strings.Join(row, "\t"))
 	}

@@ -76,14 +76,14 @@ func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) 
 	return r, err
 }
 
-// printStatus prints r. A positive width enables color and wrapping for the health summary.
+// printStatus prints r. width is a result of terminalWidth; if it is positive, sentences are wrapped and verdicts colored.
 func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	v := r.GetView()
-	fmt.Fprintf(out, "cluster %s, reported by %s, view %s\n", Sanitize(v.GetCluster()), Sanitize(r.GetMemberId()), formatView(v.GetViewDigest(), v.GetViewSeq()))
+	title := fmt.Sprintf("cluster %s, reported by %s, view %s", Sanitize(v.GetCluster()), Sanitize(r.GetMemberId()), formatView(v.GetViewDigest(), v.GetViewSeq()))
+	fmt.Fprintln(out, strings.Join(textfmt.Wrap(title, width), "\n"))
 	for _, t := range []*Table{membersTable(r), edgesTable(r), backlogTable(r), hostsTable(r), capacityTable(r)} {
 		if len(*t) > 1 {
-			fmt.Fprintln(out)
-			t.Print(out, "")
+			t.printFitted(out, width)
 		}
 	}
 	printTraffic(out, r.GetTraffic(), width)

@@ -25,7 +25,8 @@ func printRotations(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	separator := "\n"
 	for _, rotation := range r.GetRotations() {
 		if !isRotating(rotation) {
-			fmt.Fprintf(out, "%s%s\n", separator, Sanitize(keySummary(r, rotation)))
+			summary := textfmt.Wrap(Sanitize(keySummary(r, rotation)), width)
+			fmt.Fprintf(out, "%s%s\n", separator, strings.Join(summary, "\n"))
 			separator = ""
 		}
 	}
@@ -33,8 +34,7 @@ func printRotations(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 		if !isRotating(rotation) {
 			continue
 		}
-		fmt.Fprintln(out)
-		rotationTable(rotation).Print(out, "")
+		rotationTable(rotation).printFitted(out, width)
 		verdict := "The next step is NOT safe yet. "
 		if rotation.GetNextStepSafe() {
 			verdict = "The next step is safe. "
