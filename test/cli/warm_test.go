@@ -118,3 +118,76 @@ func TestWarmAndRulesCheckCoverWhatGoModDownloadFetchesInAWorkspace(t *testing.T
 		t.Errorf("rules check with a module cache: status %d, want a denial: %s%s", status, out, stderr)
 	}
 }
+
+// warmFetches runs warm, and returns the sizes of the files that it reports as fetched.
+func warmFetches(t *testing.T, args ...string) map[string]int {
+	t.Helper()
+	status, out, stderr := harness.Run(t, nil, append([]string{"warm", "--json", "--platform", "none"}, args...)...)
+	if status != 0 {
+		t.Fatalf("status %d: %s%s", status, out, stderr)
+	}
+	sizes := map[string]int{}
+	for line := range strings.Lines(out) {
+		var file struct {
+			Target, Result string
+			Bytes          int
+		}
+		if err := json.Unmarshal([]byte(line), &file); err != nil {
+			t.Fatal(err)
+		}
+		if file.Result == "fetched" {
+			sizes[file.Target] = file.Bytes
+		}
+	}
+	return sizes
+}
+
+func TestWarmReportsAsFetchedExactlyTheFilesThatWereMissing(t *testing.T) {
+	t.Parallel()
+	for name, start := range map[string]func(*testing.T, *upstreamtest.Server) (flag string){
+		"server": func(t *testing.T, fake *upstreamtest.Server) string {
+			t.Helper()
+			return "--addr=" + systest.ServeVerifying(t, fake, t.TempDir()).GRPC
+		},
+		"cluster": func(t *testing.T, fake *upstreamtest.Server) string {
+			t.Helper()
+			c, _ := systest.StartCluster(t, fake, 3, 0, "--sumdb", fake.SumdbKey())
+			return "--addr=" + c.Member("n1").GRPC
+		},
+		"gateway": func(t *testing.T, fake *upstreamtest.Server) string {
+			t.Helper()
+			return "--gateway=" + systest.ServeVerifying(t, fake, t.TempDir()).URL()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			present := upstreamtest.Module{Path: "example.com/present", Version: "v1.0.0", Pad: 1 << 20}
+			lib := upstreamtest.Module{Path: "example.com/lib", Version: "v1.0.0", Pad: 1 << 20}
+			tool := upstreamtest.Module{Path: "example.com/tool", Version: "v1.0.0", Pad: 1 << 20, Files: map[string]string{
+				"go.mod":  "module example.com/tool\n\ngo 1.21\n\nrequire (\n\texample.com/lib v1.0.0\n\texample.com/present v1.0.0\n)\n",
+				"main.go": "package main\n",
+			}}
+			fake := upstreamtest.New(t, present, lib, tool)
+			flag, database := start(t, fake), "--sumdb="+fake.SumdbKey()
+			warmFetches(t, flag, database, "example.com/present@v1.0.0")
+
+			got := warmFetches(t, flag, database, "example.com/tool@v1.0.0")
+			for _, m := range []upstreamtest.Module{lib, tool} {
+				for file, content := range harness.Files(fake, m) {
+					if got[file] != len(content) {
+						t.Errorf("%s: %d bytes fetched, want %d", file, got[file], len(content))
+					}
+				}
+				if proof := "sumdb/" + fake.SumdbName() + "/lookup/" + m.Path + "@" + m.Version; got[proof] == 0 {
+					t.Errorf("%s is not reported as fetched", proof)
+				}
+			}
+			if len(got) != 8 {
+				t.Errorf("fetched %v, want 4 files each of lib and tool", got)
+			}
+			if again := warmFetches(t, flag, database, "example.com/tool@v1.0.0"); len(again) > 0 {
+				t.Errorf("the second run fetched %v", again)
+			}
+		})
+	}
+}

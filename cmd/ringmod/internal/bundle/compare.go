@@ -45,29 +45,28 @@ func (d *difference) Error() string {
 }
 
 // warmAndCompare is like warm, but also compares the file with the hashes in sums. It returns nil if they agree.
-func warmAndCompare(ctx context.Context, nodes objectGetter, t target.Target, sums []modlist.Sum) (cached bool, size int64, _ *difference, err error) {
+func warmAndCompare(ctx context.Context, nodes objectGetter, t target.Target, sums []modlist.Sum) (size int64, _ *difference, err error) {
 	if len(sums) == 0 {
-		cached, size, err = warm(ctx, nodes, t)
-		return cached, size, nil, err
+		size, err = warm(ctx, nodes, t)
+		return size, nil, err
 	}
 	obj, err := nodes.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill})
 	if err != nil {
-		return false, 0, nil, err
+		return 0, nil, err
 	}
 	defer obj.Body.Close()
 	others := func(h1 string) []modlist.Sum {
 		return sliceutil.Filter(sums, func(s modlist.Sum) bool { return s.Hash != h1 })
 	}
 	if isOnNode(obj) && len(others(obj.H1)) == 0 {
-		return true, max(0, obj.Size), nil, nil
+		return max(0, obj.Size), nil, nil
 	}
 	c, err := examine(t, obj.Body)
 	if err != nil {
-		return false, 0, nil, err
+		return 0, nil, err
 	}
-	cached = isOnNode(obj) || obj.Source == cacheapi.Edge
 	if len(others(c.h1)) == 0 {
-		return cached, c.size, nil, nil
+		return c.size, nil, nil
 	}
 	d := &difference{served: c.h1, sums: others(c.h1), cause: causeChanged}
 	if c.filtered != "" {
@@ -75,7 +74,7 @@ func warmAndCompare(ctx context.Context, nodes objectGetter, t target.Target, su
 	} else if obj.Verified {
 		d.cause = causeDatabase
 	}
-	return cached, c.size, d, nil
+	return c.size, d, nil
 }
 
 // examined describes the content of a zip or go.mod.

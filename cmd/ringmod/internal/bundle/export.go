@@ -142,7 +142,7 @@ func (x *Exporter) packProofs(ctx context.Context, nodes objectGetter, b *bundle
 func (x *Exporter) packFiles(ctx context.Context, nodes objectGetter, b *bundler, targets []target.Target, report *reporter) error {
 	// Prefetch concurrently. The loop below writes sequentially and reports the errors.
 	missing := slices.DeleteFunc(slices.Clone(targets), b.has)
-	work.Each(ctx, x.Parallel, missing, func(t target.Target) { _, _, _ = warm(ctx, nodes, t) })
+	work.Each(ctx, x.Parallel, missing, func(t target.Target) { _, _ = warm(ctx, nodes, t) })
 	b.ages = x.ages(ctx, missing)
 	for _, t := range targets {
 		size, err := b.addFile(ctx, nodes, t)

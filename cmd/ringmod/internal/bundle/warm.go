@@ -71,15 +71,16 @@ func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error
 	}
 	defer stop()
 	report := newReporter(w.Client, "fetched")
-	targets, err := w.targets(ctx, nodes, todo, names, report)
+	tracker := trackFetches(nodes)
+	targets, err := w.targets(ctx, tracker, todo, names, report)
 	if err != nil {
 		return err
 	}
 	var mu sync.Mutex // guards fetched
 	var fetched []target.Target
 	work.Each(ctx, w.Parallel, interleave(targets), func(t target.Target) {
-		cached, size, differs, err := warmAndCompare(ctx, nodes, t, todo.Sums(t))
-		report.done(t, cached, size, err)
+		size, differs, err := warmAndCompare(ctx, tracker, t, todo.Sums(t))
+		report.done(t, tracker.wasPresent(t), size, err)
 		if differs != nil {
 			report.differs(t, differs)
 		}
@@ -89,7 +90,8 @@ func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error
 			fetched = append(fetched, t)
 		}
 	})
-	err = w.fetchProofs(ctx, &sumdbReader{nodes: nodes, spec: w.spec}, todo.Modules(), report)
+	hadProof := func(lookup target.Target) bool { return wasProofPresent(tracker, lookup) }
+	err = w.fetchProofs(ctx, &sumdbReader{nodes: tracker, spec: w.spec, has: hadProof}, todo.Modules(), report)
 	if gateway, ok := nodes.(*gatewayclient.Client); ok {
 		repeatQueries(ctx, gateway, names, todo.Modules())
 		err = errors.Join(err, w.checkStored(ctx, gateway, fetched))
@@ -205,9 +207,8 @@ func (w *Warmer) fetchProofs(ctx context.Context, s *sumdbReader, modules []modu
 		if err != nil {
 			return
 		}
-		present := s.has == nil || s.has(t)
 		r, size, err := s.lookup(ctx, t, m)
-		report.done(t, present, size, err)
+		report.done(t, s.has(t), size, err)
 		if err == nil {
 			mu.Lock()
 			defer mu.Unlock()
@@ -220,17 +221,16 @@ func (w *Warmer) fetchProofs(ctx context.Context, s *sumdbReader, modules []modu
 	return nil
 }
 
-func warm(ctx context.Context, nodes objectGetter, t target.Target) (cached bool, size int64, err error) {
+func warm(ctx context.Context, nodes objectGetter, t target.Target) (size int64, err error) {
 	obj, err := nodes.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill})
 	if err != nil {
-		return false, 0, err
+		return 0, err
 	}
 	defer obj.Body.Close()
 	if isOnNode(obj) { // the body need not be read
-		return true, max(0, obj.Size), nil
+		return max(0, obj.Size), nil
 	}
-	size, err = io.Copy(io.Discard, obj.Body)
-	return obj.Source == cacheapi.Edge, size, err
+	return io.Copy(io.Discard, obj.Body)
 }
 
 // isOnNode reports whether a node had obj before it was requested.

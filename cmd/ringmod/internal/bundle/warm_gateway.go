@@ -58,7 +58,7 @@ func repeatQueries(ctx context.Context, gateway objectGetter, names []modname.Na
 func (w *Warmer) checkStored(ctx context.Context, gateway *gatewayclient.Client, files []target.Target) error {
 	missing, err := w.unstored(ctx, gateway, files)
 	if len(missing) > 0 {
-		work.Each(ctx, w.Parallel, missing, func(t target.Target) { _, _, _ = warm(ctx, gateway, t) })
+		work.Each(ctx, w.Parallel, missing, func(t target.Target) { _, _ = warm(ctx, gateway, t) })
 		missing, err = w.unstored(ctx, gateway, files)
 	}
 	if len(missing) > 0 {

@@ -62,7 +62,7 @@ type sumdbReader struct {
 	nodes  objectGetter
 	spec   ownsumdb.Spec
 	onRead func(t target.Target, data []byte) // optional; called with each file that is read
-	has    func(t target.Target) bool         // reports whether a file is in an earlier bundle; if nil, all files count as present
+	has    func(t target.Target) bool         // reports whether a file that has been read counts as already present
 }
 
 type objectGetter interface {
