@@ -28,6 +28,7 @@ SUBJECT is MODULE, MODULE@VERSION, DIR/..., a member's ID or a token's name. The
   settings                        'ringmod settings apply'
   file                            an edit of a gateway's own --auth-file or --rules
   join, drain, forget, replicas   changes to members and the replication factor
+  lost-disk                       a node that returned with an emptied or replaced disk
   restore                         'ringmod restore'
 
 A name is marked as unverified unless a personal certificate or a token proves it. The

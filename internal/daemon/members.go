@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/cluster/feature"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
@@ -43,6 +44,7 @@ type members interface {
 type memberHooks struct {
 	mayForget func(context.Context, ring.Member) bool
 	learned   func() member.LearnedPatterns
+	newDisk   bool
 }
 
 // gatewayHooks never lets a gateway remove a node, because only nodes know whether others can replace it.
@@ -51,10 +53,11 @@ func gatewayHooks() memberHooks {
 }
 
 // nodeHooks calls the node, which is built after its membership but before that runs.
-func nodeHooks(n *work.Late[*NodeRole]) memberHooks {
+func nodeHooks(n *work.Late[*NodeRole], newDisk bool) memberHooks {
 	return memberHooks{
 		mayForget: func(ctx context.Context, m ring.Member) bool { return n.Get().mayForget(ctx, m) },
 		learned:   func() member.LearnedPatterns { return n.Get().patterns.Learned() },
+		newDisk:   newDisk,
 	}
 }
 
@@ -188,6 +191,9 @@ func (b *base) newMembership(hooks memberHooks) (*member.Membership, error) {
 		cfg.State = member.FileState(filepath.Join(b.DataDir, membershipFile))
 	}
 	cfg.Entry = b.member(b.ID, addr)
+	if hooks.newDisk {
+		cfg.Entry.Features |= uint64(feature.NewDisk)
+	}
 	return member.New(cfg)
 }
 

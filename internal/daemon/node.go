@@ -93,7 +93,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		return nil, err
 	}
 	newDisk := isNew(stored.disk)
-	if err := b.openMember(ctx, log, nodeHooks(&later.node)); err != nil {
+	if err := b.openMember(ctx, log, nodeHooks(&later.node, newDisk)); err != nil {
 		return nil, err
 	}
 	b.learnPrivate(ctx, stored.disk.Tables())

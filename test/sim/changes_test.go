@@ -96,8 +96,58 @@ func TestJoinsAndAutomaticRemovalsAreListedOnce(t *testing.T) {
 		w.kill(added)
 		w.wipe(added)
 		w.reconnect()
-		w.wantChanges("join n1, join n2, join n3, join n4, join n5, join n5, join n5", "join")
+		w.wantChanges("join n1, join n2, join n3, join n4, join n5, join n5", "join")
+		w.wantChanges("lost-disk n5", "lost-disk")
 	})
+}
+
+func TestOnlyAnEmptiedDiskOfAnUndrainedNodeIsListedAsLost(t *testing.T) {
+	t.Parallel()
+	drain := func(w *settingsWorld, m *machine) {
+		stream, err := w.admin(w.machines["n2"]).Drain(w.t.Context(), &ringmodv1.DrainRequest{NodeId: m.id})
+		for err == nil {
+			_, err = stream.Recv()
+		}
+		time.Sleep(time.Minute)
+		w.kill(m)
+	}
+	for name, tt := range map[string]struct {
+		stop func(*settingsWorld, *machine)
+		want string // besides the first joins
+	}{
+		"restart": {func(w *settingsWorld, m *machine) { w.kill(m) }, ""},
+		"emptied": {func(w *settingsWorld, m *machine) {
+			w.kill(m)
+			w.wipe(m)
+		}, ", lost-disk n5"},
+		"emptied after its removal": {func(w *settingsWorld, m *machine) {
+			w.kill(m)
+			w.wipe(m)
+			time.Sleep(15 * time.Minute)
+		}, ", lost-disk n5"},
+		"emptied after a drain": {func(w *settingsWorld, m *machine) {
+			drain(w, m)
+			w.wipe(m)
+		}, ", join n5"},
+		"emptied after a drain that a node has missed": {func(w *settingsWorld, m *machine) {
+			w.kill(w.machines["n1"])
+			drain(w, m)
+			w.wipe(m)
+			w.restart(m)
+			time.Sleep(time.Minute)
+		}, ", join n5"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runSettingsWorld(t, 1, func(w *settingsWorld) {
+				added := w.addMember("r2", ring.Node)
+				w.repair()
+				tt.stop(w, added)
+				w.reconnect()
+				w.wantChanges("join n1, join n2, join n3, join n4, join n5"+tt.want, "join", "lost-disk")
+			})
+		})
+	}
 }
 
 // runRollout runs steps in a cluster whose gateways have their own token files and rules:

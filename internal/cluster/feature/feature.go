@@ -1,4 +1,5 @@
-// Package feature names the capabilities that nodes announce, where others must make up for a release without them.
+// Package feature names the capabilities that nodes announce, where others must make up for a release without them,
+// and the other facts that a node announces with them.
 package feature
 
 // Set is a set of bits in ring.Member.Features. The lowest two bits hold the fetch mode.
@@ -6,3 +7,6 @@ type Set uint64
 
 // WholeModules marks a node that stores a module's list with its first zip, and uses provisional copies.
 const WholeModules Set = 1 << 2
+
+// NewDisk marks a run of a node that began with an empty data directory.
+const NewDisk Set = 1 << 3

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/ringmod/ringmod/internal/cluster/feature"
 	"github.com/ringmod/ringmod/internal/controlplane/changelog"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -73,11 +74,11 @@ func (s *Service) drain(ctx context.Context) func(message any) {
 
 func isStaying(state ring.State) bool { return state == ring.Joining || state == ring.Active }
 
-// WatchMembers records joins, automatic removals, and the commands that older nodes receive, until ctx ends.
+// WatchMembers records joins, lost disks, automatic removals, and the commands that older nodes receive, until ctx ends.
 // newDisk is set if this node has not run before.
 func (s *Service) WatchMembers(ctx context.Context, newDisk bool) error {
 	var nodes map[string]ring.Member
-	if newDisk { // the others cannot tell this from a restart
+	if newDisk { // the others record only the changes of nodes that they know
 		c := ofMember(changelog.Join, s.Membership.Entry())
 		c.Inferred = true
 		s.Node.Record(ctx, c)
@@ -89,12 +90,26 @@ func (s *Service) WatchMembers(ctx context.Context, newDisk bool) error {
 			seen = nil
 		}
 		for _, c := range s.Node.Changes().Unknown(seen) {
+			if c.GetKind() == changelog.LostDisk && s.followsDrain(ctx, c) {
+				continue
+			}
 			c.Inferred = true
 			s.Node.Record(ctx, c)
 		}
 		work.Await(ctx, changed)
 	}
 	return nil
+}
+
+// followsDrain reports whether the last change of c's node, apart from its new run, is a drain.
+// The member table no longer shows that if this node was down or unreachable at the time.
+func (s *Service) followsDrain(ctx context.Context, c *change) bool {
+	s.Node.CatchUp(ctx)
+	isEarlier := func(other *change) bool {
+		return other.GetSubject() == c.GetSubject() && other.GetEvent() != c.GetEvent()
+	}
+	earlier := s.Node.Changes().Select(isEarlier, changelog.Join, changelog.LostDisk, changelog.Drain, changelog.Forget)
+	return len(earlier) > 0 && earlier[0].GetKind() == changelog.Drain
 }
 
 // compareNodes returns the entries of the other nodes, and how they differ from its previous result.
@@ -124,7 +139,11 @@ func (s *Service) isWitness() bool {
 
 // transition returns the change that leads from one entry of a node to the next, or nil.
 func transition(before, after ring.Member) *change {
+	hasNewDisk := after.Boot != before.Boot && feature.Set(after.Features)&feature.NewDisk != 0
+	hadData := before.State == ring.Active || before.State == ring.Forgotten
 	switch {
+	case after.State == ring.Active && hasNewDisk && hadData:
+		return ofMember(changelog.LostDisk, after)
 	case after.State == ring.Active && before.State.IsTombstone():
 		c := ofMember(changelog.Join, after)
 		if before.Boot == after.Boot { // the process has joined before

@@ -29,6 +29,7 @@ const (
 	Settings = "settings"
 	File     = "file"
 	Join     = "join"
+	LostDisk = "lost-disk"
 	Drain    = "drain"
 	Forget   = "forget"
 	Replicas = "replicas"
@@ -36,7 +37,7 @@ const (
 
 // Kinds returns the kinds that this release records.
 func Kinds() []string {
-	return []string{Purge, Lift, Publish, Import, Restore, Settings, File, Join, Drain, Forget, Replicas}
+	return []string{Purge, Lift, Publish, Import, Restore, Settings, File, Join, LostDisk, Drain, Forget, Replicas}
 }
 
 // Nodes must agree on these limits, or their lists never become equal.

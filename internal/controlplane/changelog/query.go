@@ -79,6 +79,10 @@ func (l *Log) List(req *ringmodv1.ListChangesRequest, inferred ...*change) *ring
 			recorded[eventOf(c)] = true
 		}
 	}
+	losses, _ := l.entries(LostDisk)
+	for _, c := range losses { // the node cannot know that it had a disk, and records a join
+		recorded[event{Join, c.GetEvent()}] = true
+	}
 	var found []*change
 	for _, c := range append(all, l.Unknown(inferred)...) {
 		redundant := c.GetInferred() && recorded[eventOf(c)]

@@ -30,7 +30,7 @@ type Change struct {
 	// When it happened, by the clock of the node that recorded it.
 	Time *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
 	// "purge", "lift", "publish", "import", "restore", "settings", "file", "join", "drain",
-	// "forget" or "replicas". Later releases may add more.
+	// "lost-disk", "forget" or "replicas". Later releases may add more.
 	Kind string `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
 	// What changed, such as MODULE@VERSION or a member's ID. Empty if only the items say.
 	Subject string `protobuf:"bytes,4,opt,name=subject,proto3" json:"subject,omitempty"`

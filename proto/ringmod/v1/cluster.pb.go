@@ -332,6 +332,7 @@ type Member struct {
 	CaughtUpSpecHash uint32 `protobuf:"fixed32,11,opt,name=caught_up_spec_hash,json=caughtUpSpecHash,proto3" json:"caught_up_spec_hash,omitempty"`
 	// A bit set of optional capabilities. Unknown bits are ignored. The lowest two bits
 	// hold a node's fetch mode: 0 shared, 1 local, 2 remote. The next bit is set by nodes that use provisional copies.
+	// The fourth is set by a node whose current run began with an empty data directory.
 	Features uint64 `protobuf:"varint,12,opt,name=features,proto3" json:"features,omitempty"`
 	// Whether the member's disk is full or failing. It still serves cached objects but
 	// stores no new ones.
