@@ -76,7 +76,8 @@ func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error
 	if err != nil {
 		return err
 	}
-	var mu sync.Mutex // guards fetched
+	work.Each(ctx, w.Parallel, targets, func(t target.Target) { tracker.check(ctx, t) }) // before one fetch causes others
+	var mu sync.Mutex                                                                    // guards fetched
 	var fetched []target.Target
 	work.Each(ctx, w.Parallel, interleave(targets), func(t target.Target) {
 		size, differs, err := warmAndCompare(ctx, tracker, t, todo.Sums(t))
@@ -90,8 +91,7 @@ func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error
 			fetched = append(fetched, t)
 		}
 	})
-	hadProof := func(lookup target.Target) bool { return wasProofPresent(tracker, lookup) }
-	err = w.fetchProofs(ctx, &sumdbReader{nodes: tracker, spec: w.spec, has: hadProof}, todo.Modules(), report)
+	err = w.fetchProofs(ctx, &sumdbReader{nodes: tracker, spec: w.spec, has: tracker.wasProofPresent}, todo.Modules(), report)
 	if gateway, ok := nodes.(*gatewayclient.Client); ok {
 		repeatQueries(ctx, gateway, names, todo.Modules())
 		err = errors.Join(err, w.checkStored(ctx, gateway, fetched))

@@ -3,96 +3,74 @@ package bundle
 import (
 	"context"
 	"sync"
-	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// fetchTracker tells the files that a command has caused to be fetched from those that were present before it.
-// A cache hit does not show that: the command reads some files twice, and a request makes the cluster fetch related files.
-type fetchTracker interface {
-	objectGetter
-	// wasPresent returns true for a file that has not been requested.
-	wasPresent(t target.Target) bool
+// fetchTracker finds out whether a file is present before it requests the file for the first time. A cache hit does
+// not show that, because a command reads some files twice, and a request makes the cluster fetch related files.
+// Neither does a file's age, because nodes write and replicate files with a delay.
+type fetchTracker struct {
+	nodes objectGetter
+
+	mu      sync.Mutex
+	present map[string]func() bool // by target; each function checks only once
 }
 
-func trackFetches(nodes objectGetter) fetchTracker {
+func trackFetches(nodes objectGetter) *fetchTracker {
+	return &fetchTracker{nodes: nodes, present: map[string]func() bool{}}
+}
+
+// Get implements objectGetter.
+func (f *fetchTracker) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	t := req.Target
+	if t.Kind == target.Zip { // the node fetches the .info with it
+		info, _ := t.Sibling(target.Info) // t is valid
+		f.check(ctx, info)
+	}
+	if t.Kind.Immutable() && t.Kind != target.SumdbTile {
+		f.check(ctx, t)
+	}
+	return f.nodes.Get(ctx, req)
+}
+
+// check records whether t is present, unless that is known.
+func (f *fetchTracker) check(ctx context.Context, t target.Target) {
+	f.mu.Lock()
+	present := f.present[t.String()]
+	if present == nil {
+		present = sync.OnceValue(func() bool { return isPresent(ctx, f.nodes, t) })
+		f.present[t.String()] = present
+	}
+	f.mu.Unlock()
+	present()
+}
+
+// wasPresent reports whether t was present at its check. It returns true if there was none.
+func (f *fetchTracker) wasPresent(t target.Target) bool {
+	f.mu.Lock()
+	present := f.present[t.String()]
+	f.mu.Unlock()
+	return present == nil || present()
+}
+
+// wasProofPresent is wasPresent for a lookup, which a node has already fetched if it had to verify the go.mod.
+func (f *fetchTracker) wasProofPresent(lookup target.Target) bool {
+	mod, _ := target.ForVersion(lookup.Module(), target.Mod) // lookup is valid
+	return f.wasPresent(lookup) && f.wasPresent(mod)
+}
+
+// isPresent reports whether the region or the edge has t, without causing a fetch from upstream.
+func isPresent(ctx context.Context, nodes objectGetter, t target.Target) bool {
 	if gateway, ok := nodes.(*gatewayclient.Client); ok {
-		return &gatewayTracker{gateway: gateway, stored: map[string]func() bool{}}
+		return gateway.WasStored(ctx, t)
 	}
-	return &nodeTracker{nodes: nodes, began: time.Now()}
-}
-
-// wasProofPresent is wasPresent for a lookup, which a node fetches to verify the go.mod, and may serve without an age.
-func wasProofPresent(tracker fetchTracker, lookup target.Target) bool {
-	mod, _ := target.ForVersion(lookup.Module(), target.Mod) // the lookup is valid
-	return tracker.wasPresent(lookup) && tracker.wasPresent(mod)
-}
-
-// nodeTracker uses the age that a node reports for a file, which does not depend on the node's clock being set.
-type nodeTracker struct {
-	nodes   objectGetter
-	began   time.Time
-	fetched sync.Map // set of targets, as strings
-}
-
-// Get implements objectGetter.
-func (n *nodeTracker) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
-	obj, err := n.nodes.Get(ctx, req)
+	obj, err := nodes.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.OnlyIfCached})
 	if err != nil {
-		return nil, err
+		return false
 	}
-	isNew := obj.ModTime.After(n.began) && !req.Target.Kind.Sumdb() // nodes write and replicate proofs with a delay
-	if isNew || !isOnNode(obj) {
-		n.fetched.Store(req.Target.String(), true)
-	}
-	return obj, nil
-}
-
-func (n *nodeTracker) wasPresent(t target.Target) bool {
-	_, fetched := n.fetched.Load(t.String())
-	return !fetched
-}
-
-// gatewayTracker checks for a file before it first requests it, because Last-Modified has only whole seconds,
-// and does not say when an edge got the file.
-type gatewayTracker struct {
-	gateway *gatewayclient.Client
-
-	mu     sync.Mutex
-	stored map[string]func() bool // by target; each function checks only once
-}
-
-// Get implements objectGetter.
-func (g *gatewayTracker) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
-	if req.Target.Kind == target.Zip { // the node fetches the .info with it
-		info, _ := req.Target.Sibling(target.Info) // the target is valid
-		g.check(ctx, info)
-	}
-	switch req.Target.Kind {
-	case target.Info, target.Mod, target.Zip, target.SumdbLookup:
-		g.check(ctx, req.Target)
-	default: // not in the summary
-	}
-	return g.gateway.Get(ctx, req)
-}
-
-func (g *gatewayTracker) check(ctx context.Context, t target.Target) {
-	g.mu.Lock()
-	stored := g.stored[t.String()]
-	if stored == nil {
-		stored = sync.OnceValue(func() bool { return g.gateway.WasStored(ctx, t) })
-		g.stored[t.String()] = stored
-	}
-	g.mu.Unlock()
-	stored()
-}
-
-func (g *gatewayTracker) wasPresent(t target.Target) bool {
-	g.mu.Lock()
-	stored := g.stored[t.String()]
-	g.mu.Unlock()
-	return stored == nil || stored()
+	defer obj.Body.Close()
+	return isOnNode(obj) || obj.Source == cacheapi.Peer
 }
