@@ -124,7 +124,7 @@ func (k *Tracker) Backlog() int {
 
 // Run completes modules until ctx ends.
 func (k *Tracker) Run(ctx context.Context) {
-	q := completion.NewQueue(completion.Config{Holdings: k.cfg.Node.Holdings, Fetch: k.cfg.Node.Fetch, Source: k.cfg.Source, Done: k.done, Log: k.cfg.Log})
+	q := completion.NewQueue(completion.Config{Holdings: k.cfg.Node.Holdings, Fetch: k.fetch, Source: k.cfg.Source, Done: k.done, Log: k.cfg.Log})
 	k.queue.Set(q)
 	if k.cfg.Tables != nil {
 		k.logTableError(ctx, errors.Join(k.deleteOldTable(), k.queueDue(nil)))
@@ -136,6 +136,14 @@ func (k *Tracker) Run(ctx context.Context) {
 		}
 	}
 	k.save(ctx, sliceutil.Map(q.Stop(), func(item completion.Item) target.Target { return item.Target }))
+}
+
+// fetch skips the files of a zip that has been evicted since it was queued. Checking them could download the zip again.
+func (k *Tracker) fetch(ctx context.Context, item completion.Item, t target.Target) error {
+	if item.Kind == target.Zip && !k.mayFetch(item.Target, false) {
+		return nil
+	}
+	return k.cfg.Node.Fetch(ctx, item, t)
 }
 
 // deleteOldTable deletes the private versions that release 0.7.0 was going to make permanent.

@@ -120,6 +120,20 @@ func TestNewZipGetsItsMissingFilesWithinSeconds(t *testing.T) {
 	})
 }
 
+func TestZipThatIsEvictedWhileItWaitsIsNotCompleted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const zip = "a.example/m/@v/v1.0.0.zip"
+		f := newFixture(t, zip)
+		f.want(f.run(2*completion.Delay, func(k *Tracker) {
+			k.Add(target.MustParse(zip))
+			if err := f.disk.Remove(zip); err != nil {
+				t.Error(err)
+			}
+		}))
+	})
+}
+
 func TestEachFileOfAnExistingStoreIsRequestedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
