@@ -73,6 +73,9 @@ type Error struct {
 	Assumed bool
 	// PartlyAbsent marks the failure of one source after another has reported the object missing.
 	PartlyAbsent bool
+	// Mistyped marks a failure that the requested path has probably caused, such as by naming a host that
+	// has never supplied a module. Clients get the same response, but it is no reason for an alarm.
+	Mistyped bool
 	// MissingProof is set if a file was refused because its checksum could not be verified.
 	MissingProof MissingProof
 	// Err is the cause, for logs and errors.Is; may be nil.

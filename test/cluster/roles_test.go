@@ -51,7 +51,7 @@ var permissionMethods = map[string][]string{
 	"Anti-entropy": {
 		"PeerService/Digests", "PeerService/Keys", "PeerService/Tombstones", "PeerService/Outdate", "PeerService/Hosts",
 		"PeerService/FollowModuleIndex", "PeerService/Place", "EgressService/ExchangeEgress", "InventoryService/ScanInventory",
-		"ImpactService/ScanRequirements", "ImpactService/SyncFindings", "AgeService/SyncAges", "SourceService/PingSource", "SeedService/ForgetSeed",
+		"ImpactService/ScanRequirements", "ImpactService/SyncFindings", "AgeService/SyncAges", "SourceService/PingSource", "SourceService/ListSamples", "SeedService/ForgetSeed",
 		"SettingsService/SyncSettings",
 	},
 	"Drain": {

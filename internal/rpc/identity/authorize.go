@@ -45,6 +45,7 @@ var callers = map[string][]Role{
 	ringmodv1.EgressService_ExchangeEgress_FullMethodName: nodes,
 	ringmodv1.SeedService_ForgetSeed_FullMethodName:       nodes,
 	ringmodv1.SourceService_PingSource_FullMethodName:     nodes,
+	ringmodv1.SourceService_ListSamples_FullMethodName:    nodes,
 
 	// Status and Explain are read-only, and members relay them.
 	ringmodv1.AdminService_Status_FullMethodName:   all,

@@ -125,6 +125,7 @@ func Detail(e *cacheapi.Error) *ringmodv1.ErrorDetail {
 	detail.MissingProof, detail.MissingProofDatabase = ringmodv1.ProofPart(e.MissingProof.Part), Line(e.MissingProof.Database)
 	detail.Conclusive = e.Reason == cacheapi.NotCached && !e.Uncertain
 	detail.Assumed, detail.PartlyAbsent = e.Assumed, e.PartlyAbsent
+	detail.Mistyped = e.Mistyped
 	if e.RetryAfter > 0 {
 		detail.RetryAfter = durationpb.New(e.RetryAfter)
 	}
@@ -156,6 +157,7 @@ func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	e.SourceIsNode = e.Source == node || d.GetSourceIsNode()
 	e.MissingProof = MissingProof(d)
 	e.Assumed, e.PartlyAbsent = d.GetAssumed(), d.GetPartlyAbsent()
+	e.Mistyped = d.GetMistyped()
 	if d.GetReason() == ringmodv1.Reason_REASON_NOT_CACHED {
 		e.Uncertain = !d.GetConclusive()
 	} else {

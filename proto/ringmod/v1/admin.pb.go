@@ -92,7 +92,7 @@ const (
 	SourceProblemKind_SOURCE_PROBLEM_KIND_WRONG_CONTENT SourceProblemKind = 2
 	// A proxy reports every module as missing.
 	SourceProblemKind_SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND SourceProblemKind = 3
-	// Clients get the source's earlier responses, because it cannot answer.
+	// Clients get the source's earlier responses, because it cannot answer. Only release 0.7.0 reports it.
 	SourceProblemKind_SOURCE_PROBLEM_KIND_STALE_LISTS SourceProblemKind = 4
 	// The node keeps losing its clone of a repository.
 	SourceProblemKind_SOURCE_PROBLEM_KIND_REPEATED_CLONES SourceProblemKind = 5
@@ -329,7 +329,10 @@ type StatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// If true, describe only the receiving member. Otherwise it queries the other members
 	// and waits at most 2 seconds for each.
-	Local         bool `protobuf:"varint,1,opt,name=local,proto3" json:"local,omitempty"`
+	Local bool `protobuf:"varint,1,opt,name=local,proto3" json:"local,omitempty"`
+	// If true, only StatusResponse.member_id and health are set. The health may be up to 10 seconds
+	// old, and omits names and errors, as for unauthenticated readers. Older releases ignore it.
+	HealthOnly    bool `protobuf:"varint,2,opt,name=health_only,json=healthOnly,proto3" json:"health_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -367,6 +370,13 @@ func (*StatusRequest) Descriptor() ([]byte, []int) {
 func (x *StatusRequest) GetLocal() bool {
 	if x != nil {
 		return x.Local
+	}
+	return false
+}
+
+func (x *StatusRequest) GetHealthOnly() bool {
+	if x != nil {
+		return x.HealthOnly
 	}
 	return false
 }
@@ -1071,8 +1081,10 @@ type MemberReport struct {
 	RemovedMembers []*RemovedMember `protobuf:"bytes,69,rep,name=removed_members,json=removedMembers,proto3" json:"removed_members,omitempty"`
 	// The versions and modules whose files the node has yet to fetch for an outage.
 	CompletionBacklog uint32 `protobuf:"varint,70,opt,name=completion_backlog,json=completionBacklog,proto3" json:"completion_backlog,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The zips that clients have requested in the last hour after the node had evicted them within a day of their last use.
+	RefetchedZips uint32 `protobuf:"varint,71,opt,name=refetched_zips,json=refetchedZips,proto3" json:"refetched_zips,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MemberReport) Reset() {
@@ -1539,6 +1551,13 @@ func (x *MemberReport) GetCompletionBacklog() uint32 {
 	return 0
 }
 
+func (x *MemberReport) GetRefetchedZips() uint32 {
+	if x != nil {
+		return x.RefetchedZips
+	}
+	return 0
+}
+
 // RemovedMember is a node that was removed without draining it, or a gateway that was silent at
 // that time. Unless it is settled, it may be running behind a network partition.
 type RemovedMember struct {
@@ -1624,10 +1643,12 @@ type SourceProblem struct {
 	Count uint64 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
 	// The time since the first. Unset if it is not known.
 	Age *durationpb.Duration `protobuf:"bytes,4,opt,name=age,proto3" json:"age,omitempty"`
-	// The time since the last. Unset if it is not known.
+	// The time since the last. Zero while the source fails its tests. Unset if it is not known.
 	LastAge *durationpb.Duration `protobuf:"bytes,5,opt,name=last_age,json=lastAge,proto3" json:"last_age,omitempty"`
 	// One line about the last, which may name a module. The wording is not stable.
-	Detail        string `protobuf:"bytes,6,opt,name=detail,proto3" json:"detail,omitempty"`
+	Detail string `protobuf:"bytes,6,opt,name=detail,proto3" json:"detail,omitempty"`
+	// Whether the source has supplied so little that the failed modules may only have been deleted or mistyped.
+	Uncertain     bool `protobuf:"varint,7,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1704,6 +1725,13 @@ func (x *SourceProblem) GetDetail() string {
 	return ""
 }
 
+func (x *SourceProblem) GetUncertain() bool {
+	if x != nil {
+		return x.Uncertain
+	}
+	return false
+}
+
 // RejectedCredentials identifies credentials that a code host or proxy rejects.
 type RejectedCredentials struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1714,7 +1742,11 @@ type RejectedCredentials struct {
 	// The time since the host began to reject them.
 	Age *durationpb.Duration `protobuf:"bytes,3,opt,name=age,proto3" json:"age,omitempty"`
 	// For a proxy, the UpstreamRoute.source to which it belongs. Empty for a code host.
-	Route         string `protobuf:"bytes,4,opt,name=route,proto3" json:"route,omitempty"`
+	Route string `protobuf:"bytes,4,opt,name=route,proto3" json:"route,omitempty"`
+	// The host's last error in one line, which may name a module. Unset by older releases.
+	Detail string `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
+	// See SourceProblem.uncertain.
+	Uncertain     bool `protobuf:"varint,6,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1775,6 +1807,20 @@ func (x *RejectedCredentials) GetRoute() string {
 		return x.Route
 	}
 	return ""
+}
+
+func (x *RejectedCredentials) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *RejectedCredentials) GetUncertain() bool {
+	if x != nil {
+		return x.Uncertain
+	}
+	return false
 }
 
 // Rejection describes a peer whose certificate is refused, or that refuses a member's.
@@ -2117,7 +2163,10 @@ type HostReport struct {
 	// The time since a file from this proxy last passed verification. Unset if none has.
 	ContentAge *durationpb.Duration `protobuf:"bytes,11,opt,name=content_age,json=contentAge,proto3" json:"content_age,omitempty"`
 	// Whether the host is throttled for so long that requests fail instead of waiting.
-	WaitExceeded  bool `protobuf:"varint,12,opt,name=wait_exceeded,json=waitExceeded,proto3" json:"wait_exceeded,omitempty"`
+	WaitExceeded bool `protobuf:"varint,12,opt,name=wait_exceeded,json=waitExceeded,proto3" json:"wait_exceeded,omitempty"`
+	// Whether only clients have named the host, and it has either supplied nothing or been unused
+	// for an hour. Its state does not affect the cluster's health.
+	Unknown       bool `protobuf:"varint,13,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2232,6 +2281,13 @@ func (x *HostReport) GetContentAge() *durationpb.Duration {
 func (x *HostReport) GetWaitExceeded() bool {
 	if x != nil {
 		return x.WaitExceeded
+	}
+	return false
+}
+
+func (x *HostReport) GetUnknown() bool {
+	if x != nil {
+		return x.Unknown
 	}
 	return false
 }
@@ -5874,9 +5930,11 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/cache.proto\x1a\x19ringmod/v1/capacity.proto\x1a\x17ringmod/v1/change.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x16ringmod/v1/daily.proto\x1a\x17ringmod/v1/egress.proto\x1a\x16ringmod/v1/error.proto\x1a\x1aringmod/v1/inventory.proto\x1a\x15ringmod/v1/peer.proto\x1a\x1aringmod/v1/placement.proto\x1a\x19ringmod/v1/settings.proto\"=\n" +
 	"\rModuleVersion\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\tR\aversion\"%\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\"F\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05local\x18\x01 \x01(\bR\x05local\"\xca\x02\n" +
+	"\x05local\x18\x01 \x01(\bR\x05local\x12\x1f\n" +
+	"\vhealth_only\x18\x02 \x01(\bR\n" +
+	"healthOnly\"\xca\x02\n" +
 	"\x0eStatusResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\tR\bmemberId\x12$\n" +
 	"\x04view\x18\x02 \x01(\v2\x10.ringmod.v1.ViewR\x04view\x122\n" +
@@ -5918,7 +5976,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xf4\x15\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\x9b\x16\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -5991,7 +6049,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"workingSet\x120\n" +
 	"\bretained\x18D \x01(\v2\x14.ringmod.v1.RetainedR\bretained\x12B\n" +
 	"\x0fremoved_members\x18E \x03(\v2\x19.ringmod.v1.RemovedMemberR\x0eremovedMembers\x12-\n" +
-	"\x12completion_backlog\x18F \x01(\rR\x11completionBacklogB\x12\n" +
+	"\x12completion_backlog\x18F \x01(\rR\x11completionBacklog\x12%\n" +
+	"\x0erefetched_zips\x18G \x01(\rR\rrefetchedZipsB\x12\n" +
 	"\x10_moved_per_milleB\x0f\n" +
 	"\r_purge_digestB\f\n" +
 	"\n" +
@@ -6001,19 +6060,22 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x18\n" +
-	"\asettled\x18\x04 \x01(\bR\asettled\"\xeb\x01\n" +
+	"\asettled\x18\x04 \x01(\bR\asettled\"\x89\x02\n" +
 	"\rSourceProblem\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x121\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1d.ringmod.v1.SourceProblemKindR\x04kind\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\x04R\x05count\x12+\n" +
 	"\x03age\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03age\x124\n" +
 	"\blast_age\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\alastAge\x12\x16\n" +
-	"\x06detail\x18\x06 \x01(\tR\x06detail\"\x82\x01\n" +
+	"\x06detail\x18\x06 \x01(\tR\x06detail\x12\x1c\n" +
+	"\tuncertain\x18\a \x01(\bR\tuncertain\"\xb8\x01\n" +
 	"\x13RejectedCredentials\x12\x14\n" +
 	"\x05entry\x18\x01 \x01(\tR\x05entry\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12+\n" +
 	"\x03age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x14\n" +
-	"\x05route\x18\x04 \x01(\tR\x05route\"\x99\x01\n" +
+	"\x05route\x18\x04 \x01(\tR\x05route\x12\x16\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x1c\n" +
+	"\tuncertain\x18\x06 \x01(\bR\tuncertain\"\x99\x01\n" +
 	"\tRejection\x12\x12\n" +
 	"\x04peer\x18\x01 \x01(\tR\x04peer\x12$\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x10.ringmod.v1.RoleR\x04role\x12\x14\n" +
@@ -6042,7 +6104,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x04port\x18\x02 \x01(\tR\x04port\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12+\n" +
 	"\x03age\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x14\n" +
-	"\x05error\x18\x05 \x01(\tR\x05error\"\xd7\x03\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error\"\xf1\x03\n" +
 	"\n" +
 	"HostReport\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12+\n" +
@@ -6060,7 +6122,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	" \x01(\v2\x15.ringmod.v1.HostQueueR\x05queue\x12:\n" +
 	"\vcontent_age\x18\v \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"contentAge\x12#\n" +
-	"\rwait_exceeded\x18\f \x01(\bR\fwaitExceeded\"\xa9\x01\n" +
+	"\rwait_exceeded\x18\f \x01(\bR\fwaitExceeded\x12\x18\n" +
+	"\aunknown\x18\r \x01(\bR\aunknown\"\xa9\x01\n" +
 	"\tHostQueue\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\rR\brequests\x12<\n" +
 	"\flongest_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\vlongestWait\x12\x14\n" +

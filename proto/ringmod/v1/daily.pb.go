@@ -401,10 +401,10 @@ type WorkingSet struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// For how long the region has recorded uses.
 	History *durationpb.Duration `protobuf:"bytes,1,opt,name=history,proto3" json:"history,omitempty"`
-	// The bytes used in the 7 days that ended with each of up to 22 UTC days, yesterday first.
+	// The bytes used on at least two of the 7 days that ended with each of up to 22 UTC days, yesterday first.
 	// A period that began before the records did is omitted.
 	WeeklyBytes []uint64 `protobuf:"varint,2,rep,packed,name=weekly_bytes,json=weeklyBytes,proto3" json:"weekly_bytes,omitempty"`
-	// The bytes used today and in the 7 days before, or since the records began.
+	// The bytes used on at least two days, of today and the 7 days before. Release 0.7.0 also counts files that were used once.
 	Bytes         uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

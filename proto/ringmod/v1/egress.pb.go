@@ -79,6 +79,162 @@ func (RouteState) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{0}
 }
 
+// ListSamplesRequest is the request of SourceService.ListSamples.
+type ListSamplesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The proxy or code host, in lower case.
+	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	// The name of the credential, as in RejectedCredentials.entry.
+	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSamplesRequest) Reset() {
+	*x = ListSamplesRequest{}
+	mi := &file_ringmod_v1_egress_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSamplesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSamplesRequest) ProtoMessage() {}
+
+func (x *ListSamplesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_egress_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSamplesRequest.ProtoReflect.Descriptor instead.
+func (*ListSamplesRequest) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ListSamplesRequest) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *ListSamplesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+// ListSamplesResponse is the response of SourceService.ListSamples.
+type ListSamplesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The samples, most recent first.
+	Samples       []*SourceSample `protobuf:"bytes,1,rep,name=samples,proto3" json:"samples,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSamplesResponse) Reset() {
+	*x = ListSamplesResponse{}
+	mi := &file_ringmod_v1_egress_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSamplesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSamplesResponse) ProtoMessage() {}
+
+func (x *ListSamplesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_egress_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSamplesResponse.ProtoReflect.Descriptor instead.
+func (*ListSamplesResponse) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ListSamplesResponse) GetSamples() []*SourceSample {
+	if x != nil {
+		return x.Samples
+	}
+	return nil
+}
+
+// SourceSample is a file that a source has supplied.
+type SourceSample struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its module or repository.
+	Group string `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	// Its path in the GOPROXY protocol, without a leading slash.
+	Target        string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SourceSample) Reset() {
+	*x = SourceSample{}
+	mi := &file_ringmod_v1_egress_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SourceSample) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SourceSample) ProtoMessage() {}
+
+func (x *SourceSample) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_egress_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SourceSample.ProtoReflect.Descriptor instead.
+func (*SourceSample) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SourceSample) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *SourceSample) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
 // PingSourceRequest is the request of SourceService.PingSource.
 type PingSourceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -90,7 +246,7 @@ type PingSourceRequest struct {
 
 func (x *PingSourceRequest) Reset() {
 	*x = PingSourceRequest{}
-	mi := &file_ringmod_v1_egress_proto_msgTypes[0]
+	mi := &file_ringmod_v1_egress_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -102,7 +258,7 @@ func (x *PingSourceRequest) String() string {
 func (*PingSourceRequest) ProtoMessage() {}
 
 func (x *PingSourceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_egress_proto_msgTypes[0]
+	mi := &file_ringmod_v1_egress_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -115,7 +271,7 @@ func (x *PingSourceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PingSourceRequest.ProtoReflect.Descriptor instead.
 func (*PingSourceRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{0}
+	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PingSourceRequest) GetModule() string {
@@ -139,7 +295,7 @@ type PingSourceResponse struct {
 
 func (x *PingSourceResponse) Reset() {
 	*x = PingSourceResponse{}
-	mi := &file_ringmod_v1_egress_proto_msgTypes[1]
+	mi := &file_ringmod_v1_egress_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -151,7 +307,7 @@ func (x *PingSourceResponse) String() string {
 func (*PingSourceResponse) ProtoMessage() {}
 
 func (x *PingSourceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_egress_proto_msgTypes[1]
+	mi := &file_ringmod_v1_egress_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -164,7 +320,7 @@ func (x *PingSourceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PingSourceResponse.ProtoReflect.Descriptor instead.
 func (*PingSourceResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{1}
+	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PingSourceResponse) GetHangs() bool {
@@ -192,7 +348,7 @@ type ExchangeEgressRequest struct {
 
 func (x *ExchangeEgressRequest) Reset() {
 	*x = ExchangeEgressRequest{}
-	mi := &file_ringmod_v1_egress_proto_msgTypes[2]
+	mi := &file_ringmod_v1_egress_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -204,7 +360,7 @@ func (x *ExchangeEgressRequest) String() string {
 func (*ExchangeEgressRequest) ProtoMessage() {}
 
 func (x *ExchangeEgressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_egress_proto_msgTypes[2]
+	mi := &file_ringmod_v1_egress_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -217,7 +373,7 @@ func (x *ExchangeEgressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeEgressRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeEgressRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{2}
+	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ExchangeEgressRequest) GetReport() *EgressReport {
@@ -238,7 +394,7 @@ type ExchangeEgressResponse struct {
 
 func (x *ExchangeEgressResponse) Reset() {
 	*x = ExchangeEgressResponse{}
-	mi := &file_ringmod_v1_egress_proto_msgTypes[3]
+	mi := &file_ringmod_v1_egress_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -250,7 +406,7 @@ func (x *ExchangeEgressResponse) String() string {
 func (*ExchangeEgressResponse) ProtoMessage() {}
 
 func (x *ExchangeEgressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_egress_proto_msgTypes[3]
+	mi := &file_ringmod_v1_egress_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -263,7 +419,7 @@ func (x *ExchangeEgressResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeEgressResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeEgressResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{3}
+	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ExchangeEgressResponse) GetReport() *EgressReport {
@@ -295,7 +451,7 @@ type EgressReport struct {
 
 func (x *EgressReport) Reset() {
 	*x = EgressReport{}
-	mi := &file_ringmod_v1_egress_proto_msgTypes[4]
+	mi := &file_ringmod_v1_egress_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -307,7 +463,7 @@ func (x *EgressReport) String() string {
 func (*EgressReport) ProtoMessage() {}
 
 func (x *EgressReport) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_egress_proto_msgTypes[4]
+	mi := &file_ringmod_v1_egress_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -320,7 +476,7 @@ func (x *EgressReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressReport.ProtoReflect.Descriptor instead.
 func (*EgressReport) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{4}
+	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EgressReport) GetNodeId() string {
@@ -389,7 +545,7 @@ type UpstreamRoute struct {
 
 func (x *UpstreamRoute) Reset() {
 	*x = UpstreamRoute{}
-	mi := &file_ringmod_v1_egress_proto_msgTypes[5]
+	mi := &file_ringmod_v1_egress_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -401,7 +557,7 @@ func (x *UpstreamRoute) String() string {
 func (*UpstreamRoute) ProtoMessage() {}
 
 func (x *UpstreamRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_egress_proto_msgTypes[5]
+	mi := &file_ringmod_v1_egress_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -414,7 +570,7 @@ func (x *UpstreamRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamRoute.ProtoReflect.Descriptor instead.
 func (*UpstreamRoute) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{5}
+	return file_ringmod_v1_egress_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *UpstreamRoute) GetSource() string {
@@ -471,7 +627,15 @@ var File_ringmod_v1_egress_proto protoreflect.FileDescriptor
 const file_ringmod_v1_egress_proto_rawDesc = "" +
 	"\n" +
 	"\x17ringmod/v1/egress.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"+\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"<\n" +
+	"\x12ListSamplesRequest\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"I\n" +
+	"\x13ListSamplesResponse\x122\n" +
+	"\asamples\x18\x01 \x03(\v2\x18.ringmod.v1.SourceSampleR\asamples\"<\n" +
+	"\fSourceSample\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12\x16\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\"+\n" +
 	"\x11PingSourceRequest\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\"_\n" +
 	"\x12PingSourceResponse\x12\x14\n" +
@@ -507,10 +671,11 @@ const file_ringmod_v1_egress_proto_rawDesc = "" +
 	"\x10ROUTE_STATE_SLOW\x10\x02\x12\x17\n" +
 	"\x13ROUTE_STATE_FAILING\x10\x032h\n" +
 	"\rEgressService\x12W\n" +
-	"\x0eExchangeEgress\x12!.ringmod.v1.ExchangeEgressRequest\x1a\".ringmod.v1.ExchangeEgressResponse2\\\n" +
+	"\x0eExchangeEgress\x12!.ringmod.v1.ExchangeEgressRequest\x1a\".ringmod.v1.ExchangeEgressResponse2\xac\x01\n" +
 	"\rSourceService\x12K\n" +
 	"\n" +
-	"PingSource\x12\x1d.ringmod.v1.PingSourceRequest\x1a\x1e.ringmod.v1.PingSourceResponseB7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
+	"PingSource\x12\x1d.ringmod.v1.PingSourceRequest\x1a\x1e.ringmod.v1.PingSourceResponse\x12N\n" +
+	"\vListSamples\x12\x1e.ringmod.v1.ListSamplesRequest\x1a\x1f.ringmod.v1.ListSamplesResponseB7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
 
 var (
 	file_ringmod_v1_egress_proto_rawDescOnce sync.Once
@@ -525,38 +690,44 @@ func file_ringmod_v1_egress_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_egress_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_ringmod_v1_egress_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_ringmod_v1_egress_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_ringmod_v1_egress_proto_goTypes = []any{
 	(RouteState)(0),                // 0: ringmod.v1.RouteState
-	(*PingSourceRequest)(nil),      // 1: ringmod.v1.PingSourceRequest
-	(*PingSourceResponse)(nil),     // 2: ringmod.v1.PingSourceResponse
-	(*ExchangeEgressRequest)(nil),  // 3: ringmod.v1.ExchangeEgressRequest
-	(*ExchangeEgressResponse)(nil), // 4: ringmod.v1.ExchangeEgressResponse
-	(*EgressReport)(nil),           // 5: ringmod.v1.EgressReport
-	(*UpstreamRoute)(nil),          // 6: ringmod.v1.UpstreamRoute
-	nil,                            // 7: ringmod.v1.EgressReport.FormerHomesEntry
-	(*durationpb.Duration)(nil),    // 8: google.protobuf.Duration
+	(*ListSamplesRequest)(nil),     // 1: ringmod.v1.ListSamplesRequest
+	(*ListSamplesResponse)(nil),    // 2: ringmod.v1.ListSamplesResponse
+	(*SourceSample)(nil),           // 3: ringmod.v1.SourceSample
+	(*PingSourceRequest)(nil),      // 4: ringmod.v1.PingSourceRequest
+	(*PingSourceResponse)(nil),     // 5: ringmod.v1.PingSourceResponse
+	(*ExchangeEgressRequest)(nil),  // 6: ringmod.v1.ExchangeEgressRequest
+	(*ExchangeEgressResponse)(nil), // 7: ringmod.v1.ExchangeEgressResponse
+	(*EgressReport)(nil),           // 8: ringmod.v1.EgressReport
+	(*UpstreamRoute)(nil),          // 9: ringmod.v1.UpstreamRoute
+	nil,                            // 10: ringmod.v1.EgressReport.FormerHomesEntry
+	(*durationpb.Duration)(nil),    // 11: google.protobuf.Duration
 }
 var file_ringmod_v1_egress_proto_depIdxs = []int32{
-	8,  // 0: ringmod.v1.PingSourceResponse.timeout:type_name -> google.protobuf.Duration
-	5,  // 1: ringmod.v1.ExchangeEgressRequest.report:type_name -> ringmod.v1.EgressReport
-	5,  // 2: ringmod.v1.ExchangeEgressResponse.report:type_name -> ringmod.v1.EgressReport
-	6,  // 3: ringmod.v1.EgressReport.routes:type_name -> ringmod.v1.UpstreamRoute
-	7,  // 4: ringmod.v1.EgressReport.former_homes:type_name -> ringmod.v1.EgressReport.FormerHomesEntry
-	0,  // 5: ringmod.v1.UpstreamRoute.state:type_name -> ringmod.v1.RouteState
-	8,  // 6: ringmod.v1.UpstreamRoute.latency:type_name -> google.protobuf.Duration
-	8,  // 7: ringmod.v1.UpstreamRoute.response_age:type_name -> google.protobuf.Duration
-	8,  // 8: ringmod.v1.UpstreamRoute.state_age:type_name -> google.protobuf.Duration
-	8,  // 9: ringmod.v1.EgressReport.FormerHomesEntry.value:type_name -> google.protobuf.Duration
-	3,  // 10: ringmod.v1.EgressService.ExchangeEgress:input_type -> ringmod.v1.ExchangeEgressRequest
-	1,  // 11: ringmod.v1.SourceService.PingSource:input_type -> ringmod.v1.PingSourceRequest
-	4,  // 12: ringmod.v1.EgressService.ExchangeEgress:output_type -> ringmod.v1.ExchangeEgressResponse
-	2,  // 13: ringmod.v1.SourceService.PingSource:output_type -> ringmod.v1.PingSourceResponse
-	12, // [12:14] is the sub-list for method output_type
-	10, // [10:12] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	3,  // 0: ringmod.v1.ListSamplesResponse.samples:type_name -> ringmod.v1.SourceSample
+	11, // 1: ringmod.v1.PingSourceResponse.timeout:type_name -> google.protobuf.Duration
+	8,  // 2: ringmod.v1.ExchangeEgressRequest.report:type_name -> ringmod.v1.EgressReport
+	8,  // 3: ringmod.v1.ExchangeEgressResponse.report:type_name -> ringmod.v1.EgressReport
+	9,  // 4: ringmod.v1.EgressReport.routes:type_name -> ringmod.v1.UpstreamRoute
+	10, // 5: ringmod.v1.EgressReport.former_homes:type_name -> ringmod.v1.EgressReport.FormerHomesEntry
+	0,  // 6: ringmod.v1.UpstreamRoute.state:type_name -> ringmod.v1.RouteState
+	11, // 7: ringmod.v1.UpstreamRoute.latency:type_name -> google.protobuf.Duration
+	11, // 8: ringmod.v1.UpstreamRoute.response_age:type_name -> google.protobuf.Duration
+	11, // 9: ringmod.v1.UpstreamRoute.state_age:type_name -> google.protobuf.Duration
+	11, // 10: ringmod.v1.EgressReport.FormerHomesEntry.value:type_name -> google.protobuf.Duration
+	6,  // 11: ringmod.v1.EgressService.ExchangeEgress:input_type -> ringmod.v1.ExchangeEgressRequest
+	4,  // 12: ringmod.v1.SourceService.PingSource:input_type -> ringmod.v1.PingSourceRequest
+	1,  // 13: ringmod.v1.SourceService.ListSamples:input_type -> ringmod.v1.ListSamplesRequest
+	7,  // 14: ringmod.v1.EgressService.ExchangeEgress:output_type -> ringmod.v1.ExchangeEgressResponse
+	5,  // 15: ringmod.v1.SourceService.PingSource:output_type -> ringmod.v1.PingSourceResponse
+	2,  // 16: ringmod.v1.SourceService.ListSamples:output_type -> ringmod.v1.ListSamplesResponse
+	14, // [14:17] is the sub-list for method output_type
+	11, // [11:14] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_egress_proto_init() }
@@ -570,7 +741,7 @@ func file_ringmod_v1_egress_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_egress_proto_rawDesc), len(file_ringmod_v1_egress_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -131,7 +131,8 @@ var EgressService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	SourceService_PingSource_FullMethodName = "/ringmod.v1.SourceService/PingSource"
+	SourceService_PingSource_FullMethodName  = "/ringmod.v1.SourceService/PingSource"
+	SourceService_ListSamples_FullMethodName = "/ringmod.v1.SourceService/ListSamples"
 )
 
 // SourceServiceClient is the client API for SourceService service.
@@ -145,6 +146,8 @@ type SourceServiceClient interface {
 	//
 	// Errors: InvalidArgument for an invalid path; FailedPrecondition if the receiver is offline.
 	PingSource(ctx context.Context, in *PingSourceRequest, opts ...grpc.CallOption) (*PingSourceResponse, error)
+	// ListSamples returns up to three files that a source has supplied, with which the caller can test it.
+	ListSamples(ctx context.Context, in *ListSamplesRequest, opts ...grpc.CallOption) (*ListSamplesResponse, error)
 }
 
 type sourceServiceClient struct {
@@ -165,6 +168,16 @@ func (c *sourceServiceClient) PingSource(ctx context.Context, in *PingSourceRequ
 	return out, nil
 }
 
+func (c *sourceServiceClient) ListSamples(ctx context.Context, in *ListSamplesRequest, opts ...grpc.CallOption) (*ListSamplesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListSamplesResponse)
+	err := c.cc.Invoke(ctx, SourceService_ListSamples_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // SourceServiceServer is the server API for SourceService service.
 // All implementations must embed UnimplementedSourceServiceServer
 // for forward compatibility.
@@ -176,6 +189,8 @@ type SourceServiceServer interface {
 	//
 	// Errors: InvalidArgument for an invalid path; FailedPrecondition if the receiver is offline.
 	PingSource(context.Context, *PingSourceRequest) (*PingSourceResponse, error)
+	// ListSamples returns up to three files that a source has supplied, with which the caller can test it.
+	ListSamples(context.Context, *ListSamplesRequest) (*ListSamplesResponse, error)
 	mustEmbedUnimplementedSourceServiceServer()
 }
 
@@ -188,6 +203,9 @@ type UnimplementedSourceServiceServer struct{}
 
 func (UnimplementedSourceServiceServer) PingSource(context.Context, *PingSourceRequest) (*PingSourceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PingSource not implemented")
+}
+func (UnimplementedSourceServiceServer) ListSamples(context.Context, *ListSamplesRequest) (*ListSamplesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListSamples not implemented")
 }
 func (UnimplementedSourceServiceServer) mustEmbedUnimplementedSourceServiceServer() {}
 func (UnimplementedSourceServiceServer) testEmbeddedByValue()                       {}
@@ -228,6 +246,24 @@ func _SourceService_PingSource_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _SourceService_ListSamples_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListSamplesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SourceServiceServer).ListSamples(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SourceService_ListSamples_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SourceServiceServer).ListSamples(ctx, req.(*ListSamplesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // SourceService_ServiceDesc is the grpc.ServiceDesc for SourceService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -238,6 +274,10 @@ var SourceService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PingSource",
 			Handler:    _SourceService_PingSource_Handler,
+		},
+		{
+			MethodName: "ListSamples",
+			Handler:    _SourceService_ListSamples_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
