@@ -98,6 +98,8 @@ type Config struct {
 	IndexedBelow func(path string) bool
 	// ModulesBelow, if set, lists those modules.
 	ModulesBelow func(path string) []string
+	// Requested, if set, is called with the name of each zip that a client requests.
+	Requested func(name string)
 	// Records, if set, supplies the earlier hashes of unverified files, so that a fill refuses changed content even after eviction.
 	Records content.Records
 	// CheckPattern, if set, fails for a module that is private only on other nodes.
@@ -294,6 +296,10 @@ func (n *Node) restoreProof(ctx context.Context, req cacheapi.Request, obj *cach
 }
 
 func (n *Node) getImmutable(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	isDownload := req.Target.Kind == target.Zip && req.HasClient() && req.Import == nil && req.Mode != cacheapi.Peek
+	if isDownload && n.cfg.Requested != nil {
+		n.cfg.Requested(req.Target.String())
+	}
 	if obj, err := n.fills.JoinUnreplicated(ctx, req); obj != nil || err != nil {
 		return obj, err
 	}

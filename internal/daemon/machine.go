@@ -80,6 +80,7 @@ type Disk interface {
 	DocumentNames(ctx context.Context) ([]string, error)
 	Evicted(name string) time.Time
 	Hot() *store.HotArea
+	NoteRequest(name string)
 	Room(ctx context.Context) (bytes, perObject int64, err error)
 	Usage() store.Usage
 	Close() error

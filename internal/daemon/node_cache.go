@@ -45,6 +45,7 @@ func (b *base) openCache(
 		Fills:         b.fills(),
 		Hot:           s.disk.Hot(),
 		Used:          s.disk.Used,
+		Requested:     s.disk.NoteRequest,
 		Purges:        purges{b.Purges, purger},
 		Refreshes:     b.refreshes,
 		Private:       b.private.Own(),

@@ -128,6 +128,7 @@ type Disk struct {
 	retained        atomic.Pointer[retainedSize]
 	lastEviction    atomic.Pointer[evictionRecord] // nil before the first eviction
 	recentlyEvicted evictedNames
+	refetches       *refetches
 
 	unarchived     atomic.Int64              // number of objects evicted before they were archived, excluding the Orphaned class
 	lastUnarchived atomic.Pointer[time.Time] // when an object was last evicted before it was archived
@@ -156,6 +157,7 @@ func OpenDisk(cfg DiskConfig) (*Disk, error) {
 	d := &Disk{
 		dir: cfg.Dir, inspect: cfg.Inspect, purged: cfg.Purged, logger: cfg.Logger, class: cfg.Class, archive: newArchiveMarker(cfg.Archive), archiving: cfg.Archiving,
 		dirs: newDirs(filepath.Join(cfg.Dir, "objects")), checked: newCheckedFiles(), small: newSmallFiles(), recentlyEvicted: newEvictedNames(),
+		refetches:  newRefetches(),
 		quarantine: quarantine{dir: filepath.Join(cfg.Dir, "quarantine"), maxBytes: maxQuarantineBytes},
 		rebuild:    work.NewSignal(), evictNow: work.NewSignal(), flush: work.NewSignal(),
 		lossFound: work.NewSignal(), recovered: work.NewSignal(), ignoreFrequency: cfg.IgnoreFrequency,

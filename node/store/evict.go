@@ -273,6 +273,7 @@ type evictionRecord struct {
 func (d *Disk) recordEviction(v *version) {
 	if v.class != Orphaned {
 		d.lastEviction.Store(&evictionRecord{time.Now(), max(0, time.Since(v.used))})
+		d.refetches.noteEviction(v)
 	}
 }
 

@@ -31,6 +31,10 @@ type Usage struct {
 	EvictedUnarchived     int64     // number of objects whose version was evicted before it was archived, not counting the Orphaned class
 	LastEvictedUnarchived time.Time // time of the last eviction counted in EvictedUnarchived; zero if there was none
 
+	// Refetched is the number of zips that clients have requested in the last hour, after they had been
+	// evicted within a day of their last use. It needs calls of Disk.NoteRequest.
+	Refetched int
+
 	// Retained is the size of the files that are unused for a week, but outrank public versions in use. RetainedGrowth
 	// is its weekly increase. Both are estimates, and 0 until the disk has been a third full.
 	Retained, RetainedGrowth int64
@@ -97,6 +101,7 @@ func (d *Disk) Usage() Usage {
 	if r := d.retained.Load(); r != nil {
 		u.Retained, u.RetainedGrowth = r.bytes, r.weeklyGrowth
 	}
+	u.Refetched = d.refetches.count()
 	u.Taken, u.Reserved = d.budget.taken()
 	_, u.Hot = d.hot.Usage()
 	for class := range u.Evicted {

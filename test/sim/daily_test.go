@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/cluster/capacity"
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -33,14 +34,22 @@ func runDailyWorld(t *testing.T, seed uint64, test func(*dailyWorld)) {
 			o.Sumdbs, o.Readahead = nil, false
 			m.ServerOptions = append(m.ServerOptions, grpc.ChainUnaryInterceptor(w.countCall))
 		}
+		time.Sleep(24*time.Hour - beforeMidnight)
 		w.startCluster(3, 3)
 		for _, ext := range dailyFiles {
 			w.used += uint64(len(immutableContent(file(0, 0, ext), 0))) + store.Overhead
 		}
 		w.download(w.members(ring.Gateway)...)
+		w.awaitSecondDay()
+		w.download(w.members(ring.Gateway)...)
 		test(w)
 	})
 }
+
+// beforeMidnight is when a cluster starts whose files must be used on two days.
+const beforeMidnight = time.Minute
+
+func (w *World) awaitSecondDay() { time.Sleep(24*time.Hour + 10*time.Second - w.elapsed()) }
 
 var dailyFiles = []string{".info", ".mod", ".zip"}
 
@@ -73,7 +82,7 @@ func (w *dailyWorld) wantTotals(missing string) {
 		}
 		r, err := w.admin(m).Status(w.t.Context(), &ringmodv1.StatusRequest{})
 		w.must(err)
-		day := r.GetTraffic().GetDays()[0]
+		day := capacity.TotalTraffic(r.GetTraffic())
 		crossedOnce := w.used - uint64(len(dailyFiles))*store.Overhead
 		if day.GetServedBytes() != w.served || day.GetOtherRegionBytes() < crossedOnce || strings.Join(day.GetMissing(), " ") != missing {
 			w.t.Fatalf("%s reports %v, want %d bytes served and %d from other regions, without %q", m.id, day, w.served, crossedOnce, missing)
@@ -154,11 +163,20 @@ func TestUseCountsForTheGatewaysRegionAndTheHomeRegion(t *testing.T) {
 	t.Parallel()
 	runStatusWorld(t, 1, func(w *statusWorld) {
 		w.options = func(_ *machine, o *daemon.Options) { o.Sumdbs, o.Readahead = nil, false }
+		time.Sleep(24*time.Hour - beforeMidnight)
 		w.startCluster(1, 1, 1)
 		mod, n1 := file(0, 0, ".mod"), w.machines["n1"]
 		regions := n1.running.Membership.View().Current().RegionOrder(ring.OfTarget(mod))
 		home, client := regions[0], regions[1]
-		w.clients.get(w.machines["g"+strings.TrimPrefix(client, "r")], mod, requestOptions{})
+		gateway := w.machines["g"+strings.TrimPrefix(client, "r")]
+		w.clients.get(gateway, mod, requestOptions{})
+		w.awaitSecondDay()
+		for _, m := range []*machine{gateway, w.machines["n"+strings.TrimPrefix(client, "r")]} { // so that the home region supplies it again
+			w.stopAndWait(m)
+			w.wipe(m)
+		}
+		w.repair()
+		w.clients.get(gateway, mod, requestOptions{})
 		time.Sleep(5 * time.Second)
 		r, err := w.checkedStatus(n1)
 		w.must(err)

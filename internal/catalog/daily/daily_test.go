@@ -49,14 +49,19 @@ func TestSampleIsExactWhileSmallAndCloseWhenFull(t *testing.T) {
 		if !slices.Equal(merged, whole.take()) {
 			t.Errorf("%d files: the union of the parts differs from the sample of the whole", files)
 		}
-		deviation := float64(merged.bytes())/want - 1
+		var scan sampler // on another day
+		for i := range min(20*files, 400_000) {
+			scan.add(newFile(fmt.Sprint("scanned", i), 1e6))
+		}
+		got := repeatedBytes([]sample{merged, scan.take(), merged})
+		deviation := float64(got)/want - 1
 		if t.Logf("%d files: %+.2f%%", files, 100*deviation); math.Abs(deviation) > tolerance {
-			t.Errorf("%d files: got %d bytes, want %.0f", files, merged.bytes(), want)
+			t.Errorf("%d files: got %d bytes, want %.0f", files, got, want)
 		}
 	}
 }
 
-func TestWorkingSetCountsEachFileOnceInEachWholeWeekSinceTheFirstUse(t *testing.T) {
+func TestWorkingSetCountsEachFileThatIsUsedOnSeveralDaysOfAWeek(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1000 + store.Overhead
@@ -66,16 +71,18 @@ func TestWorkingSetCountsEachFileOnceInEachWholeWeekSinceTheFirstUse(t *testing.
 		for age := range 50 {
 			m.Use("daily", 1000)
 			m.Use(fmt.Sprint("once", age), 1000)
+			m.Use(fmt.Sprint("twice", age), 1000)
+			m.Use(fmt.Sprint("twice", age+1), 1000)
 			k.Finish(t.Context())
 			k, m = open("n1", db)
 			got := k.WorkingSet()
-			if want := uint64(2+min(age, week)) * size; got.GetBytes() != want {
+			if want := uint64(min(age, 1)+min(age, week)) * size; got.GetBytes() != want {
 				t.Errorf("day %d: %d bytes, want %d", age, got.GetBytes(), want)
 			}
 			if want := time.Duration(min(age, keptDays-1)) * oneDay; got.GetHistory().AsDuration() != want {
 				t.Errorf("day %d: history of %v, want %v", age, got.GetHistory(), want)
 			}
-			if want := slices.Repeat([]uint64{8 * size}, min(max(age-week, 0), maxWeeks)); !slices.Equal(got.GetWeeklyBytes(), want) {
+			if want := slices.Repeat([]uint64{7 * size}, min(max(age-week, 0), maxWeeks)); !slices.Equal(got.GetWeeklyBytes(), want) {
 				t.Errorf("day %d: weeks %v, want %v", age, got.GetWeeklyBytes(), want)
 			}
 			time.Sleep(oneDay)
@@ -179,8 +186,11 @@ func TestRecordsAreSavedAgainAfterTheTableLostThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := new(tabletest.DB)
 		k, m := open("n1", db)
-		m.Use("file", 0)
-		k.Finish(t.Context())
+		for range 2 {
+			time.Sleep(oneDay)
+			m.Use("file", 0)
+			k.Finish(t.Context())
+		}
 		db.Clear()
 		k.trySave(t.Context())
 		if k, _ = open("n1", db); k.WorkingSet().GetBytes() != store.Overhead {

@@ -3,6 +3,7 @@ package daily
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 )
@@ -48,15 +49,28 @@ func (s sample) union(other sample) sample {
 	return merged
 }
 
-// bytes estimates the size of the set. It is exact unless the sample is full.
-func (s sample) bytes() uint64 {
-	var total, least float64
-	if len(s) == sampleSize { // a small file also stands for those that were left out
-		least = 1 / s[sampleSize-1].rank()
-		s = s[:sampleSize-1]
+// cutoff returns the rank below which the sample has every file of its set.
+func (s sample) cutoff() float64 {
+	if len(s) < sampleSize {
+		return math.Inf(1)
 	}
-	for _, f := range s {
-		total += max(float64(f.size), least)
+	return s[sampleSize-1].rank()
+}
+
+// repeatedBytes estimates the size of the files that are in at least two of the sets. It is exact unless a sample is full.
+//
+// Such a file is found in two samples if its rank is below the second highest cutoff of its sets, which gives the
+// number of files for which it stands. A scan on one day therefore does not blur the result of the others.
+func repeatedBytes(samples []sample) uint64 {
+	byCutoff := slices.SortedStableFunc(slices.Values(samples), func(a, b sample) int { return cmp.Compare(b.cutoff(), a.cutoff()) })
+	sets, total := map[file]int{}, 0.0
+	for _, s := range byCutoff {
+		for _, f := range s[:min(len(s), sampleSize-1)] {
+			sets[f]++
+			if sets[f] == 2 {
+				total += max(float64(f.size), 1/s.cutoff())
+			}
+		}
 	}
 	return uint64(min(total, maxCount))
 }

@@ -15,7 +15,8 @@ const (
 	maxCachedSizes = 4096
 )
 
-// WorkingSet returns that of this process's region, as of the last collection. It does no I/O.
+// WorkingSet returns that of this process's region, as of the last collection. It has only the
+// files that were used on several days, because a file that is read once needs no room. It does no I/O.
 func (k *Keeper) WorkingSet() *ringmodv1.WorkingSet { return k.workingSet(k.cfg.Peers.Region) }
 
 func (k *Keeper) workingSet(region string) *ringmodv1.WorkingSet {
@@ -48,13 +49,13 @@ func (b book) began(region string, now time.Time) time.Time {
 	return firstUse
 }
 
-// sizeCache remembers the sizes of unions of samples.
+// sizeCache remembers the sizes of working sets.
 type sizeCache struct {
 	mu    sync.Mutex
 	bytes map[uint64]uint64 // by the sum of the samples' digests
 }
 
-// of returns the bytes that a region used from the day first through the day last.
+// of returns the bytes that a region used on at least two days, from the day first through the day last.
 func (c *sizeCache) of(records book, region string, first, last day) uint64 {
 	var digest uint64
 	for d := first; d <= last; d++ {
@@ -65,13 +66,13 @@ func (c *sizeCache) of(records book, region string, first, last day) uint64 {
 	if bytes, ok := c.bytes[digest]; ok {
 		return bytes
 	}
-	var all sample
+	var days []sample
 	for d := first; d <= last; d++ {
-		all = all.union(records[key{d, region}].files)
+		days = append(days, records[key{d, region}].files)
 	}
 	if c.bytes == nil || len(c.bytes) >= maxCachedSizes {
 		c.bytes = map[uint64]uint64{}
 	}
-	c.bytes[digest] = all.bytes()
+	c.bytes[digest] = repeatedBytes(days)
 	return c.bytes[digest]
 }

@@ -214,3 +214,27 @@ func TestCapacityDoesNotRiseWhenTheSmallestNodeIsDown(t *testing.T) {
 		t.Errorf("got %v, want no sizes", c)
 	}
 }
+
+// The figures are those of docs/deploy/sizing.md.
+func TestRegionsThatFollowTheSizingPageFit(t *testing.T) {
+	t.Parallel()
+	const used, factor = 100, 1.5
+	uneven := newRegion("", used, 0)
+	uneven.add("", 1, 40*gib)
+	for range 3 {
+		uneven.add("", 4, 160*gib)
+	}
+	regions := []*region{uneven}
+	for nodes := 1; nodes <= 12; nodes++ {
+		r := newRegion("", used, 0)
+		for range nodes {
+			r.add("", 1, uint64(factor*used*gib*2/float64(max(2, nodes-1))))
+		}
+		regions = append(regions, r)
+	}
+	for _, r := range regions {
+		if c := r.status(t).GetRegions()[0].GetCapacity(); c.GetOutlook() != Fits {
+			t.Errorf("%d nodes, the first with %d GiB: got %v", len(r.members), r.reports[0].GetDiskLimit()/gib, c)
+		}
+	}
+}
