@@ -62,6 +62,7 @@ type exchange struct {
 	deadline time.Time // the write deadline; zero before the first byte
 	watched  bool      // watchProgress was called
 	aborted  bool      // the response is incomplete and must not end normally
+	ignored  bool      // see Gateway.isIgnoredFailure; set when the exchange ends
 }
 
 func (x *exchange) setTarget(t target.Target) {
@@ -269,11 +270,11 @@ func (g *Gateway) finish(x *exchange) {
 	g.metrics.inFlight.Dec()
 	took := time.Since(x.start)
 	g.metrics.observe(x, took)
-	ignored := g.isIgnoredFailure(x)
-	if ignored {
+	x.ignored = g.isIgnoredFailure(x)
+	if x.ignored {
 		g.metrics.ignored.Inc()
 	}
-	g.tally.count(x, ignored)
+	g.tally.count(x)
 	if g.cfg.Downloaded != nil && x.downloadedZip() {
 		g.cfg.Downloaded(x.target.Module(), x.reader, x.start)
 	}

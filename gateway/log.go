@@ -117,6 +117,8 @@ func levelOf(x *exchange) slog.Level {
 		return slog.LevelInfo
 	case x.kind == kindHealth, x.status == statusClientGone, x.routine && x.status < http.StatusBadRequest:
 		return slog.LevelDebug
+	case x.ignored:
+		return slog.LevelInfo
 	case x.status == http.StatusNotImplemented: // see oidc.ErrNoExchange
 		return slog.LevelInfo
 	case x.status >= http.StatusInternalServerError && x.status != http.StatusServiceUnavailable:

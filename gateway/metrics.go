@@ -71,7 +71,7 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) (*metrics, error) {
 			Name: "ringmod_http_requests_in_flight", Help: "HTTP requests currently being served.",
 		}),
 		ignored: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "ringmod_http_ignored_errors_total", Help: "5xx responses for the prefixes of a module's path, which the go command ignores.",
+			Name: "ringmod_http_ignored_errors_total", Help: "5xx responses for the prefixes of a module's path, which the go command ignores, and for paths whose host is probably mistyped.",
 		}),
 		bytes: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ringmod_http_response_bytes_total", Help: "Bytes sent in HTTP response bodies.",

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -18,7 +19,7 @@ import (
 // vulnerability database, the web UI, and requests that the client abandoned.
 type Tally struct {
 	Requests  uint64    // finished requests
-	Failures  uint64    // 5xx or aborted responses, except those that the go command ignores
+	Failures  uint64    // 5xx or aborted responses, except for mistyped paths and those that the go command ignores
 	LastError string    // one-line description of the last failure
 	Failed    time.Time // time of the last failure
 }
@@ -42,11 +43,11 @@ func (g *Gateway) Tally() Tally {
 	return t
 }
 
-func (t *tally) count(x *exchange, ignored bool) {
+func (t *tally) count(x *exchange) {
 	if x.kind == kindHealth || x.kind == kindAPI || x.kind == kindVulnDB || x.kind == kindUI || x.abandoned() {
 		return
 	}
-	if (x.status >= http.StatusInternalServerError || x.aborted) && !ignored {
+	if (x.status >= http.StatusInternalServerError || x.aborted) && !x.ignored {
 		t.last.Store(&failure{x.failureText(), time.Now()})
 		t.failures.Add(1)
 	}
@@ -63,15 +64,15 @@ func (g *Gateway) noteParents(t target.Target) {
 	}
 }
 
-// isIgnoredFailure reports whether x is a failed path lookup for a prefix of a module's path.
-// The go command ignores such errors; see package pkgpath.
+// isIgnoredFailure reports whether x has failed because of its path: it is mistyped, or a prefix of a
+// module's path. The go command ignores the errors for prefixes; see package pkgpath.
 func (g *Gateway) isIgnoredFailure(x *exchange) bool {
 	if x.status < http.StatusInternalServerError || !pkgpath.Possible(x.target) {
 		return false
 	}
 	path := x.target.Path
 	hostOnly := !strings.Contains(path, "/")
-	return hostOnly || g.parents.Contains(path) || g.flights.hasPathLookupBelow(x.target)
+	return hostOnly || cacheapi.Details(x.err).Mistyped || g.parents.Contains(path) || g.flights.hasPathLookupBelow(x.target)
 }
 
 func (x *exchange) failureText() string {

@@ -75,7 +75,11 @@ func alertTable(t *testing.T) string {
 	for _, group := range file.Groups {
 		for _, r := range group.Rules {
 			runbook := "../" + strings.TrimPrefix(r.Annotations["runbook"], "docs/")
-			fmt.Fprintf(&b, "| [%s](%s) | %s | %s | %s |\n", r.Alert, runbook, r.Labels["severity"], r.Annotations["cause"], r.Annotations["cure"])
+			cure := r.Annotations["cure"]
+			if _, general, isTemplate := strings.Cut(cure, "{{ end }}"); isTemplate {
+				cure = "The alert names the fix for its health code. " + general
+			}
+			fmt.Fprintf(&b, "| [%s](%s) | %s | %s | %s |\n", r.Alert, runbook, r.Labels["severity"], r.Annotations["cause"], cure)
 		}
 	}
 	return b.String()

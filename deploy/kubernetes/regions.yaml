@@ -850,20 +850,31 @@ spec:
         and sum by (cluster, namespace, release, instance) (
           increase(ringmod_http_requests_total{namespace="default",release="ringmod",status=~"5..",kind!~"health|api|vulndb|ui"}[5m]) or -increase(ringmod_http_ignored_errors_total{namespace="default",release="ringmod"}[5m])
         ) >= 5
+        unless sum by (cluster, namespace, release, instance) (
+          ringmod_http_requests_total{namespace="default",release="ringmod",status=~"5..",kind!~"health|api|vulndb|ui"} - ringmod_http_requests_total{namespace="default",release="ringmod"} offset 1m
+            or ringmod_http_ignored_errors_total{namespace="default",release="ringmod"} offset 1m - ringmod_http_ignored_errors_total{namespace="default",release="ringmod"}
+        ) == 0
       for: 5m
       labels:
         severity: page
     - alert: RingmodUpstreamDown
       annotations:
-        cause: The upstream or checksum database is down, or a firewall, proxy or DNS
-          problem blocks it.
-        cure: Test the connection from a node. Consider adding a fallback to `--upstream`.
+        cause: The upstream or checksum database is down or blocked, or a proxy answers
+          every request with an error or with 404.
+        cure: '{{ with printf `ringmod_health_info{reason=%q,cluster=%q,namespace=%q,release=%q}`
+          $labels.reason $labels.cluster $labels.namespace $labels.release | query }}{{
+          . | first | label "fix" }} {{ end }}Run `ringmod status` for the error, and
+          test the URL in `--upstream` from a node. Consider adding a fallback.'
         runbook: docs/operate/troubleshooting.md#502-bad-gateway
-        summary: '{{ $labels.host }} is unreachable, so uncached modules cannot be fetched'
+        summary: Uncached modules cannot be fetched ({{ or $labels.host $labels.reason
+          }})
       expr: |
-        max by (cluster, namespace, release, host) (ringmod_upstream_host_state{namespace="default",release="ringmod"}) == 2 and on (cluster, namespace, release, host) ringmod_upstream_requests_total{namespace="default",release="ringmod"}
-          and on (cluster, namespace, release) max by (cluster, namespace, release) (ringmod_health{namespace="default",release="ringmod",reason=~"upstream-down|sumdb-down"}) == 1
-          and on (cluster, namespace, release) sum by (cluster, namespace, release) (rate(ringmod_http_requests_total{namespace="default",release="ringmod",status=~"5..",kind!~"health|api|vulndb|ui"}[5m])) > 0
+        (
+          max by (cluster, namespace, release, host) (ringmod_upstream_host_state{namespace="default",release="ringmod"}) == 2 and on (cluster, namespace, release, host) ringmod_upstream_requests_total{namespace="default",release="ringmod"}
+            and on (cluster, namespace, release) max by (cluster, namespace, release) (ringmod_health{namespace="default",release="ringmod",reason=~"upstream-down|sumdb-down"}) == 1
+          or on (cluster, namespace, release) max by (cluster, namespace, release, reason) (ringmod_health{namespace="default",release="ringmod",reason=~"upstream-down|sumdb-down"}) == 1
+        ) and on (cluster, namespace, release) sum by (cluster, namespace, release) (rate(ringmod_http_requests_total{namespace="default",release="ringmod",status=~"5..",kind!~"health|api|vulndb|ui"}[5m])) > 0
+        or max by (cluster, namespace, release, reason) (ringmod_health{namespace="default",release="ringmod",reason="upstream-empty"}) == 1
       for: 5m
       labels:
         severity: page
@@ -876,7 +887,7 @@ spec:
         summary: Requests to {{ $labels.host }} keep waiting for the limit that {{ $labels.setting
           }} sets
       expr: |
-        max by (cluster, namespace, release, host, setting) (max_over_time(ringmod_upstream_host_longest_wait_seconds{namespace="default",release="ringmod"}[5m])) >= 15
+        max by (cluster, namespace, release, host, setting) (max_over_time(ringmod_upstream_host_longest_wait_seconds{namespace="default",release="ringmod"}[2m])) >= 15
       for: 20m
       labels:
         severity: ticket
@@ -965,14 +976,16 @@ spec:
       expr: |
         min by (cluster, namespace, release, instance, use) (ringmod_certificate_expiry_timestamp_seconds{namespace="default",release="ringmod"}) - time() < 30 * 86400
         and on (cluster, namespace, release, instance) max by (cluster, namespace, release, instance) (ringmod_health{namespace="default",release="ringmod",reason=~"certificate-.*"}) == 1
+        unless on (cluster, namespace, release, instance, use) ringmod_certificate_expiring{namespace="default",release="ringmod"} == 0
       for: 1h
       labels:
         severity: ticket
     - alert: RingmodCredentialsRejected
       annotations:
-        cause: A token or key has expired, was revoked or has lost its access.
-        cure: Run `ringmod status` for the host and nodes, and replace the secret in
-          `--credentials`. No restart is needed.
+        cause: A token or key has expired or was revoked, or its account has lost its
+          access.
+        cure: Replace the token or key, or restore its account's access on the host.
+          `ringmod status` names the host and its error. No restart is needed.
         runbook: docs/reference/health-codes.md#credentials-rejected
         summary: The credentials for {{ $labels.entry }} are rejected, so new private
           versions cannot be fetched
@@ -1122,13 +1135,12 @@ spec:
         severity: ticket
     - alert: RingmodCapacityLow
       annotations:
-        cause: The modules used in the last week would not fit after the loss of a node,
-          or soon will not.
-        cure: Run `ringmod status`, which says how much disk space or how many nodes
-          to add.
+        cause: Evicted modules are being fetched again, or those in regular use would
+          not fit after the loss of a node, or soon will not.
+        cure: Raise `--disk-limit` or add nodes, as `ringmod status` advises.
         runbook: docs/deploy/sizing.md#capacity-planning
         summary: A region needs more disk space for the modules in use
-      expr: max by (cluster, namespace, release, reason) (ringmod_health{namespace="default",release="ringmod",reason="capacity-low"})
+      expr: max by (cluster, namespace, release, reason) (ringmod_health{namespace="default",release="ringmod",reason=~"capacity-low|evicting-early"})
         == 1
       for: 1h
       labels:
@@ -1136,13 +1148,21 @@ spec:
     - alert: RingmodDegraded
       annotations:
         cause: A problem has not cleared automatically, such as a mismatched setting,
-          a blocked port or a small disk.
-        cure: Run `ringmod status` for the cause, impact and fix.
+          a blocked port or a code host that is down.
+        cure: '{{ with printf `ringmod_health_info{reason=%q,cluster=%q,namespace=%q,release=%q}`
+          $labels.reason $labels.cluster $labels.namespace $labels.release | query }}{{
+          . | first | label "fix" }} {{ end }}Run `ringmod status` for the details.'
         runbook: docs/reference/health-codes.md#codes
-        summary: The cluster has been degraded for an hour ({{ $labels.reason }})
+        summary: The cluster stays degraded ({{ $labels.reason }})
       expr: |
-        max by (cluster, namespace, release, reason) (ringmod_health{namespace="default",release="ringmod",reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|capacity-low|upstream-queue|disk-read-only|credentials-rejected|settings-(conflict|restored|missing)|cluster-settings-differ|certificate-.*|sumdb-(down|refused)"}) == 1
-      for: 1h
+        max by (cluster, namespace, release, reason) (
+          ringmod_health{namespace="default",release="ringmod",
+            reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|capacity-low|evicting-early|upstream-(queue|empty)|disk-read-only|credentials-rejected|settings-(conflict|restored|missing)|cluster-settings-differ|certificate-.*|sumdb-(down|refused)",
+            reason!~"node-(joining|leaving)|copies-(missing|unchecked|late)|index-rebuilding|route-slow|wrong-content|clone-repeated|archive-evicted"
+          } == 1
+          or ringmod_health{namespace="default",release="ringmod"} == 1 and ringmod_health{namespace="default",release="ringmod",reason=~"node-(joining|leaving)|copies-(missing|unchecked|late)|index-rebuilding|route-slow|wrong-content|clone-repeated|archive-evicted"} offset 45m == 1
+        )
+      for: 15m
       labels:
         severity: ticket
 ---

@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/report"
 	"github.com/ringmod/ringmod/internal/catalog/daily"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/prober"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/consistency/holdings"
@@ -78,7 +79,8 @@ type base struct {
 
 	hosts    *polite.Hosts
 	upstream *source.Guarded
-	via      string // Via header of upstream requests
+	prober   *prober.Prober // nil in a process without a node
+	via      string         // Via header of upstream requests
 
 	routing         *cluster.Cluster // nil in a process with a node
 	checkIn         *checkin.Client  // likewise

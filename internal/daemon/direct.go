@@ -45,6 +45,7 @@ func (b *base) openDirect(disk Disk, later *lateComponents) (*direct.Direct, err
 		Netrc:       netrcFile(),
 		Credentials: creds,
 		Hosts:       b.hosts,
+		Prober:      b.prober,
 		AtOnce:      min(direct.DefaultAtOnce, max(b.fills()/4, 1)),
 		Agent:       upstream.UserAgent(version.String(), b.Contact),
 		CAFile:      cmp.Or(os.Getenv("GIT_SSL_CAINFO"), os.Getenv("SSL_CERT_FILE")),
@@ -79,10 +80,11 @@ func (b *base) otherConns() (others []grpc.ClientConnInterface) {
 // addRepositories adds the problems of sources and the state of version control to a node's report.
 func (n *NodeRole) addRepositories(r *ringmodv1.MemberReport) {
 	if n.vcs == nil {
-		n.hosts.Outcomes().Report(context.Background(), r)
-		return
+		n.hosts.Outcomes().Report(r)
+	} else {
+		n.vcs.AddTo(context.Background(), r)
 	}
-	n.vcs.AddTo(context.Background(), r)
+	n.prober.AddTo(r)
 	if !n.needsGit() {
 		r.GitError = ""
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/cluster/prober"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/source"
 	"github.com/ringmod/ringmod/internal/target"
@@ -58,13 +59,23 @@ func (b *base) newSources(services grpc.ServiceRegistrar, disk Disk, vcs *direct
 	b.run("peer-history", others.Run)
 	monitored := *b.upstream
 	monitored.Monitor = monitor
-	monitored.Missing = &source.Missing{
-		Records: b.hosts.Outcomes(), Proxies: b.upstream.Hosts(), Paths: paths, IsEmpty: func() bool { return disk.Usage().Objects == 0 },
-	}
+	monitored.Missing = &source.Missing{SeemsEmpty: b.prober.SeemsEmpty, Paths: paths}
 	hangs := source.NewHangs(b.upstream, b.hosts.Outcomes(), vcs, b.peers, b.log)
-	ringmodv1.RegisterSourceServiceServer(services, hangs)
+	ringmodv1.RegisterSourceServiceServer(services, source.Service{Hangs: hangs, Prober: b.prober})
 	b.run("source-pings", hangs.Run)
 	return sources{monitor, &monitored, others, hangs}
+}
+
+// openProber sets b.prober.
+func (b *base) openProber(disk Disk, paths func() pkgpath.Paths) {
+	b.prober = prober.New(prober.Config{
+		Tables:       disk.Tables(),
+		Peers:        b.peers,
+		IsPathLookup: func(t target.Target) bool { return source.IsPathLookup(paths(), t) },
+		CheckPath:    func(ctx context.Context, path string) error { return b.upstream.Guard.Check(ctx, path) },
+		Logger:       b.log,
+	})
+	b.run("source-tests", b.prober.Run)
 }
 
 // coordinates returns a function that reports whether this node is the first of a target's

@@ -1,13 +1,21 @@
 package daemon
 
 import (
+	"cmp"
+	"context"
 	"runtime"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/internal/version"
+	"github.com/ringmod/ringmod/internal/webui/pagestatus"
 	"github.com/ringmod/ringmod/internal/work/task"
 
 	"github.com/ringmod/ringmod/internal/cluster/capacity"
 	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/node/admin"
@@ -29,6 +37,8 @@ func (b *base) collectMetrics(emit promutil.Emit) {
 		emit("ringmod_certificate_expiry_timestamp_seconds",
 			"Expiry time of a loaded certificate in Unix seconds, by use: member (--peer-cert), authority (the CA or cluster key in use), https (--tls-cert).",
 			float64(c.GetNotAfter().GetSeconds()), "use", c.GetUse())
+		emit("ringmod_certificate_expiring", "1 if a loaded certificate has too little of its lifetime left, otherwise 0, by use.",
+			promutil.Bool(health.ExpiresSoon(c, time.Now())), "use", c.GetUse())
 	}
 	for _, r := range admin.Regions(b.members.View(), b.members.Up) {
 		emit("ringmod_partitions_below_replicas",
@@ -53,6 +63,32 @@ func (b *base) collectMetrics(emit promutil.Emit) {
 		emit("ringmod_region_members", "Cluster members, by region and role.", float64(n), "region", "role", g.region, g.role.String())
 		emit("ringmod_region_members_up", "Reachable cluster members, by region and role.", float64(up[g]), "region", "role", g.region, g.role.String())
 	}
+}
+
+// addHealthMetrics returns a gatherer of all metrics. The health has its own registry, because the web UI also reads p.Metrics.
+func (p *Process) addHealthMetrics(ctx context.Context) prometheus.Gatherer {
+	p.Metrics.MustRegister(health.CapacityMetric(p.statusForMetrics))
+	status := &pagestatus.Source{Nodes: p.judges, Conns: p.conns, Local: p.localStatus, View: p.members.View, HasNode: p.Node, Logger: p.log}
+	if p.NodeRole != nil {
+		status.Conns = p.NodeRole.allConns()
+	}
+	verdict := prometheus.NewRegistry()
+	verdict.MustRegister(health.Metric(func() *ringmodv1.Health { return status.HealthForScrape(context.WithoutCancel(ctx)) }))
+	return prometheus.Gatherers{p.Metrics, verdict}
+}
+
+// judges returns the nodes to ask for the cluster's health. The members of a region agree on their order.
+func (p *Process) judges() []string {
+	isUsable := func(id string) bool { return id == p.ID || p.conns.Usable(id) }
+	nodes := sliceutil.Filter(p.members.View().Members(), func(m ring.Member) bool { return isUsable(m.ID) })
+	slices.SortStableFunc(nodes, func(a, b ring.Member) int {
+		return cmp.Or(sliceutil.TrueFirst(a.Region == p.Region, b.Region == p.Region), cmp.Compare(a.ID, b.ID))
+	})
+	ids := peersync.IDs(nodes)
+	if p.Node && !slices.Contains(ids, p.ID) { // it has not joined
+		return []string{p.ID}
+	}
+	return ids
 }
 
 // statusForMetrics adds to the local status what this node's disk says about its region's capacity.

@@ -97,6 +97,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		return nil, err
 	}
 	b.learnPrivate(ctx, stored.disk.Tables())
+	b.openProber(stored.disk, later.paths.Get)
 	vcs, err := b.openDirect(stored.disk, later)
 	if err != nil {
 		return nil, err

@@ -29,7 +29,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
@@ -61,6 +60,9 @@ type Process struct {
 	NodeRole *NodeRole    // nil unless Options.Node is set
 	gateway  *gatewayRole // nil unless Options.Gateway is set
 	admin    *http.Server
+
+	// Scraped has Metrics and the cluster's health, for which it may call other nodes.
+	Scraped prometheus.Gatherer
 }
 
 // New opens the listeners and the data directory and builds the process. Run starts it.
@@ -108,8 +110,8 @@ func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Proce
 		p.watchLockout()
 	}
 	p.watchFiles()
-	p.Metrics.MustRegister(health.Metric(p.statusForMetrics))
-	p.admin = gateway.Server(gateway.Admin(p.Metrics, p.ready), p.log)
+	p.Scraped = p.addHealthMetrics(ctx)
+	p.admin = gateway.Server(gateway.Admin(p.Scraped, p.ready), p.log)
 	if p.gateway != nil {
 		p.admin.Handler = p.gateway.withAvailable(p.admin.Handler)
 	}

@@ -41,6 +41,7 @@ func (b *base) openUpstream(ctx context.Context, vcs upstream.VCS) error {
 	cfg := upstream.Config{
 		TLS:         tlsConfig,
 		VCS:         vcs,
+		Prober:      b.prober,
 		Private:     b.private.Own(),
 		PrivateList: b.PrivateUpstream,
 		Netrc:       netrcFile(),

@@ -35,8 +35,6 @@ const (
 // Hangs finds out whether the first source of a module hangs for the whole cluster. All nodes ask the
 // same few about a source, so only the first request waits for the result.
 type Hangs struct {
-	ringmodv1.UnimplementedSourceServiceServer
-
 	upstream *Guarded
 	records  *outcomes.Table
 	vcs      *direct.Direct // nil in a simulation
@@ -89,11 +87,6 @@ func (h *Hangs) Check(ctx context.Context, t target.Target) bool {
 	name := h.nameOf(ctx, t.Path)
 	configured := probePaths[source] != "" || h.upstream.Guard.Private.Contains(t.Path)
 	return h.cluster.Check(ctx, name, configured, func(ctx context.Context) bool { return h.askNodes(ctx, name, t.Path) })
-}
-
-// ServedStale records that a client got an earlier response for t, because its source could not answer.
-func (h *Hangs) ServedStale(t target.Target) {
-	h.records.Of(string(h.upstream.SourceOf(t.Path))).Note(outcomes.Event{Kind: outcomes.StaleLists, Certain: true})
 }
 
 // askNodes reports whether a source hangs for all of its pingers that can fetch.
@@ -149,7 +142,7 @@ func (h *Hangs) pingers(name string) (ids []string) {
 	return ids
 }
 
-// PingSource implements SourceService.
+// PingSource implements the method of SourceService.
 func (h *Hangs) PingSource(ctx context.Context, req *ringmodv1.PingSourceRequest) (*ringmodv1.PingSourceResponse, error) {
 	path := req.GetModule()
 	if _, err := target.ForModule(path, target.List); err != nil {

@@ -3,49 +3,36 @@ package source
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/egress"
-	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Missing examines the "not found" responses of proxies, to notice one that has lost all of its modules.
+// Missing examines the "not found" responses of proxies.
 type Missing struct {
-	Records *outcomes.Table
-	Proxies []string // their hosts
-	Paths   func() pkgpath.Paths
-	IsEmpty func() bool // reports whether the node stores no file
+	// SeemsEmpty reports whether a proxy has been lacking every module.
+	SeemsEmpty func(host string) bool
+	Paths      func() pkgpath.Paths
 }
 
-// examine records that t is missing, and returns the error for the caller. A proxy that reports every module as missing
+// examine returns the error for a caller whose file t is missing. A proxy that reports every module as missing
 // has failed rather than dropped this one, so that its last list stands and @latest does not go back.
 func (m *Missing) examine(ctx context.Context, t target.Target, err error) error {
 	proxy := cacheapi.Details(err).Source
-	if !slices.Contains(m.Proxies, proxy) || t.Path == egress.PublicProbe {
-		return err
-	}
-	record := m.Records.Of(proxy)
-	wasListed := (t.Kind == target.List || t.Kind == target.Latest) && m.Paths().WasListed(ctx, t.Path)
-	if wasListed || m.isUnexpected(t, record) {
-		record.Note(outcomes.Event{Kind: outcomes.OnlyNotFound, Module: t.Path})
-	}
-	if problem, _ := record.Problem(outcomes.OnlyNotFound, ""); problem.Certain && wasListed {
+	selectsVersion := t.Kind == target.List || t.Kind == target.Latest
+	if selectsVersion && m.SeemsEmpty(proxy) && m.Paths().WasListed(ctx, t.Path) {
 		return &cacheapi.Error{Reason: cacheapi.Broken, Source: proxy, Text: "it reports every module as missing"}
 	}
 	return err
 }
 
-// isUnexpected reports whether the absence of t is a sign of outcomes.OnlyNotFound.
-func (m *Missing) isUnexpected(t target.Target, proxy *outcomes.Record) bool {
-	if !pkgpath.Possible(t) { // a go.mod or go.sum names it
-		return true
+// IsPathLookup reports whether t is probably a request with which the go command looks for the module of a package.
+func IsPathLookup(paths pkgpath.Paths, t target.Target) bool {
+	if !pkgpath.Possible(t) || paths.IsStored(t.Path) {
+		return false
 	}
-	paths := m.Paths()
-	if paths.IsAboveModule(t) || slices.ContainsFunc(slices.Collect(pkgpath.Parents(t.Path)), paths.IsStored) {
-		return false // the go command is looking for a package
-	}
-	// It may be a typo. After a restart, there is no sample with which the upstream client could disprove the problem.
-	return !proxy.Delivered().IsZero() || m.IsEmpty()
+	isHostOnly := !strings.Contains(t.Path, "/")
+	return isHostOnly || paths.IsAboveModule(t) || slices.ContainsFunc(slices.Collect(pkgpath.Parents(t.Path)), paths.IsStored)
 }

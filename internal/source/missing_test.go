@@ -1,14 +1,10 @@
 package source
 
 import (
-	"cmp"
 	"context"
-	"strings"
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/egress"
-	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -20,37 +16,34 @@ func (storedModule) IsStored(path string) bool                       { return pa
 func (s storedModule) WasListed(_ context.Context, path string) bool { return s.IsStored(path) }
 func (storedModule) IsAboveModule(t target.Target) bool              { return t.Path == "example.com/org" }
 
-func TestProxyThatLacksUnrelatedModulesHasFailedRatherThanDroppedAListedOne(t *testing.T) {
+func TestEmptyProxyHasFailedRatherThanDroppedAListedModule(t *testing.T) {
 	t.Parallel()
-	const list, downloads, typos = "example.com/org/m/@v/list", "a.test/@v/v1.0.0.mod b.test/@v/v1.0.0.zip ", "a.test/@v/list b.test/@v/list "
-	for name, tt := range map[string]struct {
-		requests, source string
-		delivered, empty bool
-		failed           bool // the last request
+	m := Missing{SeemsEmpty: func(host string) bool { return host == "empty" }, Paths: func() pkgpath.Paths { return storedModule{} }}
+	for _, tt := range []struct {
+		source, file string
+		want         cacheapi.Reason
 	}{
-		"one module":             {requests: list},
-		"list":                   {requests: downloads + list, failed: true},
-		"@latest":                {requests: downloads + "example.com/org/m/@latest", failed: true},
-		"version":                {requests: downloads + "example.com/org/m/@v/v1.9.0.mod"},
-		"never listed":           {requests: downloads + "c.test/@v/list", delivered: true},
-		"not a proxy":            {requests: downloads + list, source: "direct"},
-		"lists after a restart":  {requests: typos + list},
-		"lists after a download": {requests: typos + list, delivered: true, failed: true},
-		"lists on an empty node": {requests: typos + list, empty: true, failed: true},
-		"packages":               {requests: "a.test/@v/list example.com/org/m/a/@v/list example.com/org/m/b/@v/list " + list, delivered: true},
-		"above a module":         {requests: "a.test/@v/list example.com/org/@v/list " + list, delivered: true},
-		"probe":                  {requests: "a.test/@v/list " + egress.PublicProbe + "/@v/list " + list, delivered: true},
+		{"empty", "example.com/org/m/@v/list", cacheapi.Broken},
+		{"empty", "example.com/org/m/@latest", cacheapi.Broken},
+		{"empty", "example.com/org/m/@v/v1.9.0.mod", cacheapi.NotFound},
+		{"empty", "example.com/unlisted/@v/list", cacheapi.NotFound},
+		{"healthy", "example.com/org/m/@v/list", cacheapi.NotFound},
 	} {
-		m := Missing{Records: outcomes.NewTable(), Proxies: []string{"proxy"}, Paths: func() pkgpath.Paths { return storedModule{} }, IsEmpty: func() bool { return tt.empty }}
-		if tt.delivered {
-			(&outcomes.Delivery{Record: m.Records.Of("proxy")}).Accept()
+		err := m.examine(t.Context(), target.MustParse(tt.file), &cacheapi.Error{Reason: cacheapi.NotFound, Source: tt.source})
+		if cacheapi.ReasonOf(err) != tt.want {
+			t.Errorf("%s at %s: got %v, want %v", tt.file, tt.source, err, tt.want)
 		}
-		var err error
-		for file := range strings.FieldsSeq(tt.requests) {
-			err = m.examine(t.Context(), target.MustParse(file), &cacheapi.Error{Reason: cacheapi.NotFound, Source: cmp.Or(tt.source, "proxy")})
-		}
-		if want := map[bool]cacheapi.Reason{false: cacheapi.NotFound, true: cacheapi.Broken}[tt.failed]; cacheapi.ReasonOf(err) != want {
-			t.Errorf("%s: got %v, want %v", name, err, want)
+	}
+}
+
+func TestPathLookupsAreTheQueriesAroundAStoredModule(t *testing.T) {
+	t.Parallel()
+	for file, want := range map[string]bool{
+		"example.com/org/m/dir/@v/list": true, "example.com/org/@latest": true, "other.test/@v/list": true,
+		"example.com/org/m/@v/list": false, "example.com/org/m/dir/@v/v1.0.0.mod": false, "example.com/typo/@v/list": false,
+	} {
+		if got := IsPathLookup(storedModule{}, target.MustParse(file)); got != want {
+			t.Errorf("%s: got %t, want %t", file, got, want)
 		}
 	}
 }

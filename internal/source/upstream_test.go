@@ -10,7 +10,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
-	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/privateguard"
 	"github.com/ringmod/ringmod/internal/target"
@@ -156,7 +155,7 @@ func TestChecksumFileIsAbsentOfflineOnlyIfTheArchiveLacksIt(t *testing.T) {
 	}
 }
 
-func TestOnlyTheAbsenceOfARequestedFileCountsAgainstAProxy(t *testing.T) {
+func TestOnlyTheAbsenceOfARequestedFileIsExamined(t *testing.T) {
 	t.Parallel()
 	private := privacy.New("")
 	private.SetReady()
@@ -170,10 +169,14 @@ func TestOnlyTheAbsenceOfARequestedFileCountsAgainstAProxy(t *testing.T) {
 		"import":     {call.Options{Import: &cacheapi.Import{}}, cacheapi.NotFound, false},
 		"completion": {call.Options{Completion: true}, cacheapi.NotFound, false},
 	} {
-		m := &Missing{Records: outcomes.NewTable(), Proxies: []string{"proxy"}}
+		got := false
+		m := &Missing{SeemsEmpty: func(string) bool {
+			got = true
+			return false
+		}}
 		g := Guarded{Upstream: &fakeUpstream{err: &cacheapi.Error{Reason: tt.reason, Source: "proxy"}}, Guard: privateguard.Guard{Private: private}, Missing: m}
-		_, _ = g.FetchWith(t.Context(), target.MustParse("a.test/m/@v/v1.0.0.zip"), upstream.Validators{}, tt.options)
-		if _, got := m.Records.Of("proxy").Problem(outcomes.OnlyNotFound, ""); got != tt.want {
+		_, _ = g.FetchWith(t.Context(), target.MustParse("a.test/m/@v/list"), upstream.Validators{}, tt.options)
+		if got != tt.want {
 			t.Errorf("%s: got %t, want %t", name, got, tt.want)
 		}
 	}

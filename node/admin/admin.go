@@ -136,7 +136,7 @@ type Archive struct {
 // New returns AdminService. It does no I/O.
 func New(cfg Config) ringmodv1.AdminServiceServer {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	s := &service{cfg: cfg, lister: cfg.Purges, importing: new(work.KeyLock)}
+	s := &service{cfg: cfg, lister: cfg.Purges, importing: new(work.KeyLock), health: &work.Memo[*ringmodv1.Health]{}}
 	s.namer, _ = cfg.Filler.(Namer)
 	if cfg.Purges == nil && cfg.Purger != nil {
 		s.lister, _ = cfg.Purger.(Lister)
@@ -157,9 +157,10 @@ type service struct {
 
 	cfg Config
 
-	namer     Namer          // may be nil
-	lister    Lister         // may be nil
-	importing *work.KeyLock  // by version
+	namer     Namer         // may be nil
+	lister    Lister        // may be nil
+	importing *work.KeyLock // by version
+	health    *work.Memo[*ringmodv1.Health]
 	gaps      *coverage.Gaps // set in the copy that serves a request with a coverage
 }
 

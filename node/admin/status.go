@@ -17,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/polite"
@@ -28,6 +29,29 @@ import (
 
 func (s *service) Status(ctx context.Context, req *ringmodv1.StatusRequest) (_ *ringmodv1.StatusResponse, err error) {
 	defer s.finish(ctx, "Status", &err)
+	if req.GetHealthOnly() && !req.GetLocal() {
+		return s.recentHealth(ctx)
+	}
+	return s.status(ctx, req), nil
+}
+
+// healthTTL is how long the requests for only the health share one survey. Each scrape of each member sends one.
+const healthTTL = 10 * time.Second
+
+func (s *service) recentHealth(ctx context.Context) (*ringmodv1.StatusResponse, error) {
+	survey := func() *ringmodv1.Health {
+		ctx := context.WithoutCancel(ctx)
+		defer work.Recover(ctx, s.cfg.Logger, "judging the cluster's health", nil)
+		return health.JudgePublic(s.status(ctx, &ringmodv1.StatusRequest{}), time.Now())
+	}
+	if !work.Await(ctx, s.health.Refresh(healthTTL, survey)) {
+		return nil, context.Cause(ctx)
+	}
+	recent, _ := s.health.Last()
+	return &ringmodv1.StatusResponse{MemberId: s.cfg.Self, Health: recent}, nil
+}
+
+func (s *service) status(ctx context.Context, req *ringmodv1.StatusRequest) *ringmodv1.StatusResponse {
 	view, statuses := s.cfg.Membership.Snapshot(), s.cfg.Membership.Members()
 	up := s.liveness(statuses)
 	resp := &ringmodv1.StatusResponse{MemberId: s.cfg.Self}
@@ -53,7 +77,7 @@ func (s *service) Status(ctx context.Context, req *ringmodv1.StatusRequest) (_ *
 		capacity.Assess(resp, s.cfg.Membership.View())
 		resp.Health, resp.Rotations = health.Judge(resp, time.Now()), health.Rotations(resp)
 	}
-	return resp, nil
+	return resp
 }
 
 func addGossipStatus(members []*ringmodv1.MemberStatus, statuses []member.Status) {
@@ -238,6 +262,7 @@ func (l *Local) Report() *ringmodv1.MemberReport {
 		if u.Retained > 0 {
 			r.Retained = &ringmodv1.Retained{Bytes: uint64(u.Retained), WeeklyGrowthBytes: uint64(u.RetainedGrowth)}
 		}
+		r.RefetchedZips = uint32(u.Refetched)
 		if u.EvictedLately() {
 			r.EvictedUnused = durationpb.New(u.Unused)
 		}

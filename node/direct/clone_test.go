@@ -26,9 +26,10 @@ import (
 type host struct {
 	*gitserver.Server
 
-	repo   *gitserver.Repo
-	direct *direct.Direct
-	dir    string // of the Direct
+	repo     *gitserver.Repo
+	direct   *direct.Direct
+	dir      string          // of the Direct
+	rejected func() []string // see withProber; may be nil
 }
 
 func newHost(t *testing.T, changes ...func(*direct.Config)) *host {

@@ -53,6 +53,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
+	"github.com/ringmod/ringmod/internal/cluster/prober"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
@@ -113,6 +114,8 @@ type Config struct {
 	Silence time.Duration
 	// Hosts enforces per-host limits and backoff. If nil, the Direct creates its own.
 	Hosts *polite.Hosts
+	// Prober, if not nil, tests the hosts after requests to them have failed.
+	Prober *prober.Prober
 	// Agent, if set, is the User-Agent of git and of go-import requests.
 	Agent string
 	// Via is an optional Via header for go-import requests. A gateway that serves

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/cluster/prober"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -96,7 +97,7 @@ func (r *request) explainHostError(ctx context.Context, failure *hostError) erro
 	if failure.hint != "" && failure.reason == cacheapi.Broken { // the problem is on this node, not on a host
 		e.Source = ""
 	}
-	if advice := r.advice(failure); advice != "" {
+	if advice := r.advice(ctx, failure); advice != "" {
 		e.Text = advice + ": " + e.Text
 	}
 	switch {
@@ -129,7 +130,7 @@ func (d *Direct) isMissing(ctx context.Context, url string) bool {
 }
 
 // advice returns a hint on how the node's operator can fix the problem, or "".
-func (r *request) advice(failure *hostError) string {
+func (r *request) advice(ctx context.Context, failure *hostError) string {
 	parts := strings.SplitN(r.target.Path, "/", 3)
 	pattern := strings.Join(parts[:min(2, len(parts))], "/") // the host and the first path element, usually a team
 	mayBeHidden := failure.reason == cacheapi.NotFound && (failure.ambiguous || failure.discovery)
@@ -146,14 +147,18 @@ func (r *request) advice(failure *hostError) string {
 		return "the host denied access; if the module is private, ask the proxy operator to add " + pattern + " to --private and a token, " +
 			"password or SSH key for it to the --credentials file"
 	}
-	return r.credentialAdvice(failure, pattern)
+	return r.credentialAdvice(ctx, failure, pattern)
 }
 
 // credentialAdvice is the advice for a private module whose host has denied access. pattern is for a new entry.
-func (r *request) credentialAdvice(failure *hostError, pattern string) string {
+func (r *request) credentialAdvice(ctx context.Context, failure *hostError, pattern string) string {
 	const file = " in the --credentials file"
+	_, known := r.knownLocation(ctx, r.target.Path)
+	loginStoppedWorking := r.outcomeOf(failure) == prober.LoginRequired && r.cfg.Prober.HasSupplied(r.sourceOf(ctx, known))
 	switch e := r.entry; {
-	case !e.HasSecret() && r.authenticated(failure) && failure.rejected:
+	case e.Password != "" && strings.HasPrefix(failure.url, "http://"):
+		return "the credentials for " + e.Pattern + file + " were not sent, because the repository does not use HTTPS"
+	case !e.HasSecret() && (failure.rejectsLogin() || loginStoppedWorking):
 		return "the host rejected this node's credentials from its netrc file, SSH configuration or --git-config"
 	case !e.HasSecret() && r.authenticated(failure):
 		return "repository not found or not visible to this node's account; ask the proxy operator to add " + pattern +

@@ -31,7 +31,9 @@ func loginKinds(t *testing.T) map[string]func(*direct.Config) {
 // guardedHost returns a host that requires the login me:hunter2.
 func guardedHost(t *testing.T, p gitserver.Profile, login func(*direct.Config)) *host {
 	t.Helper()
-	h := newHost(t, login, func(cfg *direct.Config) { cfg.Agent, cfg.Invalidated = "ringmod/1", nil })
+	probing, rejected := withProber(t)
+	h := newHost(t, probing, login, func(cfg *direct.Config) { cfg.Agent, cfg.Invalidated = "ringmod/1", nil })
+	h.rejected = rejected
 	h.Guard("git.example.com", "me", "hunter2")
 	if err := h.SetProfile("git.example.com", p); err != nil {
 		t.Fatal(err)
@@ -44,9 +46,10 @@ func (h *host) wantListsFail(t *testing.T, want cacheapi.Reason, paths ...string
 	t.Helper()
 	for _, path := range paths {
 		_, err := fetch(t, h.direct, path+"/@v/list")
-		if rejected := rejectedEntries(t, h.direct); cacheapi.ReasonOf(err) != want || (len(rejected) > 0) != (want == cacheapi.Denied) {
-			t.Errorf("%s: got %v and the rejected entries %q, want %v", path, err, rejected, want)
+		if cacheapi.ReasonOf(err) != want {
+			t.Errorf("%s: got %v, want %v", path, err, want)
 		}
+		eventually(t, "a rejection to be reported for "+path+" only if it is denied", func() bool { return (len(h.rejected()) > 0) == (want == cacheapi.Denied) })
 	}
 }
 

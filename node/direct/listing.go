@@ -113,7 +113,8 @@ func (r *request) listing(ctx context.Context, loc location, notBefore time.Time
 	}
 	list := func(ctx context.Context) (listing, error) {
 		start := time.Now()
-		l, err := r.listRefs(ctx, loc, lastURL)
+		l, err := r.listRefs(ctx, loc, lastURL, "--heads", "--tags")
+		r.noteListing(ctx, loc, err)
 		if err == nil {
 			r.repositories.noteListing(repo, l, time.Since(start))
 		}

@@ -9,16 +9,12 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/direct"
-	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
 
@@ -34,31 +30,6 @@ func withEntry(t *testing.T, entry string) func(*direct.Config) {
 		t.Fatal(err)
 	}
 	return func(cfg *direct.Config) { cfg.Private, cfg.Credentials = "git.example.com", c }
-}
-
-func rejectedEntries(t *testing.T, d *direct.Direct) []string {
-	t.Helper()
-	var report ringmodv1.MemberReport
-	d.AddTo(t.Context(), &report)
-	return sliceutil.Map(report.GetRejectedCredentials(), (*ringmodv1.RejectedCredentials).GetEntry)
-}
-
-func TestRejectedCredentialsAreReportedUntilTheyWork(t *testing.T) {
-	t.Parallel()
-	for _, guarded := range []string{team, team + ".git"} { // with and without the go-import page
-		h := newHost(t, withEntry(t, "git.example.com/team: {login: me, password: first}"))
-		h.Guard(guarded, "me", "second")
-		_, err := fetch(t, h.direct, team+"/@v/list")
-		if got := rejectedEntries(t, h.direct); cacheapi.ReasonOf(err) != cacheapi.Denied || !slices.Equal(got, []string{"git.example.com/team"}) {
-			t.Errorf("%s: got %v and the rejected entries %q", guarded, err, got)
-		}
-		h.Guard(guarded, "me", "first")
-		h.wantRelease(t, "v1.0.0")
-		_, _ = fetch(t, h.direct, "git.example.com/team/mistyped.git/@v/list")
-		if got := rejectedEntries(t, h.direct); len(got) > 0 {
-			t.Errorf("%s: got the rejected entries %q, want none", guarded, got)
-		}
-	}
 }
 
 func TestMappedRepositoryIsFetchedOverSSHWithoutAWebServer(t *testing.T) {

@@ -102,8 +102,10 @@ func (r *request) getPage(ctx context.Context, path string) (page, error) {
 			p.tags, err = tags, hiddenErr
 		}
 	}
-	site, _, _ := strings.Cut(path, "/")
-	r.noteRejection(site, err)
+	if err != nil || len(p.tags) == 0 {
+		_, known := r.knownLocation(ctx, r.target.Path)
+		r.noteFailure(ctx, known, cmp.Or(err, error(errNoTag)))
+	}
 	return p, err
 }
 

@@ -66,10 +66,18 @@ func (d *Direct) KnownToHang(ctx context.Context, path string) bool {
 // Hangs is like KnownToHang, but pings the server if necessary.
 func (d *Direct) Hangs(ctx context.Context, path string) bool {
 	r, loc := d.knownLocation(ctx, path)
-	if loc.URL == "" {
-		return r.siteHangs(ctx)
+	var hangs bool
+	switch {
+	case loc.URL == "":
+		hangs = r.siteHangs(ctx)
+	case loc.VCS == "git":
+		hangs = d.hangs.Check(ctx, d.HostOf(ctx, path), r.private, func(ctx context.Context) bool { return r.pingRepository(ctx, loc) })
 	}
-	return loc.VCS == "git" && d.hangs.Check(ctx, d.HostOf(ctx, path), r.private, func(ctx context.Context) bool { return r.pingRepository(ctx, loc) })
+	if hangs { // clients get earlier responses instead of an error
+		r.target, _ = target.ForModule(path, target.List)
+		r.noteFailure(ctx, loc, context.DeadlineExceeded)
+	}
+	return hangs
 }
 
 func (r *request) siteHangs(ctx context.Context) bool {

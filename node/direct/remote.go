@@ -121,14 +121,15 @@ func withoutScheme(text string) string {
 	return u.Host + u.Path
 }
 
-// listRefs requests a listing. It tries the URLs that loc can stand for, starting with the preferred one if that is among them.
-func (r *request) listRefs(ctx context.Context, loc location, preferred string) (l listing, err error) {
+// listRefs requests a listing of the refs that the flags of 'git ls-remote' in kinds select. It tries the URLs that loc
+// can stand for, starting with the preferred one if that is among them.
+func (r *request) listRefs(ctx context.Context, loc location, preferred string, kinds ...string) (l listing, err error) {
 	urls := loc.urls(r.isInsecure(r.target.Path))
 	slices.SortStableFunc(urls, func(a, b string) int { return sliceutil.TrueFirst(a == preferred, b == preferred) })
 	err = r.withHost(ctx, loc.hostname(), loc.URL, false, func() error {
 		var failures []*hostError
 		for _, url := range urls {
-			l, err = r.listRefsAt(ctx, loc, url)
+			l, err = r.listRefsAt(ctx, loc, url, kinds)
 			e, failed := errors.AsType[*hostError](err)
 			if !failed || e.reason == cacheapi.Busy {
 				return err
@@ -143,10 +144,6 @@ func (r *request) listRefs(ctx context.Context, loc location, preferred string) 
 		}
 		return e
 	})
-	if err == nil {
-		r.noteLogin(loc.hostname())
-	}
-	r.noteRejection(loc.hostname(), err)
 	return l, err
 }
 
@@ -166,12 +163,13 @@ func mostTelling(failures []*hostError) *hostError {
 // ignoredRedirect matches the failure of a git that was redirected only after it had sent its login.
 var ignoredRedirect = anyOf(`HTTP 30[1278]`, `returned error: 30[1278]`)
 
-func (r *request) listRefsAt(ctx context.Context, loc location, url string) (listing, error) {
+func (r *request) listRefsAt(ctx context.Context, loc location, url string, kinds []string) (listing, error) {
 	l := listing{url: url, fetchURL: url}
 	list := func() error {
 		var parser refs.Parser
 		traced, err := r.connect(ctx, loc, l.fetchURL, command.Command{
-			Args: []string{"ls-remote", "-q", "--heads", "--tags", "origin"}, Stdout: command.Lines(parser.Add), MaxOutput: maxListing, MaxSilence: listingTimeout,
+			Args:   slices.Concat([]string{"ls-remote", "-q"}, kinds, []string{"origin"}),
+			Stdout: command.Lines(parser.Add), MaxOutput: maxListing, MaxSilence: listingTimeout,
 			Env: []string{"GIT_HTTP_LOW_SPEED_LIMIT=1", fmt.Sprint("GIT_HTTP_LOW_SPEED_TIME=", maxSilence.Seconds())},
 		})
 		l.refs, l.large = parser.Listing(), traced >= largeListing

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/node/direct"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
 
@@ -185,10 +186,14 @@ func TestFailedLoginIsARejectionWhateverTheHostAdds(t *testing.T) {
 		"remote: TF401019: no repository\nfatal: The requested URL returned error: 401": 1,
 		hidden + "fatal: The requested URL returned error: 403":                         0,
 	} {
-		d := failingDirect(t, inClone+output, withEntry(t, "git.example.com: {token: hunter2}"))
-		_, err := fetch(t, d, team+"/@v/list")
-		if got := rejectedEntries(t, d); cacheapi.ReasonOf(err) != cacheapi.Denied || len(got) != want {
-			t.Errorf("%q: got %v and the rejected entries %q, want %d", output, err, got, want)
+		probing, rejected := withProber(t)
+		d := failingDirect(t, inClone+output, func(cfg *direct.Config) {
+			probing(cfg)
+			withEntry(t, "git.example.com: {token: hunter2}")(cfg)
+		})
+		if _, err := fetch(t, d, team+"/@v/list"); cacheapi.ReasonOf(err) != cacheapi.Denied {
+			t.Errorf("%q: got %v", output, err)
 		}
+		eventually(t, fmt.Sprintf("%d rejected entries for %q", want, output), func() bool { return len(rejected()) == want })
 	}
 }

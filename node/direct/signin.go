@@ -45,6 +45,12 @@ func (r *request) recognizeRejection(failure *hostError) {
 	}
 }
 
+// rejectsLogin reports whether the host has rejected a login. Git reports a failed authentication only if it has
+// sent one, wherever that came from.
+func (e *hostError) rejectsLogin() bool {
+	return e.rejected && (e.hasLogin || (!e.discovery && loginRejected.MatchString(e.output)) || strings.Contains(e.output, overSSH))
+}
+
 // isMissingRepository reports whether the host has no repository for credentials that it did not reject.
 func (e *hostError) isMissingRepository() bool {
 	looksMissing := e.ambiguous || e.reason.Absent()

@@ -1,7 +1,9 @@
 package polite
 
 import (
+	"context"
 	"errors"
+	"log/slog"
 	"math"
 	"sync"
 	"time"
@@ -108,7 +110,11 @@ func (h *Host) announceRecovery(was State) {
 }
 
 func (h *Host) logBackoff(state State, until time.Time, err *cacheapi.Error) {
-	h.set.log.Warn("backing off from upstream host", "upstream", h.name, "state", state.String(), "duration_ms", time.Until(until).Milliseconds(),
+	level := slog.LevelWarn
+	if state == Down && h.queue.kind() != Proxy { // a client may have mistyped it; otherwise the prober warns
+		level = slog.LevelInfo
+	}
+	h.set.log.Log(context.Background(), level, "backing off from upstream host", "upstream", h.name, "state", state.String(), "duration_ms", time.Until(until).Milliseconds(),
 		"waiting", len(h.waiting), "err", err)
 }
 

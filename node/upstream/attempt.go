@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
@@ -39,7 +38,6 @@ type source struct {
 	host *polite.Host
 
 	helper *authcmd.Helper // may be nil
-	sample atomic.Pointer[sample]
 }
 
 func (c *Client) newSource(base *url.URL) *source {

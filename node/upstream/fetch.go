@@ -216,6 +216,9 @@ func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *
 		Source:     r.src.host.Name(),
 		Validators: Validators{ETag: resp.Header.Get("ETag"), LastModified: resp.Header.Get("Last-Modified")},
 	}
+	if host := resp.Request.URL.Host; host != r.src.base.Host {
+		result.redirectedTo = c.cfg.Hosts.Host(host, polite.Repository).Name()
+	}
 	if resp.StatusCode == http.StatusNotModified {
 		_ = resp.Body.Close()
 		r.queue.Leave()

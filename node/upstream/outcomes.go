@@ -4,21 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
-	"github.com/ringmod/ringmod/internal/config/authcmd"
+	"github.com/ringmod/ringmod/internal/cluster/prober"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// This file writes the outcome of each request for a module file to the record of its source.
-
-// sampleInterval is the time between tests of a proxy that keeps failing them. Many bad logins can lock an account.
-const sampleInterval = 30 * time.Second
+// This file writes the outcome of each request for a module file to the record of its source, and tells the prober.
 
 // The causes of an error with reason Denied that may be due to the credentials.
 var (
@@ -28,13 +24,6 @@ var (
 
 // errNotAFile is the cause of the error for a successful response that is something else, such as a sign-in page.
 var errNotAFile = errors.New("not the requested kind of file")
-
-// sample is a small file that a proxy has served. Requesting it again tells a problem with the proxy
-// from one with the modules that clients happen to want.
-type sample struct {
-	target target.Target
-	tested time.Time
-}
 
 // nameEntries identifies each entry of a list in the records. One host can have several, with different credentials.
 func nameEntries(list []entry, flag string, route egress.Source) {
@@ -58,9 +47,12 @@ func (c *Client) fetchRecorded(ctx context.Context, e entry, hasNext bool, t tar
 		return nil, err
 	}
 	resp, err := c.fetchEntry(ctx, e, t, v, o)
-	isEvidence := (ctx.Err() == nil || o.Probe) && (err == nil || !o.Completion)
+	if err != nil && errors.Is(err, errFalseNotFound) && !t.Kind.Immutable() { // a mirror reports a mistyped host as unreachable
+		err.Mistyped = true
+	}
+	isEvidence := ctx.Err() == nil && (err == nil || !o.Completion)
 	if e.kind == proxyEntry && isEvidence {
-		c.record(e, t, err, o.Probe)
+		c.record(e, t, resp, err, o)
 	}
 	if err == nil {
 		resp.Delivery = delivery
@@ -70,52 +62,21 @@ func (c *Client) fetchRecorded(ctx context.Context, e entry, hasNext bool, t tar
 	return resp, err
 }
 
-// record notes the result of a request to the proxy e. A probe is for a module that does not exist.
-func (c *Client) record(e entry, t target.Target, err *cacheapi.Error, isProbe bool) {
+// record notes the result of a request to the proxy e. A route probe is for a module that does not exist.
+func (c *Client) record(e entry, t target.Target, resp *Response, err *cacheapi.Error, o call.Options) {
 	r := c.recordOf(e)
 	if err == nil || err.Reason.Missing() {
 		r.Clear(outcomes.Errors, "")
 	}
 	switch {
-	case err == nil && !isProbe:
-		r.Clear(outcomes.LoginRejected, e.id)
-		r.Clear(outcomes.OnlyNotFound, "")
-		if t.Kind == target.Zip {
-			t, _ = t.Sibling(target.Mod)
+	case o.Probe:
+	case err == nil:
+		c.noteSupplied(e, t, resp)
+	case o.IsPrefetch() && err.Reason.Missing():
+	default:
+		if outcomeOf(err) == prober.Unavailable && !err.Mistyped {
+			r.Note(outcomes.Event{Kind: outcomes.Errors, Module: t.Path, Err: err})
 		}
-		e.source.sample.Store(&sample{target: t})
-	case err == nil, errors.Is(err, context.Canceled):
-	case isLoginFailure(err) && !isProbe:
-		// A 403 may also come from a policy for one module.
-		r.Note(outcomes.Event{Kind: outcomes.LoginRejected, Subject: e.id, Route: string(e.route), Module: t.Path, Certain: !errors.Is(err, errLoginForbidden)})
-	case err.Reason == cacheapi.Broken, err.Reason == cacheapi.Slow:
-		r.Note(outcomes.Event{Kind: outcomes.Errors, Module: t.Path, Certain: isProbe, Err: err})
-	}
-}
-
-func isLoginFailure(err error) bool {
-	_, commandFailed := errors.AsType[*authcmd.Error](err)
-	return commandFailed || errors.Is(err, errUnauthorized) || errors.Is(err, errLoginForbidden)
-}
-
-// testSample requests the sample of a proxy that has refused a login or seems to have lost its modules.
-// That confirms the problem, or ends it without a client's request.
-func (c *Client) testSample(ctx context.Context, e entry) {
-	r, s := c.recordOf(e), e.source.sample.Load()
-	login, isRefused := r.Problem(outcomes.LoginRejected, e.id)
-	missing, _ := r.Problem(outcomes.OnlyNotFound, "")
-	isDue := s != nil && time.Since(s.tested) >= sampleInterval
-	if !isDue || (!isRefused && !missing.Certain) {
-		return
-	}
-	e.source.sample.Store(&sample{s.target, time.Now()})
-	ctx, cancel := context.WithTimeout(ctx, stallProbeTimeout)
-	defer cancel()
-	resp, err := c.fetchRecorded(ctx, e, false, s.target, Validators{}, call.Options{SkipThrottled: true})
-	if err == nil {
-		_ = resp.Body.Close()
-	} else if isRefused && isLoginFailure(err) {
-		login.Certain = true
-		r.Note(login.Event)
+		c.noteFailure(e, t, err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cluster/prober"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/gate"
@@ -115,7 +116,7 @@ func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (e
 		return &Response{Body: http.NoBody, Source: route.name}, nil
 	}
 	if err == nil {
-		resp, err = c.fetchEntry(ctx, route, t, Validators{}, o)
+		resp, err = c.fetchChecksumFile(ctx, route, t, o)
 	}
 	if err != nil { // name the database, because the error's source is often a proxy
 		e := *err
@@ -123,6 +124,16 @@ func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (e
 		return nil, &e
 	}
 	return resp, nil
+}
+
+// fetchChecksumFile has a proxy tested if it fails, so that its outage is not taken for one of the database.
+func (c *Client) fetchChecksumFile(ctx context.Context, e entry, t target.Target, o call.Options) (*Response, *cacheapi.Error) {
+	resp, err := c.fetchEntry(ctx, e, t, Validators{}, o)
+	isForClient := !o.Probe && !o.Completion
+	if err != nil && e.kind == proxyEntry && isForClient && outcomeOf(err) == prober.Unavailable {
+		c.noteFailure(e, t, err)
+	}
+	return resp, err
 }
 
 func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o call.Options) (route entry, routeErr *cacheapi.Error) {
@@ -168,7 +179,7 @@ func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL, o ca
 		if e.kind == offEntry {
 			break
 		}
-		resp, err := c.fetchEntry(ctx, e, supported, Validators{}, o)
+		resp, err := c.fetchChecksumFile(ctx, e, supported, o)
 		if err == nil {
 			_ = resp.Body.Close()
 			return e, routeErr == nil, nil

@@ -41,6 +41,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
+	"github.com/ringmod/ringmod/internal/cluster/prober"
 	"github.com/ringmod/ringmod/internal/config/authcmd"
 	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/config/reload"
@@ -97,6 +98,8 @@ type Config struct {
 	Observer func(host string, status int, d time.Duration)
 	// Received, if not nil, counts the bytes of response bodies before decompression, and of files from directories.
 	Received func(bytes int64)
+	// Prober, if not nil, tests the proxies after requests to them have failed.
+	Prober *prober.Prober
 	// VCS fetches from version control. If nil, reaching the "direct" entry is an error.
 	VCS VCS
 	// Direct is used if VCS is nil.
@@ -248,6 +251,8 @@ type Response struct {
 	NotModified bool
 	// Delivery takes the result of verifying the content. It may be nil.
 	Delivery *outcomes.Delivery
+
+	redirectedTo string // the host that has sent it, if that is not Source
 }
 
 // recheckInterval is how often proxies that are down are probed, subject to their backoff.
@@ -257,7 +262,7 @@ const recheckInterval = 5 * time.Second
 const stallProbeTimeout = 20 * time.Second
 
 // Run probes unreachable proxies until ctx is done, to detect recovery without client requests.
-// It also probes those whose queue has stopped or whose responses are in doubt, and starts the first run of Config.GOAUTH.
+// It also probes those whose queue has stopped, and starts the first run of Config.GOAUTH.
 func (c *Client) Run(ctx context.Context) error {
 	if !c.Offline() {
 		c.helper.Start(ctx)
@@ -274,8 +279,6 @@ func (c *Client) Run(ctx context.Context) error {
 				limited, cancel := context.WithTimeout(ctx, stallProbeTimeout)
 				c.probe(limited, e.source, call.Options{Probe: true})
 				cancel()
-			default:
-				c.testSample(ctx, e)
 			}
 		}
 		passes.Succeeded()

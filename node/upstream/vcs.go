@@ -3,11 +3,13 @@ package upstream
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
+	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -47,9 +49,21 @@ func (c *Client) fromVCS(ctx context.Context, best *cacheapi.Error, t target.Tar
 		return resp, nil
 	case best != nil && best.Reason.Absent() && errors.Is(err, ErrNoHost):
 		return nil, best
-	default:
-		return nil, worse(best, asError(err))
 	}
+	failure := cacheapi.Details(worse(best, asError(err)))
+	isHostFailure := failure.Reason == cacheapi.Broken || failure.Reason == cacheapi.Slow
+	proxiesFailed := best != nil && !best.Reason.Absent() && !best.Mistyped
+	if isHostFailure && !proxiesFailed && c.namesUnknownHost(t, o) {
+		failure.Mistyped = true
+	}
+	return nil, failure
+}
+
+// namesUnknownHost reports whether t looks for a module on a host that only clients have named. A node
+// that has never fetched anything may instead be unable to reach any host.
+func (c *Client) namesUnknownHost(t target.Target, o call.Options) bool {
+	host, _, _ := strings.Cut(t.Path, "/")
+	return pkgpath.Possible(t) && c.cfg.Prober.IsUnknown(host) && (o.ProxiesLack || c.cfg.Prober.HasSamples())
 }
 
 func noDirectError(best *cacheapi.Error, t target.Target) *cacheapi.Error {

@@ -247,12 +247,14 @@ func TestAlertFiresIfTheModulesInUseDoNotFit(t *testing.T) {
 	gateway := c.StartGateway(harness.Spec{Name: "g1"})
 	c.WaitConverged()
 	w := watch(t, c, nil, fake)
-	systest.ReadAll(t, gateway, systest.ObjectsOf(fake, systest.AddModules(t, fake, "large", 20, 1<<20)))
-	if _, out := c.Member("n1").Command(t.Context(), "status"); !strings.Contains(out, "(capacity-low)") {
-		t.Errorf("got %s, want capacity-low", out)
+	modules := systest.ObjectsOf(fake, systest.AddModules(t, fake, "large", 20, 1<<20))
+	systest.ReadAll(t, gateway, modules)
+	if _, out := c.Member("n1").Command(t.Context(), "status"); !strings.Contains(out, "\nok ") {
+		t.Errorf("after one use of each module: got %s, want ok", out)
 	}
-	w.fires("RingmodCapacityLow", "reason", "capacity-low")
-	w.awaitData("the shortage", "ringmod_working_set_bytes > ringmod_capacity_bytes", "region")
+	systest.ReadAll(t, gateway, modules)
+	w.fires("RingmodCapacityLow", "reason", "evicting-early")
+	w.awaitData("the capacity", "ringmod_working_set_bytes < ringmod_capacity_bytes", "region")
 }
 
 func hasVersionInUse(gateway *harness.Process) error {
@@ -315,29 +317,58 @@ func TestAlertFiresWhenACopyingRegionFallsBehind(t *testing.T) {
 	w.fires("RingmodRegionCopyBehind", "instance", "standby")
 }
 
-func TestAlertNamesTheEntryOfARevokedToken(t *testing.T) {
+func TestAlertsOfLastingIncidentsNameTheirFix(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
-	const entry = "git.example.com/team"
-	host := gitserver.New(t)
-	host.Repo(entry+"/lib").Commit(map[string]string{"go.mod": "module " + entry + "/lib\n"}, "v1.0.0")
-	host.Guard(entry, "bot", "first")
+	const expired, removed = "git.example.com/expired", "git.example.com/removed"
+	host, fake := gitserver.New(t), upstreamtest.New(t)
+	var entries string
+	for _, team := range []string{expired, removed} {
+		for _, repo := range []string{"/a", "/b"} {
+			host.Repo(team+repo).Commit(map[string]string{"go.mod": "module " + team + repo + "\n"}, "v1.0.0")
+		}
+		host.Guard(team, "bot", "first")
+		entries += team + ": {login: bot, token: first}\n"
+	}
 	file := filepath.Join(t.TempDir(), "credentials.yaml")
-	if err := os.WriteFile(file, []byte(entry+": {login: bot, token: first}"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(entries), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	fake := upstreamtest.New(t)
-	c := harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", "off", "--private", entry)
-	c.StartNode(harness.Spec{Name: "n1", Env: host.Env(), Flags: []string{"--credentials", file}})
+	c := harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", "off", "--private", "git.example.com")
+	for _, name := range []string{"n1", "n2"} {
+		c.StartNode(harness.Spec{Name: name, Env: host.Env(), Flags: []string{"--credentials", file, "--archive", "file://" + t.TempDir()}})
+	}
 	gateway := c.StartGateway(harness.Spec{Name: "g1"})
 	c.WaitConverged()
-	if err := getOK(gateway, entry+"/lib/@v/v1.0.0.info"); err != nil {
-		t.Fatal(err)
+	w := watch(t, c, nil, fake, gateway)
+	for _, module := range []string{expired + "/a", expired + "/b", removed + "/a", removed + "/b"} {
+		if err := errors.Join(w.sendTraffic(), getOK(gateway, module+"/@v/v1.0.0.info")); err != nil {
+			t.Fatal(err)
+		}
 	}
-	host.Guard(entry, "bot", "second")
-	if status, body, err := systest.Get(gateway, entry+"/lib/@v/v1.1.0.info"); status != http.StatusForbidden {
-		t.Fatalf("got %d %q, %v, want 403", status, body, err)
+
+	host.Guard(expired, "bot", "second")
+	host.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if strings.HasPrefix(r.URL.Path, "/removed/") {
+			http.NotFound(w, r)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+	fake.Fault("", upstreamtest.Fault{Status: http.StatusNotFound})
+	for _, team := range []string{expired, removed} {
+		if err := getOK(gateway, team+"/a/@v/v1.1.0.info"); err == nil {
+			t.Fatalf("%s still works", team)
+		}
 	}
-	w := watch(t, c, nil, fake)
-	w.fires("RingmodCredentialsRejected", "entry", entry)
+	for fix, cure := range map[string]string{
+		"Replace the token":  w.fires("RingmodCredentialsRejected", "entry", expired),
+		"account's access":   w.fires("RingmodCredentialsRejected", "entry", removed),
+		"the proxy's URL":    w.fires("RingmodUpstreamDown", "reason", "upstream-empty"),
+		"the same --archive": w.fires("RingmodDegraded", "reason", "archive-differs"),
+	} {
+		if !strings.Contains(cure, fix) {
+			t.Errorf("the cure %q lacks %q", cure, fix)
+		}
+	}
 }

@@ -109,9 +109,9 @@ func (w *monitoredCluster) awaitNoAlerts(when string) {
 	})
 }
 
-// fires sends traffic until the named alert fires with the given label value.
+// fires sends traffic until the named alert fires with the given label value, and returns its cure.
 // TestEveryAlertHasATestThatFiresIt searches the source for calls of this method.
-func (w *monitoredCluster) fires(name, label, value string) {
+func (w *monitoredCluster) fires(name, label, value string) (cure string) {
 	w.t.Helper()
 	w.Eventually(name, func() error {
 		_ = w.sendTraffic()
@@ -119,11 +119,13 @@ func (w *monitoredCluster) fires(name, label, value string) {
 		for _, a := range alerts {
 			if a.Labels["alertname"] == name && a.Labels[label] == value && a.State == "firing" {
 				w.t.Logf("%s: %s", name, a.Annotations["summary"])
+				cure = a.Annotations["cure"]
 				return nil
 			}
 		}
 		return errors.Join(err, fmt.Errorf("active: %v", alerts))
 	})
+	return cure
 }
 
 func readText(t *testing.T, file string) string {
@@ -154,7 +156,10 @@ func TestDashboardAndAlertQueriesReturnData(t *testing.T) {
 	seriesPattern := regexp.MustCompile(`\b(?:ringmod_[a-z0-9_]+|up\b)(?:\{[^}]*\})?`)
 	for _, series := range seriesPattern.FindAllString(readText(t, rulesFile), -1) {
 		if series == "ringmod_credentials_rejected" {
-			continue // needs credentials; see TestAlertNamesTheEntryOfARevokedToken
+			continue // needs credentials; see TestAlertsOfLastingIncidentsNameTheirFix
+		}
+		if strings.HasPrefix(series, "ringmod_health_info") {
+			continue // needs a problem; see TestAlertsOfLastingIncidentsNameTheirFix
 		}
 		if slices.Contains(accessSeries, series) {
 			continue

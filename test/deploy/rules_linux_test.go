@@ -222,3 +222,44 @@ func testRules(t *testing.T, text string) {
 		t.Errorf("%v\n%s\n%s", err, out, text)
 	}
 }
+
+func TestErrorsAlertStartsOnlyWhileTheErrorsLast(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	testRules(t, `
+rule_files: [alerts.yml]
+evaluation_interval: 30s
+tests:
+  - interval: 30s
+    input_series: # the errors last 2.5 minutes at one gateway, and 10 at the other
+      - {series: 'ringmod_http_requests_total{instance="brief",kind="zip",status="502"}', values: '0x4 0+10x5 50x40'}
+      - {series: 'ringmod_http_requests_total{instance="long",kind="zip",status="502"}', values: '0x4 0+10x20 200x25'}
+    promql_expr_test:
+      - expr: count by (instance) (max_over_time(ALERTS{alertname="RingmodErrors",alertstate="firing"}[20m]))
+        eval_time: 20m
+        exp_samples: [{labels: '{instance="long"}', value: 1}]
+      - expr: ALERTS{alertname="RingmodErrors"}
+        eval_time: 14m
+        exp_samples: []
+`)
+}
+
+func TestCodesThatEndWithoutHelpGetAnHourBeforeTheirAlert(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	testRules(t, `
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'ringmod_health{instance="n1",reason="archive-differs"}', values: '1x70'}
+      - {series: 'ringmod_health{instance="n1",reason="copies-missing"}', values: '1x70'}
+    promql_expr_test:
+      - expr: count by (reason) (ALERTS{alertname="RingmodDegraded",alertstate="firing"})
+        eval_time: 55m
+        exp_samples: [{labels: '{reason="archive-differs"}', value: 1}]
+      - expr: count(ALERTS{alertname="RingmodDegraded",alertstate="firing"})
+        eval_time: 65m
+        exp_samples: [{labels: '{}', value: 2}]
+`)
+}

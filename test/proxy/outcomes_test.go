@@ -70,7 +70,7 @@ func TestStatusReportsAProxyWhoseResponsesAreOfNoUse(t *testing.T) {
 	t.Parallel()
 	for status, code := range map[int]string{
 		http.StatusUnauthorized: "credentials-rejected", http.StatusForbidden: "credentials-rejected",
-		http.StatusNotFound: "upstream-empty", http.StatusInternalServerError: "stale-lists",
+		http.StatusNotFound: "upstream-empty", http.StatusInternalServerError: "upstream-down",
 	} {
 		t.Run(strconv.Itoa(status), func(t *testing.T) {
 			t.Parallel()

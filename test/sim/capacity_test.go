@@ -38,12 +38,15 @@ type month struct {
 	limits  map[string]int64
 	meter   daily.Meter
 	records *daily.Keeper
+
+	stored    map[string]bool // by node and name
+	refetched bool            // a disk has lacked a zip that it had stored
 }
 
 func runMonth(t *testing.T, nodes int, test func(*month)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		m := &month{t: t, dir: t.TempDir(), limits: map[string]int64{}}
+		m := &month{t: t, dir: t.TempDir(), limits: map[string]int64{}, stored: map[string]bool{}}
 		m.records = daily.Open(daily.Config{Meter: &m.meter, Peers: peersync.Cluster{Self: "n1", Region: "eu"}})
 		for range nodes {
 			m.addNode(monthDisk)
@@ -74,7 +77,11 @@ func (m *month) day(paths []string) (codes []string, c *ringmodv1.Capacity) {
 		name := path + "/@v/v1.0.0.zip"
 		m.meter.Use(name, monthZip)
 		for _, i := range view.Current().Replicas("eu", ring.OfVersion(path, "v1.0.0")) {
+			disks[i].NoteRequest(name)
 			if _, _, err := storetest.Get(m.t, disks[i], name); err != nil {
+				key := view.Member(i).ID + " " + name
+				m.refetched = m.refetched || m.stored[key]
+				m.stored[key] = true
 				storetest.Put(m.t, disks[i], name, strings.Repeat("x", monthZip), "h1:x")
 				time.Sleep(time.Second)
 			}
@@ -153,10 +160,15 @@ func TestCapacityWarningComesAWeekBeforeEarlyEvictionsAndItsAdviceClearsIt(t *te
 			var advice *ringmodv1.CapacityAdvice
 			runMonth(t, tt.nodes, func(m *month) {
 				warned, c := m.until("capacity-low", 0, tt.used)
-				evicted, _ := m.until("evicting-early", warned+1, tt.used)
+				evicted := warned
+				for !m.refetched && evicted < monthDays {
+					evicted++
+					m.day(tt.used(evicted))
+				}
+				evicted-- // the module was evicted by the evening before
 				advice = c.GetAdvice()
 				m.t.Logf("warned on day %d, evicted early on day %d: %v", warned, evicted, c)
-				if warned < 7 || evicted >= monthDays || evicted-warned < 7 {
+				if warned < 7 || !m.refetched || evicted-warned < 7 {
 					m.t.Error("want a healthy first week, and a warning a week before the evictions")
 				}
 			})
@@ -190,6 +202,27 @@ func TestFullCacheWithASmallWorkingSetGetsNoCapacityWarning(t *testing.T) {
 			m.wantHealthy(0, func(day int) []string { return numberedPaths(host, 7*day, 20) }) // twice the disk in a month
 		})
 	}
+}
+
+func TestScanOfThreeTimesTheDiskGetsNoCapacityWarning(t *testing.T) {
+	t.Parallel()
+	runMonth(t, 1, func(m *month) {
+		m.wantHealthy(0, func(day int) []string {
+			if day%10 == 3 {
+				return append(numberedPaths("example.com", 0, 20), numberedPaths("example.com", 1000*day, 330)...)
+			}
+			return numberedPaths("example.com", 0, 20)
+		})
+	})
+}
+
+func TestDiskThatEvictsWhatIsRequestedAgainIsReportedOnTheFirstDay(t *testing.T) {
+	t.Parallel()
+	runMonth(t, 1, func(m *month) {
+		if codes, _ := m.day(slices.Repeat(numberedPaths("example.com", 0, 150), 2)); !slices.Equal(codes, []string{"evicting-early"}) {
+			m.t.Errorf("got %q, want evicting-early", codes)
+		}
+	})
 }
 
 func TestOfflineClusterWithAnEmptiedAndADeadNodeIsFailing(t *testing.T) {

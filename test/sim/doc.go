@@ -294,6 +294,12 @@
 // fetched once, and the hosts see no more requests than the limits allow. With -v, it prints the
 // clients' delays, and TestMoreNodesFetchMoreFromASlowProxy the throughput of 3 and 12 nodes.
 //
+// # On call
+//
+// TestOrdinaryLifeFiresNoAlert and TestIncidentIsReportedUnderItsCauseAndAlertsOnlyWhileItLasts run episodes
+// on three nodes and two gateways. They read the status and scrape the members every 15 s, and give the
+// metrics and the shipped alert rules to promtool. The short tests run only some of the episodes.
+//
 // # Large clusters
 //
 // TestSeedsConvergeCheaplyAfterAMassJoin grows a cluster with every feature in use from 5 to 25

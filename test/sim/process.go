@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	grpcpeer "google.golang.org/grpc/peer"
 
@@ -202,7 +203,11 @@ func (p *process) leaks() []string {
 
 // series returns the series of a metric.
 func (p *process) series(name string) []*dto.Metric {
-	families, err := p.Metrics.Gather()
+	var metrics prometheus.Gatherer = p.Metrics
+	if name == "ringmod_health" {
+		metrics = p.Scraped
+	}
+	families, err := metrics.Gather()
 	if err != nil {
 		p.w.t.Error(err)
 	}

@@ -23,7 +23,7 @@ groups:
           cure: Start a gateway. If one is running, check the targets in Prometheus.
           runbook: docs/operate/monitoring.md#prometheus
 
-      # The minimum count keeps a few errors on a quiet gateway from paging.
+      # The minimum count keeps a few errors on a quiet gateway from paging. The last condition ends the alert a minute after the last error.
       - alert: RingmodErrors
         expr: |
           sum by (cluster, namespace, release, instance) (
@@ -32,6 +32,10 @@ groups:
           and sum by (cluster, namespace, release, instance) (
             increase(ringmod_http_requests_total{status=~"5..",kind!~"health|api|vulndb|ui"}[5m]) or -increase(ringmod_http_ignored_errors_total[5m])
           ) >= 5
+          unless sum by (cluster, namespace, release, instance) (
+            ringmod_http_requests_total{status=~"5..",kind!~"health|api|vulndb|ui"} - ringmod_http_requests_total offset 1m
+              or ringmod_http_ignored_errors_total offset 1m - ringmod_http_ignored_errors_total
+          ) == 0
         for: 5m
         labels: {severity: page}
         annotations:
@@ -40,22 +44,28 @@ groups:
           cure: Run `ringmod status`, and check the `err` key of the `request` lines in the gateway log.
           runbook: docs/operate/troubleshooting.md#502-bad-gateway
 
+      # An upstream that refuses connections is named by the label host. One that responds with errors has the label reason.
       - alert: RingmodUpstreamDown
         expr: |
-          max by (cluster, namespace, release, host) (ringmod_upstream_host_state) == 2 and on (cluster, namespace, release, host) ringmod_upstream_requests_total
-            and on (cluster, namespace, release) max by (cluster, namespace, release) (ringmod_health{reason=~"upstream-down|sumdb-down"}) == 1
-            and on (cluster, namespace, release) sum by (cluster, namespace, release) (rate(ringmod_http_requests_total{status=~"5..",kind!~"health|api|vulndb|ui"}[5m])) > 0
+          (
+            max by (cluster, namespace, release, host) (ringmod_upstream_host_state) == 2 and on (cluster, namespace, release, host) ringmod_upstream_requests_total
+              and on (cluster, namespace, release) max by (cluster, namespace, release) (ringmod_health{reason=~"upstream-down|sumdb-down"}) == 1
+            or on (cluster, namespace, release) max by (cluster, namespace, release, reason) (ringmod_health{reason=~"upstream-down|sumdb-down"}) == 1
+          ) and on (cluster, namespace, release) sum by (cluster, namespace, release) (rate(ringmod_http_requests_total{status=~"5..",kind!~"health|api|vulndb|ui"}[5m])) > 0
+          or max by (cluster, namespace, release, reason) (ringmod_health{reason="upstream-empty"}) == 1
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: '{{ $labels.host }} is unreachable, so uncached modules cannot be fetched'
-          cause: The upstream or checksum database is down, or a firewall, proxy or DNS problem blocks it.
-          cure: Test the connection from a node. Consider adding a fallback to `--upstream`.
+          summary: 'Uncached modules cannot be fetched ({{ or $labels.host $labels.reason }})'
+          cause: The upstream or checksum database is down or blocked, or a proxy answers every request with an error or with 404.
+          cure: >-
+            {{ with printf `ringmod_health_info{reason=%q,cluster=%q,namespace=%q,release=%q}` $labels.reason $labels.cluster $labels.namespace $labels.release | query }}{{ . | first | label "fix" }} {{ end }}Run `ringmod status` for the error,
+            and test the URL in `--upstream` from a node. Consider adding a fallback.
           runbook: docs/operate/troubleshooting.md#502-bad-gateway
 
       - alert: RingmodUpstreamQueue
         expr: |
-          max by (cluster, namespace, release, host, setting) (max_over_time(ringmod_upstream_host_longest_wait_seconds[5m])) >= 15
+          max by (cluster, namespace, release, host, setting) (max_over_time(ringmod_upstream_host_longest_wait_seconds[2m])) >= 15
         for: 20m
         labels: {severity: ticket}
         annotations:
@@ -123,10 +133,12 @@ groups:
           cure: Run `ringmod scrub` to list the files, and replace the disk.
           runbook: docs/operate/integrity.md
 
+      # The health is that of the whole cluster, so ringmod_certificate_expiring rules out the other members' certificates.
       - alert: RingmodCertificateEnds
         expr: |
           min by (cluster, namespace, release, instance, use) (ringmod_certificate_expiry_timestamp_seconds) - time() < 30 * 86400
           and on (cluster, namespace, release, instance) max by (cluster, namespace, release, instance) (ringmod_health{reason=~"certificate-.*"}) == 1
+          unless on (cluster, namespace, release, instance, use) ringmod_certificate_expiring == 0
         for: 1h
         labels: {severity: ticket}
         annotations:
@@ -141,8 +153,8 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: 'The credentials for {{ $labels.entry }} are rejected, so new private versions cannot be fetched'
-          cause: A token or key has expired, was revoked or has lost its access.
-          cure: Run `ringmod status` for the host and nodes, and replace the secret in `--credentials`. No restart is needed.
+          cause: A token or key has expired or was revoked, or its account has lost its access.
+          cure: Replace the token or key, or restore its account's access on the host. `ringmod status` names the host and its error. No restart is needed.
           runbook: docs/reference/health-codes.md#credentials-rejected
 
       # The range bridges restarts. Nodes share their findings, so another node reports the same number.
@@ -258,22 +270,30 @@ groups:
           runbook: docs/deploy/multi-region.md#a-region-that-has-everything
 
       - alert: RingmodCapacityLow
-        expr: max by (cluster, namespace, release, reason) (ringmod_health{reason="capacity-low"}) == 1
+        expr: max by (cluster, namespace, release, reason) (ringmod_health{reason=~"capacity-low|evicting-early"}) == 1
         for: 1h
         labels: {severity: ticket}
         annotations:
           summary: 'A region needs more disk space for the modules in use'
-          cause: The modules used in the last week would not fit after the loss of a node, or soon will not.
-          cure: Run `ringmod status`, which says how much disk space or how many nodes to add.
+          cause: Evicted modules are being fetched again, or those in regular use would not fit after the loss of a node, or soon will not.
+          cure: Raise `--disk-limit` or add nodes, as `ringmod status` advises.
           runbook: docs/deploy/sizing.md#capacity-planning
 
+      # This covers the codes that have no alert of their own. Those in the second selector usually end without help, and get an hour.
       - alert: RingmodDegraded
         expr: |
-          max by (cluster, namespace, release, reason) (ringmod_health{reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|capacity-low|upstream-queue|disk-read-only|credentials-rejected|settings-(conflict|restored|missing)|cluster-settings-differ|certificate-.*|sumdb-(down|refused)"}) == 1
-        for: 1h
+          max by (cluster, namespace, release, reason) (
+            ringmod_health{
+              reason!~"no-nodes|copies-unreachable|region-down|copy-(behind|full)|capacity-low|evicting-early|upstream-(queue|empty)|disk-read-only|credentials-rejected|settings-(conflict|restored|missing)|cluster-settings-differ|certificate-.*|sumdb-(down|refused)",
+              reason!~"node-(joining|leaving)|copies-(missing|unchecked|late)|index-rebuilding|route-slow|wrong-content|clone-repeated|archive-evicted"
+            } == 1
+            or ringmod_health == 1 and ringmod_health{reason=~"node-(joining|leaving)|copies-(missing|unchecked|late)|index-rebuilding|route-slow|wrong-content|clone-repeated|archive-evicted"} offset 45m == 1
+          )
+        for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: 'The cluster has been degraded for an hour ({{ $labels.reason }})'
-          cause: A problem has not cleared automatically, such as a mismatched setting, a blocked port or a small disk.
-          cure: Run `ringmod status` for the cause, impact and fix.
+          summary: 'The cluster stays degraded ({{ $labels.reason }})'
+          cause: A problem has not cleared automatically, such as a mismatched setting, a blocked port or a code host that is down.
+          cure: >-
+            {{ with printf `ringmod_health_info{reason=%q,cluster=%q,namespace=%q,release=%q}` $labels.reason $labels.cluster $labels.namespace $labels.release | query }}{{ . | first | label "fix" }} {{ end }}Run `ringmod status` for the details.
           runbook: docs/reference/health-codes.md#codes

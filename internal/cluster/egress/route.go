@@ -3,6 +3,7 @@ package egress
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -225,7 +226,11 @@ func differs(a, b time.Duration) bool {
 func (m *Monitor) logChange(r *route) {
 	switch r.state {
 	case Failing:
-		m.cfg.Logger.Warn("cannot reach upstream, preferring other nodes", "upstream", string(r.source), "err", r.cause)
+		level := slog.LevelWarn
+		if r.source.isRepository() { // a client may have mistyped it; otherwise the prober warns
+			level = slog.LevelInfo
+		}
+		m.cfg.Logger.Log(context.Background(), level, "cannot reach upstream, preferring other nodes", "upstream", string(r.source), "err", r.cause)
 	case Slow:
 		m.cfg.Logger.Info("upstream is slow, preferring other regions", "upstream", string(r.source), "reason", r.cause)
 	default:

@@ -82,7 +82,7 @@ func TestEarlyEvictionAdviceSuggestsWeightsOnlyIfTheyHelp(t *testing.T) {
 			}
 			r.Members = append(r.Members, m)
 		}
-		r.Members[2].Report.EvictedUnused = durationpb.New(time.Hour)
+		r.Members[2].Report.RefetchedZips = 20
 		reason := reasonOf(r, "evicting-early")
 		var got []string
 		for _, match := range regexp.MustCompile(`--weight (\d+ on n\d(?:, n\d)*)`).FindAllStringSubmatch(reason.GetCure(), -1) {

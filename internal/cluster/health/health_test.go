@@ -152,9 +152,9 @@ func TestHealthGaugeIsSetOnlyForTheCurrentProblem(t *testing.T) {
 		}
 	}
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(health.Metric(func() *ringmodv1.StatusResponse { return state.Status }))
+	registry.MustRegister(health.Metric(func() *ringmodv1.Health { return health.JudgePublic(state.Status, time.Now()) }))
 	families, err := registry.Gather()
-	if err != nil || len(families) != 1 || families[0].GetName() != "ringmod_health" {
+	if err != nil || len(families) != 2 || families[0].GetName() != "ringmod_health" || len(families[1].GetMetric()) != 1 {
 		t.Fatalf("got %v, %v", families, err)
 	}
 	all := map[string]float64{}

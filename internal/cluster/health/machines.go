@@ -17,10 +17,10 @@ const (
 	// fraction of the lifetime, because short-lived certificates are renewed automatically.
 	expiryWarning  = 30 * 24 * time.Hour // "certificate-ending" starts this long before expiry, or a tenth of the lifetime if that is less
 	expiryCritical = 3 * 24 * time.Hour  // "certificate-ended" starts this long before expiry, or a thirtieth of the lifetime if that is less
-	minEvictedIdle = 24 * time.Hour      // evicting a module that was used within this time is reported
 	maxClockSkew   = 30 * time.Second    // well above both the 2 s timeout of a status request and typical NTP inaccuracy
 
-	minCacheSize = 2 << 30 // in bytes; a smaller cache is of little use
+	minCacheSize     = 2 << 30 // in bytes; a smaller cache is of little use
+	minRefetchedZips = 3       // per node and hour
 )
 
 func diskReadOnly(c *cluster) (found []finding) {
@@ -63,17 +63,18 @@ func cacheSqueezed(c *cluster) []finding {
 }
 
 func evictingEarly(c *cluster) []finding {
-	unused := func(m *ringmodv1.MemberStatus) time.Duration { return m.GetReport().GetEvictedUnused().AsDuration() }
-	all := c.members(not(isSqueezed), not(isReadOnly), func(m *ringmodv1.MemberStatus) bool {
-		return m.GetReport().GetEvictedUnused() != nil && unused(m) <= minEvictedIdle
-	})
-	if len(all) == 0 {
-		return nil
+	all := c.members(not(isSqueezed), not(isReadOnly), func(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetRefetchedZips() >= minRefetchedZips })
+	zips := 0
+	for _, m := range all {
+		zips += int(m.GetReport().GetRefetchedZips())
 	}
-	return c.findingFor(all, placeholders{
-		"age":     textfmt.Duration(unused(slices.MinFunc(all, func(a, b *ringmodv1.MemberStatus) int { return cmp.Compare(unused(a), unused(b)) }))),
-		"weights": c.weightAdvice(all),
-	})
+	return c.findingFor(all, placeholders{"zips": textfmt.Number(zips, "zip", "zips"), "weights": c.weightAdvice(all)})
+}
+
+// ExpiresSoon reports whether a certificate has too little time left, so that the health names its member.
+func ExpiresSoon(cert *ringmodv1.CertificateStatus, now time.Time) bool {
+	h, left := memberCert{CertificateStatus: cert}, cert.GetNotAfter().AsTime().Sub(now)
+	return h.isCritical(left) || h.expiresSoon(left)
 }
 
 func certificateExpired(c *cluster) []finding { return c.certificates(memberCert.isCritical) }

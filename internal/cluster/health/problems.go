@@ -18,22 +18,18 @@ func SourceProblems(members []*ringmodv1.MemberStatus, m *ringmodv1.MemberStatus
 	})
 }
 
-// disproves reports whether a node has had a better result than p from the same source. Each
-// node sees only the requests for its own part of the modules.
+// disproves reports whether a node has had a better result from the source of p since p was last seen. Each
+// node counts only the requests for its own part of the modules. A test that keeps failing is never disproved.
 func disproves(r *ringmodv1.MemberReport, p *ringmodv1.SourceProblem) bool {
-	isLater := func(age, than *durationpb.Duration) bool { return age != nil && age.AsDuration() < than.AsDuration() }
+	isLater := func(age *durationpb.Duration) bool {
+		return age != nil && age.AsDuration() < p.GetLastAge().AsDuration()
+	}
 	switch p.GetKind() {
-	case ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND:
-		return slices.ContainsFunc(r.GetHosts(), func(h *ringmodv1.HostReport) bool {
-			return h.GetHost() == p.GetSource() && isLater(h.GetContentAge(), p.GetAge())
-		})
-	case ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ERRORS:
-		return slices.ContainsFunc(r.GetHosts(), func(h *ringmodv1.HostReport) bool {
-			return h.GetHost() == p.GetSource() && isLater(h.GetContentAge(), p.GetLastAge())
-		})
-	case ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_STALE_LISTS:
+	case ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ERRORS, ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND:
+		return slices.ContainsFunc(r.GetHosts(), func(h *ringmodv1.HostReport) bool { return h.GetHost() == p.GetSource() && isLater(h.GetContentAge()) })
+	case ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_STALE_LISTS: // from release 0.7.0
 		return slices.ContainsFunc(r.GetRoutes(), func(route *ringmodv1.UpstreamRoute) bool {
-			return route.GetSource() == p.GetSource() && isLater(route.GetResponseAge(), p.GetLastAge())
+			return route.GetSource() == p.GetSource() && isLater(route.GetResponseAge())
 		})
 	default:
 		return false
@@ -43,22 +39,32 @@ func disproves(r *ringmodv1.MemberReport, p *ringmodv1.SourceProblem) bool {
 // sourceProblems returns a function that finds each source with a problem of the given kind.
 func sourceProblems(kind ringmodv1.SourceProblemKind) func(*cluster) []finding {
 	return func(c *cluster) (found []finding) {
-		all, counts := observations{}, map[string]int{}
+		all, counts, certain := observations{}, map[string]int{}, map[string]bool{}
 		for _, m := range c.current {
 			for _, p := range SourceProblems(c.current, m) {
 				if p.GetKind() == kind {
 					all.add(p.GetSource(), m.GetMember().GetId(), p.GetDetail(), p.GetLastAge().AsDuration(), 0)
 					counts[p.GetSource()] += int(p.GetCount())
+					certain[p.GetSource()] = certain[p.GetSource()] || !p.GetUncertain()
 				}
 			}
 		}
 		for _, s := range all.sorted() {
 			found = append(found, finding{who: c.group(unique(s.reporters)...), values: placeholders{
 				"source": sourceName(s.name), "times": textfmt.Number(counts[s.name], "time", "times"), "age": textfmt.Duration(s.age), "error": s.lastError,
+				"doubt": doubt(certain[s.name], "module"),
 			}})
 		}
 		return found
 	}
+}
+
+// doubt returns the value of the {doubt} placeholder, which follows a sentence. A thing is what the source was tested with.
+func doubt(isCertain bool, thing string) string {
+	if isCertain {
+		return ""
+	}
+	return " This is uncertain: at most one " + thing + " is known to have worked, so those requested may only be deleted or misspelled."
 }
 
 // sourceName returns the name by which an operator knows a SourceProblem.source.

@@ -71,9 +71,19 @@ func reasons() []reason {
 			cure:   "Restart {them}, or repair {its} network path to the nodes, including its MTU. Otherwise {it} {is} forgotten {when}[, or now with `ringmod forget {first}`].",
 		}, {
 			code: "upstream-down", verdict: failing, find: upstreamDown,
-			text:   "{Who} cannot be reached[ from {seers}][: {error}].",
+			text:   "{Who} {state}[ from {seers}][: {error}].",
 			effect: "Cached modules are still served; others fail.",
-			cure:   "Nodes retry within 30 seconds. If the error persists, check the network or set another --upstream.",
+			cure:   "Nodes retry within 30 seconds. If the error persists, check the proxy and the network, or set another --upstream.",
+		}, {
+			code: "host-down", verdict: degraded, find: hostDown, causes: []string{"upstream-down"},
+			text:   "{Who} {state}[ from {seers}][: {error}].",
+			effect: "Cached modules are still served; new versions from there may fail.",
+			cure:   "Nodes retry within 30 seconds. If the error persists, check the host and the network.",
+		}, {
+			code: "upstream-empty", verdict: degraded, find: upstreamEmpty,
+			text:   "A proxy[ ({source})] answers \"not found\" to {who} for every module.",
+			effect: "Cached modules are still served; others get 404, and version lists may be outdated.{doubt}",
+			cure:   "Check the path in the proxy's URL, its own upstream, and whether it hides modules from a client without a valid token.",
 		}, {
 			code: "upstream-held", verdict: degraded, find: upstreamThrottled,
 			text:   "{Who} is rate limiting requests[, with {requests} waiting at {seers}][: {error}].",
@@ -100,7 +110,7 @@ func reasons() []reason {
 			effect: "No requests fail: faster nodes fetch in {its} place.",
 			cure:   "If that is normal for the region, set --fetch remote on its nodes.",
 		}, {
-			code: "upstream-queue", verdict: degraded, find: upstreamQueue, causes: []string{"upstream-down", "upstream-held", "no-route"},
+			code: "upstream-queue", verdict: degraded, find: upstreamQueue, causes: []string{"upstream-down", "host-down", "upstream-held", "no-route"},
 			text:   "{Who} has {requests} queued at {seers}, for up to {age}. A node's limit is {limit} ({setting}).",
 			effect: "No requests fail, but builds that need uncached modules take longer.",
 			cure:   "If the host can take more load, raise {setting} on all members.",
@@ -121,7 +131,7 @@ func reasons() []reason {
 			cure:   "Open the nodes' --grpc-addr port to {them}, and check {its} log for connection errors.",
 		}, {
 			code: "gateway-errors", verdict: failing, find: gatewayErrors,
-			causes: []string{"no-nodes", "copies-unreachable", "upstream-down", "upstream-held", "sumdb-down", "no-route", "sumdb-refused", "gateway-without-nodes"},
+			causes: []string{"no-nodes", "copies-unreachable", "upstream-down", "host-down", "upstream-empty", "upstream-held", "sumdb-down", "no-route", "sumdb-refused", "gateway-without-nodes"},
 			text:   "{Who} returned errors for {failures} of {requests} requests in the last 5 minutes[: {error}].",
 			effect: "Builds fail.",
 			cure:   "Search {its} log for requests with status 500 or higher.",
@@ -146,31 +156,21 @@ func reasons() []reason {
 			effect: "The previous keys stay in use, but a restart with this file fails.",
 			cure:   "Correct or replace the file. It is reloaded without a restart.",
 		}, {
-			code: "host-down", verdict: degraded, find: hostDown, causes: []string{"upstream-down"},
-			text:   "{Who} cannot be reached[ from {seers}][: {error}].",
-			effect: "Cached modules are still served; new versions from there may fail.",
-			cure:   "The next request retries. If the error persists, check the network.",
-		}, {
 			code: "credentials-rejected", verdict: degraded, find: credentialsRejected,
-			text:   "A {kind}[ ({host})] has been rejecting the credentials[ for {entry}] on {who} for {age}.",
-			effect: "Cached modules are still served; new versions fail with 403, and version lists may be outdated.",
-			cure:   "Replace the expired or revoked token or key in --credentials, or restore its access on the host. No restart is needed.",
+			text:   "A {kind}[ ({host})] has been rejecting the credentials[ for {entry}] on {who} for {age}[: {error}].",
+			effect: "Cached modules are still served; new versions fail with 403, and version lists may be outdated.{doubt}",
+			cure:   "Replace the expired or revoked token or key in --credentials, netrc or --git-config, or restore its account's access on the host. No restart is needed.",
 		}, {
 			code: "wrong-content", verdict: degraded, find: sourceProblems(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_WRONG_CONTENT),
 			text:   "A source[ ({source})] has sent wrong content to {who} {times}, most recently {age} ago[: {error}].",
 			effect: "No client got it. Those versions fail, unless another node or an upstream after `|` gets the right file.",
 			cure:   "Have the mirror's operator delete the file, or restore the moved tag. The report ends with a correct download, or after an hour.",
 		}, {
-			code: "upstream-empty", verdict: degraded, find: sourceProblems(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND),
-			text:   "A proxy[ ({source})] has answered only \"not found\" to {who}, {times} in a row.",
-			effect: "Cached modules are still served; others get 404, and version lists may be outdated.",
-			cure:   "Check the path in the proxy's URL, its own upstream, and whether it hides modules from a client without a valid token.",
-		}, {
 			code: "stale-lists", verdict: degraded, find: sourceProblems(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_STALE_LISTS),
 			causes: []string{"upstream-down", "upstream-held", "no-route", "host-down", "credentials-rejected", "upstream-empty"},
 			text:   "{Who} {has} repeated an earlier version list {times}, because its source[ ({source})] did not answer.",
 			effect: "No requests fail, but @latest and upgrades may miss new versions.",
-			cure:   "Run `ringmod explain MODULE` for the source's error. Each request tries the source again.",
+			cure:   "Check the node's log for the source's error. Only nodes of release 0.7.0 report this; newer ones name the cause.",
 		}, {
 			code: "clone-repeated", verdict: degraded, find: sourceProblems(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_REPEATED_CLONES),
 			text:   "{Who} {has} cloned a repository[ ({source})] {times} in recent hours[: {error}].",
@@ -193,12 +193,12 @@ func reasons() []reason {
 			cure:   "Check `df -h` and `df -i`. Free space or inodes, or move --data-dir to a dedicated disk. If only bytes are short, you can set --disk-limit in bytes.",
 		}, {
 			code: "capacity-low", verdict: degraded, find: capacityLow,
-			text:   "The modules that region {region} uses {problem}[: {used} was used in the last week, and {fits} fits].",
+			text:   "The modules that region {region} uses {problem}[: {used} was used on several days of the last week, and {fits} fits].",
 			effect: "Once they do not fit, modules in use are evicted and must be fetched again.[ Unused private versions and checksum records take {retained}, and are evicted last.]",
 			cure:   "Raise --disk-limit[ to {limit}] on {who}, on larger disks if necessary.[ Or add {nodes}.][ Less is needed with {weights}.]",
 		}, {
-			code: "evicting-early", verdict: degraded, find: evictingEarly,
-			text:   "{Who} evicted modules only {age} after their last use.",
+			code: "evicting-early", verdict: degraded, find: evictingEarly, causes: []string{"capacity-low"},
+			text:   "{Who} had to fetch {zips} again in the last hour, which {it} had evicted within a day of their last use.",
 			effect: "Modules in use are fetched repeatedly, which increases latency.",
 			cure:   "Raise --disk-limit, use a larger disk, or add a node.[ To move data to the larger disks instead, set {weights}, and restart one node at a time.]",
 		}, {

@@ -10,25 +10,32 @@ import (
 // credentialsRejected returns a finding for each entry and each host that rejects it.
 func credentialsRejected(c *cluster) (found []finding) {
 	byEntry, isProxy := make(map[string]observations), make(map[string]bool)
+	certain := make(map[[2]string]bool) // by entry and host
 	for _, m := range c.current {
 		for _, r := range m.GetReport().GetRejectedCredentials() {
 			if byEntry[r.GetEntry()] == nil {
 				byEntry[r.GetEntry()] = observations{}
 			}
 			isProxy[r.GetEntry()] = r.GetRoute() != ""
-			byEntry[r.GetEntry()].add(r.GetHost(), m.GetMember().GetId(), "", r.GetAge().AsDuration(), 0)
+			byEntry[r.GetEntry()].add(r.GetHost(), m.GetMember().GetId(), r.GetDetail(), r.GetAge().AsDuration(), 0)
+			if !r.GetUncertain() {
+				certain[[2]string{r.GetEntry(), r.GetHost()}] = true
+			}
 		}
 	}
 	for _, entry := range slices.Sorted(maps.Keys(byEntry)) {
-		kind, cure := "code host", ""
+		kind, thing, cure := "code host", "repository", ""
 		if isProxy[entry] {
-			kind, cure = "proxy", "Replace the token in the netrc file, or repair the command in --upstream-auth. Credentials in the proxy's URL need a restart."
+			kind, thing, cure = "proxy", "module", "Replace the token in the netrc file, or repair the command in --upstream-auth. Credentials in the proxy's URL need a restart."
 		}
 		for _, host := range byEntry[entry].sorted() {
 			found = append(found, finding{
-				who:    c.group(unique(host.reporters)...),
-				cure:   cure,
-				values: placeholders{"kind": kind, "entry": entry, "host": host.name, "age": textfmt.Duration(host.age)},
+				who:  c.group(unique(host.reporters)...),
+				cure: cure,
+				values: placeholders{
+					"kind": kind, "entry": entry, "host": host.name, "age": textfmt.Duration(host.age), "error": host.lastError,
+					"doubt": doubt(certain[[2]string{entry, host.name}], thing),
+				},
 			})
 		}
 	}

@@ -19,6 +19,7 @@ const (
 	requestsPerFailure  = 50               // a gateway is reported only if at least 1 in this many requests fails
 	minFailures         = 3                // a gateway with fewer failures than this is reported only if at least half of its requests fail
 	gatewayRecoveryTime = time.Minute      // a gateway is ok again this long after its last error
+	errorRecoveryTime   = time.Minute      // a source is ok again this long after the last error that a node has counted
 	longQueueWait       = 15 * time.Second // a shorter wait for a host's limits is a normal burst
 	olderHead           = "older"          // value of ChecksumDatabase.Trouble while the database returns outdated tree heads
 )
@@ -52,13 +53,14 @@ func (all observations) sorted() []*observation {
 	return slices.SortedFunc(maps.Values(all), func(a, b *observation) int { return cmp.Compare(a.name, b.name) })
 }
 
-// hosts returns the hosts in state s that satisfy match. It ignores a host that is down for a node
+// hosts returns the known hosts in state s that satisfy match. It ignores a host that is down for a node
 // if other nodes fetch in that node's place.
 func (c *cluster) hosts(s ringmodv1.HostState, match func(*ringmodv1.HostReport) bool) []*observation {
 	all := observations{}
 	for _, m := range c.current {
 		for _, h := range m.GetReport().GetHosts() {
-			if h.GetState() == s && match(h) && (s != ringmodv1.HostState_HOST_STATE_DOWN || !c.isCovered(m)) {
+			isCovered := s == ringmodv1.HostState_HOST_STATE_DOWN && c.isCovered(m)
+			if h.GetState() == s && !h.GetUnknown() && match(h) && !isCovered {
 				all.add(h.GetHost(), m.GetMember().GetId(), h.GetLastError(), h.GetLastErrorAge().AsDuration(), h.GetHeld().AsDuration())
 			}
 		}
@@ -105,8 +107,37 @@ func (c *cluster) reportedBy(reporters []string) any {
 	return c.group(reporters...)
 }
 
+// failingSources returns the proxies, or else the other hosts, that fail their tests or keep sending server errors.
+func (c *cluster) failingSources(proxies bool) []*observation {
+	all := observations{}
+	for _, m := range c.members(not(c.isCovered)) {
+		for _, p := range SourceProblems(c.current, m) {
+			isProxy := slices.ContainsFunc(m.GetReport().GetHosts(), func(h *ringmodv1.HostReport) bool { return h.GetHost() == p.GetSource() && h.GetUpstream() })
+			age := p.GetLastAge().AsDuration()
+			if p.GetKind() == ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ERRORS && age < errorRecoveryTime && isProxy == proxies {
+				all.add(p.GetSource(), m.GetMember().GetId(), p.GetDetail(), age, 0)
+			}
+		}
+	}
+	return all.sorted()
+}
+
+// outage returns a single finding for the hosts that are down and those that respond with errors.
+func (c *cluster) outage(kind string, publicNames bool, down, failing []*observation) []finding {
+	all := sliceutil.UniqueBy(slices.Concat(down, failing), func(s *observation) string { return strings.TrimSuffix(s.name, ":443") })
+	found := c.unreachable(kind, publicNames, all)
+	if len(found) > 0 {
+		found[0].values["state"] = "cannot be reached"
+		if len(down) == 0 {
+			found[0].values["state"] = "cannot be used"
+		}
+	}
+	return found
+}
+
 func upstreamDown(c *cluster) []finding {
-	found := c.unreachable("upstream", true, c.hosts(ringmodv1.HostState_HOST_STATE_DOWN, (*ringmodv1.HostReport).GetUpstream))
+	down := c.hosts(ringmodv1.HostState_HOST_STATE_DOWN, (*ringmodv1.HostReport).GetUpstream)
+	found := c.outage("upstream", true, down, c.failingSources(true))
 	others := c.hosts(ringmodv1.HostState_HOST_STATE_OK, isProvenUpstream)
 	isDown := func(s *observation) bool { return slices.Contains(found[0].who.names, s.name) }
 	if len(found) > 0 && !slices.ContainsFunc(c.reports, hasFailed) && slices.ContainsFunc(others, func(s *observation) bool { return !isDown(s) }) {
@@ -158,7 +189,7 @@ func upstreamQueue(c *cluster) (found []finding) {
 	waitOf := func(h *ringmodv1.HostReport) time.Duration { return h.GetQueue().GetLongestWait().AsDuration() }
 	for _, m := range c.current {
 		for _, h := range m.GetReport().GetHosts() {
-			if waitOf(h) < longQueueWait {
+			if waitOf(h) < longQueueWait || h.GetUnknown() {
 				continue
 			}
 			all.add(h.GetHost(), m.GetMember().GetId(), "", 0, 0)
@@ -191,9 +222,25 @@ func hostDown(c *cluster) []finding {
 	sites := sliceutil.Map(c.hosts(ringmodv1.HostState_HOST_STATE_OK, func(h *ringmodv1.HostReport) bool {
 		return h.GetRequests() > 0 && !slices.ContainsFunc(c.reports, hasFailed)
 	}), func(s *observation) string { return s.name + ":443" })
-	return c.unreachable("host", false, c.hosts(ringmodv1.HostState_HOST_STATE_DOWN, func(h *ringmodv1.HostReport) bool {
-		return !h.GetUpstream() && !c.isDatabase(h.GetHost()) && !slices.Contains(sites, h.GetHost()) && h.GetLastErrorAge().AsDuration() < recentErrorAge
-	}))
+	down := c.hosts(ringmodv1.HostState_HOST_STATE_DOWN, func(h *ringmodv1.HostReport) bool {
+		isRecent := h.GetLastErrorAge().AsDuration() < recentErrorAge
+		return !h.GetUpstream() && !c.isDatabase(h.GetHost()) && !slices.Contains(sites, h.GetHost()) && isRecent
+	})
+	return c.blameForErrors(c.outage("host", false, down, c.failingSources(false)))
+}
+
+func upstreamEmpty(c *cluster) []finding {
+	return c.blameForErrors(sourceProblems(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND)(c))
+}
+
+// blameForErrors makes the findings about a source failing while gateways return errors, so that they replace gateway-errors.
+func (c *cluster) blameForErrors(found []finding) []finding {
+	if len(found) > 0 && slices.ContainsFunc(gatewayErrors(c), func(f finding) bool { return f.verdict != ok }) {
+		for i := range found {
+			found[i].verdict = failing
+		}
+	}
+	return found
 }
 
 func sumdbDown(c *cluster) []finding {

@@ -1,11 +1,13 @@
 // Package outcomes keeps one record of how each source has been answering this process.
 //
 // Whatever sends a request, or verifies its response, writes the result to the source's [Record]. Backoff,
-// failover, the use of stale responses and the cluster's health read it, and keep no verdict of their own.
+// failover, the use of stale responses and the cluster's health read it.
 //
 // A source is a host, or the group of hosts that package egress compares between nodes. Its record says:
 //   - whether it responds (reach.go), and whether silence means that it hangs (watcher.go)
-//   - whether its responses are of any use (problems.go), which only verified content proves (delivery.go)
+//   - whether it keeps sending server errors (problems.go), or has sent wrong content (delivery.go)
+//
+// Package prober finds the sources that reject a login or have lost their modules.
 package outcomes
 
 import (

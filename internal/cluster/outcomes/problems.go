@@ -2,7 +2,6 @@ package outcomes
 
 import (
 	"cmp"
-	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -17,17 +16,12 @@ type Kind uint8
 
 // The kinds of problems.
 const (
-	Errors        Kind = iota + 1 // requests fail or time out
-	LoginRejected                 // the source refuses the credentials that Event.Subject names
-	WrongContent                  // the file that Event.Subject names failed verification
-	OnlyNotFound                  // the source reports every module as missing
-	StaleLists                    // clients get its earlier responses, because it cannot answer
+	Errors       Kind = iota + 1 // requests fail or time out
+	WrongContent                 // the file that Event.Subject names failed verification
 )
 
 // lifetimes has the time after its last event for which a problem counts.
-var lifetimes = map[Kind]time.Duration{
-	Errors: 10 * time.Minute, LoginRejected: time.Hour, WrongContent: time.Hour, OnlyNotFound: 10 * time.Minute, StaleLists: 2 * time.Minute,
-}
+var lifetimes = map[Kind]time.Duration{Errors: 10 * time.Minute, WrongContent: time.Hour}
 
 // maxProblems limits the problems of each kind in one Record. The oldest is forgotten first.
 const maxProblems = 256
@@ -40,10 +34,6 @@ type Event struct {
 	// Certain marks an event that proves the problem. Otherwise that takes FailureThreshold unrelated modules.
 	Certain bool
 	Err     *cacheapi.Error // may be nil
-	// Route is the egress.Source whose failure the problem explains, or "".
-	Route string
-	// Obsolete, if set, reports whether the cause has since been removed.
-	Obsolete func(context.Context) bool
 }
 
 // Problem is a series of events, with the last of them.
@@ -137,15 +127,9 @@ func (r *Record) certainProblems() (all []Problem) {
 }
 
 // Problems returns the certain problems of all sources, sorted by source, kind and subject.
-func (t *Table) Problems(ctx context.Context) (all []Problem) {
+func (t *Table) Problems() (all []Problem) {
 	for _, r := range t.records.Values() {
-		for _, p := range r.certainProblems() {
-			if p.Obsolete != nil && p.Obsolete(ctx) {
-				r.Clear(p.Kind, p.Subject)
-			} else {
-				all = append(all, p)
-			}
-		}
+		all = append(all, r.certainProblems()...)
 	}
 	slices.SortFunc(all, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Source, b.Source), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Subject, b.Subject))

@@ -20,9 +20,9 @@ func TestDoubtfulEventsCountOnlyForSeveralUnrelatedModules(t *testing.T) {
 	} {
 		table := outcomes.NewTable()
 		for path := range strings.FieldsSeq(modules) {
-			table.Of("mirror").Note(outcomes.Event{Kind: outcomes.OnlyNotFound, Module: path})
+			table.Of("mirror").Note(outcomes.Event{Kind: outcomes.Errors, Module: path})
 		}
-		if got := table.Problems(t.Context()); len(got) != want {
+		if got := table.Problems(); len(got) != want {
 			t.Errorf("%s: got %+v, want %d problems", modules, got, want)
 		}
 	}

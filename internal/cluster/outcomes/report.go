@@ -1,7 +1,6 @@
 package outcomes
 
 import (
-	"context"
 	"slices"
 	"time"
 
@@ -12,33 +11,25 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// maxReported limits the problems in a member's report, and also its rejected credentials.
+// maxReported limits the problems in a member's report.
 const maxReported = 64
 
 var wireKinds = map[Kind]ringmodv1.SourceProblemKind{
 	Errors:       ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ERRORS,
 	WrongContent: ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_WRONG_CONTENT,
-	OnlyNotFound: ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND,
-	StaleLists:   ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_STALE_LISTS,
 }
 
-// Report sets the rejected credentials and the problems of sources in a member's report.
-func (t *Table) Report(ctx context.Context, report *ringmodv1.MemberReport) {
-	var rejected []*ringmodv1.RejectedCredentials
+// Report sets the problems of sources in a member's report.
+func (t *Table) Report(report *ringmodv1.MemberReport) {
 	var merged []Problem // one for each source and kind
-	for _, p := range t.Problems(ctx) {
-		last := len(merged) - 1
-		switch {
-		case p.Kind == LoginRejected:
-			rejected = append(rejected, &ringmodv1.RejectedCredentials{Entry: p.Subject, Host: p.Source, Route: p.Route, Age: age(p.First)})
-		case last >= 0 && merged[last].Source == p.Source && merged[last].Kind == p.Kind:
+	for _, p := range t.Problems() {
+		if last := len(merged) - 1; last >= 0 && merged[last].Source == p.Source && merged[last].Kind == p.Kind {
 			merged[last] = merge(merged[last], p)
-		default:
+		} else {
 			merged = append(merged, p)
 		}
 	}
 	slices.SortStableFunc(merged, func(a, b Problem) int { return b.Last.Compare(a.Last) })
-	report.RejectedCredentials = rejected[:min(len(rejected), maxReported)]
 	report.SourceProblems = sliceutil.Map(merged[:min(len(merged), maxReported)], encode)
 }
 

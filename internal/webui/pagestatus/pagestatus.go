@@ -1,4 +1,4 @@
-// Package pagestatus provides the cluster status that a gateway shows on its pages.
+// Package pagestatus provides the cluster status that a gateway shows on its pages, and that members export as metrics.
 package pagestatus
 
 import (
@@ -40,7 +40,7 @@ type Source struct {
 
 // Status returns a recent status from a node, or else the local one.
 func (s *Source) Status(ctx context.Context) clusterpage.Status {
-	if status, ok := s.recent.get(ctx, s.fetch); ok {
+	if status, ok := s.recent.get(ctx, s.fetchAll); ok {
 		return status
 	}
 	return s.local()
@@ -58,8 +58,22 @@ func (s *Source) local() clusterpage.Status {
 	return clusterpage.Status{Response: s.Local(), Time: time.Now(), Local: true}
 }
 
+// HealthForScrape is like Health, but waits as long as a node may need, and transfers only the verdict.
+// Members that try the nodes in the same order share one survey.
+func (s *Source) HealthForScrape(ctx context.Context) *ringmodv1.Health {
+	status := s.fetch(ctx, &ringmodv1.StatusRequest{HealthOnly: true})
+	if len(status.Response.GetMembers()) > 0 { // it is local, or from release 0.7.0
+		return health.JudgePublic(status.Response, status.Time)
+	}
+	return status.Response.GetHealth()
+}
+
+func (s *Source) fetchAll(ctx context.Context) clusterpage.Status {
+	return s.fetch(ctx, &ringmodv1.StatusRequest{})
+}
+
 // fetch returns the status from the first node that responds, or else the local status.
-func (s *Source) fetch(ctx context.Context) clusterpage.Status {
+func (s *Source) fetch(ctx context.Context, req *ringmodv1.StatusRequest) clusterpage.Status {
 	ctx, cancel := context.WithTimeout(ctx, statusDeadline)
 	defer cancel()
 	response, err := fanout.Any(ctx, s.Nodes(), fanout.Call[*ringmodv1.StatusResponse]{
@@ -67,7 +81,7 @@ func (s *Source) fetch(ctx context.Context) clusterpage.Status {
 		Timeout: statusTimeout,
 		Hedge:   true,
 		Logger:  s.Logger,
-		Remote:  fanout.Unary(ringmodv1.NewAdminServiceClient, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{}),
+		Remote:  fanout.Unary(ringmodv1.NewAdminServiceClient, ringmodv1.AdminServiceClient.Status, req),
 	})
 	if err == nil {
 		return clusterpage.Status{Response: response, Time: time.Now()}

@@ -29,8 +29,6 @@ type Hangs interface {
 	Known(ctx context.Context, t target.Target) bool
 	// Check is like Known, but finds out.
 	Check(ctx context.Context, t target.Target) bool
-	// ServedStale records that a client got an earlier response for t, because its source could not answer.
-	ServedStale(t target.Target)
 }
 
 var errHanging = &cacheapi.Error{Reason: cacheapi.Slow, Source: "upstream", Text: "the module's source does not respond"}
@@ -54,9 +52,6 @@ func (d *Documents) DespiteOutage(ctx context.Context, req cacheapi.Request, get
 	if errors.Is(err, hang.ErrHangs) {
 		obj, err = d.whileHanging(ctx, req, start, get)
 	}
-	if err == nil {
-		d.noteIfStale(ctx, t, obj)
-	}
 	if err == nil || ctx.Err() != nil || !isSourceFailure(cacheapi.Details(err)) {
 		return obj, err
 	}
@@ -66,13 +61,6 @@ func (d *Documents) DespiteOutage(ctx context.Context, req cacheapi.Request, get
 		failure.Text = "the latest version is unknown (to select among cached versions, append /cached-only to GOPROXY): " + failure.Text
 	}
 	return nil, failure
-}
-
-func (d *Documents) noteIfStale(ctx context.Context, t target.Target, obj *cacheapi.Object) {
-	repeatsSource := obj.Stale && obj.Age > 0 && !d.Routes.Upstream.Offline()
-	if repeatsSource && d.Hangs != nil && !d.isPublished(ctx, t) {
-		d.Hangs.ServedStale(t)
-	}
 }
 
 // isInvalidated reports whether a recent webhook or refresh has outdated the source's last response for t. The

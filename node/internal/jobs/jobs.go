@@ -151,7 +151,8 @@ func (j *Jobs) Do(ctx context.Context, t target.Target, o call.Options, timeout 
 }
 
 // logResult logs one line per job. It uses the debug level for missing objects, which are normal,
-// and for upstream backoff and import errors, which are reported elsewhere.
+// and for upstream backoff and import errors, which are reported elsewhere. A refusal is usually a
+// client's mistake; otherwise the prober warns about its source.
 func (j *Jobs) logResult(ctx context.Context, t target.Target, o call.Options, err error, took time.Duration) {
 	if err == nil {
 		j.log.DebugContext(ctx, "filled", "key", t.String(), "duration_ms", float64(took.Microseconds())/1000)
@@ -162,6 +163,8 @@ func (j *Jobs) logResult(ctx context.Context, t target.Target, o call.Options, e
 	switch {
 	case reason.Absent(), errors.Is(err, polite.ErrLeftAlone), o.Import != nil, o.Completion && reason != cacheapi.Mismatch:
 		level = slog.LevelDebug
+	case reason == cacheapi.Denied, cacheapi.Details(err).Mistyped:
+		level = slog.LevelInfo
 	case reason == cacheapi.Mismatch || reason == cacheapi.Internal:
 		level = slog.LevelError
 	}

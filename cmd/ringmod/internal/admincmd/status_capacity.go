@@ -10,7 +10,7 @@ import (
 )
 
 func capacityTable(r *ringmodv1.StatusResponse) *Table {
-	t := &Table{{"CAPACITY", "USED IN A WEEK", "GROWTH/WEEK", "FITS", "WITH A NODE LOST", "OUTLOOK"}}
+	t := &Table{{"CAPACITY", "WORKING SET", "GROWTH/WEEK", "FITS", "WITH A NODE LOST", "OUTLOOK"}}
 	for _, row := range capacity.Rows(r, textfmt.Size) {
 		t.Row(row.Region, row.Used, row.Growth, row.Fits, row.FitsAfterLoss, row.Outlook)
 	}

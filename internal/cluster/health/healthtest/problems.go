@@ -60,6 +60,13 @@ var problems = []struct {
 			m.Gateways[0].Failures, m.Gateways[0].LastError = 800, "mods.example.org is failing"
 		}
 	}},
+	{"host-down", func(r *ringmodv1.StatusResponse) {
+		m := reports(r)[2]
+		m.Hosts = append(m.Hosts, &ringmodv1.HostReport{
+			Host: "git.example.com", State: ringmodv1.HostState_HOST_STATE_DOWN, Requests: 40, LastError: "connection timed out", LastErrorAge: durationpb.New(time.Minute),
+		})
+	}},
+	{"upstream-empty", sourceProblem(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND, "mods.example.org", "")},
 	{"upstream-held", func(r *ringmodv1.StatusResponse) {
 		h := reports(r)[1].GetHosts()[0]
 		h.State, h.Held, h.LastError, h.LastErrorAge = ringmodv1.HostState_HOST_STATE_HELD, durationpb.New(45*time.Second), "429 Too Many Requests", durationpb.New(15*time.Second)
@@ -132,12 +139,6 @@ var problems = []struct {
 	{"key-file-invalid", func(r *ringmodv1.StatusResponse) {
 		reports(r)[1].Keys = &ringmodv1.KeyStatus{ReloadError: "open /etc/ringmod/node.key: permission denied"}
 	}},
-	{"host-down", func(r *ringmodv1.StatusResponse) {
-		m := reports(r)[2]
-		m.Hosts = append(m.Hosts, &ringmodv1.HostReport{
-			Host: "git.example.com", State: ringmodv1.HostState_HOST_STATE_DOWN, Requests: 40, LastError: "connection timed out", LastErrorAge: durationpb.New(time.Minute),
-		})
-	}},
 	{"credentials-rejected", func(r *ringmodv1.StatusResponse) {
 		for _, m := range reports(r)[:2] {
 			m.RejectedCredentials = []*ringmodv1.RejectedCredentials{{Entry: "git.example.com/team", Host: "git.example.com", Age: durationpb.New(time.Hour)}}
@@ -145,7 +146,6 @@ var problems = []struct {
 	}},
 	{"wrong-content", sourceProblem(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_WRONG_CONTENT, "mods.example.org",
 		"example.com/m@v1.0.0: downloaded content has hash h1:AAAA, but the checksum database has h1:BBBB")},
-	{"upstream-empty", sourceProblem(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND, "mods.example.org", "")},
 	{"stale-lists", sourceProblem(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_STALE_LISTS, "vcs/git.example.com", "")},
 	{"clone-repeated", sourceProblem(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_REPEATED_CLONES, "https://git.example.com/team/mono", "2.1 GiB in total")},
 	{"git-unusable", func(r *ringmodv1.StatusResponse) {
@@ -162,7 +162,7 @@ var problems = []struct {
 	}},
 	{"capacity-low", outgrow},
 	{"evicting-early", func(r *ringmodv1.StatusResponse) {
-		reports(r)[2].EvictedUnused, reports(r)[3].EvictedUnused = durationpb.New(3*time.Hour), durationpb.New(5*time.Hour)
+		reports(r)[2].RefetchedZips, reports(r)[3].RefetchedZips = 120, 85
 	}},
 	{"settings-differ", func(r *ringmodv1.StatusResponse) {
 		m := find(r, "eu-2")

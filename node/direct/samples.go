@@ -1,0 +1,143 @@
+package direct
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"regexp"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cluster/prober"
+	"github.com/ringmod/ringmod/internal/modules/goimport"
+	"github.com/ringmod/ringmod/internal/sys/command"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/credentials"
+)
+
+// This file describes code hosts to the prober, and requests its samples.
+
+// sourceOf returns the host of loc, with the credentials that the requested module gets for it. If
+// loc is zero, that is the host in the module's path.
+func (r *request) sourceOf(ctx context.Context, loc location) prober.Source {
+	host, _, _ := strings.Cut(r.target.Path, "/")
+	place := r.target.Path
+	if loc.URL != "" {
+		host, place = loc.hostname(), withoutScheme(loc.urls(false)[0])
+	}
+	s := prober.Source{Host: host, Name: r.entry.Pattern, Configured: r.private, HasEntry: r.entry.HasSecret()}
+	switch {
+	case s.HasEntry:
+	case r.private:
+		s.Name = cmp.Or(longestNamedPrefix(r.cfg.Credentials.GitConfig(ctx), place), host) + " (netrc, SSH or --git-config)"
+	default:
+		s.Name = "public modules"
+	}
+	d, want := r.Direct, s
+	s.Request = func(ctx context.Context, t target.Target) prober.Result { return d.requestSample(ctx, want, t) }
+	return s
+}
+
+// configuredURL matches the host and path of a URL in a git configuration, without its login.
+var configuredURL = regexp.MustCompile(`\bhttps?://(?:[^/@\s"]*@)?([^/@\s"]+/[^@\s"\]]+)`)
+
+// longestNamedPrefix returns the longest HOST/PATH in a git configuration that contains a repository, or "".
+// Git can have another login for each, through insteadOf, an extra header or a helper.
+func longestNamedPrefix(config []byte, repository string) (longest string) {
+	for _, match := range configuredURL.FindAllSubmatch(config, -1) {
+		prefix := strings.TrimSuffix(string(match[1]), "/")
+		if len(prefix) > len(longest) && strings.HasPrefix(repository+"/", prefix+"/") {
+			longest = prefix
+		}
+	}
+	return longest
+}
+
+// noteListing tells the prober the result of listing the repository at loc.
+func (r *request) noteListing(ctx context.Context, loc location, err error) {
+	if err != nil {
+		r.noteFailure(ctx, loc, err)
+	} else if list, err := target.ForModule(r.target.Path, target.List); err == nil {
+		r.cfg.Prober.Supplied(r.sourceOf(ctx, loc), prober.Sample{Group: loc.URL, File: list})
+	}
+}
+
+// noteFailure has the host of loc tested if the request is a client's. loc may be zero.
+func (r *request) noteFailure(ctx context.Context, loc location, err error) {
+	if r.options.Completion || r.options.SkipThrottled || ctx.Err() != nil {
+		return
+	}
+	r.cfg.Prober.Failed(r.sourceOf(ctx, loc), prober.Sample{Group: cmp.Or(loc.URL, r.target.Path), File: r.target}, r.outcomeOf(err))
+}
+
+var errNoTag = &hostError{verdict: verdict{reason: cacheapi.NotFound}, discovery: true, output: "the go-import page has no tag for the module"}
+
+// requestSample does what any request for t must do first: it reads the go-import page and lists the
+// branches. It fetches no objects, and does not use or change what earlier requests have found.
+func (d *Direct) requestSample(ctx context.Context, source prober.Source, t target.Target) prober.Result {
+	r, err := d.newRequest(ctx, t, call.Options{Completion: true, SkipThrottled: true, Revalidate: true})
+	if err != nil {
+		return prober.Result{}
+	}
+	loc, err := r.locateAfresh(ctx)
+	now := r.sourceOf(ctx, loc)
+	isGit := err != nil || loc.VCS == "git"
+	if now.Host != source.Host || now.Name != source.Name || !isGit {
+		return prober.Result{Outcome: prober.Obsolete}
+	}
+	if err == nil {
+		_, err = r.listRefs(ctx, loc, "", "--heads")
+	}
+	if err != nil {
+		return prober.Result{Outcome: r.outcomeOf(err), Detail: r.summarize(err.Error())}
+	}
+	return prober.Result{Outcome: prober.Supplied}
+}
+
+// locateAfresh reads the module's go-import page, if it needs one. With an error, it returns the last known location.
+func (r *request) locateAfresh(ctx context.Context) (location, error) {
+	_, known := r.knownLocation(ctx, r.target.Path)
+	if !known.unconfirmed {
+		return known, nil
+	}
+	p, err := r.getPage(ctx, r.target.Path)
+	site, _, _ := strings.Cut(r.target.Path, "/")
+	isReplaceable := known.URL != "" && known.hostname() != site
+	switch {
+	case err != nil && isReplaceable && r.outcomeOf(err) == prober.Unavailable:
+		return known, nil
+	case err != nil:
+		return known, err
+	}
+	tag, err := goimport.Select(p.tags, r.target.Path)
+	if err != nil {
+		return known, errNoTag
+	}
+	return location{Tag: tag}, nil
+}
+
+// outcomeOf classifies the error of a listing or a go-import page.
+func (r *request) outcomeOf(err error) prober.Outcome {
+	e, isFromHost := errors.AsType[*hostError](err)
+	reason := cacheapi.ReasonOf(err)
+	if isFromHost {
+		reason = e.reason
+	}
+	isRefusal := reason == cacheapi.Denied || reason.Missing()
+	switch {
+	case errors.Is(err, credentials.ErrRejected):
+		return prober.LoginRejected
+	case errors.Is(err, command.ErrStalled), errors.Is(err, context.DeadlineExceeded), reason == cacheapi.Broken, reason == cacheapi.Slow:
+		return prober.Unavailable
+	case !isFromHost, !isRefusal:
+		return prober.Inconclusive
+	case !r.private:
+		return prober.Refused
+	case e.rejectsLogin():
+		return prober.LoginRejected
+	case e.rejected, prompted.MatchString(e.output):
+		return prober.LoginRequired
+	}
+	return prober.NoAccess
+}

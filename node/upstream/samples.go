@@ -1,0 +1,80 @@
+package upstream
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cluster/prober"
+	"github.com/ringmod/ringmod/internal/config/authcmd"
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+// This file describes proxies to the prober, and requests its samples.
+
+// proxySource returns the proxy of e as a source.
+func (c *Client) proxySource(e entry) prober.Source {
+	return prober.Source{
+		Host: e.sourceName(), Name: e.id, Route: string(e.route), Configured: true, HasEntry: true,
+		Request: func(ctx context.Context, t target.Target) prober.Result { return c.requestSample(ctx, e, t) },
+	}
+}
+
+// redirectSource returns a host to which e redirects as a source. Mirrors keep large zips in a store, which can fail on its own.
+func (c *Client) redirectSource(e entry, host string) prober.Source {
+	s := c.proxySource(e)
+	s.Host, s.Route = host, ""
+	return s
+}
+
+func (c *Client) noteSupplied(e entry, t target.Target, resp *Response) {
+	if resp.redirectedTo != "" {
+		c.cfg.Prober.Supplied(c.redirectSource(e, resp.redirectedTo), prober.Sample{Group: t.Path, File: t})
+	}
+	if t.Kind == target.Zip {
+		t, _ = t.Sibling(target.Mod)
+	}
+	c.cfg.Prober.Supplied(c.proxySource(e), prober.Sample{Group: t.Path, File: t})
+}
+
+func (c *Client) noteFailure(e entry, t target.Target, err *cacheapi.Error) {
+	request, outcome := prober.Sample{Group: t.Path, File: t}, outcomeOf(err)
+	c.cfg.Prober.Failed(c.proxySource(e), request, outcome)
+	if err.Source != "" && err.Source != e.sourceName() && !t.Kind.Sumdb() {
+		c.cfg.Prober.Failed(c.redirectSource(e, err.Source), request, outcome)
+	}
+}
+
+// requestSample requests t from e, and reads no more of it than shows that it is the right kind of file.
+func (c *Client) requestSample(ctx context.Context, e entry, t target.Target) prober.Result {
+	if !slices.ContainsFunc(c.listFor(t.Path), func(other entry) bool { return other.source == e.source }) {
+		return prober.Result{Outcome: prober.Obsolete}
+	}
+	resp, err := c.fetchEntry(ctx, e, t, Validators{}, call.Options{SkipThrottled: true, Completion: true})
+	if err != nil {
+		return prober.Result{Outcome: outcomeOf(err), Detail: err.Text}
+	}
+	_ = resp.Body.Close()
+	return prober.Result{Outcome: prober.Supplied}
+}
+
+func outcomeOf(err *cacheapi.Error) prober.Outcome {
+	_, commandFailed := errors.AsType[*authcmd.Error](err)
+	switch {
+	case errors.Is(err, context.Canceled):
+		return prober.Inconclusive
+	case commandFailed, errors.Is(err, errUnauthorized):
+		return prober.LoginRejected
+	case errors.Is(err, errLoginForbidden):
+		return prober.NoAccess
+	case err.Reason == cacheapi.Denied:
+		return prober.Refused
+	case err.Reason.Missing():
+		return prober.NotFound
+	case err.Reason == cacheapi.Broken, err.Reason == cacheapi.Slow:
+		return prober.Unavailable
+	}
+	return prober.Inconclusive
+}
