@@ -72,6 +72,7 @@ func (b *base) openProber(disk Disk, paths func() pkgpath.Paths) {
 		Tables:       disk.Tables(),
 		Peers:        b.peers,
 		IsPathLookup: func(t target.Target) bool { return source.IsPathLookup(paths(), t) },
+		IsStored:     func(path string) bool { return paths().IsStored(path) },
 		CheckPath:    func(ctx context.Context, path string) error { return b.upstream.Guard.Check(ctx, path) },
 		Logger:       b.log,
 	})

@@ -28,11 +28,12 @@ const (
 
 // listing is a repository's refs at one time.
 type listing struct {
-	refs     refs.Listing
-	url      string // at which the repository was found
-	fetchURL string // to which that redirects
-	began    time.Time
-	large    bool // see largeListing
+	refs      refs.Listing
+	url       string // at which the repository was found
+	fetchURL  string // to which that redirects
+	began     time.Time
+	large     bool // see largeListing
+	anonymous bool // it took no login
 	// unrequested marks the listing of background work. No later client gets it, because it could hide a new tag.
 	unrequested bool
 }
@@ -114,7 +115,7 @@ func (r *request) listing(ctx context.Context, loc location, notBefore time.Time
 	list := func(ctx context.Context) (listing, error) {
 		start := time.Now()
 		l, err := r.listRefs(ctx, loc, lastURL, "--heads", "--tags")
-		r.noteListing(ctx, loc, err)
+		r.noteListing(ctx, loc, l, err)
 		if err == nil {
 			r.repositories.noteListing(repo, l, time.Since(start))
 		}

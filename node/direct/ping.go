@@ -134,7 +134,8 @@ func (r *request) pingRepository(ctx context.Context, loc location) (timedOut bo
 	for _, remote := range urls {
 		if pinging.Err() == nil {
 			pings.Go(func() {
-				note(r.runGit(pinging, loc, remote, command.Command{Args: []string{"ls-remote", "--heads", "origin"}}))
+				_, err := r.runGit(pinging, loc, remote, command.Command{Args: []string{"ls-remote", "--heads", "origin"}})
+				note(err)
 			})
 		}
 	}

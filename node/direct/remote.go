@@ -36,14 +36,17 @@ const (
 )
 
 // runGit runs a git command whose remote "origin" is at url, with the module's credentials. If git fails, the error is a *hostError.
-func (r *request) runGit(ctx context.Context, loc location, url string, c command.Command) error {
-	return r.withFewCAs(loc.hostname(), url, func(config string) error {
-		return r.runConfiguredGit(ctx, loc, url, config+"[remote \"origin\"]\n\turl = "+quoteGit(url)+"\n", c)
+// anonymous reports whether it has succeeded over HTTP without sending a login.
+func (r *request) runGit(ctx context.Context, loc location, url string, c command.Command) (anonymous bool, err error) {
+	err = r.withFewCAs(loc.hostname(), url, func(config string) (err error) {
+		anonymous, err = r.runConfiguredGit(ctx, loc, url, config+"[remote \"origin\"]\n\turl = "+quoteGit(url)+"\n", c)
+		return err
 	})
+	return anonymous, err
 }
 
-func (r *request) runConfiguredGit(ctx context.Context, loc location, url, config string, c command.Command) error {
-	return r.withCredentials(ctx, withoutScheme(url), func(e credentials.Entry) error {
+func (r *request) runConfiguredGit(ctx context.Context, loc location, url, config string, c command.Command) (anonymous bool, err error) {
+	err = r.withCredentials(ctx, withoutScheme(url), func(e credentials.Entry) error {
 		env := c.Env
 		if loc.unconfirmed && !r.private {
 			guard, err := r.startGuard(ctx, url)
@@ -71,19 +74,27 @@ func (r *request) runConfiguredGit(ctx context.Context, loc location, url, confi
 			failure.applyHTTPTrace(v.file("http"))
 			return failure
 		}
+		anonymous = err == nil && wasAnonymous(v.file("http"))
 		return err
 	})
+	return anonymous, err
 }
 
-// connect is like runGit, but limits pending SSH logins. It returns the size of git's packet trace, which omits packs.
-func (r *request) connect(ctx context.Context, loc location, url string, c command.Command) (traced int64, _ error) {
+// exchange describes what a git command has sent and received.
+type exchange struct {
+	traced    int64 // the size of git's packet trace, which omits packs
+	anonymous bool  // see request.runGit
+}
+
+// connect is like runGit, but limits pending SSH logins.
+func (r *request) connect(ctx context.Context, loc location, url string, c command.Command) (x exchange, _ error) {
 	server, err := r.sshServer(ctx, loc, url)
 	if err != nil {
-		return 0, err
+		return x, err
 	}
 	trace, err := os.CreateTemp(r.visitsDir(), "packets-*")
 	if err != nil {
-		return 0, fmt.Errorf("creating git's trace file: %w", err)
+		return x, fmt.Errorf("creating git's trace file: %w", err)
 	}
 	defer func() {
 		_ = trace.Close()
@@ -92,15 +103,15 @@ func (r *request) connect(ctx context.Context, loc location, url string, c comma
 	if server != "" {
 		done, err := r.admitLogin(ctx, server, trace)
 		if err != nil {
-			return 0, err
+			return x, err
 		}
 		defer done()
 	}
 	c.Env = append(slices.Clip(c.Env), "GIT_TRACE_PACKET="+trace.Name(), "GIT_TRACE_BARE=1")
-	err = r.runGit(ctx, loc, url, c)
-	traced = fileSize(trace)
-	r.cfg.Received(traced)
-	return traced, err
+	x.anonymous, err = r.runGit(ctx, loc, url, c)
+	x.traced = fileSize(trace)
+	r.cfg.Received(x.traced)
+	return x, err
 }
 
 // fileSize returns 0 if the size is unknown.
@@ -167,12 +178,12 @@ func (r *request) listRefsAt(ctx context.Context, loc location, url string, kind
 	l := listing{url: url, fetchURL: url}
 	list := func() error {
 		var parser refs.Parser
-		traced, err := r.connect(ctx, loc, l.fetchURL, command.Command{
+		x, err := r.connect(ctx, loc, l.fetchURL, command.Command{
 			Args:   slices.Concat([]string{"ls-remote", "-q"}, kinds, []string{"origin"}),
 			Stdout: command.Lines(parser.Add), MaxOutput: maxListing, MaxSilence: listingTimeout,
 			Env: []string{"GIT_HTTP_LOW_SPEED_LIMIT=1", fmt.Sprint("GIT_HTTP_LOW_SPEED_TIME=", maxSilence.Seconds())},
 		})
-		l.refs, l.large = parser.Listing(), traced >= largeListing
+		l.refs, l.large, l.anonymous = parser.Listing(), x.traced >= largeListing, x.anonymous
 		return err
 	}
 	err := list()

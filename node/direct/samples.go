@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"os"
 	"regexp"
 	"strings"
 
@@ -42,6 +43,14 @@ func (r *request) sourceOf(ctx context.Context, loc location) prober.Source {
 // configuredURL matches the host and path of a URL in a git configuration, without its login.
 var configuredURL = regexp.MustCompile(`\bhttps?://(?:[^/@\s"]*@)?([^/@\s"]+/[^@\s"\]]+)`)
 
+// wasAnonymous reports whether git's HTTP trace has requests, and none of them has a login.
+func wasAnonymous(traceFile string) bool {
+	trace, _ := os.ReadFile(traceFile) // there is none for SSH
+	return len(trace) > 0 && !sentLogin.Match(trace)
+}
+
+var sentLogin = regexp.MustCompile(`(?i)=> Send header: Authorization:`)
+
 // longestNamedPrefix returns the longest HOST/PATH in a git configuration that contains a repository, or "".
 // Git can have another login for each, through insteadOf, an extra header or a helper.
 func longestNamedPrefix(config []byte, repository string) (longest string) {
@@ -55,11 +64,11 @@ func longestNamedPrefix(config []byte, repository string) (longest string) {
 }
 
 // noteListing tells the prober the result of listing the repository at loc.
-func (r *request) noteListing(ctx context.Context, loc location, err error) {
+func (r *request) noteListing(ctx context.Context, loc location, l listing, err error) {
 	if err != nil {
 		r.noteFailure(ctx, loc, err)
 	} else if list, err := target.ForModule(r.target.Path, target.List); err == nil {
-		r.cfg.Prober.Supplied(r.sourceOf(ctx, loc), prober.Sample{Group: loc.URL, File: list})
+		r.cfg.Prober.Supplied(r.sourceOf(ctx, loc), prober.Sample{Group: loc.URL, File: list, Anonymous: l.anonymous})
 	}
 }
 

@@ -28,6 +28,7 @@ func withProber(t *testing.T) (option func(*direct.Config), rejected func() []st
 	t.Helper()
 	p := prober.New(prober.Config{
 		Tables: new(tabletest.DB), IsPathLookup: func(target.Target) bool { return false }, CheckPath: func(context.Context, string) error { return nil },
+		IsStored: func(string) bool { return false },
 	})
 	var running sync.WaitGroup
 	running.Go(func() { _ = p.Run(t.Context()) })
@@ -69,6 +70,9 @@ func TestOneTeamsExpiredTokenInTheGitConfigurationIsReported(t *testing.T) {
 		"insteadOf": func(prefix string) string {
 			return fmt.Sprintf("[url \"https://me:first@%s/\"]\n\tinsteadOf = https://%[1]s/\n", prefix)
 		},
+		"helper": func(string) string { // the configuration does not name the teams
+			return "[credential]\n\tuseHttpPath = true\n\thelper = \"!f() { echo username=me; echo password=first; }; f\"\n"
+		},
 		"extraHeader": func(prefix string) string {
 			return fmt.Sprintf("[http \"https://%s\"]\n\textraHeader = Authorization: Basic %s\n", prefix, base64.StdEncoding.EncodeToString([]byte("me:first")))
 		},
@@ -96,9 +100,31 @@ func TestOneTeamsExpiredTokenInTheGitConfigurationIsReported(t *testing.T) {
 				t.Errorf("got %v, want a rejection", err)
 			}
 			mustFetch(t, h.direct, blue+"/m.git/@v/list")
-			awaitRejected(t, rejected, red+" (netrc, SSH or --git-config)")
+			scope := red
+			if name == "helper" {
+				scope = "git.example.com"
+			}
+			awaitRejected(t, rejected, scope+" (netrc, SSH or --git-config)")
 		})
 	}
+}
+
+func TestPublicRepositoryDoesNotHideAnExpiredToken(t *testing.T) {
+	t.Parallel()
+	const public, private = "git.example.com/org/public.git", "git.example.com/org/private.git"
+	probing, rejected := withProber(t)
+	h := newHost(t, probing, withEntry(t, "git.example.com/org: {login: me, password: first}"))
+	h.Guard("git.example.com/org/private", "me", "first")
+	for _, module := range []string{private, public} {
+		h.Repo(strings.TrimSuffix(module, ".git")).Commit(map[string]string{"go.mod": "module " + module + "\n"}, "v1.0.0")
+		mustFetch(t, h.direct, module+"/@v/list")
+	}
+	h.Guard("git.example.com/org/private", "me", "second")
+	if _, err := fetch(t, h.direct, private+"/@v/v1.1.0.info"); cacheapi.ReasonOf(err) != cacheapi.Denied {
+		t.Errorf("got %v", err)
+	}
+	mustFetch(t, h.direct, public+"/@v/list")
+	awaitRejected(t, rejected, "git.example.com/org")
 }
 
 func TestLostAccessIsReportedAndClearedByTestsThatFetchNothing(t *testing.T) {

@@ -79,7 +79,7 @@ func (r *request) sshServer(ctx context.Context, loc location, url string) (stri
 		return server, nil
 	}
 	var rewritten strings.Builder
-	err := r.runGit(ctx, loc, url, command.Command{Args: []string{"ls-remote", "--get-url", "origin"}, Stdout: &rewritten, MaxOutput: maxOutput})
+	_, err := r.runGit(ctx, loc, url, command.Command{Args: []string{"ls-remote", "--get-url", "origin"}, Stdout: &rewritten, MaxOutput: maxOutput})
 	if err != nil {
 		return "", err
 	}

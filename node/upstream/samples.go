@@ -22,6 +22,12 @@ func (c *Client) proxySource(e entry) prober.Source {
 	}
 }
 
+func (c *Client) zipSource(e entry) prober.Source {
+	s := c.proxySource(e)
+	s.Zips = true
+	return s
+}
+
 // redirectSource returns a host to which e redirects as a source. Mirrors keep large zips in a store, which can fail on its own.
 func (c *Client) redirectSource(e entry, host string) prober.Source {
 	s := c.proxySource(e)
@@ -34,6 +40,7 @@ func (c *Client) noteSupplied(e entry, t target.Target, resp *Response) {
 		c.cfg.Prober.Supplied(c.redirectSource(e, resp.redirectedTo), prober.Sample{Group: t.Path, File: t})
 	}
 	if t.Kind == target.Zip {
+		c.cfg.Prober.Supplied(c.zipSource(e), prober.Sample{Group: t.Path, File: t})
 		t, _ = t.Sibling(target.Mod)
 	}
 	c.cfg.Prober.Supplied(c.proxySource(e), prober.Sample{Group: t.Path, File: t})
@@ -42,8 +49,11 @@ func (c *Client) noteSupplied(e entry, t target.Target, resp *Response) {
 func (c *Client) noteFailure(e entry, t target.Target, err *cacheapi.Error) {
 	request, outcome := prober.Sample{Group: t.Path, File: t}, outcomeOf(err)
 	c.cfg.Prober.Failed(c.proxySource(e), request, outcome)
-	if err.Source != "" && err.Source != e.sourceName() && !t.Kind.Sumdb() {
+	switch isRedirected := err.Source != "" && err.Source != e.sourceName(); {
+	case isRedirected && !t.Kind.Sumdb():
 		c.cfg.Prober.Failed(c.redirectSource(e, err.Source), request, outcome)
+	case t.Kind == target.Zip:
+		c.cfg.Prober.Failed(c.zipSource(e), request, outcome)
 	}
 }
 

@@ -294,6 +294,7 @@ var incidents = []incident{
 	{"code host sends 502", "host-down", degradedBy + `"host-down"`, ticketWithin, true, hostFault(codeHost, prober.Unavailable)},
 	{"mirror sends 502", "upstream-down", upstreamBy + `"upstream-down"`, pagesWithin, true, mirrorFault("", upstreamtest.Fault{Status: http.StatusBadGateway})},
 	{"mirror blocks the address", "upstream-down", degradedBy + `"upstream-down"`, ticketWithin, true, mirrorFault("", upstreamtest.Fault{Status: http.StatusForbidden})},
+	{"mirror refuses only zips", "upstream-down", degradedBy + `"upstream-down"`, ticketWithin, true, mirrorFault(".zip", upstreamtest.Fault{Status: http.StatusForbidden})},
 	{"mirror hangs", "upstream-down", `alertname="RingmodUpstreamDown"`, pagesWithin, true, mirrorFault("", upstreamtest.Fault{DelayHeader: time.Hour})},
 	{
 		"mirror sends only 404 after a restart", "upstream-empty", upstreamBy + `"upstream-empty"`, pagesWithin, true,

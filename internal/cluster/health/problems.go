@@ -11,10 +11,11 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// SourceProblems returns the problems that m reports, except those that any of members disproves.
+// SourceProblems returns the problems that m reports, except the errors that have stopped and those that any of members disproves.
 func SourceProblems(members []*ringmodv1.MemberStatus, m *ringmodv1.MemberStatus) []*ringmodv1.SourceProblem {
 	return sliceutil.Filter(m.GetReport().GetSourceProblems(), func(p *ringmodv1.SourceProblem) bool {
-		return !slices.ContainsFunc(members, func(other *ringmodv1.MemberStatus) bool { return disproves(other.GetReport(), p) })
+		hasStopped := p.GetKind() == ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ERRORS && p.GetLastAge().AsDuration() >= errorRecoveryTime
+		return !hasStopped && !slices.ContainsFunc(members, func(other *ringmodv1.MemberStatus) bool { return disproves(other.GetReport(), p) })
 	})
 }
 

@@ -81,7 +81,7 @@ func reasons() []reason {
 			cure:   "Nodes retry within 30 seconds. If the error persists, check the host and the network.",
 		}, {
 			code: "upstream-empty", verdict: degraded, find: upstreamEmpty,
-			text:   "A proxy[ ({source})] answers \"not found\" to {who} for every module.",
+			text:   "A proxy[ ({source})] answers \"not found\" to {who} even for files that it should have.",
 			effect: "Cached modules are still served; others get 404, and version lists may be outdated.{doubt}",
 			cure:   "Check the path in the proxy's URL, its own upstream, and whether it hides modules from a client without a valid token.",
 		}, {

@@ -113,9 +113,8 @@ func (c *cluster) failingSources(proxies bool) []*observation {
 	for _, m := range c.members(not(c.isCovered)) {
 		for _, p := range SourceProblems(c.current, m) {
 			isProxy := slices.ContainsFunc(m.GetReport().GetHosts(), func(h *ringmodv1.HostReport) bool { return h.GetHost() == p.GetSource() && h.GetUpstream() })
-			age := p.GetLastAge().AsDuration()
-			if p.GetKind() == ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ERRORS && age < errorRecoveryTime && isProxy == proxies {
-				all.add(p.GetSource(), m.GetMember().GetId(), p.GetDetail(), age, 0)
+			if p.GetKind() == ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ERRORS && isProxy == proxies {
+				all.add(p.GetSource(), m.GetMember().GetId(), p.GetDetail(), p.GetLastAge().AsDuration(), 0)
 			}
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -48,6 +49,8 @@ type Source struct {
 	Host string
 	// Name tells the sources of a host apart. It names the credential, such as the pattern of a --credentials entry.
 	Name string
+	// Zips marks the source that stands for a proxy's zips, which can come from a store that fails on its own.
+	Zips bool
 	// Route is the egress.Source of the list to which a proxy belongs. It is empty for other hosts.
 	Route string
 	// Configured is set if the operator has chosen the host. Otherwise a client may have made up its name.
@@ -90,6 +93,8 @@ type Sample struct {
 	// Group is the file's module or repository. The files of related groups tend to disappear together.
 	Group string
 	File  target.Target
+	// Anonymous marks a file that the host has supplied without a login, so that it proves nothing about the login.
+	Anonymous bool
 }
 
 // Config configures a Prober.
@@ -98,6 +103,8 @@ type Config struct {
 	Peers  peersync.Cluster
 	// IsPathLookup reports whether t only looks for the module of a package, so that the go command expects its failure.
 	IsPathLookup func(t target.Target) bool
+	// IsStored reports whether the cluster has stored a version of a module.
+	IsStored func(path string) bool
 	// CheckPath fails if a module's path must not be sent upstream.
 	CheckPath func(ctx context.Context, path string) error
 	Logger    *slog.Logger
@@ -117,7 +124,12 @@ type Prober struct {
 
 type sourceID struct{ host, name string }
 
-func (s Source) id() sourceID { return sourceID{strings.ToLower(s.Host), s.Name} }
+func (s Source) id() sourceID {
+	if s.Zips {
+		return sourceID{strings.ToLower(s.Host), s.Name + " (zips)"}
+	}
+	return sourceID{strings.ToLower(s.Host), s.Name}
+}
 
 // state is what is known about a source. Prober.mu guards it.
 type state struct {
@@ -129,18 +141,26 @@ type state struct {
 	saved   time.Time
 	used    time.Time // by the last client
 
+	worked, failed time.Time // when a request last did
+	firstFailed    time.Time // since it worked
+
 	failures  []failure // since the last success
 	successes uint64
 	due       time.Time // when the next test may start
 	passed    time.Time // when a test last found no problem
 	watched   bool      // a goroutine runs its tests
 	problem   *problem
+	// partial is set while the source works, except for the failures with mayHaveOwnLogin. Only those are tested then.
+	partial bool
 }
 
 type failure struct {
 	Sample
 
 	outcome Outcome
+	// mayHaveOwnLogin marks a 401 for a repository that has worked, if git has chosen the login. Its helpers can
+	// have one for each repository, so the success of another does not disprove the failure.
+	mayHaveOwnLogin bool
 }
 
 // New returns a Prober with the samples that are stored in cfg.Tables.
@@ -162,7 +182,7 @@ func (p *Prober) Run(ctx context.Context) error {
 	for work.Await(ctx, p.triggered) {
 		p.mu.Lock()
 		for _, s := range p.sources {
-			if len(s.failures) > 0 && !s.watched {
+			if s.needsTest() && !s.watched {
 				s.watched = true
 				tasks.Go(func() { p.watch(ctx, s) })
 			}
@@ -180,8 +200,12 @@ func (p *Prober) Supplied(source Source, sample Sample) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.use(source)
+	loginMatters := s.hasFailure(LoginRejected) || slices.ContainsFunc(s.samples, needsLogin)
+	if sample.Anonymous && loginMatters {
+		return
+	}
 	p.addSample(s, sample)
-	p.clear(s)
+	p.succeed(s, sample.Group)
 }
 
 // Failed records the failure of a client's request, and schedules a test.
@@ -189,22 +213,29 @@ func (p *Prober) Failed(source Source, request Sample, outcome Outcome) {
 	if p == nil || !outcome.isFailure() {
 		return
 	}
-	f := failure{request, outcome}
+	f := failure{Sample: request, outcome: outcome}
 	isExpected := p.isExpected(f)
+	isGitsLogin := outcome >= LoginRequired && !source.HasEntry
+	isStored := isGitsLogin && p.cfg.IsStored(request.File.Path)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.use(source)
 	if isExpected {
 		return
 	}
-	due := time.Now()
+	f.mayHaveOwnLogin = isStored || (isGitsLogin && slices.ContainsFunc(s.samples, func(old Sample) bool { return old.Group == f.Group }))
+	s.failed = time.Now()
+	if len(s.failures) == 0 {
+		s.firstFailed = s.failed
+	}
+	due := s.failed
 	if outcome.isRefusal() {
 		due = due.Add(refusalDelay)
 	}
 	if earliest := s.passed.Add(passLifetime); due.Before(earliest) {
 		due = earliest
 	}
-	if len(s.failures) == 0 || (s.problem == nil && due.Before(s.due)) {
+	if !s.needsTest() || (s.problem == nil && due.Before(s.due)) {
 		s.due = due
 		s.wake.Notify()
 	}
@@ -257,6 +288,28 @@ func (p *Prober) forgetOne() {
 	}
 }
 
+// needsTest waits for a second failed zip, because they cost a proxy more, and its policy may refuse one.
+func (s *state) needsTest() bool {
+	if s.source.Zips {
+		return len(s.failures) > 1
+	}
+	return len(s.failures) > 0
+}
+
+func (s *state) hasFailure(outcome Outcome) bool {
+	return slices.ContainsFunc(s.failures, func(f failure) bool { return f.outcome == outcome })
+}
+
+// succeed forgets the failures that a success for group disproves.
+func (p *Prober) succeed(s *state, group string) {
+	s.worked = time.Now()
+	remaining := sliceutil.Filter(s.failures, func(f failure) bool { return f.mayHaveOwnLogin && f.Group != group })
+	if len(remaining) == 0 || !s.partial {
+		p.clear(s)
+	}
+	s.failures, s.partial = remaining, len(remaining) > 0
+}
+
 // clear forgets the failures and the problem of a source, which also ends its tests.
 func (p *Prober) clear(s *state) {
 	if s.problem != nil {
@@ -265,6 +318,6 @@ func (p *Prober) clear(s *state) {
 	if len(s.failures) > 0 {
 		s.wake.Notify()
 	}
-	s.failures, s.problem = nil, nil
+	s.failures, s.problem, s.partial = nil, nil, false
 	s.successes++
 }

@@ -36,6 +36,7 @@ func newProber(db table.DB) *prober.Prober {
 	return prober.New(prober.Config{
 		Tables:       db,
 		IsPathLookup: func(t target.Target) bool { return strings.HasSuffix(t.Path, "/pkg") },
+		IsStored:     func(string) bool { return false },
 		CheckPath: func(_ context.Context, path string) error {
 			if strings.HasSuffix(path, "/secret") {
 				return errors.New("private")
@@ -175,7 +176,7 @@ func TestSourceIsReportedOnlyIfAllThatItSuppliedFails(t *testing.T) {
 					h.set(module, tt.outcome)
 				}
 				h.get(tt.failed)
-				time.Sleep(90 * time.Second)
+				time.Sleep(80 * time.Second)
 				if got := reported(p); got != tt.want {
 					t.Errorf("got %q, want %q", got, tt.want)
 				}
@@ -209,6 +210,45 @@ func TestExpiredTokenIsFoundBesideOthersAndAfterARestart(t *testing.T) {
 		}
 		if got := reported(p); got != "red" {
 			t.Errorf("got %q, want red", got)
+		}
+	})
+}
+
+func TestRejectionOfOneOfGitsLoginsOutlastsTheSuccessOfOthers(t *testing.T) {
+	t.Parallel()
+	for end, outcome := range map[string]prober.Outcome{"renewed": prober.Supplied, "deleted": prober.NoAccess} {
+		synctest.Test(t, func(t *testing.T) {
+			p, _ := start(t, new(tabletest.DB))
+			h := newHost(p, "helper", true)
+			h.source.HasEntry = false
+			h.get("red blue")
+			h.set("red", prober.LoginRejected)
+			h.set("typo", prober.LoginRejected)
+			h.get("red typo")
+			for range 60 {
+				h.get("blue")
+				time.Sleep(time.Second)
+			}
+			during := reported(p)
+			h.set("red", outcome)
+			time.Sleep(time.Minute)
+			if after := reported(p); during != "helper" || after != "" {
+				t.Errorf("got %q, and %q once it is %s", during, after, end)
+			}
+		})
+	}
+}
+
+func TestTyposOnANewProxyAreSoonForgotten(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, _ := start(t, new(tabletest.DB))
+		h := newHost(p, "--upstream", true)
+		h.set("", prober.NotFound)
+		h.get("a b c")
+		time.Sleep(2 * time.Minute)
+		if got := reported(p); got != "" {
+			t.Errorf("got %q", got)
 		}
 	})
 }

@@ -122,7 +122,7 @@ func (p *Prober) SeemsEmpty(host string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, s := range p.sources {
-		if id.host != strings.ToLower(host) {
+		if id.host != strings.ToLower(host) || s.source.Zips {
 			continue
 		}
 		missing := sliceutil.Filter(s.failures, func(f failure) bool { return f.outcome == NotFound })

@@ -48,9 +48,15 @@ func unrelated(failures []failure) (requests []Sample) {
 	return requests
 }
 
+func needsLogin(s Sample) bool { return !s.Anonymous }
+
 // addSample keeps the oldest sample besides the newest ones, which may all be of short-lived repositories.
 func (p *Prober) addSample(s *state, sample Sample) {
 	before := len(s.samples)
+	if len(s.samples) > 0 && s.samples[0].Anonymous != sample.Anonymous { // a source has samples of only one kind
+		s.samples = nil
+		p.markDirty(s)
+	}
 	others := slices.DeleteFunc(s.samples, func(old Sample) bool { return areRelated(old.Group, sample.Group) })
 	if len(others) == maxSamples {
 		others = slices.Delete(others, maxSamples-2, maxSamples-1)
@@ -73,13 +79,16 @@ func (p *Prober) removeSamples(s *state, match func(Sample) bool) {
 // of other nodes, because each node fetches only its share of the modules.
 func (p *Prober) samplesOf(ctx context.Context, s *state, search bool) []Sample {
 	p.mu.Lock()
-	source, isShort := s.source, len(s.samples) < maxSamples
+	source, isShort := s.source, sliceutil.Count(s.samples, needsLogin) < maxSamples
 	p.mu.Unlock()
 	var found []Sample
 	if search && isShort && (source.Configured || p.searches.Allow()) {
 		found = p.searchPeers(ctx, source.id())
 	}
 	p.mu.Lock()
+	if slices.ContainsFunc(slices.Concat(s.samples, found), needsLogin) {
+		s.samples, found = sliceutil.Filter(s.samples, needsLogin), sliceutil.Filter(found, needsLogin)
+	}
 	for _, sample := range found {
 		if len(s.samples) < maxSamples && !hasRelated(s.samples, sample.Group) {
 			s.samples = append(s.samples, sample)
@@ -118,7 +127,9 @@ func encodeSamples(s *state) *ringmodv1.ListSamplesResponse {
 	encoded := &ringmodv1.ListSamplesResponse{}
 	if s != nil {
 		for _, sample := range s.samples {
-			encoded.Samples = append(encoded.Samples, &ringmodv1.SourceSample{Group: strings.ToValidUTF8(sample.Group, ""), Target: sample.File.String()})
+			encoded.Samples = append(encoded.Samples, &ringmodv1.SourceSample{
+				Group: strings.ToValidUTF8(sample.Group, ""), Target: sample.File.String(), Anonymous: sample.Anonymous,
+			})
 		}
 	}
 	return encoded
@@ -130,7 +141,7 @@ func decodeSamples(encoded *ringmodv1.ListSamplesResponse) (samples []Sample) {
 		file, err := target.Parse(s.GetTarget())
 		isValid := err == nil && !file.Kind.Sumdb() && len(s.GetGroup()) <= maxGroupLen
 		if isValid && len(samples) < maxSamples {
-			samples = append(samples, Sample{s.GetGroup(), file})
+			samples = append(samples, Sample{s.GetGroup(), file, s.GetAnonymous()})
 		}
 	}
 	return samples

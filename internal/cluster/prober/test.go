@@ -15,6 +15,8 @@ const (
 	testTimeout = 70 * time.Second
 	// nextSampleAfter is how long a test waits for one sample before it also requests the next.
 	nextSampleAfter = 10 * time.Second
+	// doubtLifetime is how long a refusal by a source that has never supplied anything counts. It is too short for an alert.
+	doubtLifetime = 90 * time.Second
 )
 
 // repeatBackoff spaces the tests of a source that keeps failing them. Many bad logins can lock an account.
@@ -53,7 +55,7 @@ func (p *Prober) awaitTest(ctx context.Context, s *state) bool {
 		if s.isForgotten() {
 			p.clear(s)
 		}
-		delay, needed := time.Until(s.due), len(s.failures) > 0
+		delay, needed := time.Until(s.due), s.needsTest()
 		s.watched = needed
 		p.mu.Unlock()
 		switch {
@@ -70,28 +72,28 @@ func (p *Prober) awaitTest(ctx context.Context, s *state) bool {
 	return false
 }
 
-// isForgotten reports whether clients have stopped using a source that the operator need not repair for its own sake.
+// isForgotten reports whether clients have stopped failing at a source that the operator need not repair for its own sake.
 func (s *state) isForgotten() bool {
-	needsRepair := s.source.Configured && s.problem != nil && !s.problem.uncertain && !s.problem.unproven
-	return !needsRepair && time.Since(s.used) > forgetAfter
+	idle := time.Since(s.failed)
+	switch p := s.problem; {
+	case p != nil && p.unproven && p.uncertain: // if the modules do not exist, no test can pass
+		return idle > doubtLifetime
+	case p != nil && s.source.Configured && !p.unproven && !p.uncertain && !s.partial:
+		return false
+	}
+	return idle > forgetAfter
 }
 
 // test runs one test, and applies its result unless a client's request has succeeded meanwhile.
 func (p *Prober) test(ctx context.Context, s *state, round int) {
 	p.mu.Lock()
 	source, successes, before, failures := s.source, s.successes, s.problem, slices.Clone(s.failures)
+	awaitsProxy := source.Zips && before == nil && !p.proxyWorks(s)
 	p.mu.Unlock()
-
-	var files []Sample
-	proven := false
-	// By now, the module of a path lookup may have been stored.
-	if before != nil || slices.ContainsFunc(failures, func(f failure) bool { return !p.isExpected(f) }) {
-		files = p.samplesOf(ctx, s, before == nil)
-		proven = len(files) > 0
-		if !proven {
-			files = p.substitutes(source, failures)
-		}
+	if awaitsProxy {
+		return
 	}
+	files, proven := p.filesFor(ctx, s)
 	results := p.request(ctx, source, inTestOrder(files, failures, round), before)
 
 	p.mu.Lock()
@@ -99,16 +101,21 @@ func (p *Prober) test(ctx context.Context, s *state, round int) {
 	if ctx.Err() != nil || s.successes != successes {
 		return
 	}
-	worst, works, complete := summarize(results)
+	worst, working, complete := summarize(results)
+	works := working != nil
 	p.removeSamples(s, func(sample Sample) bool {
 		outcome := results[sample].Outcome
 		return outcome == Obsolete || (works && outcome.isRefusal())
 	})
 	found := &problem{Result: worst, since: time.Now(), tested: len(files), unproven: !proven}
 	found.uncertain = worst.Outcome.isRefusal() && (!proven || len(files) == 1)
+	isDisproved := !worst.Outcome.isFailure() || (s.partial && worst.Outcome.isRefusal())
 	switch {
-	case !works && !complete:
-	case works, !worst.Outcome.isFailure(), found.uncertain && !source.Configured:
+	case works:
+		s.passed = time.Now()
+		p.succeed(s, working.Group)
+	case !complete:
+	case isDisproved, found.uncertain && !source.Configured:
 		s.passed = time.Now()
 		p.clear(s)
 	case before != nil:
@@ -120,10 +127,41 @@ func (p *Prober) test(ctx context.Context, s *state, round int) {
 	}
 }
 
+// proxyWorks reports whether the proxy of a source with Zips has supplied another file since its zips began to fail.
+func (p *Prober) proxyWorks(zips *state) bool {
+	proxy := p.sources[sourceID{zips.source.id().host, zips.source.Name}]
+	return proxy != nil && proxy.problem == nil && proxy.worked.After(zips.firstFailed)
+}
+
+// filesFor returns the files for a test of s, or none if its failures need no test. proven is set if they have worked before.
+func (p *Prober) filesFor(ctx context.Context, s *state) (files []Sample, proven bool) {
+	p.mu.Lock()
+	source, isFirst, failures := s.source, s.problem == nil, slices.Clone(s.failures)
+	partial, isRejected := s.partial, s.hasFailure(LoginRejected)
+	p.mu.Unlock()
+
+	unexpected := sliceutil.Filter(failures, func(f failure) bool { return !p.isExpected(f) }) // by now, the module of a path lookup may be stored
+	switch {
+	case partial:
+		files = unrelated(sliceutil.Filter(failures, func(f failure) bool { return f.mayHaveOwnLogin }))
+		return files[:min(len(files), maxSamples)], true
+	case isFirst && len(unexpected) == 0:
+		return nil, false
+	}
+	files = p.samplesOf(ctx, s, isFirst)
+	if isRejected {
+		files = sliceutil.Filter(files, needsLogin)
+	}
+	if len(files) == 0 {
+		return p.substitutes(source, failures), false
+	}
+	return files, true
+}
+
 // substitutes returns the failed requests with which to test a source that has never supplied anything. There are
 // none unless they point to a mistake in its configuration rather than in the requests.
 func (p *Prober) substitutes(source Source, failures []failure) []Sample {
-	if !source.Configured {
+	if !source.Configured || source.Zips {
 		return nil
 	}
 	isAlone := !p.hasWorkingNeighbor(source)
@@ -203,15 +241,17 @@ func (p *Prober) request(ctx context.Context, source Source, files []Sample, kno
 	return results
 }
 
-// summarize returns the most telling result, whether any file was supplied, and whether each request had an outcome.
-func summarize(results map[Sample]Result) (worst Result, works, complete bool) {
+// summarize returns the most telling result, a file that was supplied or nil, and whether each request had an outcome.
+func summarize(results map[Sample]Result) (worst Result, working *Sample, complete bool) {
 	complete = true
-	for _, r := range results {
-		works = works || r.Outcome == Supplied
+	for file, r := range results {
+		if r.Outcome == Supplied {
+			working = &file
+		}
 		complete = complete && r.Outcome != Inconclusive
 		if r.Outcome > worst.Outcome || (r.Outcome == worst.Outcome && r.Detail < worst.Detail) {
 			worst = r
 		}
 	}
-	return worst, works, complete
+	return worst, working, complete
 }

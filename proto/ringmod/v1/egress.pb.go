@@ -84,7 +84,7 @@ type ListSamplesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The proxy or code host, in lower case.
 	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
-	// The name of the credential, as in RejectedCredentials.entry.
+	// The name of the credential, as in RejectedCredentials.entry. It ends with " (zips)" for the zips of a proxy.
 	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -186,7 +186,9 @@ type SourceSample struct {
 	// Its module or repository.
 	Group string `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	// Its path in the GOPROXY protocol, without a leading slash.
-	Target        string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	Target string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	// Whether a code host has supplied it without a login.
+	Anonymous     bool `protobuf:"varint,3,opt,name=anonymous,proto3" json:"anonymous,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -233,6 +235,13 @@ func (x *SourceSample) GetTarget() string {
 		return x.Target
 	}
 	return ""
+}
+
+func (x *SourceSample) GetAnonymous() bool {
+	if x != nil {
+		return x.Anonymous
+	}
+	return false
 }
 
 // PingSourceRequest is the request of SourceService.PingSource.
@@ -632,10 +641,11 @@ const file_ringmod_v1_egress_proto_rawDesc = "" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"I\n" +
 	"\x13ListSamplesResponse\x122\n" +
-	"\asamples\x18\x01 \x03(\v2\x18.ringmod.v1.SourceSampleR\asamples\"<\n" +
+	"\asamples\x18\x01 \x03(\v2\x18.ringmod.v1.SourceSampleR\asamples\"Z\n" +
 	"\fSourceSample\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x16\n" +
-	"\x06target\x18\x02 \x01(\tR\x06target\"+\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1c\n" +
+	"\tanonymous\x18\x03 \x01(\bR\tanonymous\"+\n" +
 	"\x11PingSourceRequest\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\"_\n" +
 	"\x12PingSourceResponse\x12\x14\n" +
