@@ -4,11 +4,18 @@
 //
 // Module patterns apply to every request that names a module, including checksum lookups. Other
 // checksum database files need access to at least one module. A token is listed in the file, issued by
-// an OIDC issuer that the file trusts, or a sign-in token of the cluster (docs/design/sign-in.md).
+// an OIDC issuer that the file trusts, or a sign-in token of the cluster.
 // Tokens never appear in errors or logs.
 //
 // Package oidc verifies an issuer's tokens. The conditions on their claims, including those required for
 // shared CI issuers, and the resulting reader names are decided here.
+//
+// Gateways exchange a person's ID token for a sign-in token because ringmod controls neither the ID token's size
+// and lifetime nor the provider's availability. A sign-in token has only the claims that the file uses, and a hash
+// of those conditions: if the file comes to need other claims, the gateway returns 401 instead of 403, so that the
+// client renews the token. A missing claim does not show that the person lacks it, so the token also records the
+// claims that blocks need. Every gateway both signs and verifies, so a key pair would protect nothing more than
+// HS256 does.
 package access
 
 import (

@@ -12,11 +12,27 @@
 //     the waste budget, which all runs share.
 //
 // The gateway reports each request with [Reader.Ask], and its response with [Question.Answer]. The
-// types graph, infos, build, program and updates each recognize one request pattern of
-// docs/design/readahead.md. A run that is never idle restarts periodically; see run.renew.
+// types graph, infos, build, program and updates each recognize one request pattern. A request does not say
+// which command sent it, but each command has its own order:
+//
+//   - go mod download: the .mod of each requirement, in path order; each .info, sequentially; each .zip.
+//   - go list -m all: the same .mod files, and then the .info of the whole graph, concurrently.
+//   - go build: a .zip as soon as an import needs it, then its .mod, and later the .info files.
+//   - go mod tidy: as go build, but later the graph's .mod files.
+//   - go install PKG@VERSION: the program's .info, .zip and .mod, and then as go build.
+//   - go list -m -u all: as go list -m all, then each module's list and its latest version's small files.
+//   - go get -u: the list of each prefix of each imported package (path lookups), then the new versions.
+//   - Update bots: a list, and then the .info of its versions, concurrently.
+//
+// Reading the imports of dependencies would not help: they name modules, but not the selected versions.
+//
+// CI runners that share an address and a token look like one client that is never idle. Its run restarts
+// periodically, so that one job's wrong predictions do not disable readahead for later jobs; see run.renew.
+// A client that forges X-Forwarded-For only starts another run, under the same waste budget.
 //
 // The package guarantees:
 //
+//   - From a private go.mod, only names that match --private are predicted, so none reaches a public upstream.
 //   - Prefetching of files pauses when unused bytes exceed 5% of all bytes fetched in an hour, plus 4 MiB.
 //   - Prefetching of lists slows down when unused ones exceed 5% of all lists fetched in an hour, plus 48.
 //   - A run pauses for a second after a prefetch fails, unless the object was merely absent.

@@ -3,7 +3,7 @@
 // A [Service] on each node looks up a version's checksum record, and takes the earlier of two times: that of
 // the record's tree, and that at which the cluster first saw the zip. Package recordlog keeps both times and
 // picks the tree. A [Client] on each gateway caches the results, and package policy decides whether they are
-// old enough. See docs/design/age.md.
+// old enough.
 package age
 
 import (

@@ -1,9 +1,13 @@
 // Package edge is a gateway's disk cache (--disk-cache), which keeps serving modules while no node is reachable.
-// See docs/design/edge.md.
+// Nothing is copied back, so the cache is disposable and nodes never need to connect to the edge.
 //
 // It decides what an edge stores, which saved responses, ages and licenses may stand in for a node's, and how
 // a cache directory is identified. It deletes the files that were purged or that the nodes have replaced.
 // Package lockout limits how long an edge serves without a node.
+//
+// Nodes do not see an edge's hits, and could evict those files as unused. After a hit, the edge therefore compares
+// the file's hash with a node's in the background, which counts as a use. It also deletes a version whose purge
+// was lifted, because the version may have been published again while the edge was off.
 package edge
 
 import (

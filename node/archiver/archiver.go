@@ -8,10 +8,14 @@
 //
 // A read has three outcomes: found, absent or unknown. Reads are retried within a time limit, and
 // only a periodic health probe marks the archive down. During an outage, the nodes' local catalogs
-// of archived names can still confirm absence. See docs/design/archive.md.
+// of archived names can still confirm absence.
 //
 // Package writeonce decides which content an archived file keeps. If a node's copy differs from that, this
 // package replaces the copy.
+//
+// Other nodes repeat the deletion of purged files later, in case the first node fails. That must not remove a
+// version that was published again, so a lift completes the deletion and then writes a fence to the archive, which
+// nodes read before they delete.
 package archiver
 
 import (

@@ -1,4 +1,4 @@
-// Package direct fetches modules from version control, like "direct" in GOPROXY. See docs/design/version-control.md.
+// Package direct fetches modules from version control, like "direct" in GOPROXY.
 //
 // If a vanity host fails, this package decides whether to use the module's last known repository
 // (records.go); package goimport only parses and stores the tags. It also decides whether a host's response
@@ -10,7 +10,8 @@
 //
 // # Guarantees
 //
-//   - A response depends only on the host's refs, never on what a clone has fetched before.
+//   - A response depends only on the host's refs, never on what a clone has fetched before. An old
+//     clone could have tags that have since moved, and no checksum database would catch that in a private module.
 //   - For a git repository, only a zip request builds a zip.
 //   - A zip from git has the files that 'go mod download' would pack with an unconfigured git,
 //     regardless of the platform, the operator's git configuration and the installed Go version.
@@ -18,10 +19,11 @@
 //     passwords or uses a checksum database.
 //   - Credentials are written to owner-only files that are removed when the command exits. A
 //     password goes only to its hosts, over HTTPS. An SSH key is used only for its host, whose host
-//     key must be known. Neither reaches other hosts, clones, environments or arguments.
+//     key must be known. Neither reaches other hosts, clones, environments or arguments. A command with
+//     such a login gets its own HOME, or git would send the user's netrc logins over plain HTTP and to any port.
 //   - Data fetched with a --credentials entry, including clones, serves only the modules that match
-//     the entry's pattern.
-//   - Requests obey the per-host limits of package polite; see docs/design/upstream-hosts.md.
+//     the entry's pattern. Otherwise any module's go-import tag could name a private repository and expose it.
+//   - Requests obey the per-host limits of package polite; see docs/operate/upstream.md.
 //   - The go-import tag for each path is stored, shared with other nodes and reused while its host
 //     is down. A reused tag that names an internal address works only for private modules.
 //   - Every error is a *cacheapi.Error with a one-line message and no credentials or local paths.

@@ -14,7 +14,8 @@
 // Drain makes a node Leaving. The node keeps serving while its heirs pull the objects that they
 // lack. It then becomes Left, announces its departure, lets running streams finish and closes the
 // Gone channel, which ends the process. A node refuses to drain if no other active node is up. An
-// interrupted drain resumes after a restart.
+// interrupted drain resumes after a restart. It waits only 30 s for objects that are declined, corrupt or
+// still arriving, so that it ends even if the heirs are full or clients keep requesting new modules.
 //
 // # Readiness
 //

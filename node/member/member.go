@@ -1,6 +1,5 @@
 // Package member maintains cluster membership by gossip and publishes the placement as immutable
-// snapshots. Nodes and gateways both use it; see docs/design/placement.md and
-// docs/design/lifecycle.md.
+// snapshots. Nodes and gateways both use it; see docs/design/placement.md.
 //
 // It also decides whether a new node may start a cluster, tracks the seeds that have not responded, spreads
 // the setting of 'ringmod replicas', and probes for closed gossip ports and dropped large packets. Package
@@ -27,6 +26,9 @@
 //
 // [Register] serves the table over gRPC. A [Follower] reads it from there, for gateways that must
 // not have the gossip key. Only members that gossip are probed by the others.
+//
+// A node that was forgotten during a network partition becomes active as soon as it reconnects. If it had to join
+// again, two halves of a cluster that had forgotten each other could be left without an active node.
 package member
 
 import (

@@ -1,6 +1,6 @@
 // Package polite limits a cluster's requests to upstream hosts. It enforces rate limits, honors
-// Retry-After and robots.txt, and backs off from unreachable hosts. docs/design/upstream-hosts.md
-// describes the timings and how nodes share host states. Package outcomes decides whether a host is unreachable.
+// Retry-After and robots.txt, and backs off from unreachable hosts. docs/operate/upstream.md
+// describes the limits and timings. Package outcomes decides whether a host is unreachable.
 //
 // # Guarantees
 //

@@ -1,5 +1,5 @@
-// Package purge removes modules from all nodes and keeps them from being served again. See
-// docs/design/purge.md.
+// Package purge removes modules from all nodes and keeps them from being served again. Deleting files
+// would not be enough: the next request would fetch them again, and a node that was down would bring them back.
 //
 // A purge is a Tombstone: a target or target prefix with an epoch, which is a Lamport timestamp.
 // For the same name, the higher epoch wins. On a tie, a purge beats a lift, and then the greater
@@ -17,6 +17,10 @@
 //
 // Package archiver deletes the archived files, and a lift is refused until it has, unless forced. Package
 // checkin collects the confirmations of gateways.
+//
+// Tombstones have their own file, so that rebuilding a lost index cannot bring purged files back. An epoch is at
+// least the current time in milliseconds, so a new purge supersedes a lift that is restored from a backup. A
+// version takes one tombstone per file, because the prefix "v1.0.0-rc." would also match v1.0.0-rc.1.
 package purge
 
 import (

@@ -1,7 +1,11 @@
 // Package daily records, for each UTC day, the cluster's traffic and the size of the files that each region used.
 //
 // Each process counts in a [Meter], which its [Keeper] turns into records. Gateways send theirs to a node, and every
-// node stores all of them. Records can be merged in any order and any number of times. See docs/design/daily-records.md.
+// node stores all of them. Records can be merged in any order and any number of times.
+//
+// A process stores its counters under a random ID, so a restart never overwrites earlier counts, and a merge takes
+// the higher value of each. A list of all used files would grow with the cache, so a day keeps only a priority
+// sample. A file has the same rank on every member, so samples merge without counting it twice.
 package daily
 
 import (

@@ -1,8 +1,11 @@
 // Package licenses implements LicenseService. Each node detects the licenses of its own zips and
-// stores the results, so nothing is replicated. See docs/design/licenses.md.
+// stores the results, so nothing is replicated.
 //
 // It decides when detection runs and how long a download waits for it. Package licensescan decides which
 // licenses a zip has, and package policy whether they are allowed.
+//
+// A download alone starts no worker, because starting the license library costs more than the download. The worker
+// has normal priority, because downloads under a license rule wait for it.
 package licenses
 
 import (

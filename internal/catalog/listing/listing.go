@@ -4,7 +4,11 @@
 //
 // The called node merges the sorted results of all nodes. Each node reads its store's index, its
 // pending writes and its tables of archived and downloaded versions, and keeps nothing in memory
-// between calls. See docs/design/inventory.md.
+// between calls.
+//
+// A page token is only the last version of the previous page, so any node accepts it, and a version appears once
+// even while nodes fail or join. Data that is unavailable is reported as a gap, so that nobody mistakes it for an
+// unused module. A gap never reveals a module that the client may not read.
 package listing
 
 import (

@@ -27,7 +27,12 @@ const (
 	always  int64 = 1
 )
 
-// ledger is a member's knowledge of which records may be missing. See docs/design/inventory.md.
+// ledger is a member's knowledge of which records may be missing.
+//
+// An empty table could mean that nobody downloaded anything, or that a disk was lost. A node therefore keeps a
+// claim for each of its partitions: the time since which its records are complete. A new or damaged table starts
+// its claims at the present, and a replica that has received all of another node's rows inherits that node's
+// claims. A query reports a gap if a partition has no claim as old as the cluster's start of recording.
 type ledger struct {
 	db table.DB // nil on a gateway
 

@@ -2,7 +2,7 @@
 //
 // A gateway's Recorder collects downloads and sends them to the replicas of each version. A node's
 // Store keeps the last day per version and reader, and its Replicator sends those records to the
-// other replicas. See docs/design/inventory.md.
+// other replicas. The later day wins a merge, so records can be sent repeatedly and in any order.
 //
 // The package sets how long records are kept, and thus how long a version counts as in use. It also tracks
 // which records may have been lost, until they would have expired or an operator accepts the loss.

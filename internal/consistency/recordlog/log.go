@@ -5,11 +5,14 @@
 // The log has two kinds of statement. A [Sighting] is a content record. An observation is the size of a
 // checksum database's tree at a time, which only package age uses. Both merge in any order, and every
 // node keeps all of them. They share the file "ages" and the method AgeService.SyncAges, whose names
-// are part of the stored and wire formats. See docs/design/age.md.
+// are part of the stored and wire formats.
 //
 // This package decides when to observe the tree, and which tree dates a version: the earliest one that
 // contains its checksum record ([Log.Logged]), including those that package observed ships. Its clock is the
 // median of the nodes' clocks.
+//
+// Nodes record times even if no rule uses ages. They could not reconstruct them later, because a file's storage
+// time is reset when it is imported or moved to another disk.
 package recordlog
 
 import (

@@ -2,7 +2,8 @@
 //
 // Proving that a tree extends an older one takes the tiles that were incomplete in the older one. Only
 // the later bundle can have them, so the exporting cluster records the sizes of the trees that it has
-// exported. See docs/design/checksum-database.md.
+// exported. It cannot know which bundles were imported, and linking to every tree that it has seen would make
+// bundles grow with its traffic.
 package treelink
 
 import (

@@ -30,7 +30,8 @@ type loadedFile struct {
 	loaded                time.Time
 }
 
-// describeStart returns the detail of the entry for a start with f, or "" if that is no change. See docs/design/changes.md.
+// describeStart returns the detail of the entry for a start with f, or "" if that is no change.
+// A file that is already in use is no change, so a rollout or rollback leaves one entry, for its first gateway.
 func (s *Service) describeStart(ctx context.Context, f loadedFile) string {
 	entries := s.fileEntries(f.flag)
 	hasDigest := func(e *change) bool { return e.GetDigest() == f.digest }

@@ -1,5 +1,9 @@
 // Package changeadmin decides what becomes an entry in the list of changes, and serves that list. It observes a node's
 // admin calls and member table, and a gateway's own files. Package settingsadmin adds the entries for revisions.
+//
+// A command is recorded after it has taken effect, so a crash can lose its entry. Nodes therefore also infer
+// entries from purges, revisions and the member table. A recorded command hides the inferred entries with the same
+// event, and entries with the same command, such as the calls of one import, are listed as one.
 package changeadmin
 
 import (

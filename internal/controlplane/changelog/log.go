@@ -1,5 +1,7 @@
 // Package changelog is a node's list of who changed what: a set of immutable entries, of which the newest of each kind
-// are kept. Package revisions replicates it, and package changeadmin creates the entries. See docs/design/changes.md.
+// are kept. Package revisions replicates it, and package changeadmin creates the entries.
+//
+// Any node can receive a command and later be lost, so every node keeps the whole list. Copies merge in any order.
 package changelog
 
 import (

@@ -1,8 +1,10 @@
 // Package checkin keeps every gateway in contact with every node, so that nodes notice a gateway that
-// is down and can confirm that a purge or new settings have reached it. See docs/design/gateway-state.md.
+// is down and can confirm that a purge or new settings have reached it.
 //
 // It decides which gateways and edges 'ringmod purge' reports as unconfirmed, and finds the purges that only
 // gateways remember. It also remembers the removed nodes from which gateways could get outdated settings.
+//
+// Nodes do not restore purges from gateways, because anyone with a gateway's key could then delete modules.
 package checkin
 
 import (

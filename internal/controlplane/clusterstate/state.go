@@ -1,5 +1,5 @@
 // Package clusterstate holds the purges and settings that a gateway receives from nodes, and saves
-// them with the nodes' addresses in a disposable file. See docs/design/gateway-state.md.
+// them with the nodes' addresses in a disposable file.
 //
 // Saved purges merge with received ones as if the gateway had not restarted. They never reach another
 // member, because a gateway has no gRPC server and gossip carries no purges. A private pattern applies

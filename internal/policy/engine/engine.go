@@ -1,10 +1,14 @@
 // Package engine applies a gateway's rules. It reloads the rules file, gathers the ages, licenses
-// and vulnerability records that package policy needs, and records decisions. See docs/design/policy.md.
+// and vulnerability records that package policy needs, and records decisions.
 //
 // It decides what happens while one of those facts is unavailable, and everything that depends on a version's
 // requirements: it exempts those of a vulnerability fix from a minimum age, hides exempt versions that could
 // not be built, and looks for an allowed upgrade to recommend. It also chooses the undated versions to fetch
 // so that they start to age.
+//
+// Only zips are refused: the go command needs .mod, .info and checksum lookups to upgrade away from a denied
+// version. A denied zip gets 403 even if it is purged, because 410 would make the go command try the next proxy.
+// License rules are evaluated last, to avoid fetching a zip that another rule denies.
 package engine
 
 import (

@@ -1,7 +1,14 @@
 // Package vulnsync keeps the vulnerability database up to date on every member of a cluster.
 //
 // An [Updater] runs on each node, and a [Follower] on each gateway without a node. Both are idle until
-// the database is first used. See docs/design/vulndb.md.
+// the database is first used.
+//
+// Members poll a few random nodes for a newer snapshot. If there is none, the first node in the order of IDs reads
+// the sources, so that the cluster downloads them once.
+//
+// An outage must not silently disable vulnerability rules. A member therefore concludes that there is no database,
+// or drops the part of a removed source, only if every node has confirmed that. Nor does a node create a first
+// snapshot that lacks a source while another node may have one, because that source could list malware.
 package vulnsync
 
 import (

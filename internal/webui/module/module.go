@@ -1,8 +1,11 @@
 // Package module serves the pages of a module: its README, documentation, source, versions,
-// requirements, users and vulnerabilities. See docs/design/web-ui.md.
+// requirements, users and vulnerabilities.
 //
 // It decides which version a page opens and which is marked as the latest. Package render produces the
 // content of a zip.
+//
+// Browsing must not change what the cluster caches, so pages only peek at nodes: they fetch nothing, and do not
+// count as a use. A module that the client may not read gets the same response as an absent one.
 package module
 
 import (

@@ -1,5 +1,7 @@
 // Package render turns the zip of a module version into README, documentation and source views.
-// All parsing happens in a child process with time and memory limits; see docs/design/web-ui.md.
+// All parsing happens in a child process with time and memory limits, because limiting the input is not
+// enough: even a small Markdown table can exhaust memory. The memory limit depends on the control group, because
+// Kubernetes kills a whole container that exceeds its limit.
 package render
 
 import (

@@ -2,10 +2,14 @@
 //
 // Each response is cached as a document, which is fresh for a minute. While its source fails, the last
 // document is served stale, however old it is. Only if upstream is disabled or lacks the module is
-// the response resolved among the stored files, by package resolve. See docs/design/lists.md.
+// the response resolved among the stored files, by package resolve. See docs/design/outages.md.
 //
 // The package decides how long a client waits for a source that fails or hangs, and keeps cached, archived
 // and published versions in a list that upstream returns without them.
+//
+// Searching all regions for such versions would slow down every list, so a node does that only if its module index
+// has one that upstream lacks, or is incomplete. A prefetched list is discarded unless a client requests it within
+// seconds, because it could otherwise hide a new tag for a minute.
 package document
 
 import (

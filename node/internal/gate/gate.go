@@ -1,5 +1,14 @@
-// Package gate shares a limited number of slots fairly among clients. docs/design/upstream-hosts.md
-// describes the rules and their reasons.
+// Package gate shares a limited number of slots fairly among clients. docs/operate/upstream.md
+// describes what operators see.
+//
+// A free slot goes to the client that is using the fewest, and equal clients take turns. Large and small jobs take
+// separate turns, so that a client's zip does not wait behind its own lists. Checksum tiles go ahead of a client's
+// other jobs, because many clients may need the same tile. A prefetch starts only if no client can use the slot.
+//
+// Each client has its own queue. Hashing clients to a fixed number of queues, as Kubernetes' API Priority and
+// Fairness does, is unnecessary, because the limit on unfinished fetches already bounds them. The cost of a job is
+// not estimated, because a zip's size is unknown until it arrives. A node cannot borrow another's slots: that
+// would need leases that survive network partitions, and hashing already spreads a large burst over all nodes.
 package gate
 
 import (

@@ -2,7 +2,10 @@
 //
 // A [Clone] has packs and a manifest, but no refs, so it cannot disagree with its host. Git never writes
 // to it: each fetch runs in a temporary repository, whose pack moves to the clone when it is complete.
-// A clone that is damaged is discarded, never repaired. See docs/design/version-control.md.
+// A clone that is damaged is discarded, never repaired.
+//
+// Git normally uses refs to tell a host what it already has. The manifest serves that purpose: it lists the
+// commits whose history is complete.
 package clone
 
 import (
