@@ -18,11 +18,11 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// The test runs the reverse proxy configurations of docs/deploy/migration.md in front of a gateway.
+// The test runs the reverse proxy configurations of docs/deploy/networking.md in front of a gateway.
 // It then downloads with the URL and credentials of the module proxy that ringmod replaces.
 func TestDocumentedReverseProxiesKeepOldURLsWorking(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/deploy/migration.md")
+	page, err := os.ReadFile("../../docs/deploy/networking.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func TestStoppingGatewayLosesNoRequestBehindTheDocumentedHAProxy(t *testing.T) {
 	if err != nil && os.Getenv("CI") != "true" {
 		t.Skipf("%v: install haproxy", err)
 	}
-	page, err := os.ReadFile("../../docs/deploy/migration.md")
+	page, err := os.ReadFile("../../docs/deploy/networking.md")
 	fake, addr, file := systest.NewSampleUpstream(t), reserve.Address(t), filepath.Join(t.TempDir(), "config")
 	first, second := systest.ServeVerifying(t, fake, t.TempDir()), systest.ServeVerifying(t, fake, t.TempDir())
 	config := strings.NewReplacer(":443 ssl crt /etc/ssl/tools.all alpn h2,http/1.1", addr,
