@@ -32,7 +32,11 @@ func (s *service) Status(ctx context.Context, req *ringmodv1.StatusRequest) (_ *
 	if req.GetHealthOnly() && !req.GetLocal() {
 		return s.recentHealth(ctx)
 	}
-	return s.status(ctx, req), nil
+	resp := s.status(ctx, req)
+	if !req.GetLocal() { // so that the next scrape agrees with it
+		s.health.Set(health.JudgePublic(resp, time.Now()))
+	}
+	return resp, nil
 }
 
 // healthTTL is how long the requests for only the health share one survey. Each scrape of each member sends one.
