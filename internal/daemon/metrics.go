@@ -27,7 +27,7 @@ func (b *base) collectMetrics(emit promutil.Emit) {
 	emit("ringmod_build_info", "Always 1. Labels give the ringmod version and the Go version that built it.",
 		1, "version", "goversion", version.String(), runtime.Version())
 	emit("ringmod_process_info", "Always 1. Labels give the member ID and its region.", 1, "node", "region", b.ID, b.Region)
-	emit("ringmod_settings_revision", "Number of the current revision of the cluster settings, or 0 without any.", float64(b.settings.Summary().GetNumber()))
+	emit("ringmod_settings_revision", "Number of the current revision of the shared settings, or 0 without any.", float64(b.settings.Summary().GetNumber()))
 	for name, at := range b.periodic.LastSuccess() {
 		emit("ringmod_task_last_success_timestamp_seconds",
 			"Time at which a periodic background task last succeeded in Unix seconds, by task, or 0 if it has not since the process started.",
@@ -105,7 +105,7 @@ func (p *Process) statusForMetrics() *ringmodv1.StatusResponse {
 
 func collectGatewayMetrics(emit promutil.Emit, r *ringmodv1.GatewayReport) {
 	emit("ringmod_rules_info", "Always 1 on a gateway. The digest label identifies its rules, or is none.", 1, "digest", health.RulesLabel(r))
-	emit("ringmod_tokens_info", "Always 1 on a gateway. The digest label identifies its token file, or is none, or unknown until it has the cluster settings.",
+	emit("ringmod_tokens_info", "Always 1 on a gateway. The digest label identifies its token file, or is none, or unknown until it has the shared settings.",
 		1, "digest", health.TokensLabel(r))
 	if r.GetSettings().GetIntended() {
 		emit("ringmod_own_settings", "Always 1 on a gateway with --own-settings.", 1)

@@ -59,7 +59,7 @@ func withoutLinks(text string) string {
 }
 
 // formatNotes returns release notes that list changes, and then the upgrade steps from the given page, grouped by the
-// release being upgraded from. It includes the steps of all releases, because operators may skip
+// release being upgraded from. It includes those from earlier releases, because operators may skip
 // releases. The parameter previous is the last release's number, or "".
 func formatNotes(page, version, previous, changes string) (string, error) {
 	_, notes, _ := strings.Cut(page, "\n## Upgrade notes\n")

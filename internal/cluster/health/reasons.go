@@ -228,22 +228,22 @@ func reasons() []reason {
 			cure:   "Correct the file, and validate it with `ringmod check`. It is reloaded without a restart.",
 		}, {
 			code: "settings-missing", verdict: failing, find: settingsMissing, causes: []string{"no-nodes"},
-			text:   "{Who} {is} waiting for {files} from the cluster settings.",
+			text:   "{Who} {is} waiting for {files} from the shared settings.",
 			effect: "Requests for modules get 503 there.",
 			cure:   "Run `ringmod settings apply` with {flags}, or restore a backup. If the cluster already has the settings, check {its} link to the other members.",
 		}, {
 			code: "settings-conflict", verdict: degraded, find: settingsConflict,
-			text:   "Concurrent revisions of the cluster settings have changed the same setting[, on {who}].",
+			text:   "Concurrent revisions of the shared settings have changed the same setting[, on {who}].",
 			effect: "If that is the token file, only the tokens that are in all of them work. Otherwise one of them applies.",
 			cure:   "Run `ringmod settings apply` with the files that should be in force.",
 		}, {
 			code: "settings-restored", verdict: degraded, find: settingsRestored,
-			text:   "The cluster settings were restored from a backup.",
+			text:   "The shared settings were restored from a backup.",
 			effect: "Tokens that were revoked after the backup may work again, and later rules may be missing.",
 			cure:   "Run `ringmod settings apply` with the current files.",
 		}, {
 			code: "cluster-settings-differ", verdict: degraded, find: clusterSettingsDiffer, causes: []string{"no-nodes", "join-failed"},
-			text:   "{Who} {is} not up to date with the cluster settings[: {error}].",
+			text:   "{Who} {is} not up to date with the shared settings[: {error}].",
 			effect: "Outdated tokens and rules may be in force. If no node has the token file, private modules may get 503.",
 			cure:   "Upgrade {them} if necessary, and check {its} log and link to the nodes. Then run `ringmod settings apply` with the current files.",
 		}, {
