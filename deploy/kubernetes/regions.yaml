@@ -1056,7 +1056,7 @@ spec:
         severity: ticket
     - alert: RingmodGatewayOpen
       annotations:
-        cause: The gateway has neither `--auth-file` nor tokens from the cluster settings.
+        cause: The gateway has neither `--auth-file` nor tokens from the shared settings.
         cure: Stop it, or give it the tokens. If it should be open, set `--own-settings`.
         runbook: docs/operate/monitoring.md#gateways-that-differ
         summary: '{{ $labels.instance }} serves all modules without a token, unlike
@@ -1112,7 +1112,7 @@ spec:
         cure: Run `ringmod status`, and then `ringmod settings apply` with the current
           files.
         runbook: docs/reference/health-codes.md#cluster-settings-differ
-        summary: The cluster settings may be outdated ({{ or $labels.instance $labels.reason
+        summary: The shared settings may be outdated ({{ or $labels.instance $labels.reason
           }})
       expr: |
         max by (cluster, namespace, release, instance) (ringmod_settings_revision{namespace="default",release="ringmod"} or ringmod_build_info{namespace="default",release="ringmod"} * 0)

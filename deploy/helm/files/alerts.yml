@@ -211,7 +211,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: '{{ $labels.instance }} serves all modules without a token, unlike other gateways'
-          cause: The gateway has neither `--auth-file` nor tokens from the cluster settings.
+          cause: The gateway has neither `--auth-file` nor tokens from the shared settings.
           cure: Stop it, or give it the tokens. If it should be open, set `--own-settings`.
           runbook: docs/operate/monitoring.md#gateways-that-differ
 
@@ -254,7 +254,7 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: 'The cluster settings may be outdated ({{ or $labels.instance $labels.reason }})'
+          summary: 'The shared settings may be outdated ({{ or $labels.instance $labels.reason }})'
           cause: A member lacks the current revision, two revisions conflict, or the settings came from a backup.
           cure: Run `ringmod status`, and then `ringmod settings apply` with the current files.
           runbook: docs/reference/health-codes.md#cluster-settings-differ
