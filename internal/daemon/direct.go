@@ -117,6 +117,7 @@ func (n *NodeRole) collectRepositoryMetrics(emit promutil.Emit) {
 	emit("ringmod_clone_bytes", "Bytes used by clones of repositories, which share the disk limit with ringmod_disk_bytes.", float64(r.GetCloneBytes()))
 	for _, entry := range sliceutil.Unique(sliceutil.Map(r.GetRejectedCredentials(), (*ringmodv1.RejectedCredentials).GetEntry)) {
 		emit("ringmod_credentials_rejected",
-			"Always 1, for each entry of --credentials, --upstream or --private-upstream, and each host or URL of netrc and --git-config, whose login is rejected.", 1, "entry", entry)
+			"Always 1, for each entry of --credentials, --upstream or --private-upstream, and each host or URL of netrc and --git-config, whose login is rejected.",
+			1, "entry", entry)
 	}
 }

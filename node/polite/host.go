@@ -1,9 +1,7 @@
 package polite
 
 import (
-	"context"
 	"errors"
-	"log/slog"
 	"math"
 	"sync"
 	"time"
@@ -110,11 +108,11 @@ func (h *Host) announceRecovery(was State) {
 }
 
 func (h *Host) logBackoff(state State, until time.Time, err *cacheapi.Error) {
-	level := slog.LevelWarn
+	log := h.set.log.Warn
 	if state == Down && h.queue.kind() != Proxy { // a client may have mistyped it; otherwise the prober warns
-		level = slog.LevelInfo
+		log = h.set.log.Info
 	}
-	h.set.log.Log(context.Background(), level, "backing off from upstream host", "upstream", h.name, "state", state.String(), "duration_ms", time.Until(until).Milliseconds(),
+	log("backing off from upstream host", "upstream", h.name, "state", state.String(), "duration_ms", time.Until(until).Milliseconds(),
 		"waiting", len(h.waiting), "err", err)
 }
 

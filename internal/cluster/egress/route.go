@@ -3,7 +3,6 @@ package egress
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -226,11 +225,11 @@ func differs(a, b time.Duration) bool {
 func (m *Monitor) logChange(r *route) {
 	switch r.state {
 	case Failing:
-		level := slog.LevelWarn
+		log := m.cfg.Logger.Warn
 		if r.source.isRepository() { // a client may have mistyped it; otherwise the prober warns
-			level = slog.LevelInfo
+			log = m.cfg.Logger.Info
 		}
-		m.cfg.Logger.Log(context.Background(), level, "cannot reach upstream, preferring other nodes", "upstream", string(r.source), "err", r.cause)
+		log("cannot reach upstream, preferring other nodes", "upstream", string(r.source), "err", r.cause)
 	case Slow:
 		m.cfg.Logger.Info("upstream is slow, preferring other regions", "upstream", string(r.source), "reason", r.cause)
 	default:

@@ -38,7 +38,7 @@ func TestTableIsSplitAndWrappedWithoutLosingACell(t *testing.T) {
 		},
 	} {
 		if got := tt.table.fit(16); !reflect.DeepEqual(got, tt.want) {
-			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+			t.Errorf("%s: got %v, want %v", name, got, tt.want)
 		}
 	}
 }
