@@ -29,11 +29,12 @@ type disk struct {
 	slowChecks            atomic.Bool                   // verifying a file takes a second
 	hung                  atomic.Pointer[chan struct{}] // non-nil while the disk hangs; closed when it resumes
 
-	mu         sync.Mutex // guards the following fields
-	opened     *store.Disk
-	storedAt   map[string]time.Time // when each present object was stored
-	lost       map[string]int       // how many times each object was lost
-	violations []string             // violations of the disk limit (invariant I12)
+	mu           sync.Mutex // guards the following fields
+	opened       *store.Disk
+	storedAt     map[string]time.Time // when each present object was stored
+	lost         map[string]int       // how many times each object was lost
+	violations   []string             // violations of the disk limit (invariant I12)
+	checksToSkip int64                // the next objects, which cannot fill the disk
 }
 
 func newDisk(dir string) *disk {
@@ -225,9 +226,16 @@ func (d *disk) checkLimitLocked() {
 	if d.limit == 0 || len(d.violations) > 0 || d.opened == nil {
 		return
 	}
-	if taken := diskUsage(d.dir); taken > d.limit+maxObjectSize {
+	if d.checksToSkip > 0 {
+		d.checksToSkip--
+		return
+	}
+	taken := diskUsage(d.dir)
+	if taken > d.limit+maxObjectSize {
 		d.violations = append(d.violations, fmt.Sprintf("I12 the disk takes %d bytes, its limit is %d", taken, d.limit))
 	}
+	// A walk for each object would take quadratic time. A disk with less than 8 MiB to spare is still checked each time.
+	d.checksToSkip = (d.limit - taken) / (8 * maxObjectSize)
 }
 
 // maxObjectSize is an upper bound on the size of any simulated object.
