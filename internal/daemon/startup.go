@@ -118,10 +118,10 @@ func (o *Options) LogNotices(ctx context.Context, log *slog.Logger) {
 		log.WarnContext(ctx, "checksum database is off, modules are not verified")
 	}
 	if o.RequireTokens || o.RequireRules {
-		log.InfoContext(ctx, "no module is served until the cluster settings have the files that are set to 'cluster': see 'ringmod settings apply'")
+		log.InfoContext(ctx, "no module is served until the shared settings have the files that are set to 'cluster': see 'ringmod settings apply'")
 	}
 	if o.Gateway && o.AuthFile == "" && !o.RequireTokens {
-		log.InfoContext(ctx, "authentication is off, every client can download all modules, unless the cluster settings have tokens")
+		log.InfoContext(ctx, "authentication is off, every client can download all modules, unless the shared settings have tokens")
 	}
 	if !o.Node && o.CacheDir == "" {
 		log.InfoContext(ctx, "no cache directory, so the gateway needs a node after each start: see --cache-dir")

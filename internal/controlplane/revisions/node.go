@@ -64,7 +64,7 @@ func OpenNode(ctx context.Context, s *Store, cfg NodeConfig) *Node {
 	}
 	if err := n.settings.read(); err != nil {
 		s.damaged = fmt.Errorf("%s: %w", n.settings.path, err)
-		s.cfg.Logger.ErrorContext(ctx, "cannot read the cluster settings: start another node, or run 'ringmod settings apply'", "err", s.damaged)
+		s.cfg.Logger.ErrorContext(ctx, "cannot read the shared settings: start another node, or run 'ringmod settings apply'", "err", s.damaged)
 	}
 	_ = n.keys.read() // without them, clients exchange their tokens again
 	s.Merge(ctx, n.keys.content)

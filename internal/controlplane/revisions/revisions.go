@@ -1,4 +1,4 @@
-// Package revisions stores and replicates the cluster settings: the token file, rules and URLs that gateways share,
+// Package revisions stores and replicates the shared settings: the token file, rules and URLs that gateways share,
 // and the keys for sign-in tokens. It decides which revisions are in force, what applies while they conflict, and when a
 // member knows enough to serve. Its exchanges between nodes also carry the list of changes.
 // Package settingsadmin creates revisions. docs/deploy/security.md describes what operators can rely on.

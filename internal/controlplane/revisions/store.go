@@ -166,9 +166,9 @@ func (s *Store) merge(ctx context.Context, u *ringmodv1.SettingsUpdate, issueTok
 	if !slices.Equal(before.Heads(), s.history.Heads()) {
 		s.changedAt = time.Now()
 		if s.invalid = s.load(&next); s.invalid != nil {
-			s.cfg.Logger.ErrorContext(ctx, "cannot use the cluster settings: upgrade this member", "err", s.invalid)
+			s.cfg.Logger.ErrorContext(ctx, "cannot use the shared settings: upgrade this member", "err", s.invalid)
 		} else {
-			s.cfg.Logger.InfoContext(ctx, "loaded the cluster settings", "revision", s.history[0].GetNumber())
+			s.cfg.Logger.InfoContext(ctx, "loaded the shared settings", "revision", s.history[0].GetNumber())
 		}
 	}
 	next.Keys, next.IssueTokens = keys, issueTokens

@@ -127,7 +127,7 @@ func (s *Service) ApplySettings(ctx context.Context, req *ringmodv1.ApplySetting
 	}
 	log := identity.LogOf(s.Logger, identity.OperatorOf(ctx))
 	if resp.GetChanged() {
-		log.WarnContext(ctx, "cluster settings changed by operator", "revision", resp.GetNumber(), "reason", req.GetReason())
+		log.WarnContext(ctx, "shared settings changed by operator", "revision", resp.GetNumber(), "reason", req.GetReason())
 		p.entry.Actor = identity.ActorOf(ctx)
 		s.Node.Record(ctx, append([]*ringmodv1.Change{p.entry}, unrecorded...)...)
 	}
