@@ -40,20 +40,22 @@ func disproves(r *ringmodv1.MemberReport, p *ringmodv1.SourceProblem) bool {
 // sourceProblems returns a function that finds each source with a problem of the given kind.
 func sourceProblems(kind ringmodv1.SourceProblemKind) func(*cluster) []finding {
 	return func(c *cluster) (found []finding) {
-		all, counts, certain := observations{}, map[string]int{}, map[string]bool{}
+		all, counts := observations{}, map[string]int{}
 		for _, m := range c.current {
 			for _, p := range SourceProblems(c.current, m) {
 				if p.GetKind() == kind {
 					all.add(p.GetSource(), m.GetMember().GetId(), p.GetDetail(), p.GetLastAge().AsDuration(), 0)
 					counts[p.GetSource()] += int(p.GetCount())
-					certain[p.GetSource()] = certain[p.GetSource()] || !p.GetUncertain()
+					if !p.GetUncertain() {
+						all[p.GetSource()].certain = true
+					}
 				}
 			}
 		}
 		for _, s := range all.sorted() {
 			found = append(found, finding{who: c.group(unique(s.reporters)...), values: placeholders{
 				"source": sourceName(s.name), "times": textfmt.Number(counts[s.name], "time", "times"), "age": textfmt.Duration(s.age), "error": s.lastError,
-				"doubt": doubt(certain[s.name], "module"),
+				"doubt": s.doubt("module"),
 			}})
 		}
 		return found
@@ -61,8 +63,8 @@ func sourceProblems(kind ringmodv1.SourceProblemKind) func(*cluster) []finding {
 }
 
 // doubt returns the value of the {doubt} placeholder, which follows a sentence. A thing is what the source was tested with.
-func doubt(isCertain bool, thing string) string {
-	if isCertain {
+func (s *observation) doubt(thing string) string {
+	if s.certain {
 		return ""
 	}
 	return " This is uncertain: at most one " + thing + " is known to have worked, so those requested may only be deleted or misspelled."

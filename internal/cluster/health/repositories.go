@@ -10,7 +10,6 @@ import (
 // credentialsRejected returns a finding for each entry and each host that rejects it.
 func credentialsRejected(c *cluster) (found []finding) {
 	byEntry, isProxy := make(map[string]observations), make(map[string]bool)
-	certain := make(map[[2]string]bool) // by entry and host
 	for _, m := range c.current {
 		for _, r := range m.GetReport().GetRejectedCredentials() {
 			if byEntry[r.GetEntry()] == nil {
@@ -19,7 +18,7 @@ func credentialsRejected(c *cluster) (found []finding) {
 			isProxy[r.GetEntry()] = r.GetRoute() != ""
 			byEntry[r.GetEntry()].add(r.GetHost(), m.GetMember().GetId(), r.GetDetail(), r.GetAge().AsDuration(), 0)
 			if !r.GetUncertain() {
-				certain[[2]string{r.GetEntry(), r.GetHost()}] = true
+				byEntry[r.GetEntry()][r.GetHost()].certain = true
 			}
 		}
 	}
@@ -34,7 +33,7 @@ func credentialsRejected(c *cluster) (found []finding) {
 				cure: cure,
 				values: placeholders{
 					"kind": kind, "entry": entry, "host": host.name, "age": textfmt.Duration(host.age), "error": host.lastError,
-					"doubt": doubt(certain[[2]string{entry, host.name}], thing),
+					"doubt": host.doubt(thing),
 				},
 			})
 		}

@@ -31,6 +31,7 @@ type observation struct {
 	lastError string
 	age       time.Duration
 	throttled time.Duration // time until requests resume
+	certain   bool          // a member has ruled out that the requested modules are at fault
 }
 
 type observations map[string]*observation
