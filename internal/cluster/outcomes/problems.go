@@ -71,7 +71,7 @@ func (r *Record) Note(e Event) {
 	}
 	// The go command requests all prefixes of a path, so those are one mistake. Keep the longest,
 	// because the shortest is related to every module of its host.
-	switch i := slices.IndexFunc(s.modules, func(m string) bool { return isWithin(m, e.Module) || isWithin(e.Module, m) }); {
+	switch i := slices.IndexFunc(s.modules, func(m string) bool { return AreRelated(m, e.Module) }); {
 	case i < 0:
 		s.modules = addDistinct(s.modules, e.Module)
 	case len(e.Module) > len(s.modules[i]):
@@ -81,7 +81,10 @@ func (r *Record) Note(e Event) {
 	s.Event, s.Count, s.Last = e, s.Count+1, now
 }
 
-func isWithin(path, prefix string) bool { return strings.HasPrefix(path+"/", prefix+"/") }
+// AreRelated reports whether one path is a prefix of the other, so that one mistake can explain the failures of both.
+func AreRelated(a, b string) bool {
+	return strings.HasPrefix(a+"/", b+"/") || strings.HasPrefix(b+"/", a+"/")
+}
 
 func (r *Record) makeRoom(kind Kind) {
 	if r.problems == nil {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
@@ -28,13 +29,8 @@ const (
 	maxGroupLen  = 2048
 )
 
-// areRelated reports whether one path is a prefix of the other.
-func areRelated(a, b string) bool {
-	return strings.HasPrefix(a+"/", b+"/") || strings.HasPrefix(b+"/", a+"/")
-}
-
 func hasRelated(samples []Sample, group string) bool {
-	return slices.ContainsFunc(samples, func(s Sample) bool { return areRelated(s.Group, group) })
+	return slices.ContainsFunc(samples, func(s Sample) bool { return outcomes.AreRelated(s.Group, group) })
 }
 
 // unrelated returns one request for each mistake that could explain the failures, because the go command tries all prefixes of a path.
@@ -57,7 +53,7 @@ func (p *Prober) addSample(s *state, sample Sample) {
 		s.samples = nil
 		p.markDirty(s)
 	}
-	others := slices.DeleteFunc(s.samples, func(old Sample) bool { return areRelated(old.Group, sample.Group) })
+	others := slices.DeleteFunc(s.samples, func(old Sample) bool { return outcomes.AreRelated(old.Group, sample.Group) })
 	if len(others) == maxSamples {
 		others = slices.Delete(others, maxSamples-2, maxSamples-1)
 	}
