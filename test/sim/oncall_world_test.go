@@ -175,9 +175,14 @@ func (w *onCallWorld) get(name string) int {
 	return statusOf(client, base+name)
 }
 
+// clientTimeout ends a request to a gateway that has lost power, for which the simulated network reports no error.
+const clientTimeout = 10 * time.Minute
+
 // statusOf returns 0 if the response is incomplete.
 func statusOf(client *http.Client, url string) int {
-	req, _ := http.NewRequestWithContext(context.Background(), http.MethodGet, url, http.NoBody)
+	ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)
+	defer cancel()
+	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	req.Close = true // an idle connection would hang after a power failure
 	resp, err := client.Do(req)
 	if err != nil {
