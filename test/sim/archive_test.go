@@ -8,7 +8,7 @@ import (
 
 func TestSeedsSatisfyTheArchiveInvariants(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, 12, runArchiveSeed)
+	eachSeed(t, 4, runArchiveSeed)
 }
 
 // runArchiveSeed runs the archive plan of a seed. On failure, it prints the plan and its timeline.

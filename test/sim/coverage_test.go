@@ -11,7 +11,7 @@ import (
 // The test checks the invariants C1 to C5 of the package documentation.
 func TestSeedsSatisfyTheCoverageInvariants(t *testing.T) {
 	t.Parallel()
-	eachSeedOf(t, 4, 15, func(t *testing.T, seed uint64) {
+	eachSeedOf(t, 2, 15, func(t *testing.T, seed uint64) {
 		t.Helper()
 		checkCoveragePlan(t, generateCoveragePlan(seed))
 	})

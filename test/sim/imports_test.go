@@ -68,7 +68,7 @@ func importFiles(ctx context.Context, node ringmodv1.AdminServiceClient, m modul
 // The test checks the invariants I1 and I2 of the package documentation.
 func TestSeedsSatisfyTheImportInvariant(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, 6, func(t *testing.T, seed uint64) {
+	eachSeed(t, 3, func(t *testing.T, seed uint64) {
 		t.Helper()
 		runStatusWorld(t, seed, func(w *statusWorld) {
 			w.allowImports(nil)
@@ -252,7 +252,7 @@ func (w *statusWorld) variantsAt(node *machine, m module.Version) (variants [2]i
 // A tag moves while the only region with the original is down. If that region had no time to tell the other, they converge afterwards.
 func TestSeedsKeepOneContentAcrossRegions(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, 4, func(t *testing.T, seed uint64) {
+	eachSeed(t, 2, func(t *testing.T, seed uint64) {
 		t.Helper()
 		runStatusWorld(t, seed, func(w *statusWorld) {
 			var tagged atomic.Int32

@@ -8,7 +8,7 @@ import (
 
 func TestSeedsSatisfyTheRegionInvariants(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, 6, runRegionSeed)
+	eachSeed(t, 3, runRegionSeed)
 }
 
 // runRegionSeed runs the region plan of a seed. On failure, it prints the plan and its timeline.

@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 
 func TestSeedsSatisfyTheCoreInvariants(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, 8, runSeed)
+	eachSeed(t, 4, runSeed)
 }
 
 // eachSeed runs a parallel subtest for each seed that the flags select. The parameter short is the

@@ -62,7 +62,7 @@ func runSiteWorld(t *testing.T, seed uint64, test func(w *siteWorld)) {
 // The test checks the invariants E1 to E6 of the package documentation.
 func TestSeedsSatisfyTheSiteInvariants(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, 4, func(t *testing.T, seed uint64) {
+	eachSeed(t, 2, func(t *testing.T, seed uint64) {
 		t.Helper()
 		runSiteWorld(t, seed, func(w *siteWorld) {
 			w.startCluster([][]int{{1, 1}, {2, 1}, {2, 2}, {2, 3}}[w.rand.IntN(4)]...)

@@ -16,7 +16,7 @@ import (
 // The test checks the invariants S1 to S7 of the package documentation.
 func TestSeedsSatisfyTheStatusInvariants(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, 8, func(t *testing.T, seed uint64) {
+	eachSeed(t, 4, func(t *testing.T, seed uint64) {
 		t.Helper()
 		runStatusWorld(t, seed, func(w *statusWorld) {
 			shapes := [][]int{{2}, {3}, {1, 1}, {2, 2}, {3, 2}}

@@ -2,7 +2,7 @@
 //
 // Short runs start at seed 1, so that a change is not blamed for an unrelated bug. Long runs continue
 // each day where the previous day's run ended. Both add the seeds in failed.go, unless the test flag
-// -seeds or -first selects a range.
+// -seeds or -first selects a range. Short runs add only the last few of those.
 package seeds
 
 import (
@@ -33,6 +33,9 @@ func Select(t *testing.T, short, long int) []uint64 {
 	return selection{first: *first, count: *count, short: testing.Short(), date: started}.seeds(short, long, failed[t.Name()])
 }
 
+// shortFailures is the number of a test's failed seeds that a short run repeats.
+const shortFailures = 4
+
 // selection holds the flags and the date of a run.
 type selection struct {
 	first, count uint64 // 0 if not given
@@ -46,6 +49,7 @@ func (s selection) seeds(short, long int, failures []failure) []uint64 {
 	start := day * n
 	if s.short && s.count == 0 {
 		start, n = 1, uint64(short)
+		failures = failures[max(0, len(failures)-shortFailures):]
 	}
 	var all []uint64
 	for i := range n {

@@ -30,6 +30,17 @@ func TestSeedsFollowTheDateAndIncludeFailuresUnlessFlagsSelectThem(t *testing.T)
 	}
 }
 
+func TestOnlyLongRunsRepeatEveryFailedSeed(t *testing.T) {
+	t.Parallel()
+	failures := []failure{{seed: 50}, {seed: 40}, {seed: 30}, {seed: 20}, {seed: 10}}
+	if got, want := (selection{short: true}).seeds(0, 0, failures), []uint64{10, 20, 30, 40}; !slices.Equal(got, want) {
+		t.Errorf("short: got %v, want %v", got, want)
+	}
+	if got, want := (selection{}).seeds(0, 0, failures), []uint64{10, 20, 30, 40, 50}; !slices.Equal(got, want) {
+		t.Errorf("long: got %v, want %v", got, want)
+	}
+}
+
 func TestRepeatCommandsCoverExactlyTheBatch(t *testing.T) {
 	t.Parallel()
 	got, want := rangeFlags([]uint64{4, 7, 8, 9}), []string{"-first 4 -seeds 1", "-first 7 -seeds 3"}
