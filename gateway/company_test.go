@@ -32,7 +32,7 @@ type (
 	fault  = func(*http.Request) (*http.Response, error)
 )
 
-// company is a gateway with cluster settings and an identity provider, all in memory.
+// company is a gateway with shared settings and an identity provider, all in memory.
 type company struct {
 	t          testing.TB
 	issuer     *oidctest.Issuer

@@ -33,7 +33,7 @@ func (o *Options) resolveSharedFiles() {
 	}
 }
 
-// newSettings returns the member's copy of the cluster settings. Its callbacks use components that are built later.
+// newSettings returns the member's copy of the shared settings. Its callbacks use components that are built later.
 func (b *base) newSettings() *revisions.Store {
 	cfg := revisions.Config{
 		Own:    &ringmodv1.SettingsSummary{},

@@ -30,7 +30,7 @@ type fileStatus interface {
 type gatewayFile struct {
 	gateway, label string
 	exists         bool
-	shared         bool // it comes from the cluster settings
+	shared         bool // it comes from the shared settings
 	settled        bool
 }
 
@@ -58,7 +58,7 @@ func gatewaysOf(files []gatewayFile) group {
 	return group{kind: "gateway", names: sliceutil.Map(files, func(f gatewayFile) string { return f.gateway })}
 }
 
-// filesDiffer finds the gateways whose file is not that of the cluster settings, or else the most common one.
+// filesDiffer finds the gateways whose file is not that of the shared settings, or else the most common one.
 func filesDiffer(files []gatewayFile) []finding {
 	anyShared := slices.ContainsFunc(files, func(f gatewayFile) bool { return f.shared })
 	common := mostCommon(labelsOf(existing(files), func(f gatewayFile) bool { return f.shared == anyShared }))

@@ -9,7 +9,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// settingsHolder is a node or gateway with its cluster settings.
+// settingsHolder is a node or gateway with its shared settings.
 type settingsHolder struct {
 	*ringmodv1.SettingsSummary // nil for an older release
 
@@ -148,7 +148,7 @@ func clusterSettingsDiffer(c *cluster) []finding {
 	return found
 }
 
-// refusesModules reports whether g needs the cluster settings, and has none in force.
+// refusesModules reports whether g needs the shared settings, and has none in force.
 func (c *cluster) refusesModules(g *ringmodv1.GatewayReport) bool {
 	s := g.GetSettings()
 	independent := s.GetOwnTokens() && s.GetOwnRules()

@@ -14,7 +14,7 @@ func AnyTokens(gateways []*ringmodv1.GatewayReport) bool {
 }
 
 // TokensLabel returns the digest of a gateway's token file, "none" if it needs no tokens, or "unknown"
-// if it runs an older release or is waiting for the cluster settings.
+// if it runs an older release or is waiting for the shared settings.
 func TokensLabel(g *ringmodv1.GatewayReport) string {
 	waiting := g.GetSettings().GetUnknown() && !g.GetSettings().GetOwnTokens()
 	if g.GetTokens() == nil || waiting {

@@ -21,7 +21,7 @@ func (r *Registry) anyRunning(matches func(*ringmodv1.SettingsSummary) bool) boo
 	return false
 }
 
-// HasOldGateways reports whether a running gateway has a release without cluster settings.
+// HasOldGateways reports whether a running gateway has a release without shared settings.
 func (r *Registry) HasOldGateways() bool {
 	return r.anyRunning(func(s *ringmodv1.SettingsSummary) bool { return s == nil })
 }

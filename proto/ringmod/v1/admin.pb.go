@@ -1069,7 +1069,7 @@ type MemberReport struct {
 	Placements []*Placement `protobuf:"bytes,63,rep,name=placements,proto3" json:"placements,omitempty"`
 	// Up to 64 problems of the node's sources, and up to 16 of its clones.
 	SourceProblems []*SourceProblem `protobuf:"bytes,64,rep,name=source_problems,json=sourceProblems,proto3" json:"source_problems,omitempty"`
-	// The cluster settings that it has. Unset by older releases.
+	// The shared settings that it has. Unset by older releases.
 	Settings *SettingsSummary `protobuf:"bytes,65,opt,name=settings,proto3" json:"settings,omitempty"`
 	// The other files that failed to reload.
 	ReloadFailures []*LoadFailure `protobuf:"bytes,66,rep,name=reload_failures,json=reloadFailures,proto3" json:"reload_failures,omitempty"`

@@ -1334,7 +1334,7 @@ type GatewayReport struct {
 	DiskCache *DiskCacheReport `protobuf:"bytes,19,opt,name=disk_cache,json=diskCache,proto3" json:"disk_cache,omitempty"`
 	// The digest of the gateway's --private. 0 if it has no patterns, and for older releases.
 	PrivateDigest uint64 `protobuf:"fixed64,20,opt,name=private_digest,json=privateDigest,proto3" json:"private_digest,omitempty"`
-	// The cluster settings that it has. Unset by older releases.
+	// The shared settings that it has. Unset by older releases.
 	Settings *SettingsSummary `protobuf:"bytes,21,opt,name=settings,proto3" json:"settings,omitempty"`
 	// Its token file. Unset by older releases.
 	Tokens *TokensStatus `protobuf:"bytes,22,opt,name=tokens,proto3" json:"tokens,omitempty"`
@@ -1585,7 +1585,7 @@ type GatewayRun struct {
 	DiskCache bool `protobuf:"varint,13,opt,name=disk_cache,json=diskCache,proto3" json:"disk_cache,omitempty"`
 	// A random number that identifies that cache across restarts. 0 until the cache is open, and in older releases.
 	CacheId uint64 `protobuf:"fixed64,14,opt,name=cache_id,json=cacheId,proto3" json:"cache_id,omitempty"`
-	// The cluster settings that it has. Unset by older releases.
+	// The shared settings that it has. Unset by older releases.
 	Settings      *SettingsSummary `protobuf:"bytes,15,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

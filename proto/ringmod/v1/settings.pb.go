@@ -31,7 +31,7 @@ const (
 	SettingsResult_SETTINGS_RESULT_UNSPECIFIED SettingsResult = 0
 	// It has stored the revision, and any gateway uses it.
 	SettingsResult_SETTINGS_RESULT_CONFIRMED SettingsResult = 1
-	// It runs a release without cluster settings.
+	// It runs a release without shared settings.
 	SettingsResult_SETTINGS_RESULT_OLD_RELEASE SettingsResult = 2
 	// Its own file takes precedence.
 	SettingsResult_SETTINGS_RESULT_OWN_FILE SettingsResult = 3

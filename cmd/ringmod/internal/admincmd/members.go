@@ -65,7 +65,7 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 	return t.Compact()
 }
 
-// settingsCell shows a gateway's cluster settings, and whether it has --own-settings.
+// settingsCell shows a gateway's shared settings, and whether it has --own-settings.
 func settingsCell(s *ringmodv1.SettingsSummary) string {
 	var parts []string
 	if s.GetNumber() > 0 {

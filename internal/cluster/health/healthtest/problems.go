@@ -291,7 +291,7 @@ var problems = []struct {
 	{"archive-late", func(r *ringmodv1.StatusResponse) { withArchive(r)[0].Archive = archive(81000, 9*gib, 26*time.Hour) }},
 }
 
-// withSettings gives all members the same cluster settings.
+// withSettings gives all members the same shared settings.
 func withSettings(r *ringmodv1.StatusResponse, s *ringmodv1.SettingsSummary) {
 	for _, report := range reports(r) {
 		report.Settings, report.Gateways[0].Settings, report.Gateways[1].Settings = s, s, s
