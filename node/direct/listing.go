@@ -66,8 +66,8 @@ func (rs *repositories) use(key, path string, isBackground bool) (_ *repository,
 	}
 	repo := cmp.Or(rs.byKey[key], &repository{reuse: minListingReuse})
 	rs.byKey[key] = repo
-	if isBackground {
-		return repo, repo.reuse, repo.url
+	if isBackground { // it takes minutes to go through the modules of a large repository
+		return repo, maxListingReuse, repo.url
 	}
 	if repo.path != path {
 		repo.path, repo.usedByOther = path, repo.used

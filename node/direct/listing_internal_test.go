@@ -2,6 +2,7 @@ package direct
 
 import (
 	"testing"
+	"time"
 
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/credentials"
@@ -28,6 +29,18 @@ func TestCloneIsSharedOnlyForTheSameRepositoryAndCredentials(t *testing.T) {
 	} {
 		if got == private {
 			t.Errorf("a request with %s shares the key %q", name, got)
+		}
+	}
+}
+
+func TestBackgroundWorkReusesAListingForAsLongAsAnyClientWould(t *testing.T) {
+	t.Parallel()
+	var rs repositories
+	repo, _, _ := rs.use("key", "example.com/mono/a", false)
+	rs.noteListing(repo, listing{large: true}, 100*time.Millisecond)
+	for isBackground, want := range map[bool]time.Duration{false: minListingReuse, true: maxListingReuse} {
+		if _, got, _ := rs.use("key", "example.com/mono/b", isBackground); got != want {
+			t.Errorf("background %t: got a maximum age of %v, want %v", isBackground, got, want)
 		}
 	}
 }

@@ -235,6 +235,9 @@ func (d *Documents) OrProvisional(fill getter) func(context.Context, cacheapi.Re
 			if queuing.From(ctx).ThrottledBy() != "" {
 				return provisional() != nil
 			}
+			if req.Background { // it waits for its turn, which says nothing about the source
+				return false
+			}
 			return d.Hangs != nil && len(d.indexed(ctx, t.Path)) > 0 && d.Hangs.Check(ctx, t) && provisional() != nil
 		}
 		obj, err := hang.Call(ctx, d.Log, stopWaiting, func(ctx context.Context) (*cacheapi.Object, error) { return fill(ctx, req) })

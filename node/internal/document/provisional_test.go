@@ -1,8 +1,11 @@
 package document
 
 import (
+	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -65,6 +68,44 @@ func TestProvisionalCopyStandsInOnlyForAFailingSourceAndIsNotStored(t *testing.T
 		if d.Files.Has(t.Context(), mod) {
 			t.Errorf("%s: the file has been stored", name)
 		}
+	}
+}
+
+// withOneVersion is a cluster that has v1.0.0 of every module.
+type withOneVersion struct{ purgedAt }
+
+func (withOneVersion) Indexed(string) ([]string, bool) { return []string{"v1.0.0"}, true }
+
+// countedHangs counts the checks of a source that does not hang.
+type countedHangs struct {
+	fakeHangs
+
+	checks atomic.Int64
+}
+
+func (h *countedHangs) Check(context.Context, target.Target) bool {
+	h.checks.Add(1)
+	return false
+}
+
+func TestSourceIsCheckedWhileAClientWaitsButNotWhileBackgroundWorkDoes(t *testing.T) {
+	t.Parallel()
+	inTurn := func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+		time.Sleep(time.Minute)
+		return objectOf("module example.com/m\n"), nil
+	}
+	for _, background := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			d, hangs := newDocuments(unreachableUpstream{}, nil), new(countedHangs)
+			d.Files.Private, d.Hangs, d.Regions = "example.com", hangs, withOneVersion{}
+			req := cacheapi.Request{Target: target.MustParse("example.com/m/@v/v1.1.0.mod"), Background: background}
+			if _, err := d.OrProvisional(inTurn)(t.Context(), req); err != nil {
+				t.Fatal(err)
+			}
+			if checks := hangs.checks.Load(); (checks == 0) != background {
+				t.Errorf("background %t: got %d checks", background, checks)
+			}
+		})
 	}
 }
 
