@@ -34,6 +34,7 @@ var (
 
 const (
 	listExpiry      = 65 * time.Second // longer than ringmod reuses a version list
+	listingExpiry   = 35 * time.Second // longer than ringmod's background work reuses a listing of refs
 	maxClusterBytes = 1.2              // goal: bytes from the host with three nodes, relative to one
 )
 
@@ -174,7 +175,11 @@ func (pb *privateBench) run(ctx context.Context, c command) (result, error) {
 		if found := strings.Count(took.output, update); c.name == goUpdates.name && found != pb.modules {
 			return fmt.Errorf("%s found %d updates, want %d", c, found, pb.modules)
 		}
-		return pb.host.awaitQuiet(ctx)
+		quiet := 3 * time.Second
+		if len(pb.servers) > 0 && c.name == goDownload.name {
+			quiet = listingExpiry
+		}
+		return pb.host.awaitQuiet(ctx, quiet)
 	})
 	if len(pb.servers) == 0 {
 		spent = usage{}

@@ -19,8 +19,6 @@ import (
 const (
 	codeHostName  = "git.example.com"
 	codeHostDelay = 100 * time.Millisecond
-	// codeHostQuiet is the time without requests after which a server's background fetches count as finished.
-	codeHostQuiet = 3 * time.Second
 )
 
 // codeHost serves generated repositories over HTTPS, and delays each response by codeHostDelay.
@@ -55,11 +53,11 @@ func (h *codeHost) serve(w http.ResponseWriter, r *http.Request, next http.Handl
 	next.ServeHTTP(w, r)
 }
 
-// awaitQuiet waits until no request has been active for codeHostQuiet.
-func (h *codeHost) awaitQuiet(ctx context.Context) error {
+// awaitQuiet waits until no request has been active for the given time.
+func (h *codeHost) awaitQuiet(ctx context.Context, quiet time.Duration) error {
 	for {
 		finished := h.finished.Load()
-		if work.Sleep(ctx, codeHostQuiet) != nil || h.started.Load() == finished {
+		if work.Sleep(ctx, quiet) != nil || h.started.Load() == finished {
 			return ctx.Err()
 		}
 	}
