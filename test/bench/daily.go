@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
 
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -27,17 +25,16 @@ type dailyTask struct {
 	workload workload
 	command  command
 	cold     bool
-	label    string
 	atMost   float64 // goal with two client CPUs, relative to direct; zero means no goal
 }
 
 var dailyTasks = []dailyTask{
-	{prom, goUpdates, false, "`go list -m -u all`, prometheus", 0.2},
-	{restic, goUpdates, false, "`go list -m -u all`, restic", 0.2},
-	{prom, goUpgrade, false, "`go get -u ./...`, prometheus", 0.3},
-	{restic, goUpgrade, false, "`go get -u ./...`, restic", 0.3},
-	{linter, goInstall, true, "`go install -n`, golangci-lint, cold", 0.3},
-	{linter, goInstall, false, "`go install -n`, golangci-lint, warm", 0},
+	{prom, goUpdates, false, 0.2},
+	{restic, goUpdates, false, 0.2},
+	{prom, goUpgrade, false, 0.3},
+	{restic, goUpgrade, false, 0.3},
+	{linter, goInstall, true, 0.3},
+	{linter, goInstall, false, 0},
 }
 
 func (t dailyTask) installs() bool { return t.command.name == goInstall.name }
@@ -129,17 +126,4 @@ func (pb *projectBench) rehearse(ctx context.Context, s side, run func() (toolRu
 		return err
 	}
 	return work.Sleep(ctx, listExpiry)
-}
-
-func (all results) dailyTable() string {
-	var table strings.Builder
-	table.WriteString(tableHeader("Command", "GOMAXPROCS", "ringmod ÷ direct", "goproxy ÷ direct", "Module requests, ringmod and direct"))
-	for _, t := range dailyTasks {
-		for _, cpus := range clientCPUs {
-			base, other, ours := all[t.name(directSide, cpus)], all[t.name(goproxySide, cpus)], all[t.name(ringmodSide, cpus)]
-			table.WriteString(tableRow(t.label, strconv.Itoa(cpus), ratioCell(ours, base), strings.ReplaceAll(ratioCell(other, base), "**", ""),
-				fmt.Sprintf("%d, %d", ours.ModuleRequests, base.ModuleRequests)))
-		}
-	}
-	return table.String()
 }

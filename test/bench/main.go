@@ -63,7 +63,7 @@
 // The projects row runs with the checksum database on. It measures each scenario separately, under
 // the name PROJECT/SETUP/SERVER/COMMAND, such as prom/cold/cluster/go-download. -only selects
 // scenarios, and -results merges them into a file, so that a slow baseline needs to be measured
-// only once. -render generates the chart and the tables of docs/reference/benchmarks.md from that
+// only once. -render generates the tables of docs/reference/benchmarks.md from that
 // file. The regions row works in the same way, with names such as restic/regions/slow. It needs
 // root, for network namespaces.
 //
@@ -218,7 +218,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	fs.IntVar(&o.tags, "tags", 3000, "number of tags of all modules together in the private row")
 	fs.IntVar(&o.jobs, "jobs", 200, "number of CI jobs in the busy row; the bot lists 25 modules per job")
 	fs.StringVar(&o.results, "results", "", "JSON `file` that the projects, daily, regions and private rows read earlier results from and add their results to")
-	fs.BoolVar(&o.render, "render", false, "measure nothing; update the chart NAME.svg and the tables in NAME.md from -results NAME.json")
+	fs.BoolVar(&o.render, "render", false, "measure nothing; update the tables in NAME.md from -results NAME.json")
 	fs.BoolVar(&o.check, "check", false, "exit with 1 when a goal is missed")
 	if err := fs.Parse(args); err != nil {
 		return o, err

@@ -7,52 +7,38 @@ import (
 	"strings"
 )
 
-// render regenerates the chart NAME.svg and the tables in NAME.md from the results file NAME.json.
+// render regenerates the tables in NAME.md from the results file NAME.json.
 func render(resultsFile string) error {
-	files, err := rendered(resultsFile)
+	page, err := rendered(resultsFile)
 	if err != nil {
 		return err
 	}
-	for name, text := range files {
-		if err := writeAtomically(name, []byte(text)); err != nil {
-			return err
-		}
-	}
-	return nil
+	return writeAtomically(pageOf(resultsFile), []byte(page))
 }
 
-// rendered returns the contents of NAME.svg and NAME.md for the results in NAME.json, by file name.
-func rendered(resultsFile string) (map[string]string, error) {
+func pageOf(resultsFile string) string { return strings.TrimSuffix(resultsFile, ".json") + ".md" }
+
+// rendered returns the contents of NAME.md for the results in NAME.json.
+func rendered(resultsFile string) (string, error) {
 	all, err := readResults(resultsFile)
 	if err != nil {
-		return nil, err
+		return "", err
 	}
-	base := strings.TrimSuffix(resultsFile, ".json")
-	text, err := os.ReadFile(base + ".md")
+	text, err := os.ReadFile(pageOf(resultsFile))
 	if err != nil {
-		return nil, err
+		return "", err
 	}
 	page := string(text)
-	tables := map[string]string{"ratios": all.ratioTable(), "memory": all.memoryTable(), "requests": all.requestTable(), "regions": all.regionTable()}
-	if _, ok := all[dailyTasks[0].name(directSide, clientCPUs[0])]; ok {
-		tables["daily"] = all.dailyTable()
-	}
-	if all[headlineName(headlineTasks[0].baseline())].Seconds > 0 {
-		tables["headline"] = all.headlineTable()
-	}
-	if len(all.privateSets()) > 0 {
-		tables["private"] = all.privateTable()
-	}
-	for name, table := range tables {
+	for name, table := range map[string]string{"headline": all.headlineTable(), "servers": all.serverTable(), "private": all.privateTable()} {
 		begin, end := "<!-- begin generated "+name+" -->\n", "<!-- end generated "+name+" -->"
 		before, rest, _ := strings.Cut(page, begin)
 		_, after, found := strings.Cut(rest, end)
 		if !found {
-			return nil, fmt.Errorf("%s.md: missing %q or %q", base, begin, end)
+			return "", fmt.Errorf("%s: missing %q or %q", pageOf(resultsFile), begin, end)
 		}
 		page = before + begin + "\n" + table + "\n" + end + after
 	}
-	return map[string]string{base + ".md": page, base + ".svg": all.chart()}, nil
+	return page, nil
 }
 
 const notMeasured = "not measured"
@@ -63,26 +49,6 @@ func tableHeader(cells ...string) string {
 	return tableRow(cells...) + strings.Repeat("|---", len(cells)) + "|\n"
 }
 
-// perProject returns label followed by one cell for each project.
-func perProject(label string, cell func(workload) string) []string {
-	cells := []string{label}
-	for _, w := range projects {
-		cells = append(cells, cell(w))
-	}
-	return cells
-}
-
-func (all results) ratioTable() string {
-	var table strings.Builder
-	table.WriteString(tableHeader(perProject("Relative duration (lower is better)", workload.title)...))
-	for _, c := range ratioSpecs {
-		table.WriteString(tableRow(perProject(c.label, func(w workload) string {
-			return ratioCell(all[c.ours.name(w)], all[c.base.name(w)])
-		})...))
-	}
-	return table.String()
-}
-
 func ratioCell(ours, base result) string {
 	if ours.Seconds == 0 || base.Seconds == 0 {
 		return notMeasured
@@ -90,45 +56,26 @@ func ratioCell(ours, base result) string {
 	return fmt.Sprintf("**%.2f** (%s ÷ %s)", ours.Seconds/base.Seconds, seconds(ours.Seconds), seconds(base.Seconds))
 }
 
-func (all results) memoryTable() string {
-	megabytes := func(peak float64) string {
-		if peak == 0 {
-			return notMeasured
-		}
-		return fmt.Sprintf("%.0f MB", peak)
-	}
+// serverTable compares the servers for a go mod download of restic.
+func (all results) serverTable() string {
 	var table strings.Builder
-	table.WriteString(tableHeader("Workload", "Peak memory"))
-	for _, w := range projects {
-		peak := 0.0
-		for _, s := range scenarios {
-			if s.command.ringmod {
-				peak = max(peak, all[s.name(w)].ClientPeakMB)
-			}
+	table.WriteString(tableHeader("Server", "Cold cache", "Warm cache", "Module requests", "Module data", "Checksum database requests"))
+	for _, s := range []side{directSide, nginxSide, goproxySide, ringmodSide} {
+		cold := all[scenario{coldFar, s, goDownload}.name(restic)]
+		warm := ""
+		if s.name != directSide.name {
+			warm = seconds(all[scenario{warmLocal, s, goDownload}.name(restic)].Seconds)
 		}
-		table.WriteString(tableRow(w.title()+", highest of all scenarios", megabytes(peak)))
-	}
-	table.WriteString(tableRow("One generated module of 500 MB", megabytes(all[largeName].ClientPeakMB)))
-	return table.String()
-}
-
-func (all results) requestTable() string {
-	var table strings.Builder
-	table.WriteString(tableHeader("Project", "Command", "Server", "Module requests", "Module data", "Checksum database requests"))
-	for _, w := range projects {
-		for _, c := range []command{goDownload, ringmodDownload, goBuild, goTidy} {
-			for _, s := range []side{directSide, nginxSide, goproxySide, ringmodSide, clusterSide} {
-				if r, ok := all[scenario{coldFar, s, c}.name(w)]; ok {
-					table.WriteString(tableRow(w.title(), "`"+c.String()+"`", s.name,
-						strconv.Itoa(r.ModuleRequests), fmt.Sprintf("%.0f MB", r.ModuleMB), strconv.Itoa(r.SumDBRequests)))
-				}
-			}
-		}
+		table.WriteString(tableRow(s.name, seconds(cold.Seconds), warm,
+			strconv.Itoa(cold.ModuleRequests), fmt.Sprintf("%.0f MB", cold.ModuleMB), strconv.Itoa(cold.SumDBRequests)))
 	}
 	return table.String()
 }
 
 func seconds(s float64) string {
+	if s == 0 {
+		return notMeasured
+	}
 	if s < 100 {
 		return fmt.Sprintf("%.1f s", s)
 	}

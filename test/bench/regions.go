@@ -1,15 +1,12 @@
 package main
 
-import (
-	"strings"
-	"time"
-)
+import "time"
 
 // layout describes a cluster for regionsRow. The client runs in the first region, whose upstream
 // latency is nearDelay.
 type layout struct {
-	name, label string
-	atMost      float64 // goal: the maximum duration relative to singleRegion
+	name   string
+	atMost float64 // goal: the maximum duration relative to singleRegion
 
 	// These fields describe the second region. If upstream is zero, there is no second region.
 	upstream time.Duration // latency of its upstream
@@ -28,15 +25,15 @@ var (
 	singleRegion = layout{name: "single"}
 	twoRegions   = []layout{
 		{
-			name: "slow", label: "Upstream at 500 ms and 2 MB/s, default settings", atMost: 1.5,
+			name: "slow", atMost: 1.5,
 			upstream: slowUpstreamDelay, rate: slowUpstreamRate,
 		},
 		{
-			name: "slow-remote", label: "The same, with `--fetch remote`", atMost: 1.1,
+			name: "slow-remote", atMost: 1.1,
 			upstream: slowUpstreamDelay, rate: slowUpstreamRate, secondFlags: []string{"--fetch", "remote"},
 		},
 		{
-			name: "far-local", label: "A similar region 150 ms away, with `--fetch local` in both", atMost: 1.1,
+			name: "far-local", atMost: 1.1,
 			upstream: nearDelay, rate: remoteRate, distance: 150 * time.Millisecond,
 			firstFlags: []string{"--fetch", "local"}, secondFlags: []string{"--fetch", "local"},
 		},
@@ -58,13 +55,4 @@ func (all results) regionComparisons() (done []comparison) {
 		}
 	}
 	return done
-}
-
-func (all results) regionTable() string {
-	var table strings.Builder
-	table.WriteString(tableHeader("Second region", "Relative duration (lower is better)"))
-	for _, l := range twoRegions {
-		table.WriteString(tableRow(l.label, ratioCell(all[l.key()], all[singleRegion.key()])))
-	}
-	return table.String()
 }

@@ -74,21 +74,20 @@ func storeResult(file, name string, r result) error {
 
 // ratioSpec defines a comparison of the durations of two scenarios.
 type ratioSpec struct {
-	label      string
 	ours, base scenario
 	atMost     float64 // goal: maximum ratio of our duration to the baseline's; zero means no goal
 }
 
 var ratioSpecs = []ratioSpec{
-	{"`ringmod download`, cold cluster ÷ `go mod download` directly", scenario{coldFar, clusterSide, ringmodDownload}, scenario{coldFar, directSide, goDownload}, 0.10},
-	{"`ringmod download`, cold server ÷ `go mod download` directly", scenario{coldFar, ringmodSide, ringmodDownload}, scenario{coldFar, directSide, goDownload}, 0},
-	{"`go mod download`, cold cluster ÷ directly", scenario{coldFar, clusterSide, goDownload}, scenario{coldFar, directSide, goDownload}, 0.25},
-	{"`go mod download`, cold server ÷ directly", scenario{coldFar, ringmodSide, goDownload}, scenario{coldFar, directSide, goDownload}, 0},
-	{"`go mod download`, cold server ÷ directly, upstream at 25 ms", scenario{coldNear, ringmodSide, goDownload}, scenario{coldNear, directSide, goDownload}, 0},
-	{"`go build -n ./...`, cold server ÷ directly", scenario{coldFar, ringmodSide, goBuild}, scenario{coldFar, directSide, goBuild}, 0},
-	{"`go mod tidy`, cold server ÷ directly", scenario{coldFar, ringmodSide, goTidy}, scenario{coldFar, directSide, goTidy}, 0},
-	{"`ringmod download` ÷ `go mod download`, warm server at 25 ms", scenario{warmNear, ringmodSide, ringmodDownload}, scenario{warmNear, ringmodSide, goDownload}, 0.20},
-	{"`ringmod download` ÷ `go mod download`, warm server on loopback", scenario{warmLocal, ringmodSide, ringmodDownload}, scenario{warmLocal, ringmodSide, goDownload}, 0.50},
+	{scenario{coldFar, clusterSide, ringmodDownload}, scenario{coldFar, directSide, goDownload}, 0.10},
+	{scenario{coldFar, ringmodSide, ringmodDownload}, scenario{coldFar, directSide, goDownload}, 0},
+	{scenario{coldFar, clusterSide, goDownload}, scenario{coldFar, directSide, goDownload}, 0.25},
+	{scenario{coldFar, ringmodSide, goDownload}, scenario{coldFar, directSide, goDownload}, 0},
+	{scenario{coldNear, ringmodSide, goDownload}, scenario{coldNear, directSide, goDownload}, 0},
+	{scenario{coldFar, ringmodSide, goBuild}, scenario{coldFar, directSide, goBuild}, 0},
+	{scenario{coldFar, ringmodSide, goTidy}, scenario{coldFar, directSide, goTidy}, 0},
+	{scenario{warmNear, ringmodSide, ringmodDownload}, scenario{warmNear, ringmodSide, goDownload}, 0.20},
+	{scenario{warmLocal, ringmodSide, ringmodDownload}, scenario{warmLocal, ringmodSide, goDownload}, 0.50},
 }
 
 const (

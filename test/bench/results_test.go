@@ -14,16 +14,17 @@ import (
 
 const committedResults = "../../docs/reference/benchmarks.json"
 
-func TestBenchmarkPageAndChartMatchTheCommittedResults(t *testing.T) {
+func TestBenchmarkPageMatchesTheCommittedResults(t *testing.T) {
 	t.Parallel()
-	files, err := rendered(committedResults)
+	want, err := rendered(committedResults)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range files {
-		if got, err := os.ReadFile(name); err != nil || string(got) != want {
-			t.Errorf("%s is out of date (error: %v); run go run ./test/bench -render -results docs/reference/benchmarks.json", name, err)
-		}
+	if got, err := os.ReadFile(pageOf(committedResults)); err != nil || string(got) != want {
+		t.Errorf("the page is out of date (error: %v); run go run ./test/bench -render -results docs/reference/benchmarks.json", err)
+	}
+	if strings.Contains(want, "| "+notMeasured) {
+		t.Error("a result that the page shows is missing")
 	}
 }
 
@@ -32,7 +33,7 @@ func TestEveryReportedRatioComparesTwoDefinedScenarios(t *testing.T) {
 	for _, c := range ratioSpecs {
 		for _, s := range []scenario{c.ours, c.base} {
 			if !slices.ContainsFunc(scenarios, func(have scenario) bool { return have.name(prom) == s.name(prom) }) {
-				t.Errorf("%s: no scenario %s", c.label, s.name(prom))
+				t.Errorf("no scenario %s", s.name(prom))
 			}
 		}
 	}
@@ -66,16 +67,6 @@ func TestSlowDownloadOrHighMemoryUseIsReportedAsAMissedGoal(t *testing.T) {
 		all := results{"prom/cold/direct/go-download": {Seconds: 100}, ours: tt.r}
 		if got := printComparisons(io.Discard, "projects", all.comparisons()); got != tt.missed {
 			t.Errorf("%v: got missed = %t, want %t", tt.r, got, tt.missed)
-		}
-	}
-}
-
-func TestChartBarWidthsAreProportionalToDurations(t *testing.T) {
-	t.Parallel()
-	svg := results{"prom/cold/direct/go-download": {Seconds: 90}, "prom/cold/ringmod/go-download": {Seconds: 30}}.panel(prom, coldFar, bars)
-	for _, want := range []string{`width="210"`, `width="70"`, ">90.0 s<", ">30.0 s<"} {
-		if !strings.Contains(svg, want) {
-			t.Errorf("no %s in:\n%s", want, svg)
 		}
 	}
 }
