@@ -50,7 +50,7 @@ func warmAndCompare(ctx context.Context, nodes objectGetter, t target.Target, su
 		size, err = warm(ctx, nodes, t)
 		return size, nil, err
 	}
-	obj, err := nodes.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill})
+	obj, err := getStored(ctx, nodes, t)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -221,8 +221,13 @@ func (w *Warmer) fetchProofs(ctx context.Context, s *sumdbReader, modules []modu
 	return nil
 }
 
+// getStored requests t. A node responds once it has stored the file, which may be long after it could have streamed it.
+func getStored(ctx context.Context, nodes objectGetter, t target.Target) (*cacheapi.Object, error) {
+	return nodes.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill, Whole: true})
+}
+
 func warm(ctx context.Context, nodes objectGetter, t target.Target) (size int64, err error) {
-	obj, err := nodes.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill})
+	obj, err := getStored(ctx, nodes, t)
 	if err != nil {
 		return 0, err
 	}

@@ -1,12 +1,16 @@
 package bundle
 
 import (
+	"context"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -104,6 +108,24 @@ func TestTreeSizeIsParsedOnlyFromAWellFormedLookupResponse(t *testing.T) {
 	} {
 		if got := treeSize([]byte(text)); got != want {
 			t.Errorf("%q: got %d, want %d", text, got, want)
+		}
+	}
+}
+
+// fetchingNode is a node that has stored a file only once it has responded to a request for all of it.
+type fetchingNode struct{ stored bool }
+
+func (n *fetchingNode) Get(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	n.stored = req.Whole
+	return &cacheapi.Object{Source: cacheapi.Upstream, Body: io.NopCloser(strings.NewReader("module example.com/m\n"))}, nil
+}
+
+func TestWarmWaitsUntilTheNodeHasStoredAFile(t *testing.T) {
+	t.Parallel()
+	for _, sums := range [][]modlist.Sum{nil, {{Hash: modlist.EmptyModHash}}} {
+		node := new(fetchingNode)
+		if _, _, err := warmAndCompare(t.Context(), node, target.MustParse("example.com/m/@v/v1.0.0.mod"), sums); err != nil || !node.stored {
+			t.Errorf("with %d hashes: got error %v and stored %t, want a stored file", len(sums), err, node.stored)
 		}
 	}
 }
