@@ -17,12 +17,11 @@ import (
 // The test restarts the nodes one by one with --replicas 3, and then with 2, while upstream fails
 // and clients read through every kind of gateway. No request may fail, and each round must end
 // fully replicated.
-func TestReadsSucceedWhileTheReplicationFactorIsChanged(t *testing.T) { //nolint:paralleltest // without -short, it measures latencies
-	versions, reads, nodes := 300, 500, []string{"n1", "n2", "n3", "n4", "n5", "serve"}
+func TestReadsSucceedWhileTheReplicationFactorIsChanged(t *testing.T) { //nolint:paralleltest // it measures latencies
 	if testing.Short() {
-		t.Parallel()
-		versions, reads, nodes = 20, 50, []string{"n1", "n2", "n3", "serve"}
+		t.Skip("takes minutes; run by make test-long")
 	}
+	versions, reads, nodes := 300, 500, []string{"n1", "n2", "n3", "n4", "n5", "serve"}
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, len(nodes)-1, 1)
 	c.StartServe(harness.Spec{Name: "serve", Env: systest.NoSpool})

@@ -313,6 +313,9 @@ func accepts(t *testing.T, addr string, credentials []string) bool {
 
 func TestMoveFromCertificatesToKeysFailsNoRequests(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("a slow variant of a key rotation; run by make test-long")
+	}
 	r := newRotationTest(t, "--from-certs")
 	certs := makeCerts(t, "--node", "n3", "--operator", "me")
 	certFlags := func(owner string) []string {
