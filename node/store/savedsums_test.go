@@ -1,6 +1,8 @@
 package store
 
 import (
+	"bytes"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -55,7 +57,16 @@ func TestSumsAfterACrashAreSavedOnesUnlessAnEntryWasCorrupt(t *testing.T) {
 	saved := func() *partitionSums {
 		t.Helper()
 		path := filepath.Join(t.TempDir(), "index.db")
-		if err := d.index.file.bolt.View(func(tx *bolt.Tx) error { return tx.CopyFile(path, 0o600) }); err != nil {
+		// tx.CopyFile would create the copy through the index's OpenFile option, which replaces indexFile.file.
+		var content bytes.Buffer
+		err := d.index.file.bolt.View(func(tx *bolt.Tx) error {
+			_, err := tx.WriteTo(&content)
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, content.Bytes(), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		f, err := openIndexFile(path, d.index.partition, newDamageLog(func(string, error) {}))
