@@ -22,7 +22,7 @@ func TestCopiesAreRestoredFromPeersAfterDiskLoss(t *testing.T) { //nolint:parall
 		mods = 30
 	}
 	fake := upstreamtest.New(t)
-	c, gateways := systest.StartCluster(t, fake, 3, 1)
+	c, gateways := systest.StartCluster(t, fake, 3, 1, systest.FastCompletion...)
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", mods, 200<<10))
 	systest.ReadConcurrently(t, gateways[0], objects)
 	systest.WaitForCompletion(t, c, objects)
@@ -51,7 +51,7 @@ func TestCopiesAreRestoredAfterANodeIsForgotten(t *testing.T) { //nolint:paralle
 		mods = 30
 	}
 	fake := upstreamtest.New(t)
-	c, gateways := systest.StartCluster(t, fake, 4, 1)
+	c, gateways := systest.StartCluster(t, fake, 4, 1, systest.FastCompletion...)
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", mods, 200<<10))
 	systest.ReadConcurrently(t, gateways[0], objects)
 	systest.WaitForCompletion(t, c, objects)

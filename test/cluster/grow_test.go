@@ -26,7 +26,7 @@ func TestNoObjectIsLostWhenNodesJoinDrainOrDie(t *testing.T) { //nolint:parallel
 		versions, reads = 60, 300
 	}
 	fake := upstreamtest.New(t)
-	c, gateways := systest.StartCluster(t, fake, 3, 2)
+	c, gateways := systest.StartCluster(t, fake, 3, 2, systest.FastCompletion...)
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", versions, 50<<10))
 	systest.ReadConcurrently(t, gateways[0], objects)
 	systest.WaitForCompletion(t, c, objects)
@@ -162,7 +162,7 @@ func TestKilledNodesResumeJoiningOrDrainingAfterARestart(t *testing.T) {
 		versions = 30
 	}
 	fake := upstreamtest.New(t)
-	c, gateways := systest.StartCluster(t, fake, 4, 2)
+	c, gateways := systest.StartCluster(t, fake, 4, 2, systest.FastCompletion...)
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", versions, 100<<10))
 	systest.ReadConcurrently(t, gateways[0], objects)
 	systest.WaitForCompletion(t, c, objects)

@@ -23,7 +23,7 @@ func TestReadsSucceedWhileTheReplicationFactorIsChanged(t *testing.T) { //nolint
 	}
 	versions, reads, nodes := 300, 500, []string{"n1", "n2", "n3", "n4", "n5", "serve"}
 	fake := upstreamtest.New(t)
-	c, gateways := systest.StartCluster(t, fake, len(nodes)-1, 1)
+	c, gateways := systest.StartCluster(t, fake, len(nodes)-1, 1, systest.FastCompletion...)
 	c.StartServe(harness.Spec{Name: "serve", Env: systest.NoSpool})
 	gateways = append(gateways, c.StartGateway(harness.Spec{Name: "g2", Env: systest.NoSpool, ViewFrom: []string{c.Member("n1").GRPC, c.Member("n2").GRPC}}))
 	c.WaitConverged()

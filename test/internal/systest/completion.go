@@ -16,6 +16,10 @@ import (
 // and the .mod and .info files of the latest version (see package completion). A test that counts
 // upstream requests or stored files must wait for that, or count by file.
 
+// FastCompletion has the flags for a cluster that must complete hundreds of modules. They raise
+// its pace from 2 to 100 requests per second.
+var FastCompletion = []string{"--host-rate", "25000"}
+
 // WaitForCompletion is like [WaitForCopies], but also waits for the lists of the objects' modules. If the
 // objects include the .mod and .info files of each zip and latest version, nothing is left to fetch.
 func WaitForCompletion(t *testing.T, c *harness.Cluster, objects Objects) {
