@@ -80,6 +80,7 @@ type editingDay struct {
 	// withoutInfo has the versions whose .info only background work may have stored. Their tags stay, because
 	// that file is served after a deletion, like the zip.
 	withoutInfo map[module.Version]bool
+	downloaded  map[module.Version]bool // a client has received all files
 }
 
 const editedModules, editedVersions = 3, 5
@@ -103,6 +104,12 @@ func (d *editingDay) get(gw *machine, t target.Target) (body []byte, ok bool) {
 	return body, status == http.StatusOK
 }
 
+// mayWithdraw reports whether the source may drop m, which it does not if background work alone could have stored one of its files.
+// TestPublicVersionThatWasWithdrawnKeepsOnlyItsPrefetchedFiles covers such a version.
+func (d *editingDay) mayWithdraw(m module.Version) bool {
+	return d.downloaded[m] || (isPrivate(m.Path) && !d.withoutInfo[m])
+}
+
 func (d *editingDay) step() {
 	m := d.version(d.rand.IntN(editedModules), d.rand.IntN(editedVersions))
 	gw, content, files := d.gateways()[d.rand.IntN(2)], variant(d.rand.IntN(maxVariants)), filesOf(m)
@@ -112,7 +119,7 @@ func (d *editingDay) step() {
 	switch action := d.rand.IntN(12); {
 	case action < 5:
 		d.ledger.tag(m, content)
-	case action == 5 && !d.withoutInfo[m]:
+	case action == 5 && d.mayWithdraw(m):
 		d.ledger.untag(m)
 	case action == 6: // go mod tidy
 		if _, ok := d.get(gw, files[1]); ok {
@@ -127,9 +134,10 @@ func (d *editingDay) step() {
 	case action < 10: // go mod download
 		for _, t := range files {
 			if _, ok := d.get(gw, t); !ok {
-				break
+				return
 			}
 		}
+		d.downloaded[m] = true
 	default:
 		d.get(gw, listOf(m.Path))
 	}
@@ -138,7 +146,10 @@ func (d *editingDay) step() {
 func runEditingDay(t *testing.T, seed uint64, withBackground bool) (results []string, backgroundRequests int) {
 	t.Helper()
 	log := runWithBackgroundLog(t, !withBackground, func(w retainedWorld) {
-		d := &editingDay{retainedWorld: w, rand: rand.New(rand.NewPCG(seed, 0)), withoutInfo: map[module.Version]bool{}}
+		d := &editingDay{
+			retainedWorld: w, rand: rand.New(rand.NewPCG(seed, 0)),
+			withoutInfo: map[module.Version]bool{}, downloaded: map[module.Version]bool{},
+		}
 		for mod := range editedModules {
 			for n := range 3 {
 				w.ledger.tag(d.version(mod, n), 0)
@@ -177,6 +188,33 @@ func TestSeedsGiveClientsTheSameResultsWithAndWithoutBackgroundWork(t *testing.T
 			if with[i] != without[i] {
 				t.Fatalf("with background work: %s\nwithout: %s\nafter:\n%s", with[i], without[i], strings.Join(with[:i], "\n"))
 			}
+		}
+	})
+}
+
+func TestPublicVersionThatWasWithdrawnKeepsOnlyItsPrefetchedFiles(t *testing.T) {
+	t.Parallel()
+	used, latest := upstreamFamily.version(upstreamFamily.modules-1, 0), upstreamFamily.version(upstreamFamily.modules-1, 1)
+	runWithBackgroundLog(t, false, func(w retainedWorld) {
+		gw := w.gateways()[0]
+		w.ledger.tag(used, 0)
+		w.ledger.tag(latest, 0)
+		w.ledger.untag(upstreamFamily.version(upstreamFamily.modules-1, 2))
+		w.download(gw, filesOf(used)[2])
+		w.sleep(completionPass)
+		w.ledger.untag(latest)
+		for _, file := range filesOf(latest) {
+			want := http.StatusOK
+			if file.Kind == target.Zip {
+				want = http.StatusNotFound
+			}
+			if status, _, _ := w.request(gw.host, w.clients.client(gw), file.String(), nil); status != want {
+				t.Errorf("%s: status %d, want %d", file, status, want)
+			}
+		}
+		_, list, _ := w.request(gw.host, w.clients.client(gw), listOf(latest.Path).String(), nil)
+		if got := slices.Collect(target.Versions(list)); !slices.Equal(got, []string{used.Version}) {
+			t.Errorf("the list has %v, want only %s", got, used.Version)
 		}
 	})
 }
