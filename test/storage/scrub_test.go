@@ -24,7 +24,7 @@ func TestScrubRepairsAllCorruptCopiesFromPeers(t *testing.T) {
 		count, size = 200, 1<<20
 	}
 	fake := upstreamtest.New(t)
-	c, gateways := systest.StartCluster(t, fake, 3, 2)
+	c, gateways := systest.StartCluster(t, fake, 3, 2, systest.FastCompletion...)
 	all := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", count, size))
 	systest.ReadConcurrently(t, gateways[0], all)
 	systest.WaitForCompletion(t, c, all) // the count below is not enough, because it includes extra copies made by failovers
