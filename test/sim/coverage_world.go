@@ -26,8 +26,9 @@ const (
 	// recoveryTime is the time allowed for answers to be complete and right after healing. It covers
 	// a refresh interval, and two polls among the nodes of up to 72 s each.
 	recoveryTime = 4 * time.Minute
-	// deliveryTime is how long a connected gateway may keep a download record queued.
-	deliveryTime = 20 * time.Second
+	// deliveryTime is how long a connected gateway may keep a download record queued. The simulated network does not
+	// retransmit, so even a short cut stalls a connection until its keepalive fails, after up to 30 s.
+	deliveryTime = 35 * time.Second
 )
 
 // coverageWorld is a cluster whose users download modules and ask who is affected by what.

@@ -50,6 +50,7 @@ var failed = map[string][]failure{
 		{83, "a node restarted behind a network partition and knew no other node"},
 		{103, "a node restarted behind a network partition and knew no other node"},
 		{202, "a restarted node did not report the nodes that it had known and not found again"},
+		{312335, "a download record was expected before its gateway had noticed a broken connection (test/sim)"},
 	},
 	"TestGoSelectsTheBestAllowedVersion": {
 		{113, "a version was promoted past one that retracts itself"},
