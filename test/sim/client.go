@@ -58,6 +58,15 @@ func (c *clients) client(gw *machine) *http.Client {
 	return c.byHost[gw.id]
 }
 
+// closeIdle closes the idle connections to a gateway, if it has had clients.
+func (c *clients) closeIdle(gw *machine) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if client := c.byHost[gw.id]; client != nil {
+		client.CloseIdleConnections()
+	}
+}
+
 // shutdown stops the load, waits for pending requests and closes all connections.
 func (c *clients) shutdown() {
 	c.stop()

@@ -110,6 +110,10 @@ func (w *World) restart(m *machine) {
 	if n := len(m.ended); n > 0 {
 		<-m.ended[n-1].down
 	}
+	if m.off {
+		// A real host resets the connections from before a power failure, and clients then open new ones. Here they would hang.
+		w.clients.closeIdle(m)
+	}
 	m.off = false
 	w.applyCuts()
 	w.run(m)

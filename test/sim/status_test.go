@@ -43,7 +43,6 @@ func TestSeedsSatisfyTheStatusInvariants(t *testing.T) {
 // wantResponse requests the first .mod file of a module.
 func (w *statusWorld) wantResponse(gw *machine, mod, status int) {
 	w.t.Helper()
-	defer w.clients.client(gw).CloseIdleConnections() // they would hang after a power failure
 	if r := w.clients.get(gw, file(mod, 0, ".mod"), requestOptions{}); r.status != status {
 		w.t.Fatalf("%s returned %d for %s (%v), want %d", gw.id, r.status, r.target, r.err, status)
 	}

@@ -45,6 +45,7 @@ var failed = map[string][]failure{
 	},
 	"TestSeedsSatisfyTheRegionInvariants": {
 		{182, "a node with --fetch remote stopped while another region was fetching a file for it"},
+		{624675, "clients hung on their idle connections to a gateway whose power had failed (test/sim)"},
 	},
 	"TestSeedsSatisfyTheCoverageInvariants": {
 		{83, "a node restarted behind a network partition and knew no other node"},
