@@ -49,6 +49,7 @@ func newFixture(t *testing.T) *fixture {
 		t.Fatal(err)
 	}
 	w.start()
+	synctest.Wait() // the first sweep would archive a test's files without the usual delay
 	return w
 }
 
