@@ -1,9 +1,12 @@
 package cluster
 
 import (
+	"fmt"
+	"io"
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -167,9 +170,29 @@ func (w regionTest) checkPartition(t *testing.T, warm systest.Objects) {
 	healed := time.Now()
 	w.Cluster.Eventually(2*time.Minute, "one view after healing", func(p *harness.Process) error { return p.Knows(6, 6) })
 	w.Cluster.WaitConverged()
-	t.Logf("views converged %v after the partition healed", time.Since(healed))
+	w.awaitReconnection()
+	t.Logf("members reconnected %v after the partition healed", time.Since(healed))
 	w.readInAllRegions(t, warm, []systest.Objects{both, both, both})
 	w.wantFetches(t, "after the partition", both, warm)
+}
+
+var openBreaker = regexp.MustCompile(`(?m)^ringmod_peer_breaker\{.*\} 2$`)
+
+// awaitReconnection waits until no member has an open circuit breaker. Gossip can report a node as up seconds
+// before a connection to it succeeds. Until then, its peers still fetch for themselves.
+func (w regionTest) awaitReconnection() {
+	w.Cluster.Eventually(time.Minute, "all members to reconnect", func(p *harness.Process) error {
+		resp, err := p.Client().Get("http://" + p.Admin + "/metrics")
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		metrics, err := io.ReadAll(resp.Body)
+		if line := openBreaker.Find(metrics); line != nil {
+			return fmt.Errorf("%s reports %s", p.Name, line)
+		}
+		return err
+	})
 }
 
 // wantFetches checks that upstream received one request for each object in the first set (fresh),
