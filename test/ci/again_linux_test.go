@@ -66,6 +66,17 @@ func TestOnlyTimeoutsAreRetried(t *testing.T) {
 	}
 }
 
+func TestOutputEndsWithTheMessagesOfFailedTests(t *testing.T) {
+	t.Parallel()
+	for _, actions := range []string{"error", "always timeout"} {
+		out, _, _ := again(t, actions, "", "go", "test")
+		_, end, _ := strings.Cut(out, "FAIL\tgithub.com/ringmod/ringmod/test/ci/testdata/fixture")
+		if !strings.Contains(end, "TestA/sub") || !strings.Contains(end, "first failure") || strings.Contains(end, "end of the log") || strings.Contains(end, "TestB") {
+			t.Errorf("%s: after the package's result, want only the name and message of TestA/sub; output:\n%s", actions, out)
+		}
+	}
+}
+
 func TestOnlyListedSkipsPass(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {

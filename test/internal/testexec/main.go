@@ -31,7 +31,7 @@ func main() {
 	var cfg config
 	flag.StringVar(&cfg.test2json, "test2json", "", "path of the test2json tool")
 	flag.StringVar(&cfg.skips, "skips", "", "list of allowed skips")
-	flag.StringVar(&cfg.report, "report", "", "file to which retries are appended, because go test hides the output of a package that passes")
+	flag.StringVar(&cfg.report, "report", "", "file to which retries and failures are appended, to be printed after the output of go test")
 	flag.StringVar(&cfg.times, "times", "", "file to which the result and duration of each test are appended")
 	flag.BoolVar(&cfg.retry, "retry", true, "retry tests that only timed out")
 	goflags := flag.String("goflags", "", "GOFLAGS for the test, without -exec")
@@ -59,7 +59,7 @@ func (cfg config) execute(command []string) error {
 	}
 	names := first.timedOut()
 	if !cfg.retry || len(names) == 0 {
-		return first.exit
+		return cfg.reportFailure(first)
 	}
 	fmt.Println("==> retrying after a timeout:", strings.Join(names, " "))
 	command = append(slices.Clone(command), "-test.run=^("+strings.Join(names, "|")+")$")
@@ -72,10 +72,16 @@ func (cfg config) execute(command []string) error {
 		return err
 	}
 	if second.exit != nil {
-		return second.exit
+		return cfg.reportFailure(second)
 	}
 	return appendFile(cfg.report, fmt.Sprintf("%s==> FLAKY: %s in %s timed out as shown above and passed on the retry\n",
 		report, strings.Join(names, " "), first.pkg))
+}
+
+// reportFailure adds the messages of a failed run to the report, and returns its exit status. In the package's own
+// output, they can be followed by hundreds of lines from the logs of processes.
+func (cfg config) reportFailure(r *run) error {
+	return errors.Join(r.exit, appendFile(cfg.report, r.failureSummary()))
 }
 
 // runChecked runs a test binary and records its times. A skip that is not allowed is an error; a failed test is not.

@@ -117,6 +117,18 @@ func (r *run) failures() string {
 	return text.String()
 }
 
+// failureSummary returns the first line of the last messages of each failed test.
+func (r *run) failureSummary() string {
+	const maxMessages = 5
+	var text strings.Builder
+	for _, t := range r.tests {
+		if messages := message.FindAllString(t.output.String(), -1); t.result == "fail" && len(messages) > 0 {
+			fmt.Fprintf(&text, "==> FAILED: %s in %s\n%s\n", t.name, r.pkg, strings.Join(messages[max(0, len(messages)-maxMessages):], "\n"))
+		}
+	}
+	return text.String()
+}
+
 // times returns a tab-separated line with the package, name, result and seconds of each test, except quick subtests.
 // The last two lines have the package's elapsed and CPU time, in place of a test.
 func (r *run) times() string {
