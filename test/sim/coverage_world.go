@@ -26,9 +26,11 @@ const (
 	// recoveryTime is the time allowed for answers to be complete and right after healing. It covers
 	// a refresh interval, and two polls among the nodes of up to 72 s each.
 	recoveryTime = 4 * time.Minute
-	// deliveryTime is how long a connected gateway may keep a download record queued. The simulated network does not
-	// retransmit, so even a short cut stalls a connection until its keepalive fails, after up to 30 s.
-	deliveryTime = 35 * time.Second
+	// deliveryTime is how long a connected gateway may keep a download record queued.
+	deliveryTime = 20 * time.Second
+	// deliveryTimeAfterPartition applies instead if a network partition may have stalled the gateway's connection. The
+	// simulated network does not retransmit, so a connection that lost data is useless until its keepalive fails, after up to 30 s.
+	deliveryTimeAfterPartition = 35 * time.Second
 )
 
 // coverageWorld is a cluster whose users download modules and ask who is affected by what.
@@ -45,6 +47,7 @@ type coverageWorld struct {
 	booted      map[*process]time.Time
 	queued      map[*zipRequest]*process // downloads whose record may not have reached a node
 	diskSince   map[*machine]time.Time   // when a node with an empty disk first ran
+	partitions  periods
 }
 
 func newCoverageWorld(t *testing.T, p *coveragePlan) *coverageWorld {
@@ -173,6 +176,7 @@ func (w *coverageWorld) update(f func()) {
 
 // observe records in the model whether the cluster is disturbed, and which disks have left it.
 func (w *coverageWorld) observe() {
+	w.partitions.set(len(w.cuts) > 0)
 	disturbed := len(w.cuts) > 0 || w.disagreement() != ""
 	for _, m := range w.machines {
 		if m.running == nil {
@@ -201,7 +205,11 @@ func (w *coverageWorld) observeQueues() {
 		if _, ok := empty[p]; !ok {
 			empty[p] = p.metric("ringmod_gateway_usage_pending") == 0
 		}
-		if empty[p] || !p.isDead() && w.calmFor(deliveryTime, z.to, time.Now()) {
+		allowed := deliveryTime
+		if w.partitions.during(z.to.Add(deliveryTime-deliveryTimeAfterPartition), time.Now()) {
+			allowed = deliveryTimeAfterPartition
+		}
+		if empty[p] || !p.isDead() && w.calmFor(allowed, z.to, time.Now()) {
 			z.delivered = time.Now()
 		}
 		return !z.delivered.IsZero() || p.isDead()

@@ -228,8 +228,8 @@
 //
 // C1 allows an answer to omit:
 //
-//   - A download whose record is queued on its gateway, for up to 35 calm seconds, or was queued
-//     when the gateway ended.
+//   - A download whose record is queued on its gateway, for up to 20 calm seconds (35 after a
+//     network partition), or was queued when the gateway ended.
 //   - A download from before a disk loss that no other node can notice, because none has been in a
 //     calm cluster with that disk, or from the 20 calm seconds after such a loss.
 //   - A record that was published after the time at which the answer says that its database was
