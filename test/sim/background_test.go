@@ -77,10 +77,11 @@ type editingDay struct {
 
 	rand    *rand.Rand
 	results []string
-	// withoutInfo has the versions whose .info only background work may have stored. Their tags stay, because
-	// that file is served after a deletion, like the zip.
-	withoutInfo map[module.Version]bool
-	downloaded  map[module.Version]bool // a client has received all files
+	tagged  map[module.Version]bool
+	// prefetched has the versions of which background work may have stored a file for good: the .info after a
+	// download of the zip, or the .info and .mod of a latest public version. Such a file is served after a deletion.
+	prefetched map[module.Version]bool
+	downloaded map[module.Version]bool // a client has received all files
 }
 
 const editedModules, editedVersions = 3, 5
@@ -104,13 +105,31 @@ func (d *editingDay) get(gw *machine, t target.Target) (body []byte, ok bool) {
 	return body, status == http.StatusOK
 }
 
-// mayWithdraw reports whether the source may drop m, which it does not if background work alone could have stored one of its files.
-// TestPublicVersionThatWasWithdrawnKeepsOnlyItsPrefetchedFiles covers such a version.
-func (d *editingDay) mayWithdraw(m module.Version) bool {
-	return d.downloaded[m] || (isPrivate(m.Path) && !d.withoutInfo[m])
+func (d *editingDay) tag(m module.Version, content variant) {
+	d.ledger.tag(m, content)
+	d.tagged[m] = true
+}
+
+// withdraw drops m from the source, unless background work alone could have stored one of its files.
+func (d *editingDay) withdraw(m module.Version) {
+	if d.downloaded[m] || !d.prefetched[m] {
+		d.ledger.untag(m)
+		delete(d.tagged, m)
+	}
+}
+
+// markLatestPublicVersion adds the public module's latest version to d.prefetched.
+func (d *editingDay) markLatestPublicVersion() {
+	for n := upstreamFamily.versions - 1; n >= 0; n-- {
+		if m := d.version(0, n); d.tagged[m] {
+			d.prefetched[m] = true
+			return
+		}
+	}
 }
 
 func (d *editingDay) step() {
+	d.markLatestPublicVersion()
 	m := d.version(d.rand.IntN(editedModules), d.rand.IntN(editedVersions))
 	gw, content, files := d.gateways()[d.rand.IntN(2)], variant(d.rand.IntN(maxVariants)), filesOf(m)
 	if !isPrivate(m.Path) {
@@ -118,13 +137,13 @@ func (d *editingDay) step() {
 	}
 	switch action := d.rand.IntN(12); {
 	case action < 5:
-		d.ledger.tag(m, content)
-	case action == 5 && d.mayWithdraw(m):
-		d.ledger.untag(m)
+		d.tag(m, content)
+	case action == 5:
+		d.withdraw(m)
 	case action == 6: // go mod tidy
 		if _, ok := d.get(gw, files[1]); ok {
 			d.get(gw, files[2])
-			d.withoutInfo[m] = true
+			d.prefetched[m] = true
 		}
 	case action == 7: // go install, which reads the latest go.mod for retractions
 		if list, ok := d.get(gw, listOf(m.Path)); ok && len(list) > 0 {
@@ -148,11 +167,11 @@ func runEditingDay(t *testing.T, seed uint64, withBackground bool) (results []st
 	log := runWithBackgroundLog(t, !withBackground, func(w retainedWorld) {
 		d := &editingDay{
 			retainedWorld: w, rand: rand.New(rand.NewPCG(seed, 0)),
-			withoutInfo: map[module.Version]bool{}, downloaded: map[module.Version]bool{},
+			tagged: map[module.Version]bool{}, prefetched: map[module.Version]bool{}, downloaded: map[module.Version]bool{},
 		}
 		for mod := range editedModules {
 			for n := range 3 {
-				w.ledger.tag(d.version(mod, n), 0)
+				d.tag(d.version(mod, n), 0)
 			}
 		}
 		for range 70 {
