@@ -42,7 +42,6 @@ func (w *statusWorld) purgeAndLift(at *machine, m module.Version) {
 
 func (w *statusWorld) getFile(gw *machine, m module.Version, kind target.Kind) (status int, body string) {
 	name, _ := target.ForVersion(m, kind)
-	defer w.clients.client(gw).CloseIdleConnections()
 	status, data, detail := w.requestAs("", gw.host, w.clients.client(gw), http.MethodGet, name.String(), nil)
 	if status == 0 {
 		w.t.Fatalf("%s: %s", name, detail)
@@ -80,7 +79,6 @@ func TestSeedsReportAStoredVersionAsMissingOnlyIfAllNodesRespond(t *testing.T) {
 					w.t.Errorf("%s of an unknown version: got %d %s, want 404", kind, got, body)
 				}
 			}
-			defer w.clients.client(gw).CloseIdleConnections()
 			if got, _, detail := w.requestAs("", gw.host, w.clients.client(gw), http.MethodGet, m.Path+"/@latest", nil); got != want {
 				w.t.Errorf("@latest: got %d %s, want %d", got, detail, want)
 			}

@@ -150,7 +150,6 @@ func (w offlineWorld) importBundle(at *machine, b simBundle) {
 func (w offlineWorld) checkProofs(gw *machine, bundles []simBundle, faulty bool) {
 	w.t.Helper()
 	client := w.clients.client(gw)
-	defer client.CloseIdleConnections()
 	var responses, unavailable sync.Map // by path; each is requested once
 	read := func(path string) ([]byte, error) {
 		if data, ok := responses.Load(path); ok {

@@ -69,7 +69,6 @@ func (w offlineWorld) importVersion(m module.Version, kinds ...target.Kind) {
 func (w offlineWorld) want(path string, statuses ...int) (served bool, body string) {
 	w.t.Helper()
 	gw := w.members(ring.Gateway)[0]
-	defer w.clients.client(gw).CloseIdleConnections()
 	status, data, detail := w.requestAs("", gw.host, w.clients.client(gw), http.MethodGet, w.prefix+path, nil)
 	if !slices.Contains(statuses, status) {
 		w.t.Errorf("%s: got %d %s, want one of %v", w.prefix+path, status, detail, statuses)

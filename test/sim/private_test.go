@@ -63,7 +63,6 @@ const secretHost = "secret.test"
 
 // requestSecret requests each kind of file of a module on secretHost, and returns the distinct statuses.
 func (w *statusWorld) requestSecret(gw *machine) (statuses []int) {
-	defer w.clients.client(gw).CloseIdleConnections()
 	const m = secretHost + "/m"
 	for _, path := range []string{
 		m + "/@v/list", m + "/@latest", m + "/@v/main.info", m + "/@v/v1.0.0.info", m + "/@v/v1.0.0.mod", m + "/@v/v1.0.0.zip",

@@ -97,7 +97,6 @@ func (w *settingsWorld) apply(at *machine, unconfirmed string, more ...string) {
 // statusFor requests a file with the token of the given name, or without one if that is empty.
 func (w *settingsWorld) statusFor(g *machine, name string, t target.Target) (status int, detail string) {
 	client, token := w.clients.client(g), ""
-	defer client.CloseIdleConnections()
 	if name != "" {
 		token = secretOf(name)
 	}

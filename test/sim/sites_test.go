@@ -83,7 +83,6 @@ func TestSeedsSatisfyTheSiteInvariants(t *testing.T) {
 
 func (w *siteWorld) want(gw *machine, t target.Target, status int) response {
 	w.t.Helper()
-	defer w.clients.client(gw).CloseIdleConnections()
 	r := w.clients.get(gw, t, requestOptions{})
 	if r.status != status || r.err != nil || r.mismatch != "" {
 		w.t.Fatalf("%s returned %d for %s (%v %s %s), want %d", gw.id, r.status, t, r.err, r.mismatch, r.errorText, status)
