@@ -98,15 +98,14 @@ func (c *Client) CheckRules(ctx context.Context, req *ringmodv1.CheckRulesReques
 		_, err := c.VulnDB(ctx) // the gateway's own rules may not have loaded it
 		resp.DatabaseMissing = err != nil
 	}
-	// The gaps come first, because a database that arrives later says nothing about earlier decisions.
-	gaps := c.Policy.DatabaseGaps(ctx, check.rules)
+	database, gaps := c.Policy.DatabaseGaps(ctx, check.rules, check.versions)
+	resp.Database = database.Info(time.Now())
+	if check.rules == nil {
+		resp.DatabaseMissing = c.Policy.Status().GetDatabaseMissing()
+	}
 	paths := slices.Sorted(maps.Keys(check.versions))
 	if resp.Decisions, err = check.decideAll(ctx, paths); err != nil {
 		return nil, check.failure(ctx, err)
-	}
-	resp.Database = c.Policy.Database().Info(time.Now())
-	if check.rules == nil {
-		resp.DatabaseMissing = c.Policy.Status().GetDatabaseMissing()
 	}
 	if resp.GetUnchecked() > 0 {
 		gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_NO_ACCESS})
@@ -119,7 +118,6 @@ func (c *Client) CheckRules(ctx context.Context, req *ringmodv1.CheckRulesReques
 	}
 	resp.Coverage = coverage.ForViewer(check.viewer.SeesCauses(), gaps...)
 	check.advise(ctx, paths, resp)
-	coverage.Merge(resp.GetCoverage(), coverage.ForViewer(check.viewer.SeesCauses(), c.Policy.RecordGaps(ctx, check.rules, check.versions)...))
 	return resp, nil
 }
 

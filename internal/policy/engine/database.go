@@ -6,10 +6,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
-	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 const (
@@ -39,22 +37,6 @@ func (e *Engine) Database() *vulndb.Snapshot {
 
 // UsesDatabase reports whether a rule in the rules file uses the vulnerability database.
 func (e *Engine) UsesDatabase() bool { return e.current(context.Background()).usesDatabase }
-
-// DatabaseGaps returns the reasons why rules, or the rules file if rules is nil, are evaluated
-// without some vulnerability records. It waits for a database that is loading.
-func (e *Engine) DatabaseGaps(ctx context.Context, rules *policy.Rules) []*ringmodv1.Gap {
-	if rules == nil {
-		rules = e.current(ctx).rules
-	}
-	if !rules.UsesVulnDB() {
-		return nil
-	}
-	_ = e.awaitDatabase(ctx) // a failure becomes the gap
-	if database := e.Database(); database != nil {
-		return database.Gaps()
-	}
-	return []*ringmodv1.Gap{{Reason: ringmodv1.GapReason_GAP_REASON_FEED, Detail: "the gateway has no vulnerability database"}}
-}
 
 // withoutDatabase reports whether rules are evaluated without the database, because the cluster has
 // tried and failed to get one. It is false while there may be one that this gateway has not copied.

@@ -40,7 +40,7 @@ func TestDatabaseWithAGapIsEnforcedAndReported(t *testing.T) {
 		d := &database{delay: 10 * time.Second}
 		d.next.Store(s)
 		e, _ := open(t, vulnerable, engine.Config{VulnDB: d})
-		if gaps := e.DatabaseGaps(t.Context(), nil); len(gaps) != 1 || gaps[0].GetDetail() != "file:///feed" {
+		if _, gaps := e.DatabaseGaps(t.Context(), nil, nil); len(gaps) != 1 || gaps[0].GetDetail() != "file:///feed" {
 			t.Errorf("got gaps %v", gaps)
 		}
 		want(t, e, "denied")
@@ -66,7 +66,7 @@ func TestUnreadableRecordIsAGapOnlyIfADecisionDependsOnIt(t *testing.T) {
 			version string
 			gaps    int
 		}{{nil, "v1.0.0", 0}, {nil, "v1.1.0", 1}, {excepted, "v1.1.0", 0}} {
-			if gaps := e.RecordGaps(t.Context(), tt.rules, map[string][]string{path: {tt.version}}); len(gaps) != tt.gaps {
+			if _, gaps := e.DatabaseGaps(t.Context(), tt.rules, map[string][]string{path: {tt.version}}); len(gaps) != tt.gaps {
 				t.Errorf("%+v: got %v", tt, gaps)
 			}
 		}

@@ -50,7 +50,7 @@ var failed = map[string][]failure{
 	"TestSeedsSatisfyTheCoverageInvariants": {
 		{83, "a node restarted behind a network partition and knew no other node"},
 		{103, "a node restarted behind a network partition and knew no other node"},
-		{202, "a restarted node did not report the nodes that it had known and not found again"},
+		{202, "a restarted node did not report the nodes that it had known and not found again; a rules check named a database that arrived after its decisions"},
 		{312335, "a download record was expected before its gateway had noticed a broken connection (test/sim)"},
 	},
 	"TestGoSelectsTheBestAllowedVersion": {

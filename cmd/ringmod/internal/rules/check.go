@@ -237,12 +237,15 @@ func (c *Checker) awaitLicenses(ctx context.Context, gateway *gatewayclient.Clie
 	}
 }
 
-// merge adds part, which may be nil, to result.
+// merge adds part, which may be nil, to result. It keeps the older of their databases.
 func merge(result, part *ringmodv1.CheckRulesResponse) {
-	unchecked := result.GetUnchecked() + part.GetUnchecked()
+	unchecked, database := result.GetUnchecked()+part.GetUnchecked(), result.GetDatabase()
+	if database == nil || part.GetDatabase().GetAge().AsDuration() > database.GetAge().AsDuration() {
+		database = part.GetDatabase()
+	}
 	result.Database = nil
 	proto.Merge(result, part)
-	result.Unchecked = unchecked
+	result.Unchecked, result.Database = unchecked, database
 }
 
 func (c *Checker) call(ctx context.Context, gateway *gatewayclient.Client, req *ringmodv1.CheckRulesRequest) (*ringmodv1.CheckRulesResponse, error) {
