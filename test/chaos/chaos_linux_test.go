@@ -59,7 +59,9 @@ const (
 	// replicationTimeout is how long a healthy cluster may take to restore all replicas. Failed
 	// pulls are retried by anti-entropy, which runs every 5 min.
 	replicationTimeout = 12 * time.Minute
-	clockLayout        = "15:04:05.000"
+	// reportInterval is how often a wait for a healthy cluster logs what it is waiting for.
+	reportInterval = time.Minute
+	clockLayout    = "15:04:05.000"
 )
 
 // TestGuaranteesHoldUnderRandomFaults injects random faults into a cluster of real processes for
@@ -250,7 +252,8 @@ func (c *chaos) healDisruptive() {
 }
 
 // settle heals all disruptive faults and waits until the cluster is healthy and fully replicated,
-// so that one copy can then be lost safely.
+// so that one copy can then be lost safely. After an import, that can take over 90 s: the private upstream has
+// never supplied a file, so its 404s for the imported versions are reported as upstream-empty for that long.
 func (c *chaos) settle() {
 	c.t.Helper()
 	c.healDisruptive()
@@ -258,6 +261,7 @@ func (c *chaos) settle() {
 	for _, name := range c.nodes {
 		c.cluster.Member(name).WaitReady(replicationTimeout)
 	}
+	nextReport := start.Add(reportInterval)
 	systest.Within(c.t, replicationTimeout, "the cluster to be healthy", func() error {
 		status, text := c.cluster.Member(c.nodes[0]).Command(c.t.Context(), "status")
 		for _, symptom := range []string{"MISSING", "joining", "leaving", "read-only"} {
@@ -266,6 +270,10 @@ func (c *chaos) settle() {
 			}
 		}
 		if status != 0 || !strings.Contains(text, "members are up, and") {
+			if time.Now().After(nextReport) {
+				c.logf("still waiting; ringmod status printed:\n%s", text)
+				nextReport = time.Now().Add(reportInterval)
+			}
 			time.Sleep(300 * time.Millisecond)
 			return fmt.Errorf("ringmod status printed:\n%s", text)
 		}
