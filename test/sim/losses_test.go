@@ -65,6 +65,31 @@ func TestLossOfAllReplicasIsReportedAcrossRestartsUntilItIsAccepted(t *testing.T
 	}
 }
 
+func TestLossOfNewNodesIsReportedAlthoughReplicationWasNeverCompleteWithThem(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []int{1, 2} {
+		runStatusWorld(t, 1, func(w *statusWorld) {
+			w.addRegions(3)
+			w.wantLoss("at first", false)
+			w.stopAndWait(w.machines["n3"]) // keeps replication incomplete
+			added := []*machine{w.addMember("r1", ring.Node), w.addMember("r1", ring.Node)}
+			for _, m := range added {
+				w.restart(m)
+			}
+			time.Sleep(repairTime)
+			for _, m := range w.members(ring.Node) {
+				if m.running != nil {
+					w.crash(m)
+				}
+			}
+			for _, m := range added[:lost] {
+				w.wipe(m)
+			}
+			w.wantLoss(fmt.Sprint("with ", lost, " of the new disks replaced"), lost == 2)
+		})
+	}
+}
+
 func TestForgottenRegionIsALossUntilItReturns(t *testing.T) {
 	t.Parallel()
 	runStatusWorld(t, 1, func(w *statusWorld) {

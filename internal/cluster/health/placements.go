@@ -19,11 +19,16 @@ func Placements(r *ringmodv1.StatusResponse) (all []*ringmodv1.Placement) {
 	return slices.CompactFunc(all, func(a, b *ringmodv1.Placement) bool { return a.GetRegion() == b.GetRegion() })
 }
 
+// PlacedNodes returns the nodes of p's interim placement, and then p's own. A node may be in both.
+func PlacedNodes(p *ringmodv1.Placement) []*ringmodv1.PlacedNode {
+	return slices.Concat(p.GetInterim().GetNodes(), p.GetNodes())
+}
+
 // hasUnrecordedDisk returns a predicate for emptied nodes that have neither caught up nor caused a loss, as far as the placements say.
 func (c *cluster) hasUnrecordedDisk() predicate {
 	recorded := make(map[string]uint64)
 	for _, p := range Placements(c.StatusResponse) {
-		for _, n := range p.GetNodes() {
+		for _, n := range PlacedNodes(p) {
 			if p.GetLostPartitions() == 0 {
 				recorded[n.GetId()] = n.GetDiskId()
 			}
@@ -42,7 +47,7 @@ func copiesLost(c *cluster) (found []finding) {
 		return c.hasEverything(g) && !slices.ContainsFunc(damaged, func(p *ringmodv1.Placement) bool { return p.GetRegion() == g.GetRegion() })
 	})
 	for _, p := range damaged {
-		lost := sliceutil.Map(sliceutil.Filter(p.GetNodes(), (*ringmodv1.PlacedNode).GetLost), (*ringmodv1.PlacedNode).GetId)
+		lost := sliceutil.Unique(sliceutil.Map(sliceutil.Filter(PlacedNodes(p), (*ringmodv1.PlacedNode).GetLost), (*ringmodv1.PlacedNode).GetId))
 		f := finding{who: c.group(lost...), region: p.GetRegion(), values: placeholders{
 			"lost": formatCount(p.GetLostPartitions()), "all": formatCount(c.GetView().GetSpec().GetPartitions()), "region": p.GetRegion(),
 		}}

@@ -3,6 +3,9 @@
 // Emptied replicas agree with each other, so anti-entropy finds nothing missing. Each node therefore
 // remembers the disks that each region had when its replication was last complete. If all replicas of a
 // partition in that placement are gone before replication is complete again, its modules may be lost.
+//
+// A node stores new modules as soon as it is active, which can be long before replication is complete in the
+// whole region. Until then, an interim placement that includes the node is checked in the same way.
 package replicaloss
 
 import (
@@ -33,12 +36,19 @@ func advance(r *ringmodv1.StatusResponse, accept bool) (all []*ringmodv1.Placeme
 		for _, n := range p.GetNodes() {
 			updateFate(n, r)
 		}
-		p.LostPartitions = lostPartitions(p)
+		for _, n := range p.GetInterim().GetNodes() {
+			learnDiskID(n, r)
+			updateFate(n, r)
+		}
+		p.LostPartitions = max(lostPartitions(p), lostPartitions(p.GetInterim()))
 		nodes, complete := currentNodes(r, p.GetRegion())
 		lost := p.GetLostPartitions() > 0
 		if !lost && complete || lost && accept {
 			p.Nodes, p.Replicas, p.LostPartitions = nodes, r.GetView().GetSpec().GetReplicas(), 0
 			keepDiskIDs(p, before)
+			p.Interim = nil
+		} else if !lost {
+			recordNewNodes(p, nodes, r)
 		}
 		if !proto.Equal(p, before) {
 			p.Generation++
@@ -48,18 +58,47 @@ func advance(r *ringmodv1.StatusResponse, accept bool) (all []*ringmodv1.Placeme
 	return all, final
 }
 
+// recordNewNodes replaces p's interim placement if one of the region's nodes is active, but not yet in p.
+func recordNewNodes(p *ringmodv1.Placement, nodes []*ringmodv1.PlacedNode, r *ringmodv1.StatusResponse) {
+	active := sliceutil.Filter(nodes, func(n *ringmodv1.PlacedNode) bool {
+		return ring.State(memberStatus(r, n.GetId()).GetMember().GetState()) == ring.Active
+	})
+	isNew := func(n *ringmodv1.PlacedNode) bool {
+		return !slices.ContainsFunc(health.PlacedNodes(p), func(old *ringmodv1.PlacedNode) bool { return old.GetId() == n.GetId() })
+	}
+	if slices.ContainsFunc(active, isNew) {
+		interim := &ringmodv1.Placement{Replicas: r.GetView().GetSpec().GetReplicas(), Nodes: active}
+		keepDiskIDs(interim, p)
+		p.Interim = interim
+	}
+}
+
+// memberStatus returns the member with the given ID, or nil.
+func memberStatus(r *ringmodv1.StatusResponse, id string) *ringmodv1.MemberStatus {
+	for _, m := range r.GetMembers() {
+		if m.GetMember().GetId() == id {
+			return m
+		}
+	}
+	return nil
+}
+
+// learnDiskID completes a node that was recorded before its first report, so that it is not taken for emptied.
+func learnDiskID(n *ringmodv1.PlacedNode, r *ringmodv1.StatusResponse) {
+	if n.GetDiskId() == 0 && !n.GetLost() {
+		n.DiskId = memberStatus(r, n.GetId()).GetReport().GetDiskId()
+	}
+}
+
 // updateFate records what has become of n's disk. It changes nothing while the node does not report.
 func updateFate(n *ringmodv1.PlacedNode, r *ringmodv1.StatusResponse) {
-	var node *ringmodv1.MemberStatus
 	for _, m := range r.GetMembers() {
 		if n.GetDiskId() != 0 && m.GetReport().GetDiskId() == n.GetDiskId() { // possibly under a new name
 			n.Lost = false
 			return
 		}
-		if m.GetMember().GetId() == n.GetId() {
-			node = m
-		}
 	}
+	node := memberStatus(r, n.GetId())
 	switch state := ring.State(node.GetMember().GetState()); {
 	case n.GetDrained():
 	case state == ring.Left:
@@ -74,7 +113,7 @@ func updateFate(n *ringmodv1.PlacedNode, r *ringmodv1.StatusResponse) {
 // keepDiskIDs completes p for the nodes that do not report their disks at present.
 func keepDiskIDs(p, before *ringmodv1.Placement) {
 	for _, n := range p.GetNodes() {
-		for _, old := range before.GetNodes() {
+		for _, old := range health.PlacedNodes(before) {
 			if old.GetId() == n.GetId() && n.GetDiskId() == 0 {
 				n.DiskId, n.Drained = old.GetDiskId(), old.GetLost() // an accepted loss must not count again
 			}

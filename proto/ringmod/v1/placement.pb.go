@@ -118,10 +118,13 @@ type Placement struct {
 	Replicas uint32 `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	// The nodes, sorted by ID.
 	Nodes []*PlacedNode `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	// The number of partitions whose replicas were all on lost disks.
+	// The number of partitions whose replicas were all on lost disks, here or in interim.
 	LostPartitions uint32 `protobuf:"varint,6,opt,name=lost_partitions,json=lostPartitions,proto3" json:"lost_partitions,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The active nodes when a node last became active, if replication has not been complete since then.
+	// New modules may be on these nodes only. Only replicas and nodes are set.
+	Interim       *Placement `protobuf:"bytes,7,opt,name=interim,proto3" json:"interim,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Placement) Reset() {
@@ -194,6 +197,13 @@ func (x *Placement) GetLostPartitions() uint32 {
 		return x.LostPartitions
 	}
 	return 0
+}
+
+func (x *Placement) GetInterim() *Placement {
+	if x != nil {
+		return x.Interim
+	}
+	return nil
 }
 
 // PlacedNode is one node of a Placement.
@@ -295,7 +305,7 @@ const file_ringmod_v1_placement_proto_rawDesc = "" +
 	"ringmod.v1\"\x19\n" +
 	"\x17AcceptLostCopiesRequest\"4\n" +
 	"\x18AcceptLostCopiesResponse\x12\x18\n" +
-	"\aregions\x18\x01 \x03(\tR\aregions\"\xce\x01\n" +
+	"\aregions\x18\x01 \x03(\tR\aregions\"\xff\x01\n" +
 	"\tPlacement\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\x03R\x06origin\x12\x1e\n" +
@@ -304,7 +314,8 @@ const file_ringmod_v1_placement_proto_rawDesc = "" +
 	"generation\x12\x1a\n" +
 	"\breplicas\x18\x04 \x01(\rR\breplicas\x12,\n" +
 	"\x05nodes\x18\x05 \x03(\v2\x16.ringmod.v1.PlacedNodeR\x05nodes\x12'\n" +
-	"\x0flost_partitions\x18\x06 \x01(\rR\x0elostPartitions\"\x8f\x01\n" +
+	"\x0flost_partitions\x18\x06 \x01(\rR\x0elostPartitions\x12/\n" +
+	"\ainterim\x18\a \x01(\v2\x15.ringmod.v1.PlacementR\ainterim\"\x8f\x01\n" +
 	"\n" +
 	"PlacedNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -337,13 +348,14 @@ var file_ringmod_v1_placement_proto_goTypes = []any{
 }
 var file_ringmod_v1_placement_proto_depIdxs = []int32{
 	3, // 0: ringmod.v1.Placement.nodes:type_name -> ringmod.v1.PlacedNode
-	0, // 1: ringmod.v1.PlacementService.AcceptLostCopies:input_type -> ringmod.v1.AcceptLostCopiesRequest
-	1, // 2: ringmod.v1.PlacementService.AcceptLostCopies:output_type -> ringmod.v1.AcceptLostCopiesResponse
-	2, // [2:3] is the sub-list for method output_type
-	1, // [1:2] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	2, // 1: ringmod.v1.Placement.interim:type_name -> ringmod.v1.Placement
+	0, // 2: ringmod.v1.PlacementService.AcceptLostCopies:input_type -> ringmod.v1.AcceptLostCopiesRequest
+	1, // 3: ringmod.v1.PlacementService.AcceptLostCopies:output_type -> ringmod.v1.AcceptLostCopiesResponse
+	3, // [3:4] is the sub-list for method output_type
+	2, // [2:3] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_placement_proto_init() }
