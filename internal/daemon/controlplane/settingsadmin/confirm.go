@@ -43,7 +43,12 @@ func (s *Service) confirm(ctx context.Context, want goal, resp *ringmodv1.ApplyS
 		resp.Warnings = append(resp.Warnings, "The nodes had lost the settings, and may have lost track of members too. "+
 			"Check that all nodes and gateways are listed, because one that is cut off may still accept revoked tokens.")
 	}
-	if wait := min(s.unknownConfirmations(want, o), time.Until(lastRound)); wait > 0 && work.Sleep(ctx, wait) == nil {
+	needed, available := s.unknownConfirmations(want, o), max(time.Until(lastRound), 0)
+	if needed > available {
+		resp.Warnings = append(resp.Warnings, "The nodes have only just started, and --timeout is too short to wait for gateways that they do not know. "+
+			"One that is cut off may accept revoked tokens for up to "+textfmt.Duration((needed-available).Truncate(time.Second)+time.Second)+" more.")
+	}
+	if wait := min(needed, available); wait > 0 && work.Sleep(ctx, wait) == nil {
 		o = s.round(ctx, want) // with the gateways that have returned
 	}
 	for o.pending && time.Now().Before(lastRound) && work.Sleep(ctx, roundPause) == nil {
