@@ -67,7 +67,7 @@ func recordNewNodes(p *ringmodv1.Placement, nodes []*ringmodv1.PlacedNode, r *ri
 		return !slices.ContainsFunc(health.PlacedNodes(p), func(old *ringmodv1.PlacedNode) bool { return old.GetId() == n.GetId() })
 	}
 	if slices.ContainsFunc(active, isNew) {
-		interim := &ringmodv1.Placement{Replicas: r.GetView().GetSpec().GetReplicas(), Nodes: active}
+		interim := &ringmodv1.Placement{Region: p.GetRegion(), Replicas: r.GetView().GetSpec().GetReplicas(), Nodes: active}
 		keepDiskIDs(interim, p)
 		p.Interim = interim
 	}

@@ -99,7 +99,7 @@ func TestNewNodeCanCauseALossOnceItIsActive(t *testing.T) {
 		check(r, false)
 		row.change(m)
 		for range 2 {
-			if n := check(r, false).GetLostPartitions(); (n > 0) != row.lost {
+			if n := check(r, false).GetLostPartitions(); (n > 0) != row.lost || n > ring.Partitions/2 {
 				t.Errorf("%s: %d partitions are lost", name, n)
 			}
 		}
@@ -134,12 +134,18 @@ func TestRegionWithAnArchiveHasNoDisksToLose(t *testing.T) {
 
 func BenchmarkAdvance(b *testing.B) {
 	for _, nodes := range []int{6, 60} {
-		b.Run(fmt.Sprint(nodes, "-nodes"), func(b *testing.B) {
-			r := settled(nodes)
-			for b.Loop() {
-				advance(r, false)
-			}
-			b.ReportMetric(float64(proto.Size(health.Placements(r)[0])), "B/report")
-		})
+		for _, growing := range []bool{false, true} {
+			b.Run(fmt.Sprint(nodes, "-nodes/growing=", growing), func(b *testing.B) {
+				r := settled(nodes)
+				if growing {
+					addNode(r, ringmodv1.MemberState_MEMBER_STATE_ACTIVE, &ringmodv1.MemberReport{DiskId: 99, Comparing: true})
+					check(r, false)
+				}
+				for b.Loop() {
+					advance(r, false)
+				}
+				b.ReportMetric(float64(proto.Size(health.Placements(r)[0])), "B/report")
+			})
+		}
 	}
 }

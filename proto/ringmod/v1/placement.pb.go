@@ -121,7 +121,7 @@ type Placement struct {
 	// The number of partitions whose replicas were all on lost disks, here or in interim.
 	LostPartitions uint32 `protobuf:"varint,6,opt,name=lost_partitions,json=lostPartitions,proto3" json:"lost_partitions,omitempty"`
 	// The active nodes when a node last became active, if replication has not been complete since then.
-	// New modules may be on these nodes only. Only replicas and nodes are set.
+	// New modules may be on these nodes only. Only region, replicas and nodes are set.
 	Interim       *Placement `protobuf:"bytes,7,opt,name=interim,proto3" json:"interim,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
