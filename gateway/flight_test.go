@@ -262,8 +262,13 @@ func TestVerifiedImmutableObjectsAreStillInMemoryAfter1000Hours(t *testing.T) {
 		for _, name := range names {
 			checkHeaders(t, do(g, "GET", "/"+name), "Cache-Status", "ringmod; hit; detail=memory", "Age", "")
 		}
-		if got := len(c.requests()); got != len(names) {
-			t.Errorf("got %d Gets, want %d", got, len(names))
+		synctest.Wait() // the use of each module file is reported in the background
+		got := map[cacheapi.Mode]int{}
+		for _, r := range c.requests() {
+			got[r.Mode]++
+		}
+		if want := map[cacheapi.Mode]int{cacheapi.AllowFill: len(names), cacheapi.OnlyIfCached: 3}; !maps.Equal(got, want) {
+			t.Errorf("got Gets by mode %v, want %v", got, want)
 		}
 	})
 }
