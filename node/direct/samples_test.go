@@ -32,6 +32,8 @@ func withProber(t *testing.T) (option func(*direct.Config), rejected func() []st
 		Tables: new(tabletest.DB), IsPathLookup: func(target.Target) bool { return false }, CheckPath: func(context.Context, string) error { return nil },
 		IsStored: func(string) bool { return false },
 	})
+	// The first call registers the removal of all temporary directories, which must follow the prober's last request.
+	t.TempDir()
 	var running sync.WaitGroup
 	running.Go(func() { _ = p.Run(t.Context()) })
 	t.Cleanup(running.Wait)
