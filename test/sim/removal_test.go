@@ -11,6 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/member/membertest"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -184,5 +185,46 @@ func TestGossipingGatewayDoesNotRemoveTheLastNodeWithAPrivatePattern(t *testing.
 		w.kill(w.machines["n1"])
 		time.Sleep(removalTime)
 		w.wantMember(w.machines["n1"], true)
+	})
+}
+
+func TestPurgeIsUnconfirmedByARemovedNodeUntilItReturnsOrIsForgotten(t *testing.T) {
+	t.Parallel()
+	runStatusWorld(t, 1, func(w *statusWorld) {
+		w.startCluster(2, 2)
+		n1, n2, n3, n4 := w.machines["n1"], w.machines["n2"], w.machines["n3"], w.machines["n4"]
+		g1, g2 := w.machines["g1"], w.machines["g2"]
+		wantUnconfirmed := func(mod int, nodes, gateways []string) {
+			t.Helper()
+			r := w.purgeAt("n1", mod, false)
+			if !slices.Equal(r.GetUnconfirmed(), nodes) || !slices.Equal(r.GetUnconfirmedGateways(), gateways) {
+				t.Fatalf("unconfirmed: nodes %q and gateways %q, want %q and %q", r.GetUnconfirmed(), r.GetUnconfirmedGateways(), nodes, gateways)
+			}
+		}
+		w.wantResponse(g2, 0, http.StatusOK)
+		w.addCut(cut{from: []*machine{n4, g2}, to: []*machine{n1, n2, n3, g1}, both: true, kind: membertest.All})
+		time.Sleep(removalTime)
+		if _, isMember := n1.running.Membership.Member(n4.id); isMember {
+			t.Fatal("n4 was not removed")
+		}
+		w.purgeAt("n1", 0, false)
+		time.Sleep(purgePropagation)
+		w.wantResponse(g1, 0, http.StatusGone)
+		w.wantResponse(g2, 0, http.StatusOK)
+		wantUnconfirmed(0, []string{"n4"}, []string{"g2"})
+
+		w.heal()
+		w.awaitOK()
+		wantUnconfirmed(0, nil, nil)
+		w.wantResponse(g2, 0, http.StatusGone)
+
+		w.crash(n4)
+		time.Sleep(removalTime)
+		w.crash(n3)
+		wantUnconfirmed(1, []string{"n3", "n4"}, nil)
+		w.restart(n3)
+		time.Sleep(time.Minute)
+		w.must(w.forgetMember(n2, n4.id))
+		wantUnconfirmed(1, nil, nil)
 	})
 }

@@ -54,7 +54,7 @@ func (w *settingsWorld) send(at *machine, req *ringmodv1.ApplySettingsRequest) (
 	return ringmodv1.NewSettingsServiceClient(w.conn(at)).ApplySettings(ctx, req)
 }
 
-func (w *settingsWorld) forgetMember(at *machine, id string) error {
+func (w *statusWorld) forgetMember(at *machine, id string) error {
 	_, err := w.admin(at).SetState(w.t.Context(), &ringmodv1.SetStateRequest{MemberId: id, State: ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN})
 	return err
 }

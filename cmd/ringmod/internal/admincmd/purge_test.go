@@ -107,7 +107,7 @@ func TestPurgePrintsTombstonesAndWhichNodesConfirmedThem(t *testing.T) {
 		want        []string
 	}{
 		{nil, false, []string{"a.b/c is purged.", "  a.b/c/@v/*\n", "  a.b/c/@latest\n", "Confirmed by n1 and n2.\n"}},
-		{[]string{"n3"}, false, []string{"NOT CONFIRMED by n3.", "can serve the files"}},
+		{[]string{"n3"}, false, []string{"NOT CONFIRMED by n3.", "can serve the files", "ringmod forget"}},
 		{nil, true, []string{"a.b/c is no longer purged.", "are fetched"}},
 		{[]string{"n3"}, true, []string{"NOT CONFIRMED by n3.", "keep blocking"}},
 	} {

@@ -37,7 +37,28 @@ func (a Admin) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (resp *ri
 	a.Registry.Confirm(ctx, c, health.GatewaysWithCopies, (*ringmodv1.GatewayRun).GetHasPurges)
 	resp.Unconfirmed = c.SilentNodes
 	resp.ConfirmedGateways, resp.UnconfirmedGateways = c.Gateways, c.SilentGateways
+	addRemoved(resp, a.Registry.Removed())
 	return resp, nil
+}
+
+// addRemoved adds the automatically removed members to the unconfirmed ones, because they may only be cut off.
+func addRemoved(resp *ringmodv1.PurgeResponse, removed []*ringmodv1.RemovedMember) {
+	listed := slices.Concat(resp.GetConfirmed(), resp.GetUnconfirmed(), resp.GetConfirmedGateways(), resp.GetUnconfirmedGateways())
+	for _, m := range removed {
+		switch id := m.GetId(); {
+		case slices.Contains(listed, id):
+		case id == m.GetNode():
+			resp.Unconfirmed = slices.Insert(resp.GetUnconfirmed(), 0, id)
+		default:
+			resp.UnconfirmedGateways = append(resp.UnconfirmedGateways, id)
+		}
+	}
+	nodes := resp.GetUnconfirmed()
+	if resp.GetArchiveError() != "" {
+		nodes = nodes[:len(nodes)-1] // the archive stays last
+	}
+	slices.Sort(nodes)
+	slices.Sort(resp.GetUnconfirmedGateways())
 }
 
 // liftExtra lifts the purges of req's subject that only gateways have, or returns nil if there are none.

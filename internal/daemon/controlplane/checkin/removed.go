@@ -14,9 +14,9 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// The cluster removes a node that stays down, although it may only be cut off. It would then keep confirming its outdated
-// settings to the gateways that reach it. The member table does not say who removed a node, so the registry keeps a record of
-// each removal, which only the node's return or an operator settles.
+// The cluster removes a node that stays down, although it may only be cut off. It would then keep serving purged files, and confirming
+// its outdated settings to the gateways that reach it. The member table does not say who removed a node, so the registry keeps a
+// record of each removal, which only the node's return or an operator settles.
 
 // maxRemoved limits those records. Settled ones make room for others.
 const maxRemoved = 256
