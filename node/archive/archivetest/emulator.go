@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/testing/ports"
 )
 
 // Emulator is an emulator of a cloud's storage service on loopback. It keeps objects in memory and
@@ -40,7 +42,7 @@ func startTool(tb testing.TB, name string, env []string, args func(host, port st
 	} else if err != nil {
 		tb.Skip(name + " is missing: make tools")
 	}
-	address := freeAddress(tb)
+	address := ports.Reserve(tb)
 	host, port, _ := net.SplitHostPort(address)
 	cmd := exec.Command(binary, args(host, port)...)
 	cmd.Dir, cmd.Env, cmd.Stderr = tb.TempDir(), append(os.Environ(), env...), os.Stderr

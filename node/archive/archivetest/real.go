@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/testing/ports"
 )
 
 // Real is a versitygw process on loopback: a third-party S3 server that stores objects in a
@@ -37,7 +39,7 @@ func NewReal(tb testing.TB) *Real {
 	if err != nil {
 		tb.Skip("versitygw is missing: make tools")
 	}
-	address := freeAddress(tb)
+	address := ports.Reserve(tb)
 	r := &Real{Folder: filepath.Join(tb.TempDir(), "modules"), URL: "http://" + address, tb: tb, binary: binary, addr: address}
 	if err := os.Mkdir(r.Folder, 0o777); err != nil {
 		tb.Fatal(err)
@@ -45,15 +47,6 @@ func NewReal(tb testing.TB) *Real {
 	r.Start()
 	tb.Cleanup(r.Kill)
 	return r
-}
-
-func freeAddress(tb testing.TB) string {
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		tb.Fatal(err)
-	}
-	defer free.Close()
-	return free.Addr().String()
 }
 
 func findTool(name string) (string, error) {

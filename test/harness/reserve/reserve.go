@@ -3,23 +3,18 @@
 package reserve
 
 import (
-	"net/netip"
 	"testing"
+
+	"github.com/ringmod/ringmod/internal/testing/ports"
 )
 
 // Address returns a loopback address that refuses connections until a server listens on it. On Linux, the kernel
 // assigns its TCP port to no other socket until the test ends, even between restarts of the server.
 func Address(t testing.TB) string {
 	t.Helper()
-	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(port(t))).String()
+	return ports.Reserve(t)
 }
 
 // Retire reserves the loopback addresses of a server that has stopped, until the test binary exits. Its clients
 // keep dialing them, and would otherwise reach the server of another test.
-func Retire(addrs ...string) {
-	for _, text := range addrs {
-		if addr, err := netip.ParseAddrPort(text); err == nil && addr.Addr().IsLoopback() {
-			retire(int(addr.Port()))
-		}
-	}
-}
+func Retire(addrs ...string) { ports.Retire(addrs...) }

@@ -1,4 +1,4 @@
-package reserve
+package ports
 
 import (
 	"net"
@@ -18,7 +18,7 @@ func TestReservedPortIsUsableAndNeverAssignedAgain(t *testing.T) {
 		return l.Addr().String()
 	}
 	for range 500 {
-		addr := Address(t)
+		addr := Reserve(t)
 		if reserved[addr] {
 			t.Fatalf("%s was reserved twice", addr)
 		}
