@@ -63,12 +63,16 @@ type busyWorld struct {
 	ports   []*membertest.Transport
 	dials   atomic.Int64
 
-	restarted *machine   // nil if no node has restarted
-	mu        sync.Mutex // guards requests
-	requests  []hostRequest
+	restarted   *machine   // nil if no node has restarted
+	mu          sync.Mutex // guards requests and interrupted
+	requests    []hostRequest
+	interrupted map[regionFetch]time.Duration // the time spent on fetches from the code host that were canceled
 
 	fetchedSlowly sync.Map // keys are the module.Version of each fetch from the code host that took longFetch, with its queue
 }
+
+// regionFetch identifies a region's fetch of a file, which can pass from one node to another.
+type regionFetch struct{ region, file string }
 
 // hostRequest is a finished request, as its host saw it.
 type hostRequest struct {
@@ -85,6 +89,7 @@ func newBusyWorld(t *testing.T, c busyCluster, day workday.Day) *busyWorld {
 		t.Fatal(err)
 	}
 	w := &busyWorld{scenario: &scenario{World: newWorld(t, 1, ring.DefaultSpec())}, cluster: c, day: day, source: source}
+	w.interrupted = make(map[regionFetch]time.Duration)
 	w.unchecked = true
 	w.memory = 1 // makes hits share the connections to the nodes with the misses
 	w.configure = w.configureMember
@@ -146,7 +151,7 @@ func (w *busyWorld) connect(p *process, cfg *upstream.Config) {
 		return w.dial(ctx, p.outbound, w.origin.host)
 	}
 	if p.m.isNode() {
-		cfg.VCS = &fakeGit{world: w, member: p.m.id, hosts: cfg.Hosts}
+		cfg.VCS = &fakeGit{world: w, member: p.m.id, region: p.m.region, hosts: cfg.Hosts}
 	}
 }
 
@@ -195,6 +200,22 @@ func (w *busyWorld) serve(host, member string, rw http.ResponseWriter, r *http.R
 	w.requests = append(w.requests, hostRequest{host: host, by: member, target: t, start: start, end: time.Now()})
 }
 
+// recordAttempt records how long a node has spent on t at the code host. It includes a canceled attempt in the next
+// one of the region, because other regions keep waiting while a substitute takes over from a restarted node.
+func (w *busyWorld) recordAttempt(region string, t target.Target, elapsed time.Duration, canceled bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	fetch := regionFetch{region, t.String()}
+	elapsed += w.interrupted[fetch]
+	delete(w.interrupted, fetch)
+	if canceled {
+		w.interrupted[fetch] = elapsed
+	}
+	if elapsed >= longFetch {
+		w.fetchedSlowly.Store(t.Module(), true)
+	}
+}
+
 func (w *busyWorld) history() []hostRequest {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -207,6 +228,7 @@ func (w *busyWorld) history() []hostRequest {
 type fakeGit struct {
 	world   *busyWorld
 	member  string
+	region  string
 	hosts   *polite.Hosts
 	hanging singleflight.Group
 }
@@ -236,9 +258,7 @@ func (g *fakeGit) run(ctx context.Context, t target.Target, o call.Options) (*up
 	queue := host.NewRequest(t.Kind == target.Zip, o)
 	defer queue.Leave()
 	defer func(start time.Time) {
-		if time.Since(start) >= longFetch {
-			g.world.fetchedSlowly.Store(t.Module(), true)
-		}
+		g.world.recordAttempt(g.region, t, time.Since(start), ctx.Err() != nil)
 	}(time.Now())
 	for {
 		if err := queue.Turn(ctx); err != nil {
