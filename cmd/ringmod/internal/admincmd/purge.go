@@ -189,7 +189,7 @@ func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResp
 		}
 		fmt.Fprintf(out, "NOT CONFIRMED by %s. %s\n", textfmt.List(ids), consequence)
 		fmt.Fprintln(out, "They are unreachable or cannot write to their disks. Fix what 'ringmod status' reports, and repeat the command.")
-		fmt.Fprintln(out, "A node that it does not list may only be cut off. If it is permanently lost, run 'ringmod forget ID'.")
+		fmt.Fprintln(out, "A node that it lists as forgotten, or omits, may only be cut off. Reconnect it or, if it is permanently lost, run 'ringmod forget ID'.")
 	}
 	if len(r.GetHeld().GetPublished()) > 0 {
 		fmt.Fprintf(out, "Warning: this purge deletes the only copy of %s.\nTo restore it, lift the purge and publish again.\n", publishedVersions(r.GetHeld()))
