@@ -33,7 +33,11 @@ func (m *fakeMember) SetState(_ context.Context, req *ringmodv1.SetStateRequest)
 	if req.GetState() != ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN || !req.GetForce() {
 		return nil, status.Errorf(codes.FailedPrecondition, "%s is up", req.GetMemberId())
 	}
-	return &ringmodv1.SetStateResponse{Member: &ringmodv1.Member{Id: req.GetMemberId()}}, nil
+	member := &ringmodv1.Member{Id: req.GetMemberId()}
+	if strings.HasPrefix(member.GetId(), "gw") {
+		member.Role = ringmodv1.Role_ROLE_GATEWAY
+	}
+	return &ringmodv1.SetStateResponse{Member: member}, nil
 }
 
 func TestDrainPrintsProgressUntilTheNodeLeaves(t *testing.T) {
@@ -146,5 +150,15 @@ func TestForgetAcceptsMissingSeedsWithOrWithoutAPort(t *testing.T) {
 	m.status.Members[0].Report = &ringmodv1.MemberReport{MissingSeeds: []string{"a.test:8083", "b.test:8083"}}
 	if exit, stdout, stderr := runCLI(t, "forget", "a.test", "b.test:8083", "--force", "--addr", serveMember(t, m)); exit != 0 {
 		t.Errorf("exit %d:\n%s%s", exit, stdout, stderr)
+	}
+}
+
+func TestForgetAcceptsMissingGatewaysAndGivesNoAdviceForNodes(t *testing.T) {
+	t.Parallel()
+	m := fakeMemberWithNodes("n1")
+	m.status.Members[0].Report = &ringmodv1.MemberReport{MissingGateways: []*ringmodv1.GatewayRun{{BootId: 1, Id: "gw1"}, {BootId: 2, Id: "gw2"}}}
+	exit, stdout, stderr := runCLI(t, "forget", "gw1", "gw2", "--force", "--addr", serveMember(t, m))
+	if exit != 0 || strings.Count(stdout, "\n") != 2 {
+		t.Errorf("exit %d, want 0 and one line for each gateway:\n%s%s", exit, stdout, stderr)
 	}
 }

@@ -30,6 +30,15 @@ func (w *statusWorld) wantMember(m *machine, want bool) {
 	}
 }
 
+// wantUnconfirmed purges a module's file, and checks which members do not confirm it.
+func (w *statusWorld) wantUnconfirmed(at *machine, mod int, nodes, gateways []string) {
+	w.t.Helper()
+	r := w.purgeAt(at.id, mod, false)
+	if !slices.Equal(r.GetUnconfirmed(), nodes) || !slices.Equal(r.GetUnconfirmedGateways(), gateways) {
+		w.t.Fatalf("unconfirmed at %s: nodes %q and gateways %q, want %q and %q", at.id, r.GetUnconfirmed(), r.GetUnconfirmedGateways(), nodes, gateways)
+	}
+}
+
 // wantFiles checks the status of the files that start has imported.
 func (w offlineWorld) wantFiles(statuses ...int) {
 	w.t.Helper()
@@ -194,13 +203,6 @@ func TestPurgeIsUnconfirmedByARemovedNodeUntilItReturnsOrIsForgotten(t *testing.
 		w.startCluster(2, 2)
 		n1, n2, n3, n4 := w.machines["n1"], w.machines["n2"], w.machines["n3"], w.machines["n4"]
 		g1, g2 := w.machines["g1"], w.machines["g2"]
-		wantUnconfirmed := func(mod int, nodes, gateways []string) {
-			t.Helper()
-			r := w.purgeAt("n1", mod, false)
-			if !slices.Equal(r.GetUnconfirmed(), nodes) || !slices.Equal(r.GetUnconfirmedGateways(), gateways) {
-				t.Fatalf("unconfirmed: nodes %q and gateways %q, want %q and %q", r.GetUnconfirmed(), r.GetUnconfirmedGateways(), nodes, gateways)
-			}
-		}
 		w.wantResponse(g2, 0, http.StatusOK)
 		w.addCut(cut{from: []*machine{n4, g2}, to: []*machine{n1, n2, n3, g1}, both: true, kind: membertest.All})
 		time.Sleep(removalTime)
@@ -211,20 +213,20 @@ func TestPurgeIsUnconfirmedByARemovedNodeUntilItReturnsOrIsForgotten(t *testing.
 		time.Sleep(purgePropagation)
 		w.wantResponse(g1, 0, http.StatusGone)
 		w.wantResponse(g2, 0, http.StatusOK)
-		wantUnconfirmed(0, []string{"n4"}, []string{"g2"})
+		w.wantUnconfirmed(n1, 0, []string{"n4"}, []string{"g2"})
 
 		w.heal()
 		w.awaitOK()
-		wantUnconfirmed(0, nil, nil)
+		w.wantUnconfirmed(n1, 0, nil, nil)
 		w.wantResponse(g2, 0, http.StatusGone)
 
 		w.crash(n4)
 		time.Sleep(removalTime)
 		w.crash(n3)
-		wantUnconfirmed(1, []string{"n3", "n4"}, nil)
+		w.wantUnconfirmed(n1, 1, []string{"n3", "n4"}, nil)
 		w.restart(n3)
 		time.Sleep(time.Minute)
 		w.must(w.forgetMember(n2, n4.id))
-		wantUnconfirmed(1, nil, nil)
+		w.wantUnconfirmed(n1, 1, nil, nil)
 	})
 }

@@ -13,13 +13,17 @@ import (
 func AdviceToShow(r *ringmodv1.StatusResponse, h *ringmodv1.Health) []string {
 	c := newCluster(r, time.Time{}) // no advice depends on the time
 	if h.GetVerdict() != ok {
-		return settingsAdvice(c)
+		return securityAdvice(c)
 	}
 	if len(c.regions()) > 1 {
 		return h.GetAdvice()
 	}
 	omitted := regionLossAdvice(c)
 	return sliceutil.Filter(h.GetAdvice(), func(advice string) bool { return !slices.Contains(omitted, advice) })
+}
+
+func securityAdvice(c *cluster) []string {
+	return slices.Concat(settingsAdvice(c), missingGatewayAdvice(c))
 }
 
 // NoticeLabel says why a reason of r with the given code has the verdict ok: "New", "Ended" or, if it is neither, "Notice".

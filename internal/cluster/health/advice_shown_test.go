@@ -3,6 +3,7 @@ package health_test
 import (
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -73,5 +74,25 @@ func TestSecurityAdviceIsShownWithAndWithoutAProblem(t *testing.T) {
 		if got := health.AdviceToShow(r, h); len(got) == 0 || !slices.Equal(got, want) {
 			t.Errorf("%v: got %q, want %q", h.GetVerdict(), got, want)
 		}
+	}
+}
+
+func TestAdviceNamesAMissingGatewayUntilAnyNodeKnowsThatItWasForgotten(t *testing.T) {
+	t.Parallel()
+	r := healthtest.Healthy()
+	isNamed := func() bool {
+		h := health.Judge(r, healthtest.Now)
+		if h.GetVerdict() != ringmodv1.HealthVerdict_HEALTH_VERDICT_OK {
+			t.Fatalf("got %v, want ok", h)
+		}
+		return slices.ContainsFunc(health.AdviceToShow(r, h), func(advice string) bool { return strings.Contains(advice, "gw-lost") })
+	}
+	r.GetMembers()[0].Report.MissingGateways = []*ringmodv1.GatewayRun{{BootId: 7, Id: "gw-lost"}}
+	if !isNamed() {
+		t.Error("the missing gateway is not named")
+	}
+	r.GetMembers()[1].Report.MissingGateways = []*ringmodv1.GatewayRun{{BootId: 7, Id: "gw-lost", Forgotten: true}}
+	if isNamed() {
+		t.Error("the forgotten gateway is named")
 	}
 }

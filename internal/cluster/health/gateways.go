@@ -54,9 +54,14 @@ func NewerRun(a, b *ringmodv1.GatewayRun) bool {
 }
 
 func newestRuns(members []*ringmodv1.MemberStatus) map[uint64]*ringmodv1.GatewayRun {
+	return newestOf(members, (*ringmodv1.MemberReport).GetGatewayRuns)
+}
+
+// newestOf returns the newest record of each gateway process in one list of the members' reports, by boot ID.
+func newestOf(members []*ringmodv1.MemberStatus, list func(*ringmodv1.MemberReport) []*ringmodv1.GatewayRun) map[uint64]*ringmodv1.GatewayRun {
 	newest := make(map[uint64]*ringmodv1.GatewayRun)
 	for _, m := range members {
-		for _, g := range m.GetReport().GetGatewayRuns() {
+		for _, g := range list(m.GetReport()) {
 			other := newest[g.GetBootId()]
 			// Nodes of release 0.7.0 drop this field and later ones. Such a record counts only if the others are outdated.
 			isPartial := other.GetSettings().GetExpires() && !g.GetSettings().GetExpires()
@@ -73,10 +78,11 @@ func newestRuns(members []*ringmodv1.MemberStatus) map[uint64]*ringmodv1.Gateway
 
 // DedupeRuns keeps only the newest record of each gateway process in the members' reports.
 func DedupeRuns(members []*ringmodv1.MemberStatus) {
-	newest := newestRuns(members)
+	newest, missing := newestRuns(members), newestOf(members, (*ringmodv1.MemberReport).GetMissingGateways)
 	for _, m := range members {
 		if r := m.GetReport(); r != nil {
 			r.GatewayRuns = slices.DeleteFunc(r.GetGatewayRuns(), func(g *ringmodv1.GatewayRun) bool { return newest[g.GetBootId()] != g })
+			r.MissingGateways = slices.DeleteFunc(r.GetMissingGateways(), func(g *ringmodv1.GatewayRun) bool { return missing[g.GetBootId()] != g })
 		}
 	}
 }

@@ -80,7 +80,7 @@ func judge(r *ringmodv1.StatusResponse, now time.Time, aud audience) *ringmodv1.
 		h.Reasons = append(h.Reasons, p.kind.render(p.finding, public, h.GetVerdict()))
 	}
 	if !public && h.GetVerdict() == ok {
-		h.Advice = slices.Concat(settingsAdvice(c), regionLossAdvice(c), backlogAdvice(c))
+		h.Advice = slices.Concat(securityAdvice(c), regionLossAdvice(c), backlogAdvice(c))
 	}
 	slices.SortStableFunc(h.Reasons, func(a, b *ringmodv1.HealthReason) int { return cmp.Compare(b.GetVerdict(), a.GetVerdict()) })
 	return h

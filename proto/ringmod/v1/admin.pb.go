@@ -1083,8 +1083,11 @@ type MemberReport struct {
 	CompletionBacklog uint32 `protobuf:"varint,70,opt,name=completion_backlog,json=completionBacklog,proto3" json:"completion_backlog,omitempty"`
 	// The zips that clients have requested in the last hour after the node had evicted them within a day of their last use.
 	RefetchedZips uint32 `protobuf:"varint,71,opt,name=refetched_zips,json=refetchedZips,proto3" json:"refetched_zips,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The last runs of up to 256 gateways that disappeared without stopping or being replaced, and so may only
+	// be cut off. A run has forgotten set if its gateway has returned, or an operator has forgotten it.
+	MissingGateways []*GatewayRun `protobuf:"bytes,72,rep,name=missing_gateways,json=missingGateways,proto3" json:"missing_gateways,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *MemberReport) Reset() {
@@ -1556,6 +1559,13 @@ func (x *MemberReport) GetRefetchedZips() uint32 {
 		return x.RefetchedZips
 	}
 	return 0
+}
+
+func (x *MemberReport) GetMissingGateways() []*GatewayRun {
+	if x != nil {
+		return x.MissingGateways
+	}
+	return nil
 }
 
 // RemovedMember is a node that was removed without draining it, or a gateway that was silent at
@@ -5997,7 +6007,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\x9b\x16\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xde\x16\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -6071,7 +6081,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\bretained\x18D \x01(\v2\x14.ringmod.v1.RetainedR\bretained\x12B\n" +
 	"\x0fremoved_members\x18E \x03(\v2\x19.ringmod.v1.RemovedMemberR\x0eremovedMembers\x12-\n" +
 	"\x12completion_backlog\x18F \x01(\rR\x11completionBacklog\x12%\n" +
-	"\x0erefetched_zips\x18G \x01(\rR\rrefetchedZipsB\x12\n" +
+	"\x0erefetched_zips\x18G \x01(\rR\rrefetchedZips\x12A\n" +
+	"\x10missing_gateways\x18H \x03(\v2\x16.ringmod.v1.GatewayRunR\x0fmissingGatewaysB\x12\n" +
 	"\x10_moved_per_milleB\x0f\n" +
 	"\r_purge_digestB\f\n" +
 	"\n" +
@@ -6621,111 +6632,112 @@ var file_ringmod_v1_admin_proto_depIdxs = []int32{
 	76,  // 38: ringmod.v1.MemberReport.working_set:type_name -> ringmod.v1.WorkingSet
 	77,  // 39: ringmod.v1.MemberReport.retained:type_name -> ringmod.v1.Retained
 	14,  // 40: ringmod.v1.MemberReport.removed_members:type_name -> ringmod.v1.RemovedMember
-	1,   // 41: ringmod.v1.SourceProblem.kind:type_name -> ringmod.v1.SourceProblemKind
-	66,  // 42: ringmod.v1.SourceProblem.age:type_name -> google.protobuf.Duration
-	66,  // 43: ringmod.v1.SourceProblem.last_age:type_name -> google.protobuf.Duration
-	66,  // 44: ringmod.v1.RejectedCredentials.age:type_name -> google.protobuf.Duration
-	78,  // 45: ringmod.v1.Rejection.role:type_name -> ringmod.v1.Role
-	66,  // 46: ringmod.v1.Rejection.clock_offset:type_name -> google.protobuf.Duration
-	66,  // 47: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
-	66,  // 48: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
-	66,  // 49: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
-	66,  // 50: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
-	79,  // 51: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
-	66,  // 52: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
-	66,  // 53: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
-	21,  // 54: ringmod.v1.HostReport.queue:type_name -> ringmod.v1.HostQueue
-	66,  // 55: ringmod.v1.HostReport.content_age:type_name -> google.protobuf.Duration
-	66,  // 56: ringmod.v1.HostQueue.longest_wait:type_name -> google.protobuf.Duration
-	66,  // 57: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
-	66,  // 58: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
-	80,  // 59: ringmod.v1.RegionStatus.capacity:type_name -> ringmod.v1.Capacity
-	4,   // 60: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
-	30,  // 61: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
-	49,  // 62: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
-	28,  // 63: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
-	26,  // 64: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
-	81,  // 65: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
-	82,  // 66: ringmod.v1.ExplainResponse.changes:type_name -> ringmod.v1.Change
-	27,  // 67: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
-	66,  // 68: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
-	29,  // 69: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
-	31,  // 70: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
-	83,  // 71: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
-	84,  // 72: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
-	85,  // 73: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
-	86,  // 74: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
-	66,  // 75: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
-	66,  // 76: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
-	84,  // 77: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
-	66,  // 78: ringmod.v1.DrainResponse.time_left:type_name -> google.protobuf.Duration
-	84,  // 79: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
-	65,  // 80: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
-	87,  // 81: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
-	38,  // 82: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
-	4,   // 83: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
-	83,  // 84: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	51,  // 85: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
-	43,  // 86: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
-	81,  // 87: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
-	66,  // 88: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
-	66,  // 89: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
-	46,  // 90: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
-	86,  // 91: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
-	49,  // 92: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
-	86,  // 93: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
-	4,   // 94: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
-	66,  // 95: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
-	66,  // 96: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
-	66,  // 97: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
-	66,  // 98: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
-	27,  // 99: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
-	81,  // 100: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
-	2,   // 101: ringmod.v1.HeldResponse.go_mod:type_name -> ringmod.v1.GoModOutcome
-	88,  // 102: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
-	63,  // 103: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
-	86,  // 104: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
-	4,   // 105: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
-	3,   // 106: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
-	58,  // 107: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
-	58,  // 108: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
-	4,   // 109: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
-	61,  // 110: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
-	86,  // 111: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
-	66,  // 112: ringmod.v1.CopyReport.lag:type_name -> google.protobuf.Duration
-	5,   // 113: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
-	24,  // 114: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
-	32,  // 115: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
-	34,  // 116: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
-	36,  // 117: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
-	39,  // 118: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
-	41,  // 119: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
-	44,  // 120: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
-	47,  // 121: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
-	50,  // 122: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
-	52,  // 123: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
-	54,  // 124: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
-	59,  // 125: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
-	56,  // 126: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
-	6,   // 127: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
-	25,  // 128: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
-	33,  // 129: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
-	35,  // 130: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
-	37,  // 131: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
-	40,  // 132: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
-	42,  // 133: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
-	45,  // 134: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
-	48,  // 135: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
-	51,  // 136: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
-	53,  // 137: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
-	55,  // 138: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
-	60,  // 139: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
-	57,  // 140: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
-	127, // [127:141] is the sub-list for method output_type
-	113, // [113:127] is the sub-list for method input_type
-	113, // [113:113] is the sub-list for extension type_name
-	113, // [113:113] is the sub-list for extension extendee
-	0,   // [0:113] is the sub-list for field type_name
+	72,  // 41: ringmod.v1.MemberReport.missing_gateways:type_name -> ringmod.v1.GatewayRun
+	1,   // 42: ringmod.v1.SourceProblem.kind:type_name -> ringmod.v1.SourceProblemKind
+	66,  // 43: ringmod.v1.SourceProblem.age:type_name -> google.protobuf.Duration
+	66,  // 44: ringmod.v1.SourceProblem.last_age:type_name -> google.protobuf.Duration
+	66,  // 45: ringmod.v1.RejectedCredentials.age:type_name -> google.protobuf.Duration
+	78,  // 46: ringmod.v1.Rejection.role:type_name -> ringmod.v1.Role
+	66,  // 47: ringmod.v1.Rejection.clock_offset:type_name -> google.protobuf.Duration
+	66,  // 48: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
+	66,  // 49: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
+	66,  // 50: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
+	66,  // 51: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
+	79,  // 52: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
+	66,  // 53: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
+	66,  // 54: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
+	21,  // 55: ringmod.v1.HostReport.queue:type_name -> ringmod.v1.HostQueue
+	66,  // 56: ringmod.v1.HostReport.content_age:type_name -> google.protobuf.Duration
+	66,  // 57: ringmod.v1.HostQueue.longest_wait:type_name -> google.protobuf.Duration
+	66,  // 58: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
+	66,  // 59: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
+	80,  // 60: ringmod.v1.RegionStatus.capacity:type_name -> ringmod.v1.Capacity
+	4,   // 61: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
+	30,  // 62: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
+	49,  // 63: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
+	28,  // 64: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
+	26,  // 65: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
+	81,  // 66: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
+	82,  // 67: ringmod.v1.ExplainResponse.changes:type_name -> ringmod.v1.Change
+	27,  // 68: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
+	66,  // 69: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
+	29,  // 70: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
+	31,  // 71: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
+	83,  // 72: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
+	84,  // 73: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
+	85,  // 74: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
+	86,  // 75: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
+	66,  // 76: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
+	66,  // 77: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
+	84,  // 78: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
+	66,  // 79: ringmod.v1.DrainResponse.time_left:type_name -> google.protobuf.Duration
+	84,  // 80: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
+	65,  // 81: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
+	87,  // 82: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
+	38,  // 83: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
+	4,   // 84: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
+	83,  // 85: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	51,  // 86: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
+	43,  // 87: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
+	81,  // 88: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
+	66,  // 89: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
+	66,  // 90: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
+	46,  // 91: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
+	86,  // 92: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
+	49,  // 93: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
+	86,  // 94: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
+	4,   // 95: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
+	66,  // 96: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
+	66,  // 97: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
+	66,  // 98: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
+	66,  // 99: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
+	27,  // 100: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
+	81,  // 101: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
+	2,   // 102: ringmod.v1.HeldResponse.go_mod:type_name -> ringmod.v1.GoModOutcome
+	88,  // 103: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
+	63,  // 104: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
+	86,  // 105: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
+	4,   // 106: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
+	3,   // 107: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
+	58,  // 108: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
+	58,  // 109: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
+	4,   // 110: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
+	61,  // 111: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
+	86,  // 112: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
+	66,  // 113: ringmod.v1.CopyReport.lag:type_name -> google.protobuf.Duration
+	5,   // 114: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
+	24,  // 115: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
+	32,  // 116: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
+	34,  // 117: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
+	36,  // 118: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
+	39,  // 119: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
+	41,  // 120: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
+	44,  // 121: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
+	47,  // 122: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
+	50,  // 123: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
+	52,  // 124: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
+	54,  // 125: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
+	59,  // 126: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
+	56,  // 127: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
+	6,   // 128: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
+	25,  // 129: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
+	33,  // 130: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
+	35,  // 131: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
+	37,  // 132: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
+	40,  // 133: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
+	42,  // 134: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
+	45,  // 135: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
+	48,  // 136: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
+	51,  // 137: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
+	53,  // 138: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
+	55,  // 139: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
+	60,  // 140: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
+	57,  // 141: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
+	128, // [128:142] is the sub-list for method output_type
+	114, // [114:128] is the sub-list for method input_type
+	114, // [114:114] is the sub-list for extension type_name
+	114, // [114:114] is the sub-list for extension extendee
+	0,   // [0:114] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_admin_proto_init() }

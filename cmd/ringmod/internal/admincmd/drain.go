@@ -42,6 +42,7 @@ func (c *Client) Forget(ctx context.Context, nodes []string, force bool) error {
 		}
 	}
 	onlySeeds := true
+	var others []string // not gateways
 	for _, node := range nodes {
 		req := &ringmodv1.SetStateRequest{MemberId: node, State: ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN, Force: force}
 		r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.SetState, req)
@@ -51,16 +52,19 @@ func (c *Client) Forget(ctx context.Context, nodes []string, force bool) error {
 		if err != nil {
 			return err
 		}
-		onlySeeds = onlySeeds && r.GetSeed()
+		if r.GetMember().GetRole() != ringmodv1.Role_ROLE_GATEWAY {
+			others = append(others, node)
+			onlySeeds = onlySeeds && r.GetSeed()
+		}
 	}
-	if c.JSON {
+	if c.JSON || len(others) == 0 {
 		return nil
 	}
 	if !onlySeeds {
 		fmt.Fprintln(c.Out, "Any remaining nodes of the same region start re-replicating within seconds; see 'ringmod status'.")
 		fmt.Fprintln(c.Out, "Modules and --private patterns that only a removed node had are gone: import or set them again.")
 	}
-	fmt.Fprintln(c.Out, seedAdvice(nodes...))
+	fmt.Fprintln(c.Out, seedAdvice(others...))
 	return nil
 }
 
@@ -104,7 +108,8 @@ func (c *Client) checkMembers(ctx context.Context, ids []string) error {
 		isListed := slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == id || missesSeed(m, id) })
 		isGateway := slices.ContainsFunc(health.GatewaysWithSettings(r), func(g *ringmodv1.GatewayRun) bool { return g.GetId() == id })
 		isRemoved := slices.ContainsFunc(health.RemovedMembers(r), func(m *ringmodv1.RemovedMember) bool { return m.GetId() == id })
-		if !isListed && !isGateway && !isRemoved {
+		isMissing := slices.Contains(health.MissingGateways(r), id)
+		if !isListed && !isGateway && !isRemoved && !isMissing {
 			return fmt.Errorf("unknown member %q: no node was removed; see 'ringmod status' for the IDs", id)
 		}
 	}

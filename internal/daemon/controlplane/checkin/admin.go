@@ -37,12 +37,13 @@ func (a Admin) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (resp *ri
 	a.Registry.Confirm(ctx, c, health.GatewaysWithCopies, (*ringmodv1.GatewayRun).GetHasPurges)
 	resp.Unconfirmed = c.SilentNodes
 	resp.ConfirmedGateways, resp.UnconfirmedGateways = c.Gateways, c.SilentGateways
-	addRemoved(resp, a.Registry.Removed())
+	known := a.Registry.ownStatus()
+	addRemoved(resp, health.RemovedMembers(known), health.MissingGateways(known))
 	return resp, nil
 }
 
-// addRemoved adds the automatically removed members to the unconfirmed ones, because they may only be cut off.
-func addRemoved(resp *ringmodv1.PurgeResponse, removed []*ringmodv1.RemovedMember) {
+// addRemoved adds the automatically removed members and the missing gateways to the unconfirmed ones, because they may only be cut off.
+func addRemoved(resp *ringmodv1.PurgeResponse, removed []*ringmodv1.RemovedMember, missing []string) {
 	listed := slices.Concat(resp.GetConfirmed(), resp.GetUnconfirmed(), resp.GetConfirmedGateways(), resp.GetUnconfirmedGateways())
 	for _, m := range removed {
 		switch id := m.GetId(); {
@@ -50,6 +51,11 @@ func addRemoved(resp *ringmodv1.PurgeResponse, removed []*ringmodv1.RemovedMembe
 		case id == m.GetNode():
 			resp.Unconfirmed = slices.Insert(resp.GetUnconfirmed(), 0, id)
 		default:
+			resp.UnconfirmedGateways = append(resp.UnconfirmedGateways, id)
+		}
+	}
+	for _, id := range missing {
+		if !slices.Contains(listed, id) && !slices.Contains(resp.GetUnconfirmedGateways(), id) {
 			resp.UnconfirmedGateways = append(resp.UnconfirmedGateways, id)
 		}
 	}
@@ -138,7 +144,7 @@ func (r *Registry) Survey(ctx context.Context) *ringmodv1.StatusResponse {
 	return r.pull(ctx, append(r.cfg.Peers.UsableIDs(), r.cfg.Peers.Self))
 }
 
-// SetState also forgets the gateways and the removed members that are not in the member table.
+// SetState also forgets the gateways and the removed or missing members that are not in the member table.
 func (a Admin) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (*ringmodv1.SetStateResponse, error) {
 	resp, err := a.forgetMember(ctx, req)
 	if err != nil && status.Code(err) != codes.NotFound {
@@ -148,12 +154,18 @@ func (a Admin) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (*r
 		a.Registry.forgetNode(resp.GetMember())
 		return resp, nil
 	}
-	removed := a.Registry.forgetRemoved(req.GetMemberId())
-	if removed == nil || err == nil {
+	id := req.GetMemberId()
+	wasRemoved := a.Registry.forgetRemoved(id)
+	wasMissing := a.Registry.forgetMissing(id)
+	if err == nil || (!wasRemoved && !wasMissing) {
 		return resp, err
 	}
-	identity.LogOf(a.Registry.cfg.Logger, identity.OperatorOf(ctx)).WarnContext(ctx, "member forgotten by operator", "member", removed.GetId())
-	return &ringmodv1.SetStateResponse{Member: &ringmodv1.Member{Id: removed.GetId(), State: req.GetState()}}, nil
+	identity.LogOf(a.Registry.cfg.Logger, identity.OperatorOf(ctx)).WarnContext(ctx, "member forgotten by operator", "member", id)
+	forgotten := &ringmodv1.Member{Id: id, State: req.GetState()}
+	if wasMissing {
+		forgotten.Role = ringmodv1.Role_ROLE_GATEWAY
+	}
+	return &ringmodv1.SetStateResponse{Member: forgotten}, nil
 }
 
 // forgetMember forgets a member of the member table, or a gateway that checks in.

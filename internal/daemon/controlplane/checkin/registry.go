@@ -2,7 +2,7 @@
 // is down and can confirm that a purge or new settings have reached it.
 //
 // It decides which gateways and edges 'ringmod purge' reports as unconfirmed, and finds the purges that only
-// gateways remember. It also remembers the removed nodes from which gateways could get outdated settings.
+// gateways remember. It also remembers the removed nodes and the missing gateways, which may only be cut off.
 //
 // Nodes do not restore purges from gateways, because anyone with a gateway's key could then delete modules.
 //
@@ -38,7 +38,7 @@ import (
 )
 
 const (
-	// The row runsKey of runsTable is a MemberReport with only the runs, the removed members and the clock.
+	// The row runsKey of runsTable is a MemberReport with only the runs, the removed and missing members, and the clock.
 	runsTable, runsKey = "gateways", "runs"
 	saveInterval       = time.Minute
 	syncInterval       = 30 * time.Second
@@ -77,6 +77,7 @@ type Registry struct {
 
 	removed map[string]*ringmodv1.RemovedMember // by ID; the records are never modified
 	present map[string]bool                     // see noticeRemovals
+	missing map[uint64]*run                     // by boot ID; see noticeTimeouts
 }
 
 type run struct {
@@ -109,13 +110,18 @@ func (r *run) replace(g *ringmodv1.GatewayRun) {
 func Open(cfg Config) *Registry {
 	r := &Registry{
 		cfg: cfg, dirty: work.NewSignal(), resync: work.NewSignal(), since: time.Now(),
-		runs: make(map[uint64]*run), removed: make(map[string]*ringmodv1.RemovedMember),
+		runs: make(map[uint64]*run), missing: make(map[uint64]*run), removed: make(map[string]*ringmodv1.RemovedMember),
 	}
 	var saved ringmodv1.MemberReport
 	if values, err := cfg.Tables.Get(runsTable, runsKey); err == nil && proto.Unmarshal(values[0], &saved) == nil { // other nodes have copies
+		downtime := max(0, time.Since(saved.GetClock().AsTime()))
 		for _, g := range saved.GetGatewayRuns() {
-			g.Restored, g.Age = true, durationpb.New(g.GetAge().AsDuration()+max(0, time.Since(saved.GetClock().AsTime())))
+			g.Restored, g.Age = true, durationpb.New(g.GetAge().AsDuration()+downtime)
 			r.merge(g)
+		}
+		for _, g := range saved.GetMissingGateways() {
+			g.Age = durationpb.New(g.GetAge().AsDuration() + downtime)
+			r.mergeMissing(g)
 		}
 		for _, m := range saved.GetRemovedMembers() {
 			r.mergeRemoval(m)
@@ -158,7 +164,7 @@ func (r *Registry) update(boot uint64, change func(*run)) {
 	}
 }
 
-// AddTo adds the runs and the removed members to a node's report.
+// AddTo adds the runs, and the removed and missing members, to a node's report.
 func (r *Registry) AddTo(report *ringmodv1.MemberReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -167,23 +173,41 @@ func (r *Registry) AddTo(report *ringmodv1.MemberReport) {
 	for _, id := range slices.Sorted(maps.Keys(r.removed)) {
 		report.RemovedMembers = append(report.RemovedMembers, r.removed[id])
 	}
-	for _, boot := range slices.Sorted(maps.Keys(r.runs)) {
-		known := r.runs[boot]
-		missed := min(time.Since(known.seen), time.Since(r.since))
-		if missed >= health.ForgetAfter(known.record)+retention {
-			delete(r.runs, boot)
+	maps.DeleteFunc(r.runs, func(_ uint64, known *run) bool {
+		expired := r.missed(known) >= health.ForgetAfter(known.record)+retention
+		if expired {
 			r.dirty.Notify()
-			continue
 		}
+		return expired
+	})
+	r.noticeTimeouts()
+	for _, g := range records(r.runs) {
+		known := r.runs[g.GetBootId()]
 		known.extra = slices.DeleteFunc(known.extra, r.isSettled)
-		g := proto.CloneOf(known.record)
-		g.Age, g.Forgotten = durationpb.New(time.Since(known.seen)), g.GetForgotten() || missed >= health.ForgetAfter(g)
 		g.ExtraPurges, g.HasPurges = uint32(len(known.extra)), known.behind != nil
 		if work.IsClosed(known.behind) {
 			g.HasPurges = false
 		}
 		report.GatewayRuns = append(report.GatewayRuns, g)
 	}
+	r.noticeReturns(report.GetGatewayRuns())
+	report.MissingGateways = records(r.missing)
+}
+
+// missed returns how long the running cluster has not heard from a gateway. It requires r.mu.
+func (r *Registry) missed(known *run) time.Duration {
+	return min(time.Since(known.seen), time.Since(r.since))
+}
+
+// ownStatus returns a status with only this node's records.
+func (r *Registry) ownStatus() *ringmodv1.StatusResponse {
+	report := &ringmodv1.MemberReport{}
+	r.AddTo(report)
+	return statusOf(report)
+}
+
+func statusOf(report *ringmodv1.MemberReport) *ringmodv1.StatusResponse {
+	return &ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{{Report: report}}}
 }
 
 // PresumeRunning marks the runs in this node's report as just seen, unless their heartbeat is overdue.
@@ -247,7 +271,7 @@ func (r *Registry) Run(ctx context.Context) error {
 	return nil
 }
 
-// pull merges the runs and the removed members that the given nodes know, and returns the reports of those that respond.
+// pull merges the records that the given nodes know, and returns the reports of those that respond.
 func (r *Registry) pull(ctx context.Context, ids []string) *ringmodv1.StatusResponse {
 	all := &ringmodv1.StatusResponse{}
 	for _, result := range fanout.All(ctx, ids, fanout.Call[*ringmodv1.StatusResponse]{
@@ -257,6 +281,9 @@ func (r *Registry) pull(ctx context.Context, ids []string) *ringmodv1.StatusResp
 		all.Members = append(all.Members, result.Value.GetMembers()...)
 	}
 	for _, m := range all.GetMembers() {
+		for _, g := range m.GetReport().GetGatewayRuns() { // first, or outdated runs could time out when r.since moves
+			r.merge(g)
+		}
 		r.mu.Lock()
 		if uptime := m.GetReport().GetClusterUptime().AsDuration(); uptime > time.Since(r.since) {
 			r.since = time.Now().Add(-uptime)
@@ -264,10 +291,10 @@ func (r *Registry) pull(ctx context.Context, ids []string) *ringmodv1.StatusResp
 		for _, removed := range m.GetReport().GetRemovedMembers() {
 			r.mergeRemoval(removed)
 		}
-		r.mu.Unlock()
-		for _, g := range m.GetReport().GetGatewayRuns() {
-			r.merge(g)
+		for _, g := range m.GetReport().GetMissingGateways() {
+			r.mergeMissing(g)
 		}
+		r.mu.Unlock()
 	}
 	return all
 }

@@ -90,20 +90,18 @@ func (r *Registry) forgetNode(node *ringmodv1.Member) {
 	r.mergeRemoval(&ringmodv1.RemovedMember{Id: node.GetId(), Node: node.GetId(), Epoch: node.GetEpoch(), Settled: true})
 }
 
-// forgetRemoved is like forgetNode for a member without an entry. It returns the member's record, or nil if there is none.
-func (r *Registry) forgetRemoved(id string) *ringmodv1.RemovedMember {
+// forgetRemoved is like forgetNode for a member without an entry. It reports whether the member has a record.
+func (r *Registry) forgetRemoved(id string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	known := r.removed[id]
 	if known != nil {
 		r.settle(known)
 	}
-	return known
+	return known != nil
 }
 
 // Removed is [health.RemovedMembers] for the records that this node has.
 func (r *Registry) Removed() []*ringmodv1.RemovedMember {
-	report := &ringmodv1.MemberReport{}
-	r.AddTo(report)
-	return health.RemovedMembers(&ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{{Report: report}}})
+	return health.RemovedMembers(r.ownStatus())
 }

@@ -1,0 +1,36 @@
+package health
+
+import (
+	"github.com/ringmod/ringmod/internal/textfmt"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// MissingGateways returns the sorted IDs of the gateways that the cluster no longer expects, but that may only be cut off.
+// Such a gateway keeps serving public modules without new purges.
+func MissingGateways(r *ringmodv1.StatusResponse) (ids []string) {
+	for _, g := range newestOf(r.GetMembers(), (*ringmodv1.MemberReport).GetMissingGateways) {
+		if !g.GetForgotten() {
+			ids = append(ids, g.GetId())
+		}
+	}
+	return unique(ids)
+}
+
+// HasReturned reports whether run is a later contact with the missing gateway, or its restart.
+func HasReturned(missing, run *ringmodv1.GatewayRun) bool {
+	if run.GetBootId() == missing.GetBootId() {
+		return run.GetStopped() || run.GetUptime().AsDuration() > missing.GetUptime().AsDuration()
+	}
+	tookAddress := run.GetHost() == missing.GetHost() && run.GetAddress() == missing.GetAddress()
+	startedSince := sinceStart(run) < missing.GetAge().AsDuration()+startSlack
+	return startedSince && (run.GetId() == missing.GetId() || tookAddress)
+}
+
+func missingGatewayAdvice(c *cluster) []string {
+	ids := MissingGateways(c.StatusResponse)
+	if len(ids) == 0 {
+		return nil
+	}
+	return []string{"`ringmod purge` fails while a gateway that disappeared without stopping may only be cut off. " +
+		"Reconnect " + textfmt.List(ids) + ", or run `ringmod forget` for each gateway that is permanently gone."}
+}
