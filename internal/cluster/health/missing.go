@@ -31,6 +31,6 @@ func missingGatewayAdvice(c *cluster) []string {
 	if len(ids) == 0 {
 		return nil
 	}
-	return []string{"`ringmod purge` fails while a gateway that disappeared without stopping may only be cut off. " +
-		"Reconnect " + textfmt.List(ids) + ", or run `ringmod forget` for each gateway that is permanently gone."}
+	return []string{"`ringmod purge` fails because " + textfmt.List(ids) + " disappeared without stopping, and may only be cut off and still serving. " +
+		"Reconnect each such gateway or, if it is permanently gone, remove it, as in `ringmod forget " + ids[0] + "`."}
 }

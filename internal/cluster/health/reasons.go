@@ -69,7 +69,7 @@ func reasons() []reason {
 			code: "gateway-down", verdict: degraded, find: gatewayDown,
 			text:   "{Who} {has} been down for {age}.",
 			effect: "Requests to {them} fail unless clients fail over to another gateway.",
-			cure:   "Restart {them}, or repair {its} network path to the nodes, including its MTU. Otherwise {it} {is} forgotten {when}[, or now with `ringmod forget {first}`].",
+			cure:   "Restart {them}, or repair {its} network path to the nodes, including its MTU. This report ends {when}.[ Remove each gateway that is permanently gone, as in `ringmod forget {first}`.]",
 		}, {
 			code: "upstream-down", verdict: failing, find: upstreamDown,
 			text:   "{Who} {state}[ from {seers}][: {error}].",

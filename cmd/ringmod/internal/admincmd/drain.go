@@ -110,7 +110,7 @@ func (c *Client) checkMembers(ctx context.Context, ids []string) error {
 		isRemoved := slices.ContainsFunc(health.RemovedMembers(r), func(m *ringmodv1.RemovedMember) bool { return m.GetId() == id })
 		isMissing := slices.Contains(health.MissingGateways(r), id)
 		if !isListed && !isGateway && !isRemoved && !isMissing {
-			return fmt.Errorf("unknown member %q: no node was removed; see 'ringmod status' for the IDs", id)
+			return fmt.Errorf("unknown member %q: no member was removed; see 'ringmod status' for the IDs", id)
 		}
 	}
 	return nil

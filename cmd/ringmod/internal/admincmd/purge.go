@@ -174,7 +174,7 @@ func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResp
 	}
 	if ids := sliceutil.Map(r.GetUnconfirmedGateways(), Sanitize); len(ids) > 0 {
 		fmt.Fprintf(out, "NOT CONFIRMED by %s: %s. Gateways apply the change when they reach a node.\n", textfmt.Number(len(ids), "gateway", "gateways"), textfmt.List(ids))
-		fmt.Fprintln(out, "Run 'ringmod status' to see which are down or locked out. Older releases apply it without confirming.")
+		fmt.Fprintln(out, "Run 'ringmod status' to see which are down, missing or locked out. Older releases apply it without confirming.")
 		fmt.Fprintln(out, "A cut-off gateway keeps serving, and a stopped edge still has its files. If one will not return, run 'ringmod forget ID'.")
 	}
 	unconfirmed := r.GetUnconfirmed()

@@ -76,7 +76,8 @@ func (r *Registry) mergeMissing(g *ringmodv1.GatewayRun) {
 		return
 	}
 	known.replace(&ringmodv1.GatewayRun{
-		BootId: g.GetBootId(), Id: g.GetId(), Host: g.GetHost(), Address: g.GetAddress(), Uptime: g.GetUptime(), Age: g.GetAge(), Forgotten: g.GetForgotten(),
+		BootId: g.GetBootId(), Id: g.GetId(), Region: g.GetRegion(), Host: g.GetHost(), Address: g.GetAddress(),
+		Uptime: g.GetUptime(), Age: g.GetAge(), Forgotten: g.GetForgotten(),
 	})
 	r.missing[g.GetBootId()] = known
 	if len(r.missing) > maxMissing {
