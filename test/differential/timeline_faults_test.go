@@ -132,6 +132,7 @@ func (w *timeline) checkFetchedCommit() {
 func (w *timeline) stopNode() *harness.Process {
 	node := w.nodeWithClone()
 	if w.sometimes() {
+		w.awaitSmallFiles()
 		w.t.Log("kill", node.Name)
 		node.Kill()
 	} else {
@@ -139,6 +140,28 @@ func (w *timeline) stopNode() *harness.Process {
 		node.Stop()
 	}
 	return node
+}
+
+// awaitSmallFiles waits until the stored versions can survive a kill. A node serves a .info or .mod without
+// waiting for its journal, and cannot fetch a lost one again once the commit has left the repository.
+func (w *timeline) awaitSmallFiles() {
+	for q := range w.stored {
+		for _, name := range []string{q.file(".info"), q.file(".mod")} {
+			systest.Eventually(w.t, name+" to reach a disk", func() bool {
+				return w.isJournaled(name) || len(w.cluster.Holders(name)) > 0
+			})
+		}
+	}
+}
+
+func (w *timeline) isJournaled(name string) bool {
+	return slices.ContainsFunc(w.cluster.Running(), func(node *harness.Process) bool {
+		journals, _ := filepath.Glob(filepath.Join(w.cluster.DataDir(node.Name), "journal", "*"))
+		return slices.ContainsFunc(journals, func(file string) bool {
+			data, _ := os.ReadFile(file) // a commit may have removed it
+			return bytes.Contains(data, []byte(name))
+		})
+	})
 }
 
 func (w *timeline) restart(node *harness.Process) {
