@@ -86,7 +86,10 @@ func (r *resumeTest) round(t *testing.T, offset int64, env []string) {
 	if all := r.sent("n1") + r.sent("n2") - before; all > r.size+r.size/20+slack {
 		t.Errorf("killed after %d bytes: the nodes sent %d bytes of a zip of %d, want no byte twice", offset, all, r.size)
 	}
-	if resumed := gateway.Metric(`ringmod_cluster_resumes_total{result="ok"}`); resumed == 0 && offset < r.size-slack {
+	resumed := gateway.Metric(`ringmod_cluster_resumes_total{result="ok"}`) > 0
+	// Both nodes begin to answer a hedged request, so an early victim may be the one whose answer is discarded.
+	mayBeDiscarded := offset < slack && gateway.Metric("ringmod_cluster_hedges_total") > 0
+	if !resumed && !mayBeDiscarded && offset < r.size-slack {
 		t.Errorf("killed after %d bytes of %d: the gateway did not resume from the other node", offset, r.size)
 	}
 	if name := <-victim; name != "" {
