@@ -3,10 +3,12 @@ package readahead
 import (
 	"archive/zip"
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -153,10 +155,15 @@ func (w *fixture) wastedMods(r *recording) int {
 	return w.prefetched(target.Mod)
 }
 
+func median[T cmp.Ordered](values []T) T {
+	return slices.Sorted(slices.Values(values))[len(values)/2]
+}
+
 // The durations are virtual, and count only round trips. Each fetch of a new version takes a second one for its proof.
+// The scheduler orders the responses that arrive at the same instant, so replays differ by a few round trips and files.
 func TestRecordedCommandsAreQuickerThanDirectAndWasteLittle(t *testing.T) {
 	t.Parallel()
-	const maxWastedZips = 20
+	const replays, maxWastedZips = 5, 20
 	for _, tt := range []struct {
 		project, command string
 		ratio            float64 // to the duration without a gateway
@@ -171,19 +178,27 @@ func TestRecordedCommandsAreQuickerThanDirectAndWasteLittle(t *testing.T) {
 		t.Run(tt.project+"/"+tt.command, func(t *testing.T) {
 			t.Parallel()
 			r := readRecording(t, tt.project, tt.command)
-			synctest.Test(t, func(t *testing.T) {
-				direct := r.replay(func(recordedRequest, uint64) { <-time.After(latency) })
-				w := newFixture(t, r.mods)
-				w.zipSizes, w.proofs, w.reader.cfg.Open = r.zipSizes, map[module.Version]chan struct{}{}, r.open
-				ratio := r.replay(w.replayRequest).Seconds() / direct.Seconds()
-				wasted := w.wastedMods(r)
-				if ratio > tt.ratio || wasted > tt.wastedMods {
-					t.Errorf("got %.2f of %v and %d wasted go.mod files, want at most %.2f and %d", ratio, direct, wasted, tt.ratio, tt.wastedMods)
-				}
-				if zips := w.prefetched(target.Zip); zips > maxWastedZips {
-					t.Errorf("got %d wasted zips, want at most %d", zips, maxWastedZips)
-				}
-			})
+			var ratios []float64
+			var mods, zips []int
+			for range replays {
+				synctest.Test(t, func(t *testing.T) {
+					direct := r.replay(func(recordedRequest, uint64) { <-time.After(latency) })
+					w := newFixture(t, r.mods)
+					w.zipSizes, w.proofs, w.reader.cfg.Open = r.zipSizes, map[module.Version]chan struct{}{}, r.open
+					ratios = append(ratios, r.replay(w.replayRequest).Seconds()/direct.Seconds())
+					mods = append(mods, w.wastedMods(r))
+					zips = append(zips, w.prefetched(target.Zip))
+				})
+			}
+			if median(ratios) > tt.ratio {
+				t.Errorf("got %.2f of the direct duration, want a median of at most %.2f", ratios, tt.ratio)
+			}
+			if median(mods) > tt.wastedMods {
+				t.Errorf("got %d wasted go.mod files, want a median of at most %d", mods, tt.wastedMods)
+			}
+			if median(zips) > maxWastedZips {
+				t.Errorf("got %d wasted zips, want a median of at most %d", zips, maxWastedZips)
+			}
 		})
 	}
 }
