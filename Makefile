@@ -261,7 +261,7 @@ fmt: $(BIN)/golangci-lint $(BIN)/buf ## format Go and proto files
 	cd test/browser && '$(CURDIR)/$(BIN)/golangci-lint' fmt
 	$(BIN)/buf format -w
 
-# It omits the golden files that record a contract: placement, the public API, the access log and the scenarios.
+# It omits the golden files that record a contract: placement, the access log and the scenarios.
 .PHONY: docs
 docs: ## update the generated sections of the manual and the expected output of ringmod status; needs only Go
 	go test -vet=off -run '^TestGeneratedSections|MatchesGolden|MatchGolden' ./cmd/ringmod ./cmd/ringmod/internal/admincmd -update
@@ -289,10 +289,6 @@ checkdeploy: $(BIN)/helm $(BIN)/actionlint ## validate the Helm chart, manifests
 .PHONY: compat
 compat: $(BIN)/buf ## check backward compatibility with the latest release
 	@.ci/compat $(RELEASED) '$(EARLIER_RELEASES)' $(BIN) proto program
-
-.PHONY: api
-api: ## update the listing of the public Go API
-	go test -count=1 -vet=off -run '^TestPublicAPIMatchesItsListing$$' ./test/compat -update
 
 .PHONY: breaking
 breaking: $(BIN)/buf ## check only the proto files for breaking changes

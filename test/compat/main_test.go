@@ -1,7 +1,6 @@
 // Package compat checks backward compatibility: the interfaces of the latest release must keep
 // working, and the data of older releases must remain readable. "make compat" builds the released
-// binaries and runs these tests. Without the binaries, only the public API listing and the test
-// helpers are checked.
+// binaries and runs these tests. Without the binaries, only the test helpers are checked.
 package compat
 
 import (

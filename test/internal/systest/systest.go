@@ -1,5 +1,5 @@
 // Package systest provides the fixtures, load generator and assertions shared by the tests that run real
-// ringmod processes. Package harness starts the processes. Add new helpers here, because harness is public API.
+// ringmod processes. Package harness starts the processes.
 package systest
 
 import (
