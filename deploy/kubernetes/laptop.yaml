@@ -76,7 +76,7 @@ spec:
             matchLabels: {app: ringmod-gateway}
       containers:
         - name: ringmod
-          image: ghcr.io/ringmod/ringmod:0.9.0
+          image: ghcr.io/ringmod/ringmod:0.10.0
           args: # --view-from instead of --join, so that gateways need no gossip key
             - gateway
             - --view-from=ringmod-node:8082
@@ -161,7 +161,7 @@ spec:
             matchLabels: {app: ringmod-node}
       containers:
         - name: ringmod
-          image: ghcr.io/ringmod/ringmod-direct:0.9.0
+          image: ghcr.io/ringmod/ringmod-direct:0.10.0
           args:
             - node
             - --node-id=$(POD_NAME)

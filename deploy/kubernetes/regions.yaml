@@ -175,7 +175,7 @@ spec:
             matchLabels: {app: ringmod-gateway-berlin}
       containers:
         - name: ringmod
-          image: ghcr.io/ringmod/ringmod:0.9.0
+          image: ghcr.io/ringmod/ringmod:0.10.0
           args: # --view-from instead of --join, so that gateways need no gossip key
             - gateway
             - --view-from=ringmod-node-berlin:8082
@@ -267,7 +267,7 @@ spec:
             matchLabels: {app: ringmod-gateway-lisbon}
       containers:
         - name: ringmod
-          image: ghcr.io/ringmod/ringmod:0.9.0
+          image: ghcr.io/ringmod/ringmod:0.10.0
           args: # --view-from instead of --join, so that gateways need no gossip key
             - gateway
             - --view-from=ringmod-node-berlin:8082
@@ -359,7 +359,7 @@ spec:
             matchLabels: {app: ringmod-gateway-oslo}
       containers:
         - name: ringmod
-          image: ghcr.io/ringmod/ringmod:0.9.0
+          image: ghcr.io/ringmod/ringmod:0.10.0
           args: # --view-from instead of --join, so that gateways need no gossip key
             - gateway
             - --view-from=ringmod-node-berlin:8082
@@ -459,7 +459,7 @@ spec:
             matchLabels: {app: ringmod-node-berlin}
       containers:
         - name: ringmod
-          image: ghcr.io/ringmod/ringmod-direct:0.9.0
+          image: ghcr.io/ringmod/ringmod-direct:0.10.0
           args:
             - node
             - --node-id=$(POD_NAME)
@@ -567,7 +567,7 @@ spec:
             matchLabels: {app: ringmod-node-lisbon}
       containers:
         - name: ringmod
-          image: ghcr.io/ringmod/ringmod-direct:0.9.0
+          image: ghcr.io/ringmod/ringmod-direct:0.10.0
           args:
             - node
             - --node-id=$(POD_NAME)
@@ -675,7 +675,7 @@ spec:
             matchLabels: {app: ringmod-node-oslo}
       containers:
         - name: ringmod
-          image: ghcr.io/ringmod/ringmod-direct:0.9.0
+          image: ghcr.io/ringmod/ringmod-direct:0.10.0
           args:
             - node
             - --node-id=$(POD_NAME)

@@ -77,7 +77,7 @@ spec:
             matchLabels: {app: ringmod-gateway}
       containers:
         - name: ringmod
-          image: ghcr.io/ringmod/ringmod:0.9.0
+          image: ghcr.io/ringmod/ringmod:0.10.0
           args: # --view-from instead of --join, so that gateways need no gossip key
             - gateway
             - --view-from=ringmod-node:8082
@@ -176,7 +176,7 @@ spec:
             matchLabels: {app: ringmod-node}
       containers:
         - name: ringmod
-          image: ghcr.io/ringmod/ringmod:0.9.0
+          image: ghcr.io/ringmod/ringmod:0.10.0
           args:
             - node
             - --node-id=$(POD_NAME)

@@ -9,7 +9,7 @@ import (
 )
 
 // number is the release that this tree is or will become. The packages and the chart derive theirs from it.
-const number = "v0.9.0"
+const number = "v0.10.0"
 
 // String returns the version of this binary.
 func String() string {
