@@ -15,6 +15,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/rpc/autokey"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 )
 
@@ -33,7 +34,7 @@ func bindConnection(cmd *cobra.Command, c *admincmd.Client) (read func(override 
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.StringVar(&c.Addr, "addr", "127.0.0.1:8082", "gRPC `host:port` of any node, or a comma-separated list; the first to respond is used; with a cluster key, the port is optional")
-	flags.Var(settings.Path(&c.ClusterKeyFile), "cluster-key-file", "operator key `file` from 'ringmod init' (default: operator.key beside the profile)")
+	flags.Var(settings.Path(&c.ClusterKeyFile), "cluster-key-file", "operator key `file` from 'ringmod init' (default: operator.key beside the profile, or else the automatic keys of a local server)")
 	flags.Var(settings.Path(&profile), "profile", "YAML `file` with defaults for --addr and the credentials, or 'off' (default: ringmod/profile.yaml in the user's configuration directory)")
 	flags.DurationVar(&c.Timeout, "timeout", 10*time.Second, "maximum time to wait for a response")
 	flags.Var(settings.Path(&c.PeerCert), "peer-cert", "mTLS certificate `file` of an operator or member, instead of a cluster key")
@@ -51,6 +52,7 @@ func bindConnection(cmd *cobra.Command, c *admincmd.Client) (read func(override 
 			return settings.Usagef("%w", err)
 		}
 		override()
+		c.UseAutomaticKeys(autokey.Files()...)
 		return origins.Explain(c.Check())
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -155,6 +156,7 @@ func (d *dev) run(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer
 			log.WarnContext(ctx, "failed to remove temporary data", "dir", d.dir, "err", err)
 		}
 	}()
+	d.options.AutomaticKeyDir = cmp.Or(os.Getenv("RINGMOD_DEFAULT_DATA_DIR"), d.dir) // in a container, commands find the former
 	ctx, abortCtx, stop := signalContexts(ctx)
 	defer stop()
 	cluster := &devCluster{abortCtx: abortCtx, out: stdout, log: log}

@@ -5,11 +5,13 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/rpc/autokey"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -112,5 +114,6 @@ func (c *devCluster) status(ctx context.Context) error {
 		return fmt.Errorf("no node is running; enter 'start %s'", c.members[0].NodeID)
 	}
 	client := admincmd.Client{Addr: c.members[i].GRPCAddr, Timeout: devTimeout, Out: c.out, ErrOut: io.Discard}
+	client.UseAutomaticKeys(append(autokey.Files(), filepath.Join(c.members[i].AutomaticKeyDir, autokey.FileName))...)
 	return client.Status(ctx)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon/webui/render"
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
+	"github.com/ringmod/ringmod/internal/testing/confighome"
 	"github.com/ringmod/ringmod/internal/testing/crash"
 	"github.com/ringmod/ringmod/internal/testing/manual"
 	"github.com/ringmod/ringmod/internal/testing/suite"
@@ -33,7 +34,8 @@ func TestMain(m *testing.M) {
 		main()
 	}
 	_ = os.Setenv("RINGMOD_PROFILE", "off") // the user's profile may name a real cluster
-	os.Exit(m.Run())
+	defer confighome.Isolate()()
+	m.Run()
 }
 
 // guideShell is the bash prelude for the commands of a page. It simulates one terminal: a

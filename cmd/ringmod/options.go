@@ -98,7 +98,7 @@ func (o *options) bindMember(flags *pflag.FlagSet) {
 	flags.Var(settings.Path(&o.PeerCert), "peer-cert", "mTLS certificate `file` of this member, instead of a cluster key; see 'ringmod certs'")
 	flags.Var(settings.Path(&o.PeerKey), "peer-key", "private key `file` for --peer-cert")
 	flags.Var(settings.Path(&o.PeerCA), "peer-ca", "CA certificate `file` for verifying members and operators")
-	flags.BoolVar(&o.Insecure, "insecure", false, "allow non-loopback addresses without mTLS or a gossip key; peers are not authenticated")
+	flags.BoolVar(&o.Insecure, "insecure", false, "use no automatic keys, and allow non-loopback addresses without mTLS or a gossip key; anyone who reaches the ports is an operator")
 }
 
 func (o *options) bindRing(flags *pflag.FlagSet) {

@@ -60,6 +60,8 @@ type base struct {
 
 	reportOutdated work.Signal // has the gateway send its report early
 
+	automaticGossipKey []byte // nil unless gossip uses the automatic keys
+
 	creds      *identity.Credentials // nil without mTLS
 	members    members
 	follower   *purge.Follower     // nil in a process with a node

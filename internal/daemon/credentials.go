@@ -43,8 +43,11 @@ func (o *Options) resolveKey() error {
 	return nil
 }
 
-// openMTLS loads the cluster key or mTLS certificate of the process, if one is configured.
+// openMTLS loads the cluster key, mTLS certificate or automatic keys of the process, if it has any.
 func (b *base) openMTLS(ctx context.Context, log *slog.Logger) (err error) {
+	if b.automaticKeys {
+		return b.openAutomaticKeys(ctx, log)
+	}
 	if b.PeerCert == "" && b.ClusterKeyFile == "" {
 		return nil
 	}
@@ -103,7 +106,7 @@ func (b *base) clusterGossipKeys() ([][]byte, error) {
 // keyStatus describes the gossip keys, and any key or certificate file that could not be reloaded.
 func (b *base) keyStatus() *ringmodv1.KeyStatus {
 	s := &ringmodv1.KeyStatus{}
-	if b.Membership != nil {
+	if b.Membership != nil && b.automaticGossipKey == nil {
 		s = b.Membership.KeyStatus()
 	}
 	if failure := b.creds.ReloadError(); failure != "" {

@@ -184,6 +184,8 @@ func (b *base) newMembership(hooks memberHooks) (*member.Membership, error) {
 	}
 	if b.ClusterKeyFile != "" {
 		cfg.Keys = b.clusterGossipKeys
+	} else if b.automaticGossipKey != nil {
+		cfg.Keys = func() ([][]byte, error) { return [][]byte{b.automaticGossipKey}, nil }
 	}
 	addr := ""
 	if b.Node {

@@ -45,6 +45,8 @@ type Options struct {
 	PeerKey        string
 	PeerCA         string
 	Insecure       bool
+	// AutomaticKeyDir holds the automatic keys if the account has no writable home. "" selects DataDir or CacheDir.
+	AutomaticKeyDir string
 	// GossipPortFallback lets the process use a free loopback port if GossipAddr is in use. Set it
 	// only if no other member was configured with that address.
 	GossipPortFallback bool
@@ -109,6 +111,7 @@ type derived struct {
 	upstreamFromGo  bool                     // Upstream is the go command's GOPROXY
 	privateFromGo   bool                     // Private is from the go command's GOPRIVATE and GONOSUMDB
 	followsJoin     bool                     // ViewFrom is derived from Join
+	automaticKeys   bool                     // the process uses automatic keys
 	clients         int                      // maximum concurrent clients; 0 means no limit
 	zipMemory       int64                    // from ZipMemory
 	zipMemoryCapped bool                     // ZipMemory asks for too much of the memory
@@ -125,6 +128,7 @@ func (o *Options) Resolve() error {
 	if err := o.resolveKey(); err != nil {
 		return err
 	}
+	o.automaticKeys = o.needsAutomaticKeys()
 	if (o.TLSCert == "") != (o.TLSKey == "") {
 		return settings.Usagef("--tls-cert and --tls-key must be set together")
 	}

@@ -81,7 +81,7 @@ func (n *NodeRole) serveSettings(ctx context.Context, roster *catalog.Roster, ne
 		Private:  n.private,
 		Logger:   n.log,
 
-		Standalone: n.Gateway && n.creds == nil && !n.Insecure,
+		Standalone: n.Gateway && n.lacksKeys(),
 	}
 	ringmodv1.RegisterSettingsServiceServer(n.server.services, service)
 	n.run("settings", stored.Run)

@@ -95,7 +95,8 @@ func explainFollowError(text string) string {
 	case strings.Contains(text, "server preface"), strings.Contains(text, "HTTP/1"):
 		return text + ": not a gRPC port: --view-from needs the port of a node's --grpc-addr, 8082 by default"
 	case strings.Contains(text, "does not look like a TLS handshake"), strings.Contains(text, "handshake failed: EOF"):
-		return text + ": no mTLS on this port: with a cluster key, a gateway's --join, like --view-from, needs the port of a node's --grpc-addr, 8082 by default"
+		return text + ": no mTLS on this port: with a cluster key, a gateway's --join, like --view-from, needs the port of a node's --grpc-addr, 8082 by default" +
+			hintKeyless
 	case strings.Contains(text, "connection refused"):
 		return text + ": check that the node is running and that this is its --grpc-addr"
 	default:

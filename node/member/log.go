@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -32,9 +33,11 @@ var hints = [...]struct{ substr, hint string }{
 	{"broken pipe", hintPeerClosed},
 }
 
-const hintSameKey = ": all nodes need the current node.key from the same 'ringmod init', or the same --gossip-key-file"
+const hintSameKey = ": all nodes need the current node.key from the same 'ringmod init', or the same --gossip-key-file" + hintKeyless
 
-const hintPeerClosed = "the peer closed the connection: its --cluster, node.key or --gossip-key-file differs"
+const hintPeerClosed = "the peer closed the connection: its --cluster, node.key or --gossip-key-file differs" + hintKeyless
+
+const hintKeyless = "; " + identity.SharedKeysAdvice
 
 func explain(text string) string {
 	for _, h := range hints {

@@ -105,6 +105,9 @@ func (b *bench) startRingmod(ctx context.Context, cfg serveConfig) (*process, er
 }
 
 func (b *bench) spawnRingmod(ctx context.Context, args []string) (*process, error) {
+	if !slices.Contains(args, "--cluster-key-file") && !slices.Contains(args, "--insecure") {
+		args = append(slices.Clip(args), "--insecure") // automatic keys would add mTLS, and a file in the user's home
+	}
 	if len(b.env) == 0 {
 		return spawnReady(ctx, b.ringmod, args...)
 	}

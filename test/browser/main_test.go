@@ -8,6 +8,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/ringmod/ringmod/internal/testing/confighome"
 	"github.com/ringmod/ringmod/test/harness"
 )
 
@@ -17,5 +18,6 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	defer harness.RemoveBinary()
+	defer confighome.Isolate()()
 	m.Run()
 }

@@ -20,7 +20,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/testing/crash"
@@ -170,11 +169,12 @@ func (p *Process) dial(ctx context.Context, network, addr string) (net.Conn, err
 // Client returns an HTTP client that reaches the process, wherever it runs.
 func (p *Process) Client() *http.Client { return &p.client }
 
-// Conn returns a gRPC connection to the node. It is closed when the test ends.
+// Conn returns a gRPC connection to the node, as an operator if the node has the test's automatic keys.
+// It is closed when the test ends.
 func (p *Process) Conn() *grpc.ClientConn {
 	p.t.Helper()
 	conn, err := grpc.NewClient("passthrough:///"+p.GRPC, append(wire.DialOptions(&wire.Pool{}, wire.Near),
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithTransportCredentials(Credentials(p.t, p.dial)),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) { return p.dial(ctx, "tcp", addr) }))...)
 	if err != nil {
 		p.t.Fatal(err)

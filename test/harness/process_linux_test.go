@@ -11,11 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/testing/confighome"
 	"github.com/ringmod/ringmod/internal/testing/suite"
 )
 
 func TestMain(m *testing.M) {
+	removeConfig := confighome.Isolate()
 	status := suite.RunSystem(m)
+	removeConfig()
 	RemoveBinary()
 	os.Exit(status)
 }

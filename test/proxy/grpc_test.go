@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"net"
 	"testing"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
@@ -24,7 +24,7 @@ func TestProcessServesModulesOverGRPC(t *testing.T) {
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 1 << 20})
 	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off")
 	pool := &wire.Pool{}
-	conn, err := grpc.NewClient(p.GRPC, append(wire.DialOptions(pool, wire.Near), grpc.WithTransportCredentials(insecure.NewCredentials()))...)
+	conn, err := grpc.NewClient(p.GRPC, append(wire.DialOptions(pool, wire.Near), grpc.WithTransportCredentials(harness.Credentials(t, new(net.Dialer).DialContext)))...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/zip"
 
+	"github.com/ringmod/ringmod/internal/testing/confighome"
 	"github.com/ringmod/ringmod/test/harness"
 )
 
@@ -36,7 +37,9 @@ const (
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if *tool == "" || os.Getenv("IN_NAMESPACE") != "" {
+		removeConfig := confighome.Isolate()
 		status := m.Run()
+		removeConfig()
 		os.RemoveAll(sharedDir)
 		harness.RemoveBinary()
 		os.Exit(status)

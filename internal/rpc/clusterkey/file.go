@@ -49,6 +49,15 @@ var (
 
 // Encode returns the text of k's file.
 func (k *Key) Encode() ([]byte, error) {
+	data, err := k.marshal()
+	if err != nil {
+		return nil, err
+	}
+	// The description comes last: if line breaks are lost, it must not comment out the block.
+	return fmt.Appendf(seal(data), "# %s\n", k), nil
+}
+
+func (k *Key) marshal() ([]byte, error) {
 	file := fileDER{Version: formatVersion, Series: k.Series[:], Active: k.Active.Number}
 	for _, g := range k.Generations {
 		der := generationDER{Number: g.Number, GossipKey: g.GossipKey}
@@ -61,17 +70,16 @@ func (k *Key) Encode() ([]byte, error) {
 		}
 		file.Generations = append(file.Generations, der)
 	}
-	data, err := asn1.Marshal(file)
-	if err != nil {
-		return nil, err
-	}
-	// The description comes last: if line breaks are lost, it must not comment out the block.
-	return fmt.Appendf(seal(data), "# %s\n", k), nil
+	return asn1.Marshal(file)
 }
 
 func seal(data []byte) []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: blockType, Bytes: withChecksum(data)})
+}
+
+func withChecksum(data []byte) []byte {
 	sum := sha256.Sum256(data)
-	return pem.EncodeToMemory(&pem.Block{Type: blockType, Bytes: slices.Concat(data, sum[:])})
+	return slices.Concat(data, sum[:])
 }
 
 // Read parses a key file, and checks its mode.
@@ -102,6 +110,8 @@ func Parse(name string, text []byte) (*Key, error) {
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%s %w (it is truncated, or not valid base64)", name, ErrDamaged)
+	case len(blocks) == 0 && isAutomatic(text):
+		return nil, fmt.Errorf("%s %w", name, ErrAutomatic)
 	case len(blocks) == 0:
 		return nil, fmt.Errorf("%s %w", name, ErrNotKey)
 	case len(blocks) > 1:

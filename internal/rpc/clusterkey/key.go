@@ -119,10 +119,18 @@ func GenerationOf(leaf *x509.Certificate) (number int) {
 	return number
 }
 
+// validity is the period in which a generation can be used.
+type validity struct{ from, to time.Time }
+
+func standardValidity() validity {
+	now := time.Now()
+	return validity{from: now.Add(-backdate), to: now.Add(lifetime)}
+}
+
 // newGeneration creates a root, and returns each role's part of the generation.
-func newGeneration(cluster string, number int) (map[Role]*Generation, error) {
+func newGeneration(cluster string, number int, valid validity) (map[Role]*Generation, error) {
 	name := fmt.Sprintf(generationName, number)
-	rootTemplate := caTemplate(name, &url.URL{Scheme: "spiffe", Host: cluster})
+	rootTemplate := caTemplate(name, &url.URL{Scheme: "spiffe", Host: cluster}, valid)
 	rootTemplate.MaxPathLen = 1
 	root, rootKey, err := NewCertificate(rootTemplate, nil, nil)
 	if err != nil {
@@ -131,7 +139,7 @@ func newGeneration(cluster string, number int) (map[Role]*Generation, error) {
 	parts := make(map[Role]*Generation)
 	for _, role := range Roles() {
 		g := &Generation{Number: number, Root: root}
-		template := caTemplate(name+" "+string(role)+"s", &url.URL{Scheme: "spiffe", Host: cluster, Path: "/" + string(role)})
+		template := caTemplate(name+" "+string(role)+"s", &url.URL{Scheme: "spiffe", Host: cluster, Path: "/" + string(role)}, valid)
 		template.MaxPathLenZero = true
 		template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 		if role == Node { // only nodes accept connections and gossip
@@ -147,13 +155,12 @@ func newGeneration(cluster string, number int) (map[Role]*Generation, error) {
 	return parts, nil
 }
 
-func caTemplate(name string, uri *url.URL) *x509.Certificate {
-	now := time.Now()
+func caTemplate(name string, uri *url.URL, valid validity) *x509.Certificate {
 	return &x509.Certificate{
 		Subject:               pkix.Name{CommonName: name, Organization: []string{uri.Host}},
 		URIs:                  []*url.URL{uri},
-		NotBefore:             now.Add(-backdate),
-		NotAfter:              now.Add(lifetime),
+		NotBefore:             valid.from,
+		NotAfter:              valid.to,
 		KeyUsage:              x509.KeyUsageCertSign,
 		BasicConstraintsValid: true,
 		IsCA:                  true,

@@ -32,7 +32,7 @@ type Set map[Role]*Key
 
 // New creates the keys of a new cluster.
 func New(cluster string) (Set, error) {
-	parts, err := newGeneration(cluster, 1)
+	parts, err := newGeneration(cluster, 1, standardValidity())
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +81,7 @@ func (s Set) Rotate() (Set, error) {
 	var added map[Role]*Generation
 	if node.Step() == Settled {
 		var err error
-		if added, err = newGeneration(node.Cluster, node.Active.Number+1); err != nil {
+		if added, err = newGeneration(node.Cluster, node.Active.Number+1, standardValidity()); err != nil {
 			return nil, err
 		}
 	}

@@ -47,6 +47,8 @@ type Credentials struct {
 	log   *slog.Logger
 	files *reload.Files
 
+	automatic bool // the key is an automatic one, and files is empty
+
 	mu      sync.Mutex // serializes writes to current
 	current atomic.Pointer[material]
 
@@ -86,9 +88,9 @@ func (c *Credentials) Self() Identity {
 	return c.current.Load().self
 }
 
-// ClusterKey returns the cluster key that is loaded, or nil.
+// ClusterKey returns the cluster key that is loaded. It returns nil for certificate files and automatic keys.
 func (c *Credentials) ClusterKey() *clusterkey.Key {
-	if c == nil {
+	if c == nil || c.automatic {
 		return nil
 	}
 	return c.current.Load().key

@@ -16,7 +16,8 @@
 //
 // A process either reads its certificate from files, or issues one to itself with a cluster key
 // (see package clusterkey) and renews it in memory. While a cluster moves from files to keys, it
-// has both, and the key decides which it presents.
+// has both, and the key decides which it presents. Automatic keys (see package autokey) work like a
+// cluster key, but are never reloaded or reported.
 //
 // # Verification
 //

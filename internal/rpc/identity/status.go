@@ -43,9 +43,9 @@ func (c *Credentials) ReloadError() string {
 }
 
 // Status describes the certificate in use, the root that it chains to, and the other trusted roots
-// from newest to oldest.
+// from newest to oldest. Automatic keys need no attention, so it returns nil for them.
 func (c *Credentials) Status() []*ringmodv1.CertificateStatus {
-	if c == nil {
+	if c == nil || c.automatic {
 		return nil
 	}
 	m := c.fresh()

@@ -56,17 +56,23 @@ func (c *Credentials) transport(usage x509.ExtKeyUsage, want Identity) credentia
 			return verify(s)
 		}, verify
 	}
-	return &transport{c: c, usage: usage, verifyAfter: after, TransportCredentials: credentials.NewTLS(&tls.Config{
+	current := func() *tls.Certificate { return &c.current.Load().cert }
+	return &transport{c: c, usage: usage, verifyAfter: after, TransportCredentials: newTLS(current, during)}
+}
+
+// newTLS returns credentials that present own. On a client, verify runs before own is called.
+func newTLS(own func() *tls.Certificate, verify func(tls.ConnectionState) error) credentials.TransportCredentials {
+	return credentials.NewTLS(&tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		ClientAuth:             tls.RequireAnyClientCert, // VerifyConnection checks the certificate against the current CAs
 		InsecureSkipVerify:     true,                     // VerifyConnection checks the identity instead of a host name
 		SessionTicketsDisabled: true,
 		// Use full-size records from the start: zips need throughput, not a fast first byte.
 		DynamicRecordSizingDisabled: true,
-		GetCertificate:              func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &c.current.Load().cert, nil },
-		GetClientCertificate:        func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.current.Load().cert, nil },
-		VerifyConnection:            during,
-	})}
+		GetCertificate:              func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return own(), nil },
+		GetClientCertificate:        func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own(), nil },
+		VerifyConnection:            verify,
+	})
 }
 
 func (c *Credentials) verify(s tls.ConnectionState, usage x509.ExtKeyUsage, want Identity) error {

@@ -116,6 +116,10 @@ func (t *trust) explain(id Identity, leaf *x509.Certificate, err error) error {
 		return fmt.Errorf("the certificate of %s has the %w: only a node key can accept connections", id, ErrWrongRole)
 	case invalid.Cert != nil && invalid.Reason == x509.IncompatibleUsage:
 		return fmt.Errorf("the certificate of %s is not valid for both client and server authentication: issue one with both extended key usages", id)
+	case unknown && t.key != nil && t.key.Cluster == clusterkey.AutomaticCluster:
+		return fmt.Errorf("%s does not have the automatic keys of this process: %s", id, SharedKeysAdvice)
+	case unknown && id.Cluster == clusterkey.AutomaticCluster:
+		return fmt.Errorf("%s has automatic keys: give it a key from the same 'ringmod init', or run the command without keys and with --profile off", id)
 	case unknown && t.key != nil:
 		return fmt.Errorf("the certificate of %s (issuer %q) does not match this machine's key (%s): "+
 			"one of them is outdated or belongs to another cluster; copy the current key files from the same 'ringmod init' directory", id, leaf.Issuer.CommonName, t.key)

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ringmod/ringmod/internal/testing/confighome"
 	"github.com/ringmod/ringmod/internal/testing/suite"
 	"github.com/ringmod/ringmod/test/harness"
 )
@@ -56,6 +57,7 @@ func withProcesses(run func() int) {
 		panic(err)
 	}
 	defer harness.RemoveBinary()
+	defer confighome.Isolate()()
 	run()
 }
 

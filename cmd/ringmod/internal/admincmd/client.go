@@ -40,7 +40,7 @@ import (
 type Client struct {
 	Addr                      string // gRPC host:port of a member, or a comma-separated list
 	ClusterKeyFile            string // key from 'ringmod init'
-	PeerCert, PeerKey, PeerCA string // mTLS files; without them or a key, the connection is neither encrypted nor authenticated
+	PeerCert, PeerKey, PeerCA string // mTLS files; without them or a key, see UseAutomaticKeys
 	Profile                   string // the profile that supplied any of the above, or ""; named in errors
 	Timeout                   time.Duration
 	JSON                      bool   // print results as JSON
@@ -51,6 +51,8 @@ type Client struct {
 
 	Out    io.Writer // receives results
 	ErrOut io.Writer // receives warnings and, if it is a terminal, progress
+
+	automatic *automaticKeys // nil unless UseAutomaticKeys applies
 }
 
 // Check validates the client's settings and returns a usage error if one is invalid.
@@ -73,9 +75,12 @@ func (c *Client) Check() error {
 // HasCredentials reports whether a cluster key or a certificate is configured.
 func (c *Client) HasCredentials() bool { return c.ClusterKeyFile != "" || c.PeerCert != "" }
 
-// Credentials loads the cluster key or mTLS files. If none are set, it returns nil, which selects
-// plaintext.
+// Credentials loads the cluster key or mTLS files. If none are set, it returns the automatic keys of
+// the member that c has last connected to, or else nil, which selects plaintext.
 func (c *Client) Credentials() (*identity.Credentials, error) {
+	if c.automatic != nil {
+		return c.automatic.Chosen(), nil
+	}
 	if !c.HasCredentials() {
 		return nil, nil // nil credentials are valid
 	}
@@ -126,7 +131,7 @@ func (c recordingCreds) ClientHandshake(ctx context.Context, authority string, r
 
 // Dial returns a connection to a member. It does not connect until the first RPC.
 func (c *Client) Dial() (*Conn, error) {
-	creds, err := c.Credentials()
+	creds, err := c.transportCredentials()
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +141,7 @@ func (c *Client) Dial() (*Conn, error) {
 		conn.dialErr.Store(&err)
 		return netConn, err
 	}
-	transport := grpc.WithTransportCredentials(recordingCreds{creds.Client("", 0), &conn.tlsErr})
+	transport := grpc.WithTransportCredentials(recordingCreds{creds, &conn.tlsErr})
 	name, host := localUser()
 	command := grpc.WithPerRPCCredentials(identity.Command{User: name + "@" + host, Reason: c.Reason, ID: c.CommandID})
 	conn.ClientConn, err = c.connect(dial, append(wire.DialOptions(new(wire.Pool), wire.Near), transport, command)...)
@@ -175,6 +180,9 @@ func (c *Conn) explainUnavailable(message string) error {
 	addr, keyFile := c.client.Addr, c.client.ClusterKeyFile
 	if tlsErr := c.tlsErr.Load(); tlsErr != nil && *tlsErr != nil {
 		message = Sanitize((*tlsErr).Error())
+		if errors.Is(*tlsErr, identity.ErrNoAutomaticKey) {
+			return c.client.automatic.explainRefusal(addr)
+		}
 		if errors.Is(*tlsErr, identity.ErrRejected) { // the message has the fix
 			return fmt.Errorf("cannot connect to %s: %s", addr, message)
 		}
