@@ -88,15 +88,20 @@ func (f *Follower) Run(ctx context.Context) error {
 	return nil
 }
 
+const hintNotGRPC = "not a gRPC port: --view-from needs the port of a node's --grpc-addr, 8082 by default"
+
+func isResetHandshake(text string) bool {
+	return strings.Contains(text, "handshake failed") && strings.Contains(text, "connection reset")
+}
+
 func explainFollowError(text string) string {
 	switch {
 	case strings.Contains(text, "remote error: tls:"): // with TLS 1.3, this can arrive in place of the server preface
 		return text + ": the node rejected this gateway's certificate, and its log says why: check for an outdated key or certificate, and for a wrong clock"
 	case strings.Contains(text, "server preface"), strings.Contains(text, "HTTP/1"):
-		return text + ": not a gRPC port: --view-from needs the port of a node's --grpc-addr, 8082 by default"
-	case strings.Contains(text, "does not look like a TLS handshake"), strings.Contains(text, "handshake failed: EOF"):
-		return text + ": no mTLS on this port: with a cluster key, a gateway's --join, like --view-from, needs the port of a node's --grpc-addr, 8082 by default" +
-			hintKeyless
+		return text + ": the node requires mTLS, or this is " + hintNotGRPC + hintKeyless
+	case strings.Contains(text, "does not look like a TLS handshake"), strings.Contains(text, "handshake failed: EOF"), isResetHandshake(text):
+		return text + ": no mTLS on this port, or " + hintNotGRPC + ", as does --join with a cluster key" + hintKeyless
 	case strings.Contains(text, "connection refused"):
 		return text + ": check that the node is running and that this is its --grpc-addr"
 	default:

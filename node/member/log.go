@@ -24,7 +24,7 @@ const (
 // no error values for these conditions.
 var hints = [...]struct{ substr, hint string }{
 	{"with unacceptable label", "the peer belongs to another cluster"},
-	{"received invalid msgType", "not a gossip port: --join needs the port of a member's --gossip-addr, 8083 by default"},
+	{"received invalid msgType", hintNotGossip},
 	{"encryption is configured but remote state is not encrypted", "the peer has no gossip key" + hintSameKey},
 	{"encryption is not configured", "the peer has a gossip key and this process has none" + hintSameKey},
 	{"no installed keys could decrypt", "the peer has a different gossip key" + hintSameKey},
@@ -35,7 +35,9 @@ var hints = [...]struct{ substr, hint string }{
 
 const hintSameKey = ": all nodes need the current node.key from the same 'ringmod init', or the same --gossip-key-file" + hintKeyless
 
-const hintPeerClosed = "the peer closed the connection: its --cluster, node.key or --gossip-key-file differs" + hintKeyless
+const hintNotGossip = "not a gossip port: --join needs the port of a member's --gossip-addr, 8083 by default"
+
+const hintPeerClosed = "the peer closed the connection: its --cluster, node.key or --gossip-key-file differs, or this is " + hintNotGossip + hintKeyless
 
 const hintKeyless = "; " + identity.SharedKeysAdvice
 

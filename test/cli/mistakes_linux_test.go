@@ -41,7 +41,7 @@ func mistakes() []mistake {
 		{"joins a gRPC port", "node --data-dir DIR/g --join $GRPC", 0, "not a gossip port: --join needs the port of a member's --gossip-addr, 8083 by default"},
 		{"joins a closed port", "node --data-dir DIR/h --join 127.0.0.1:1", 0, "connection refused: check that the member is running and that this is its --gossip-addr"},
 		{"another cluster", "node --data-dir DIR/i --join $GOSSIP --cluster other", 0, "the peer closed the connection: its --cluster, node.key or --gossip-key-file differs"},
-		{"a gossip key that the others lack", "node --data-dir DIR/j --join $GOSSIP --gossip-key-file DIR/gossip.key", 0, "the peer has no gossip key: all nodes need the current node.key from the same 'ringmod init', or the same --gossip-key-file"},
+		{"a gossip key that the others lack", "node --data-dir DIR/j --join $GOSSIP --gossip-key-file DIR/gossip.key", 0, "the peer has a different gossip key: all nodes need the current node.key from the same 'ringmod init', or the same --gossip-key-file"},
 		{"another region", "gateway --join $GOSSIP --region ue", 0, `"msg":"no other node is in this region: check --region"`},
 		{"gateway without nodes", "gateway", 0, "no nodes are configured, so nothing is cached: set --view-from or --join"},
 		{"gateway beside a node", "gateway --gossip-addr $GOSSIP", 1, "--gossip-addr $GOSSIP is in use by another process; stop it or choose another address (port 0 picks a free port); a gateway on the same machine as a node can use --view-from instead of gossip"},

@@ -192,9 +192,13 @@ func (c *Credentials) logRejected(conn net.Conn, err error) {
 	if dropped > 0 {
 		c.log.Warn("log lines about rejected connections suppressed", "connections", dropped)
 	}
-	if ok {
-		c.log.Warn("connection rejected", "remote", remote, "err", explainHandshake(err))
+	if !ok {
+		return
 	}
+	if err = explainHandshake(err); c.automatic {
+		err = fmt.Errorf("%w; %s", err, SharedKeysAdvice)
+	}
+	c.log.Warn("connection rejected", "remote", remote, "err", err)
 }
 
 // explainHandshake adds the likely cause to common TLS errors.
