@@ -25,7 +25,7 @@ const (
 var hints = [...]struct{ substr, hint string }{
 	{"with unacceptable label", "the peer belongs to another cluster"},
 	{"received invalid msgType", hintNotGossip},
-	{"encryption is configured but remote state is not encrypted", "the peer has no gossip key" + hintSameKey},
+	{"encryption is configured but remote state is not encrypted", "the peer has no gossip key" + hintSameKey + "; or this is " + hintNotGossip},
 	{"encryption is not configured", "the peer has a gossip key and this process has none" + hintSameKey},
 	{"no installed keys could decrypt", "the peer has a different gossip key" + hintSameKey},
 	{"EOF", hintPeerClosed},
