@@ -9,9 +9,12 @@ import (
 	"github.com/ringmod/ringmod/internal/query/viewer"
 )
 
+const noGrant = "private modules need a grant, and this proxy has no token file: ask its operator for a token in --auth-file, " +
+	"or for the line 'anyone - *' there, which lets every client read them"
+
 // authorize reports whether the request passes a route's check. If not, it writes the response.
 func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
-	req := authz.Request{Action: authz.Read, Header: x.r.Header, Object: res.object, Module: res.module, CachedOnly: res.mode == cacheapi.OnlyIfCached}
+	req := authz.Request{Action: authz.Read, Client: x.sender(), Object: res.object, Module: res.module, CachedOnly: res.mode == cacheapi.OnlyIfCached}
 	switch c {
 	case checkPublic, checkPublish, checkSignature, checkIDToken:
 		return true
@@ -43,7 +46,7 @@ func (g *Gateway) viewer(x *exchange, c check) (viewer.Viewer, bool) {
 	if x.unsettled || c == checkPublic {
 		return viewer.Viewer{}, true
 	}
-	v, err := g.authz.Viewer(x.r.Context(), x.r.Header)
+	v, err := g.authz.Viewer(x.r.Context(), x.sender())
 	v = g.withoutUnconfirmed(v)
 	if err == nil {
 		return v, true
@@ -67,6 +70,9 @@ func (g *Gateway) deny(x *exchange, res resource, reason error) {
 		g.challenge(x, reason)
 	case errors.Is(reason, authz.ErrForbidden):
 		x.fail(&cacheapi.Error{Reason: cacheapi.Denied, Text: "token " + x.reader + " has no access to this module; ask the proxy's operator to grant it in --auth-file"})
+		x.outcome = bypass
+	case errors.Is(reason, authz.ErrNoGrant):
+		x.fail(&cacheapi.Error{Reason: cacheapi.Denied, Text: noGrant})
 		x.outcome = bypass
 	case errors.Is(reason, authz.ErrDeniedByRule):
 		g.denyByRule(x, res.mode)

@@ -3,10 +3,12 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"strconv"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/ringmod/ringmod/gateway/internal/authz"
 	"github.com/ringmod/ringmod/gateway/readahead"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )
@@ -17,7 +19,10 @@ const forwardedFor = "X-Forwarded-For"
 type client struct {
 	reader string // the token's name; empty without a known token, and before Gateway.authorize
 	remote string // the IP address; see Config.TrustedProxies
+	local  bool   // see Config.IsLocal
 }
+
+func (x *exchange) sender() authz.Client { return authz.Client{Header: x.r.Header, Local: x.local} }
 
 // id is the form in which nodes know c.
 func (c client) id() queuing.Client { return queuing.ClientNamed(c.reader + "\n" + c.remote) }
@@ -48,7 +53,7 @@ func (x *exchange) throttledBy() (host string) {
 // readaheadClient identifies a go command. It subdivides x.client by credentials and by an unverified
 // X-Forwarded-For header, which separates the commands behind a proxy that is not trusted.
 func (x *exchange) readaheadClient() readahead.Client {
-	c := readahead.Client{Credentials: x.r.Header.Get("Authorization"), Queue: x.id()}
+	c := readahead.Client{Credentials: x.r.Header.Get("Authorization"), Local: x.local, Queue: x.id()}
 	h := xxhash.New()
 	add := func(values ...string) {
 		for _, value := range values {
@@ -56,7 +61,7 @@ func (x *exchange) readaheadClient() readahead.Client {
 			_, _ = h.WriteString("\n")
 		}
 	}
-	add(x.reader, x.remote, c.Credentials)
+	add(x.reader, x.remote, c.Credentials, strconv.FormatBool(x.local))
 	if x.unverifiedHops {
 		add(x.r.Header[forwardedFor]...)
 	}

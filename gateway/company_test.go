@@ -71,7 +71,8 @@ func (c *company) restart() {
 	}
 	visible := http.HandlerFunc(listVisible)
 	g, err := gateway.New(gateway.Config{
-		Access: c.tokens, Settings: c.settings, Private: "git.example.com",
+		IsLocal: isAlwaysLocal,
+		Access:  c.tokens, Settings: c.settings, Private: "git.example.com",
 		Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 			return storedObject(make([]byte, 200), cacheapi.Object{}), nil
 		}),

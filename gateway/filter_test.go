@@ -91,6 +91,7 @@ func (m *agedModule) gateway(tb testing.TB, rules string, cfg gateway.Config) *g
 	}
 	cfg.Cache = m
 	cfg.KnownVersions = func(context.Context, string) ([]string, error) { return strings.Fields(m.known), nil }
+	cfg.IsLocal = isAlwaysLocal
 	g, err := gateway.New(cfg)
 	if err != nil {
 		tb.Fatal(err)

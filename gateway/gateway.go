@@ -66,8 +66,12 @@ type Config struct {
 	Cache Cache
 	// Sumdbs names the checksum databases to serve. Any other name returns 404.
 	Sumdbs []string
-	// Access maps tokens to the modules they may read. If nil, no token is required.
+	// Access maps tokens to the modules they may read. If it is nil or has no token file, clients may read the
+	// public modules.
 	Access *access.List
+	// IsLocal, if set, recognizes the clients on this machine. While there is no token file, they may also read
+	// private modules and the details for admins.
+	IsLocal func(*http.Request) bool
 	// Settings, if set, delays requests until the cluster's settings are known, and names its gateways. Private
 	// modules are served only while the settings are confirmed.
 	Settings gatewayconfig.Source
@@ -112,11 +116,13 @@ type Config struct {
 	Via string
 	// Region and Node are added to each access log line, unless empty.
 	Region, Node string
-	// Private lists GOPRIVATE patterns for modules that shared caches must not store, in addition
-	// to those that the Cache marks as private.
+	// Private lists GOPRIVATE patterns for modules that need a grant and that shared caches must not store, in
+	// addition to those that the Cache marks as private.
 	Private string
 	// NodesPrivate, if set, returns the nodes' current private patterns, which apply like Private.
 	NodesPrivate func() string
+	// AwaitPrivate, if set, waits briefly until NodesPrivate is complete, or fails with a *cacheapi.Error. It needs Settings.
+	AwaitPrivate func(context.Context) error
 	// Ready, if set, returns an error while the gateway is stopping or cannot reach any node.
 	Ready func() error
 	// Available fails if nothing can be served, not even from upstream. If nil, Ready is used.
@@ -208,6 +214,7 @@ func New(cfg Config) (*Gateway, error) {
 	g.parents = lru.New[string, bool](maxParents)
 	g.startCompletions()
 	g.authz.Memory = g.hashInMemory
+	g.authz.Private = func() (own, nodes string) { return cfg.Private, cfg.NodesPrivate() }
 	g.tiles = tileLog{log: g.log, sums: make(map[tileKey]*tileSum)}
 	var err error
 	if g.router, err = newRouter(routeTable(), &cfg); err != nil {
@@ -235,6 +242,7 @@ func (g *Gateway) Close() {
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x := &exchange{ResponseWriter: w, r: r, start: time.Now()}
 	x.remote, x.unverifiedHops = forwarded.Trusted(g.cfg.TrustedProxies).ClientAddr(r.RemoteAddr, r.Header[forwardedFor])
+	x.local = g.cfg.IsLocal != nil && g.cfg.IsLocal(r)
 	g.metrics.inFlight.Inc()
 	defer g.finish(x) //nolint:contextcheck // the context is that of x.r
 	g.dispatch(x)     //nolint:contextcheck // the context is that of x.r

@@ -164,6 +164,9 @@ func newGateway(t *testing.T, cfg gateway.Config) *gateway.Gateway {
 	if cfg.Cache == nil {
 		cfg.Cache = newFakeCache(t)
 	}
+	if cfg.IsLocal == nil {
+		cfg.IsLocal = isAlwaysLocal
+	}
 	g, err := gateway.New(cfg)
 	if err != nil {
 		t.Fatal(err)

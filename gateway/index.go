@@ -39,7 +39,7 @@ func (g *Gateway) serveIndex(x *exchange, res resource) {
 		if !res.index.GetIncludePrivate() && g.isPrivate(target.Target{Path: path}) { // the node applies only its own patterns
 			return false
 		}
-		return g.authz.Authorize(x.r.Context(), &authz.Request{Action: authz.Read, Header: x.r.Header, Module: path}).Err == nil
+		return g.authz.Authorize(x.r.Context(), &authz.Request{Action: authz.Read, Client: x.sender(), Module: path}).Err == nil
 	}
 	lines, err := g.indexPage(x.r.Context(), res.index, mayRead)
 	if err != nil {

@@ -67,7 +67,7 @@ func (p *page) info(r *http.Request) setup.Info {
 	info := p.data.Info
 	info.Address = displayAddress(p.cfg.PublicURL, r)
 	info.Gateways = p.cfg.gatewayURLs()
-	info.Tokens = p.cfg.Access.Enabled(r.Context())
+	info.Tokens = p.cfg.Access.HasTokens(r.Context())
 	_, _, info.SignIn = p.cfg.Access.SignInClients(r.Context())
 	info.Private = p.cfg.visiblePrivate(viewer.FromContext(r.Context()))
 	if p.cfg.Regions != nil {

@@ -66,13 +66,12 @@ func predicts(x *exchange, mode cacheapi.Mode) bool {
 	return mode == cacheapi.AllowFill && !isBulkDownload(x.r)
 }
 
-// mayRead reports whether a request with the given Authorization header, if any, may read a module.
-func (g *Gateway) mayRead(ctx context.Context, authorization, path string) bool {
-	header := http.Header{}
-	if authorization != "" {
-		header.Set("Authorization", authorization)
+func (g *Gateway) mayRead(ctx context.Context, c readahead.Client, path string) bool {
+	sender := authz.Client{Header: http.Header{}, Local: c.Local}
+	if c.Credentials != "" {
+		sender.Header.Set("Authorization", c.Credentials)
 	}
-	return g.authz.Authorize(ctx, &authz.Request{Action: authz.Read, Header: header, Module: path}).Err == nil
+	return g.authz.Authorize(ctx, &authz.Request{Action: authz.Read, Client: sender, Module: path}).Err == nil
 }
 
 func (g *Gateway) openCached(ctx context.Context, t target.Target) (_ io.ReadCloser, err error) {

@@ -33,6 +33,13 @@ const (
 // any module; teamToken may read only git.example.com/team and secretModule/docs.
 func fullGateway(t *testing.T) http.Handler {
 	t.Helper()
+	const people = "sign-in oidc:https://issuer.test client=cli\npeople oidc:https://issuer.test * group=go\n"
+	return fullGatewayWith(t, people+"admin "+adminToken+" * publish=*\nteam "+teamToken+" git.example.com/team,"+secretModule+"/docs publish=git.example.com/team\n", gateway.Config{})
+}
+
+// fullGatewayWith is like fullGateway, with the given token file, if any. It completes cfg.
+func fullGatewayWith(t *testing.T, tokenFile string, cfg gateway.Config) http.Handler {
+	t.Helper()
 	write := func(content string) string {
 		file := filepath.Join(t.TempDir(), "file")
 		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
@@ -40,8 +47,11 @@ func fullGateway(t *testing.T) http.Handler {
 		}
 		return file
 	}
-	const people = "sign-in oidc:https://issuer.test client=cli\npeople oidc:https://issuer.test * group=go\n"
-	tokens, err := access.Open(write(people+"admin "+adminToken+" * publish=*\nteam "+teamToken+" git.example.com/team,"+secretModule+"/docs publish=git.example.com/team\n"), nil)
+	var file string
+	if tokenFile != "" {
+		file = write(tokenFile)
+	}
+	tokens, err := access.New(access.Config{File: file})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,27 +60,28 @@ func fullGateway(t *testing.T) http.Handler {
 		t.Fatal(err)
 	}
 	visible, empty := http.HandlerFunc(listVisible), http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
-	return newGateway(t, gateway.Config{
-		Access: tokens, Sumdbs: []string{"sum.golang.org"}, VanityHosts: []string{"git.example.com"},
-		Cache: cacheFunc(func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	cfg.Access, cfg.Sumdbs, cfg.VanityHosts = tokens, []string{"sum.golang.org"}, []string{"git.example.com"}
+	if cfg.Cache == nil {
+		cfg.Cache = cacheFunc(func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 			if req.Target.Path != secretModule {
 				return nil, &cacheapi.Error{Reason: cacheapi.NotFound}
 			}
 			return storedObject([]byte("v1.0.0\n"), cacheapi.Object{TTL: 1 << 60}), nil
-		}),
-		Index: func(context.Context, *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
-			return &ringmodv1.ModuleIndexResponse{Versions: []*ringmodv1.IndexedVersion{{Version: secretModule + "@v1.0.0"}}}, nil
-		},
-		Handlers: map[string]http.Handler{
-			"/-/api/v1/": http.HandlerFunc(listVisible), "/-/vulndb": http.HandlerFunc(listVisible), "/-/vulndb/": http.HandlerFunc(listVisible),
-			"/": visible, "/-/": visible, "/-/m/": visible, "/-/search": visible, "/-/cluster": visible, "/-/security": visible, "/-/changes": visible,
-			"/-/static/": empty, "/favicon.ico": empty, "/-/sign-in/": visible, "/-/sign-out": visible,
-			"/-/hooks/push": hook.New(hook.Config{Secrets: secrets, Refresh: func(context.Context, refresh.Subject) error { return errors.New("unexpected refresh") }}),
-			publish.Prefix: publish.New(publish.Config{Access: tokens, Send: func(context.Context, module.Version, io.ReaderAt, int64) (*ringmodv1.PublishResponse, error) {
-				return &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD}, nil
-			}}),
-		},
-	})
+		})
+	}
+	cfg.Index = func(context.Context, *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
+		return &ringmodv1.ModuleIndexResponse{Versions: []*ringmodv1.IndexedVersion{{Version: secretModule + "@v1.0.0"}}}, nil
+	}
+	cfg.Handlers = map[string]http.Handler{
+		"/-/api/v1/": http.HandlerFunc(listVisible), "/-/vulndb": http.HandlerFunc(listVisible), "/-/vulndb/": http.HandlerFunc(listVisible),
+		"/": visible, "/-/": visible, "/-/m/": visible, "/-/search": visible, "/-/cluster": visible, "/-/security": visible, "/-/changes": visible,
+		"/-/static/": empty, "/favicon.ico": empty, "/-/sign-in/": visible, "/-/sign-out": visible,
+		"/-/hooks/push": hook.New(hook.Config{Secrets: secrets, Refresh: func(context.Context, refresh.Subject) error { return errors.New("unexpected refresh") }}),
+		publish.Prefix: publish.New(publish.Config{Access: tokens, Send: func(context.Context, module.Version, io.ReaderAt, int64) (*ringmodv1.PublishResponse, error) {
+			return &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD}, nil
+		}}),
+	}
+	return newGateway(t, cfg)
 }
 
 // listVisible writes the request path, followed by secretModule if the client may read it and by
@@ -104,9 +115,8 @@ func TestMountedHandlerSeesThePathWithoutThePublicURLPrefix(t *testing.T) {
 	}
 }
 
-func TestEveryRouteEnforcesItsDeclaredAuthorization(t *testing.T) {
-	t.Parallel()
-	// Example requests for the routes whose path is a prefix or a pattern.
+// examplesOf returns the paths of requests for a route, whose own path may be a prefix or a pattern.
+func examplesOf(route gateway.Route) []string {
 	examples := map[string][]string{
 		publish.Prefix:      {publish.Prefix + secretModule + "/@v/v1.0.0.zip"},
 		"/-/api/v1/":        {"/-/api/v1/vulns"},
@@ -124,6 +134,14 @@ func TestEveryRouteEnforcesItsDeclaredAuthorization(t *testing.T) {
 			"/sumdb/sum.golang.org/lookup/" + secretModule + "@v1.0.0",
 		},
 	}
+	if paths := examples[route.Path]; paths != nil {
+		return paths
+	}
+	return []string{route.Path}
+}
+
+func TestEveryRouteEnforcesItsDeclaredAuthorization(t *testing.T) {
+	t.Parallel()
 	// adminToken comes first, so that its request loads the module into the memory cache.
 	tokens := [...]string{adminToken, "", "an-unknown-token-0000", teamToken}
 	statuses := map[string][len(tokens)]int{
@@ -143,11 +161,7 @@ func TestEveryRouteEnforcesItsDeclaredAuthorization(t *testing.T) {
 			t.Errorf("route %s declares no check that this test knows", route.Path)
 			continue
 		}
-		paths := examples[route.Path]
-		if paths == nil {
-			paths = []string{route.Path}
-		}
-		for _, path := range paths {
+		for _, path := range examplesOf(route) {
 			for i, token := range tokens {
 				var header []string
 				if token != "" {

@@ -3,11 +3,10 @@ package gateway
 import (
 	"context"
 	"net/http"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/ringmod/ringmod/gateway/internal/authz"
+	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 )
 
@@ -23,10 +22,10 @@ func (g *Gateway) awaitSettings(x *exchange, rt *route) bool {
 	case rt.check == checkOptional && rt.path != signInPrefix:
 		ctx, cancel := context.WithTimeout(x.r.Context(), pageSettingsWait)
 		defer cancel()
-		x.unsettled = g.cfg.Settings.Await(ctx) != nil
+		x.unsettled = g.awaitPermissions(ctx, x, rt) != nil
 		return true
 	}
-	err := g.cfg.Settings.Await(x.r.Context())
+	err := g.awaitPermissions(x.r.Context(), x, rt)
 	if err == nil {
 		x.tokens = g.cfg.Settings.Snapshot().Tokens
 		return true
@@ -39,6 +38,19 @@ func (g *Gateway) awaitSettings(x *exchange, rt *route) bool {
 		g.deny(x, res, err)
 	}
 	return false
+}
+
+// awaitPermissions waits for the settings. If x is for a listing from which the private modules must be omitted,
+// it also waits for their patterns. A file needs no such wait, because its node says whether it is private.
+func (g *Gateway) awaitPermissions(ctx context.Context, x *exchange, rt *route) error {
+	if err := g.cfg.Settings.Await(ctx); err != nil {
+		return err
+	}
+	lists := rt.check == checkOptional || rt.check == checkValid || rt.check == checkEnumerate
+	if lists && g.cfg.AwaitPrivate != nil && g.authz.PublicOnly(ctx, x.sender()) {
+		return g.cfg.AwaitPrivate(ctx)
+	}
+	return nil
 }
 
 // checkConfirmed reports whether an authorized request may proceed, which needs confirmed settings if it is about private
@@ -66,20 +78,29 @@ func (g *Gateway) checkConfirmed(x *exchange, rt *route, res resource) bool {
 }
 
 // authorizePrivate reports whether x may get a file of a private module now. If not, it writes the response.
-// The request may have waited for a node, so it is authorized again if the tokens have changed meanwhile.
 func (g *Gateway) authorizePrivate(x *exchange) bool {
-	if g.cfg.Settings == nil {
-		return true
-	}
-	err := g.cfg.Settings.AwaitConfirmed(x.r.Context())
-	if tokens := g.cfg.Settings.Snapshot().Tokens; err == nil && tokens != x.tokens {
-		d := g.authz.Authorize(x.r.Context(), &authz.Request{Action: authz.Read, Header: x.r.Header, Module: x.target.Path})
-		x.tokens, x.reader, x.restricted, err = tokens, d.Reader, d.Restricted, d.Err
+	err := g.confirmTokens(x)
+	if err == nil && g.authz.PublicOnly(x.r.Context(), x.sender()) { // the gateway may not have the node's patterns yet
+		err = authz.ErrNoGrant
 	}
 	if err != nil {
 		g.deny(x, resource{}, err)
 	}
 	return err == nil
+}
+
+// confirmTokens waits until the settings are confirmed. The request may have waited for a node, so it is authorized
+// again if the tokens have changed meanwhile.
+func (g *Gateway) confirmTokens(x *exchange) error {
+	if g.cfg.Settings == nil {
+		return nil
+	}
+	err := g.cfg.Settings.AwaitConfirmed(x.r.Context())
+	if tokens := g.cfg.Settings.Snapshot().Tokens; err == nil && tokens != x.tokens {
+		d := g.authz.Authorize(x.r.Context(), &authz.Request{Action: authz.Read, Client: x.sender(), Module: x.target.Path})
+		x.tokens, x.reader, x.restricted, err = tokens, d.Reader, d.Restricted, d.Err
+	}
+	return err
 }
 
 // serveEntry is the only way in which a client gets an entry.
@@ -97,10 +118,7 @@ func (g *Gateway) withoutUnconfirmed(v viewer.Viewer) viewer.Viewer {
 	return v.Without(g.privatePatterns())
 }
 
-func (g *Gateway) privatePatterns() string {
-	all := strings.Split(g.cfg.Private+","+g.cfg.NodesPrivate(), ",")
-	return strings.Join(slices.DeleteFunc(all, func(pattern string) bool { return pattern == "" || pattern == "none" }), ",")
-}
+func (g *Gateway) privatePatterns() string { return patterns.Join(g.authz.Private()) }
 
 func (c *Config) gatewayURLs() []string {
 	if c.Settings == nil {

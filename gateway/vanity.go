@@ -104,7 +104,7 @@ func (g *Gateway) vanityHost(r *http.Request) string {
 // path. For a package path, the tag would make the go command request that path's version list,
 // which can fail while the repository is down.
 func (g *Gateway) serveGoImport(x *exchange, list target.Target) {
-	if err := g.findModule(x.fetchContext(), x.r.Header, list); err != nil {
+	if err := g.findModule(x.fetchContext(), x.sender(), list); err != nil {
 		x.fail(err)
 		return
 	}
@@ -120,7 +120,7 @@ func (g *Gateway) serveGoImport(x *exchange, list target.Target) {
 
 // servePackagePage shows a browser which module contains a package.
 func (g *Gateway) servePackagePage(x *exchange, list target.Target) {
-	found := g.cachedPrefix(x.fetchContext(), x.r.Header, list.Path)
+	found := g.cachedPrefix(x.fetchContext(), x.sender(), list.Path)
 	if found == "" {
 		x.fail(&cacheapi.Error{Reason: cacheapi.NotCached, Text: "no cached module contains this package"})
 		return
@@ -129,7 +129,7 @@ func (g *Gateway) servePackagePage(x *exchange, list target.Target) {
 }
 
 // findModule returns nil if the module of the given list target is cached or can be fetched.
-func (g *Gateway) findModule(ctx context.Context, client http.Header, list target.Target) error {
+func (g *Gateway) findModule(ctx context.Context, client authz.Client, list target.Target) error {
 	if g.lookup(ctx, client, list, cacheapi.OnlyIfCached) == nil {
 		return nil
 	}
@@ -149,7 +149,7 @@ func (g *Gateway) findModule(ctx context.Context, client http.Header, list targe
 
 // cachedPrefix returns the longest prefix of path that is a cached module and that the client may
 // read, or "".
-func (g *Gateway) cachedPrefix(ctx context.Context, client http.Header, path string) string {
+func (g *Gateway) cachedPrefix(ctx context.Context, client authz.Client, path string) string {
 	for range maxPrefixes {
 		if list, err := target.ForModule(path, target.List); err == nil && g.lookup(ctx, client, list, cacheapi.OnlyIfCached) == nil {
 			return path
@@ -163,8 +163,8 @@ func (g *Gateway) cachedPrefix(ctx context.Context, client http.Header, path str
 }
 
 // lookup loads a version list in the given mode, and fails if the client may not read it.
-func (g *Gateway) lookup(ctx context.Context, client http.Header, list target.Target, mode cacheapi.Mode) error {
-	if err := g.authz.Authorize(ctx, &authz.Request{Action: authz.Read, Header: client, Object: list.String()}).Err; err != nil {
+func (g *Gateway) lookup(ctx context.Context, client authz.Client, list target.Target, mode cacheapi.Mode) error {
+	if err := g.authz.Authorize(ctx, &authz.Request{Action: authz.Read, Client: client, Object: list.String()}).Err; err != nil {
 		return err
 	}
 	req := cacheapi.Request{Target: list, Mode: mode, Refresh: g.cfg.Refreshes.Latest(list.Path).Number}

@@ -28,7 +28,8 @@ token and rules files are those that 'ringmod status' shows.
 
 With --config or the name of a server command, check that server's configuration file,
 its RINGMOD_* variables and the files that they name. The default is serve, and also
-gateway if the file has keys that serve ignores.
+gateway if the file has keys that serve ignores. It also prints the upgrade steps that
+may apply to that configuration, so run it with the new binary before you upgrade.
 
 Exit status: 2 if a file is invalid or unreadable, or has a placeholder in place of a token
 or a webhook secret; 0 otherwise, even with warnings.`,
@@ -103,6 +104,9 @@ func checkServer(cmd *cobra.Command, args []string) error {
 	}
 	for _, variable := range o.origins.Unknown {
 		warningLogger(cmd.ErrOrStderr()).Warn("ignoring unknown environment variable", "variable", variable)
+	}
+	for _, step := range o.UpgradeSteps() {
+		fmt.Fprintln(cmd.OutOrStdout(), step)
 	}
 	ignored := ""
 	if keys := o.origins.Ignored; len(keys) > 0 {

@@ -97,7 +97,7 @@ func Open(file string, log *slog.Logger) (*List, error) {
 
 // OpenWith is like Open, but also configures how the keys of OIDC issuers are fetched and stored.
 func OpenWith(file string, cfg oidc.Config) (*List, error) {
-	if file == "" { // New would let everyone read
+	if file == "" { // New would take it for no token file
 		return nil, fmt.Errorf("the token file has no name: %w", fs.ErrNotExist)
 	}
 	return New(Config{File: file, OIDC: cfg})

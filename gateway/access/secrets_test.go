@@ -87,7 +87,8 @@ func TestGatewayWarnsOnceThatPrivateModulesNeedNoToken(t *testing.T) {
 			t.Fatal(err)
 		}
 		go l.Run(t.Context())
-		for want, text := range []string{"anyone - *,!git.example.com", "anyone - *"} {
+		for i, text := range []string{"anyone - *,!git.example.com", "anyone - *", "ci " + hash(ciToken) + " *\nanyone - *"} {
+			want := i / 2 // a file without tokens says what its author means
 			settings.SetTokens(text)
 			time.Sleep(time.Minute)
 			synctest.Wait()

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
-	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -15,8 +14,8 @@ import (
 const maxStatusText = 400
 
 var (
-	// noFile is the table of a gateway without a token file.
-	noFile     = &table{anonymous: rule{read: patterns.Set{Include: "*"}}}
+	// noFile is the table of a gateway without a token file. It grants nothing: package authz decides in that case.
+	noFile     = &table{}
 	noSettings = &gatewayconfig.Snapshot{}
 )
 
@@ -104,16 +103,23 @@ func (l *List) logChange(ctx context.Context, old, s *state) {
 	}
 	switch {
 	case old.settings == nil: // the process is starting
-	case s.table == noFile:
-		log.WarnContext(ctx, "the cluster's tokens were removed, so anyone may read")
 	default:
 		log.InfoContext(ctx, "the tokens changed", "digest", s.digest, "added", s.namesNotIn(old.table), "removed", old.namesNotIn(s.table))
 	}
 }
 
-// Enabled reports whether there is a token file at the moment. Without one, anyone may read and nobody may publish. l may be nil.
+// Enabled reports whether there is a token file at the moment. l may be nil.
 func (l *List) Enabled(ctx context.Context) bool {
 	return l != nil && (l.file != nil || l.current(ctx).table != noFile)
+}
+
+// HasTokens is like Enabled, but is false for a file that only grants anonymous access.
+func (l *List) HasTokens(ctx context.Context) bool {
+	return l.Enabled(ctx) && !l.current(ctx).isOnlyAnonymous()
+}
+
+func (t *table) isOnlyAnonymous() bool {
+	return t.anonymous.read.Include != "" && len(t.readers) == 0 && len(t.trusts) == 0 && t.signIn == nil
 }
 
 func (l *List) failure(s *state) string {

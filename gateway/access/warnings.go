@@ -41,8 +41,11 @@ func Vet(data []byte, private string) (warnings []string, _ error) {
 	return warnings, cmp.Or(t.unfilled...)
 }
 
-// exposure returns a warning if private modules can be read without a token, or "".
+// exposure returns a warning if the file has tokens, but private modules can be read without one, or "".
 func (t *table) exposure(private string) string {
+	if t.isOnlyAnonymous() {
+		return ""
+	}
 	exposed := slices.DeleteFunc(strings.Split(private, ","), func(pattern string) bool { return !t.anonymous.read.Overlaps(pattern) })
 	if len(exposed) == 0 {
 		return ""

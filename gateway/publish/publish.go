@@ -145,7 +145,7 @@ func (h *Handler) validate(w http.ResponseWriter, r *http.Request) (t target.Tar
 	if err != nil || t.Kind != target.Zip {
 		return t, by, &response{http.StatusBadRequest, misnamed(name)}
 	}
-	d := h.authz.Authorize(r.Context(), &authz.Request{Action: authz.Publish, Header: r.Header, Object: name})
+	d := h.authz.Authorize(r.Context(), &authz.Request{Action: authz.Publish, Client: authz.Client{Header: r.Header}, Object: name})
 	if d.Err != nil {
 		denied := h.denial(r, t, d)
 		return t, by, &denied

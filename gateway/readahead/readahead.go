@@ -82,7 +82,7 @@ type Config struct {
 	IsPrivate func(path string) bool
 	Cached    func(t target.Target) []byte
 	// MayRead reports whether a client may read a module. If it is nil, all files and no lists are prefetched.
-	MayRead func(ctx context.Context, credentials, path string) bool
+	MayRead func(ctx context.Context, c Client, path string) bool
 	// Open, if set, opens a cached zip.
 	Open func(ctx context.Context, t target.Target) (io.ReadCloser, error)
 }
@@ -150,8 +150,9 @@ func (r *Reader) Close() {
 type Client struct {
 	ID   uint64 // the same for all of the client's requests
 	Conn uint64 // identifies a connection that carries one request at a time; 0 if unknown
-	// Credentials are passed to Config.MayRead. They must be the same for one ID.
+	// Credentials and Local are for Config.MayRead. They must be the same for one ID.
 	Credentials string
+	Local       bool
 	// Queue identifies the client in the nodes' queues, where its prefetches count as its own requests.
 	Queue queuing.Client
 }
@@ -355,7 +356,7 @@ var errUnreadable = &cacheapi.Error{Reason: cacheapi.NotCached, Text: "the clien
 
 func (r *Reader) fetch(c *run, p prediction) {
 	obj, err := Object{}, error(errUnreadable)
-	if r.cfg.MayRead == nil || r.cfg.MayRead(r.ctx, c.client.Credentials, p.target.Path) {
+	if r.cfg.MayRead == nil || r.cfg.MayRead(r.ctx, c.client, p.target.Path) {
 		ctx, _ := queuing.Start(r.ctx, c.client.Queue, nil)
 		obj, err = r.cfg.Fetch(ctx, p.target)
 	}

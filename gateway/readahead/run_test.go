@@ -116,7 +116,7 @@ func TestListPrefetchingRecoversForAClientThatIsNeverIdle(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, nil)
-		w.reader.cfg.MayRead = func(context.Context, string, string) bool { return true }
+		w.reader.cfg.MayRead = func(context.Context, Client, string) bool { return true }
 		keepBusy(2*time.Minute, func(i int) { w.requestList(numbered("bot", i).Path) })
 		for i := range 40 {
 			mod, _ := target.ForVersion(numbered("m", i), target.Mod)

@@ -3,10 +3,13 @@ package daemon
 import (
 	"context"
 	"errors"
+	"net/http"
 	"os"
 	"path/filepath"
 
 	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/config/forwarded"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/oidc"
 )
@@ -24,12 +27,43 @@ func (b *base) openAccess(nodes *nodeClient) (*access.List, error) {
 	if err != nil {
 		return nil, settings.Usagef("--auth-file: %w", err)
 	}
+	hasTLS := b.https != nil || (b.public != nil && b.public.Scheme == "https")
 	b.run("tokens", func(ctx context.Context) error {
+		if !hasTLS && (b.RequireTokens || tokens.HasTokens(ctx)) {
+			b.log.WarnContext(ctx, "the go command sends tokens only over HTTPS: set --tls-cert and --tls-key, or --public-url if a proxy terminates TLS")
+		}
 		tokens.Run(ctx)
 		return nil
 	})
 	return tokens, nil
 }
+
+// hasLocalClients reports whether a request from this machine may be taken for its owner's. That is not so behind a
+// reverse proxy, or for a service, which has its own account.
+func (o *Options) hasLocalClients() bool {
+	return o.public == nil && len(o.trustedProxies) == 0 && !isSystemService()
+}
+
+// localClients returns the value of gateway.Config.IsLocal.
+func (b *base) localClients() func(*http.Request) bool {
+	switch {
+	case !b.hasLocalClients():
+		return nil
+	case b.machine.IsLocal != nil:
+		return b.machine.IsLocal
+	}
+	return forwarded.IsLocal
+}
+
+// awaitPrivate is like knownPrivate, but returns an error for clients.
+func (b *base) awaitPrivate(ctx context.Context) error {
+	if _, err := b.knownPrivate(ctx); err != nil {
+		return &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter, Text: errPrivateUnknown.Error(), Err: err}
+	}
+	return nil
+}
+
+var errPrivateUnknown = errors.New("the gateway does not know the cluster's private patterns yet")
 
 // knownPrivate returns the private patterns, or an error if the nodes may have others.
 func (b *base) knownPrivate(ctx context.Context) (string, error) {
@@ -39,7 +73,7 @@ func (b *base) knownPrivate(ctx context.Context) (string, error) {
 	notReceived := b.state != nil && b.state.Known() != nil
 	lost := b.patterns != nil && b.private.Own() == "" && b.patterns.HasLostPatterns()
 	if notReceived || lost {
-		return "", errors.New("the gateway does not know the cluster's private patterns yet")
+		return "", errPrivateUnknown
 	}
 	return string(b.private.Patterns()), nil
 }

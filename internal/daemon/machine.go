@@ -41,6 +41,8 @@ type Machine struct {
 	NewView         func(ring.Spec, *ring.Members) (*ring.View, error) // builds each view; see member.Config
 	// Caller returns the ID of the member that made a gRPC call, or "" if it is unknown.
 	Caller func(ctx context.Context) string
+	// IsLocal reports whether a gateway's client is on this machine.
+	IsLocal func(*http.Request) bool
 	// Intercept intercepts a node's incoming streaming calls.
 	Intercept grpc.StreamServerInterceptor
 	// ServerOptions and DialOptions are applied after the defaults of gRPC between members.

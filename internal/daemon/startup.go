@@ -126,14 +126,8 @@ func (o *Options) LogNotices(ctx context.Context, log *slog.Logger) {
 	if o.RequireTokens || o.RequireRules {
 		log.InfoContext(ctx, "no module is served until the shared settings have the files that are set to 'cluster': see 'ringmod settings apply'")
 	}
-	if o.Gateway && o.AuthFile == "" && !o.RequireTokens {
-		log.InfoContext(ctx, "authentication is off, every client can download all modules, unless the shared settings have tokens")
-	}
 	if !o.Node && o.CacheDir == "" {
 		log.InfoContext(ctx, "no cache directory, so the gateway needs a node after each start: see --cache-dir")
-	}
-	if (o.AuthFile != "" || o.RequireTokens) && o.https == nil && (o.public == nil || o.public.Scheme != "https") {
-		log.WarnContext(ctx, "the go command sends tokens only over HTTPS: set --tls-cert and --tls-key, or --public-url if a proxy terminates TLS")
 	}
 	if files := maxFiles(); files > 0 && files < lowFileLimit {
 		log.WarnContext(ctx, "open file limit is low and restricts concurrency: raise ulimit -n (LimitNOFILE)",

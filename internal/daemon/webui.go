@@ -29,7 +29,7 @@ func (b *base) webUI(
 ) map[string]http.Handler {
 	site := page.NewSite(page.Config{
 		Version: version.String(), Logger: b.log,
-		Tokens: func(r *http.Request) bool { return tokens.Enabled(r.Context()) },
+		Tokens: func(r *http.Request) bool { return tokens.HasTokens(r.Context()) },
 		Base:   func(r *http.Request) string { return setup.FromContext(r.Context()).Address.Path },
 		Account: func(r *http.Request) (available, signedIn bool) {
 			_, _, available = tokens.SignInClients(r.Context())

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/internal/config/forwarded"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -46,7 +47,7 @@ func NewStack(t testing.TB, dir string, cfg upstream.Config) *Stack {
 		t.Fatal(err)
 	}
 	n := node.New(node.Config{Store: disk, Documents: disk, Upstream: client, Private: cfg.Private, Logger: log})
-	front, err := gateway.New(gateway.Config{Cache: n, Via: "1.1 ringmod-test", Logger: log, Metrics: prometheus.NewRegistry()})
+	front, err := gateway.New(gateway.Config{Cache: n, IsLocal: forwarded.IsLocal, Via: "1.1 ringmod-test", Logger: log, Metrics: prometheus.NewRegistry()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,7 +20,7 @@ func TestApplyChecksItsConditionAndSaysWhereAFileCameFrom(t *testing.T) {
 	for name, text := range map[string]string{
 		"old":   "ci ci-JX2wq5bTdcqHmS *\ngone gone-7RkPz3vNh8LwYe *\n",
 		"new":   "ci ci-JX2wq5bTdcqHmS *\n",
-		"open":  "anyone - *\n",
+		"open":  "ci ci-JX2wq5bTdcqHmS *\nanyone - *\n",
 		"rules": "rules:\n  - {modules: bad.example, deny: No.}\n",
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {

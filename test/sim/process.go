@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net/http"
 	"net/netip"
 	"time"
 
@@ -63,7 +64,8 @@ func (w *World) boot(m *machine) (*process, error) {
 		Listeners: listeners, Dial: p.outbound.Dial, OpenDisk: p.openDisk, Upstream: p.source, NewView: ringtest.SharedView, Caller: w.caller,
 		Intercept: p.recordCalls, Pulls: func(nodes copies.Nodes) copies.Nodes { return meteredNodes{nodes, p} }, PullRate: w.pullRate, Memory: w.memory,
 		ScanLicense: scanLicense,
-		ZipMemory:   2 << 20, // a few of the large zips, so that some are evicted
+		IsLocal:     func(*http.Request) bool { return true }, // so that a world without tokens serves its private modules
+		ZipMemory:   2 << 20,                                  // a few of the large zips, so that some are evicted
 	}
 	if w.configure != nil {
 		w.configure(p, options, &parts)

@@ -35,11 +35,18 @@ const (
 	Prefetch
 )
 
+// Client is the sender of a request.
+type Client struct {
+	// Header carries the client's credentials.
+	Header http.Header
+	// Local is set for a client on the gateway's machine, which needs no grant while there is no token file.
+	Local bool
+}
+
 // Request is an action on an object or on a whole module.
 type Request struct {
 	Action Action
-	// Header carries the client's credentials.
-	Header http.Header
+	Client Client
 	// Object is a GOPROXY path without its leading slash. It is parsed only if
 	// necessary, which keeps memory hits cheap.
 	Object string
@@ -66,8 +73,11 @@ type Decision struct {
 
 // Authorizer holds the inputs of a decision. It is safe for concurrent use.
 type Authorizer struct {
-	// Tokens is the token file. While it is nil or not enabled, anyone may read and nobody may publish.
+	// Tokens is the token file. While it is nil or not enabled, nobody may publish, and only local clients may
+	// read private modules.
 	Tokens *access.List
+	// Private is required, except for Publish and Prefetch.
+	Private Private
 	// Purged returns an error if an object has been purged. It is required.
 	Purged func(object string) error
 	// Policy holds the rules for zips. It may be nil.
@@ -80,10 +90,13 @@ type Authorizer struct {
 // module learns nothing about it.
 func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 	switch {
-	case req.Action != Prefetch && a.Tokens.Enabled(ctx):
+	case req.Action == Prefetch:
+	case a.Tokens.Enabled(ctx):
 		d = a.checkToken(ctx, req)
 	case req.Action == Publish:
 		d.Err = ErrNoTokenFile
+	case !req.Client.Local:
+		d = a.checkPublic(req)
 	}
 	if d.Err != nil || req.Object == "" {
 		return d
@@ -110,13 +123,16 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 	return d
 }
 
-// Viewer returns the permissions by which a handler filters its results. Without a token file, every
+// Viewer returns the permissions by which a handler filters its results. Without a token file, a local
 // client is an admin. A token that is not accepted gets the anonymous permissions and an error, which
 // is a *cacheapi.Error with the reason Busy if the token could not be verified.
-func (a *Authorizer) Viewer(ctx context.Context, h http.Header) (viewer.Viewer, error) {
+func (a *Authorizer) Viewer(ctx context.Context, c Client) (viewer.Viewer, error) {
 	if !a.Tokens.Enabled(ctx) {
-		return viewer.Unrestricted(), nil
+		if c.Local {
+			return viewer.Unrestricted(), nil
+		}
+		return a.publicViewer(), nil
 	}
-	v, verdict := a.Tokens.Identify(ctx, h)
+	v, verdict := a.Tokens.Identify(ctx, c.Header)
 	return v, rejection(verdict)
 }

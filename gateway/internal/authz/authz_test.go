@@ -57,12 +57,12 @@ func openTokens(t *testing.T, text string, issuer http.RoundTripper) *access.Lis
 	return list
 }
 
-// as returns the header with the token of a name in tokenFile, or none for "".
-func as(name string) http.Header {
+// as returns a client with the token of a name in tokenFile, or none for "".
+func as(name string) authz.Client {
 	if name == "" {
-		return nil
+		return authz.Client{}
 	}
-	return http.Header{"Authorization": {"Bearer " + name + secret}}
+	return authz.Client{Header: http.Header{"Authorization": {"Bearer " + name + secret}}}
 }
 
 func TestTokenDecidesBeforeAPurgeIsRevealed(t *testing.T) {
@@ -92,7 +92,7 @@ func TestTokenDecidesBeforeAPurgeIsRevealed(t *testing.T) {
 		{"unknown", authz.Publish, openZip, authz.ErrUnknownToken},
 		{"", authz.Prefetch, teamZip, nil},
 	} {
-		req := &authz.Request{Action: tt.action, Header: as(tt.client), Object: tt.object}
+		req := &authz.Request{Action: tt.action, Client: as(tt.client), Object: tt.object}
 		a.Purged = notPurged
 		if err := a.Authorize(t.Context(), req).Err; !errors.Is(err, tt.want) {
 			t.Errorf("%v: got %v", tt, err)
@@ -119,7 +119,7 @@ func TestResponseThatDependsOnATokenIsRestricted(t *testing.T) {
 		{"", authz.Enumerate, "", authz.Decision{Restricted: true}},
 		{"unknown", authz.Enumerate, "", authz.Decision{Restricted: true, Err: authz.ErrUnknownToken}},
 	} {
-		if got := a.Authorize(t.Context(), &authz.Request{Action: tt.action, Header: as(tt.client), Module: tt.module}); got != tt.want {
+		if got := a.Authorize(t.Context(), &authz.Request{Action: tt.action, Client: as(tt.client), Module: tt.module}); got != tt.want {
 			t.Errorf("%v: got %+v", tt, got)
 		}
 	}
@@ -129,20 +129,20 @@ func TestObjectWhoseModuleCannotBeParsedIsRefused(t *testing.T) {
 	t.Parallel()
 	a := authz.Authorizer{Tokens: openTokens(t, tokenFile, nil), Purged: notPurged}
 	for _, object := range []string{"corp.test/m", "corp.test/!!/@v/list", lookup + "corp.test/m/@v/list"} {
-		err := a.Authorize(t.Context(), &authz.Request{Header: as("most"), Object: object}).Err
+		err := a.Authorize(t.Context(), &authz.Request{Client: as("most"), Object: object}).Err
 		if _, ok := errors.AsType[*target.Error](err); !ok {
 			t.Errorf("%s: got %v", object, err)
 		}
 	}
 }
 
-func TestWithoutATokenFileEveryoneIsAnAdminButNobodyPublishes(t *testing.T) {
+func TestWithoutATokenFileALocalClientIsAnAdminButNobodyPublishes(t *testing.T) {
 	t.Parallel()
 	a := authz.Authorizer{Purged: notPurged}
-	if v, err := a.Viewer(t.Context(), nil); err != nil || !v.SeesCauses() {
+	if v, err := a.Viewer(t.Context(), authz.Client{Local: true}); err != nil || !v.SeesCauses() {
 		t.Errorf("got %+v, %v", v, err)
 	}
-	if d := a.Authorize(t.Context(), &authz.Request{Action: authz.Publish, Header: as("ci"), Object: teamZip}); !errors.Is(d.Err, authz.ErrNoTokenFile) {
+	if d := a.Authorize(t.Context(), &authz.Request{Action: authz.Publish, Client: as("ci"), Object: teamZip}); !errors.Is(d.Err, authz.ErrNoTokenFile) {
 		t.Errorf("got %+v", d)
 	}
 }
@@ -165,7 +165,7 @@ func TestTokenThatCannotBeVerifiedIsNotReportedAsUnknown(t *testing.T) {
 	issuer := oidctest.New(t, "https://issuer.test")
 	issuer.SetDown(true)
 	a := authz.Authorizer{Tokens: openTokens(t, issuer.Line("ci", "*"), issuer), Purged: notPurged}
-	err := a.Authorize(t.Context(), &authz.Request{Header: http.Header{"Authorization": {"Bearer " + issuer.Token(nil)}}, Object: teamZip}).Err
+	err := a.Authorize(t.Context(), &authz.Request{Client: authz.Client{Header: http.Header{"Authorization": {"Bearer " + issuer.Token(nil)}}}, Object: teamZip}).Err
 	if cacheapi.ReasonOf(err) != cacheapi.Busy || errors.Is(err, authz.ErrUnknownToken) {
 		t.Errorf("got %v", err)
 	}
@@ -203,7 +203,7 @@ func TestOnlyADefiniteDenialTakesPrecedenceOverAPurge(t *testing.T) {
 			t.Fatal(err)
 		}
 		a := authz.Authorizer{Tokens: openTokens(t, tokenFile, nil), Policy: rules, Purged: purged}
-		req := &authz.Request{Action: tt.action, Header: as("ci"), Object: teamZip}
+		req := &authz.Request{Action: tt.action, Client: as("ci"), Object: teamZip}
 		if err := a.Authorize(t.Context(), req).Err; !errors.Is(err, tt.afterPurge) {
 			t.Errorf("%s after a purge: got %v, want %v", name, err, tt.afterPurge)
 		}
@@ -221,7 +221,7 @@ func TestListingNeedsATokenWithoutAnAnonymousLine(t *testing.T) {
 	t.Parallel()
 	a := authz.Authorizer{Tokens: openTokens(t, "ci ci"+secret+" corp.test\n", nil)}
 	for client, want := range map[string]error{"": authz.ErrNoToken, "ci": nil} {
-		if err := a.Authorize(t.Context(), &authz.Request{Action: authz.Enumerate, Header: as(client)}).Err; !errors.Is(err, want) {
+		if err := a.Authorize(t.Context(), &authz.Request{Action: authz.Enumerate, Client: as(client)}).Err; !errors.Is(err, want) {
 			t.Errorf("%q: got %v, want %v", client, err, want)
 		}
 	}

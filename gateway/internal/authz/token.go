@@ -25,26 +25,32 @@ func (e *InvalidTokenError) Error() string { return e.Cause.Error() }
 
 func (e *InvalidTokenError) Unwrap() []error { return []error{ErrUnknownToken, e.Cause} }
 
-func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {
-	path := req.Module
+// modulePath returns the module that req is about, or "" if it names none.
+func (req *Request) modulePath() (string, error) {
+	if req.Object == "" {
+		return req.Module, nil
+	}
 	before, _, ok := strings.Cut(req.Object, "/@")
 	isPlainPath := ok && !strings.Contains(before, "!") && !strings.HasPrefix(before, "sumdb/")
 	if req.Action == Read && isPlainPath {
 		// Skip parsing: the path has no escapes, and an invalid name is rejected before it is
 		// served.
-		path = before
-	} else if req.Object != "" {
-		t, err := target.Parse(req.Object)
-		if err != nil {
-			return Decision{Err: err}
-		}
-		path = t.Path
+		return before, nil
+	}
+	t, err := target.Parse(req.Object)
+	return t.Path, err
+}
+
+func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {
+	path, err := req.modulePath()
+	if err != nil {
+		return Decision{Err: err}
 	}
 	var v access.Verdict
 	if req.Action == Publish {
-		v = a.Tokens.MayPublish(ctx, req.Header, path)
+		v = a.Tokens.MayPublish(ctx, req.Client.Header, path)
 	} else {
-		v = a.Tokens.Judge(ctx, req.Header, path)
+		v = a.Tokens.Judge(ctx, req.Client.Header, path)
 	}
 	d := Decision{Reader: v.Name, Publisher: v.Publisher, Restricted: !v.Open || req.Action == Enumerate}
 	switch {

@@ -1,4 +1,4 @@
-// Package forwarded finds the address of a client behind trusted reverse proxies.
+// Package forwarded finds the address of a client behind trusted reverse proxies, and recognizes the clients on this machine.
 package forwarded
 
 import (

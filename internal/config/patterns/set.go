@@ -1,6 +1,7 @@
 package patterns
 
 import (
+	"slices"
 	"strings"
 
 	"golang.org/x/mod/module"
@@ -13,16 +14,22 @@ type Set struct{ Include, Exclude string }
 
 // Match reports whether the set contains a module.
 func (s Set) Match(path string) bool {
-	return module.MatchPrefixPatterns(s.Include, path) && !s.excludes(path)
+	return module.MatchPrefixPatterns(s.Include, path) && !s.Excludes(path)
 }
 
-// excludes reports whether s.Exclude matches path, ignoring letter case and .git suffixes, because
+// Excludes reports whether s.Exclude matches path, ignoring letter case and .git suffixes, because
 // most code hosts serve a repository under those names too.
-func (s Set) excludes(path string) bool {
+func (s Set) Excludes(path string) bool {
 	if s.Exclude == "" {
 		return false
 	}
 	return module.MatchPrefixPatterns(s.Exclude, path) || module.MatchPrefixPatterns(strings.ToLower(s.Exclude), Alias(path))
+}
+
+// Join combines comma-separated lists of patterns, without the empty ones and "none".
+func Join(lists ...string) string {
+	all := strings.Split(strings.Join(lists, ","), ",")
+	return strings.Join(slices.DeleteFunc(all, func(pattern string) bool { return pattern == "" || pattern == none }), ",")
 }
 
 // Alias returns path in lowercase and without .git suffixes, to match against lowercased patterns.

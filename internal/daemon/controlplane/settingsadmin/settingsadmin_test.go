@@ -47,7 +47,7 @@ func TestChangedSecretsAreReportedButNotShown(t *testing.T) {
 
 func TestOnlyAnonymousAccessToPrivateModulesCausesAWarning(t *testing.T) {
 	t.Parallel()
-	for tokens, want := range map[string]int{"": 0, "anyone - *,!git.example.com\n": 0, "anyone - *\n": 1} {
+	for tokens, want := range map[string]int{"": 0, "anyone - *,!git.example.com\n": 0, "anyone - *\n": 0, "ci ci-JX2wq5bTdcqHmS *\nanyone - *\n": 1} {
 		if got := privateWarnings(tokens, "git.example.com"); len(got) != want {
 			t.Errorf("%q: got %q", tokens, got)
 		}
