@@ -297,7 +297,7 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: '{{ $labels.instance }} serves all modules without a token, unlike other gateways'
+          summary: '{{ $labels.instance }} serves modules without a token, unlike other gateways'
           cause: The gateway has neither `--auth-file` nor tokens from the shared settings.
           cure: Stop it, or give it the tokens. If it should be open, set `--own-settings`.
           runbook: docs/operate/monitoring.md#gateways-that-differ

@@ -27,11 +27,8 @@ func (b *base) openAccess(nodes *nodeClient) (*access.List, error) {
 	if err != nil {
 		return nil, settings.Usagef("--auth-file: %w", err)
 	}
-	hasTLS := b.https != nil || (b.public != nil && b.public.Scheme == "https")
+	b.grantsOnlyAnonymous = b.AuthFile != "" && !tokens.HasTokens(context.Background())
 	b.run("tokens", func(ctx context.Context) error {
-		if !hasTLS && (b.RequireTokens || tokens.HasTokens(ctx)) {
-			b.log.WarnContext(ctx, "the go command sends tokens only over HTTPS: set --tls-cert and --tls-key, or --public-url if a proxy terminates TLS")
-		}
 		tokens.Run(ctx)
 		return nil
 	})

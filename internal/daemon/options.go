@@ -117,6 +117,8 @@ type derived struct {
 	zipMemoryCapped bool                     // ZipMemory asks for too much of the memory
 	zipFiles        int                      // limit on zips in memory; 0 means the gateway's default
 	maxFills        int                      // concurrent fills that the open file limit allows; 0 means no limit
+
+	grantsOnlyAnonymous bool // AuthFile had no token at the start
 }
 
 // DefaultDiskLimit is the default value of --disk-limit.

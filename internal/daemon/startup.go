@@ -129,6 +129,10 @@ func (o *Options) LogNotices(ctx context.Context, log *slog.Logger) {
 	if !o.Node && o.CacheDir == "" {
 		log.InfoContext(ctx, "no cache directory, so the gateway needs a node after each start: see --cache-dir")
 	}
+	hasTokens := o.RequireTokens || (o.AuthFile != "" && !o.grantsOnlyAnonymous)
+	if hasTokens && o.https == nil && (o.public == nil || o.public.Scheme != "https") {
+		log.WarnContext(ctx, "the go command sends tokens only over HTTPS: set --tls-cert and --tls-key, or --public-url if a proxy terminates TLS")
+	}
 	if files := maxFiles(); files > 0 && files < lowFileLimit {
 		log.WarnContext(ctx, "open file limit is low and restricts concurrency: raise ulimit -n (LimitNOFILE)",
 			"files", files, "clients", o.clients, "fills", o.fills())

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/ringmod/ringmod/test/internal/workday"
@@ -76,8 +78,12 @@ func (b *bench) runBusyDay(ctx context.Context, s side) ([]float64, error) {
 	defer public.Close()
 	defer private.Close()
 
+	tokens := filepath.Join(b.dir, "busy-tokens")
+	if err := os.WriteFile(tokens, []byte("anyone - *\n"), 0o600); err != nil {
+		return nil, err
+	}
 	launcher := *b
-	launcher.env = []string{"RINGMOD_PRIVATE=" + workday.PrivateHost, "RINGMOD_PRIVATE_UPSTREAM=" + private.URL, "RINGMOD_VULNDB=off"}
+	launcher.env = []string{"RINGMOD_PRIVATE=" + workday.PrivateHost, "RINGMOD_PRIVATE_UPSTREAM=" + private.URL, "RINGMOD_VULNDB=off", "RINGMOD_AUTH_FILE=" + tokens}
 	// The idle server shares the CPUs with the clients too, so the ratio shows only what the burst costs inside the busy one.
 	idle, err := launcher.startCold(ctx, ringmodSide, public, source.SumdbKey)
 	if err != nil {

@@ -143,15 +143,16 @@ func (w *world) configure() error {
 	hosts := fmt.Appendf(nil, "127.0.0.1 localhost\n%s %s\n%s %s\n",
 		w.network.Sites[eu].IP(), codeHostName, w.network.Sites[mirrorSite].IP(), mirrorHostName)
 	config := filepath.Join(w.data, "gitconfig") // replaces the user's
+	tokens := filepath.Join(w.data, "tokens")
 	b := *w.bench
 	b.env = []string{
 		"HTTPS_PROXY=", "https_proxy=", "HTTP_PROXY=", "http_proxy=", "ALL_PROXY=", "all_proxy=",
 		"SSL_CERT_FILE=" + w.host.CAFile, "GIT_SSL_CAINFO=" + w.host.CAFile, "GIT_CONFIG_GLOBAL=" + config, "GIT_CONFIG_NOSYSTEM=1",
 		"GOENV=off", "GOFLAGS=-modcacherw", "GOMODCACHE=" + filepath.Join(w.data, "mod"),
-		"RINGMOD_PRIVATE=" + codeHostName, "RINGMOD_VULNDB=off",
+		"RINGMOD_PRIVATE=" + codeHostName, "RINGMOD_VULNDB=off", "RINGMOD_AUTH_FILE=" + tokens,
 	}
 	w.bench = &b
-	return errors.Join(os.WriteFile(w.hosts, hosts, 0o644), os.WriteFile(config, nil, 0o600))
+	return errors.Join(os.WriteFile(w.hosts, hosts, 0o644), os.WriteFile(config, nil, 0o600), os.WriteFile(tokens, []byte("anyone - *\n"), 0o600))
 }
 
 // in calls f, whose processes run in a region.

@@ -146,7 +146,7 @@ func (o *outage) start(mirrors []string, nodeFlags ...string) {
 		}
 		c.StartNode(member("-n1", nodeFlags...))
 		c.StartNode(member("-n2", nodeFlags...))
-		o.gateways = append(o.gateways, c.StartGateway(member("-g")))
+		o.gateways = append(o.gateways, c.StartGateway(member("-g", "--http-addr", "127.0.0.1:0"))) // local clients need no token
 	}
 	c.WaitConverged()
 }

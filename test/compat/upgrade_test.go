@@ -5,12 +5,16 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -25,6 +29,7 @@ type balancer struct {
 	mu       sync.RWMutex
 	gateways []*harness.Process
 	turn     atomic.Int64
+	open     bool // private modules need no token
 }
 
 func (b *balancer) get(name, token string) (*http.Response, error) {
@@ -34,12 +39,17 @@ func (b *balancer) get(name, token string) (*http.Response, error) {
 	return getWithToken(gateway, name, token)
 }
 
-// getWithToken requests a target from p. An empty token makes the request anonymous.
+// getWithToken requests a target from p, like a reverse proxy. An empty token makes the request anonymous.
 func getWithToken(p *harness.Process, name, token string) (*http.Response, error) {
-	if token == "" {
-		return p.Client().Get(p.URL() + "/" + name)
+	req, err := http.NewRequest(http.MethodGet, p.URL()+"/"+name, nil)
+	if err != nil {
+		return nil, err
 	}
-	return p.Client().Get("http://token:" + token + "@" + p.HTTP + "/" + name)
+	req.Header.Set("X-Forwarded-For", "192.0.2.1")
+	if token != "" {
+		req.SetBasicAuth("token", token)
+	}
+	return p.Client().Do(req)
 }
 
 // statusOf returns the status of a response to getWithToken.
@@ -126,7 +136,7 @@ func (tr *traffic) sustain(t *testing.T, d time.Duration) {
 
 // check returns an error unless the named target can be read, and needs a token if it is private.
 func (b *balancer) check(name string, want []byte) error {
-	if !strings.HasPrefix(name, privateHost) {
+	if b.open || !strings.HasPrefix(name, privateHost) {
 		return b.read(name, "", want)
 	}
 	resp, err := b.get(name, "")
@@ -163,15 +173,25 @@ type rollout struct {
 	nodes, gateways []string
 	upstream        *upstreamtest.Server
 	load            *traffic
+	keys            string // the directory of the cluster keys; empty with --insecure
 }
 
+// security is how the cluster of a rollout is protected.
+type security struct{ keys, tokens bool }
+
 // startRollout starts the cluster with the latest release, and its load.
-func startRollout(t *testing.T) *rollout {
+func startRollout(t *testing.T, s security) *rollout {
 	t.Helper()
 	program, fake := released(t), upstreamtest.New(t)
 	r := &rollout{
 		Cluster: harness.NewCluster(t, "--upstream", fake.URL, "--private", privateHost),
 		nodes:   []string{"n1", "n2", "n3"}, gateways: []string{"g1", "g2"}, upstream: fake, load: &traffic{want: map[string][]byte{}},
+	}
+	if s.keys {
+		r.keys = filepath.Join(t.TempDir(), "keys")
+		if status, _, text := harness.RunProgram(t, program, nil, "init", r.keys, "--cluster", keyedCluster); status != 0 {
+			t.Fatalf("init: status %d: %s", status, text)
+		}
 	}
 	for _, name := range r.nodes {
 		r.startNode(name, program)
@@ -180,7 +200,13 @@ func startRollout(t *testing.T) *rollout {
 		r.startGateway(name, program)
 	}
 	r.WaitConverged()
-	applySettings(t, program, r.Member("n1"), "--auth-file", writeFile(t, sharedTokens))
+	apply := func(tokens string) {
+		applySettings(t, program, r.Member("n1"), append(r.operatorFlags(), "--auth-file", writeFile(t, tokens))...)
+	}
+	if s.tokens {
+		apply(sharedTokens)
+	}
+	r.load.to.open = !s.tokens
 	for i := range 10 {
 		for _, host := range []string{"example.com", privateHost} {
 			m := upstreamtest.Module{Path: fmt.Sprintf("%s/m%d", host, i), Version: "v1.0.0", Pad: 200 << 10}
@@ -191,15 +217,61 @@ func startRollout(t *testing.T) *rollout {
 	}
 	r.load.to.set(r.Member("g1"), r.Member("g2"))
 	r.load.start(t, 8)
+	if !s.tokens {
+		apply("anyone - *\n") // the changelog's step
+	}
 	return r
 }
 
+const keyedCluster = "rollout"
+
+func (r *rollout) operatorFlags() []string {
+	if r.keys == "" {
+		return nil
+	}
+	return []string{"--cluster-key-file", filepath.Join(r.keys, "operator.key")}
+}
+
+func (r *rollout) memberFlags(role string) []string {
+	if r.keys == "" {
+		return nil
+	}
+	return []string{"--insecure=false", "--cluster", keyedCluster, "--cluster-key-file", filepath.Join(r.keys, role+".key")}
+}
+
+// query runs an admin command with --json, and decodes its output.
+func (r *rollout) query(t *testing.T, result proto.Message, args ...string) error {
+	t.Helper()
+	_, out, text := harness.Run(t, nil, slices.Concat(args, r.operatorFlags(), []string{"--json", "--addr", r.Member("n1").GRPC})...)
+	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal([]byte(out), result); err != nil {
+		return fmt.Errorf("%w: %s", err, text)
+	}
+	return nil
+}
+
+// revisions returns the IDs of the shared settings that are in force.
+func (r *rollout) revisions(t *testing.T) []uint64 {
+	t.Helper()
+	var shown ringmodv1.GetSettingsResponse
+	if err := r.query(t, &shown, "settings", "show"); err != nil || len(shown.GetCurrent()) == 0 {
+		t.Fatalf("settings show: %v, %v", &shown, err)
+	}
+	return shown.GetCurrent()
+}
+
 func (r *rollout) startNode(name, program string) *harness.Process {
-	return r.StartNode(harness.Spec{Name: name, Program: program, Flags: []string{"--private-upstream", r.upstream.URL}})
+	return r.StartNode(harness.Spec{Name: name, Program: program, Flags: append(r.memberFlags("node"), "--private-upstream", r.upstream.URL)})
 }
 
 func (r *rollout) startGateway(name, program string) *harness.Process {
-	return r.StartGateway(harness.Spec{Name: name, Program: program, Env: []string{"TMPDIR=/nonexistent"}}) // disables the spool, so that zip requests reach the nodes
+	s := harness.Spec{Name: name, Program: program, Flags: r.memberFlags("gateway")}
+	s.Env = []string{"TMPDIR=/nonexistent"} // disables the spool, so that zip requests reach the nodes
+	if r.keys != "" {                       // a gateway's key cannot gossip
+		for _, node := range r.nodes {
+			s.ViewFrom = append(s.ViewFrom, r.Member(node).GRPC)
+		}
+	}
+	return r.StartGateway(s)
 }
 
 func (r *rollout) replaceNodes(t *testing.T, program string) {
@@ -221,7 +293,7 @@ func (r *rollout) replaceGateways(t *testing.T, program string) {
 		r.load.to.set(r.Member(r.gateways[1-i]))
 		r.Member(name).Stop()
 		gateway := r.startGateway(name, program)
-		if statusOf(t, gateway, privateZip, "") == http.StatusOK {
+		if !r.load.to.open && statusOf(t, gateway, privateZip, "") == http.StatusOK {
 			t.Errorf("%s served %s without a token while it started", name, privateZip)
 		}
 		gateway.WaitReady(time.Minute)
@@ -231,25 +303,32 @@ func (r *rollout) replaceGateways(t *testing.T, program string) {
 }
 
 // The nodes and gateways of a cluster that runs the latest release are upgraded one at a time while
-// clients read, and then rolled back in the same order. No request may fail, and no file be fetched again.
+// clients read, and then rolled back in the same order. No request may fail, no file be fetched again,
+// and no setting change.
 func TestRollingUpgradeUnderLoadFailsNoRequests(t *testing.T) {
 	t.Parallel()
 	type step = func(r *rollout, t *testing.T, program string)
 	for name, tt := range map[string]struct {
 		first, second step
 		mixedFor      time.Duration
+		security      security
 	}{
-		"nodes first": {first: (*rollout).replaceNodes, second: (*rollout).replaceGateways},
+		"nodes first":    {first: (*rollout).replaceNodes, second: (*rollout).replaceGateways, security: security{keys: true, tokens: true}},
+		"without tokens": {first: (*rollout).replaceGateways, second: (*rollout).replaceNodes, security: security{keys: true}},
 		// The upgraded gateways depend on older nodes for longer than one confirmation of their settings lasts.
-		"gateways first": {first: (*rollout).replaceGateways, second: (*rollout).replaceNodes, mixedFor: 35 * time.Second},
+		"gateways first": {first: (*rollout).replaceGateways, second: (*rollout).replaceNodes, mixedFor: 35 * time.Second, security: security{tokens: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := startRollout(t)
+			r := startRollout(t, tt.security)
+			before := r.revisions(t)
 			tt.first(r, t, harness.Binary(t))
 			r.load.sustain(t, tt.mixedFor)
 			tt.second(r, t, harness.Binary(t))
 			r.wantHealthy(t)
+			if after := r.revisions(t); !slices.Equal(after, before) {
+				t.Errorf("the revisions in force are %x, want %x", after, before)
+			}
 			tt.first(r, t, released(t))
 			tt.second(r, t, released(t))
 			r.wantHealthy(t)
@@ -266,7 +345,8 @@ func (r *rollout) wantHealthy(t *testing.T) {
 	r.WaitConverged()
 	r.load.more(t)
 	systest.Within(t, 30*time.Second, "the status lists exactly the running members", func() error {
-		status, err := ringmodv1.NewAdminServiceClient(r.Member("n1").Conn()).Status(t.Context(), &ringmodv1.StatusRequest{})
+		status := &ringmodv1.StatusResponse{}
+		err := r.query(t, status, "status")
 		if err == nil && (len(status.GetHealth().GetReasons()) > 0 || len(status.GetMembers()) != len(r.Running()) ||
 			len(health.Gateways(status)) != len(r.gateways) || len(health.ExpectedGateways(status)) != len(r.gateways)) {
 			err = fmt.Errorf("%v", status)

@@ -105,7 +105,7 @@ func (r *row) startCluster() {
 	r.userSite, r.adminSite = r.net.Sites[mainSite], r.net.Sites[mainSite]
 	if r.topology.nodes == 0 {
 		r.gateway, r.admin = "serve", "serve"
-		r.cluster.StartServe(r.spec("serve", r.userSite))
+		r.cluster.StartServe(r.spec("serve", r.userSite, "--http-addr", localAddr))
 		return
 	}
 
@@ -153,8 +153,11 @@ func (r *row) startNodes() {
 	}
 }
 
+// localAddr makes the users of a gateway's site its local clients, which need no token for private modules.
+const localAddr = "127.0.0.1:0"
+
 func (r *row) startGateway() {
-	var flags []string
+	flags := []string{"--http-addr", localAddr}
 	if r.topology.edge {
 		r.userSite = r.net.Sites[officeSite]
 		flags = append(flags, "--disk-cache", "1GiB")

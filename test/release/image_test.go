@@ -156,7 +156,8 @@ func TestDirectImageServesFromGitOverHTTPSAndSSH(t *testing.T) {
 	credentials := c.write("/tmp/credentials.yaml", fmt.Sprintf(
 		"git.example.com/ssh: {ssh-key: 'file:key', known-hosts: 'file:known_hosts', ssh-host: '%s', ssh-user: %s}\n", ssh.Addr, ssh.User))
 	env := append(s.Env(), "SSL_CERT_FILE="+caFile, "GIT_SSL_CAINFO="+caFile)
-	p := c.serve(env, "--upstream", "direct", "--private", "git.example.com", "--credentials", credentials)
+	p := c.serve(env, "--upstream", "direct", "--private", "git.example.com", "--credentials", credentials,
+		"--auth-file", c.write("/tmp/tokens", "anyone - *\n"))
 	g := harness.NewGo(t, "GOPROXY="+p.URL(), "GOSUMDB=off", "GOVCS=*:off")
 	for _, module := range modules {
 		g.Must("mod", "download", module+"@v1.0.0")

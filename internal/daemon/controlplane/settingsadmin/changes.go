@@ -20,7 +20,7 @@ func describe(before, after *ringmodv1.SettingsRevision) []string {
 		compare("gateways", revisions.URLs.Of(before), revisions.URLs.Of(after), strings.Clone),
 	)
 	if before.GetTokens() != "" && after.GetTokens() == "" {
-		changes = append(changes, "tokens: none are required any more, so every client can download all modules")
+		changes = append(changes, "tokens: removed, so public modules need no token, and only local clients get private ones")
 	}
 	return changes
 }
