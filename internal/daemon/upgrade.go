@@ -5,7 +5,7 @@ import "slices"
 // UpgradeSteps describes the defaults of this release that refuse what the previous one allowed with these options,
 // and what to do about each. Call it after Resolve.
 func (o *Options) UpgradeSteps() []string {
-	return slices.DeleteFunc([]string{o.grantStep()}, func(step string) bool { return step == "" })
+	return slices.DeleteFunc([]string{o.grantStep(), o.AutomaticKeysStep()}, func(step string) bool { return step == "" })
 }
 
 func (o *Options) grantStep() string {
