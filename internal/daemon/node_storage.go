@@ -200,7 +200,7 @@ func (b *base) newScrubber(disk Disk, n *node.Node, others *peer.Peers, copier *
 }
 
 func (b *base) newAuditor(disk Disk, others *peer.Peers) *audit.Auditor {
-	auditor := audit.New(audit.Config{Disk: disk, Source: b.upstream, Mine: coordinates(others), Metrics: b.Metrics, Logger: b.log})
+	auditor := audit.New(audit.Config{Disk: disk, Source: b.upstream, Private: b.private, Mine: coordinates(others), Metrics: b.Metrics, Logger: b.log})
 	b.run("audit", auditor.Run)
 	return auditor
 }

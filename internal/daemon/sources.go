@@ -87,7 +87,6 @@ func (b *base) openUpstream(ctx context.Context, vcs upstream.VCS) error {
 		return settings.Usagef("--upstream: %w", err)
 	}
 	b.run("upstream-probe", client.Run)
-	b.hosts.UseRobots(client.Robots)
 	b.upstream.Upstream = client
 	return nil
 }

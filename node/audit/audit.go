@@ -22,6 +22,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
@@ -85,8 +86,9 @@ type Source interface {
 
 // Config configures an Auditor.
 type Config struct {
-	Disk   Disk
-	Source Source
+	Disk    Disk
+	Source  Source
+	Private *privacy.Modules // optional
 	// Mine reports whether this node is currently responsible for auditing a version.
 	Mine    func(t target.Target) bool
 	Rest    time.Duration         // delay after each background request; if zero, DefaultRest

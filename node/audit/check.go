@@ -16,6 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
 )
 
@@ -55,7 +56,7 @@ type round struct {
 	options   call.Options
 	pause     time.Duration
 	noRequest bool // the last check made no upstream request
-	refs      map[string]refs
+	refs      map[repository]refs
 }
 
 type refs struct {
@@ -65,7 +66,7 @@ type refs struct {
 }
 
 func (a *Auditor) newRound(pause time.Duration, o call.Options) *round {
-	return &round{Auditor: a, options: o, pause: pause, refs: map[string]refs{}}
+	return &round{Auditor: a, options: o, pause: pause, refs: map[repository]refs{}}
 }
 
 func (r *round) throttle(ctx context.Context) {
@@ -183,6 +184,8 @@ func (r *round) queryRepository(ctx context.Context, t target.Target, cached ori
 	}
 	tags := r.tagsOf(ctx, t.Path, cached.URL)
 	switch hash, ok := tags.commits[cached.Ref]; {
+	case errors.Is(tags.err, upstream.ErrRefused): // the repository was not contacted
+		return upstreamReply{}, nil
 	case isAbsent(tags.err):
 		return absentReply(tags.err), nil
 	case errors.Is(tags.err, polite.ErrDisallowed): // robots.txt forbids the request, so an early retry is pointless
@@ -196,9 +199,16 @@ func (r *round) queryRepository(ctx context.Context, t target.Target, cached ori
 	}
 }
 
+// repository identifies a list of tags. Public and private modules have different access to one URL.
+type repository struct {
+	url     string
+	private bool
+}
+
 // tagsOf returns a repository's tags, cached so that one request covers all its versions.
 func (r *round) tagsOf(ctx context.Context, path, url string) refs {
-	known, ok := r.refs[url]
+	key := repository{url: url, private: r.cfg.Private.Contains(path)}
+	known, ok := r.refs[key]
 	if ok && time.Since(known.at) < refsTTL {
 		return known
 	}
@@ -209,7 +219,7 @@ func (r *round) tagsOf(ctx context.Context, path, url string) refs {
 	known.commits, known.err = r.cfg.Source.RefsWith(ctx, path, url, r.options)
 	known.at = time.Now()
 	if ctx.Err() == nil {
-		r.refs[url] = known
+		r.refs[key] = known
 	}
 	return known
 }

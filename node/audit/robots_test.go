@@ -1,10 +1,6 @@
 package audit_test
 
 import (
-	"crypto/tls"
-	"crypto/x509"
-	"net/http"
-	"net/url"
 	"os"
 	"strings"
 	"testing"
@@ -21,26 +17,15 @@ import (
 // newUpstream returns a real upstream client that fetches directly from s.
 func newUpstream(t *testing.T, s *gitserver.Server) *upstream.Client {
 	t.Helper()
-	ca, err := os.ReadFile(s.CAFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(ca)
-	proxy, err := url.Parse(strings.TrimPrefix(s.Env()[0], "HTTPS_PROXY="))
-	if err != nil {
-		t.Fatal(err)
-	}
 	hosts := polite.New(polite.Config{})
 	client, err := upstream.New(upstream.Config{
-		List: "direct", Hosts: hosts, Proxy: http.ProxyURL(proxy), TLS: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12},
+		List: "direct", Hosts: hosts,
 		Direct: direct.New(direct.Config{Dir: t.TempDir(), Env: append(s.Env(), "PATH="+os.Getenv("PATH")), Hosts: hosts}),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(client.Close)
-	hosts.UseRobots(client.Robots)
 	return client
 }
 

@@ -2,8 +2,10 @@ package credentials
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -42,6 +44,23 @@ func (e Entry) Locate(path string) (root, url string, ok bool) {
 	depth := strings.Count(e.Pattern, "/") + 1
 	return strings.Join(elements[:depth], "/"), url, true
 }
+
+// Repositories returns patterns, in GOPRIVATE syntax, for the hosts and paths of the repositories that entries
+// name. The patterns have no port and no ".git".
+func (c *Credentials) Repositories(ctx context.Context) (patterns []string) {
+	if c == nil {
+		return nil
+	}
+	for _, e := range c.entries.Current(ctx) {
+		if r, err := parseRemote(e.repository); err == nil {
+			path, _ := url.PathUnescape(r.path) // parseRemote has checked the escapes
+			patterns = append(patterns, withoutPort(r.host)+"/"+anyPlaceholder.ReplaceAllString(strings.TrimSuffix(path, ".git"), "*"))
+		}
+	}
+	return patterns
+}
+
+var anyPlaceholder = regexp.MustCompile(`\{[0-9]+\}`)
 
 // placeholder stands for the path element that a wildcard matches.
 type placeholder struct {

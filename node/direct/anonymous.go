@@ -46,6 +46,5 @@ func repeatWithLogin(repository string, l logins, limit *hostError, run func(rep
 // the operator's, and does not apply if insteadOf rewrites the URL. http.proactiveAuth would require git 2.46.
 func (v *visit) sendLoginUnasked(repository string, login netrc.Machine) error {
 	header := "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(login.Login+":"+login.Password))
-	v.config += "\n[http " + quoteGit(repository) + "]\n\tfollowRedirects = false\n\textraHeader = " + quoteGit(header) + "\n"
-	return v.write("gitconfig", v.config)
+	return v.addConfig("[http " + quoteGit(repository) + "]\n\tfollowRedirects = false\n\textraHeader = " + quoteGit(header) + "\n")
 }

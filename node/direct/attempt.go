@@ -79,7 +79,7 @@ func recoveryFrom(err error) (retry, check bool) {
 	_, classified := errors.AsType[*cacheapi.Error](err)
 	tooLarge := errors.Is(err, command.ErrOutputTooLarge) || errors.Is(err, gitobj.ErrTooLarge)
 	interrupted := errors.Is(err, command.ErrStalled) || errors.Is(err, shared.ErrStopped)
-	final := classified || isInvalid(err) || tooLarge || interrupted
+	final := classified || isRefusal(err) || isInvalid(err) || tooLarge || interrupted
 	return !final, !final
 }
 

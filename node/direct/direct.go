@@ -41,7 +41,10 @@
 //     the entry's pattern. Otherwise any module's go-import tag could name a private repository and expose it.
 //   - Requests obey the per-host limits of package polite; see docs/operate/upstream.md.
 //   - The go-import tag for each path is stored, shared with other nodes and reused while its host
-//     is down. A reused tag that names an internal address works only for private modules.
+//     is down.
+//   - A public name never uses the node's access (access.go). It gets no login and no SSH, and has its own
+//     listings and clones. It is not found if its repository is private or, unless Config.AllowInternal is set,
+//     if it leads to an internal address that the operator's rewrite does not name (refusal.go).
 //   - Every error is a *cacheapi.Error with a one-line message and no credentials or local paths.
 //     Unrecognized command output counts as a failure, never as a missing module.
 //
@@ -62,6 +65,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -71,8 +75,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/outcomes"
 	"github.com/ringmod/ringmod/internal/cluster/prober"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
-	"github.com/ringmod/ringmod/internal/modules/privacy"
-	"github.com/ringmod/ringmod/internal/sys/redial"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/lru"
@@ -110,7 +112,11 @@ type Config struct {
 	// HelperEnv is the environment for the credential helpers in the operator's git configuration.
 	HelperEnv []string
 	Private   string // GOPRIVATE patterns, which also define "private" for GOVCS
-	Netrc     string // optional absolute path of a netrc file, which need not exist
+	Netrc     string // optional absolute path of a netrc file for private modules, which need not exist
+	// PrivateElsewhere, if set, returns the private patterns of other nodes. Public names cannot use those repositories either.
+	PrivateElsewhere func() string
+	// AllowInternal lets public names reach loopback, link-local and private addresses.
+	AllowInternal bool
 	// Credentials, if not nil, provides credentials for private modules and overrides Netrc.
 	Credentials *credentials.Credentials
 	CAFile      string // PEM file of the CAs that git trusts; if empty, the system's
@@ -153,13 +159,16 @@ type Config struct {
 
 // Direct fetches modules from version control. It is safe for concurrent use.
 type Direct struct {
-	cfg              Config
-	log              *slog.Logger
-	slots            *gate.Gate // see acquireSlot
-	readers          *gate.Gate // see attempt.acquireReader
-	background       *shared.Group
-	git              work.Memo[error] // see checkGit
-	web, insecureWeb redial.Transport // for go-import pages; the second is for GOINSECURE
+	cfg        Config
+	log        *slog.Logger
+	slots      *gate.Gate // see acquireSlot
+	readers    *gate.Gate // see attempt.acquireReader
+	background *shared.Group
+	git        work.Memo[error] // see checkGit
+
+	publicAccess, privateAccess *access
+	guard                       *guard
+	lastPublicConfig            atomic.Pointer[publicConfig]
 
 	mu       sync.Mutex
 	prepared bool // the sandbox has been created
@@ -189,6 +198,9 @@ func New(cfg Config) *Direct {
 	if cfg.Invalidated == nil {
 		cfg.Invalidated = func(string) time.Time { return time.Now() }
 	}
+	if cfg.PrivateElsewhere == nil {
+		cfg.PrivateElsewhere = func() string { return "" }
+	}
 	if cfg.Received == nil {
 		cfg.Received = func(int64) {}
 	}
@@ -209,7 +221,8 @@ func New(cfg Config) *Direct {
 	d.sshLogins = lru.New[string, *gate.Gate](maxRemembered)
 	d.clones = clone.NewSet(clone.Config{Dir: filepath.Join(cfg.Dir, "clones"), Scratch: d.visitsDir(), Limit: cfg.Room, Group: d.background, Logger: d.log})
 	d.hangs = outcomes.NewWatcher(cfg.Hosts.Outcomes(), outcomes.PingTimeout, outcomes.QuickPing, d.log)
-	d.web, d.insecureWeb = d.newTransport(false), d.newTransport(true)
+	d.guard = newGuard(cfg)
+	d.publicAccess, d.privateAccess = d.newPublicAccess(), d.newPrivateAccess()
 	if cfg.Status == nil {
 		d.cfg.Status = d.status
 	}
@@ -218,7 +231,8 @@ func New(cfg Config) *Direct {
 
 // Run evicts clones as their room shrinks. When ctx ends, it stops all fetches.
 func (d *Direct) Run(ctx context.Context) error {
-	defer d.web.CloseIdleConnections()
+	defer d.publicAccess.web.CloseIdleConnections()
+	defer d.privateAccess.web.CloseIdleConnections()
 	defer d.background.Stop()
 	defer d.hangs.Stop()
 	if _, err := os.Stat(d.cfg.Dir); err == nil {
@@ -239,10 +253,10 @@ func (d *Direct) CloneBytes() int64 { return d.clones.Size() }
 // request is one call of FetchWith or RefsWith.
 type request struct {
 	*Direct
+	*access
 
 	target  target.Target
 	options call.Options
-	private bool
 	entry   credentials.Entry // zero if no pattern matches
 
 	began     time.Time
@@ -256,7 +270,7 @@ func (d *Direct) newRequest(ctx context.Context, t target.Target, o call.Options
 	if err := d.prepare(); err != nil {
 		return nil, internalError("preparing the sandbox", err)
 	}
-	r := &request{Direct: d, target: t, options: o, private: privacy.Patterns(d.cfg.Private).Match(t.Path)}
+	r := &request{Direct: d, target: t, options: o, access: d.accessFor(t.Path)}
 	r.entry, _ = d.cfg.Credentials.For(ctx, t.Path)
 	r.notBefore, r.began = d.cfg.Invalidated(t.Path), time.Now()
 	if o.Revalidate {
@@ -295,7 +309,7 @@ func (d *Direct) FetchWith(ctx context.Context, t target.Target, o call.Options)
 func (r *request) fetch(ctx context.Context) (*upstream.Response, error) {
 	locate := sync.OnceValues(func() (location, error) { return r.locateUnlessHanging(ctx) })
 	if r.cfg.Delegate != nil && !r.options.Delegated {
-		if url := r.likelyURL(ctx, locate); url != "" {
+		if url := r.likelyURL(ctx, locate); url != "" && r.checkRepository(ctx, location{Tag: goimport.Tag{URL: url}}) == nil {
 			if resp, handled, err := r.cfg.Delegate(ctx, url, r.target, r.options); handled {
 				return resp, err
 			}

@@ -304,7 +304,7 @@ func TestGoCommandDoesNotInheritTheProcessEnvironment(t *testing.T) {
 	}
 	got := string(data)
 	for _, want := range []string{
-		"HOME=" + dir + "/home\n", "GOMODCACHE=" + dir + "/clones/", "GOENV=off\n", "GOFLAGS=-modcacherw\n", "GOTOOLCHAIN=local\n",
+		"HOME=" + dir + "/public-home\n", "GOMODCACHE=" + dir + "/clones/", "GOENV=off\n", "GOFLAGS=-modcacherw\n", "GOTOOLCHAIN=local\n",
 		"GOPROXY=direct\n", "GOSUMDB=off\n", "GIT_TERMINAL_PROMPT=0\n", "\n" + dir + "/work\n",
 	} {
 		if !strings.Contains(got, want) {

@@ -65,6 +65,9 @@ func (r *request) explain(ctx context.Context, err error) error {
 	if e, ok := errors.AsType[*cacheapi.Error](err); ok {
 		return new(*e) // other requests may share it
 	}
+	if reason, ok := errors.AsType[refusal](err); ok {
+		return r.explainRefusal(reason)
+	}
 	if e, ok := errors.AsType[*hostError](err); ok {
 		return r.explainHostError(ctx, new(*e))
 	}
@@ -138,8 +141,7 @@ func (d *Direct) isMissing(ctx context.Context, url string) bool {
 
 // advice returns a hint on how the node's operator can fix the problem, or "".
 func (r *request) advice(ctx context.Context, failure *hostError) string {
-	parts := strings.SplitN(r.target.Path, "/", 3)
-	pattern := strings.Join(parts[:min(2, len(parts))], "/") // the host and the first path element, usually a team
+	pattern := r.suggestedPattern()
 	mayBeHidden := failure.reason == cacheapi.NotFound && (failure.ambiguous || failure.discovery)
 	switch {
 	case failure.hint != "":

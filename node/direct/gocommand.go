@@ -28,14 +28,14 @@ type moduleInfo struct {
 }
 
 // runGo runs the go command with further variables, and parses the JSON document that it prints.
-func (d *Direct) runGo(ctx context.Context, env []string, args ...string) (*moduleInfo, error) {
-	release, err := d.acquireSlot(ctx)
+func (r *request) runGo(ctx context.Context, env []string, args ...string) (*moduleInfo, error) {
+	release, err := r.acquireSlot(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
 	var out bytes.Buffer
-	err = d.run(ctx, command.Command{Program: d.cfg.Go, Args: args, Env: append(d.environ(), env...), Stdout: &out, MaxOutput: maxOutput, MaxSilence: goTimeout})
+	err = r.run(ctx, command.Command{Program: r.cfg.Go, Args: args, Env: append(r.environ(r.access), env...), Stdout: &out, MaxOutput: maxOutput, MaxSilence: goTimeout})
 	var f moduleInfo
 	decodeErr := json.Unmarshal(out.Bytes(), &f)
 	exit, failed := errors.AsType[*command.ExitError](err)

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"net"
+	"net/http"
 	"net/url"
 	"strings"
 	"time"
@@ -108,5 +110,24 @@ func (r *request) checkRobots(ctx context.Context, loc location) error {
 	if err != nil || r.entry.SSHKey != "" || !strings.HasPrefix(u.Scheme, "http") {
 		return err
 	}
-	return r.cfg.Hosts.Host(u.Hostname(), polite.Repository).CrawlWith(ctx, u.EscapedPath(), r.options)
+	return r.cfg.Hosts.Host(u.Hostname(), polite.Repository).CrawlWith(ctx, u.EscapedPath(), r.robots, r.options)
+}
+
+// robots implements polite.GetRobots.
+func (r *request) robots(ctx context.Context, host string) (status int, body []byte, _ error) {
+	h := r.cfg.Hosts.Host(host, polite.Repository)
+	if err := h.TurnWith(ctx, time.Now().Add(r.cfg.Silence), call.Options{}); err != nil {
+		return 0, nil, err
+	}
+	defer h.Dropped()
+	resp, err := r.get(ctx, r.web, "https://"+host+"/robots.txt", logins{})
+	if isRefusal(err) { // as if the host had refused it
+		return http.StatusForbidden, nil, nil
+	}
+	if err != nil {
+		return 0, nil, err
+	}
+	defer resp.Body.Close()
+	body, err = io.ReadAll(io.LimitReader(resp.Body, polite.MaxRobots))
+	return resp.StatusCode, body, err
 }

@@ -43,6 +43,7 @@ func TestHostThatRespondsOnlyOverSSHIsNotMarkedDown(t *testing.T) {
 	} {
 		d, _ := newDirect(t, nil, func(cfg *direct.Config) {
 			failingGit(t, "fatal: Failed to connect to git.example.com port 443")(cfg)
+			cfg.Private = "git.example.com"
 			cfg.Env = append(cfg.Env, "GIT_ALLOW_PROTOCOL=https:ssh", "GIT_SSH_COMMAND="+writeScript(t, "echo '"+test.sshOutput+"' >&2; exit 255"))
 		})
 		var err error

@@ -93,14 +93,20 @@ func (rs *repositories) dropIdle() {
 	maps.DeleteFunc(rs.byKey, func(_ string, repo *repository) bool { return time.Since(repo.used) > repositoryIdle })
 }
 
-// repositoryKey identifies a listing and a clone. Each credentials pattern has its own. Otherwise any
-// module's go-import tag could name a private repository and expose what was fetched from it.
+// repositoryKey identifies a listing and a clone. Public names have their own, and so has each credentials pattern.
+// Otherwise any module's go-import tag could name a private repository and expose what was fetched from it.
 func (r *request) repositoryKey(loc location) string {
+	if !r.private {
+		return "(public) " + loc.VCS + " " + loc.URL
+	}
 	return r.entry.Pattern + " " + loc.VCS + " " + loc.URL
 }
 
 // listing returns the refs of the repository at loc, as of notBefore or later.
 func (r *request) listing(ctx context.Context, loc location, notBefore time.Time) (listing, error) {
+	if err := r.admit(ctx, loc); err != nil {
+		return listing{}, err
+	}
 	if !goimport.AllowsGit(r.getenv("GOVCS"), loc.Prefix, privacy.Patterns(r.cfg.Private).Match(loc.Prefix)) {
 		return listing{}, &cacheapi.Error{Reason: cacheapi.Denied, Source: source, Text: notAllowed + " git for this module; see 'go help vcs'"}
 	}

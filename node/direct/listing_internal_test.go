@@ -11,7 +11,7 @@ import (
 func TestCloneIsSharedOnlyForTheSameRepositoryAndCredentials(t *testing.T) {
 	t.Parallel()
 	key := func(module, pattern, vcs, url string) string {
-		r := request{target: target.Target{Path: module}, entry: credentials.Entry{Pattern: pattern}}
+		r := request{target: target.Target{Path: module}, entry: credentials.Entry{Pattern: pattern}, access: &access{private: module != "public.test/a"}}
 		var loc location
 		loc.VCS, loc.URL = vcs, url
 		return r.repositoryKey(loc)
@@ -20,6 +20,9 @@ func TestCloneIsSharedOnlyForTheSameRepositoryAndCredentials(t *testing.T) {
 	private := key("corp.test/a", "corp.test", "git", url)
 	if got := key("corp.test/b", "corp.test", "git", url); got != private {
 		t.Errorf("two modules of one repository have the keys %q and %q", got, private)
+	}
+	if got := key("public.test/a", "", "git", url); got == key("other.test/a", "", "git", url) {
+		t.Errorf("a public name shares the key %q with a private one", got)
 	}
 	for name, got := range map[string]string{
 		"no credentials":     key("other.test/a", "", "git", url),

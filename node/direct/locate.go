@@ -60,7 +60,7 @@ func (r *request) locate(ctx context.Context) (location, error) {
 		lifetime = tagLifetimeForVersions
 	}
 	loc, err := r.discover(ctx, r.oldest(lifetime))
-	if err == nil && loc.VCS != "git" {
+	if err == nil && loc.VCS != "git" && r.private {
 		// The go command will request the tag without a Via header, so make sure that no gateway serves it by now.
 		return r.discover(ctx, r.began)
 	}
@@ -120,12 +120,15 @@ type pageKey struct {
 
 // tagOn returns the tag for the requested module on the page of an import path.
 func (r *request) tagOn(ctx context.Context, path string, notBefore time.Time) (location, error) {
+	if err := r.admitSite(ctx); err != nil {
+		return location{}, err
+	}
 	key, cached := pageKey{path, r.entry.Pattern, r.private}, &shared.Value[page]{}
 	if other, ok, _ := r.pages.PeekOrAdd(key, cached); ok {
 		cached = other
 	}
 	site, rest, _ := strings.Cut(path, "/")
-	if err := r.cfg.Hosts.Host(site, polite.Repository).CrawlWith(ctx, "/"+rest+"?go-get=1", r.options); err != nil {
+	if err := r.cfg.Hosts.Host(site, polite.Repository).CrawlWith(ctx, "/"+rest+"?go-get=1", r.robots, r.options); err != nil {
 		return location{}, err
 	}
 	p, seen, err := cached.Get(ctx, r.background, notBefore, func(ctx context.Context) (page, error) { return r.getPage(ctx, path) })

@@ -57,13 +57,17 @@ type logins struct {
 }
 
 // logins returns the login of the entry e or, if it has none, those of the netrc file and optionally of git's credential helpers.
+// A public name gets none.
 func (r *request) logins(ctx context.Context, e credentials.Entry, useHelpers bool) logins {
+	if !r.private {
+		return logins{}
+	}
 	if e.Password != "" {
 		return logins{exact: true, machines: sliceutil.Map(e.Hosts, func(host string) netrc.Machine {
 			return netrc.Machine{Name: host, Login: e.Login, Password: e.Password}
 		})}
 	}
-	data, _ := textfile.Netrc.ReadFile(r.cfg.Netrc) // the file may be missing
+	data, _ := textfile.Netrc.ReadFile(r.netrc) // the file may be missing
 	l := logins{machines: netrc.Parse(data)}
 	if useHelpers && !e.HasSecret() && r.hasHelpers(ctx) && !l.covers(r.target.Path) {
 		if m, ok := r.credentialFill(ctx); ok {
@@ -108,9 +112,9 @@ func (l logins) authorize(req *http.Request) {
 
 var mayNameHelper = regexp.MustCompile(`(?i)\[\s*(credential|include)`)
 
-// hasHelpers reports whether the operator's git configuration may have a credential helper.
-func (d *Direct) hasHelpers(ctx context.Context) bool {
-	return mayNameHelper.Match(d.cfg.Credentials.GitConfig(ctx))
+// hasHelpers reports whether the operator's git configuration may have a credential helper for the requested module.
+func (r *request) hasHelpers(ctx context.Context) bool {
+	return r.private && mayNameHelper.Match(r.cfg.Credentials.GitConfig(ctx))
 }
 
 // credentialFill gets the login for the module's host from git's credential helpers.
@@ -123,7 +127,7 @@ func (r *request) credentialFill(ctx context.Context) (m netrc.Machine, ok bool)
 	host, path, _ := strings.Cut(r.target.Path, "/")
 	var out strings.Builder
 	err = r.run(ctx, command.Command{
-		Program: "git", Args: []string{"credential", "fill"}, Env: slices.Concat(v.helperEnv, r.environ(), v.env),
+		Program: "git", Args: []string{"credential", "fill"}, Env: slices.Concat(v.helperEnv, r.environ(r.access), v.env),
 		Stdin:  strings.NewReader("protocol=https\nhost=" + host + "\npath=" + path + "\n\n"),
 		Stdout: &out, MaxOutput: 64 << 10, MaxSilence: helperTimeout,
 	})

@@ -26,6 +26,9 @@ type goFetch struct {
 
 // fetchWithGo serves a request for a module that is not in a git repository, or that only the go command can locate.
 func (r *request) fetchWithGo(ctx context.Context, loc location) (*upstream.Response, error) {
+	if err := r.admit(ctx, loc); err != nil {
+		return nil, err
+	}
 	if err := r.checkRobots(ctx, loc); err != nil {
 		return nil, err
 	}
@@ -100,13 +103,17 @@ func (g goFetch) versionList(ctx context.Context) (*upstream.Response, error) {
 // goCommand runs the go command with the module's credentials, as one request to the repository's host.
 func (g goFetch) goCommand(ctx context.Context, args ...string) (f *moduleInfo, err error) {
 	err = g.withCredentials(ctx, g.target.Path, func(e credentials.Entry) error {
-		v, err := g.startVisit(ctx, e, "", g.logins(ctx, e, g.private))
+		v, err := g.startVisit(ctx, e, "", g.logins(ctx, e, true))
 		if err != nil {
 			return err
 		}
 		defer g.endVisit(ctx, v)
 		return g.withHost(ctx, g.loc.hostname(), g.loc.URL, g.target.Kind == target.Zip, func() error {
-			f, err = g.runGo(ctx, append(v.env, "GOMODCACHE="+g.modCache.Dir), args...)
+			if env := append(v.env, "GOMODCACHE="+g.modCache.Dir); g.private {
+				f, err = g.runGo(ctx, env, args...)
+			} else {
+				f, err = g.runPublicGo(ctx, v, env, args...)
+			}
 			exit, failed := errors.AsType[*command.ExitError](err)
 			if !failed {
 				return err

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -59,37 +60,52 @@ func (d *Direct) newTransport(insecure bool) redial.Transport {
 var errInsecureRedirect = errors.New("redirected from a secure URL to an insecure one")
 
 // get requests a URL and follows redirects. Each HTTPS host gets the login that is meant for it.
-func (d *Direct) get(ctx context.Context, transport redial.Transport, url string, logins logins) (*http.Response, error) {
+func (r *request) get(ctx context.Context, web transport, url string, logins logins) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return nil, err
 	}
+	r.identify(req)
+	logins.authorize(req)
+	client := r.client(web, logins)
+	client.Timeout = 2 * r.cfg.Silence
+	return client.Do(req)
+}
+
+// identify sets the headers that name this node.
+func (d *Direct) identify(req *http.Request) {
 	for name, value := range map[string]string{"User-Agent": d.cfg.Agent, "Via": d.cfg.Via} {
 		if value != "" {
 			req.Header.Set(name, value)
 		}
 	}
-	if strings.HasSuffix(url, refsRequest) {
+	if strings.HasSuffix(req.URL.String(), refsRequest) {
 		req.Header.Set("User-Agent", d.gitAgent())
 	}
-	logins.authorize(req)
-	client := http.Client{Transport: transport, Timeout: 2 * d.cfg.Silence, CheckRedirect: func(req *http.Request, via []*http.Request) error {
+}
+
+// client returns a client without a timeout that checks each redirect.
+func (r *request) client(web transport, logins logins) *http.Client {
+	return &http.Client{Transport: web, CheckRedirect: func(req *http.Request, via []*http.Request) error {
 		req.Header.Del("Referer")
 		logins.authorize(req)
+		isPage := via[0].URL.Query().Has("go-get") // any server may have the page of a public module; see readPage
 		switch {
-		case req.URL.Scheme != "https" && transport != d.insecureWeb:
+		case !r.private && !isPage && r.isPrivatePlace(req.Context(), req.URL):
+			return errPrivateRepository
+		case req.URL.Scheme != "https" && web != r.insecureWeb:
 			return errInsecureRedirect
 		case len(via) >= 10:
 			return errors.New("stopped after 10 redirects")
 		}
 		return nil
 	}}
-	return client.Do(req)
 }
 
 // status is the default for Config.Status.
 func (d *Direct) status(ctx context.Context, url string) (int, error) {
-	resp, err := d.get(ctx, d.web, url, logins{})
+	r := &request{Direct: d, access: d.publicAccess}
+	resp, err := r.get(ctx, r.web, url, logins{})
 	if err != nil {
 		return 0, err
 	}
@@ -121,20 +137,12 @@ func lacksTags(p page, err error) bool {
 
 // authenticatedPage requests a page with the module's credentials, if it has any.
 func (r *request) authenticatedPage(ctx context.Context, path string) (p page, err error) {
-	get := func(useHelpers bool) error {
-		return r.withCredentials(ctx, r.target.Path, func(e credentials.Entry) (err error) {
-			p, err = r.requestPage(ctx, path, r.logins(ctx, e, useHelpers))
-			return err
-		})
-	}
 	// The go command calls helpers only after a denial. But GitLab responds to an anonymous request for a
 	// private subgroup by naming the wrong repository.
-	err = get(r.private)
-	e, ok := errors.AsType[*hostError](err)
-	denied := ok && e.reason == cacheapi.Denied
-	if denied && !r.private && r.hasHelpers(ctx) {
-		err = get(true)
-	}
+	err = r.withCredentials(ctx, r.target.Path, func(e credentials.Entry) (err error) {
+		p, err = r.requestPage(ctx, path, r.logins(ctx, e, true))
+		return err
+	})
 	return p, err
 }
 
@@ -175,6 +183,10 @@ func (r *request) readPage(ctx context.Context, path string, logins logins) (pag
 		return page{}, pageFailure(err)
 	}
 	_, _ = io.CopyN(io.Discard, resp.Body, 64<<10) // so that the connection can be reused
+	hasTag := slices.ContainsFunc(tags, func(tag goimport.Tag) bool { return goimport.HasPathPrefix(path, tag.Prefix) })
+	if !r.private && !hasTag && r.isPrivatePlace(ctx, resp.Request.URL) { // the status would show whether a repository exists
+		return page{}, errPrivateRepository
+	}
 	p := page{hasLogin: resp.Request.Header.Get("Authorization") != ""}
 	succeededWithoutTags := len(tags) == 0 && resp.StatusCode/100 == 2
 	if succeededWithoutTags && r.private && isSignIn(resp) {
@@ -194,12 +206,24 @@ func (r *request) readPage(ctx context.Context, path string, logins logins) (pag
 	return p, nil
 }
 
-// pageFailure classifies an error of net/http.
+// pageFailure is like connectionFailure, for a go-import page.
 func pageFailure(err error) error {
+	err = connectionFailure(err)
+	if e, ok := errors.AsType[*hostError](err); ok {
+		e.discovery, e.output = true, "cannot read the go-import page: "+e.output
+	}
+	return err
+}
+
+// connectionFailure classifies an error of net/http.
+func connectionFailure(err error) error {
+	if reason, ok := errors.AsType[refusal](err); ok { // the rest names the address
+		return reason
+	}
 	if wrapper, ok := errors.AsType[*url.Error](err); ok { // it names the path, which the client chooses
 		err = wrapper.Err
 	}
-	e := &hostError{verdict: matchVerdict(err.Error()), discovery: true, output: "cannot read the go-import page: " + err.Error()}
+	e := &hostError{verdict: matchVerdict(err.Error()), output: err.Error()}
 	switch {
 	case errors.Is(err, errInsecureRedirect):
 		e.reason = cacheapi.NotFound

@@ -20,10 +20,11 @@ func TestPageRequestSkipsTheOtherDeadConnections(t *testing.T) {
 		server.StartTLS()
 		defer server.Config.Close()
 		d := &Direct{cfg: Config{Silence: DefaultSilence}}
-		d.insecureWeb = d.newTransport(true)
-		d.insecureWeb.DialContext = l.Dial
+		web := d.newTransport(true)
+		web.DialContext = l.Dial
+		r := &request{Direct: d, access: &access{}}
 		get := func() {
-			resp, err := d.get(t.Context(), d.insecureWeb, "https://vanity.test/m?go-get=1", logins{})
+			resp, err := r.get(t.Context(), web, "https://vanity.test/m?go-get=1", logins{})
 			if err != nil {
 				t.Error(err)
 				return

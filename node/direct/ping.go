@@ -12,7 +12,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
-	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -26,7 +25,7 @@ const webPingWait = 500 * time.Millisecond
 
 // knownLocation returns the repository of a path if that needs no request, and else the zero location.
 func (d *Direct) knownLocation(ctx context.Context, path string) (*request, location) {
-	r := &request{Direct: d, target: target.Target{Path: path}, private: privacy.Patterns(d.cfg.Private).Match(path)}
+	r := &request{Direct: d, target: target.Target{Path: path}, access: d.accessFor(path)}
 	r.entry, _ = d.cfg.Credentials.For(ctx, path)
 	if tag, _ := r.impliedTag(); tag.URL != "" {
 		return r, location{Tag: tag}
@@ -60,7 +59,11 @@ func (d *Direct) AnyHostHangs() bool { return d.hangs.Any() }
 
 // KnownToHang reports whether the server that HostOf names is known to hang.
 func (d *Direct) KnownToHang(ctx context.Context, path string) bool {
-	return d.hangs.Any() && d.hangs.Known(d.HostOf(ctx, path))
+	if !d.hangs.Any() || !d.hangs.Known(d.HostOf(ctx, path)) {
+		return false
+	}
+	r, loc := d.knownLocation(ctx, path)
+	return !r.isRefused(ctx, loc)
 }
 
 // Hangs is like KnownToHang, but pings the server if necessary.
@@ -68,6 +71,7 @@ func (d *Direct) Hangs(ctx context.Context, path string) bool {
 	r, loc := d.knownLocation(ctx, path)
 	var hangs bool
 	switch {
+	case d.prepare() != nil, r.isRefused(ctx, loc):
 	case loc.URL == "":
 		hangs = r.siteHangs(ctx)
 	case loc.VCS == "git":
@@ -92,13 +96,13 @@ func (d *Direct) isThrottled(host string) bool {
 }
 
 // pingWeb fails unless an HTTPS server sends any response.
-func (d *Direct) pingWeb(ctx context.Context, host string) error {
+func (r *request) pingWeb(ctx context.Context, host string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodHead, "https://"+host+"/robots.txt", nil)
 	if err != nil {
 		return err
 	}
-	req.Header.Set("User-Agent", d.cfg.Agent)
-	resp, err := d.web.RoundTrip(req)
+	req.Header.Set("User-Agent", r.cfg.Agent)
+	resp, err := r.web.RoundTrip(req)
 	if err != nil {
 		return err
 	}
@@ -108,7 +112,7 @@ func (d *Direct) pingWeb(ctx context.Context, host string) error {
 // pingRepository implements outcomes.Ping. An HTTP request tests the host most quickly, but only git knows
 // the operator's routes to the host.
 func (r *request) pingRepository(ctx context.Context, loc location) (timedOut bool) {
-	if r.prepare() != nil || r.isThrottled(loc.hostname()) {
+	if r.isThrottled(loc.hostname()) {
 		return false
 	}
 	pinging, stop := context.WithCancel(ctx)
@@ -126,7 +130,7 @@ func (r *request) pingRepository(ctx context.Context, loc location) (timedOut bo
 		}
 	}
 	var pings sync.WaitGroup
-	urls := loc.urls(r.isInsecure(r.target.Path))
+	urls := r.urlsOf(loc)
 	if u, err := url.Parse(urls[0]); err == nil && u.Scheme == "https" && r.entry.SSHKey == "" && !r.isThrottled(siteOf(u.Hostname())) {
 		pings.Go(func() { note(r.pingWeb(pinging, u.Host)) })
 		_ = work.Sleep(pinging, webPingWait)

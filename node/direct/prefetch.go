@@ -6,7 +6,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
-	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node/polite"
 )
@@ -23,7 +22,7 @@ func (d *Direct) admitPrefetch(ctx context.Context, path string, o call.Options)
 	}
 	queuing.From(ctx).MarkPrefetch(o.IsPrefetch)
 	slots := d.publicPrefetches
-	if privacy.Patterns(d.cfg.Private).Match(path) {
+	if d.accessFor(path).private {
 		slots = d.privatePrefetches
 	}
 	select {
@@ -33,9 +32,8 @@ func (d *Direct) admitPrefetch(ctx context.Context, path string, o call.Options)
 		return nil, &cacheapi.Error{Reason: cacheapi.Busy, Source: source, Text: "too many prefetches", Err: ctx.Err()}
 	case slots <- struct{}{}:
 	}
-	if _, loc := d.knownLocation(ctx, path); loc.URL != "" { // the host must have room for a prefetch too
-		entry, _ := d.cfg.Credentials.For(ctx, path)
-		leaveHost, err := d.cfg.Hosts.Host(loc.hostname(), polite.Repository).EnterWith(ctx, false, time.Now(), queueOptions(o, entry, loc.URL))
+	if r, loc := d.knownLocation(ctx, path); loc.URL != "" && !r.isRefused(ctx, loc) { // the host must have room for a prefetch too
+		leaveHost, err := d.cfg.Hosts.Host(loc.hostname(), polite.Repository).EnterWith(ctx, false, time.Now(), queueOptions(o, r.entry, loc.URL))
 		if err != nil {
 			<-slots
 			return nil, &cacheapi.Error{Reason: cacheapi.Busy, Source: source, Text: "the host accepts no prefetches", Err: err}

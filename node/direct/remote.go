@@ -40,26 +40,23 @@ const (
 // anonymous reports whether it has succeeded over HTTP without sending a login.
 func (r *request) runGit(ctx context.Context, loc location, url string, c command.Command) (anonymous bool, err error) {
 	err = r.withFewCAs(loc.hostname(), url, func(config string) (err error) {
-		anonymous, err = r.runConfiguredGit(ctx, loc, url, config, c)
+		if r.private {
+			anonymous, err = r.runPrivateGit(ctx, url, config, c)
+		} else {
+			anonymous, err = r.runPublicGit(ctx, loc, url, config, c)
+		}
 		return err
 	})
 	return anonymous, err
 }
 
-func (r *request) runConfiguredGit(ctx context.Context, loc location, url, config string, c command.Command) (anonymous bool, err error) {
+func originSetting(url string) string { return "[remote \"origin\"]\n\turl = " + quoteGit(url) + "\n" }
+
+func (r *request) runPrivateGit(ctx context.Context, url, config string, c command.Command) (anonymous bool, err error) {
 	err = r.withCredentials(ctx, withoutScheme(url), func(e credentials.Entry) error {
-		c := c
-		if loc.unconfirmed && !r.private {
-			guard, err := r.startGuard(ctx, url)
-			if err != nil {
-				return &cacheapi.Error{Reason: cacheapi.Broken, Source: source, Text: err.Error(), Err: err}
-			}
-			defer guard.close()
-			c.Env = slices.Concat(c.Env, guard.environ())
-		}
 		logins := r.logins(ctx, e, false)
 		run := func(origin string, unasked netrc.Machine) error {
-			v, err := r.startVisit(ctx, e, config+"[remote \"origin\"]\n\turl = "+quoteGit(origin)+"\n", logins)
+			v, err := r.startVisit(ctx, e, config+originSetting(origin), logins)
 			if err != nil {
 				return err
 			}
@@ -88,7 +85,7 @@ func (r *request) runGitIn(ctx context.Context, v *visit, url string, c command.
 	}
 	trace := v.file("http")
 	c.Program, c.MaxSilence = "git", cmp.Or(c.MaxSilence, maxSilence)
-	c.Env = slices.Concat(v.helperEnv, r.environ(), v.env, c.Env, httpTraceEnv(trace))
+	c.Env = slices.Concat(v.helperEnv, r.environ(r.access), v.env, c.Env, httpTraceEnv(trace))
 	err = r.run(ctx, c)
 	if exit, ok := errors.AsType[*command.ExitError](err); ok {
 		output := v.scrub(exit.Stderr)
@@ -154,7 +151,7 @@ func withoutScheme(text string) string {
 // listRefs requests a listing of the refs that the flags of 'git ls-remote' in kinds select. It tries the URLs that loc
 // can stand for, starting with the preferred one if that is among them.
 func (r *request) listRefs(ctx context.Context, loc location, preferred string, kinds ...string) (l listing, err error) {
-	urls := loc.urls(r.isInsecure(r.target.Path))
+	urls := r.urlsOf(loc)
 	slices.SortStableFunc(urls, func(a, b string) int { return sliceutil.TrueFirst(a == preferred, b == preferred) })
 	err = r.withHost(ctx, loc.hostname(), loc.URL, false, func() error {
 		var failures []*hostError

@@ -138,6 +138,8 @@ func (d *Direct) requestSample(ctx context.Context, source prober.Source, t targ
 		return prober.Result{Outcome: prober.Obsolete}
 	case err != nil:
 		return r.resultOf(err)
+	case r.isRefused(ctx, loc):
+		return prober.Result{Outcome: prober.Obsolete}
 	case !gitFirst || loc.URL != known.URL:
 		_, listErr = r.listRefs(ctx, loc, "", "--heads")
 	}
@@ -147,6 +149,9 @@ func (d *Direct) requestSample(ctx context.Context, source prober.Source, t targ
 func (r *request) resultOf(err error) prober.Result {
 	if err == nil {
 		return prober.Result{Outcome: prober.Supplied}
+	}
+	if isRefusal(err) {
+		return prober.Result{Outcome: prober.Obsolete}
 	}
 	result := prober.Result{Outcome: r.outcomeOf(err), Detail: r.summarize(err.Error())}
 	isKeyRejected := result.Outcome == prober.LoginRejected && strings.Contains(err.Error(), overSSH)
@@ -160,6 +165,9 @@ func (r *request) resultOf(err error) prober.Result {
 func (r *request) locateAfresh(ctx context.Context, known location) (location, error) {
 	if !known.unconfirmed {
 		return known, nil
+	}
+	if err := r.admitSite(ctx); err != nil {
+		return known, err
 	}
 	p, err := r.getPage(ctx, r.target.Path)
 	site, _, _ := strings.Cut(r.target.Path, "/")
@@ -184,13 +192,13 @@ func (r *request) outcomeOf(err error) prober.Outcome {
 	if isFromHost {
 		reason = e.reason
 	}
-	isRefusal := reason == cacheapi.Denied || reason.Missing()
+	isDenial := reason == cacheapi.Denied || reason.Missing()
 	switch {
 	case errors.Is(err, credentials.ErrRejected):
 		return prober.LoginRejected
 	case errors.Is(err, command.ErrStalled), errors.Is(err, context.DeadlineExceeded), reason == cacheapi.Broken, reason == cacheapi.Slow:
 		return prober.Unavailable
-	case !isFromHost, !isRefusal:
+	case !isFromHost, !isDenial:
 		return prober.Inconclusive
 	case !r.private:
 		return prober.Refused

@@ -49,27 +49,13 @@ func (d *Direct) prepare() error {
 	if _, err := os.Stat(d.visitsDir()); d.prepared && !errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	// Turn telemetry (golang.org/x/telemetry) off, or the go command leaves a child process
-	// running.
-	telemetry := filepath.Join(d.home(), ".config", "go", "telemetry")
 	// Remove the temporary files of a killed process. A git that has outlived it may still be writing some.
 	_ = os.RemoveAll(d.visitsDir())
-	var hgrc string
-	if d.cfg.CAFile != "" {
-		hgrc = "[web]\ncacerts = " + d.cfg.CAFile + "\n"
-	}
-	err := d.removeOldCaches()
-	for _, dir := range []string{telemetry, d.workDir()} {
-		err = errors.Join(err, os.MkdirAll(dir, 0o755))
-	}
-	for name, text := range map[string]string{
-		filepath.Join(telemetry, "mode"):     "off\n",
-		filepath.Join(d.workDir(), "go.mod"): "module work\n",
-		filepath.Join(d.home(), ".hgrc"):     hgrc,
-	} {
-		err = errors.Join(err, os.WriteFile(name, []byte(text), 0o600))
-	}
-	err = errors.Join(err, os.MkdirAll(d.visitsDir(), 0o700), d.linkNetrc())
+	err := errors.Join(
+		d.removeOldCaches(), d.prepareHome(d.publicAccess), d.prepareHome(d.privateAccess), d.linkNetrc(),
+		os.MkdirAll(d.workDir(), 0o755), os.WriteFile(filepath.Join(d.workDir(), "go.mod"), []byte("module work\n"), 0o600),
+		os.MkdirAll(d.visitsDir(), 0o700),
+	)
 	if err == nil && !d.prepared {
 		err = d.clones.Load()
 		d.prepared = err == nil
@@ -77,10 +63,26 @@ func (d *Direct) prepare() error {
 	return err
 }
 
-// linkNetrc links the netrc file into HOME, the only place where git looks for it. On Windows,
+func (d *Direct) prepareHome(a *access) error {
+	// Turn telemetry (golang.org/x/telemetry) off, or the go command leaves a child process running.
+	telemetry := filepath.Join(a.home, ".config", "go", "telemetry")
+	var hgrc string
+	if d.cfg.CAFile != "" {
+		hgrc = "[web]\ncacerts = " + d.cfg.CAFile + "\n"
+	}
+	if !a.private {
+		hgrc += "[ui]\nssh = false\n"
+	}
+	return errors.Join(
+		os.MkdirAll(telemetry, 0o755), os.WriteFile(filepath.Join(telemetry, "mode"), []byte("off\n"), 0o600),
+		os.WriteFile(filepath.Join(a.home, ".hgrc"), []byte(hgrc), 0o600),
+	)
+}
+
+// linkNetrc links the netrc file into the HOME of private modules, the only place where git looks for it. On Windows,
 // where symbolic links require a privilege, decodeNetrc copies the file instead.
 func (d *Direct) linkNetrc() error {
-	link := filepath.Join(d.home(), ".netrc")
+	link := filepath.Join(d.privateAccess.home, ".netrc")
 	if err := os.Remove(link); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -90,23 +92,18 @@ func (d *Direct) linkNetrc() error {
 	return os.Symlink(d.cfg.Netrc, link)
 }
 
-func (d *Direct) home() string { return filepath.Join(d.cfg.Dir, "home") }
-
 // workDir returns the directory in which commands run. It contains an empty module, so that they
 // ignore any go.mod above the data directory.
 func (d *Direct) workDir() string { return filepath.Join(d.cfg.Dir, "work") }
 
-// environ returns the environment that all commands share. For duplicate names, the last value wins.
-func (d *Direct) environ() []string {
-	env := append([]string{}, d.cfg.Env...)
+// environ returns the environment that all commands with the access a share. For duplicate names, the last value wins.
+func (d *Direct) environ(a *access) []string {
+	env := slices.Clone(a.env)
 	if d.cfg.Agent != "" {
 		env = append(env, "GIT_HTTP_USER_AGENT="+d.gitAgent())
 	}
-	if d.cfg.Netrc != "" {
-		env = append(env, "NETRC="+d.cfg.Netrc)
-	}
 	return append(env,
-		"HOME="+d.home(), "XDG_CONFIG_HOME="+filepath.Join(d.home(), ".config"), "PWD="+d.workDir(),
+		"HOME="+a.home, "XDG_CONFIG_HOME="+filepath.Join(a.home, ".config"), "PWD="+d.workDir(),
 		"GOPATH="+filepath.Join(d.cfg.Dir, "gopath"), "GOCACHE="+filepath.Join(d.cfg.Dir, "build"),
 		"GOENV=off", "GOFLAGS=-modcacherw", "GOTOOLCHAIN=local", "GOWORK=off", "GO111MODULE=on",
 		"GOPROXY=direct", "GONOPROXY=none", "GOSUMDB=off", "GOPRIVATE="+d.cfg.Private,

@@ -70,6 +70,9 @@ var mayRewriteURLs = regexp.MustCompile(`(?i)insteadof|\[\s*include`)
 
 // sshServer returns the name of the SSH server to which git connects for url, or "" if it uses another protocol.
 func (r *request) sshServer(ctx context.Context, loc location, url string) (string, error) {
+	if !r.private {
+		return "", nil
+	}
 	config := r.cfg.Credentials.GitConfig(ctx)
 	if r.entry.SSHKey == "" && !mayRewriteURLs.Match(config) {
 		return sshServerOf(url), nil

@@ -15,7 +15,7 @@ var untrusted = anyOf(`(?i)certificate|\bCA ?(cert|file|path)|trust anchor`)
 // needs the system's CA directory. Git with GnuTLS, as on Debian, parses that whole directory for each
 // connection, which takes most of the CPU time of a listing. The operator's configuration takes precedence.
 func (d *Direct) withFewCAs(host, url string, run func(config string) error) error {
-	empty := filepath.Join(d.home(), "no-cas")
+	empty := filepath.Join(d.publicAccess.home, "no-cas")
 	applies := runtime.GOOS == "linux" && strings.HasPrefix(url, "https://") && !d.needsCADir.Contains(host)
 	if !applies || os.MkdirAll(empty, 0o700) != nil {
 		return run("")

@@ -36,13 +36,20 @@ func (d *Direct) visitsDir() string { return filepath.Join(d.cfg.Dir, "visits") 
 
 // startVisit prepares the environment of a command with the entry e and further git configuration. The caller must call endVisit.
 func (r *request) startVisit(ctx context.Context, e credentials.Entry, config string, l logins) (*visit, error) {
+	operatorConfig, err := r.operatorConfig(ctx)
+	if err != nil {
+		return nil, err
+	}
 	dir, err := os.MkdirTemp(r.visitsDir(), "")
 	if err != nil {
 		return nil, err
 	}
 	v := &visit{dir: dir, entry: e, hasLogin: e.Password != "" || l.covers(r.target.Path)}
-	operatorConfig, auth := string(r.cfg.Credentials.GitConfig(ctx)), "netrc"
-	if operatorConfig != "" && !strings.ContainsAny(r.workDir(), unsafeInGOAUTH) {
+	auth := "netrc"
+	if !r.private {
+		auth = "off"
+		operatorConfig += "[http]\n\temptyAuth = false\n" // Negotiate and NTLM can use the account of the process
+	} else if operatorConfig != "" && !strings.ContainsAny(r.workDir(), unsafeInGOAUTH) {
 		auth += "; git " + r.workDir()
 	}
 	v.env = []string{"GIT_CONFIG_GLOBAL=" + v.file("gitconfig"), "GOAUTH=" + auth}
@@ -50,7 +57,7 @@ func (r *request) startVisit(ctx context.Context, e credentials.Entry, config st
 	if e.HasSecret() {
 		err = errors.Join(v.writePassword(), v.writeSSH())
 	} else {
-		err = v.decodeNetrc(r.cfg.Netrc)
+		err = v.decodeNetrc(r.netrc)
 		if r.hasHelpers(ctx) {
 			config += v.useHelpers(r.cfg.HelperEnv)
 			err = errors.Join(err, v.write("operator", operatorConfig))
@@ -62,6 +69,12 @@ func (r *request) startVisit(ctx context.Context, e credentials.Entry, config st
 		return nil, err
 	}
 	return v, nil
+}
+
+// addConfig appends to git's configuration, which overrides the operator's settings.
+func (v *visit) addConfig(text string) error {
+	v.config += "\n" + text
+	return v.write("gitconfig", v.config)
 }
 
 // useHelpers returns the git configuration that runs the operator's credential helpers with the environment

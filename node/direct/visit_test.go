@@ -79,7 +79,7 @@ func TestConfiguredLoginReachesGitOnlyForMatchingModulesAndHosts(t *testing.T) {
 		{team, "protocol=https\nhost=evil.example.com\n", nothing},
 		{"git.example.com/teamwork/x", "protocol=https\nhost=git.example.com\n", operators},
 		{"git.example.com/ssh/x", "protocol=https\nhost=git.example.com\n", nothing},
-		{"public.example.com/team/x", "protocol=https\nhost=git.example.com\n", operators},
+		{"public.example.com/team/x", "protocol=https\nhost=git.example.com\n", nothing},
 	} {
 		got := runScript(t, "printf '%b\\n' '"+test.input+"' | git credential fill", test.module)
 		if !strings.Contains(got, test.want) || test.want != own && strings.Contains(got, "hunter2") {
@@ -128,7 +128,7 @@ func TestByteOrderMarkIsRemovedFromTheNetrcFileGivenToGit(t *testing.T) {
 		t.Fatal(err)
 	}
 	d, _ := newDirect(t, nil, func(cfg *direct.Config) {
-		cfg.Netrc = file
+		cfg.Private, cfg.Netrc = "git.example.com", file
 		script(t, "cat $HOME/.netrc >"+out+"; echo '{\"Version\":\"v1.0.0\"}'")(cfg)
 	})
 	mustFetch(t, d, "git.example.com/other/x.hg/@v/v1.0.0.info")

@@ -30,10 +30,6 @@ var ErrDisallowed = errors.New("disallowed by robots.txt")
 // status and body. An error means that no complete response was received.
 type GetRobots func(ctx context.Context, host string) (status int, body []byte, err error)
 
-// UseRobots sets the function that fetches robots.txt. It must be called before s is used. Without
-// it, Host.CrawlWith rejects all background requests.
-func (s *Hosts) UseRobots(get GetRobots) { s.robots = get }
-
 type robotsState struct {
 	lock    chan struct{} // guards the other fields
 	rules   *Rules        // nil if robots.txt has not been read successfully
@@ -48,7 +44,7 @@ type robotsState struct {
 // The error is ctx.Err() or a *cacheapi.Error. The latter has reason Denied and wraps ErrDisallowed if
 // the path is forbidden. It has reason Busy if robots.txt cannot be read (429, 5xx or no response),
 // or if the delay would outlast the deadline of ctx.
-func (h *Host) CrawlWith(ctx context.Context, path string, o call.Options) error {
+func (h *Host) CrawlWith(ctx context.Context, path string, get GetRobots, o call.Options) error {
 	if o.May(purpose.IgnoreRobots) {
 		return nil
 	}
@@ -58,7 +54,7 @@ func (h *Host) CrawlWith(ctx context.Context, path string, o call.Options) error
 	}
 	defer func() { <-c.lock }()
 	if time.Now().After(c.expires) {
-		h.readRobots(ctx)
+		h.readRobots(ctx, get)
 	}
 	wait := time.Until(c.next)
 	deadline, limited := ctx.Deadline()
@@ -78,13 +74,10 @@ func (h *Host) CrawlWith(ctx context.Context, path string, o call.Options) error
 }
 
 // readRobots fetches the host's robots.txt. h.robots.lock must be held.
-func (h *Host) readRobots(ctx context.Context) {
+func (h *Host) readRobots(ctx context.Context, get GetRobots) {
 	c := &h.robots
 	c.rules, c.expires = nil, time.Now().Add(robotsRetry)
-	if h.set.robots == nil {
-		return
-	}
-	status, body, err := h.set.robots(ctx, h.name)
+	status, body, err := get(ctx, h.name)
 	switch {
 	case err != nil:
 		if ctx.Err() != nil {

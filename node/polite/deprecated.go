@@ -29,13 +29,6 @@ func (h *Host) Pass(ctx context.Context, deadline time.Time) error {
 	return h.PassWith(ctx, deadline, call.FromContext(ctx))
 }
 
-// Crawl calls CrawlWith with the options in ctx, which are normally zero.
-//
-// Deprecated: ringmod no longer uses it. It keeps working.
-func (h *Host) Crawl(ctx context.Context, path string) error {
-	return h.CrawlWith(ctx, path, call.FromContext(ctx))
-}
-
 // WithBackground marks ctx as work for which no client is waiting, so that robots.txt applies.
 //
 // Deprecated: ringmod no longer uses it. It keeps working.

@@ -106,7 +106,6 @@ type Hosts struct {
 	cfg      Config
 	log      *slog.Logger
 	wake     work.Signal // signaled when a host is added to the changed map
-	robots   GetRobots
 	outcomes *outcomes.Table
 	ready    <-chan struct{} // closed when upstream requests may start
 

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 )
 
 func TestParseRobotsExtractsThePathRulesAndCrawlDelayForRingmod(t *testing.T) {
@@ -88,6 +90,8 @@ func (s *site) get(context.Context, string) (int, []byte, error) {
 	return s.status, []byte(s.body), s.err
 }
 
+var auditOptions = call.Options{Purpose: purpose.Audit}
+
 func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
@@ -105,13 +109,12 @@ func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := New(Config{})
-			s.UseRobots(test.site.get)
 			h := s.Host("git.test", Repository)
-			if err := h.Crawl(t.Context(), "/a/b"); err != nil || test.site.fetches > 0 {
+			if err := h.CrawlWith(t.Context(), "/a/b", test.site.get, call.Options{}); err != nil || test.site.fetches > 0 {
 				t.Errorf("%s: client request: %v, robots.txt fetched %d times", name, err, test.site.fetches)
 			}
 			for range 3 {
-				err := h.Crawl(WithBackground(t.Context()), "/a/b")
+				err := h.CrawlWith(t.Context(), "/a/b", test.site.get, auditOptions)
 				if (err == nil) != test.ok || err != nil && cacheapi.ReasonOf(err) != test.reason {
 					t.Errorf("%s: got %v, want an error: %v", name, err, !test.ok)
 				}
@@ -120,13 +123,10 @@ func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 				t.Errorf("%s: robots.txt was fetched %d times, want once", name, test.site.fetches)
 			}
 			time.Sleep(robotsTTL + time.Second)
-			if _ = h.Crawl(WithBackground(t.Context()), "/a/b"); test.site.fetches != 2 {
+			if _ = h.CrawlWith(t.Context(), "/a/b", test.site.get, auditOptions); test.site.fetches != 2 {
 				t.Errorf("%s: robots.txt was fetched %d times in a day, want 2", name, test.site.fetches)
 			}
 		})
-	}
-	if err := New(Config{}).Host("a", Repository).Crawl(WithBackground(t.Context()), "/"); cacheapi.ReasonOf(err) != cacheapi.Busy {
-		t.Errorf("without a way to get robots.txt: %v", err)
 	}
 }
 
@@ -134,23 +134,23 @@ func TestNodeWithHalfOfTheUpstreamLimitsWaitsTwiceTheCrawlDelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{Share: func() float64 { return 0.5 }})
-		s.UseRobots((&site{status: 200, body: "User-agent: *\nCrawl-delay: 10"}).get)
-		h, ctx := s.Host("git.test", Repository), WithBackground(t.Context())
+		get := (&site{status: 200, body: "User-agent: *\nCrawl-delay: 10"}).get
+		h, ctx := s.Host("git.test", Repository), t.Context()
 		start := time.Now()
 		for i := range 3 {
-			if err := h.Crawl(ctx, "/a"); err != nil {
+			if err := h.CrawlWith(ctx, "/a", get, auditOptions); err != nil {
 				t.Fatal(err)
 			}
 			if got, want := time.Since(start), time.Duration(i)*20*time.Second; got != want {
 				t.Errorf("request %d after %v, want %v with a share of 0.5", i, got, want)
 			}
 			short, cancel := context.WithTimeout(ctx, 19*time.Second)
-			err := h.Crawl(short, "/b")
+			err := h.CrawlWith(short, "/b", get, auditOptions)
 			cancel()
 			if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.Busy || e.RetryAfter != 20*time.Second {
 				t.Fatalf("with a shorter deadline: %#v, want Busy with RetryAfter 20s", err)
 			}
-			if err := h.Crawl(t.Context(), "/b"); err != nil {
+			if err := h.CrawlWith(ctx, "/b", get, call.Options{}); err != nil {
 				t.Errorf("client request: %v", err)
 			}
 		}

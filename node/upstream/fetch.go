@@ -4,11 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"net/http"
-	"net/url"
 	"slices"
-	"time"
 
 	"golang.org/x/mod/module"
 
@@ -228,29 +225,6 @@ func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *
 	}
 	result.Body = &body{request: r, c: c, ctx: ctx, rc: resp.Body, size: resp.ContentLength, validator: rangeValidator(resp)}
 	return result, nil
-}
-
-// Robots fetches a host's robots.txt. It implements polite.GetRobots.
-func (c *Client) Robots(ctx context.Context, host string) (status int, body []byte, err error) {
-	h := c.cfg.Hosts.Host(host, polite.Repository)
-	if err := h.TurnWith(ctx, time.Now().Add(c.cfg.Timeouts.Retry), call.Options{}); err != nil {
-		return 0, nil, waitError(ctx, h, err)
-	}
-	defer h.Dropped()
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeouts.Header)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, (&url.URL{Scheme: "https", Host: host, Path: "/robots.txt"}).String(), nil)
-	if err != nil {
-		return 0, nil, err
-	}
-	req.Header.Set("User-Agent", UserAgent(c.cfg.Version, c.cfg.Contact))
-	resp, err := c.httpClient(call.Options{}).Do(req)
-	if err != nil {
-		return 0, nil, err
-	}
-	defer resp.Body.Close()
-	body, err = io.ReadAll(io.LimitReader(resp.Body, polite.MaxRobots))
-	return resp.StatusCode, body, err
 }
 
 // worse returns the error for the earlier entries of the list, which may be nil, and one more.

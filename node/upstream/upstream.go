@@ -116,6 +116,10 @@ type Config struct {
 // (NXDOMAIN). Fetch returns a preceding proxy's not-found error instead, if there is one.
 var ErrNoHost = errors.New("the host of the module does not exist")
 
+// ErrRefused is wrapped by a not-found error from Config.VCS if a public name would need the node's
+// access. It says nothing about whether the module exists.
+var ErrRefused = errors.New("a public module may not use the node's access")
+
 // Source provides files from version control (*direct.Direct) or a bundle.
 type Source interface {
 	// Fetch returns the file t. Errors are *cacheapi.Error values.

@@ -51,6 +51,9 @@ func (c *Client) fromVCS(ctx context.Context, best *cacheapi.Error, t target.Tar
 		return nil, best
 	}
 	failure := cacheapi.Details(worse(best, asError(err)))
+	if failure.Reason.Absent() && errors.Is(err, ErrRefused) { // unlike a proxy's 410, it names the fix
+		return nil, err
+	}
 	isHostFailure := failure.Reason == cacheapi.Broken || failure.Reason == cacheapi.Slow
 	proxiesFailed := best != nil && !best.Reason.Absent() && !best.Mistyped
 	if isHostFailure && !proxiesFailed && c.namesUnknownHost(t, o) {

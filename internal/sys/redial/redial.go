@@ -11,8 +11,10 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"net/netip"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -30,9 +32,23 @@ const (
 // Dialer returns a dial function whose connections fail after timeout without an acknowledgment. On systems other
 // than Linux, macOS and Windows, that applies only while they have no data to send.
 func Dialer(timeout time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {
+	return CheckedDialer(timeout, nil)
+}
+
+// CheckedDialer is like Dialer, but connects to no address for which check, if not nil, fails.
+func CheckedDialer(timeout time.Duration, check func(netip.Addr) error) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	// The probes add up to timeout, which replaces their count on Linux.
 	idle := timeout / 2
 	d := net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: idle, Interval: idle / keepAliveProbes, Count: keepAliveProbes}}
+	if check != nil {
+		d.Control = func(_, address string, _ syscall.RawConn) error {
+			to, err := netip.ParseAddrPort(address)
+			if err != nil {
+				return err
+			}
+			return check(to.Addr())
+		}
+	}
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := d.DialContext(ctx, network, addr)
 		if tcp, ok := conn.(*net.TCPConn); ok { // only now, because the option would also limit the time to connect

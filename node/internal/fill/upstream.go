@@ -42,7 +42,7 @@ func (f *operation) fetchUpstream(ctx context.Context, t target.Target, h1 strin
 		if err != nil {
 			return err
 		}
-		err = f.useResponse(resp, h1, use)
+		err = f.useResponse(t, resp, h1, use)
 		switch {
 		case err == nil:
 			resp.Delivery.Accept()
@@ -68,11 +68,13 @@ func (f *operation) fetchUpstream(ctx context.Context, t target.Target, h1 strin
 	}
 }
 
-func (f *operation) useResponse(resp *upstream.Response, h1 string, use func(*route.Supply) error) error {
+func (f *operation) useResponse(t target.Target, resp *upstream.Response, h1 string, use func(*route.Supply) error) error {
 	defer resp.Body.Close()
+	// A go-import tag can name any repository. Only the checksum database shows that everyone can read it.
+	mayBePrivate := resp.Source == "direct" && f.database(t) != nil
 	return use(&route.Supply{
 		Source: cacheapi.Upstream, Name: resp.Source, Size: resp.Size, Body: resp.Body, Close: resp.Body.Close, H1: h1,
-		Suspect: resp.Delivery.IsSuspect() || f.expected != "",
+		Suspect: resp.Delivery.IsSuspect() || f.expected != "" || mayBePrivate,
 	})
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/sumdb"
+	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
@@ -184,5 +185,30 @@ func TestEmptyZipOfAProxyIsAcceptedOnlyIfTheVersionHasNoGoMod(t *testing.T) {
 		if err := z.checkNotEmpty(t.Context(), &tt.from); verdictOf(err) != tt.want {
 			t.Errorf("%s: got %v, want %s", name, err, tt.want)
 		}
+	}
+}
+
+func TestPublicZipFromVersionControlIsWithheldUntilItIsVerified(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		source                     string
+		public, database, withheld bool
+	}{
+		"public":      {"direct", true, true, true},
+		"private":     {"direct", false, true, false},
+		"no database": {"direct", true, false, false},
+		"proxy":       {"proxy.test", true, true, false},
+	} {
+		f := world{public: tt.public}.operation(t)
+		if tt.database {
+			f.Database = newDatabase(t, nil, 0)
+		}
+		_ = f.useResponse(zipFile, &upstream.Response{Source: tt.source, Body: http.NoBody}, "", func(s *route.Supply) error {
+			unverified := state{written: 2 * withheldBytes, suspect: s.Suspect}
+			if got := unverified.readable(); (got == 0) != tt.withheld {
+				t.Errorf("%s: clients can read %d bytes, want none: %v", name, got, tt.withheld)
+			}
+			return nil
+		})
 	}
 }

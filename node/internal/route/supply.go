@@ -36,7 +36,8 @@ type Supply struct {
 	H1     string           // the hash that the archive requires for the object, or ""
 	// Imported is set if a client has sent the content. Source is then Upstream, as in the response.
 	Imported bool
-	// Suspect is set if the source has recently sent wrong content, or if the cluster may have other content.
+	// Suspect withholds a zip until it is verified. It is set if the source has recently sent wrong content, if the
+	// cluster may have other content, or if a public module comes from version control.
 	Suspect bool
 }
 

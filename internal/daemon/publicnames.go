@@ -1,0 +1,67 @@
+package daemon
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/config/netrc"
+	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/node/credentials"
+	"github.com/ringmod/ringmod/node/direct"
+)
+
+// PublicNamesStep returns the upgrade step for a node whose public modules may depend on its logins or its
+// network, or "" if the configuration suggests none. Call it after Resolve. It does not use the network.
+func (o *Options) PublicNamesStep(ctx context.Context) (string, error) {
+	entries := strings.FieldsFunc(o.Upstream, func(c rune) bool { return c == ',' || c == '|' || c == ' ' })
+	end := slices.IndexFunc(entries, func(entry string) bool { return entry == "direct" || entry == "off" })
+	if !o.Node || end < 0 || entries[end] == "off" {
+		return "", nil
+	}
+	var lost []string
+	if hosts := o.publicNetrcHosts(entries[:end]); len(hosts) > 0 {
+		lost = append(lost, "the netrc login for "+strings.Join(hosts, ", "))
+	}
+	creds, err := credentials.Open(credentials.Config{GitConfig: o.GitConfig})
+	if err != nil {
+		return "", err
+	}
+	if text := creds.GitConfig(ctx); len(text) > 0 {
+		hasLogin, err := direct.GitConfigHasLogin(ctx, text)
+		if err != nil {
+			return "", err
+		}
+		if hasLogin {
+			lost = append(lost, "the logins and SSH rewrites of --git-config")
+		}
+	}
+	if direct.EnvironHasLogin() {
+		lost = append(lost, "the node's SSH or Mercurial settings")
+	}
+	if len(lost) == 0 {
+		return "", nil
+	}
+	return `modules outside --private are fetched from "direct" without ` + strings.Join(lost, " or ") + ": add those that need a login to --private", nil
+}
+
+// publicNetrcHosts returns the hosts with a netrc login, except those that are entirely private or are among the proxies.
+func (o *Options) publicNetrcHosts(proxies []string) (hosts []string) {
+	data, _ := textfile.Netrc.ReadFile(netrcFile()) // the file may be missing
+	for _, m := range netrc.Parse(data) {
+		host := (&url.URL{Host: m.Name}).Hostname()
+		isProxy := slices.ContainsFunc(proxies, func(entry string) bool {
+			if !strings.Contains(entry, "://") {
+				entry = "https://" + entry
+			}
+			u, err := url.Parse(entry)
+			return err == nil && strings.EqualFold(u.Hostname(), host)
+		})
+		if !isProxy && !privacy.Patterns(o.Private).Match(host) && !slices.Contains(hosts, host) {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
+}
