@@ -89,11 +89,11 @@ func TestPrivateCloneIsNotUsedForModulePathsWithoutValidCredentials(t *testing.T
 	if got, err := systest.Fetch(t, p.URL()+"/"+privateLib+"/@v/v1.0.0.zip"); err != nil || got.Status != http.StatusOK {
 		t.Fatalf("got %d %.600q, %v", got.Status, got.Body, err)
 	}
-	for _, module := range []string{"vanity.example.com/lib", "team.example.com/lib"} {
+	for module, want := range map[string]int{"vanity.example.com/lib": http.StatusNotFound, "team.example.com/lib": http.StatusForbidden} {
 		s.Name(module, privateLib)
 		for _, file := range []string{"v1.0.0.info", "v1.0.0.mod", "v1.0.0.zip"} {
-			if got, err := systest.Fetch(t, p.URL()+"/"+module+"/@v/"+file); err != nil || got.Status != http.StatusForbidden {
-				t.Errorf("%s/@v/%s: got %d %.600q, %v, want a refusal", module, file, got.Status, got.Body, err)
+			if got, err := systest.Fetch(t, p.URL()+"/"+module+"/@v/"+file); err != nil || got.Status != want {
+				t.Errorf("%s/@v/%s: got %d %.600q, %v, want %d", module, file, got.Status, got.Body, err, want)
 			}
 		}
 	}
