@@ -77,7 +77,8 @@ func New(cfg Config) (_ *List, err error) {
 	if cfg.File != "" {
 		l.file, err = reload.Open(reload.Config[*table]{
 			File: cfg.File, Max: maxFile, Interval: reloadInterval, Logger: cfg.OIDC.Logger,
-			Parse: func(data []byte) (*table, error) { return parse(data, reload.ReadableByAll(cfg.File)) },
+			Parse:   func(data []byte) (*table, error) { return parse(data, reload.ReadableByAll(cfg.File)) },
+			Salvage: salvage,
 		})
 		if err != nil {
 			return nil, err
@@ -213,6 +214,8 @@ type table struct {
 	blocksAddresses bool                       // blocked has an address
 	blockedClaims   map[string]map[string]bool // the lowercase values of each claim
 	absentClaims    sync.Map                   // the claims of blocks that a person was logged to lack
+
+	placeholders sync.Map // see isPlaceholder
 
 	// verified caches accepted OIDC tokens by hash. It is part of the table, so a reload empties it.
 	verified lru.Cache[[sha256.Size]byte, identity]

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"iter"
 	"regexp"
 	"slices"
 	"strings"
@@ -30,18 +31,35 @@ var errWorldReadable = errors.New("the file contains plaintext tokens or secrets
 
 var errOnlyExclusions = errors.New("module patterns have only exclusions (!): add a pattern to include, such as *")
 
+func newTable() *table {
+	return &table{readers: make(map[[sha256.Size]byte]identity), blocked: make(map[blockKey]bool), blockedClaims: make(map[string]map[string]bool)}
+}
+
+func startsComment(field string) bool { return strings.HasPrefix(field, "#") }
+
+// splitLines yields the number and fields of each line that is neither blank nor a comment.
+func splitLines(data []byte) iter.Seq2[int, []string] {
+	return func(yield func(int, []string) bool) {
+		n := 0
+		for line := range bytes.Lines(textfile.Decode(data)) {
+			n++
+			fields := strings.Fields(string(line))
+			if len(fields) == 0 || startsComment(fields[0]) {
+				continue
+			}
+			if end := slices.IndexFunc(fields, startsComment); end > 2 {
+				fields = fields[:end]
+			}
+			if !yield(n, fields) {
+				return
+			}
+		}
+	}
+}
+
 func parse(data []byte, worldReadable bool) (*table, error) {
-	t := &table{readers: make(map[[sha256.Size]byte]identity), blocked: make(map[blockKey]bool), blockedClaims: make(map[string]map[string]bool)}
-	n := 0
-	for line := range bytes.Lines(textfile.Decode(data)) {
-		n++
-		fields := strings.Fields(string(line))
-		if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
-			continue
-		}
-		if end := slices.IndexFunc(fields, func(f string) bool { return strings.HasPrefix(f, "#") }); end > 2 {
-			fields = fields[:end]
-		}
+	t := newTable()
+	for n, fields := range splitLines(data) {
 		plaintext, err := t.addLine(fields)
 		if err == nil && plaintext && worldReadable {
 			return nil, errWorldReadable

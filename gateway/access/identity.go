@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/config/secret"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -76,6 +77,8 @@ func (l *List) identify(ctx context.Context, s *state, token, header string) (id
 		id, static = t.readers[sha256.Sum256([]byte(token))]
 	}
 	switch {
+	case static && t.isPlaceholder(&id[0], token):
+		return nil, errPlaceholder
 	case static && id[0].expired():
 		return nil, id[0].expiryError()
 	case static || !oidc.IsJWT(token):
@@ -94,6 +97,20 @@ func (l *List) identify(ctx context.Context, s *state, token, header string) (id
 		t.verified.Add(sum, id)
 	}
 	return id, err
+}
+
+var errPlaceholder = errors.New("the token is a placeholder, which grants nothing: set the real token, also in the proxy's --auth-file")
+
+// isPlaceholder reports whether a token that matches the rule r of t is one that anybody could guess. It judges what the client
+// has sent, because the file may have only the hash. The result is kept for each rule, as the test takes several microseconds.
+func (t *table) isPlaceholder(r *rule, token string) bool {
+	known, ok := t.placeholders.Load(r)
+	if !ok {
+		known = secret.IsPlaceholder(token)
+		t.placeholders.Store(r, known)
+	}
+	guessable, _ := known.(bool)
+	return guessable
 }
 
 // retryable gives the reason Busy to an error that does not show a token to be invalid.

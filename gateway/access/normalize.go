@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -27,10 +28,12 @@ func newEntry(fields []string) entry {
 	e[1] = textfile.Unquote(e[1])
 	if !isTrust(fields) && !isBlock(fields) && e[1] != noToken {
 		sum, _, _ := tokenHash(e[1])
-		e[1] = fmt.Sprintf("%s%x", hashField, sum)
+		e[1] = formatHash(sum)
 	}
 	return e
 }
+
+func formatHash(sum [sha256.Size]byte) string { return fmt.Sprintf("%s%x", hashField, sum) }
 
 func (e entry) isForPeople() bool {
 	hasAudience := func(field string) bool {
@@ -133,6 +136,20 @@ func Redact(normalized string) string {
 	return strings.Join(lines, "\n")
 }
 
+// StaticTokens yields the name, as it may be shown, and the hash of each static token in lines that Normalize returned.
+func StaticTokens(normalized string) iter.Seq2[string, [sha256.Size]byte] {
+	return func(yield func(string, [sha256.Size]byte) bool) {
+		for _, fields := range splitLines([]byte(normalized)) {
+			if len(fields) < 2 || !strings.HasPrefix(fields[1], hashField) || fields[1] == nobody[1] {
+				continue
+			}
+			if sum, _, err := tokenHash(fields[1]); err == nil && !yield(secret.ShownName(fields[0]), sum) {
+				return
+			}
+		}
+	}
+}
+
 // Intersect returns a valid token file with the grants that are in all of the files, and the blocks of any.
 // An empty file stands for none and restricts nothing; an invalid one grants nothing. The result is never empty.
 func Intersect(normalized ...string) string {
@@ -149,6 +166,11 @@ func Intersect(normalized ...string) string {
 		grants = slices.DeleteFunc(grants, func(e entry) bool { return isBlock(e) || !present[e.meaning()] })
 		blocks = append(blocks, slices.DeleteFunc(lines, func(e entry) bool { return !isBlock(e) || blocked[e.meaning()] })...)
 	}
+	return formatValid(grants, blocks)
+}
+
+// formatValid returns a valid token file with some of the grants of another, and with blocks. It may modify grants.
+func formatValid(grants, blocks []entry) string {
 	hasSignIn := slices.ContainsFunc(grants, func(e entry) bool { return isSignIn(e) })
 	if !hasSignIn || !slices.ContainsFunc(grants, entry.isForPeople) { // each is invalid without the other
 		grants = slices.DeleteFunc(grants, func(e entry) bool { return isSignIn(e) || e.isForPeople() })

@@ -127,7 +127,7 @@ func TestStatusAndLogFollowTheMeaningOfTheOwnFile(t *testing.T) {
 			changed, failed bool
 		}{
 			{"all - c.test # public\nci " + hash(ciToken) + " b.test,a.test publish=a.test admin", false, false},
-			{"typo", false, true},
+			{"all - c.test\nci " + ciToken + " a.test,b.test admin publish=a.test\ntypo", false, true},
 			{"all - c.test\nteam " + teamToken + " * admin", true, false},
 		} {
 			if err := os.WriteFile(file, []byte(tt.text), 0o600); err != nil {

@@ -28,7 +28,7 @@ func Warnings(data []byte) []string {
 }
 
 // Vet checks a token file that is about to be installed, before or after Normalize. It fails if the file is invalid,
-// or has a placeholder in place of a secret; gateways load such a file anyway. The warnings are in addition
+// or has a placeholder in place of a secret; gateways load such a file, but accept no placeholder as a token. The warnings are in addition
 // to those of [Warnings], and concern the modules that match the patterns in private.
 func Vet(data []byte, private string) (warnings []string, _ error) {
 	t, err := parse(data, false)

@@ -332,6 +332,15 @@ func TestWarningAboutAnAmbiguousSecretLineOmitsTheSecret(t *testing.T) {
 	}
 }
 
+func TestPlaceholderIsNotAcceptedAsASecret(t *testing.T) {
+	t.Parallel()
+	const placeholder, body = "${RINGMOD_HOOK_SECRET}", "{}"
+	h, _ := newHandler(t, secretFile(t, placeholder))
+	if status, text := post(t, h, "", body, githubHeaders(placeholder, body)); status != http.StatusForbidden {
+		t.Errorf("got %d: %s", status, text)
+	}
+}
+
 func TestMissingEmptyOrInvalidSecretFileIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, file := range map[string]string{

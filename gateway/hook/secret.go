@@ -56,11 +56,12 @@ func parseSecrets(data []byte, log *slog.Logger) (all [][]byte, err error) {
 		}
 		secrets++
 		if secret.IsPlaceholder(string(line)) || secret.IsPlaceholder(textfile.Value(string(line))) {
-			log.Warn("the webhook secret can be guessed", "err", fmt.Errorf("line %d: the secret %w", n, secret.ErrPlaceholder))
+			log.Warn("ignoring a webhook secret that can be guessed", "err", fmt.Errorf("line %d: the secret %w", n, secret.ErrPlaceholder))
+			continue
 		}
 		all = append(all, candidateSecrets(line, log.With("line", n))...)
 	}
-	if len(all) == 0 {
+	if secrets == 0 {
 		return nil, fmt.Errorf("no secret found: add a line with a secret of at least %d bytes", minSecret)
 	}
 	return all, nil

@@ -1,10 +1,11 @@
 // Package reload parses a configuration file again when it changes.
 //
-// While the file is unreadable or invalid, the last valid content stays in use and the error is
-// logged once.
+// While the file is unreadable or invalid, the last valid content stays in use, or the part of it that
+// Config.Salvage returns, and the error is logged once.
 package reload
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -27,7 +28,10 @@ type Config[T any] struct {
 	Max  int64 // size limit in bytes
 	// Parse parses the content, which has been converted to UTF-8 with \n line endings. Its errors
 	// are shown to the file's author and must not contain secrets.
-	Parse    func([]byte) (T, error)
+	Parse func([]byte) (T, error)
+	// Salvage, if set, returns what remains in use of the last valid value while the file has the given content,
+	// which Parse has rejected. It must not modify valid. An empty file changes nothing, as it may be about to be written.
+	Salvage  func(valid T, data []byte) T
 	Interval time.Duration // minimum time between checks for changes; if 0, the file is checked on every use
 	Logger   *slog.Logger  // optional
 	// Optional allows the file to be missing at first. The value is the zero T until it appears.
@@ -48,7 +52,9 @@ type File[T any] struct {
 	value     atomic.Pointer[T]
 	lastCheck atomic.Int64      // time of the last check, in nanoseconds since File.opened
 	mu        sync.Mutex        // guards the fields below and writes to value
-	loaded    os.FileInfo       // the file from which value was parsed
+	valid     *T                // the last result of Parse
+	loaded    os.FileInfo       // the file from which valid was parsed
+	salvaged  [sha256.Size]byte // the hash of the invalid content that value is for, if it differs from valid
 	failure   string            // the last logged error; empty after a successful reload
 	pending   [sha256.Size]byte // the hash of the last content that was read but not yet loaded
 }
@@ -101,7 +107,11 @@ func (f *File[T]) reload(ctx context.Context) {
 		f.cfg.Logger.InfoContext(ctx, "file is valid again", "path", f.cfg.File)
 	case err != nil && err.Error() != f.failure:
 		f.failure = err.Error()
-		f.cfg.Logger.ErrorContext(ctx, "cannot reload file, keeping its previous content", "path", f.cfg.File, "err", err)
+		if f.value.Load() == f.valid || f.valid == nil {
+			f.cfg.Logger.ErrorContext(ctx, "cannot reload file, keeping its previous content", "path", f.cfg.File, "err", err)
+		} else {
+			f.cfg.Logger.ErrorContext(ctx, "cannot reload file, keeping only the previous entries that it still has", "path", f.cfg.File, "err", err)
+		}
 	}
 }
 
@@ -115,6 +125,7 @@ func (f *File[T]) read() error {
 		return err
 	}
 	if f.loaded != nil && !f.cfg.Always && os.SameFile(info, f.loaded) && info.Size() == f.loaded.Size() && info.ModTime().Equal(f.loaded.ModTime()) {
+		f.value.Store(f.valid) // the file may have been moved back over an invalid one
 		return nil
 	}
 	data, err := Read(f.cfg.File, f.cfg.Max)
@@ -126,11 +137,22 @@ func (f *File[T]) read() error {
 	}
 	value, err := f.cfg.Parse(data)
 	if err != nil {
+		f.salvage(data)
 		return fmt.Errorf("%s: %w", f.cfg.File, err)
 	}
 	f.value.Store(&value)
-	f.loaded, f.pending = info, [sha256.Size]byte{}
+	f.valid, f.loaded, f.pending = &value, info, [sha256.Size]byte{}
 	return nil
+}
+
+func (f *File[T]) salvage(data []byte) {
+	if f.cfg.Salvage == nil || f.valid == nil || len(bytes.TrimSpace(data)) == 0 {
+		return
+	}
+	if sum := sha256.Sum256(data); sum != f.salvaged || f.value.Load() == f.valid {
+		f.value.Store(new(f.cfg.Salvage(*f.valid, data)))
+		f.salvaged = sum
+	}
 }
 
 // settled reports whether data is safe to load: it equals the previous read, or the file is at

@@ -14,7 +14,7 @@ import (
 )
 
 // ErrPlaceholder is wrapped by warnings about a value that was not filled in. 'ringmod check' treats them as errors.
-var ErrPlaceholder = errors.New("is empty or a placeholder, which is used literally: replace it with the real value")
+var ErrPlaceholder = errors.New("is empty or a placeholder: replace it with the real value")
 
 // ErrPassphrase is like ErrPlaceholder, for a private key that nobody can unlock.
 var ErrPassphrase = errors.New("has a passphrase, so ssh cannot use it: remove that with 'ssh-keygen -p -f FILE', or use a key without one")
