@@ -18,12 +18,16 @@ func settingsCommand() *cobra.Command {
 	c, change := &admincmd.Client{}, admincmd.SettingsChange{}
 	var number, expected uint64
 	cmd := &cobra.Command{
-		Use:   "settings apply|show [REVISION]|history",
+		Use:   "settings apply|confirm|show [REVISION]|history",
 		Short: "Set or show the tokens and rules of all gateways",
 		Long: `'apply' validates the given files, prints what changes, stores them on the nodes, and waits
 until every gateway uses them. Omitted settings are kept, and repeating the command changes
 nothing. Tokens leave this machine only as hashes. Start the gateways with '--auth-file cluster',
 so that they never serve without the tokens. A gateway's local file takes precedence.
+A static token that is removed from the file is revoked, and a file that has it again is refused.
+
+'confirm' lists the tokens that 'ringmod restore' took from a backup, and lets them read private
+modules. Use it if you have no current file to apply, after a preview with --dry-run.
 
 'show' prints the newest or the given revision without its secrets. 'history' lists the last
 20 revisions, with who applied them and when.
@@ -33,7 +37,7 @@ private modules with other settings; 0 otherwise.`,
 		Example: "  ringmod settings apply --auth-file tokens --rules rules.yaml --dry-run\n" +
 			"  ringmod settings apply --auth-file tokens --reason 'revoke the old CI token'\n" +
 			"  ringmod settings history",
-		ValidArgs: []string{"apply", "show", "history"},
+		ValidArgs: []string{"apply", "confirm", "show", "history"},
 		Args: func(cmd *cobra.Command, args []string) error {
 			for _, name := range []string{"auth-file", "rules", "gateways"} {
 				if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "" { // as from a variable that is not set
@@ -47,14 +51,15 @@ private modules with other settings; 0 otherwise.`,
 			}
 			switch {
 			case !valid:
-				return settings.Usagef("specify 'apply', 'history', or 'show' and at most one revision number; see '%s --help'", cmd.CommandPath())
-			case args[0] != "apply" && (change != admincmd.SettingsChange{} || cmd.Flags().Changed("if-revision")):
+				return settings.Usagef("specify 'apply', 'confirm', 'history', or 'show' and at most one revision number; see '%s --help'", cmd.CommandPath())
+			case args[0] != "apply" && args[0] != "confirm" && (change != admincmd.SettingsChange{} || cmd.Flags().Changed("if-revision")):
 				return settings.Usagef("'%s' changes nothing; use these flags with 'apply'", args[0])
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if args[0] == "apply" {
+			change.ConfirmRestored = args[0] == "confirm"
+			if args[0] == "apply" || change.ConfirmRestored {
 				return c.ApplySettings(cmd.Context(), change)
 			}
 			return c.ShowSettings(cmd.Context(), number, args[0] == "history")
@@ -64,11 +69,15 @@ private modules with other settings; 0 otherwise.`,
 	readEnvironment := cmd.PreRunE
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
 		given := change
-		if err := readEnvironment(cmd, args); err != nil || args[0] != "apply" {
+		if err := readEnvironment(cmd, args); err != nil {
 			return err
 		}
 		if cmd.Flags().Changed("if-revision") {
 			change.IfRevision = &expected
+		}
+		if args[0] != "apply" { // variables name files only for 'apply'
+			change.AuthFile, change.RulesFile = given.AuthFile, given.RulesFile
+			return nil
 		}
 		return cmp.Or(
 			resolveFile(c, "auth-file", given.AuthFile, &change.AuthFile),
@@ -82,6 +91,7 @@ private modules with other settings; 0 otherwise.`,
 	flags.StringVar(&change.Reason, "reason", "", "`text` to record with the change")
 	flags.Uint64Var(&expected, "if-revision", 0, "fail instead of overwriting a change of the same setting that was made after the revision with this `number`")
 	flags.BoolVar(&change.NewSigningKey, "new-signing-key", false, "invalidate all sign-in tokens, as after the theft of a gateway's key")
+	flags.BoolVar(&change.Force, "force", false, "bring back revoked tokens; with 'confirm', replace a later revision that only gateways have")
 	flags.BoolVar(&change.DryRun, "dry-run", false, "print what would change, and change nothing")
 	c.Timeout = time.Minute // the node may wait for the settings of an unresponsive gateway to expire
 	flags.Lookup("timeout").DefValue = c.Timeout.String()

@@ -33,7 +33,8 @@ func TestAdviceAfterARestoreEndsItsWarningsInAClusterWithoutRules(t *testing.T) 
 	const restore, apply = "ringmod restore $BACKUP", "$1 $2 $$CURRENT $3 $4"
 	isRevoked := "test " + status(revoked) + " = 401; test " + status(adviceToken) + " = 200; ringmod status"
 	followAll(t, start, []adviceCase{
-		{name: "restore", command: restore, problem: "may work again", advice: applyAdvice, script: apply, check: isRevoked},
+		{name: "restore", command: restore, problem: "no private module", advice: applyAdvice, script: apply, check: isRevoked},
+		{name: "confirm", command: restore, problem: "no private module", advice: `run '(ringmod settings confirm)'`, check: "ringmod settings history | grep -q '^2 *current'"},
 		{name: "status", setup: restore, command: "ringmod status", problem: "settings apply", advice: applyAdvice, script: apply, check: isRevoked},
 		{
 			name: "lost downloads", setup: restore + " >restored", command: "ringmod uses example.com/m || { cat restored; exit 1; }",

@@ -42,7 +42,8 @@ func TestApplyChecksItsConditionAndSaysWhereAFileCameFrom(t *testing.T) {
 		{args: "--auth-file ./open --dry-run", revision: 4, warnings: 1},
 		{env: "RINGMOD_AUTH_FILE=cluster", args: "--rules ./rules", revision: 3},
 		{env: "RINGMOD_AUTH_FILE=./old", args: "--auth-file ./new", revision: 3},
-		{env: "RINGMOD_AUTH_FILE=./old", args: "--rules ./rules", revision: 4, namesTheVariable: true},
+		{args: "--auth-file ./old", status: 1}, // it has a revoked token
+		{env: "RINGMOD_AUTH_FILE=./old", args: "--rules ./rules --force", revision: 4, namesTheVariable: true},
 	} {
 		expand := func(words string) []string {
 			fields := strings.Fields(words)

@@ -305,6 +305,8 @@ func TestRestoredSettingsAreReportedAndNeverReplaceLaterOnes(t *testing.T) {
 		restore(true)
 		w.wantEnforced(g1)
 		w.wantToken(g2, "kept", http.StatusOK)
+		w.wantPrivate(g1, "kept", http.StatusOK)
+		w.wantPrivate(g2, w.revoked[0], http.StatusServiceUnavailable)
 		w.wantReported("settings-restored")
 		w.settle()
 	})

@@ -22,6 +22,8 @@ type Snapshot struct {
 	Tokens string        // a valid token file, or "" if the cluster has none
 	Rules  *policy.Rules // nil if the cluster has none
 	URLs   []string      // of the gateways, as the operator named them
+	// Restored is set if Tokens came from a backup, and no operator has confirmed them since.
+	Restored bool
 
 	// Keys verify sign-in tokens until KeyLifetime after their creation. They are sorted by age, oldest first.
 	Keys []*ringmodv1.SigningKey
@@ -36,7 +38,8 @@ type Source interface {
 	// Await returns nil if the gateway knows the settings, or that there are none, and has the files that it
 	// requires; it is then cheap. It waits for a limited time, and then returns a *cacheapi.Error with the reason Busy.
 	Await(ctx context.Context) error
-	// IsConfirmed reports whether the settings are recent enough at the given time to serve private modules. It is cheap.
+	// IsConfirmed reports whether the settings may be used for private modules at the given time: they are recent enough,
+	// and their tokens are not restored. It is cheap.
 	IsConfirmed(now time.Time) bool
 	// AwaitConfirmed is like Await, but waits for IsConfirmed.
 	AwaitConfirmed(ctx context.Context) error

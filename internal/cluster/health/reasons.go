@@ -243,8 +243,8 @@ func reasons() []reason {
 		}, {
 			code: "settings-restored", verdict: degraded, find: settingsRestored,
 			text:   "The shared settings were restored from a backup.",
-			effect: "Tokens that were revoked after the backup may work again, and later rules may be missing.",
-			cure:   "Run `ringmod settings apply` with the current --auth-file and --rules, or off for none.",
+			effect: "Restored tokens get 503 for private modules, and later rules may be missing.",
+			cure:   "Run `ringmod settings apply` with the current --auth-file and --rules, or off for none. To keep those of the backup, run `ringmod settings confirm`.",
 		}, {
 			code: "cluster-settings-differ", verdict: degraded, find: clusterSettingsDiffer, causes: []string{"no-nodes", "join-failed"},
 			text:   "{Who} {is} not up to date with the shared settings[: {error}].",
@@ -253,7 +253,7 @@ func reasons() []reason {
 		}, {
 			code: "tokens-invalid", verdict: degraded, find: tokensInvalid,
 			text:   "{Who} could not reload the token file[ ({error})].",
-			effect: "The previous tokens stay in force[, including any that the change revokes]. A gateway that restarts with this file exits.",
+			effect: "The previous tokens stay in force, except those that a readable file no longer has. A gateway that restarts with this file exits.",
 			cure:   "Correct the file, and validate it with `ringmod check --auth-file FILE`.",
 		}, {
 			code: "gateway-open", verdict: degraded, find: gatewayOpen,

@@ -21,7 +21,7 @@ func BoundSummary(s *ringmodv1.SettingsSummary) *ringmodv1.SettingsSummary {
 		Current: first(s.GetCurrent()), Keys: first(s.GetKeys()), Number: min(s.GetNumber(), math.MaxUint32), Unknown: s.GetUnknown(),
 		Restored: s.GetRestored(), OwnTokens: s.GetOwnTokens(), OwnRules: s.GetOwnRules(), Intended: s.GetIntended(), Error: Line(s.GetError()),
 		RequiresTokens: s.GetRequiresTokens(), RequiresRules: s.GetRequiresRules(), HasTokens: s.GetHasTokens(), HasRules: s.GetHasRules(),
-		Expires: s.GetExpires(), Merged: s.GetMerged(),
+		Expires: s.GetExpires(), Merged: s.GetMerged(), SuspendsRestored: s.GetSuspendsRestored(),
 	}
 	if d := s.GetUnchangedFor(); d != nil {
 		bounded.UnchangedFor = durationpb.New(d.AsDuration())

@@ -116,7 +116,9 @@ type SettingsRevision struct {
 	// Whether this copy came from a backup.
 	Restored bool `protobuf:"varint,10,opt,name=restored,proto3" json:"restored,omitempty"`
 	// Where its parts come from. Unset by older releases, whose revisions count as changing all parts.
-	Origins       *SettingsOrigins `protobuf:"bytes,11,opt,name=origins,proto3" json:"origins,omitempty"`
+	Origins *SettingsOrigins `protobuf:"bytes,11,opt,name=origins,proto3" json:"origins,omitempty"`
+	// The static tokens that it or an earlier revision has revoked. Unset by older releases.
+	Revoked       *RevokedTokens `protobuf:"bytes,12,opt,name=revoked,proto3" json:"revoked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -228,6 +230,59 @@ func (x *SettingsRevision) GetOrigins() *SettingsOrigins {
 	return nil
 }
 
+func (x *SettingsRevision) GetRevoked() *RevokedTokens {
+	if x != nil {
+		return x.Revoked
+	}
+	return nil
+}
+
+// RevokedTokens is a bounded list of static tokens that were removed from the token file.
+type RevokedTokens struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first 8 bytes of each token's SHA-256 as a big-endian number, latest revocation first.
+	Hashes        []uint64 `protobuf:"fixed64,1,rep,packed,name=hashes,proto3" json:"hashes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokedTokens) Reset() {
+	*x = RevokedTokens{}
+	mi := &file_ringmod_v1_settings_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokedTokens) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokedTokens) ProtoMessage() {}
+
+func (x *RevokedTokens) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_settings_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokedTokens.ProtoReflect.Descriptor instead.
+func (*RevokedTokens) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RevokedTokens) GetHashes() []uint64 {
+	if x != nil {
+		return x.Hashes
+	}
+	return nil
+}
+
 // SettingsOrigins has, for each part of a revision, the ID of the revision that last changed
 // it. An ID is 0 if the part has never been set.
 type SettingsOrigins struct {
@@ -244,7 +299,7 @@ type SettingsOrigins struct {
 
 func (x *SettingsOrigins) Reset() {
 	*x = SettingsOrigins{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[1]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -256,7 +311,7 @@ func (x *SettingsOrigins) String() string {
 func (*SettingsOrigins) ProtoMessage() {}
 
 func (x *SettingsOrigins) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[1]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -269,7 +324,7 @@ func (x *SettingsOrigins) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsOrigins.ProtoReflect.Descriptor instead.
 func (*SettingsOrigins) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{1}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *SettingsOrigins) GetTokens() uint64 {
@@ -310,7 +365,7 @@ type SigningKey struct {
 
 func (x *SigningKey) Reset() {
 	*x = SigningKey{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[2]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -322,7 +377,7 @@ func (x *SigningKey) String() string {
 func (*SigningKey) ProtoMessage() {}
 
 func (x *SigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[2]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -335,7 +390,7 @@ func (x *SigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SigningKey.ProtoReflect.Descriptor instead.
 func (*SigningKey) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{2}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SigningKey) GetId() uint64 {
@@ -376,14 +431,16 @@ type SettingsUpdate struct {
 	// Whether the receiver now has all settings of the cluster, as far as the sender knows.
 	Complete bool `protobuf:"varint,3,opt,name=complete,proto3" json:"complete,omitempty"`
 	// Whether all running gateways accept sign-in tokens.
-	IssueTokens   bool `protobuf:"varint,4,opt,name=issue_tokens,json=issueTokens,proto3" json:"issue_tokens,omitempty"`
+	IssueTokens bool `protobuf:"varint,4,opt,name=issue_tokens,json=issueTokens,proto3" json:"issue_tokens,omitempty"`
+	// The IDs of the sender's revisions in force that came from a backup. The receiver marks its own copies.
+	Restored      []uint64 `protobuf:"fixed64,5,rep,packed,name=restored,proto3" json:"restored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SettingsUpdate) Reset() {
 	*x = SettingsUpdate{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[3]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -395,7 +452,7 @@ func (x *SettingsUpdate) String() string {
 func (*SettingsUpdate) ProtoMessage() {}
 
 func (x *SettingsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[3]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -408,7 +465,7 @@ func (x *SettingsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsUpdate.ProtoReflect.Descriptor instead.
 func (*SettingsUpdate) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{3}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SettingsUpdate) GetRevisions() []*SettingsRevision {
@@ -437,6 +494,13 @@ func (x *SettingsUpdate) GetIssueTokens() bool {
 		return x.IssueTokens
 	}
 	return false
+}
+
+func (x *SettingsUpdate) GetRestored() []uint64 {
+	if x != nil {
+		return x.Restored
+	}
+	return nil
 }
 
 // SettingsSummary identifies the settings that a member has. It has no secrets.
@@ -474,14 +538,16 @@ type SettingsSummary struct {
 	// after a node last confirmed them. Unset by edges and older releases.
 	Expires bool `protobuf:"varint,15,opt,name=expires,proto3" json:"expires,omitempty"`
 	// Whether there are several current revisions, of which no two change the same part.
-	Merged        bool `protobuf:"varint,16,opt,name=merged,proto3" json:"merged,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Merged bool `protobuf:"varint,16,opt,name=merged,proto3" json:"merged,omitempty"`
+	// Whether the member serves no private modules under restored tokens. Unset by older releases.
+	SuspendsRestored bool `protobuf:"varint,17,opt,name=suspends_restored,json=suspendsRestored,proto3" json:"suspends_restored,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *SettingsSummary) Reset() {
 	*x = SettingsSummary{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[4]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -493,7 +559,7 @@ func (x *SettingsSummary) String() string {
 func (*SettingsSummary) ProtoMessage() {}
 
 func (x *SettingsSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[4]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -506,7 +572,7 @@ func (x *SettingsSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsSummary.ProtoReflect.Descriptor instead.
 func (*SettingsSummary) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{4}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SettingsSummary) GetCurrent() []uint64 {
@@ -621,6 +687,13 @@ func (x *SettingsSummary) GetMerged() bool {
 	return false
 }
 
+func (x *SettingsSummary) GetSuspendsRestored() bool {
+	if x != nil {
+		return x.SuspendsRestored
+	}
+	return false
+}
+
 // ApplySettingsRequest is the request of SettingsService.ApplySettings.
 type ApplySettingsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -638,14 +711,18 @@ type ApplySettingsRequest struct {
 	NewSigningKey bool `protobuf:"varint,6,opt,name=new_signing_key,json=newSigningKey,proto3" json:"new_signing_key,omitempty"`
 	// If set, fail if a part that the request changes differs from what it was in the revision
 	// with this number. 0 stands for a cluster without settings. Older releases ignore it.
-	IfRevision    *uint64 `protobuf:"varint,7,opt,name=if_revision,json=ifRevision,proto3,oneof" json:"if_revision,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	IfRevision *uint64 `protobuf:"varint,7,opt,name=if_revision,json=ifRevision,proto3,oneof" json:"if_revision,omitempty"`
+	// If true, accept tokens that were revoked or, with confirm_restored, that a lost revision may have revoked.
+	Force bool `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"`
+	// If true and the settings came from a backup, apply their files again in place of tokens and rules.
+	ConfirmRestored bool `protobuf:"varint,9,opt,name=confirm_restored,json=confirmRestored,proto3" json:"confirm_restored,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ApplySettingsRequest) Reset() {
 	*x = ApplySettingsRequest{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[5]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -657,7 +734,7 @@ func (x *ApplySettingsRequest) String() string {
 func (*ApplySettingsRequest) ProtoMessage() {}
 
 func (x *ApplySettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[5]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -670,7 +747,7 @@ func (x *ApplySettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplySettingsRequest.ProtoReflect.Descriptor instead.
 func (*ApplySettingsRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{5}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ApplySettingsRequest) GetTokens() string {
@@ -722,6 +799,20 @@ func (x *ApplySettingsRequest) GetIfRevision() uint64 {
 	return 0
 }
 
+func (x *ApplySettingsRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+func (x *ApplySettingsRequest) GetConfirmRestored() bool {
+	if x != nil {
+		return x.ConfirmRestored
+	}
+	return false
+}
+
 // ApplySettingsResponse is the response of SettingsService.ApplySettings.
 type ApplySettingsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -743,13 +834,15 @@ type ApplySettingsResponse struct {
 	Notes []string `protobuf:"bytes,8,rep,name=notes,proto3" json:"notes,omitempty"`
 	// Whether the node has checked the request's if_revision.
 	CheckedRevision bool `protobuf:"varint,9,opt,name=checked_revision,json=checkedRevision,proto3" json:"checked_revision,omitempty"`
+	// For confirm_restored, the lines of the restored token file, without secrets.
+	ConfirmedTokens []string `protobuf:"bytes,10,rep,name=confirmed_tokens,json=confirmedTokens,proto3" json:"confirmed_tokens,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ApplySettingsResponse) Reset() {
 	*x = ApplySettingsResponse{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[6]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -761,7 +854,7 @@ func (x *ApplySettingsResponse) String() string {
 func (*ApplySettingsResponse) ProtoMessage() {}
 
 func (x *ApplySettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[6]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -774,7 +867,7 @@ func (x *ApplySettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplySettingsResponse.ProtoReflect.Descriptor instead.
 func (*ApplySettingsResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{6}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ApplySettingsResponse) GetNumber() uint64 {
@@ -840,6 +933,13 @@ func (x *ApplySettingsResponse) GetCheckedRevision() bool {
 	return false
 }
 
+func (x *ApplySettingsResponse) GetConfirmedTokens() []string {
+	if x != nil {
+		return x.ConfirmedTokens
+	}
+	return nil
+}
+
 // SettingsMember is a member's result of a change.
 type SettingsMember struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -857,7 +957,7 @@ type SettingsMember struct {
 
 func (x *SettingsMember) Reset() {
 	*x = SettingsMember{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[7]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +969,7 @@ func (x *SettingsMember) String() string {
 func (*SettingsMember) ProtoMessage() {}
 
 func (x *SettingsMember) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[7]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +982,7 @@ func (x *SettingsMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsMember.ProtoReflect.Descriptor instead.
 func (*SettingsMember) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{7}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SettingsMember) GetId() string {
@@ -924,7 +1024,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[8]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1036,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[8]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1049,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{8}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetSettingsRequest) GetNumber() uint64 {
@@ -978,7 +1078,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[9]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -990,7 +1090,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[9]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1003,7 +1103,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{9}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetSettingsResponse) GetRevision() *SettingsRevision {
@@ -1056,7 +1156,7 @@ type SyncSettingsRequest struct {
 
 func (x *SyncSettingsRequest) Reset() {
 	*x = SyncSettingsRequest{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[10]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1068,7 +1168,7 @@ func (x *SyncSettingsRequest) String() string {
 func (*SyncSettingsRequest) ProtoMessage() {}
 
 func (x *SyncSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[10]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1081,7 +1181,7 @@ func (x *SyncSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSettingsRequest.ProtoReflect.Descriptor instead.
 func (*SyncSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{10}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SyncSettingsRequest) GetHave() []uint64 {
@@ -1122,7 +1222,7 @@ type SyncSettingsResponse struct {
 
 func (x *SyncSettingsResponse) Reset() {
 	*x = SyncSettingsResponse{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[11]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1134,7 +1234,7 @@ func (x *SyncSettingsResponse) String() string {
 func (*SyncSettingsResponse) ProtoMessage() {}
 
 func (x *SyncSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[11]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1147,7 +1247,7 @@ func (x *SyncSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSettingsResponse.ProtoReflect.Descriptor instead.
 func (*SyncSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{11}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SyncSettingsResponse) GetHave() []uint64 {
@@ -1195,7 +1295,7 @@ type TokensStatus struct {
 
 func (x *TokensStatus) Reset() {
 	*x = TokensStatus{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[12]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1207,7 +1307,7 @@ func (x *TokensStatus) String() string {
 func (*TokensStatus) ProtoMessage() {}
 
 func (x *TokensStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[12]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1220,7 +1320,7 @@ func (x *TokensStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokensStatus.ProtoReflect.Descriptor instead.
 func (*TokensStatus) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{12}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TokensStatus) GetDigest() string {
@@ -1264,7 +1364,7 @@ type LoadFailure struct {
 
 func (x *LoadFailure) Reset() {
 	*x = LoadFailure{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[13]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1276,7 +1376,7 @@ func (x *LoadFailure) String() string {
 func (*LoadFailure) ProtoMessage() {}
 
 func (x *LoadFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[13]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1289,7 +1389,7 @@ func (x *LoadFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadFailure.ProtoReflect.Descriptor instead.
 func (*LoadFailure) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{13}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LoadFailure) GetName() string {
@@ -1311,7 +1411,7 @@ var File_ringmod_v1_settings_proto protoreflect.FileDescriptor
 const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\n" +
 	"\x19ringmod/v1/settings.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17ringmod/v1/change.proto\"\xcf\x02\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17ringmod/v1/change.proto\"\x84\x03\n" +
 	"\x10SettingsRevision\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x1a\n" +
@@ -1324,7 +1424,10 @@ const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\x04urls\x18\t \x03(\tR\x04urls\x12\x1a\n" +
 	"\brestored\x18\n" +
 	" \x01(\bR\brestored\x125\n" +
-	"\aorigins\x18\v \x01(\v2\x1b.ringmod.v1.SettingsOriginsR\aorigins\"S\n" +
+	"\aorigins\x18\v \x01(\v2\x1b.ringmod.v1.SettingsOriginsR\aorigins\x123\n" +
+	"\arevoked\x18\f \x01(\v2\x19.ringmod.v1.RevokedTokensR\arevoked\"'\n" +
+	"\rRevokedTokens\x12\x16\n" +
+	"\x06hashes\x18\x01 \x03(\x06R\x06hashes\"S\n" +
 	"\x0fSettingsOrigins\x12\x16\n" +
 	"\x06tokens\x18\x01 \x01(\x06R\x06tokens\x12\x14\n" +
 	"\x05rules\x18\x02 \x01(\x06R\x05rules\x12\x12\n" +
@@ -1334,12 +1437,13 @@ const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1b\n" +
 	"\x06secret\x18\x02 \x01(\fB\x03\x80\x01\x01R\x06secret\x124\n" +
 	"\acreated\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x12'\n" +
-	"\x0frevokes_earlier\x18\x04 \x01(\bR\x0erevokesEarlier\"\xb7\x01\n" +
+	"\x0frevokes_earlier\x18\x04 \x01(\bR\x0erevokesEarlier\"\xd3\x01\n" +
 	"\x0eSettingsUpdate\x12:\n" +
 	"\trevisions\x18\x01 \x03(\v2\x1c.ringmod.v1.SettingsRevisionR\trevisions\x12*\n" +
 	"\x04keys\x18\x02 \x03(\v2\x16.ringmod.v1.SigningKeyR\x04keys\x12\x1a\n" +
 	"\bcomplete\x18\x03 \x01(\bR\bcomplete\x12!\n" +
-	"\fissue_tokens\x18\x04 \x01(\bR\vissueTokens\"\xf9\x03\n" +
+	"\fissue_tokens\x18\x04 \x01(\bR\vissueTokens\x12\x1a\n" +
+	"\brestored\x18\x05 \x03(\x06R\brestored\"\xa6\x04\n" +
 	"\x0fSettingsSummary\x12\x18\n" +
 	"\acurrent\x18\x01 \x03(\x06R\acurrent\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x12\n" +
@@ -1359,7 +1463,8 @@ const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"has_tokens\x18\r \x01(\bR\thasTokens\x12\x1b\n" +
 	"\thas_rules\x18\x0e \x01(\bR\bhasRules\x12\x18\n" +
 	"\aexpires\x18\x0f \x01(\bR\aexpires\x12\x16\n" +
-	"\x06merged\x18\x10 \x01(\bR\x06merged\"\x94\x02\n" +
+	"\x06merged\x18\x10 \x01(\bR\x06merged\x12+\n" +
+	"\x11suspends_restored\x18\x11 \x01(\bR\x10suspendsRestored\"\xd5\x02\n" +
 	"\x14ApplySettingsRequest\x12\x1b\n" +
 	"\x06tokens\x18\x01 \x01(\tH\x00R\x06tokens\x88\x01\x01\x12\x19\n" +
 	"\x05rules\x18\x02 \x01(\tH\x01R\x05rules\x88\x01\x01\x12\x17\n" +
@@ -1368,11 +1473,13 @@ const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\adry_run\x18\x05 \x01(\bR\x06dryRun\x12&\n" +
 	"\x0fnew_signing_key\x18\x06 \x01(\bR\rnewSigningKey\x12$\n" +
 	"\vif_revision\x18\a \x01(\x04H\x03R\n" +
-	"ifRevision\x88\x01\x01B\t\n" +
+	"ifRevision\x88\x01\x01\x12\x14\n" +
+	"\x05force\x18\b \x01(\bR\x05force\x12)\n" +
+	"\x10confirm_restored\x18\t \x01(\bR\x0fconfirmRestoredB\t\n" +
 	"\a_tokensB\b\n" +
 	"\x06_rulesB\a\n" +
 	"\x05_urlsB\x0e\n" +
-	"\f_if_revision\"\xca\x02\n" +
+	"\f_if_revision\"\xf5\x02\n" +
 	"\x15ApplySettingsResponse\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12\x18\n" +
@@ -1382,7 +1489,9 @@ const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\x0fsilent_gateways\x18\x06 \x03(\tR\x0esilentGateways\x12\x1a\n" +
 	"\bwarnings\x18\a \x03(\tR\bwarnings\x12\x14\n" +
 	"\x05notes\x18\b \x03(\tR\x05notes\x12)\n" +
-	"\x10checked_revision\x18\t \x01(\bR\x0fcheckedRevision\"\x84\x01\n" +
+	"\x10checked_revision\x18\t \x01(\bR\x0fcheckedRevision\x12)\n" +
+	"\x10confirmed_tokens\x18\n" +
+	" \x03(\tR\x0fconfirmedTokens\"\x84\x01\n" +
 	"\x0eSettingsMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\agateway\x18\x02 \x01(\bR\agateway\x122\n" +
@@ -1439,56 +1548,58 @@ func file_ringmod_v1_settings_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_settings_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_ringmod_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_ringmod_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_ringmod_v1_settings_proto_goTypes = []any{
 	(SettingsResult)(0),           // 0: ringmod.v1.SettingsResult
 	(*SettingsRevision)(nil),      // 1: ringmod.v1.SettingsRevision
-	(*SettingsOrigins)(nil),       // 2: ringmod.v1.SettingsOrigins
-	(*SigningKey)(nil),            // 3: ringmod.v1.SigningKey
-	(*SettingsUpdate)(nil),        // 4: ringmod.v1.SettingsUpdate
-	(*SettingsSummary)(nil),       // 5: ringmod.v1.SettingsSummary
-	(*ApplySettingsRequest)(nil),  // 6: ringmod.v1.ApplySettingsRequest
-	(*ApplySettingsResponse)(nil), // 7: ringmod.v1.ApplySettingsResponse
-	(*SettingsMember)(nil),        // 8: ringmod.v1.SettingsMember
-	(*GetSettingsRequest)(nil),    // 9: ringmod.v1.GetSettingsRequest
-	(*GetSettingsResponse)(nil),   // 10: ringmod.v1.GetSettingsResponse
-	(*SyncSettingsRequest)(nil),   // 11: ringmod.v1.SyncSettingsRequest
-	(*SyncSettingsResponse)(nil),  // 12: ringmod.v1.SyncSettingsResponse
-	(*TokensStatus)(nil),          // 13: ringmod.v1.TokensStatus
-	(*LoadFailure)(nil),           // 14: ringmod.v1.LoadFailure
-	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
-	(*ChangeSync)(nil),            // 17: ringmod.v1.ChangeSync
+	(*RevokedTokens)(nil),         // 2: ringmod.v1.RevokedTokens
+	(*SettingsOrigins)(nil),       // 3: ringmod.v1.SettingsOrigins
+	(*SigningKey)(nil),            // 4: ringmod.v1.SigningKey
+	(*SettingsUpdate)(nil),        // 5: ringmod.v1.SettingsUpdate
+	(*SettingsSummary)(nil),       // 6: ringmod.v1.SettingsSummary
+	(*ApplySettingsRequest)(nil),  // 7: ringmod.v1.ApplySettingsRequest
+	(*ApplySettingsResponse)(nil), // 8: ringmod.v1.ApplySettingsResponse
+	(*SettingsMember)(nil),        // 9: ringmod.v1.SettingsMember
+	(*GetSettingsRequest)(nil),    // 10: ringmod.v1.GetSettingsRequest
+	(*GetSettingsResponse)(nil),   // 11: ringmod.v1.GetSettingsResponse
+	(*SyncSettingsRequest)(nil),   // 12: ringmod.v1.SyncSettingsRequest
+	(*SyncSettingsResponse)(nil),  // 13: ringmod.v1.SyncSettingsResponse
+	(*TokensStatus)(nil),          // 14: ringmod.v1.TokensStatus
+	(*LoadFailure)(nil),           // 15: ringmod.v1.LoadFailure
+	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
+	(*ChangeSync)(nil),            // 18: ringmod.v1.ChangeSync
 }
 var file_ringmod_v1_settings_proto_depIdxs = []int32{
-	15, // 0: ringmod.v1.SettingsRevision.time:type_name -> google.protobuf.Timestamp
-	2,  // 1: ringmod.v1.SettingsRevision.origins:type_name -> ringmod.v1.SettingsOrigins
-	15, // 2: ringmod.v1.SigningKey.created:type_name -> google.protobuf.Timestamp
-	1,  // 3: ringmod.v1.SettingsUpdate.revisions:type_name -> ringmod.v1.SettingsRevision
-	3,  // 4: ringmod.v1.SettingsUpdate.keys:type_name -> ringmod.v1.SigningKey
-	16, // 5: ringmod.v1.SettingsSummary.unchanged_for:type_name -> google.protobuf.Duration
-	8,  // 6: ringmod.v1.ApplySettingsResponse.members:type_name -> ringmod.v1.SettingsMember
-	0,  // 7: ringmod.v1.SettingsMember.result:type_name -> ringmod.v1.SettingsResult
-	1,  // 8: ringmod.v1.GetSettingsResponse.revision:type_name -> ringmod.v1.SettingsRevision
-	1,  // 9: ringmod.v1.GetSettingsResponse.history:type_name -> ringmod.v1.SettingsRevision
-	4,  // 10: ringmod.v1.SyncSettingsRequest.update:type_name -> ringmod.v1.SettingsUpdate
-	17, // 11: ringmod.v1.SyncSettingsRequest.changes:type_name -> ringmod.v1.ChangeSync
-	4,  // 12: ringmod.v1.SyncSettingsResponse.update:type_name -> ringmod.v1.SettingsUpdate
-	5,  // 13: ringmod.v1.SyncSettingsResponse.summary:type_name -> ringmod.v1.SettingsSummary
-	17, // 14: ringmod.v1.SyncSettingsResponse.changes:type_name -> ringmod.v1.ChangeSync
-	16, // 15: ringmod.v1.TokensStatus.unchanged_for:type_name -> google.protobuf.Duration
-	14, // 16: ringmod.v1.TokensStatus.issuers:type_name -> ringmod.v1.LoadFailure
-	6,  // 17: ringmod.v1.SettingsService.ApplySettings:input_type -> ringmod.v1.ApplySettingsRequest
-	9,  // 18: ringmod.v1.SettingsService.GetSettings:input_type -> ringmod.v1.GetSettingsRequest
-	11, // 19: ringmod.v1.SettingsService.SyncSettings:input_type -> ringmod.v1.SyncSettingsRequest
-	7,  // 20: ringmod.v1.SettingsService.ApplySettings:output_type -> ringmod.v1.ApplySettingsResponse
-	10, // 21: ringmod.v1.SettingsService.GetSettings:output_type -> ringmod.v1.GetSettingsResponse
-	12, // 22: ringmod.v1.SettingsService.SyncSettings:output_type -> ringmod.v1.SyncSettingsResponse
-	20, // [20:23] is the sub-list for method output_type
-	17, // [17:20] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	16, // 0: ringmod.v1.SettingsRevision.time:type_name -> google.protobuf.Timestamp
+	3,  // 1: ringmod.v1.SettingsRevision.origins:type_name -> ringmod.v1.SettingsOrigins
+	2,  // 2: ringmod.v1.SettingsRevision.revoked:type_name -> ringmod.v1.RevokedTokens
+	16, // 3: ringmod.v1.SigningKey.created:type_name -> google.protobuf.Timestamp
+	1,  // 4: ringmod.v1.SettingsUpdate.revisions:type_name -> ringmod.v1.SettingsRevision
+	4,  // 5: ringmod.v1.SettingsUpdate.keys:type_name -> ringmod.v1.SigningKey
+	17, // 6: ringmod.v1.SettingsSummary.unchanged_for:type_name -> google.protobuf.Duration
+	9,  // 7: ringmod.v1.ApplySettingsResponse.members:type_name -> ringmod.v1.SettingsMember
+	0,  // 8: ringmod.v1.SettingsMember.result:type_name -> ringmod.v1.SettingsResult
+	1,  // 9: ringmod.v1.GetSettingsResponse.revision:type_name -> ringmod.v1.SettingsRevision
+	1,  // 10: ringmod.v1.GetSettingsResponse.history:type_name -> ringmod.v1.SettingsRevision
+	5,  // 11: ringmod.v1.SyncSettingsRequest.update:type_name -> ringmod.v1.SettingsUpdate
+	18, // 12: ringmod.v1.SyncSettingsRequest.changes:type_name -> ringmod.v1.ChangeSync
+	5,  // 13: ringmod.v1.SyncSettingsResponse.update:type_name -> ringmod.v1.SettingsUpdate
+	6,  // 14: ringmod.v1.SyncSettingsResponse.summary:type_name -> ringmod.v1.SettingsSummary
+	18, // 15: ringmod.v1.SyncSettingsResponse.changes:type_name -> ringmod.v1.ChangeSync
+	17, // 16: ringmod.v1.TokensStatus.unchanged_for:type_name -> google.protobuf.Duration
+	15, // 17: ringmod.v1.TokensStatus.issuers:type_name -> ringmod.v1.LoadFailure
+	7,  // 18: ringmod.v1.SettingsService.ApplySettings:input_type -> ringmod.v1.ApplySettingsRequest
+	10, // 19: ringmod.v1.SettingsService.GetSettings:input_type -> ringmod.v1.GetSettingsRequest
+	12, // 20: ringmod.v1.SettingsService.SyncSettings:input_type -> ringmod.v1.SyncSettingsRequest
+	8,  // 21: ringmod.v1.SettingsService.ApplySettings:output_type -> ringmod.v1.ApplySettingsResponse
+	11, // 22: ringmod.v1.SettingsService.GetSettings:output_type -> ringmod.v1.GetSettingsResponse
+	13, // 23: ringmod.v1.SettingsService.SyncSettings:output_type -> ringmod.v1.SyncSettingsResponse
+	21, // [21:24] is the sub-list for method output_type
+	18, // [18:21] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_settings_proto_init() }
@@ -1497,14 +1608,14 @@ func file_ringmod_v1_settings_proto_init() {
 		return
 	}
 	file_ringmod_v1_change_proto_init()
-	file_ringmod_v1_settings_proto_msgTypes[5].OneofWrappers = []any{}
+	file_ringmod_v1_settings_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_settings_proto_rawDesc), len(file_ringmod_v1_settings_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

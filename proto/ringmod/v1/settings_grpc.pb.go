@@ -34,7 +34,8 @@ type SettingsServiceClient interface {
 	//
 	// Errors: InvalidArgument for an invalid file or URL; FailedPrecondition if the node
 	// cannot tell what the parts that the request omits contain, if a part has changed since
-	// if_revision, or if the request removes a file that a running gateway requires.
+	// if_revision, if the request removes a file that a running gateway requires, or if it
+	// needs force.
 	ApplySettings(ctx context.Context, in *ApplySettingsRequest, opts ...grpc.CallOption) (*ApplySettingsResponse, error)
 	// GetSettings lists the revisions, and returns the content of one without its secrets.
 	//
@@ -92,7 +93,8 @@ type SettingsServiceServer interface {
 	//
 	// Errors: InvalidArgument for an invalid file or URL; FailedPrecondition if the node
 	// cannot tell what the parts that the request omits contain, if a part has changed since
-	// if_revision, or if the request removes a file that a running gateway requires.
+	// if_revision, if the request removes a file that a running gateway requires, or if it
+	// needs force.
 	ApplySettings(context.Context, *ApplySettingsRequest) (*ApplySettingsResponse, error)
 	// GetSettings lists the revisions, and returns the content of one without its secrets.
 	//

@@ -241,7 +241,7 @@ func (c *Client) Restore(ctx context.Context, name string, stdin io.Reader, forc
 		fmt.Fprintf(c.Out, "Restored the state of cluster %s as of %s.\n", Sanitize(header.GetCluster()), header.GetTime().AsTime().Format(time.RFC3339))
 		fmt.Fprintln(c.Out, "If the cluster was rebuilt, repeat later purges. Later downloads are unknown, so 'ringmod uses' and 'vuln' are partial until 'ringmod forget --lost-downloads'.")
 		if total.GetRestoredSettings() {
-			fmt.Fprintln(c.Out, "The gateways' tokens and rules are those of the backup, so a token that was revoked since may work again. Run 'ringmod settings apply' with the current --auth-file and --rules, or off for none.")
+			fmt.Fprintln(c.Out, "Restored tokens read no private module yet. Run 'ringmod settings apply' with the current --auth-file and --rules, or off for none. To keep those of the backup, run 'ringmod settings confirm'.")
 		}
 		if added := total.GetAddedPrivate(); added != "" {
 			fmt.Fprintf(c.Out, "Add %s to --private on the nodes. Until then, they do not fetch those modules.\n", Sanitize(added))

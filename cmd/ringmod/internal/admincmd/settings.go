@@ -24,19 +24,23 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// SettingsChange holds the flags of 'ringmod settings apply'.
+// SettingsChange holds the flags of 'ringmod settings apply' and 'confirm'.
 type SettingsChange struct {
 	AuthFile, RulesFile, URLs string // "" keeps the setting, and "off" removes it
 	Reason                    string
 	NewSigningKey, DryRun     bool
+	Force                     bool
+	ConfirmRestored           bool
 	IfRevision                *uint64
 }
 
 func (s SettingsChange) request(warnings io.Writer) (req *ringmodv1.ApplySettingsRequest, err error) {
-	if s.AuthFile+s.RulesFile+s.URLs == "" && !s.NewSigningKey {
+	if s.AuthFile+s.RulesFile+s.URLs == "" && !s.NewSigningKey && !s.ConfirmRestored {
 		return nil, errors.New("specify what to apply: --auth-file, --rules, --gateways or --new-signing-key")
 	}
-	req = &ringmodv1.ApplySettingsRequest{Reason: s.Reason, NewSigningKey: s.NewSigningKey, DryRun: s.DryRun, IfRevision: s.IfRevision}
+	req = &ringmodv1.ApplySettingsRequest{
+		Reason: s.Reason, NewSigningKey: s.NewSigningKey, DryRun: s.DryRun, IfRevision: s.IfRevision, Force: s.Force, ConfirmRestored: s.ConfirmRestored,
+	}
 	if req.Tokens, err = readSetting(s.AuthFile, settingsadmin.MaxTokens); err != nil {
 		return nil, fmt.Errorf("--auth-file: %w", err)
 	}
@@ -135,6 +139,9 @@ var settingsResults = map[ringmodv1.SettingsResult]string{
 }
 
 func showApplied(out io.Writer, change SettingsChange, r *ringmodv1.ApplySettingsResponse) {
+	for _, line := range r.GetConfirmedTokens() {
+		fmt.Fprintln(out, "tokens =", Sanitize(line))
+	}
 	for _, line := range r.GetChanges() {
 		fmt.Fprintln(out, Sanitize(line))
 	}
@@ -142,6 +149,8 @@ func showApplied(out io.Writer, change SettingsChange, r *ringmodv1.ApplySetting
 		fmt.Fprintln(out, "signing key: a new one replaces all others, which invalidates all sign-in tokens")
 	}
 	switch {
+	case !r.GetChanged() && change.ConfirmRestored:
+		fmt.Fprintln(out, "No restored settings are waiting for a confirmation.")
 	case !r.GetChanged():
 		fmt.Fprintln(out, "The tokens, rules and URLs are unchanged.")
 	case change.DryRun:

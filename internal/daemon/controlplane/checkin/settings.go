@@ -36,8 +36,13 @@ func (s *session) nextSettings() *ringmodv1.SettingsUpdate {
 	update := s.cfg.Settings.Offer(slices.Concat(theirs.GetCurrent(), theirs.GetKeys(), s.offered), true)
 	s.offered = append(s.offered, revisions.IDs(update)...)
 	update.IssueTokens = !s.HasOldGateways()
-	update.Complete = update.GetComplete() && !s.hasLostSettings(theirs)
+	update.Complete = update.GetComplete() && !s.hasLostSettings(theirs) && !s.wouldUseRestoredTokens(theirs)
 	return update
+}
+
+// wouldUseRestoredTokens reports whether a confirmation would let a gateway serve private modules to the tokens of a backup.
+func (s *session) wouldUseRestoredTokens(theirs *ringmodv1.SettingsSummary) bool {
+	return s.cfg.Settings.Snapshot().Restored && !theirs.GetSuspendsRestored() && !theirs.GetOwnTokens() && !s.lacksRevision(theirs)
 }
 
 // hasLostSettings reports whether gateways have settings that the node cannot confirm, because they may have been

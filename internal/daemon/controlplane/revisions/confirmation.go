@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -24,7 +25,12 @@ func (s *Store) Confirm(requested time.Time, u *ringmodv1.SettingsUpdate) {
 }
 
 // IsConfirmed implements gatewayconfig.Source.
-func (s *Store) IsConfirmed(now time.Time) bool {
+func (s *Store) IsConfirmed(now time.Time) bool { return s.isFresh(now) && !s.usesRestoredTokens() }
+
+func (s *Store) usesRestoredTokens() bool { return s.Snapshot().Restored && !s.cfg.Own.GetOwnTokens() }
+
+// isFresh reports whether the gateway has a node's confirmation, or needs none.
+func (s *Store) isFresh(now time.Time) bool {
 	return !s.cfg.Own.GetExpires() || s.cfg.Own.GetOwnTokens() || s.isCurrent(now)
 }
 
@@ -43,16 +49,23 @@ func (s *Store) isCurrent(now time.Time) bool {
 
 // AwaitConfirmed implements gatewayconfig.Source.
 func (s *Store) AwaitConfirmed(ctx context.Context) error {
-	for time.Since(s.opened) < responseWait && !s.IsConfirmed(time.Now()) { // the gateway is still looking for the nodes
+	for time.Since(s.opened) < responseWait && !s.isFresh(time.Now()) { // the gateway is still looking for the nodes
 		if work.Sleep(ctx, readyPoll) != nil {
 			break
 		}
 	}
-	if !s.IsConfirmed(time.Now()) && s.cfg.RequestConfirmation != nil {
+	if !s.isFresh(time.Now()) && s.cfg.RequestConfirmation != nil {
 		s.cfg.RequestConfirmation(ctx)
 	}
-	if s.IsConfirmed(time.Now()) {
-		return nil
+	switch {
+	case !s.isFresh(time.Now()):
+		return refusal("this gateway serves no private modules until a node confirms that its tokens are current")
+	case s.usesRestoredTokens():
+		return &cacheapi.Error{
+			Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter,
+			Text: "this gateway serves no private modules, because its tokens were restored from a backup: " +
+				"ask the proxy operator to run 'ringmod settings apply' with the current files, or 'ringmod settings confirm'",
+		}
 	}
-	return refusal("this gateway serves no private modules until a node confirms that its tokens are current")
+	return nil
 }

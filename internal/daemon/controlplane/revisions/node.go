@@ -193,10 +193,8 @@ func (n *Node) exchange(ctx context.Context, id string, changes *ringmodv1.Chang
 	if err != nil {
 		return nil, err
 	}
-	var (
-		update *ringmodv1.SettingsUpdate
-		passed []uint64 // either side may discard what it gets, and must not get that again
-	)
+	update := &ringmodv1.SettingsUpdate{Restored: n.History().restoredIDs()}
+	var passed []uint64 // either side may discard what it gets, and must not get that again
 	for {
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		req := &ringmodv1.SyncSettingsRequest{Have: append(IDs(n.State()), passed...), Update: update}

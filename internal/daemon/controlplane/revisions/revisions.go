@@ -14,6 +14,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -78,7 +79,23 @@ func (h History) Current() (current History) {
 }
 
 // IsRestored reports whether a revision in force came from a backup.
-func (h History) IsRestored() bool { return slices.ContainsFunc(h.Current(), (*revision).GetRestored) }
+func (h History) IsRestored() bool { return len(h.restoredIDs()) > 0 }
+
+func (h History) restoredIDs() []uint64 {
+	return History(sliceutil.Filter(h.Current(), (*revision).GetRestored)).IDs()
+}
+
+// WithRestored returns h with the given revisions marked as restored. A copy that has outlived the nodes' disks
+// is no more current than the backup, because its holder may have missed the revisions that were lost.
+func (h History) WithRestored(ids []uint64) History {
+	return sliceutil.Map(h, func(r *revision) *revision {
+		if !r.GetRestored() && slices.Contains(ids, r.GetId()) {
+			r = proto.CloneOf(r)
+			r.Restored = true
+		}
+		return r
+	})
+}
 
 // SameContent reports whether two revisions have the same effect.
 func SameContent(a, b *revision) bool {

@@ -98,6 +98,7 @@ func (s *Store) Summary() *ringmodv1.SettingsSummary {
 	summary := &ringmodv1.SettingsSummary{
 		Current: current.IDs(), Keys: keyring(s.Snapshot().Keys).ids(), Unknown: s.knownAt.IsZero(), Restored: current.IsRestored(),
 		UnchangedFor: durationpb.New(time.Since(s.changedAt)), HasTokens: s.hasTokens, HasRules: s.hasRules, Merged: s.history.IsMerged(),
+		SuspendsRestored: true,
 	}
 	proto.Merge(summary, s.cfg.Own)
 	err := s.damaged
@@ -154,6 +155,9 @@ func (s *Store) merge(ctx context.Context, u *ringmodv1.SettingsUpdate, issueTok
 			s.history = s.history.Heads()
 		}
 	}
+	if len(u.GetRestored()) > 0 {
+		s.history = s.history.WithRestored(u.GetRestored())
+	}
 	keys := keyring(next.Keys).with(u.GetKeys())
 	learned := u.GetComplete() && s.knownAt.IsZero()
 	sameSigning := slices.Equal(keys, next.Keys) && issueTokens == next.IssueTokens
@@ -192,7 +196,7 @@ func (s *Store) load(to *gatewayconfig.Snapshot) error {
 		}
 	}
 	if tokensErr == nil && (s.hasTokens || !s.cfg.Own.GetRequiresTokens()) {
-		to.Tokens = effective.GetTokens()
+		to.Tokens, to.Restored = effective.GetTokens(), s.hasTokens && s.history.IsRestored()
 	}
 	var rules *policy.Rules
 	if s.hasRules {
@@ -218,6 +222,7 @@ func (s *Store) Offer(have []uint64, toGateway bool) *ringmodv1.SettingsUpdate {
 		Keys:        sliceutil.Filter(state.GetKeys(), func(k *ringmodv1.SigningKey) bool { return !slices.Contains(have, k.GetId()) }),
 		Complete:    state.GetComplete() && len(missing) <= 1,
 		IssueTokens: true,
+		Restored:    History(state.GetRevisions()).restoredIDs(),
 	}
 }
 

@@ -29,9 +29,10 @@ type basis struct {
 type plan struct {
 	goal
 
-	number  uint64
-	changes []string
-	entry   *ringmodv1.Change // for the list of changes; nil unless goal.content is a new revision
+	number    uint64
+	changes   []string
+	confirmed []string          // see ApplySettingsResponse.ConfirmedTokens
+	entry     *ringmodv1.Change // for the list of changes; nil unless goal.content is a new revision
 }
 
 // valueOf returns the value that req gives a part, in the form of [revisions.Part.Of], or false if req omits it.
@@ -63,6 +64,9 @@ func (b basis) isDoubtful(p revisions.Part) bool {
 }
 
 func (b basis) plan(req *ringmodv1.ApplySettingsRequest) (*plan, error) {
+	if req.GetConfirmRestored() && b.history.IsRestored() {
+		return b.planConfirmation(req)
+	}
 	before, next := b.history.Effective(), b.history.Next(b.lost)
 	next.Reason = req.GetReason()
 	p := &plan{goal: goal{before: before, content: next, replacesLost: len(b.lost) > 0, mayBeRebuilt: b.mayBeRebuilt()}}
@@ -92,6 +96,10 @@ func (b basis) plan(req *ringmodv1.ApplySettingsRequest) (*plan, error) {
 		p.number, p.revisions = before.GetNumber(), b.history.Current().IDs()
 		return p, nil
 	}
+	revived := b.history.SetRevoked(next)
+	if len(revived) > 0 && !req.GetForce() {
+		return nil, revivalError(revived)
+	}
 	p.number, p.revisions, p.changes = next.GetNumber(), []uint64{next.GetId()}, describe(before, next)
 	for _, r := range b.lost {
 		p.changes = append(p.changes, fmt.Sprintf("replaces revision %d, which these nodes have lost and which was not compared", r.GetNumber()))
@@ -100,6 +108,10 @@ func (b basis) plan(req *ringmodv1.ApplySettingsRequest) (*plan, error) {
 		before = nil
 	}
 	p.entry = changelog.OfRevision(before, next)
+	if len(revived) > 0 {
+		p.entry.Detail = "brought back revoked tokens with --force"
+		p.changes = append(p.changes, "tokens: no longer revoked: "+listNames(revived))
+	}
 	return p, nil
 }
 

@@ -24,6 +24,9 @@ const (
 
 // Normalize validates req, and replaces its tokens with their hashes. Errors name the flags of 'ringmod settings apply'.
 func Normalize(req *ringmodv1.ApplySettingsRequest) error {
+	if req.GetConfirmRestored() && (req.Tokens != nil || req.Rules != nil || req.Urls != nil || req.IfRevision != nil) {
+		return errors.New("'confirm' keeps the restored settings: use --auth-file, --rules, --gateways and --if-revision with 'apply'")
+	}
 	if req.GetTokens() != "" {
 		if _, err := access.Vet([]byte(req.GetTokens()), ""); err != nil { // first, because a hash hides a placeholder
 			return fmt.Errorf("--auth-file: %w", err)

@@ -111,7 +111,7 @@ func (s *Service) GetSettings(ctx context.Context, req *ringmodv1.GetSettingsReq
 	resp.Current, resp.Merged = history.Current().IDs(), history.IsMerged()
 	for _, r := range history {
 		r = proto.CloneOf(r)
-		r.Replaces, r.Origins = nil, nil
+		r.Replaces, r.Origins, r.Revoked = nil, nil, nil
 		if resp.GetRevision() == nil && (req.GetNumber() == 0 || req.GetNumber() == r.GetNumber()) {
 			if req.GetNumber() == 0 && resp.GetMerged() {
 				inForce := history.Effective()
@@ -143,7 +143,7 @@ func (s *Service) ApplySettings(ctx context.Context, req *ringmodv1.ApplySetting
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	resp := &ringmodv1.ApplySettingsResponse{
-		Number: p.number, Changed: p.entry != nil, Changes: p.changes, CheckedRevision: req.IfRevision != nil,
+		Number: p.number, Changed: p.entry != nil, Changes: p.changes, CheckedRevision: req.IfRevision != nil, ConfirmedTokens: p.confirmed,
 		Notes:    health.SettingsNotes(reports, p.content.GetTokens() != "", p.content.GetRules() != ""),
 		Warnings: privateWarnings(p.content.GetTokens(), string(s.Private.Patterns())),
 	}
@@ -177,7 +177,7 @@ func (s *Service) commit(ctx context.Context, req *ringmodv1.ApplySettingsReques
 	if own.GetUnknown() && own.GetError() == "" { // only a damaged file is repaired by applying the settings again
 		return nil, errors.New("the node has not learned the cluster's settings yet: wait until it is ready, or set --addr to another node")
 	}
-	from := basis{history: s.Node.History(), damaged: own.GetUnknown()}
+	from := basis{history: s.Node.History().WithRestored(restoredOnGateways(reports)), damaged: own.GetUnknown()}
 	if hasAll { // otherwise a node may have what appears to be lost, so let it conflict
 		from.lost = lostRevisions(from.history, reports)
 	}
