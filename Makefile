@@ -203,7 +203,7 @@ screenshot: ## regenerate docs/images/cluster.png, the screenshot in the README
 	$(BROWSER_TEST) -tags screenshot -run '^TestScreenshot$$' .
 
 # Packages whose behavior differs on Windows, mainly in file and directory handling.
-WINDOWS ?= ./ring ./internal/sys/sysfile ./cmd/ringmod/internal/bundle ./internal/config/reload ./cmd/ringmod/internal/winsvc \
+WINDOWS ?= ./ring ./internal/sys/sysfile ./internal/rpc/autokey ./cmd/ringmod/internal/bundle ./internal/config/reload ./cmd/ringmod/internal/winsvc \
 	./node/store ./node/upstream ./gateway ./gateway/publish ./cmd/ringmod/internal/download ./cmd/ringmod/internal/modcache ./cmd/ringmod/internal/proxyclient
 # These tests are platform-independent, and their I/O takes minutes under Wine.
 WINE_SLOW = ^(TestUsageReportsIdleTimeOfTheLastEvictedVersion|TestStoreSurvivesBitFlipsInTheIndex)$$

@@ -2,7 +2,10 @@ package harness
 
 import (
 	"context"
+	"errors"
 	"net"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"google.golang.org/grpc/credentials"
@@ -25,4 +28,13 @@ func Credentials(t testing.TB, dial func(ctx context.Context, network, addr stri
 		candidates = append(candidates, creds)
 	}
 	return identity.NewNegotiator(candidates, dial)
+}
+
+// ShareAutomaticKeys lets admin commands that run in g's environment, which has its own home, operate the test's servers.
+func (g *Go) ShareAutomaticKeys() {
+	g.t.Helper()
+	dir := filepath.Join(filepath.Dir(g.ModCache), ".config", "ringmod")
+	if err := errors.Join(os.MkdirAll(dir, 0o700), os.Symlink(autokey.Files()[0], filepath.Join(dir, autokey.FileName))); err != nil {
+		g.t.Fatal(err)
+	}
 }
