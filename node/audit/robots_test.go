@@ -1,6 +1,7 @@
 package audit_test
 
 import (
+	"context"
 	"os"
 	"strings"
 	"testing"
@@ -17,10 +18,11 @@ import (
 // newUpstream returns a real upstream client that fetches directly from s.
 func newUpstream(t *testing.T, s *gitserver.Server) *upstream.Client {
 	t.Helper()
+	noDNS := func(context.Context, string) ([]string, error) { return nil, context.DeadlineExceeded }
 	hosts := polite.New(polite.Config{})
 	client, err := upstream.New(upstream.Config{
 		List: "direct", Hosts: hosts,
-		Direct: direct.New(direct.Config{Dir: t.TempDir(), Env: append(s.Env(), "PATH="+os.Getenv("PATH")), Hosts: hosts}),
+		Direct: direct.New(direct.Config{Dir: t.TempDir(), Env: append(s.Env(), "PATH="+os.Getenv("PATH")), Hosts: hosts, LookupHost: noDNS}),
 	})
 	if err != nil {
 		t.Fatal(err)

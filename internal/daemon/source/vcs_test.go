@@ -39,7 +39,8 @@ func (p fixedPaths) Examine(ctx context.Context, _ target.Target, accept func(co
 // slowVCS returns a VCS whose fetches end with err after the delay. Its proxies fail.
 func slowVCS(t *testing.T, paths fixedPaths, delay time.Duration, err error) *VCS {
 	t.Helper()
-	d := direct.New(direct.Config{Dir: t.TempDir(), Delegate: func(ctx context.Context, _ string, _ target.Target, _ call.Options) (*upstream.Response, bool, error) {
+	noDNS := func(context.Context, string) ([]string, error) { return nil, context.DeadlineExceeded }
+	d := direct.New(direct.Config{Dir: t.TempDir(), LookupHost: noDNS, Delegate: func(ctx context.Context, _ string, _ target.Target, _ call.Options) (*upstream.Response, bool, error) {
 		return &upstream.Response{}, true, cmp.Or(work.Sleep(ctx, delay), err)
 	}})
 	if !d.HasLocation(t.Context(), repository+"/dir") {
