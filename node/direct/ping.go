@@ -71,7 +71,7 @@ func (d *Direct) Hangs(ctx context.Context, path string) bool {
 	r, loc := d.knownLocation(ctx, path)
 	var hangs bool
 	switch {
-	case d.prepare() != nil, r.isRefused(ctx, loc):
+	case r.isRefused(ctx, loc):
 	case loc.URL == "":
 		hangs = r.siteHangs(ctx)
 	case loc.VCS == "git":
@@ -112,7 +112,7 @@ func (r *request) pingWeb(ctx context.Context, host string) error {
 // pingRepository implements outcomes.Ping. An HTTP request tests the host most quickly, but only git knows
 // the operator's routes to the host.
 func (r *request) pingRepository(ctx context.Context, loc location) (timedOut bool) {
-	if r.isThrottled(loc.hostname()) {
+	if r.prepare() != nil || r.isThrottled(loc.hostname()) {
 		return false
 	}
 	pinging, stop := context.WithCancel(ctx)
