@@ -21,7 +21,8 @@ cluster's archive (--archive on the nodes). A clean git checkout gets the same h
 its tag.
 
 The command reports each omitted file, and each included file that is git-ignored or not
-committed. Git-ignored files that may contain secrets, such as .env, are omitted.
+committed. An uncommitted file that may contain secrets, such as .env, is omitted if it is
+git-ignored, and otherwise fails the command.
 Published versions are immutable, so check with --dry-run first.
 
 By default, publish connects to a node as an operator. With --gateway, it authenticates
@@ -41,7 +42,7 @@ otherwise.`,
 	flags := cmd.Flags()
 	bindGateway(cmd, &opts.Flags, "`URL` of a gateway to publish through, instead of --addr")
 	flags.BoolVar(&opts.DryRun, "dry-run", false, "print the files and the hash without contacting the cluster")
-	flags.BoolVar(&opts.IncludeSecrets, "include-secrets", false, "publish git-ignored files that may contain secrets, such as .env")
+	flags.BoolVar(&opts.IncludeSecrets, "include-secrets", false, "publish uncommitted files that may contain secrets, such as .env")
 	flags.BoolVar(&opts.ExcludeIgnored, "exclude-ignored", false, "omit all git-ignored files, including generated code")
 	flags.BoolVar(&opts.NoGit, "no-git", false, "read every file from disk, even in a git checkout")
 	c.Timeout = 10 * time.Minute

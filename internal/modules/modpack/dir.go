@@ -14,7 +14,7 @@ import (
 
 // Options change which files FromDir selects.
 type Options struct {
-	IncludeSecrets bool // publish git-ignored files that may contain secrets
+	IncludeSecrets bool // publish uncommitted files that may contain secrets
 	ExcludeIgnored bool // omit all git-ignored files
 	NoGit          bool // read all files from disk, even in a git checkout
 }
@@ -34,7 +34,7 @@ func FromDir(ctx context.Context, m module.Version, dir string, opts Options) (*
 	if err := c.addDir(ctx, dir, opts); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	if err := c.finish(); err != nil {
+	if err := c.finish(opts); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil

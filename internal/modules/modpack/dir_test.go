@@ -4,9 +4,11 @@ package modpack
 
 import (
 	"encoding/json"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"golang.org/x/mod/module"
@@ -153,6 +155,46 @@ func TestUncommittedFilesAreReported(t *testing.T) {
 			wantFiles(t, c, tt.files, tt.omitted, tt.noted)
 			if broken := name == "broken checkout"; (c.GitError != nil) != broken {
 				t.Errorf("GitError = %v", c.GitError)
+			}
+		})
+	}
+}
+
+func TestUncommittedSecretsArePublishedOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	const (
+		create = `echo 'module example.com/repo/lib' >go.mod; mkdir testdata;`
+		commit = `git init -q; git add .; git commit -qm 1;`
+	)
+	for name, tt := range map[string]struct {
+		script  string
+		opts    Options
+		refused []string
+	}{
+		"untracked":       {create + commit + "touch .env testdata/id_rsa", Options{}, []string{".env", "testdata/id_rsa"}},
+		"staged":          {create + commit + "touch .env; git add .env", Options{}, []string{".env"}},
+		"modified":        {create + "touch .env;" + commit + "echo A=b >.env", Options{}, []string{".env"}},
+		"exclude ignored": {create + commit + "touch .env", Options{ExcludeIgnored: true}, []string{".env"}},
+		"no checkout":     {create + "touch .env", Options{}, []string{".env"}},
+		"no git":          {create + "touch .env;" + commit, Options{NoGit: true}, []string{".env"}},
+		"committed":       {create + "touch testdata/test.key;" + commit + "touch new.go", Options{}, nil},
+		"omitted anyway":  {create + commit + "mkdir sub; touch sub/go.mod sub/.env; ln -s go.mod a.key", Options{}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			shell(t, t.TempDir(), dir, tt.script)
+			if tt.refused == nil {
+				fromDir(t, lib, dir, tt.opts)
+				return
+			}
+			_, err := FromDir(t.Context(), lib, dir, tt.opts)
+			if refusal, ok := errors.AsType[*secretsError](err); !ok || !slices.Equal(refusal.paths, tt.refused) {
+				t.Errorf("got %v, want a refusal of %q", err, tt.refused)
+			}
+			tt.opts.IncludeSecrets = true
+			if got := fromDir(t, lib, dir, tt.opts).Paths(); !slices.Contains(got, ".env") {
+				t.Errorf("with IncludeSecrets: got %q", got)
 			}
 		})
 	}

@@ -264,7 +264,7 @@ func (c *Contents) addCheckout(ctx context.Context, co *checkout, opts Options) 
 		case committed && code == "":
 		case committed && code != statusIgnored && code != statusUntracked:
 			f.note = reasonModified
-			c.files = append(c.files, f)
+			c.addFromDisk(f)
 		default:
 			f.note = reasonUntracked
 			c.addUncommitted(f, code == statusIgnored, opts)

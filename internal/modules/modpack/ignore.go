@@ -29,7 +29,6 @@ func mayBeSecret(name string) bool {
 
 // addUncommitted adds a file that no commit vouches for, unless it should not be published.
 func (c *Contents) addUncommitted(f file, ignored bool, opts Options) {
-	secret := mayBeSecret(f.path)
 	switch {
 	case macOSMetadata.MatchString(f.path):
 		c.omit(f.path, reasonMacOS)
@@ -37,16 +36,49 @@ func (c *Contents) addUncommitted(f file, ignored bool, opts Options) {
 	case ignored && opts.ExcludeIgnored:
 		c.omit(f.path, reasonIgnored)
 		return
-	case ignored && secret && !opts.IncludeSecrets:
+	case ignored && mayBeSecret(f.path) && !opts.IncludeSecrets:
 		c.omit(f.path, reasonSecret)
 		return
 	case ignored:
 		f.note = reasonIgnored
 	}
-	if secret {
+	c.addFromDisk(f)
+}
+
+// addFromDisk adds a file whose content is in no commit.
+func (c *Contents) addFromDisk(f file) {
+	if f.secret = mayBeSecret(f.path); f.secret {
 		f.note = strings.TrimPrefix(f.note+"; "+reasonMaybeSecret, "; ")
 	}
 	c.files = append(c.files, f)
+}
+
+// secretsError refuses files that may contain secrets. They are not simply omitted, because the
+// module may need them and a published version cannot be corrected.
+type secretsError struct{ paths []string }
+
+func (e *secretsError) Error() string {
+	const maxNamed = 5
+	names := strings.Join(e.paths[:min(len(e.paths), maxNamed)], ", ")
+	if more := len(e.paths) - maxNamed; more > 0 {
+		names += fmt.Sprintf(" and %d more", more)
+	}
+	return names + " may contain secrets, and no commit is known to have this content: remove such files or list them in .gitignore; " +
+		"to publish all of them, even git-ignored ones, use ringmod publish --include-secrets"
+}
+
+// refuseSecrets fails if one of the selected files may contain uncommitted secrets.
+func (c *Contents) refuseSecrets() error {
+	var paths []string
+	for _, f := range c.files {
+		if f.secret {
+			paths = append(paths, f.path)
+		}
+	}
+	if len(paths) > 0 {
+		return &secretsError{paths}
+	}
+	return nil
 }
 
 // maxGitignore limits the total size of the .gitignore files that are evaluated without git.

@@ -66,6 +66,8 @@ type file struct {
 	info fs.FileInfo
 	open func() (io.ReadCloser, error)
 	note string // reason to report the file if it is included
+	// secret is set if the name suggests credentials and the content is in no commit.
+	secret bool
 	// packed, if set, is the file in an archive from git, whose compressed bytes can be copied.
 	packed *zip.File
 }
@@ -141,8 +143,9 @@ func checkGoMod(m module.Version, data []byte) (goVersion string, err error) {
 	return goVersion, nil
 }
 
-// finish applies the go command's rules to the candidate files and completes the notes.
-func (c *Contents) finish() error {
+// finish applies the go command's rules to the candidate files, completes the notes, and refuses
+// the secrets that remain.
+func (c *Contents) finish(opts Options) error {
 	i := slices.IndexFunc(c.files, func(f file) bool { return f.path == "go.mod" && f.info.Mode().IsRegular() })
 	if i < 0 {
 		return errNoGoMod(c.module)
@@ -167,7 +170,10 @@ func (c *Contents) finish() error {
 		}
 		candidates[i] = f
 	}
-	return c.applyRules(candidates)
+	if err := c.applyRules(candidates); err != nil || opts.IncludeSecrets {
+		return err
+	}
+	return c.refuseSecrets()
 }
 
 // applyRules removes the files that the go command omits, and fails if it rejects one. candidates stand for c.files.

@@ -29,8 +29,8 @@ var commitID = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
 // FromZip selects the files of m from z.
 //
 // The archive of a commit and a zip with the MODULE@VERSION/ prefix contain what their author
-// chose, so only the go command's rules apply. Any other zip is a copy of a directory, and also
-// loses macOS metadata and git-ignored secrets.
+// chose, so only the go command's rules apply. Any other zip is a copy of a directory: it also
+// loses macOS metadata and git-ignored secrets, and is refused if it has other secrets.
 func FromZip(ctx context.Context, m module.Version, z *zip.Reader) (*Contents, error) {
 	c := &Contents{module: m}
 	isCommit := commitID.MatchString(z.Comment)
@@ -82,7 +82,7 @@ func FromZip(ctx context.Context, m module.Version, z *zip.Reader) (*Contents, e
 			return nil, err
 		}
 	}
-	return c, c.finish()
+	return c, c.finish(Options{})
 }
 
 // isTestRepository reports whether name is in a module zip and belongs to a nested Mercurial,

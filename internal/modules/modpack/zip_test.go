@@ -3,6 +3,7 @@ package modpack
 import (
 	"archive/zip"
 	"bytes"
+	"errors"
 	"io"
 	"io/fs"
 	"slices"
@@ -103,8 +104,8 @@ func TestZipsOfCommonArchiversAreAccepted(t *testing.T) {
 		},
 		"git-ignored files": {
 			"",
-			[]string{"lib/go.mod", "lib/.gitignore=.env*\n*.pb.go\n", "lib/.env", "lib/.env.example", "lib/secrets/a.pb.go", "lib/test.pem"},
-			".env.example .gitignore go.mod secrets/a.pb.go test.pem", ".env", ".env.example secrets/a.pb.go test.pem",
+			[]string{"lib/go.mod", "lib/.gitignore=.env*\n*.pb.go\n", "lib/.env", "lib/.env.example", "lib/secrets/a.pb.go"},
+			".env.example .gitignore go.mod secrets/a.pb.go", ".env", ".env.example secrets/a.pb.go",
 		},
 		"committed files": {commit, []string{"go.mod", ".gitignore=.env", ".env", ".DS_Store"}, ".DS_Store .env .gitignore go.mod", "", ""},
 		"module zip": {
@@ -127,6 +128,14 @@ func TestZipsOfCommonArchiversAreAccepted(t *testing.T) {
 			}
 			wantFiles(t, c, tt.files, tt.omitted, tt.noted)
 		})
+	}
+}
+
+func TestZipOfADirectoryWithSecretsIsRefused(t *testing.T) {
+	t.Parallel()
+	_, err := FromZip(t.Context(), lib, zipOf(t, "", "lib/go.mod", "lib/.gitignore=.env", "lib/.env", "lib/test.pem"))
+	if refusal, ok := errors.AsType[*secretsError](err); !ok || !slices.Equal(refusal.paths, []string{"test.pem"}) {
+		t.Errorf("got %v, want a refusal of test.pem", err)
 	}
 }
 
