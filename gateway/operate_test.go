@@ -249,6 +249,15 @@ func TestAdminHandlerServesProfiles(t *testing.T) {
 	}
 }
 
+func TestAdminHandlerDoesNotServeTheCommandLine(t *testing.T) {
+	t.Parallel()
+	for _, path := range []string{"/debug/pprof/cmdline", "/debug/vars"} {
+		if r := do(gateway.Admin(prometheus.NewRegistry(), nil), "GET", path); r.StatusCode != http.StatusNotFound {
+			t.Errorf("%s: got %d, want 404", path, r.StatusCode)
+		}
+	}
+}
+
 func TestGatewayImportsNeitherTheNodeNorTheMemberlistPackage(t *testing.T) {
 	t.Parallel()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").Output()

@@ -36,11 +36,11 @@ func Server(g http.Handler, logger *slog.Logger) *http.Server {
 
 // Admin returns the handler of the admin listener, which must not be public. It serves /metrics,
 // /debug/pprof/, /healthz and /readyz. /readyz fails if the optional ready function does.
+// It omits /debug/pprof/cmdline, because flags can contain passwords.
 func Admin(metrics prometheus.Gatherer, ready func() error) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
-	mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
