@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cluster/docindex"
+	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/antientropy"
@@ -73,6 +74,11 @@ func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, 
 		return s, dataDirError(err)
 	}
 	b.closers = append(b.closers, func() { _ = s.disk.Close() })
+	// Older releases left these to the umask. The store restricts its own entries.
+	err = sysfile.Restrict(b.DataDir, sysfile.Group|sysfile.Others, directDir, hintsDir, tombstonesFile, tombstonesFile+".damaged")
+	if err != nil {
+		return s, dataDirError(err)
+	}
 	node.RegisterDisk(b.Metrics, s.disk.Usage)
 	s.inventory = inventory.New(s.disk)
 	s.documents = newDocumentIndex(s.disk)

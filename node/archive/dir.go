@@ -26,16 +26,26 @@ import (
 // dirStore is a Store in a directory, which several machines may share. It writes each file to a
 // temporary name and then links or renames it into place.
 type dirStore struct {
-	root      string
-	cleanOnce func() // calls removeStaleTemps at most once
+	root        string
+	prepareOnce func() // runs before the first write, which is the probe of a starting node
 }
+
+// The archive has private modules, so other accounts get no access. The umask decides on the group,
+// through which other nodes or a web server may use it.
+const (
+	dirMode  = 0o770
+	fileMode = 0o660
+)
 
 // staleTempAge is the age at which a temporary file is assumed to belong to a crashed writer.
 const staleTempAge = 24 * time.Hour
 
 func openDir(root string) Store {
 	f := &dirStore{root: filepath.Clean(root)}
-	f.cleanOnce = sync.OnceFunc(f.removeStaleTemps)
+	f.prepareOnce = sync.OnceFunc(func() {
+		f.restrict()
+		f.removeStaleTemps()
+	})
 	return f
 }
 
@@ -141,9 +151,9 @@ func (f *dirStore) writeTemp(content io.Reader) (temp string, err error) {
 	if err := f.makeAuxDir(); err != nil {
 		return "", err
 	}
-	f.cleanOnce()
+	f.prepareOnce()
 	temp = filepath.Join(f.root, auxDir, "new-"+rand.Text())
-	file, err := sysfile.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666) // leave permissions to the umask, so a web server can serve the archive
+	file, err := sysfile.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, fileMode)
 	if err != nil {
 		return "", f.failure(err)
 	}
@@ -157,10 +167,23 @@ func (f *dirStore) writeTemp(content io.Reader) (temp string, err error) {
 // makeAuxDir creates auxDir but never the archive's root. A missing root may be an unmounted
 // volume, and files would end up on the wrong disk.
 func (f *dirStore) makeAuxDir() error {
-	if err := os.Mkdir(filepath.Join(f.root, auxDir), 0o777); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := os.Mkdir(filepath.Join(f.root, auxDir), dirMode); err != nil && !errors.Is(err, fs.ErrExist) {
 		return f.failure(err)
 	}
 	return nil
+}
+
+// restrict closes the directories that older releases left open to other accounts. Only the owner of
+// a directory can do that, so a failure leaves it to the node that created it.
+func (f *dirStore) restrict() {
+	names := []string{auxDir}
+	entries, _ := os.ReadDir(f.root)
+	for _, e := range entries {
+		if isHost := strings.Index(e.Name(), ".") > 0; isHost && !e.Type().IsRegular() {
+			names = append(names, e.Name())
+		}
+	}
+	_ = sysfile.Restrict(f.root, sysfile.Others, names...)
 }
 
 func (f *dirStore) removeStaleTemps() {
@@ -174,7 +197,7 @@ func (f *dirStore) removeStaleTemps() {
 
 // mkdirAll is like os.MkdirAll, but syncs the parent of each new directory.
 func mkdirAll(dir string) error {
-	err := os.Mkdir(dir, 0o777)
+	err := os.Mkdir(dir, dirMode)
 	switch {
 	case errors.Is(err, fs.ErrExist):
 		return nil
@@ -206,7 +229,7 @@ func (f *dirStore) lock(ctx context.Context) (unlock func(), err error) {
 	if err := f.makeAuxDir(); err != nil {
 		return nil, err
 	}
-	file, err := sysfile.OpenFile(filepath.Join(f.root, auxDir, lockName), os.O_RDWR|os.O_CREATE, 0o666)
+	file, err := sysfile.OpenFile(filepath.Join(f.root, auxDir, lockName), os.O_RDWR|os.O_CREATE, fileMode)
 	if err != nil {
 		return nil, f.failure(err)
 	}

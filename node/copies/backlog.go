@@ -251,10 +251,10 @@ func (b *backlog) write(text []byte) error {
 		return nil
 	case len(text) > 0:
 		b.fileExists = true
-		if err := os.MkdirAll(filepath.Dir(b.path), 0o777); err != nil {
+		if err := os.MkdirAll(filepath.Dir(b.path), 0o700); err != nil {
 			return err
 		}
-		return sysfile.WriteAtomic(b.path, text, 0o644)
+		return sysfile.WriteAtomic(b.path, text, 0o600)
 	}
 	if err := os.Remove(b.path); !errors.Is(err, fs.ErrNotExist) {
 		return err

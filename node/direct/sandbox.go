@@ -53,7 +53,7 @@ func (d *Direct) prepare() error {
 	_ = os.RemoveAll(d.visitsDir())
 	err := errors.Join(
 		d.removeOldCaches(), d.prepareHome(d.publicAccess), d.prepareHome(d.privateAccess), d.linkNetrc(),
-		os.MkdirAll(d.workDir(), 0o755), os.WriteFile(filepath.Join(d.workDir(), "go.mod"), []byte("module work\n"), 0o600),
+		os.MkdirAll(d.workDir(), 0o700), os.WriteFile(filepath.Join(d.workDir(), "go.mod"), []byte("module work\n"), 0o600),
 		os.MkdirAll(d.visitsDir(), 0o700),
 	)
 	if err == nil && !d.prepared {
@@ -74,7 +74,7 @@ func (d *Direct) prepareHome(a *access) error {
 		hgrc += "[ui]\nssh = false\n"
 	}
 	return errors.Join(
-		os.MkdirAll(telemetry, 0o755), os.WriteFile(filepath.Join(telemetry, "mode"), []byte("off\n"), 0o600),
+		os.MkdirAll(telemetry, 0o700), os.WriteFile(filepath.Join(telemetry, "mode"), []byte("off\n"), 0o600),
 		os.WriteFile(filepath.Join(a.home, ".hgrc"), []byte(hgrc), 0o600),
 	)
 }

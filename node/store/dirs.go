@@ -37,7 +37,7 @@ func (d *dirs) ensure(dir string) error {
 	if err := d.ensure(parent); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o777); err != nil { // MkdirAll, because even d.root may have been deleted
+	if err := os.MkdirAll(dir, dirMode); err != nil { // MkdirAll, because even d.root may have been deleted
 		return err
 	}
 	if err := sysfile.SyncDir(parent); err != nil {

@@ -151,6 +151,12 @@ type Disk struct {
 	closing sync.Once
 }
 
+// Only the owner has access to the store's files, because they include private modules and their names.
+const (
+	dirMode  = 0o700
+	fileMode = 0o600
+)
+
 // OpenDisk opens or creates the data directory. It fails with an error suitable for users if the
 // directory is not writable, is in use by another process or was written by a newer ringmod.
 func OpenDisk(cfg DiskConfig) (*Disk, error) {
@@ -207,7 +213,7 @@ func (d *Disk) Close() error {
 }
 
 func (d *Disk) open(partition Place) error {
-	if err := os.MkdirAll(d.dir, 0o700); err != nil { // it may hold private modules
+	if err := os.MkdirAll(d.dir, dirMode); err != nil {
 		return err
 	}
 	if err := d.takeLock(); err != nil {
@@ -216,8 +222,12 @@ func (d *Disk) open(partition Place) error {
 	if err := d.checkFormat(); err != nil {
 		return err
 	}
+	// Older releases left these to the umask.
+	if err := sysfile.Restrict(d.dir, sysfile.Group|sysfile.Others, "objects", "quarantine", journalDir, "index.db"); err != nil {
+		return err
+	}
 	for _, name := range []string{"objects", "quarantine"} {
-		if err := os.MkdirAll(filepath.Join(d.dir, name), 0o777); err != nil {
+		if err := os.MkdirAll(filepath.Join(d.dir, name), dirMode); err != nil {
 			return err
 		}
 	}
@@ -246,7 +256,7 @@ func (d *Disk) open(partition Place) error {
 	d.recoverTempFiles()
 	for _, name := range []string{"tmp", "hot"} { // delete the previous process's leftovers
 		path := filepath.Join(d.dir, name)
-		if err := errors.Join(os.RemoveAll(path), os.MkdirAll(path, 0o777)); err != nil {
+		if err := errors.Join(os.RemoveAll(path), os.MkdirAll(path, dirMode)); err != nil {
 			return err
 		}
 	}
@@ -275,7 +285,7 @@ func explain(err error) error {
 }
 
 func (d *Disk) takeLock() error {
-	f, err := sysfile.OpenFile(filepath.Join(d.dir, "lock"), os.O_CREATE|os.O_RDWR, 0o666)
+	f, err := sysfile.OpenFile(filepath.Join(d.dir, "lock"), os.O_CREATE|os.O_RDWR, fileMode)
 	if err != nil {
 		return err
 	}
@@ -315,7 +325,7 @@ func (d *Disk) checkFormat() error {
 
 // ReplaceFile writes data to path atomically and durably, even across a crash.
 func ReplaceFile(path string, data []byte) error {
-	if err := sysfile.WriteAtomic(path, data, 0o644); err != nil {
+	if err := sysfile.WriteAtomic(path, data, fileMode); err != nil {
 		return err
 	}
 	return sysfile.SyncDir(filepath.Dir(path))
@@ -329,16 +339,16 @@ func (d *Disk) step(name string) error {
 	return nil
 }
 
-// createTemp creates a file in subdir. Unlike os.CreateTemp, it lets other users read the file.
+// createTemp creates a file in subdir.
 func (d *Disk) createTemp(subdir string) (*os.File, error) {
 	if err := d.step("create"); err != nil {
 		return nil, err
 	}
 	path := filepath.Join(d.dir, subdir, strconv.FormatUint(d.temps.Add(1), 10))
-	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil { // the data directory may have been emptied externally
+	if err := os.MkdirAll(filepath.Dir(path), dirMode); err != nil { // the data directory may have been emptied externally
 		return nil, err
 	}
-	return sysfile.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o666)
+	return sysfile.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, fileMode)
 }
 
 func (d *Disk) path(op, name string) (string, error) {

@@ -63,7 +63,7 @@ func (d *Disk) PutDocument(name string, doc Document) error {
 
 // writeListFile replaces a version list file. The store never reads it, so it is not synced.
 func (d *Disk) writeListFile(path string, body []byte) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), dirMode); err != nil {
 		return err
 	}
 	f, err := d.createTemp("tmp")

@@ -41,7 +41,7 @@ func openIndexFile(path string, partition Place, damage *damageLog) (*indexFile,
 		},
 	}
 	err := guard(func() (err error) {
-		f.bolt, err = bolt.Open(path, 0o666, options)
+		f.bolt, err = bolt.Open(path, fileMode, options)
 		if err != nil {
 			return err
 		}

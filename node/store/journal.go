@@ -93,7 +93,7 @@ func (j *Journal) open() error {
 		return nil
 	}
 	dir := filepath.Join(j.disk.dir, journalDir)
-	if err := os.MkdirAll(dir, 0o777); err != nil {
+	if err := os.MkdirAll(dir, dirMode); err != nil {
 		return err
 	}
 	f, err := sysfile.CreateTemp(dir, "")

@@ -37,7 +37,7 @@ func (q *quarantine) add(path, name string, transfer func(from, to string) error
 	q.last = max(q.last+1, time.Now().UnixNano())
 	flat := strings.ReplaceAll(name, "/", "%2f")
 	flat = flat[max(0, len(flat)-200):]
-	_ = os.MkdirAll(q.dir, 0o777) // q.dir may have been deleted; if this fails, the transfer call reports the error
+	_ = os.MkdirAll(q.dir, dirMode) // q.dir may have been deleted; if this fails, the transfer call reports the error
 	if err := transfer(path, filepath.Join(q.dir, fmt.Sprintf("%019d-%s", q.last, flat))); err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ type stamp struct {
 // openStamp returns the stamp of a directory and the transaction that it names. copiedInUse reports
 // whether the directory is a copy of one that was open, whose files may be from different times.
 func openStamp(dir string) (s stamp, transaction uint64, copiedInUse bool) {
-	s.file, _ = sysfile.OpenFile(filepath.Join(dir, stampFile), os.O_CREATE|os.O_RDWR, 0o666)
+	s.file, _ = sysfile.OpenFile(filepath.Join(dir, stampFile), os.O_CREATE|os.O_RDWR, fileMode)
 	id, _ := stat(s.file)
 	s.inode = id.inode
 	value := make([]byte, 8+8+4)

@@ -49,7 +49,7 @@ func (p *pending) survive(proof Proof) error {
 		return nil //nolint:nilerr // there is nothing to recover; Commit reports p.failed
 	}
 	p.survives.Store(true)
-	return os.WriteFile(f.Name()+markerSuffix, append([]byte(p.name+"\n"), p.sum.record(p.name, proof).write().value...), 0o666)
+	return os.WriteFile(f.Name()+markerSuffix, append([]byte(p.name+"\n"), p.sum.record(p.name, proof).write().value...), fileMode)
 }
 
 // recoverTempFiles commits the temporary files that a killed process had marked with Survive.

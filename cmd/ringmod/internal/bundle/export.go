@@ -81,7 +81,7 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 			return err
 		}
 	}
-	err = sysfile.FillAtomic(x.Output, 0o644, func(to io.Writer) error {
+	err = sysfile.FillAtomic(x.Output, fileMode(x.WithPrivate), func(to io.Writer) error {
 		b := &bundler{tar: tar.NewWriter(to), skip: skip, withPrivate: x.WithPrivate, private: private}
 		modules := x.needingProofs(todo.Modules(), targets, b, report)
 		if err := x.packProofs(ctx, nodes, b, modules, earlierHeads, report); err != nil {
@@ -171,7 +171,7 @@ func (b *bundler) has(t target.Target) bool { return b.skip[t.String()] }
 
 // addProof writes a checksum database file. head is empty or a result of encodeHead.
 func (b *bundler) addProof(name string, data []byte, head string) error {
-	h := newHeader(name, int64(len(data)), time.Time{})
+	h := b.newHeader(name, int64(len(data)), time.Time{})
 	if head != "" {
 		h.PAXRecords[headRecord] = head
 	}
@@ -182,12 +182,23 @@ func (b *bundler) addProof(name string, data []byte, head string) error {
 	return err
 }
 
-func newHeader(name string, size int64, modified time.Time) *tar.Header {
-	return &tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o644, ModTime: modified, Format: tar.FormatPAX, PAXRecords: map[string]string{}}
+// fileMode returns the mode of a bundle and of the files that tar extracts from it.
+func fileMode(withPrivate bool) fs.FileMode {
+	if withPrivate {
+		return 0o600
+	}
+	return 0o644
+}
+
+func (b *bundler) newHeader(name string, size int64, modified time.Time) *tar.Header {
+	return &tar.Header{
+		Typeflag: tar.TypeReg, Name: name, Size: size, Mode: int64(fileMode(b.withPrivate)), ModTime: modified,
+		Format: tar.FormatPAX, PAXRecords: map[string]string{},
+	}
 }
 
 func (b *bundler) writeHeader(name string, size int64, modified time.Time, ages *ringmodv1.AgeEvidence) error {
-	h := newHeader(name, size, modified)
+	h := b.newHeader(name, size, modified)
 	if ages != nil {
 		var err error
 		if h.PAXRecords[agesRecord], err = encodeAges(ages); err != nil {
