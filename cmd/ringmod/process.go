@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -18,8 +19,10 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
+	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/sys/syscpu"
 	"github.com/ringmod/ringmod/internal/sys/sysmem"
 	"github.com/ringmod/ringmod/internal/sys/systemd"
@@ -109,7 +112,8 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 		out.Flush()
 		fmt.Fprintln(stdout, p.Listeners)
 		if p.Gateway && admincmd.IsTerminal(stdout) {
-			fmt.Fprintln(stdout, goEnvCommand(shell.Default(), p.GoEnv(), p.Host(), os.Getenv("GOPROXY") != ""))
+			current, _ := goenv.Current(ctx) // without a go command, it still has the private patterns
+			fmt.Fprintln(stdout, goEnvCommand(shell.Default(), p.GoEnv(), current, p.Host(), os.Getenv("GOPROXY") != ""))
 			if p.WebUI {
 				fmt.Fprintf(stdout, "Web UI: %s/\n", p.URL())
 			}
@@ -149,13 +153,23 @@ func tuneGC(node bool) {
 
 // goEnvCommand returns a shell command that applies env with 'go env -w'. If inEnviron is true,
 // GOPROXY is set in the environment, so the command exports the variables instead. host, if not
-// empty, is the name by which other machines reach the gateway.
-func goEnvCommand(sh shell.Shell, env []string, host string, inEnviron bool) string {
+// empty, is the name by which other machines reach the gateway. Neither the command nor its undo
+// step exposes a name that env or current treats as private.
+func goEnvCommand(sh shell.Shell, env []string, current goenv.Settings, host string, inEnviron bool) string {
+	env, before := slices.Clone(env), ""
+	for i, setting := range env {
+		if private, ok := strings.CutPrefix(setting, "GONOSUMDB="); ok {
+			if own := privacy.Patterns(current["GONOSUMDB"]).Without(privacy.Patterns(private)); own != "" {
+				env[i] += "," + string(own)
+			}
+			before = "add " + private + " to GOPRIVATE, then "
+		}
+	}
 	text, undo := sh.GoEnv(env...), "go env -u GOPROXY"
 	if inEnviron {
 		text, undo = sh.Export(env...), sh.Unset("GOPROXY")
 	}
-	text += "    # to undo: " + undo
+	text += "    # to undo: " + before + undo
 	if host != "" {
 		text += "; on other machines, use the host name " + host
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
+	"github.com/ringmod/ringmod/internal/config/goenv"
 )
 
 func TestStartupWarnsIfAnAuthFileIsUsedWithoutHTTPS(t *testing.T) {
@@ -44,6 +45,7 @@ func TestSuggestedSetupCommandDependsOnShellAndEnvironment(t *testing.T) {
 	const goproxy = "GOPROXY=http://127.0.0.1:8080"
 	for _, tt := range []struct {
 		env        []string
+		current    goenv.Settings
 		host       string
 		inEnviron  bool
 		powerShell bool
@@ -51,12 +53,16 @@ func TestSuggestedSetupCommandDependsOnShellAndEnvironment(t *testing.T) {
 	}{
 		{env: []string{goproxy}, want: "go env -w " + goproxy + "    # to undo: go env -u GOPROXY"},
 		{env: []string{goproxy}, inEnviron: true, want: "export " + goproxy + "    # to undo: unset GOPROXY"},
-		{env: []string{goproxy, "GONOSUMDB=*.corp.test"}, want: "go env -w " + goproxy + " 'GONOSUMDB=*.corp.test'    # to undo: go env -u GOPROXY"},
+		{env: []string{goproxy, "GONOSUMDB=*.corp.test"}, want: "go env -w " + goproxy + " 'GONOSUMDB=*.corp.test'    # to undo: add *.corp.test to GOPRIVATE, then go env -u GOPROXY"},
+		{
+			env: []string{goproxy, "GONOSUMDB=a.test"}, current: goenv.Settings{"GONOSUMDB": "a.test,own.test"},
+			want: "go env -w " + goproxy + " GONOSUMDB=a.test,own.test    # to undo: add a.test to GOPRIVATE, then go env -u GOPROXY",
+		},
 		{env: []string{goproxy}, host: "vm", want: "go env -w " + goproxy + "    # to undo: go env -u GOPROXY; on other machines, use the host name vm"},
-		{env: []string{goproxy, "GONOSUMDB=a.test,b.test"}, powerShell: true, want: "go env -w " + goproxy + " 'GONOSUMDB=a.test,b.test'    # to undo: go env -u GOPROXY"},
+		{env: []string{goproxy, "GONOSUMDB=a.test,b.test"}, powerShell: true, want: "go env -w " + goproxy + " 'GONOSUMDB=a.test,b.test'    # to undo: add a.test,b.test to GOPRIVATE, then go env -u GOPROXY"},
 		{env: []string{goproxy}, inEnviron: true, powerShell: true, want: "$env:GOPROXY = 'http://127.0.0.1:8080'    # to undo: Remove-Item Env:GOPROXY"},
 	} {
-		if got := goEnvCommand(shell.Shell{PowerShell: tt.powerShell}, tt.env, tt.host, tt.inEnviron); got != tt.want {
+		if got := goEnvCommand(shell.Shell{PowerShell: tt.powerShell}, tt.env, tt.current, tt.host, tt.inEnviron); got != tt.want {
 			t.Errorf("got  %s\nwant %s", got, tt.want)
 		}
 	}

@@ -102,7 +102,7 @@ func (i Info) Steps() []Step {
 	if i.Private != "" {
 		steps = append(steps, Step{
 			Text:    Markup("Skip the checksum database for private modules. Do not list them in `GOPRIVATE`, which bypasses the proxy."),
-			Command: "go env -w " + Quote("GONOSUMDB="+i.Private),
+			Command: addPatterns("GONOSUMDB", i.Private, "GONOSUMDB"),
 		})
 	}
 	return steps
@@ -136,7 +136,24 @@ func (i Info) OptionalSteps() []Step {
 			Command: "GOPROXY=" + Quote(docker.URL()),
 		})
 	}
-	return append(steps, Step{Text: "To restore the default proxy:", Command: "go env -u GOPROXY"})
+	// The client's settings can have private patterns that this viewer may not see. GOPRIVATE takes
+	// them all, because a saved GONOPROXY or GONOSUMDB would override it.
+	return append(steps, Step{
+		Text:    "To restore the default proxy, and fetch private modules from their repositories:",
+		Command: addPatterns("GOPRIVATE", i.Private, "GOPRIVATE", "GONOPROXY", "GONOSUMDB") + "\ngo env -u GOPROXY GONOPROXY GONOSUMDB",
+	})
+}
+
+var escapeInDoubleQuotes = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "$", `\$`, "`", "\\`")
+
+// addPatterns returns a command that sets a variable of the go command to patterns, followed by the
+// client's values of the variables in keep. The form works in POSIX shells and PowerShell.
+func addPatterns(name, patterns string, keep ...string) string {
+	value := escapeInDoubleQuotes.Replace(patterns)
+	for _, variable := range keep {
+		value += ",$(go env " + variable + ")"
+	}
+	return `go env -w "` + name + "=" + strings.TrimPrefix(value, ",") + `"`
 }
 
 // Quote returns text as one shell word.

@@ -93,7 +93,7 @@ func TestHomeShowsSetupAndModulesForTheViewer(t *testing.T) {
 	h := New(config(storing("example.com/a", "git.example.com/b")))
 	w := get(h, member(), "/", "text/html")
 	for _, want := range []string{
-		"GOPROXY=https://tools.example.com/go<", "machine tools.example.com login", "GONOSUMDB=git.example.com<",
+		"GOPROXY=https://tools.example.com/go<", "machine tools.example.com login", "GONOSUMDB=git.example.com,$(",
 		"govulncheck -db https://tools.example.com/go/-/vulndb ", "https://up.example.com", "eu-west", "health degraded", "&lt;down&gt;",
 	} {
 		if !strings.Contains(w.Body.String(), want) {
