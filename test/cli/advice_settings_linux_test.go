@@ -30,6 +30,7 @@ func TestAdviceOnGoSettingsEndsTheProblemAndKeepsTheRest(t *testing.T) {
 	private := func(list string) map[string]string {
 		return map[string]string{"GOPRIVATE": list, "GONOPROXY": list, "GONOSUMDB": list}
 	}
+	const narrower = `(GO[A-Z]+): .* replace it with narrower patterns`
 	followAll(t, open, []adviceCase{
 		{
 			name: "GOPROXY off", setup: "go env -w GOPROXY=off", problem: "allows no downloads",
@@ -74,16 +75,21 @@ func TestAdviceOnGoSettingsEndsTheProblemAndKeepsTheRest(t *testing.T) {
 			name: "GOPRIVATE for a module of the gateway", setup: "go env -w GOPROXY=$PRIVATE GOPRIVATE=example.com", problem: "bypass the gateway",
 			advice: `run '(ringmod doctor) MODULE'`, script: `eval "$$($1 example.com/m | grep '^ ')"`, changes: map[string]string{"GONOPROXY": "none"}, check: downloadModule,
 		},
-		{name: "GOPRIVATE for all", setup: "go env -w 'GOPRIVATE=*'", problem: "public modules", changes: private(""), check: downloadModule},
-		{name: "GOPRIVATE with a public host", setup: "go env -w GOPRIVATE=corp.test,github.com", problem: "public modules", changes: private("corp.test")},
-		{name: "GOPRIVATE with a public host in the environment", setup: "export GOPRIVATE=github.com,corp.test", problem: "public modules", changes: private("corp.test")},
+		{
+			name: "GOPRIVATE for all", setup: "go env -w 'GOPRIVATE=*'", problem: "public modules",
+			advice: narrower, script: "go env -w $1=corp.test", changes: private("corp.test"), check: downloadModule,
+		},
+		{
+			name: "GOPRIVATE with a public host in the environment", setup: "export GOPRIVATE=github.com,corp.test", problem: "public modules",
+			advice: narrower, script: "export $1=github.com/acme,corp.test", changes: private("github.com/acme,corp.test"),
+		},
 		{
 			name: "GOPRIVATE for all with GONOPROXY none", setup: "go env -w 'GOPRIVATE=*' GONOPROXY=none", problem: "public modules",
-			changes: map[string]string{"GOPRIVATE": "", "GONOSUMDB": ""},
+			advice: narrower, script: "go env -w $1=corp.test", changes: map[string]string{"GOPRIVATE": "corp.test", "GONOSUMDB": "corp.test"},
 		},
 		{
 			name: "GONOPROXY with a public host", setup: "go env -w GONOPROXY=corp.test,github.com", problem: "public modules",
-			changes: map[string]string{"GONOPROXY": "corp.test"},
+			advice: narrower, script: "go env -w $1=corp.test", changes: map[string]string{"GONOPROXY": "corp.test"},
 		},
 		{
 			name: "GONOPROXY for the given module and another", setup: "go env -w GOPROXY=$PRIVATE GOPRIVATE=example.com,corp.test", command: "ringmod doctor example.com/m",

@@ -14,19 +14,6 @@ import (
 // publicModule stands for the public modules that a pattern should not match.
 const publicModule = "github.com/user/repository"
 
-// splitPatterns divides a list of module patterns into those that match path and the others.
-func splitPatterns(list, path string) (matching, others string) {
-	var in, out []string
-	for pattern := range strings.SplitSeq(list, ",") {
-		if module.MatchPrefixPatterns(pattern, path) {
-			in = append(in, pattern)
-		} else if pattern != "" {
-			out = append(out, pattern)
-		}
-	}
-	return strings.Join(in, ","), strings.Join(out, ",")
-}
-
 // sourceOf returns the setting that gives GONOPROXY or GONOSUMDB its value. Both default to GOPRIVATE.
 func (c *checker) sourceOf(name string) string {
 	if c.Getenv(name) == "" && c.GoEnv[name] == c.GoEnv["GOPRIVATE"] {
@@ -36,18 +23,15 @@ func (c *checker) sourceOf(name string) string {
 }
 
 // reportBroadPatterns reports the patterns of GONOPROXY or GONOSUMDB that cover public modules, and
-// whether there are any. Its fix keeps the others.
+// whether there are any. It has no fix, because only the user knows which private modules they cover.
 func (c *checker) reportBroadPatterns(name, effect string) bool {
-	broad, kept := splitPatterns(c.GoEnv[name], publicModule)
-	if broad == "" {
+	broad := slices.DeleteFunc(strings.Split(c.GoEnv[name], ","), func(pattern string) bool {
+		return !module.MatchPrefixPatterns(pattern, publicModule)
+	})
+	if len(broad) == 0 {
 		return false
 	}
-	setting := c.sourceOf(name)
-	fix := c.unsetCommand(setting)
-	if kept != "" {
-		fix = c.setCommand(setting, kept)
-	}
-	c.report(Note, setting, fix, "%s %s", broad, effect)
+	c.report(Note, c.sourceOf(name), "", "%s %s; replace it with narrower patterns that cover all your private modules", strings.Join(broad, ","), effect)
 	return true
 }
 
