@@ -176,10 +176,11 @@ func (f *dirStore) makeAuxDir() error {
 // restrict closes the directories that older releases left open to other accounts. Only the owner of
 // a directory can do that, so a failure leaves it to the node that created it.
 func (f *dirStore) restrict() {
-	names := []string{auxDir}
+	var names []string
 	entries, _ := os.ReadDir(f.root)
 	for _, e := range entries {
-		if isHost := strings.Index(e.Name(), ".") > 0; isHost && !e.Type().IsRegular() {
+		isHost, isRecords := strings.Index(e.Name(), ".") > 0, strings.HasPrefix(e.Name(), ".ringmod")
+		if (isHost || isRecords) && !e.Type().IsRegular() {
 			names = append(names, e.Name())
 		}
 	}
