@@ -162,8 +162,8 @@ func testCases() []testCase {
 			"note  HTTP_PROXY: requests to http://open.test:8080 go through an HTTP proxy, which may block or modify them\n          export NO_PROXY=open.test",
 		}},
 		{name: "GOPRIVATE", env: map[string]string{"GOPRIVATE": "corp.test", "GONOPROXY": "corp.test", "GONOSUMDB": "corp.test"}, want: []string{"run 'ringmod doctor MODULE'"}, unwanted: "go env"},
-		{name: "GONOPROXY for all", env: with("GONOPROXY", "*"), want: []string{"note  GONOPROXY: * makes even public modules bypass the gateway"}, unwanted: "go env"},
-		{name: "GONOSUMDB for all", env: with("GONOSUMDB", "*"), want: []string{"note  GONOSUMDB: * disables verification even for public modules"}, unwanted: "go env"},
+		{name: "GONOPROXY for all", env: with("GONOPROXY", "*"), want: []string{"note  GONOPROXY: * makes even public modules bypass the gateway" + narrow}, unwanted: "go env"},
+		{name: "GONOSUMDB for all", env: with("GONOSUMDB", "*"), want: []string{"note  GONOSUMDB: * disables verification even for public modules" + narrow}, unwanted: "go env"},
 		{name: "GONOSUMCHECK", shell: with("GONOSUMCHECK", "1"), want: []string{"          unset GONOSUMCHECK"}},
 		{name: "no verification", env: with("GOSUMDB", "off"), want: []string{"note  GOSUMDB: set to off, so new modules are not verified\n          go env -u GOSUMDB"}},
 		{name: "an unknown database", env: with("GOSUMDB", "sum.example.com"), fails: true, want: []string{"          go env -u GOSUMDB"}},
@@ -181,7 +181,10 @@ func testCases() []testCase {
 			"note  example.com/m@v1.2.0: http://open.test: not found: upstream says so; the go command falls back to the next GOPROXY entry",
 		}},
 		{name: "a second private host", env: with("GONOSUMDB", "other.test"), module: "corp.test/m@v1.0.0", fails: true, want: []string{"GONOSUMDB=other.test,corp.test"}},
-		{name: "GONOSUMDB for a public host", env: with("GONOSUMDB", "corp.test,github.com"), want: []string{"note  GONOSUMDB: github.com disables"}, unwanted: "go env"},
+		{
+			name: "GONOSUMDB for a public host", env: with("GONOSUMDB", "corp.test,github.com"),
+			want: []string{"note  GONOSUMDB: github.com disables verification even for public modules" + narrow}, unwanted: "go env",
+		},
 		{name: "a private module on a public host", env: with("GONOSUMDB", "a.test"), module: "github.com/acme/m@v1.0.0", fails: true, want: []string{"go env -w GONOSUMDB=a.test,github.com/acme/m"}},
 		{name: "a private module that is not in GONOSUMDB", module: "corp.test/m@v1.0.0", fails: true, want: []string{"          go env -w GONOSUMDB=corp.test"}},
 		{name: "a module that bypasses the gateway", env: with("GONOPROXY", "corp.test"), module: "corp.test/m", want: []string{
@@ -201,6 +204,8 @@ func testCases() []testCase {
 
 // A custom dialer maps host names to local test servers. For example, open.test uses HTTP,
 // example.com uses HTTPS, and secure.example.com uses HTTPS and requires a token.
+const narrow = "; replace it with narrower patterns that cover all your private modules"
+
 func TestExamineDiagnosesSetupAndSuggestsFixes(t *testing.T) {
 	t.Parallel()
 	servers := map[string]*httptest.Server{
