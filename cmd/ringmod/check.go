@@ -105,8 +105,12 @@ func checkServer(cmd *cobra.Command, args []string) error {
 	for _, variable := range o.origins.Unknown {
 		warningLogger(cmd.ErrOrStderr()).Warn("ignoring unknown environment variable", "variable", variable)
 	}
-	for _, step := range o.UpgradeSteps() {
-		fmt.Fprintln(cmd.OutOrStdout(), step)
+	steps, err := o.UpgradeSteps(cmd.Context())
+	if err != nil {
+		return err
+	}
+	for _, step := range steps {
+		fmt.Fprintln(cmd.OutOrStdout(), "Upgrade step:", step)
 	}
 	ignored := ""
 	if keys := o.origins.Ignored; len(keys) > 0 {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -113,6 +114,34 @@ func TestCheckRefusesPlaceholdersAndWarnsOfLikelyMistakes(t *testing.T) { //noli
 		text := strings.ToLower(out.String())
 		if status != tt.status || strings.Count(text, "level=warn") != tt.warnings || strings.Contains(text, "hunter2") {
 			t.Errorf("check %s: got status %d and %q, want %d and %d warnings, without secrets", tt.args, status, &out, tt.status, tt.warnings)
+		}
+	}
+}
+
+func TestCheckPrintsTheUpgradeStepsThatApplyToAConfiguration(t *testing.T) { //nolint:paralleltest // changes the directory
+	t.Chdir(t.TempDir())
+	t.Setenv("NETRC", "netrc")
+	const base = "sumdb: off\ndata-dir: data\n"
+	for name, text := range map[string]string{"tokens": "anyone - *\n", "netrc": "machine git.example.com login bot password hunter2\n"} {
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for config, want := range map[string][]string{
+		"upstream: off\nprivate: none\ninsecure: true":                               nil,
+		"upstream: off\nprivate: git.example.com\ninsecure: true\nauth-file: tokens": nil,
+		"upstream: off\nprivate: git.example.com\ninsecure: true":                    {"--auth-file"},
+		"upstream: direct\nprivate: none\ninsecure: true":                            {"git.example.com"},
+		"upstream: off\nprivate: none":                                               {"--insecure"},
+	} {
+		if err := os.WriteFile("config.yaml", []byte(base+config), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		var out strings.Builder
+		status := run(t.Context(), []string{"check", "--config", "config.yaml"}, &out, &out)
+		steps := strings.Split(out.String(), "Upgrade step:")[1:]
+		if status != 0 || !slices.EqualFunc(steps, want, strings.Contains) {
+			t.Errorf("%q: got status %d and %q, want steps about %q", config, status, &out, want)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func (o *Options) PublicNamesStep(ctx context.Context) (string, error) {
 	if len(lost) == 0 {
 		return "", nil
 	}
-	return `modules outside --private are fetched from "direct" without ` + strings.Join(lost, " or ") + ": add those that need a login to --private", nil
+	return `Modules outside --private are fetched from "direct" without ` + strings.Join(lost, " or ") + ": add those that need a login to --private.", nil
 }
 
 // publicNetrcHosts returns the hosts with a netrc login, except those that are entirely private or are among the proxies.

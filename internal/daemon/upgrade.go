@@ -1,11 +1,15 @@
 package daemon
 
-import "slices"
+import (
+	"context"
+	"slices"
+)
 
 // UpgradeSteps describes the defaults of this release that refuse what the previous one allowed with these options,
 // and what to do about each. Call it after Resolve.
-func (o *Options) UpgradeSteps() []string {
-	return slices.DeleteFunc([]string{o.grantStep(), o.AutomaticKeysStep()}, func(step string) bool { return step == "" })
+func (o *Options) UpgradeSteps(ctx context.Context) ([]string, error) {
+	publicNames, err := o.PublicNamesStep(ctx)
+	return slices.DeleteFunc([]string{o.grantStep(), publicNames, o.AutomaticKeysStep()}, func(step string) bool { return step == "" }), err
 }
 
 func (o *Options) grantStep() string {
