@@ -31,6 +31,7 @@ EnvironmentFile=/etc/ringmod.env
 RINGMOD_TLS_CERT=/etc/cert.pem
 RINGMOD_TLS_KEY=/etc/key.pem
 RINGMOD_VANITY_HOST=go.example.com
+RINGMOD_AUTH_FILE=/etc/tokens
 RINGMOD_UPSTREAM=direct
 RINGMOD_SUMDB=off
 RINGMOD_LOG_LEVEL=debug
@@ -62,7 +63,7 @@ func newVanity(t *testing.T) *vanity {
 	cert, key := systest.Certificate(t)
 	files := map[string]string{
 		"ssl/certs/ca-certificates.crt": contentOf(t, v.s.CAFile) + contentOf(t, cert), "cert.pem": contentOf(t, cert), "key.pem": contentOf(t, key),
-		"systemd/system/ringmod.service": vanityUnit, "ringmod.env": vanitySettings,
+		"systemd/system/ringmod.service": vanityUnit, "ringmod.env": vanitySettings, "tokens": "anyone - *\n",
 	}
 	env := []string{
 		"PATH=" + t.TempDir() + ":" + os.Getenv("PATH"), "GOFLAGS=-modcacherw", "GOTOOLCHAIN=local", "GOPRIVATE=go.example.com",
