@@ -20,7 +20,7 @@ func restartableGateway(t *testing.T, flag string, seed *harness.Process, upstre
 	addr := map[string]string{"--view-from": seed.GRPC, "--join": seed.Gossip}[flag]
 	return func(flags ...string) *harness.Process {
 		return harness.Start(t, []string{"CACHE_DIRECTORY=" + dir}, append([]string{
-			"gateway", flag, addr, "--cluster", t.Name(), "--upstream", upstream, "--sumdb", "off", "--private", "none", "--readahead", "off",
+			"gateway", flag, addr, "--insecure", "--cluster", t.Name(), "--upstream", upstream, "--sumdb", "off", "--private", "none", "--readahead", "off",
 			"--http-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0",
 		}, flags...)...)
 	}, dir
