@@ -65,7 +65,6 @@ func newTerminal(t *testing.T, fake *upstreamtest.Server, goproxy string, env ..
 	if err := os.Symlink(harness.Binary(t), filepath.Join(dir, "ringmod")); err != nil {
 		t.Fatal(err)
 	}
-	g.ShareAutomaticKeys()
 	saved := adviceFile(t, "GOPROXY="+goproxy+"\nGOSUMDB="+fake.SumdbKey()+"\n")
 	env = slices.Concat(g.Env, []string{"GOENV=" + saved, "GOPROXY=", "GOSUMDB=", "GOFLAGS=", "PATH=" + dir + ":" + os.Getenv("PATH")}, env)
 	// Cases change GOFLAGS, so they cannot rely on -modcacherw.

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ringmod/ringmod/internal/testing/confighome"
 	"github.com/ringmod/ringmod/test/harness"
 )
 
@@ -27,7 +28,9 @@ func TestMain(m *testing.M) {
 		return nil
 	})
 	flag.Parse()
+	removeConfig := confighome.Isolate()
 	status := m.Run()
+	removeConfig()
 	harness.RemoveBinary()
 	os.Exit(status)
 }

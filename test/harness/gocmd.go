@@ -37,7 +37,9 @@ func NewGo(t testing.TB, env ...string) *Go {
 	if err := os.WriteFile(filepath.Join(telemetry, "mode"), []byte("off\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	shareAutomaticKeys(t, filepath.Join(root, ".config"))
 	g.Env = append([]string{
+		"XDG_CONFIG_HOME=" + filepath.Join(root, ".config"),
 		"HOME=" + root, "PATH=" + os.Getenv("PATH"), "GOPATH=" + filepath.Join(root, "gopath"), "GOBIN=" + filepath.Join(root, "bin"),
 		"GOMODCACHE=" + g.ModCache, "GOCACHE=" + buildCache(t), "GOENV=off", "GOFLAGS=-modcacherw", "GOTOOLCHAIN=local",
 	}, env...)

@@ -30,11 +30,11 @@ func Credentials(t testing.TB, dial func(ctx context.Context, network, addr stri
 	return identity.NewNegotiator(candidates, dial)
 }
 
-// ShareAutomaticKeys lets admin commands that run in g's environment, which has its own home, operate the test's servers.
-func (g *Go) ShareAutomaticKeys() {
-	g.t.Helper()
-	dir := filepath.Join(filepath.Dir(g.ModCache), ".config", "ringmod")
+// shareAutomaticKeys lets admin commands with their own configuration directory operate the test's servers.
+func shareAutomaticKeys(t testing.TB, configHome string) {
+	t.Helper()
+	dir := filepath.Join(configHome, "ringmod")
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.Symlink(autokey.Files()[0], filepath.Join(dir, autokey.FileName))); err != nil {
-		g.t.Fatal(err)
+		t.Fatal(err)
 	}
 }

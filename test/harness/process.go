@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/testing/confighome"
 	"github.com/ringmod/ringmod/internal/testing/crash"
 	"github.com/ringmod/ringmod/test/harness/reserve"
 	"github.com/ringmod/ringmod/test/internal/poll"
@@ -72,6 +73,9 @@ type Process struct {
 // a wrapper that execs it. The process inherits the given files as descriptors 3 and up.
 func launch(t testing.TB, name string, host Host, env, command []string, files ...*os.File) *Process {
 	t.Helper()
+	if !confighome.IsIsolated() {
+		t.Fatal("the server would create keys in the developer's home: call systest.Main or confighome.Isolate in TestMain")
+	}
 	p := &Process{Name: name, t: t, host: host, cmd: exec.Command(command[0], command[1:]...), done: make(chan struct{})}
 	p.client.Transport = &http.Transport{DialContext: p.dial, MaxIdleConnsPerHost: 64}
 	p.cmd.Env = slices.Concat(environ(), []string{"CACHE_DIRECTORY=" + t.TempDir()}, env) // keeps the process out of the developer's real cache directory

@@ -7,6 +7,11 @@ import (
 	"path/filepath"
 )
 
+var isolated bool
+
+// IsIsolated reports whether Isolate has been called.
+func IsIsolated() bool { return isolated }
+
 // Isolate points XDG_CONFIG_HOME to a new directory, and returns a function that removes it. Call it from TestMain.
 // The go command keeps its settings, but collects no telemetry, for which it would start a background process.
 func Isolate() (remove func()) {
@@ -24,5 +29,6 @@ func Isolate() (remove func()) {
 	if err := errors.Join(err, os.Setenv("XDG_CONFIG_HOME", dir)); err != nil {
 		panic(err)
 	}
+	isolated = true
 	return func() { _ = os.RemoveAll(dir) }
 }
