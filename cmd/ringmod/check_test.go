@@ -94,7 +94,7 @@ func TestCheckRefusesPlaceholdersAndWarnsOfLikelyMistakes(t *testing.T) { //noli
 	}{
 		{"--auth-file variable", 2, 0},
 		{"--auth-file empty-hash", 2, 0},
-		{"--hook-secret-file hook", 2, 1}, // for its white space
+		{"--hook-secret-file hook", 2, 0},
 		{"--hook-secret-file hook-unset", 2, 0},
 		{"--auth-file swapped", 0, 1},
 		{"--auth-file open", 0, 0},

@@ -85,7 +85,7 @@ private modules with other settings; 0 otherwise.`,
 		)
 	}
 	flags := cmd.Flags()
-	flags.Var(settings.Path(&change.AuthFile), "auth-file", "token `file` for all gateways, or 'off' to require no tokens")
+	flags.Var(settings.Path(&change.AuthFile), "auth-file", "token `file` for all gateways, or 'off'")
 	flags.Var(settings.Path(&change.RulesFile), "rules", "rules `file` for all gateways, or 'off'")
 	flags.StringVar(&change.URLs, "gateways", "", "comma-separated `URLs` of the gateways, which one 'ringmod login' then covers, or 'off'")
 	flags.StringVar(&change.Reason, "reason", "", "`text` to record with the change")

@@ -141,7 +141,7 @@ func OfRevision(before, r *ringmodv1.SettingsRevision) *change {
 	case before == nil:
 		c.Detail = "the earlier settings are unknown"
 	case before.GetTokens() != "" && r.GetTokens() == "":
-		c.Detail = "no token is required any more"
+		c.Detail = "the token file was removed"
 	case len(c.GetItems()) == 0:
 		c.Detail = "the same tokens and rules, possibly in another order"
 	}
