@@ -48,11 +48,11 @@ func requireModule(cmd *cobra.Command, args []string) error {
 func purgeCommand() *cobra.Command {
 	c := &admincmd.Client{}
 	var o admincmd.PurgeOptions
-	var list, yes bool
+	var list bool
 	cmd := &cobra.Command{
 		Use:   "purge MODULE[@VERSION]",
-		Short: "Delete a module or version and block it for 30 days",
-		Long: `Delete files from all nodes, gateways and the archive, and block them for 30 days.
+		Short: "Delete a module or version and block it",
+		Long: `Delete files from all nodes, gateways and the archive, and block them until --lift.
 Requests return 410 with the reason, and version lists and @latest omit the version. You
 can purge a version before it is cached.
 
@@ -67,9 +67,11 @@ Unreachable nodes are listed in the output. They can serve the purged files unti
 reconnect to another node. A restarted node waits up to 5 seconds for another node, and
 then starts serving even if it has reached none.
 
---lift ends a block early. It cannot restore a version from 'ringmod publish', which has
-no other source. On a terminal, purge asks for confirmation before deleting such a
-version.
+A gateway that vanished without stopping may only be cut off. It is listed as unconfirmed
+until it returns, restarts or is named in 'ringmod forget'.
+
+--lift ends a block. It cannot restore a version from 'ringmod publish', which has no
+other source. Deleting such a version needs --yes, or a confirmation on a terminal.
 
 --list shows active purges and those lifted in the last 30 days, with operator and
 reason.
@@ -96,7 +98,7 @@ Exit status: 0 if all members and the archive confirmed, 1 otherwise.`,
 			if o.Force && !o.Lift {
 				return settings.Usagef("--force applies only to --lift; to skip the confirmation, use --yes")
 			}
-			if in, ok := cmd.InOrStdin().(*os.File); ok && !yes && !c.JSON && admincmd.IsTerminal(in) && admincmd.IsTerminal(c.ErrOut) {
+			if in, ok := cmd.InOrStdin().(*os.File); ok && !c.JSON && admincmd.IsTerminal(in) && admincmd.IsTerminal(c.ErrOut) {
 				o.Confirm = in
 			}
 			return c.Purge(cmd.Context(), n, o)
@@ -107,7 +109,7 @@ Exit status: 0 if all members and the archive confirmed, 1 otherwise.`,
 	cmd.Flags().BoolVar(&o.Force, "force", false, "with --lift: lift even if the archive may still contain the purged files")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "show what would be deleted and what would break, and purge nothing")
 	cmd.Flags().BoolVar(&o.IncludeGoMod, "include-go-mod", false, "also purge the go.mod file of a public version")
-	cmd.Flags().BoolVar(&yes, "yes", false, "delete published versions without confirmation")
+	cmd.Flags().BoolVar(&o.Yes, "yes", false, "delete published versions without confirmation")
 	cmd.Flags().BoolVar(&list, "list", false, "list purges instead of adding one")
 	cmd.MarkFlagsMutuallyExclusive("list", "dry-run")
 	cmd.MarkFlagsMutuallyExclusive("lift", "dry-run")

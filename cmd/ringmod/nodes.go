@@ -78,8 +78,8 @@ func forgetCommand() *cobra.Command {
 	c := &admincmd.Client{}
 	var force, lostDownloads, lostCopies bool
 	cmd := &cobra.Command{
-		Use:   "forget NODE...",
-		Short: "Remove failed nodes from the cluster",
+		Use:   "forget ID...",
+		Short: "Remove failed nodes and gateways from the cluster",
 		Long: `Remove nodes that are down and will not return. The remaining nodes of their region
 immediately take over their share of the modules and re-replicate it. To remove a lost
 region, name all of its nodes. A node that still appears to be up is probed for 3 seconds,
@@ -87,21 +87,24 @@ and removed if it does not respond.
 
 The cluster usually removes a node that has been down for 10 minutes; 'ringmod status'
 reports if it will not. A forgotten node that comes back rejoins the cluster. The command
-also accepts the ID of a gateway that is down, and an address in --join that has never
-responded.
+also accepts an address in --join that has never responded.
+
+Gateways can be named too, alone or with nodes. 'ringmod purge' fails for a gateway that
+vanished without stopping until you forget it. Make sure that it is gone: one that is only
+cut off keeps serving purged versions.
 
 If the records of who downloaded each version are lost with a node, 'ringmod vuln', 'uses'
 and 'list --in-use' report partial results for 90 days. To accept the loss, run this
 command with --lost-downloads and no node. Likewise, --lost-copies accepts the loss of
 modules that 'ringmod status' reports.`,
-		Example: "  ringmod forget n3\n  ringmod forget us1 us2 us3 --addr eu1.example.com:8082",
+		Example: "  ringmod forget n3\n  ringmod forget gw-4 gw-7\n  ringmod forget us1 us2 us3 --addr eu1.example.com:8082",
 		Args: func(cmd *cobra.Command, args []string) error {
 			accepts := lostDownloads || lostCopies
 			if accepts && len(args) > 0 {
 				return settings.Usagef("accepting a loss takes no node ID; forget the nodes first, then accept the loss")
 			}
 			if len(args) == 0 && !accepts || slices.Contains(args, "") {
-				return settings.Usagef("specify one node ID or several, as shown by 'ringmod status'; see '%s --help'", cmd.CommandPath())
+				return settings.Usagef("specify one node or gateway ID or several, as shown by 'ringmod status'; see '%s --help'", cmd.CommandPath())
 			}
 			return nil
 		},
@@ -116,7 +119,7 @@ modules that 'ringmod status' reports.`,
 		},
 	}
 	bindChange(cmd, c)
-	cmd.Flags().BoolVar(&force, "force", false, "forget the node even if it appears to be up; a running node rejoins")
+	cmd.Flags().BoolVar(&force, "force", false, "forget a member even if it appears to be up; a running one rejoins")
 	cmd.Flags().BoolVar(&lostDownloads, "lost-downloads", false, "accept the loss of download records, so that results are no longer partial")
 	cmd.Flags().BoolVar(&lostCopies, "lost-copies", false, "accept the loss of modules whose replicas were all emptied or forgotten")
 	cmd.MarkFlagsMutuallyExclusive("lost-downloads", "lost-copies")

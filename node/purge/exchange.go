@@ -42,11 +42,10 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// cleanupLoop periodically expires old purges and retries failed saves and deletions.
+// cleanupLoop periodically retries failed saves and deletions.
 func (k *Keeper) cleanupLoop(ctx context.Context) error {
 	passes := task.Periodic(ctx, "purge-cleanup")
 	for ctx.Err() == nil {
-		k.cfg.Set.expire()
 		_ = passes.Record(k.flush(ctx)) // flush logs its errors
 		work.AwaitFor(ctx, k.wake, cleanupInterval)
 	}
@@ -83,7 +82,7 @@ type peerReply struct {
 }
 
 func (k *Keeper) callPeer(ctx context.Context, conn grpc.ClientConnInterface, id string, send []Tombstone) (reply peerReply, err error) {
-	req := &ringmodv1.TombstonesRequest{Digest: k.cfg.Set.Digest(), Tombstones: sliceutil.Map(send, Encode)}
+	req := &ringmodv1.TombstonesRequest{Digest: k.cfg.Set.Digest(), PermanentDigest: new(k.cfg.Set.PermanentDigest()), Tombstones: sliceutil.Map(send, Encode)}
 	stream, err := ringmodv1.NewPeerServiceClient(conn).Tombstones(ctx, req)
 	if err != nil {
 		return reply, err
@@ -91,7 +90,7 @@ func (k *Keeper) callPeer(ctx context.Context, conn grpc.ClientConnInterface, id
 	err = work.Receive(stream.Recv, func(page *ringmodv1.TombstonesResponse) error {
 		reply.held = cmp.Or(page.GetHeld(), reply.held)
 		reply.known = append(reply.known, decodeAll(ctx, k.log.With("peer", id), page.GetTombstones())...)
-		if len(reply.known) > MaxTombstones {
+		if len(reply.known) > maxStored {
 			return ErrFull
 		}
 		return nil

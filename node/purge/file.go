@@ -2,6 +2,7 @@ package purge
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -20,7 +22,7 @@ import (
 // JSON encoding as 8 hex digits, a space, and the JSON.
 const (
 	fileHeader  = "ringmod tombstones 1"
-	maxFileSize = 256 << 20 // bytes; enough for MaxTombstones records with the longest names
+	maxFileSize = 256 << 20 // bytes; enough for maxStored records with the longest names
 )
 
 func checksum(line []byte) string {
@@ -46,6 +48,8 @@ type record struct {
 	Text   string    `json:"text,omitempty"`
 	// Operator is who issued the purge or lift. Older releases drop it when they rewrite the file.
 	Operator string `json:"operator,omitempty"`
+	// Permanent is dropped by releases up to 0.9.0 when they rewrite the file.
+	Permanent bool `json:"permanent,omitempty"`
 
 	Heard time.Time `json:"heard,omitzero"`
 }
@@ -54,7 +58,9 @@ type record struct {
 func EncodeState(s State) ([]byte, error) {
 	records := []record{{Epoch: s.Epoch, Heard: s.Heard.UTC()}}
 	for _, t := range s.Tombstones {
-		records = append(records, record{Name: t.Name.Name, Prefix: t.Prefix, Epoch: t.Epoch, Lifted: t.Lifted, Made: t.Made.UTC(), Text: t.Text, Operator: t.Operator})
+		records = append(records, record{
+			Name: t.Name.Name, Prefix: t.Prefix, Epoch: t.Epoch, Lifted: t.Lifted, Made: t.Made.UTC(), Text: t.Text, Operator: t.Operator, Permanent: t.Permanent,
+		})
 	}
 	b := []byte(fileHeader + "\n")
 	for _, r := range records {
@@ -79,7 +85,7 @@ func DecodeState(b []byte) (s State, damaged int, err error) {
 	for line := range bytes.Lines(rest) {
 		r, err := parseRecord(line)
 		switch {
-		case err != nil, len(s.Tombstones) >= MaxTombstones:
+		case err != nil, len(s.Tombstones) >= maxStored:
 			damaged++
 			continue
 		case r.Name == "":
@@ -114,7 +120,10 @@ func parseRecord(line []byte) (r record, err error) {
 }
 
 func (r record) tombstone() Tombstone {
-	return Tombstone{Name: Name{r.Name, r.Prefix}, Epoch: r.Epoch, Lifted: r.Lifted, Text: CleanText(r.Text), Made: r.Made, Operator: clean(r.Operator, maxOperator)}
+	return Tombstone{
+		Name: Name{r.Name, r.Prefix}, Epoch: r.Epoch, Lifted: r.Lifted, Text: CleanText(r.Text), Made: r.Made,
+		Operator: clean(r.Operator, maxOperator), Permanent: r.Permanent,
+	}
 }
 
 // File is the path of a tombstone file. If it is empty, nothing is saved.
@@ -172,7 +181,7 @@ func (f File) Save(s State) error {
 // Restore returns a Set with the tombstones and epoch of s.
 func Restore(s State) *Set {
 	set := NewSet()
-	_, _ = set.Merge(s.Tombstones...) // cannot overflow the set, because a State has at most MaxTombstones
+	_, _ = set.Merge(s.Tombstones...) // a State comes from a Set, so it fits
 	set.epoch = max(set.epoch, s.Epoch)
 	return set
 }
@@ -184,6 +193,9 @@ func (s *Set) state() State {
 	for _, k := range s.all {
 		state.Tombstones = append(state.Tombstones, k.Tombstone)
 	}
-	slices.SortFunc(state.Tombstones, func(a, b Tombstone) int { return strings.Compare(a.Name.Name, b.Name.Name) })
+	// Releases up to 0.9.0 read only the first MaxTombstones.
+	slices.SortFunc(state.Tombstones, func(a, b Tombstone) int {
+		return cmp.Or(sliceutil.TrueFirst(a.Permanent, b.Permanent), strings.Compare(a.Name.Name, b.Name.Name))
+	})
 	return state
 }

@@ -18,7 +18,7 @@ func sampleState() purge.State {
 	return purge.State{
 		Epoch: 9, Heard: made.Add(time.Hour),
 		Tombstones: []purge.Tombstone{
-			{Name: purge.Name{Name: "a.b/c/@v/", Prefix: true}, Epoch: 7, Text: `why "not"`, Made: made, Operator: "ann"},
+			{Name: purge.Name{Name: "a.b/c/@v/", Prefix: true}, Epoch: 7, Text: `why "not"`, Made: made, Operator: "ann", Permanent: true},
 			{Name: purge.Name{Name: "a.b/c/@v/v1.0.0.zip"}, Epoch: 9, Lifted: true, Made: made},
 		},
 	}

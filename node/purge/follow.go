@@ -90,7 +90,6 @@ func (f *Follower) follow(ctx context.Context, id string) error {
 
 // Take applies tombstones received from a node.
 func (f *Follower) Take(ctx context.Context, tombstones []*ringmodv1.Tombstone) {
-	f.Set.expire()
 	added, err := f.Set.learn(f.Told, decodeAll(ctx, f.Logger, tombstones))
 	if err != nil {
 		f.Logger.ErrorContext(ctx, "failed to apply some purges", "err", err)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -109,6 +110,7 @@ func New(cfg Config) *Keeper {
 			k.pending[t.Name] = t
 		}
 	}
+	k.unsaved = slices.ContainsFunc(cfg.State.Tombstones, cfg.Set.HasMarked)
 	return k
 }
 

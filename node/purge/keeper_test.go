@@ -258,11 +258,10 @@ func TestSlowDeletionIsUnconfirmedAndFinishesInTheBackground(t *testing.T) {
 	})
 }
 
-// A node that returns after a purge has expired must delete the purged objects, but only those and
+// A node that returns after a purge of an older release has expired must delete the purged objects, but only those and
 // only once: copies stored afterwards are kept.
 func TestExpiredPurgeStillDeletesCopiesOnAReturningNode(t *testing.T) {
 	t.Parallel()
-	const day = 24 * time.Hour
 	for _, hadPeers := range []bool{true, false} { // whether node "b" has previously synced with node "a"
 		synctest.Test(t, func(t *testing.T) {
 			w := newCluster(t, "a", "b")
@@ -275,9 +274,8 @@ func TestExpiredPurgeStillDeletesCopiesOnAReturningNode(t *testing.T) {
 			time.Sleep(time.Minute)
 			w.Split(1, "b")
 			b.stop()
-			purgeVersion(t, a, false)
-			a.stop() // avoids simulating a month of background work
-			time.Sleep(32 * day)
+			a.stop()
+			w.saveUnmarked("a", 32*day)
 			a = w.start("a", a.disk)
 			w.Split(0, "b")
 			b = w.start("b", d)

@@ -3,6 +3,7 @@ package purge
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/mod/module"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -11,6 +12,9 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
+
+// permanentLeft is the remaining time that a permanent purge reports. Clients take a purge without one for expired.
+const permanentLeft = 100 * 365 * 24 * time.Hour
 
 // List returns the purges, newest first, including expired ones and those lifted in the last 30
 // days. The tombstones that one command wrote for a module or version are combined into one record.
@@ -33,7 +37,7 @@ func (k *Keeper) List() []*ringmodv1.PurgeRecord {
 		case first:
 			r := t.record(m.String())
 			goMod, err := target.ForVersion(m, target.Mod)
-			r.ServesGoMod = err == nil && t.isActive() && !k.cfg.Set.Purged(goMod.String())
+			r.ServesGoMod = err == nil && t.Permanent && !k.cfg.Set.Purged(goMod.String())
 			records = append(records, r)
 		}
 	}
@@ -47,18 +51,16 @@ func (t Tombstone) isListedWith(names []Name, all map[Name]Tombstone) bool {
 		return false
 	}
 	first, last := all[names[0]], all[names[len(names)-1]]
-	obsolete := t.Epoch < first.Epoch && !t.isActive() // left over from an earlier purge that included the go.mod
+	obsolete := t.Epoch < first.Epoch && !t.Permanent // left over from an earlier purge that included the go.mod
 	return first.sameCommand(last) && (t.sameCommand(first) || obsolete)
 }
 
 func (t Tombstone) sameCommand(o Tombstone) bool { return t.Epoch == o.Epoch && t.Lifted == o.Lifted }
 
-func (t Tombstone) isActive() bool { return !t.Lifted && !t.hasExpired() }
-
 func (t Tombstone) record(name string) *ringmodv1.PurgeRecord {
 	r := &ringmodv1.PurgeRecord{Name: name, Lifted: t.Lifted, Age: durationpb.New(ageOf(t.Made)), Text: t.Text, Operator: t.Operator, Epoch: t.Epoch}
-	if t.isActive() {
-		r.Left = durationpb.New(tombstoneTTL - ageOf(t.Made))
+	if t.Permanent {
+		r.Permanent, r.Left = true, durationpb.New(permanentLeft)
 	}
 	return r
 }

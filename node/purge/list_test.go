@@ -24,8 +24,9 @@ func TestPurgeListCombinesTheTombstonesOfOneCommand(t *testing.T) {
 			}
 			time.Sleep(time.Hour)
 		}
-		write(false, "", "", names(t, "example.com/old", "")...)
-		time.Sleep(29*24*time.Hour + 20*time.Hour)
+		for _, n := range names(t, "example.com/old", "") {
+			merge(t, set, purge.Tombstone{Name: n, Epoch: 1, Made: time.Now().Add(-31 * day)})
+		}
 		write(false, "secret", "ann", names(t, "example.com/M", "v1.0.0")...)
 		write(false, "", "", names(t, "example.com/m", "")...)
 		write(false, "", "", purge.Name{Name: "example.com/!team/", Prefix: true})
@@ -35,15 +36,15 @@ func TestPurgeListCombinesTheTombstonesOfOneCommand(t *testing.T) {
 		write(true, "wrong file", "", names(t, "example.com/n", "v1.0.0")[2])
 		want := []string{
 			"example.com/n/@v/v1.0.0.zip lifted wrong file",
-			"example.com/n/@v/v1.0.0.mod 29d", "example.com/n/@v/v1.0.0.info 29d",
+			"example.com/n/@v/v1.0.0.mod active", "example.com/n/@v/v1.0.0.info active",
 			"example.com/M@v1.0.0 lifted secret by bob",
-			"example.com/m/@v/v1.* 29d", "example.com/Team/... 29d", "example.com/m 29d", "example.com/old ended",
+			"example.com/m/@v/v1.* active", "example.com/Team/... active", "example.com/m active", "example.com/old ended",
 		}
 		if got := listOf(k); !slices.Equal(got, want) {
 			t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 		}
 		time.Sleep(31 * 24 * time.Hour)
-		if got := strings.Join(listOf(k), "\n"); strings.Contains(got, "lifted") || strings.Contains(got, "29d") {
+		if got := strings.Join(listOf(k), "\n"); strings.Contains(got, "lifted") || strings.Count(got, "active") != 5 {
 			t.Errorf("a month later:\n%s", got)
 		}
 	})
@@ -58,13 +59,13 @@ func TestPurgeListShowsWhetherTheGoModIsServed(t *testing.T) {
 		lift  bool
 		want  string
 	}{
-		{sparing, false, "a.b/c@v1.0.0 29d spared"},
+		{sparing, false, "a.b/c@v1.0.0 active spared"},
 		{all, true, "a.b/c@v1.0.0 lifted"},
-		{sparing, false, "a.b/c@v1.0.0 29d spared"},
-		{goMod, false, "a.b/c/@v/v1.0.0.mod 29d, a.b/c@v1.0.0 29d"},
-		{sparing, false, "a.b/c@v1.0.0 29d, a.b/c/@v/v1.0.0.mod 29d"},
-		{all, false, "a.b/c@v1.0.0 29d"},
-		{goMod, true, "a.b/c/@v/v1.0.0.mod lifted, a.b/c@v1.0.0 29d spared"},
+		{sparing, false, "a.b/c@v1.0.0 active spared"},
+		{goMod, false, "a.b/c/@v/v1.0.0.mod active, a.b/c@v1.0.0 active"},
+		{sparing, false, "a.b/c@v1.0.0 active, a.b/c/@v/v1.0.0.mod active"},
+		{all, false, "a.b/c@v1.0.0 active"},
+		{goMod, true, "a.b/c/@v/v1.0.0.mod lifted, a.b/c@v1.0.0 active spared"},
 	} {
 		_, err := set.Write(step.names, step.lift, "")
 		if got := strings.Join(listOf(purge.New(purge.Config{Set: set})), ", "); err != nil || got != step.want {
@@ -82,13 +83,11 @@ func listOf(k *purge.Keeper) (lines []string) {
 
 func lineOf(p *ringmodv1.PurgeRecord) string {
 	words := []string{p.GetName(), "ended"}
-	switch left := p.GetLeft().AsDuration(); {
+	switch {
 	case p.GetLifted():
 		words[1] = "lifted"
-	case left > 29*24*time.Hour:
-		words[1] = "29d"
-	case left > 0:
-		words[1] = left.String()
+	case p.GetPermanent() && p.GetLeft().AsDuration() > 365*day:
+		words[1] = "active"
 	}
 	if p.GetServesGoMod() {
 		words = append(words, "spared")

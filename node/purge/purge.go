@@ -2,13 +2,15 @@
 // would not be enough: the next request would fetch them again, and a node that was down would bring them back.
 //
 // A purge is a Tombstone: a target or target prefix with an epoch, which is a Lamport timestamp.
-// For the same name, the higher epoch wins. On a tie, a purge beats a lift, and then the greater
-// Text wins. Merging Sets is therefore commutative and idempotent. An object stays purged until all
-// tombstones that cover it are lifted or expire. Checksum database records are never purged.
+// For the same name, the higher epoch wins. On a tie, a purge beats a lift, then the greater Text wins,
+// and then a permanent purge. Merging Sets is therefore commutative and idempotent. An object stays purged
+// until all tombstones that cover it are lifted. Checksum database records are never purged.
 //
-// A tombstone is in force for 30 days. It is kept afterwards, so that a node that was down for
-// longer still removes its old copies; the oldest expired tombstones are evicted when the set is
-// full. Nodes exchange the ages of tombstones rather than times, so their clocks need not agree.
+// A Set marks each purge as permanent, unless it comes from a release up to 0.9.0, in which purges expired
+// after 30 days, and is already that old. A lift also expires after 30 days. An expired tombstone is kept
+// until the set is full, so that a node that was down for longer still removes its old copies, or learns of
+// the lift. A node that returns after the lift was evicted spreads the purge again; the archive's fence
+// then protects what was published since. Nodes exchange the ages of tombstones rather than times, so their clocks need not agree.
 //
 // A purge is sent to all nodes, and each confirms it after saving it and deleting the objects. Each
 // node also syncs with every other node when that node comes up, and once a minute. A starting node
@@ -43,12 +45,15 @@ import (
 
 // Limits on the number and size of tombstones.
 const (
-	MaxTombstones = 16384
-	MaxText       = 512 // maximum bytes of the reason for a purge
+	MaxTombstones = 16384 // maximum permanent tombstones; expired ones are evicted beyond this total
+	MaxText       = 512   // maximum bytes of the reason for a purge
 
-	tombstoneTTL = 30 * 24 * time.Hour
-	maxName      = 2048 // maximum bytes of a name; see cluster.proto
-	maxOperator  = 64   // maximum bytes of an operator's name; see cluster.proto
+	// maxStored also has room for lifts that have not expired, so that a lift makes room for a purge immediately.
+	maxStored = MaxTombstones + 4096
+
+	tombstoneTTL = 30 * 24 * time.Hour // of a tombstone that is not permanent
+	maxName      = 2048                // maximum bytes of a name; see cluster.proto
+	maxOperator  = 64                  // maximum bytes of an operator's name; see cluster.proto
 )
 
 // Name identifies the targets that a tombstone covers.
@@ -66,6 +71,8 @@ type Tombstone struct {
 	Text   string    // the reason that the operator gave
 	Made   time.Time // when the command ran, by the local clock; nodes exchange only its age
 
+	// Permanent means that the purge is in force at any age. In a Set, no other tombstone is in force.
+	Permanent bool
 	// Operator is who ran the command, or "" if unknown. Older releases do not pass it on.
 	Operator string
 }
@@ -110,6 +117,8 @@ func (t Tombstone) supersedes(o Tombstone) bool {
 		return !t.Lifted
 	case t.Text != o.Text:
 		return t.Text > o.Text
+	case t.Permanent != o.Permanent:
+		return t.Permanent
 	default:
 		return t.Operator > o.Operator
 	}
@@ -119,7 +128,19 @@ func (t Tombstone) compare(o Tombstone) int {
 	return cmp.Or(cmp.Compare(t.Epoch, o.Epoch), strings.Compare(t.Name.Name, o.Name.Name), sliceutil.TrueFirst(t.Prefix, o.Prefix))
 }
 
-func (t Tombstone) hasExpired() bool { return ageOf(t.Made) >= tombstoneTTL }
+// marked returns t, which is permanent if it is a purge in force.
+func (t Tombstone) marked() Tombstone {
+	t.Permanent = !t.Lifted && (t.Permanent || ageOf(t.Made) < tombstoneTTL)
+	return t
+}
+
+// hasExpired requires a result of marked.
+func (t Tombstone) hasExpired() bool {
+	if t.Lifted {
+		return ageOf(t.Made) >= tombstoneTTL
+	}
+	return !t.Permanent
+}
 
 func (t Tombstone) err() *cacheapi.Error {
 	text := "purged by an operator of this cache"
@@ -146,6 +167,7 @@ func clean(text string, limit int) string {
 func Encode(t Tombstone) *ringmodv1.Tombstone {
 	return &ringmodv1.Tombstone{
 		Name: t.Name.Name, Prefix: t.Prefix, Epoch: t.Epoch, Lifted: t.Lifted, Text: t.Text, Age: durationpb.New(ageOf(t.Made)), Operator: t.Operator,
+		Permanent: t.Permanent,
 	}
 }
 
@@ -154,7 +176,7 @@ func Decode(p *ringmodv1.Tombstone) (Tombstone, error) {
 	t := Tombstone{
 		Name:  Name{p.GetName(), p.GetPrefix()},
 		Epoch: p.GetEpoch(), Lifted: p.GetLifted(), Text: CleanText(p.GetText()), Made: time.Now().Add(-max(0, p.GetAge().AsDuration())),
-		Operator: clean(p.GetOperator(), maxOperator),
+		Operator: clean(p.GetOperator(), maxOperator), Permanent: p.GetPermanent(),
 	}
 	return t, t.check()
 }

@@ -57,15 +57,6 @@ func provisionalOf(name string) (provisional string, ok bool) {
 	return strings.Replace(version, "/@v/", "/@v/"+target.ProvisionalPrefix, 1) + ".info", true
 }
 
-func (r *rules) anyExpired() bool {
-	for _, t := range r.exact {
-		if t.hasExpired() {
-			return true
-		}
-	}
-	return slices.ContainsFunc(r.prefixes, (*Tombstone).hasExpired)
-}
-
 // find returns the tombstone that blocks a target, or nil.
 func (r *rules) find(name string) *Tombstone {
 	if t := r.exact[name]; t != nil {

@@ -60,7 +60,7 @@ func (k *Keeper) Tombstones(req *ringmodv1.TombstonesRequest, stream grpc.Server
 		resp.Held = t.held
 	}
 	var all []*ringmodv1.Tombstone
-	if k.cfg.Set.Digest() != req.GetDigest() {
+	if !k.cfg.Set.Matches(req.GetDigest(), req.PermanentDigest) {
 		all, _ = k.cfg.Set.News(0)
 	}
 	all = slices.DeleteFunc(all, func(t *ringmodv1.Tombstone) bool { return t.GetEpoch() <= req.GetSinceEpoch() })
@@ -241,7 +241,7 @@ func (k *Keeper) check(names []Name, lift bool) error {
 			return &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 		}
 		t, known := k.cfg.Set.Get(n)
-		if known && t.isActive() {
+		if known && t.Permanent {
 			inForce = true
 		}
 	}

@@ -3,7 +3,7 @@ package purge
 import (
 	"context"
 	"encoding/binary"
-	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -19,8 +19,9 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// ErrFull is returned when a Set already has MaxTombstones unexpired tombstones.
-var ErrFull = errors.New("too many purges; each is kept for 30 days: purge a common prefix instead")
+// ErrFull is returned when a Set has no room for a tombstone.
+var ErrFull = fmt.Errorf("too many purges: at most %d files or prefixes can be purged, and lifts take room beyond %d more for 30 days; "+
+	"find purges that you no longer need with 'ringmod purge --list', and end them with 'ringmod purge --lift'", MaxTombstones, maxStored-MaxTombstones)
 
 // Set is a set of tombstones. It is safe for concurrent use, and checks for purges take no lock.
 type Set struct {
@@ -31,7 +32,7 @@ type Set struct {
 	all     map[Name]*setEntry
 	seq     uint64    // sequence number of the last tombstone added
 	epoch   uint64    // highest epoch ever seen
-	dropped Tombstone // newest expired tombstone that was evicted; older ones are not accepted again
+	dropped Tombstone // newest expired tombstone that was evicted; older ones are accepted only in place of another
 }
 
 type setEntry struct {
@@ -47,8 +48,8 @@ func NewSet() *Set {
 	return s
 }
 
-// Merge adds the tombstones that are new or supersede existing ones, and returns them. If some do
-// not fit, it also returns ErrFull.
+// Merge adds the tombstones that are new or supersede existing ones, and returns them. It makes the
+// purges in force permanent. If some do not fit, it also returns ErrFull.
 func (s *Set) Merge(all ...Tombstone) (added []Tombstone, err error) {
 	if len(all) == 0 {
 		return nil, nil
@@ -57,15 +58,16 @@ func (s *Set) Merge(all ...Tombstone) (added []Tombstone, err error) {
 	defer s.mu.Unlock()
 	room := s.room()
 	for _, t := range all {
-		old, expired := s.all[t.Name], t.hasExpired()
-		switch {
-		case old != nil && !t.supersedes(old.Tombstone), expired && t.compare(s.dropped) <= 0:
+		t = t.marked()
+		old := s.all[t.Name]
+		isOutdated := old != nil && !t.supersedes(old.Tombstone)
+		wasEvicted := old == nil && t.hasExpired() && t.compare(s.dropped) <= 0
+		if isOutdated || wasEvicted {
 			continue
-		case !expired && (old == nil || old.hasExpired()):
-			if room--; room < 0 {
-				err = ErrFull
-				continue
-			}
+		}
+		if !room.take(t, old) {
+			err = ErrFull
+			continue
 		}
 		s.seq++
 		s.all[t.Name] = &setEntry{t, s.seq}
@@ -79,15 +81,40 @@ func (s *Set) Merge(all ...Tombstone) (added []Tombstone, err error) {
 	return added, err
 }
 
-// room returns how many more unexpired tombstones fit. s.mu must be held.
-func (s *Set) room() int {
-	room := MaxTombstones
+// room is the number of tombstones of each kind that can still be added to a Set.
+type room struct{ permanent, unexpired int }
+
+// room requires s.mu.
+func (s *Set) room() room {
+	r := room{MaxTombstones, maxStored}
 	for _, k := range s.all {
-		if !k.hasExpired() {
-			room--
-		}
+		r.add(k.Tombstone, -1)
 	}
-	return room
+	return r
+}
+
+// add adds n to the counts that t belongs to.
+func (r *room) add(t Tombstone, n int) {
+	if t.Permanent {
+		r.permanent += n
+	}
+	if !t.hasExpired() {
+		r.unexpired += n
+	}
+}
+
+// take reserves room for t in place of old, which may be nil, and reports whether there was enough.
+func (r *room) take(t Tombstone, old *setEntry) bool {
+	left := *r
+	left.add(t, -1)
+	if old != nil {
+		left.add(old.Tombstone, 1)
+	}
+	if left.permanent < 0 || left.unexpired < 0 {
+		return false
+	}
+	*r = left
+	return true
 }
 
 // shrink evicts the oldest expired tombstones beyond MaxTombstones. s.mu must be held.
@@ -103,9 +130,11 @@ func (s *Set) shrink() {
 		}
 	}
 	slices.SortFunc(expired, Tombstone.compare)
-	for _, t := range expired[:excess] {
+	for _, t := range expired[:min(excess, len(expired))] {
 		delete(s.all, t.Name)
-		s.dropped = t
+		if t.compare(s.dropped) > 0 {
+			s.dropped = t
+		}
 	}
 }
 
@@ -119,20 +148,18 @@ func (s *Set) Write(names []Name, lifted bool, text string) ([]Tombstone, error)
 func (s *Set) WriteFor(operator string, names []Name, lifted bool, text string) ([]Tombstone, error) {
 	all := make([]Tombstone, len(names))
 	s.mu.Lock()
-	epoch, room := s.epoch+1, s.room()
+	epoch, room, fits := s.epoch+1, s.room(), true
 	for i, n := range names {
-		all[i] = Tombstone{Name: n, Epoch: epoch, Lifted: lifted, Text: CleanText(text), Made: time.Now(), Operator: clean(operator, maxOperator)}
+		all[i] = Tombstone{Name: n, Epoch: epoch, Lifted: lifted, Permanent: !lifted, Text: CleanText(text), Made: time.Now(), Operator: clean(operator, maxOperator)}
 		old := s.all[n]
-		if old == nil || old.hasExpired() {
-			room--
-		}
+		fits = fits && room.take(all[i], old)
 		if old != nil && lifted && text == "" {
 			all[i].Text = old.Text
 		}
 	}
 	s.mu.Unlock()
 	switch {
-	case room < 0:
+	case !fits:
 		return nil, ErrFull
 	case epoch > ring.MaxEpoch:
 		return nil, errEpoch
@@ -149,20 +176,11 @@ func (s *Set) advanceEpoch(now time.Time) {
 	s.epoch = max(s.epoch, uint64(max(0, now.UnixMilli())))
 }
 
-// expire stops enforcing the purges that have expired.
-func (s *Set) expire() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.rules.Load().anyExpired() {
-		s.publish()
-	}
-}
-
 // publish rebuilds the lookup rules and closes the channel returned by Changed. s.mu must be held.
 func (s *Set) publish() {
 	var inForce []*Tombstone
 	for _, k := range s.all {
-		if !k.hasExpired() {
+		if k.Permanent {
 			inForce = append(inForce, &k.Tombstone)
 		}
 	}
@@ -220,6 +238,12 @@ func (s *Set) Get(n Name) (Tombstone, bool) {
 	return Tombstone{}, false
 }
 
+// HasMarked reports whether s has made the stored tombstone t permanent, so that it must be saved again.
+func (s *Set) HasMarked(t Tombstone) bool {
+	current, _ := s.Get(t.Name)
+	return current.Permanent && !t.Permanent
+}
+
 // Ordered returns the time of the last purge or lift that covers m's zip, or the zero time if there
 // is none.
 func (s *Set) Ordered(m module.Version) (last time.Time) {
@@ -252,7 +276,8 @@ func (s *Set) Len() int {
 	return len(s.all)
 }
 
-// Digest returns an order-independent hash of the tombstones, for comparing sets.
+// Digest returns an order-independent hash of the tombstones, for comparing sets. It ignores which
+// are permanent, so that it equals the digest of a member that drops that mark.
 func (s *Set) Digest() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -263,7 +288,26 @@ func (s *Set) Digest() uint64 {
 	return sum
 }
 
-// hash returns a hash of t without Made and Operator, which can differ between nodes.
+// PermanentDigest is like Digest for only the permanent tombstones.
+func (s *Set) PermanentDigest() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var sum uint64
+	for _, k := range s.all {
+		if k.Permanent {
+			sum += k.hash()
+		}
+	}
+	return sum
+}
+
+// Matches reports whether s equals a set with the given Digest and PermanentDigest. The latter is
+// nil for a member that has no permanent purges because of its release.
+func (s *Set) Matches(digest uint64, permanent *uint64) bool {
+	return s.Digest() == digest && (permanent == nil || s.PermanentDigest() == *permanent)
+}
+
+// hash returns a hash of t without Made, Operator and Permanent, which can differ between nodes.
 func (t Tombstone) hash() uint64 {
 	var flags byte
 	if t.Prefix {

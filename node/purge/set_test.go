@@ -33,7 +33,8 @@ func randomTombstone(r *rand.Rand, made time.Time) purge.Tombstone {
 		{Name: "example.com/", Prefix: true},
 	}
 	return purge.Tombstone{
-		Name: names[r.IntN(len(names))], Epoch: 1 + r.Uint64N(4), Lifted: r.IntN(2) == 0, Text: []string{"", "a", "b"}[r.IntN(3)], Made: made,
+		Name: names[r.IntN(len(names))], Epoch: 1 + r.Uint64N(4), Lifted: r.IntN(2) == 0, Text: []string{"", "a", "b"}[r.IntN(3)],
+		Made: made.AddDate(0, 0, -31), Permanent: r.IntN(2) == 0,
 	}
 }
 
@@ -213,40 +214,12 @@ func TestFullTombstoneSetRejectsNewPurgesButAllowsLifts(t *testing.T) {
 	if _, err := s.Write([]purge.Name{all[0].Name}, true, ""); err != nil {
 		t.Errorf("lifting one of them: %v", err)
 	}
-}
-
-func TestPurgeExpiresAfter30DaysButItsTombstonesAreKept(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		const day = 24 * time.Hour
-		s := purge.NewSet()
-		write(t, s, "example.com/m", "v1.0.0", false)
-		time.Sleep(29 * day)
-		encoded, _ := s.News(0)
-		if !s.Purged(dir + "v1.0.0.zip") {
-			t.Error("the purge expired after only 29 days")
-		}
-		fresh := purge.NewSet()
-		if news := merge(t, fresh, decode(t, encoded...)...); len(news) != 3 || !fresh.Purged(dir+"v1.0.0.zip") {
-			t.Errorf("merged %d of 3 tombstones that are 29 days old", len(news))
-		}
-		time.Sleep(2 * day)
-		old, _ := s.News(0)
-		if news := merge(t, fresh, decode(t, old...)...); len(news) != 0 {
-			t.Errorf("known tombstones were added again: %v", news)
-		}
-		write(t, s, "example.com/other", "v1.0.0", false) // a write makes the set recompute which names are blocked
-		if s.Purged(dir + "v1.0.0.zip") {
-			t.Error("the version is still blocked after 31 days")
-		}
-		late := purge.NewSet()
-		if news := merge(t, late, decode(t, old...)...); len(news) != 3 || late.Purged(dir+"v1.0.0.zip") {
-			t.Errorf("merged %d of 3 expired tombstones, purged: %v", len(news), late.Purged(dir+"v1.0.0.zip"))
-		}
-		if s.Len() != 6 {
-			t.Errorf("%d tombstones are kept, want all 6", s.Len())
-		}
-	})
+	if _, err := s.Write([]purge.Name{more.Name}, false, ""); err != nil {
+		t.Errorf("writing one after the lift: %v", err)
+	}
+	if lift, _ := s.Get(all[0].Name); !lift.Lifted {
+		t.Error("the lift was evicted before it expired")
+	}
 }
 
 // Merging the evicted tombstones again, as a sync with another node would, must not restore them.

@@ -211,7 +211,7 @@ func (c *chaos) sendPurge(path, node string, lift bool) {
 	if lift {
 		args = append(args, "--lift")
 	} else {
-		args = append(args, "--include-go-mod") // the default depends on which members respond
+		args = append(args, "--include-go-mod", "--yes") // the default and the check depend on which members respond
 	}
 	for _, p := range c.healthyNodes(node) {
 		finish := c.purges.recordCommand(path, lift)

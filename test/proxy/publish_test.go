@@ -166,7 +166,7 @@ func TestPublishedVersionIsServedWhileUpstreamHangs(t *testing.T) {
 			}
 		}
 	}
-	if status, out := p.Command(t.Context(), "purge", "example.com/lib@v1.1.0"); status != 0 {
+	if status, out := p.Command(t.Context(), "purge", "--yes", "example.com/lib@v1.1.0"); status != 0 {
 		t.Fatalf("purge exited with status %d: %s", status, out)
 	}
 	if err := checkLatest(t, p, "v1.0.0"); err != nil {

@@ -158,7 +158,7 @@ func TestRecordsTokensRulesAndPurgesApplyToAZipInMemory(t *testing.T) {
 				t.Fatal("the zip is no longer in memory")
 			}
 
-			x.admin("purge", "example.com/lib@v1.0.0")
+			x.admin("purge", "example.com/lib@v1.0.0", "--yes")
 			x.awaitStatus("", http.StatusGone)
 			systest.Eventually(t, "the memory to be released", func() bool { return x.front.Metric("ringmod_http_zip_memory_bytes") == 0 })
 			x.admin("purge", "example.com/lib@v1.0.0", "--lift")

@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member/membertest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -62,6 +64,97 @@ func TestPurgeIsUnconfirmedByACutOffGatewayUntilItReturns(t *testing.T) {
 	})
 }
 
+func TestReplacedGatewayIsUnconfirmedUntilItIsForgotten(t *testing.T) {
+	t.Parallel()
+	for _, delay := range []time.Duration{0, pastRetention} {
+		runStatusWorld(t, 1, func(w *statusWorld) {
+			w.startCluster(2)
+			n1, n2, g1 := w.machines["n1"], w.machines["n2"], w.machines["g1"]
+			w.addCut(cut{from: []*machine{g1}, to: w.members(ring.Node), both: true, kind: membertest.All})
+			g1.gone = true
+			time.Sleep(detectionTime)
+			w.run(w.addMember("r1", ring.Gateway))
+			time.Sleep(time.Minute + delay)
+			w.wantCodes("n1")
+			w.wantUnconfirmed(n1, 0, nil, []string{"g1"})
+			w.wantResponse(g1, 0, http.StatusOK)
+
+			w.stopAndWait(n1, n2)
+			w.repair()
+			w.wantUnconfirmed(n2, 0, nil, []string{"g1"})
+
+			w.must(w.forgetMember(n2, g1.id))
+			w.wantUnconfirmed(n1, 0, nil, nil)
+			time.Sleep(pastRetention)
+			w.wantMissing()
+		})
+	}
+}
+
+func TestCutOffGatewayIsMissingAlthoughANodeWasDownToo(t *testing.T) {
+	t.Parallel()
+	for _, returns := range []bool{true, false} {
+		runStatusWorld(t, 1, func(w *statusWorld) {
+			w.startCluster(3)
+			n1, n3, g1 := w.machines["n1"], w.machines["n3"], w.machines["g1"]
+			w.addCut(cut{from: []*machine{g1}, to: w.members(ring.Node), both: true, kind: membertest.All})
+			w.crash(n3)
+			time.Sleep(2 * pastRetention)
+			if returns {
+				w.restart(n3)
+			} else {
+				w.must(w.forgetMember(n1, n3.id))
+			}
+			time.Sleep(time.Minute)
+			w.wantUnconfirmed(n1, 0, nil, []string{"g1"})
+		})
+	}
+}
+
+func TestDrainedNodeThatRejoinsDoesNotReportAStoppedGatewayAsMissing(t *testing.T) {
+	t.Parallel()
+	runStatusWorld(t, 1, func(w *statusWorld) {
+		w.startCluster(3)
+		n3, g1 := w.machines["n3"], w.machines["g1"]
+		stream, err := w.admin(w.machines["n1"]).Drain(w.t.Context(), &ringmodv1.DrainRequest{NodeId: n3.id})
+		w.must(err)
+		w.must(work.Receive(stream.Recv, func(*ringmodv1.DrainResponse) error { return nil }))
+		time.Sleep(time.Minute)
+		w.kill(n3)
+		g1.gone = true
+		w.stopAndWait(g1)
+		time.Sleep(pastRetention)
+		w.restart(n3)
+		time.Sleep(time.Minute)
+		w.wantMissing()
+	})
+}
+
+func TestPurgeOutlastsAMonthOfDowntimeAndARestore(t *testing.T) {
+	t.Parallel()
+	runStatusWorld(t, 1, func(w *statusWorld) {
+		w.startCluster(2)
+		n1, g1 := w.machines["n1"], w.machines["g1"]
+		w.purgeAt("n1", 0, false)
+		parts := w.backup(n1)
+		w.stopAndWait(w.everyone()...)
+		time.Sleep(31 * 24 * time.Hour)
+		w.repair()
+		w.wantResponse(g1, 0, http.StatusGone)
+
+		w.stopAndWait(w.everyone()...)
+		for _, m := range w.everyone() {
+			w.wipe(m)
+		}
+		w.repair()
+		w.restoreTwice(n1, parts)
+		time.Sleep(detectionTime)
+		w.wantResponse(g1, 0, http.StatusGone)
+		w.purgeAt("n2", 0, true)
+		w.wantResponse(g1, 0, http.StatusOK)
+	})
+}
+
 func TestFailedGatewayIsMissingUntilItRestartsOrIsForgotten(t *testing.T) {
 	t.Parallel()
 	runStatusWorld(t, 1, func(w *statusWorld) {
@@ -86,17 +179,17 @@ func TestFailedGatewayIsMissingUntilItRestartsOrIsForgotten(t *testing.T) {
 	})
 }
 
-func TestGatewayThatStoppedOrWasReplacedOrForgottenIsNeverMissing(t *testing.T) {
+func TestGatewayThatStoppedOrRestartedOrWasForgottenIsNeverMissing(t *testing.T) {
 	t.Parallel()
 	runStatusWorld(t, 1, func(w *statusWorld) {
 		w.startCluster(2, 2, 2)
 		g1, g2, g3 := w.machines["g1"], w.machines["g2"], w.machines["g3"]
-		g1.gone, g2.gone, g3.gone = true, true, true
+		g1.gone, g3.gone = true, true
 		w.stopAndWait(g1)
 		w.kill(g2)
 		w.kill(g3)
 		time.Sleep(health.GatewayForgetAfter - time.Minute)
-		w.run(w.addMember(g2.region, ring.Gateway))
+		w.restart(g2)
 		time.Sleep(50 * time.Second) // too late for the other nodes to learn of the command before the timeout
 		w.must(w.forgetMember(w.machines["n5"], g3.id))
 		for range 2 {

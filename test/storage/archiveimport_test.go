@@ -97,6 +97,7 @@ func TestPurgeOfAPublishedVersionReportsAFailedArchiveDeletion(t *testing.T) {
 	if err := json.Unmarshal([]byte(run(0, "purge", "--dry-run", version)), &preview); err != nil || !slices.Equal(preview.Published, []string{version}) {
 		t.Errorf("the dry run names %q as published, %v", preview.Published, err)
 	}
+	run(1, "purge", version) // without a terminal, it needs --yes
 	getBody(t, p, "corp.test/lib/@v/v1.0.0.mod")
 
 	refuse := archivetest.Refuse(http.StatusForbidden)
@@ -107,7 +108,7 @@ func TestPurgeOfAPublishedVersionReportsAFailedArchiveDeletion(t *testing.T) {
 		Unconfirmed []string
 		Held        struct{ Published []string }
 	}
-	if err := json.Unmarshal([]byte(run(1, "purge", version)), &purged); err != nil || len(purged.Unconfirmed) != 1 || len(purged.Held.Published) != 1 {
+	if err := json.Unmarshal([]byte(run(1, "purge", "--yes", version)), &purged); err != nil || len(purged.Unconfirmed) != 1 || len(purged.Held.Published) != 1 {
 		t.Errorf("the purge reports %+v, %v", purged, err)
 	}
 	run(1, "purge", "--lift", version)

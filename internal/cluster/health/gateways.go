@@ -114,29 +114,51 @@ func StoppedGateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
 
 func isStoppedWithoutCopies(g *ringmodv1.GatewayRun) bool { return g.GetStopped() && !g.GetDiskCache() }
 
+// GatewaysThatMayServe is like GatewaysWithCopies, but only a restart replaces a gateway. Another gateway in its region
+// is no evidence that it has ended.
+func GatewaysThatMayServe(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
+	return slices.DeleteFunc(unreplacedRuns(r, hasSameCache, restartsOnHost, restartsElsewhere), isStoppedWithoutCopies)
+}
+
 func latestRuns(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
+	return unreplacedRuns(r, hasSameCache, restartsOnHost, func(old, next *ringmodv1.GatewayRun) bool {
+		return replacesInRegion(old, next) || restartsElsewhere(old, next)
+	})
+}
+
+func hasSameCache(old, next *ringmodv1.GatewayRun) bool {
+	return old.GetCacheId() != 0 && old.GetCacheId() == next.GetCacheId()
+}
+
+func restartsOnHost(old, next *ringmodv1.GatewayRun) bool {
+	// Cloned machines share their host name and listen address.
+	mayBeClone := keepsSettings(old) && !old.GetStopped() && !isSilent(old)
+	tookAddress := old.GetAddress() == next.GetAddress() && !mayBeClone
+	return old.GetHost() == next.GetHost() && (old.GetId() == next.GetId() || tookAddress)
+}
+
+func restartsElsewhere(old, next *ringmodv1.GatewayRun) bool {
+	return endedBefore(old, next) && old.GetId() == next.GetId()
+}
+
+func replacesInRegion(old, next *ringmodv1.GatewayRun) bool {
+	// An edge that is only cut off still serves, and regions can have several sites.
+	mayStillServe := old.GetDiskCache() || (keepsSettings(old) && !old.GetStopped())
+	return endedBefore(old, next) && old.GetRegion() == next.GetRegion() && !mayStillServe
+}
+
+func endedBefore(old, next *ringmodv1.GatewayRun) bool {
+	return old.GetStopped() || (isSilent(old) && sinceStart(next) < old.GetAge().AsDuration())
+}
+
+// unreplacedRuns returns the runs that are neither forgotten nor replaced by a later one, sorted by ID. Each
+// run replaces at most one other, by the first rule that finds one.
+func unreplacedRuns(r *ringmodv1.StatusResponse, rules ...func(old, next *ringmodv1.GatewayRun) bool) []*ringmodv1.GatewayRun {
 	all := slices.SortedFunc(maps.Values(newestRuns(r.GetMembers())), func(a, b *ringmodv1.GatewayRun) int {
 		return cmp.Or(cmp.Compare(a.GetAge().AsDuration(), b.GetAge().AsDuration()), cmp.Compare(a.GetBootId(), b.GetBootId()))
 	})
 	unmatched := slices.SortedStableFunc(slices.Values(all), func(a, b *ringmodv1.GatewayRun) int { return cmp.Compare(sinceStart(b), sinceStart(a)) })
-	for _, replaces := range []func(old, next *ringmodv1.GatewayRun) bool{
-		func(old, next *ringmodv1.GatewayRun) bool {
-			return old.GetCacheId() != 0 && old.GetCacheId() == next.GetCacheId()
-		},
-		func(old, next *ringmodv1.GatewayRun) bool {
-			// Cloned machines share their host name and listen address.
-			mayBeClone := keepsSettings(old) && !old.GetStopped() && !isSilent(old)
-			tookAddress := old.GetAddress() == next.GetAddress() && !mayBeClone
-			return old.GetHost() == next.GetHost() && (old.GetId() == next.GetId() || tookAddress)
-		},
-		func(old, next *ringmodv1.GatewayRun) bool {
-			ended := old.GetStopped() || isSilent(old) && sinceStart(next) < old.GetAge().AsDuration()
-			// An edge that is only cut off still serves, and regions can have several sites.
-			mayStillServe := old.GetDiskCache() || (keepsSettings(old) && !old.GetStopped())
-			replacedInRegion := old.GetRegion() == next.GetRegion() && !mayStillServe
-			return ended && (replacedInRegion || old.GetId() == next.GetId())
-		},
-	} {
+	for _, replaces := range rules {
 		unmatched = slices.DeleteFunc(unmatched, func(next *ringmodv1.GatewayRun) bool {
 			i := slices.IndexFunc(all, func(old *ringmodv1.GatewayRun) bool {
 				return sinceStart(next) < min(old.GetAge().AsDuration()+startSlack, sinceStart(old)) && replaces(old, next)

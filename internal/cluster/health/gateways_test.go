@@ -19,17 +19,18 @@ func TestFailedGatewayIsDownUnlessANewOneTakesItsPlace(t *testing.T) {
 	stopped := func(g *ringmodv1.GatewayRun) *ringmodv1.GatewayRun { g.Stopped = true; return g }
 	type runs = []*ringmodv1.GatewayRun
 	for name, tt := range map[string]struct {
-		others runs
-		down   int
+		others   runs
+		down     int
+		mayServe bool // the failed gateway
 	}{
-		"alone":                     {nil, 1},
-		"restarted":                 {runs{run("a", "eu", 50, 0)}, 0},
-		"replaced":                  {runs{run("b", "eu", 50, 0)}, 0},
-		"one replacement for two":   {runs{run("b", "eu", 900, 90), run("c", "eu", 50, 0)}, 1},
-		"another ran alongside":     {runs{run("b", "eu", 200, 0)}, 1},
-		"new one in another region": {runs{run("b", "us", 50, 0)}, 1},
-		"another was restarted":     {runs{run("b", "eu", 900, 200), run("b", "eu", 50, 0)}, 1},
-		"another was replaced":      {runs{stopped(run("b", "eu", 900, 60)), run("c", "eu", 50, 0)}, 1},
+		"alone":                     {nil, 1, true},
+		"restarted":                 {runs{run("a", "eu", 50, 0)}, 0, false},
+		"replaced":                  {runs{run("b", "eu", 50, 0)}, 0, true},
+		"one replacement for two":   {runs{run("b", "eu", 900, 90), run("c", "eu", 50, 0)}, 1, true},
+		"another ran alongside":     {runs{run("b", "eu", 200, 0)}, 1, true},
+		"new one in another region": {runs{run("b", "us", 50, 0)}, 1, true},
+		"another was restarted":     {runs{run("b", "eu", 900, 200), run("b", "eu", 50, 0)}, 1, true},
+		"another was replaced":      {runs{stopped(run("b", "eu", 900, 60)), run("c", "eu", 50, 0)}, 1, true},
 	} {
 		all := slices.Concat(tt.others, runs{run("a", "eu", 900, 100)})
 		for i, g := range all {
@@ -38,6 +39,10 @@ func TestFailedGatewayIsDownUnlessANewOneTakesItsPlace(t *testing.T) {
 		r := &ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{{Report: &ringmodv1.MemberReport{GatewayRuns: all}}}}
 		if got := health.DownGateways(r); len(got) != tt.down {
 			t.Errorf("%s: got %v, want %d", name, got, tt.down)
+		}
+		failed := all[len(all)-1]
+		if slices.Contains(health.GatewaysThatMayServe(r), failed) != tt.mayServe || slices.Contains(health.ForgettableGateways(r), failed) != tt.mayServe {
+			t.Errorf("%s: %v may serve, and %v can be forgotten", name, health.GatewaysThatMayServe(r), health.ForgettableGateways(r))
 		}
 	}
 }

@@ -1,6 +1,9 @@
 package health
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -26,11 +29,22 @@ func HasReturned(missing, run *ringmodv1.GatewayRun) bool {
 	return startedSince && (run.GetId() == missing.GetId() || tookAddress)
 }
 
+// ForgettableGateways returns the runs that 'ringmod forget' can remove, because a purge or a revocation waits for them.
+func ForgettableGateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
+	all := GatewaysWithSettings(r)
+	for _, g := range GatewaysThatMayServe(r) {
+		if !slices.Contains(all, g) {
+			all = append(all, g)
+		}
+	}
+	return all
+}
+
 func missingGatewayAdvice(c *cluster) []string {
 	ids := MissingGateways(c.StatusResponse)
 	if len(ids) == 0 {
 		return nil
 	}
-	return []string{"`ringmod purge` fails because " + textfmt.List(ids) + " disappeared without stopping, and may only be cut off and still serving. " +
-		"Reconnect each such gateway or, if it is permanently gone, remove it, as in `ringmod forget " + ids[0] + "`."}
+	return []string{"`ringmod purge` fails because " + textfmt.Number(len(ids), "gateway", "gateways") + " disappeared without stopping, and may only be cut off and still serving. " +
+		"Reconnect each one that still runs, and remove those that are permanently gone: `ringmod forget " + strings.Join(ids, " ") + "`."}
 }

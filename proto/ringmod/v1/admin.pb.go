@@ -1083,8 +1083,9 @@ type MemberReport struct {
 	CompletionBacklog uint32 `protobuf:"varint,70,opt,name=completion_backlog,json=completionBacklog,proto3" json:"completion_backlog,omitempty"`
 	// The zips that clients have requested in the last hour after the node had evicted them within a day of their last use.
 	RefetchedZips uint32 `protobuf:"varint,71,opt,name=refetched_zips,json=refetchedZips,proto3" json:"refetched_zips,omitempty"`
-	// The last runs of up to 256 gateways that disappeared without stopping or being replaced, and so may only
-	// be cut off. A run has forgotten set if its gateway has returned, or an operator has forgotten it.
+	// The last runs of up to 256 gateways that disappeared without stopping, and so may only be cut off.
+	// A run has forgotten set if its gateway has returned or stopped, or an operator has forgotten it.
+	// One more, with boot ID 0, stands for the gateways that did not fit.
 	MissingGateways []*GatewayRun `protobuf:"bytes,72,rep,name=missing_gateways,json=missingGateways,proto3" json:"missing_gateways,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -3997,8 +3998,11 @@ type PurgeResponse struct {
 	// The sorted IDs of the gateways that are down, unresponsive or locked out, or that run
 	// a release that cannot confirm purges.
 	UnconfirmedGateways []string `protobuf:"bytes,7,rep,name=unconfirmed_gateways,json=unconfirmedGateways,proto3" json:"unconfirmed_gateways,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Those of unconfirmed_gateways that SetState cannot forget, because the nodes know them
+	// only from their rejected connections or their reports.
+	UnregisteredGateways []string `protobuf:"bytes,8,rep,name=unregistered_gateways,json=unregisteredGateways,proto3" json:"unregistered_gateways,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *PurgeResponse) Reset() {
@@ -4076,6 +4080,13 @@ func (x *PurgeResponse) GetConfirmedGateways() []string {
 func (x *PurgeResponse) GetUnconfirmedGateways() []string {
 	if x != nil {
 		return x.UnconfirmedGateways
+	}
+	return nil
+}
+
+func (x *PurgeResponse) GetUnregisteredGateways() []string {
+	if x != nil {
+		return x.UnregisteredGateways
 	}
 	return nil
 }
@@ -4183,8 +4194,8 @@ type PurgeRecord struct {
 	Lifted bool `protobuf:"varint,2,opt,name=lifted,proto3" json:"lifted,omitempty"`
 	// The time since the command.
 	Age *durationpb.Duration `protobuf:"bytes,3,opt,name=age,proto3" json:"age,omitempty"`
-	// The time until the purge expires and the objects may be fetched again. Unset if it
-	// was lifted or has expired.
+	// The time until the purge expires and the objects may be fetched again: 100 years if
+	// it is permanent. Unset if it was lifted or has expired.
 	Left *durationpb.Duration `protobuf:"bytes,4,opt,name=left,proto3" json:"left,omitempty"`
 	// The operator's reason. A lift without its own reason keeps that of the purge. May
 	// be empty.
@@ -4198,7 +4209,9 @@ type PurgeRecord struct {
 	// For a lift, who ordered the purge that it ended. Empty if unknown.
 	PurgedBy string `protobuf:"bytes,9,opt,name=purged_by,json=purgedBy,proto3" json:"purged_by,omitempty"`
 	// Tombstone.epoch. Older nodes leave it 0.
-	Epoch         uint64 `protobuf:"varint,10,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Epoch uint64 `protobuf:"varint,10,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// Whether the purge lasts until it is lifted. Nodes up to release 0.9.0 leave it unset.
+	Permanent     bool `protobuf:"varint,11,opt,name=permanent,proto3" json:"permanent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4301,6 +4314,13 @@ func (x *PurgeRecord) GetEpoch() uint64 {
 		return x.Epoch
 	}
 	return 0
+}
+
+func (x *PurgeRecord) GetPermanent() bool {
+	if x != nil {
+		return x.Permanent
+	}
+	return false
 }
 
 // ScrubRequest is the request of AdminService.Scrub.
@@ -6290,7 +6310,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x04lift\x18\x05 \x01(\bR\x04lift\x12\x14\n" +
 	"\x05force\x18\x06 \x01(\bR\x05force\x12$\n" +
 	"\x0einclude_go_mod\x18\a \x01(\bR\fincludeGoModB\t\n" +
-	"\asubject\"\xbb\x02\n" +
+	"\asubject\"\xf0\x02\n" +
 	"\rPurgeResponse\x125\n" +
 	"\n" +
 	"tombstones\x18\x01 \x03(\v2\x15.ringmod.v1.TombstoneR\n" +
@@ -6300,11 +6320,12 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x04held\x18\x04 \x01(\v2\x18.ringmod.v1.HeldResponseR\x04held\x12#\n" +
 	"\rarchive_error\x18\x05 \x01(\tR\farchiveError\x12-\n" +
 	"\x12confirmed_gateways\x18\x06 \x03(\tR\x11confirmedGateways\x121\n" +
-	"\x14unconfirmed_gateways\x18\a \x03(\tR\x13unconfirmedGateways\"\x0f\n" +
+	"\x14unconfirmed_gateways\x18\a \x03(\tR\x13unconfirmedGateways\x123\n" +
+	"\x15unregistered_gateways\x18\b \x03(\tR\x14unregisteredGateways\"\x0f\n" +
 	"\rPurgesRequest\"s\n" +
 	"\x0ePurgesResponse\x12/\n" +
 	"\x06purges\x18\x01 \x03(\v2\x17.ringmod.v1.PurgeRecordR\x06purges\x120\n" +
-	"\bcoverage\x18\x02 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"\xc1\x02\n" +
+	"\bcoverage\x18\x02 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"\xdf\x02\n" +
 	"\vPurgeRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06lifted\x18\x02 \x01(\bR\x06lifted\x12+\n" +
@@ -6316,7 +6337,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\rserves_go_mod\x18\b \x01(\bR\vservesGoMod\x12\x1b\n" +
 	"\tpurged_by\x18\t \x01(\tR\bpurgedBy\x12\x14\n" +
 	"\x05epoch\x18\n" +
-	" \x01(\x04R\x05epoch\"{\n" +
+	" \x01(\x04R\x05epoch\x12\x1c\n" +
+	"\tpermanent\x18\v \x01(\bR\tpermanent\"{\n" +
 	"\fScrubRequest\x12\x19\n" +
 	"\bnode_ids\x18\x01 \x03(\tR\anodeIds\x12(\n" +
 	"\x10bytes_per_second\x18\x02 \x01(\x04R\x0ebytesPerSecond\x12\x10\n" +

@@ -77,7 +77,7 @@ type AdminServiceClient interface {
 	// Errors: InvalidArgument for a factor outside 1 to 5; FailedPrecondition if the
 	// receiver has not reached its cluster; MALFORMED if it is a gateway.
 	Replicas(ctx context.Context, in *ReplicasRequest, opts ...grpc.CallOption) (*ReplicasResponse, error)
-	// Purge deletes objects from all members and blocks them for 30 days, or lifts an
+	// Purge deletes objects from all members and blocks them, or lifts an
 	// earlier purge. Unreachable nodes are listed in the response and do not fail the
 	// RPC.
 	//
@@ -374,7 +374,7 @@ type AdminServiceServer interface {
 	// Errors: InvalidArgument for a factor outside 1 to 5; FailedPrecondition if the
 	// receiver has not reached its cluster; MALFORMED if it is a gateway.
 	Replicas(context.Context, *ReplicasRequest) (*ReplicasResponse, error)
-	// Purge deletes objects from all members and blocks them for 30 days, or lifts an
+	// Purge deletes objects from all members and blocks them, or lifts an
 	// earlier purge. Unreachable nodes are listed in the response and do not fail the
 	// RPC.
 	//

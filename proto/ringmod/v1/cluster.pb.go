@@ -737,7 +737,7 @@ type Tombstone struct {
 	Prefix bool `protobuf:"varint,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// The purge's Lamport timestamp. For each name, the highest epoch wins. Never 0.
 	Epoch uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// The time since the purge. A purge is in force for 30 days.
+	// The time since the purge or lift.
 	Age *durationpb.Duration `protobuf:"bytes,4,opt,name=age,proto3" json:"age,omitempty"`
 	// Whether an operator lifted the purge, so that the objects may be stored again.
 	Lifted bool `protobuf:"varint,5,opt,name=lifted,proto3" json:"lifted,omitempty"`
@@ -745,7 +745,10 @@ type Tombstone struct {
 	Text string `protobuf:"bytes,6,opt,name=text,proto3" json:"text,omitempty"`
 	// The name in the operator's certificate, at most 64 bytes. Empty if unknown,
 	// including when an older node relayed the tombstone.
-	Operator      string `protobuf:"bytes,7,opt,name=operator,proto3" json:"operator,omitempty"`
+	Operator string `protobuf:"bytes,7,opt,name=operator,proto3" json:"operator,omitempty"`
+	// Whether the purge is in force at any age. Releases up to 0.9.0 drop this mark, and end
+	// a purge after 30 days. The receiver therefore marks any purge that is younger.
+	Permanent     bool `protobuf:"varint,8,opt,name=permanent,proto3" json:"permanent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -827,6 +830,13 @@ func (x *Tombstone) GetOperator() string {
 		return x.Operator
 	}
 	return ""
+}
+
+func (x *Tombstone) GetPermanent() bool {
+	if x != nil {
+		return x.Permanent
+	}
+	return false
 }
 
 // RefreshOrder invalidates the mutable data and not-found results that members cached
@@ -2127,7 +2137,7 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\amembers\x18\x05 \x03(\v2\x12.ringmod.v1.MemberR\amembers\x12\x1f\n" +
 	"\vview_digest\x18\x06 \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
-	"\bview_seq\x18\a \x01(\x04R\aviewSeq\"\xc2\x01\n" +
+	"\bview_seq\x18\a \x01(\x04R\aviewSeq\"\xe0\x01\n" +
 	"\tTombstone\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\bR\x06prefix\x12\x14\n" +
@@ -2135,7 +2145,8 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\x03age\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x16\n" +
 	"\x06lifted\x18\x05 \x01(\bR\x06lifted\x12\x12\n" +
 	"\x04text\x18\x06 \x01(\tR\x04text\x12\x1a\n" +
-	"\boperator\x18\a \x01(\tR\boperator\"}\n" +
+	"\boperator\x18\a \x01(\tR\boperator\x12\x1c\n" +
+	"\tpermanent\x18\b \x01(\bR\tpermanent\"}\n" +
 	"\fRefreshOrder\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05below\x18\x02 \x01(\bR\x05below\x12\x16\n" +

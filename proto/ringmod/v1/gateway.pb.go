@@ -38,9 +38,11 @@ type CheckInRequest struct {
 	Frequent bool `protobuf:"varint,5,opt,name=frequent,proto3" json:"frequent,omitempty"`
 	// In the first request, the IDs of the nodes that the gateway knew when a node last
 	// confirmed its settings. A node that has lost those settings may have lost these too.
-	KnownNodes    []string `protobuf:"bytes,6,rep,name=known_nodes,json=knownNodes,proto3" json:"known_nodes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	KnownNodes []string `protobuf:"bytes,6,rep,name=known_nodes,json=knownNodes,proto3" json:"known_nodes,omitempty"`
+	// The digest of the gateway's permanent tombstones. Unset by releases up to 0.9.0.
+	PermanentDigest *uint64 `protobuf:"fixed64,7,opt,name=permanent_digest,json=permanentDigest,proto3,oneof" json:"permanent_digest,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CheckInRequest) Reset() {
@@ -115,6 +117,13 @@ func (x *CheckInRequest) GetKnownNodes() []string {
 	return nil
 }
 
+func (x *CheckInRequest) GetPermanentDigest() uint64 {
+	if x != nil && x.PermanentDigest != nil {
+		return *x.PermanentDigest
+	}
+	return 0
+}
+
 // CheckInResponse is a node's news.
 type CheckInResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -184,7 +193,7 @@ var File_ringmod_v1_gateway_proto protoreflect.FileDescriptor
 const file_ringmod_v1_gateway_proto_rawDesc = "" +
 	"\n" +
 	"\x18ringmod/v1/gateway.proto\x12\n" +
-	"ringmod.v1\x1a\x18ringmod/v1/cluster.proto\x1a\x19ringmod/v1/settings.proto\"\xfc\x01\n" +
+	"ringmod.v1\x1a\x18ringmod/v1/cluster.proto\x1a\x19ringmod/v1/settings.proto\"\xc1\x02\n" +
 	"\x0eCheckInRequest\x12(\n" +
 	"\x03run\x18\x01 \x01(\v2\x16.ringmod.v1.GatewayRunR\x03run\x12!\n" +
 	"\fpurge_digest\x18\x02 \x01(\x06R\vpurgeDigest\x125\n" +
@@ -194,9 +203,11 @@ const file_ringmod_v1_gateway_proto_rawDesc = "" +
 	"\aprivate\x18\x04 \x01(\tH\x00R\aprivate\x88\x01\x01\x12\x1a\n" +
 	"\bfrequent\x18\x05 \x01(\bR\bfrequent\x12\x1f\n" +
 	"\vknown_nodes\x18\x06 \x03(\tR\n" +
-	"knownNodesB\n" +
+	"knownNodes\x12.\n" +
+	"\x10permanent_digest\x18\a \x01(\x06H\x01R\x0fpermanentDigest\x88\x01\x01B\n" +
 	"\n" +
-	"\b_private\"\xa9\x01\n" +
+	"\b_privateB\x13\n" +
+	"\x11_permanent_digest\"\xa9\x01\n" +
 	"\x0fCheckInResponse\x125\n" +
 	"\n" +
 	"tombstones\x18\x01 \x03(\v2\x15.ringmod.v1.TombstoneR\n" +

@@ -826,9 +826,12 @@ type TombstonesRequest struct {
 	// equal, it returns no purges.
 	Digest uint64 `protobuf:"fixed64,2,opt,name=digest,proto3" json:"digest,omitempty"`
 	// Up to 1024 purges for the receiver to apply.
-	Tombstones    []*Tombstone `protobuf:"bytes,3,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Tombstones []*Tombstone `protobuf:"bytes,3,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
+	// The digest of the caller's permanent tombstones. The other digest ignores that mark.
+	// Unset by releases up to 0.9.0.
+	PermanentDigest *uint64 `protobuf:"fixed64,4,opt,name=permanent_digest,json=permanentDigest,proto3,oneof" json:"permanent_digest,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *TombstonesRequest) Reset() {
@@ -880,6 +883,13 @@ func (x *TombstonesRequest) GetTombstones() []*Tombstone {
 		return x.Tombstones
 	}
 	return nil
+}
+
+func (x *TombstonesRequest) GetPermanentDigest() uint64 {
+	if x != nil && x.PermanentDigest != nil {
+		return *x.PermanentDigest
+	}
+	return 0
 }
 
 // TombstonesResponse is one page in the response stream of PeerService.Tombstones.
@@ -1691,14 +1701,16 @@ const file_ringmod_v1_peer_proto_rawDesc = "" +
 	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x1f\n" +
 	"\vunused_days\x18\x04 \x01(\rR\n" +
 	"unusedDays\x12$\n" +
-	"\x04copy\x18\x05 \x01(\v2\x10.ringmod.v1.CopyR\x04copy\"\x83\x01\n" +
+	"\x04copy\x18\x05 \x01(\v2\x10.ringmod.v1.CopyR\x04copy\"\xc8\x01\n" +
 	"\x11TombstonesRequest\x12\x1f\n" +
 	"\vsince_epoch\x18\x01 \x01(\x04R\n" +
 	"sinceEpoch\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\x06R\x06digest\x125\n" +
 	"\n" +
 	"tombstones\x18\x03 \x03(\v2\x15.ringmod.v1.TombstoneR\n" +
-	"tombstones\"\xb9\x01\n" +
+	"tombstones\x12.\n" +
+	"\x10permanent_digest\x18\x04 \x01(\x06H\x00R\x0fpermanentDigest\x88\x01\x01B\x13\n" +
+	"\x11_permanent_digest\"\xb9\x01\n" +
 	"\x12TombstonesResponse\x125\n" +
 	"\n" +
 	"tombstones\x18\x01 \x03(\v2\x15.ringmod.v1.TombstoneR\n" +
@@ -1866,6 +1878,7 @@ func file_ringmod_v1_peer_proto_init() {
 	file_ringmod_v1_cache_proto_init()
 	file_ringmod_v1_cluster_proto_init()
 	file_ringmod_v1_error_proto_init()
+	file_ringmod_v1_peer_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -33,8 +33,8 @@ func (c *Client) Drain(ctx context.Context, node string, streamTimeout time.Dura
 	return err
 }
 
-// Forget removes nodes that will not come back, and stops at the first failure. With force, it also
-// removes nodes that are up. If any name is unknown, it removes none.
+// Forget removes nodes and gateways that will not come back, and stops at the first failure. With force, it also
+// removes those that are up. If any name is unknown, it removes none.
 func (c *Client) Forget(ctx context.Context, nodes []string, force bool) error {
 	if len(nodes) > 1 {
 		if err := c.checkMembers(ctx, nodes); err != nil {
@@ -106,7 +106,7 @@ func (c *Client) checkMembers(ctx context.Context, ids []string) error {
 	}
 	for _, id := range ids {
 		isListed := slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == id || missesSeed(m, id) })
-		isGateway := slices.ContainsFunc(health.GatewaysWithSettings(r), func(g *ringmodv1.GatewayRun) bool { return g.GetId() == id })
+		isGateway := slices.ContainsFunc(health.ForgettableGateways(r), func(g *ringmodv1.GatewayRun) bool { return g.GetId() == id })
 		isRemoved := slices.ContainsFunc(health.RemovedMembers(r), func(m *ringmodv1.RemovedMember) bool { return m.GetId() == id })
 		isMissing := slices.Contains(health.MissingGateways(r), id)
 		if !isListed && !isGateway && !isRemoved && !isMissing {

@@ -14,9 +14,11 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 var errUnconfirmed = errors.New("the purge was not confirmed by")
@@ -29,8 +31,10 @@ type PurgeOptions struct {
 	DryRun bool
 	// IncludeGoMod also purges the go.mod file of a verified public version.
 	IncludeGoMod bool
+	// Yes deletes published versions without checking for them.
+	Yes bool
 	// Confirm supplies the user's reply to the prompt before a published version is deleted. If
-	// nil, there is no prompt.
+	// it is nil, such a purge needs Yes.
 	Confirm io.Reader
 }
 
@@ -45,7 +49,8 @@ func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) erro
 		return settings.Usagef("--include-go-mod does not apply to a single file; specify MODULE@VERSION")
 	}
 	req.Force, req.IncludeGoMod = o.Force, o.IncludeGoMod
-	if o.DryRun || o.Confirm != nil && !o.Lift {
+	needsCheck := !o.Yes && !o.Lift && mayCoverVersion(n)
+	if o.DryRun || needsCheck {
 		if err := c.preview(ctx, n, o); err != nil || o.DryRun {
 			return err
 		}
@@ -61,7 +66,13 @@ func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) erro
 	return fmt.Errorf("%w %s", errUnconfirmed, JoinSanitized(unconfirmed))
 }
 
-// preview prints the result of a dry run. Outside a dry run, it prompts for confirmation if
+// mayCoverVersion reports whether n is anything other than a single list, @latest or query.
+func mayCoverVersion(n modname.Name) bool {
+	t, err := target.Parse(n.Target)
+	return err != nil || t.Kind.Immutable()
+}
+
+// preview prints the result of a dry run. Outside a dry run, it requires confirmation if
 // published versions would be deleted.
 func (c *Client) preview(ctx context.Context, subject modname.Name, o PurgeOptions) error {
 	n := subject
@@ -93,6 +104,8 @@ func (c *Client) preview(ctx context.Context, subject modname.Name, o PurgeOptio
 		return fmt.Errorf("nothing was purged: cannot check for published versions (--yes skips the check): %w", err)
 	case len(cached.GetPublished()) == 0:
 		return nil
+	case o.Confirm == nil:
+		return fmt.Errorf("nothing was purged: this would delete the only copy of %s, which --lift does not restore; add --yes to confirm", publishedVersions(cached))
 	}
 	fmt.Fprintf(c.ErrOut, "%s --lift does not restore it.\nContinue? [y/N] ", warning)
 	reply, _ := bufio.NewReader(o.Confirm).ReadString('\n')
@@ -150,6 +163,15 @@ func purgeRequest(n modname.Name, reason string, lift bool) (*ringmodv1.PurgeReq
 	return req, nil
 }
 
+// forgettable returns the arguments of the 'ringmod forget' command for r's unconfirmed gateways and the given nodes.
+func forgettable(r *ringmodv1.PurgeResponse, nodes []string) []string {
+	gateways := sliceutil.Filter(r.GetUnconfirmedGateways(), func(id string) bool {
+		// An older node does not say which names come from rejected peers, and those must not reach a shell.
+		return !slices.Contains(r.GetUnregisteredGateways(), id) && ring.CheckName("gateway id", id, 1, ring.MaxIDLen) == nil
+	})
+	return sliceutil.Map(slices.Concat(gateways, nodes), Sanitize)
+}
+
 func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResponse) {
 	outcome := "no longer purged"
 	if !lift {
@@ -174,8 +196,8 @@ func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResp
 	}
 	if ids := sliceutil.Map(r.GetUnconfirmedGateways(), Sanitize); len(ids) > 0 {
 		fmt.Fprintf(out, "NOT CONFIRMED by %s: %s. Gateways apply the change when they reach a node.\n", textfmt.Number(len(ids), "gateway", "gateways"), textfmt.List(ids))
-		fmt.Fprintln(out, "Run 'ringmod status' to see which are down, missing or locked out. Older releases apply it without confirming.")
-		fmt.Fprintln(out, "A cut-off gateway keeps serving, and a stopped edge still has its files. If one will not return, run 'ringmod forget ID'.")
+		fmt.Fprintln(out, "Run 'ringmod status' to see which are down or locked out. It omits one that vanished shortly before another started.")
+		fmt.Fprintln(out, "A cut-off gateway keeps serving, and a stopped edge still has its files.")
 	}
 	unconfirmed := r.GetUnconfirmed()
 	if r.GetArchiveError() != "" && len(unconfirmed) > 0 {
@@ -189,7 +211,10 @@ func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResp
 		}
 		fmt.Fprintf(out, "NOT CONFIRMED by %s. %s\n", textfmt.List(ids), consequence)
 		fmt.Fprintln(out, "They are unreachable or cannot write to their disks. Fix what 'ringmod status' reports, and repeat the command.")
-		fmt.Fprintln(out, "A node that it lists as forgotten, or omits, may only be cut off. Reconnect it or, if it is permanently lost, run 'ringmod forget ID'.")
+		fmt.Fprintln(out, "A node that it lists as forgotten, or omits, may only be cut off.")
+	}
+	if ids := forgettable(r, unconfirmed); len(ids) > 0 {
+		fmt.Fprintf(out, "Reconnect those that still run. Remove those that are permanently gone:\n  ringmod forget %s\n", strings.Join(ids, " "))
 	}
 	if len(r.GetHeld().GetPublished()) > 0 {
 		fmt.Fprintf(out, "Warning: this purge deletes the only copy of %s.\nTo restore it, lift the purge and publish again.\n", publishedVersions(r.GetHeld()))

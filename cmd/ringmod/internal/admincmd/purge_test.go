@@ -200,23 +200,72 @@ func (f *failingPreview) Purge(context.Context, *ringmodv1.PurgeRequest) (*ringm
 	return &ringmodv1.PurgeResponse{}, nil
 }
 
-func TestInteractivePurgeAbortsIfCheckForPublishedVersionsTimesOut(t *testing.T) {
+func TestPurgeAbortsIfCheckForPublishedVersionsTimesOut(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name    string
 		code    codes.Code
 		confirm io.Reader
+		yes     bool
 		purged  bool
 	}{
-		{"timeout", codes.DeadlineExceeded, strings.NewReader("n\n"), false},
-		{"timeout with --yes", codes.DeadlineExceeded, nil, true},
-		{"older node", codes.Unimplemented, strings.NewReader("n\n"), true},
+		{"timeout", codes.DeadlineExceeded, strings.NewReader("n\n"), false, false},
+		{"timeout without a terminal", codes.DeadlineExceeded, nil, false, false},
+		{"timeout with --yes", codes.DeadlineExceeded, nil, true, true},
+		{"older node", codes.Unimplemented, strings.NewReader("n\n"), false, true},
 	} {
 		admin := &failingPreview{code: test.code}
-		err := clientOf(t, admin).Purge(t.Context(), modname.Name{Path: "example.com/m"}, PurgeOptions{Confirm: test.confirm})
+		err := clientOf(t, admin).Purge(t.Context(), modname.Name{Path: "example.com/m"}, PurgeOptions{Confirm: test.confirm, Yes: test.yes})
 		if purged := admin.purged.Load(); purged != test.purged || (err == nil) != test.purged {
 			t.Errorf("%s: purged = %t, error %v; want purged = %t", test.name, purged, err, test.purged)
 		}
+	}
+}
+
+// withPublished is an admin service whose purges would delete a published version.
+type withPublished struct{ failingPreview }
+
+func (*withPublished) Held(context.Context, *ringmodv1.HeldRequest) (*ringmodv1.HeldResponse, error) {
+	return &ringmodv1.HeldResponse{Published: []string{"a.b/c@v1.0.0"}}, nil
+}
+
+func TestPurgeDeletesAPublishedVersionOnlyAfterAConfirmation(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name    string
+		options PurgeOptions
+		purged  bool
+	}{
+		{name: "a.b/c@v1.0.0"},
+		{name: "a.b/c"},
+		{name: "a.b/..."},
+		{name: "a.b/c/@v/v1.0.0.zip"},
+		{name: "a.b/c/@v/list", purged: true},
+		{"a.b/c", PurgeOptions{Confirm: strings.NewReader("\n")}, false},
+		{"a.b/c", PurgeOptions{Confirm: strings.NewReader("y\n")}, true},
+		{"a.b/c", PurgeOptions{Yes: true}, true},
+		{"a.b/c", PurgeOptions{Lift: true}, true},
+	} {
+		n, err := modname.Parse(test.name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		admin := &withPublished{}
+		if err := clientOf(t, admin).Purge(t.Context(), n, test.options); admin.purged.Load() != test.purged || (err == nil) != test.purged {
+			t.Errorf("%+v: purged = %t, error %v", test, admin.purged.Load(), err)
+		}
+	}
+}
+
+func TestPurgePrintsOneCommandThatForgetsTheUnconfirmedMembers(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	printPurge(&out, modname.Name{Path: "a.b/c"}, false, &ringmodv1.PurgeResponse{
+		Unconfirmed: []string{"n3", "the archive"}, ArchiveError: "down",
+		UnconfirmedGateways: []string{"g1", "g2", "locked-out", "not an ID"}, UnregisteredGateways: []string{"locked-out"},
+	})
+	if strings.Count(out.String(), "ringmod forget") != 1 || !strings.Contains(out.String(), "\n  ringmod forget g1 g2 n3\n") {
+		t.Errorf("got\n%s", &out)
 	}
 }
 

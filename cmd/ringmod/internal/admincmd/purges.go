@@ -55,7 +55,7 @@ func printPurges(out io.Writer, filter modname.Name, all []*ringmodv1.PurgeRecor
 	t := newTable("NAME", "STATE", "ISSUED", "OPERATOR", "REASON")
 	active, lifted, expired := 0, 0, 0
 	for _, p := range all {
-		state := "expires in " + Age(p.GetLeft())
+		state := "active"
 		switch {
 		case p.GetLifted():
 			state = "LIFTED"
@@ -63,7 +63,10 @@ func printPurges(out io.Writer, filter modname.Name, all []*ringmodv1.PurgeRecor
 		case p.GetLeft() == nil:
 			expired++
 			continue
+		case p.GetPermanent():
+			active++
 		default:
+			state = "expires in " + Age(p.GetLeft())
 			active++
 		}
 		if p.GetServesGoMod() {

@@ -17,14 +17,16 @@ func TestExpiredPurgesAreCountedButNotListed(t *testing.T) {
 	var out strings.Builder
 	printPurges(&out, modname.Name{}, []*ringmodv1.PurgeRecord{
 		{Name: "a.b/c@v1.0.0", Age: hours(2), Left: hours(718), Text: "leaked", Operator: "ann"},
+		{Name: "a.b/f", Age: hours(2), Left: hours(9999), Permanent: true},
 		{Name: "a.b/d", Age: hours(3), Lifted: true},
 		{Name: "a.b/e", Age: hours(800)},
 	})
 	want := `NAME          STATE              ISSUED  OPERATOR  REASON
 a.b/c@v1.0.0  expires in 29d22h  2h ago  ann       leaked
+a.b/f         active             2h ago  -         -
 a.b/d         LIFTED             3h ago  -         -
 
-1 active purge, 1 lifted in the last 30 days, 1 expired (see --json).
+2 active purges, 1 lifted in the last 30 days, 1 expired (see --json).
 `
 	if out.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", &out, want)

@@ -35,7 +35,7 @@ const (
 	detailBatch = 64
 
 	retention = usage.Retention
-	// purgeDuration is how long a purge blocks a version.
+	// purgeDuration is how long a purge of a release up to 0.9.0 blocked a version.
 	purgeDuration = 30 * 24 * time.Hour
 )
 

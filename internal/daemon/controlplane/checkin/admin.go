@@ -15,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon/backup"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -34,11 +35,14 @@ func (a Admin) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (resp *ri
 		}
 	}
 	c := &Confirmation{Nodes: resp.GetConfirmed(), SilentNodes: resp.GetUnconfirmed()}
-	a.Registry.Confirm(ctx, c, health.GatewaysWithCopies, (*ringmodv1.GatewayRun).GetHasPurges)
+	a.Registry.Confirm(ctx, c, health.GatewaysThatMayServe, (*ringmodv1.GatewayRun).GetHasPurges)
 	resp.Unconfirmed = c.SilentNodes
 	resp.ConfirmedGateways, resp.UnconfirmedGateways = c.Gateways, c.SilentGateways
 	known := a.Registry.ownStatus()
-	addRemoved(resp, health.RemovedMembers(known), health.MissingGateways(known))
+	removed, missing := health.RemovedMembers(known), health.MissingGateways(known)
+	registered := slices.Concat(missing, sliceutil.Map(removed, (*ringmodv1.RemovedMember).GetId), sliceutil.Map(c.Runs, (*ringmodv1.GatewayRun).GetId))
+	resp.UnregisteredGateways = sliceutil.Filter(c.SilentGateways, func(id string) bool { return !slices.Contains(registered, id) })
+	addRemoved(resp, removed, missing)
 	return resp, nil
 }
 
@@ -55,7 +59,8 @@ func addRemoved(resp *ringmodv1.PurgeResponse, removed []*ringmodv1.RemovedMembe
 		}
 	}
 	for _, id := range missing {
-		if !slices.Contains(listed, id) && !slices.Contains(resp.GetUnconfirmedGateways(), id) {
+		// A gateway with the same ID that has confirmed is another process, or this one would have returned.
+		if !slices.Contains(resp.GetUnconfirmedGateways(), id) {
 			resp.UnconfirmedGateways = append(resp.UnconfirmedGateways, id)
 		}
 	}
@@ -77,7 +82,7 @@ func (a Admin) liftExtra(ctx context.Context, req *ringmodv1.PurgeRequest) *ring
 	resp, extra, cfg := &ringmodv1.PurgeResponse{}, a.Registry.extra(), a.Registry.cfg
 	for _, n := range names {
 		if t, ok := extra.Get(n); ok {
-			t.Lifted, t.Epoch, t.Operator = true, t.Epoch+1, identity.OperatorOf(ctx)
+			t.Lifted, t.Permanent, t.Epoch, t.Operator = true, false, t.Epoch+1, identity.OperatorOf(ctx)
 			resp.Tombstones = append(resp.Tombstones, purge.Encode(t))
 		}
 	}
@@ -146,15 +151,16 @@ func (r *Registry) Survey(ctx context.Context) *ringmodv1.StatusResponse {
 
 // SetState also forgets the gateways and the removed or missing members that are not in the member table.
 func (a Admin) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (*ringmodv1.SetStateResponse, error) {
+	id := req.GetMemberId()
 	resp, err := a.forgetMember(ctx, req)
-	if err != nil && status.Code(err) != codes.NotFound {
+	isMissingTwin := status.Code(err) == codes.FailedPrecondition && slices.Contains(health.MissingGateways(a.Registry.ownStatus()), id)
+	if err != nil && status.Code(err) != codes.NotFound && !isMissingTwin {
 		return nil, err
 	}
 	if err == nil && resp.GetMember().GetRole() == ringmodv1.Role_ROLE_NODE {
 		a.Registry.forgetNode(resp.GetMember())
 		return resp, nil
 	}
-	id := req.GetMemberId()
 	wasRemoved := a.Registry.forgetRemoved(id)
 	wasMissing := a.Registry.forgetMissing(id)
 	if err == nil || (!wasRemoved && !wasMissing) {
@@ -175,7 +181,7 @@ func (a Admin) forgetMember(ctx context.Context, req *ringmodv1.SetStateRequest)
 		return resp, err
 	}
 	id, force := req.GetMemberId(), req.GetForce() || err == nil
-	for _, g := range health.GatewaysWithSettings(a.Registry.Survey(ctx)) {
+	for _, g := range health.ForgettableGateways(a.Registry.Survey(ctx)) {
 		switch {
 		case g.GetId() != id:
 		case force || g.GetStopped() || g.GetRestored() || g.GetAge().AsDuration() > heartbeat+callTimeout:

@@ -157,7 +157,10 @@ func (c *Client) checkIn(ctx context.Context, conn grpc.ClientConnInterface, nod
 	}
 	var batch, rest []*ringmodv1.Tombstone
 	for first := true; ; first = false {
-		req := &ringmodv1.CheckInRequest{Run: record(), PurgeDigest: c.Purges.Set.Digest(), Tombstones: batch, Private: c.Private(), Frequent: frequent}
+		req := &ringmodv1.CheckInRequest{
+			Run: record(), PurgeDigest: c.Purges.Set.Digest(), PermanentDigest: new(c.Purges.Set.PermanentDigest()),
+			Tombstones: batch, Private: c.Private(), Frequent: frequent,
+		}
 		if known := c.knownNodes.Load(); first && known != nil {
 			req.KnownNodes = *known
 		}
@@ -174,7 +177,7 @@ func (c *Client) checkIn(ctx context.Context, conn grpc.ClientConnInterface, nod
 		}
 		if resp.GetSendTombstones() && len(batch) < batchSize {
 			rest, _ = c.Purges.Set.News(0)
-			rest = slices.DeleteFunc(rest, func(t *ringmodv1.Tombstone) bool { return t.GetLifted() || !c.Purges.Set.Purged(t.GetName()) })
+			rest = slices.DeleteFunc(rest, func(t *ringmodv1.Tombstone) bool { return !t.GetPermanent() })
 		}
 		n := min(batchSize, len(rest))
 		batch, rest = rest[:n], rest[n:]

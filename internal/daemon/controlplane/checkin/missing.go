@@ -22,10 +22,17 @@ import (
 //
 // These records are apart from the runs, where any later start of a gateway in the region would count as a replacement.
 
-// maxMissing limits those records. The oldest forgotten one makes room for another.
+// maxMissing limits those records. The oldest forgotten one makes room for another. If there is none, the oldest
+// one becomes part of the record unlistedBoot, which an operator must forget like a gateway.
 const maxMissing = 256
 
+const (
+	unlistedBoot = 0 // no gateway has this boot ID
+	unlistedID   = "unlisted-gateways"
+)
+
 // noticeTimeouts forgets the runs that have been silent for too long, and keeps those that may still serve as missing.
+// A node that is away does the same with its outdated runs, so this one also keeps the evidence that the others have ended.
 // It requires r.mu.
 func (r *Registry) noticeTimeouts() {
 	timedOut := sliceutil.Filter(slices.Collect(maps.Values(r.runs)), func(known *run) bool {
@@ -34,35 +41,53 @@ func (r *Registry) noticeTimeouts() {
 	if len(timedOut) == 0 {
 		return
 	}
-	expected := health.ExpectedGateways(statusOf(&ringmodv1.MemberReport{GatewayRuns: records(r.runs)}))
-	for _, known := range timedOut {
+	runs := records(r.runs)
+	mayServe := health.GatewaysThatMayServe(statusOf(&ringmodv1.MemberReport{GatewayRuns: runs}))
+	keepsEvidence := r.isNodeAway()
+	for _, g := range runs {
+		known := r.runs[g.GetBootId()]
+		if !slices.Contains(timedOut, known) {
+			continue
+		}
 		known.record.Forgotten = true
-	}
-	for _, g := range expected {
-		hasTimedOut := r.runs[g.GetBootId()].record.GetForgotten()
-		if hasTimedOut && !g.GetDiskCache() && !r.mayBeWithLostNode(g) { // an edge has stopped serving by now
+		switch {
+		case g.GetDiskCache(): // an edge has stopped serving by now
+		case slices.Contains(mayServe, g):
+			r.mergeMissing(g)
+		case keepsEvidence:
+			g.Forgotten = true
 			r.mergeMissing(g)
 		}
 	}
 }
 
-// mayBeWithLostNode reports whether g may have been in contact with a node that this one does not reach, and so may
-// have stopped cleanly. That node leaves a purge unconfirmed in its place. It requires r.mu.
-func (r *Registry) mayBeWithLostNode(g *ringmodv1.GatewayRun) bool {
-	wasRemovedWithNode := slices.ContainsFunc(
-		health.RemovedMembers(statusOf(&ringmodv1.MemberReport{RemovedMembers: slices.Collect(maps.Values(r.removed))})),
-		func(m *ringmodv1.RemovedMember) bool { return m.GetId() == g.GetId() },
-	)
-	return wasRemovedWithNode || slices.ContainsFunc(r.cfg.Members(), func(m member.Status) bool {
-		isNode := m.Entry.Role == ring.Node && !m.Entry.State.IsTombstone()
-		return isNode && !m.Up && time.Since(m.Since) >= health.GatewayForgetAfter/2 // longer than a restart
+// isNodeAway reports whether a node is down, or was removed and may return. It requires r.mu.
+func (r *Registry) isNodeAway() bool {
+	removed := health.RemovedMembers(statusOf(&ringmodv1.MemberReport{RemovedMembers: slices.Collect(maps.Values(r.removed))}))
+	return len(removed) > 0 || slices.ContainsFunc(r.cfg.Members(), func(m member.Status) bool {
+		return m.Entry.Role == ring.Node && !m.Entry.State.IsTombstone() && !m.Up
 	})
+}
+
+// evict removes a run before its timeout, and keeps it as missing if it may still serve. It requires r.mu.
+func (r *Registry) evict(known *run) {
+	g := known.current()
+	delete(r.runs, g.GetBootId())
+	hasEnded := g.GetForgotten() || (g.GetStopped() && !g.GetDiskCache())
+	if !hasEnded && !hasReturned(g, records(r.runs)) {
+		g.Stopped = false // a stopped edge may restart without its link
+		r.mergeMissing(g)
+	}
+}
+
+func hasReturned(missing *ringmodv1.GatewayRun, runs []*ringmodv1.GatewayRun) bool {
+	return missing.GetBootId() != unlistedBoot && slices.ContainsFunc(runs, func(g *ringmodv1.GatewayRun) bool { return health.HasReturned(missing, g) })
 }
 
 // noticeReturns forgets the missing runs whose gateways have returned. It requires r.mu.
 func (r *Registry) noticeReturns(runs []*ringmodv1.GatewayRun) {
 	for _, missing := range records(r.missing) {
-		if !missing.GetForgotten() && slices.ContainsFunc(runs, func(g *ringmodv1.GatewayRun) bool { return health.HasReturned(missing, g) }) {
+		if !missing.GetForgotten() && hasReturned(missing, runs) {
 			missing.Forgotten = true
 			r.mergeMissing(missing)
 		}
@@ -77,16 +102,34 @@ func (r *Registry) mergeMissing(g *ringmodv1.GatewayRun) {
 	}
 	known.replace(&ringmodv1.GatewayRun{
 		BootId: g.GetBootId(), Id: g.GetId(), Region: g.GetRegion(), Host: g.GetHost(), Address: g.GetAddress(),
-		Uptime: g.GetUptime(), Age: g.GetAge(), Forgotten: g.GetForgotten(),
+		Uptime: g.GetUptime(), Age: g.GetAge(), Stopped: g.GetStopped(), Forgotten: g.GetForgotten(),
 	})
 	r.missing[g.GetBootId()] = known
-	if len(r.missing) > maxMissing {
-		leastNeeded := slices.MinFunc(slices.Collect(maps.Values(r.missing)), func(a, b *run) int {
-			return cmp.Or(sliceutil.TrueFirst(a.record.GetForgotten(), b.record.GetForgotten()), a.seen.Compare(b.seen))
-		})
-		delete(r.missing, leastNeeded.record.GetBootId())
+	if dropped := r.limitMissing(); dropped != known {
+		r.dirty.Notify()
 	}
-	r.dirty.Notify()
+}
+
+// limitMissing enforces maxMissing, and returns the record that it drops, if any. It requires r.mu.
+func (r *Registry) limitMissing() *run {
+	if len(r.missing) <= maxMissing {
+		return nil
+	}
+	unlisted := r.missing[unlistedBoot]
+	listed := sliceutil.Filter(slices.Collect(maps.Values(r.missing)), func(m *run) bool { return m != unlisted })
+	if len(listed) <= maxMissing {
+		return nil
+	}
+	leastNeeded := slices.MinFunc(listed, func(a, b *run) int {
+		return cmp.Or(sliceutil.TrueFirst(a.record.GetForgotten(), b.record.GetForgotten()), a.seen.Compare(b.seen))
+	})
+	delete(r.missing, leastNeeded.record.GetBootId())
+	if !leastNeeded.record.GetForgotten() {
+		// A greater uptime makes the record newer than one that an operator has forgotten.
+		uptime := cmp.Or(unlisted, &run{}).record.GetUptime().AsDuration() + time.Second
+		r.mergeMissing(&ringmodv1.GatewayRun{BootId: unlistedBoot, Id: unlistedID, Host: unlistedID, Uptime: durationpb.New(uptime)})
+	}
+	return leastNeeded
 }
 
 // forgetMissing records that an operator has forgotten the gateway with the given ID, and reports whether it was missing.
@@ -112,8 +155,13 @@ func (r *Registry) forgetMissing(id string) (wasMissing bool) {
 // records returns copies of the runs' records with their current ages, sorted by boot ID.
 func records(runs map[uint64]*run) []*ringmodv1.GatewayRun {
 	return sliceutil.Map(slices.Sorted(maps.Keys(runs)), func(boot uint64) *ringmodv1.GatewayRun {
-		g := proto.CloneOf(runs[boot].record)
-		g.Age = durationpb.New(time.Since(runs[boot].seen))
-		return g
+		return runs[boot].current()
 	})
+}
+
+// current returns a copy of the record with its current age.
+func (r *run) current() *ringmodv1.GatewayRun {
+	g := proto.CloneOf(r.record)
+	g.Age = durationpb.New(time.Since(r.seen))
+	return g
 }

@@ -79,6 +79,46 @@ func TestOldestForgottenGatewayMakesRoomForAMissingOne(t *testing.T) {
 	}
 }
 
+func TestGatewaysBeyondTheLimitStayMissingUntilTheyAreForgottenTogether(t *testing.T) {
+	t.Parallel()
+	r, n := registryWith(), 0
+	for range 2 { // the second overflow follows a forgotten one
+		for range maxMissing + 2 {
+			n++
+			r.mergeMissing(silentRun(n, time.Duration(1000-n)*time.Hour))
+		}
+		ids := health.MissingGateways(r.ownStatus())
+		if len(ids) != maxMissing+1 {
+			t.Fatalf("got %d missing gateways, want %d", len(ids), maxMissing+1)
+		}
+		for _, id := range ids {
+			if id != unlistedID {
+				r.forgetMissing(id)
+			}
+		}
+		if got := health.MissingGateways(r.ownStatus()); !slices.Equal(got, []string{unlistedID}) {
+			t.Fatalf("after forgetting the listed ones: got %q", got)
+		}
+		r.forgetMissing(unlistedID)
+		if got := health.MissingGateways(r.ownStatus()); len(got) > 0 {
+			t.Fatalf("after forgetting all: got %q", got)
+		}
+	}
+}
+
+func TestRunThatMakesRoomForAnotherIsMissingUnlessItHasStopped(t *testing.T) {
+	t.Parallel()
+	stopped := silentRun(2, time.Minute)
+	stopped.Stopped = true
+	r := registryWith(silentRun(1, time.Minute), stopped)
+	for n := range maxRuns {
+		r.merge(silentRun(3+n, 0))
+	}
+	if got := health.MissingGateways(r.ownStatus()); !slices.Equal(got, []string{"g1"}) {
+		t.Errorf("got %q, want g1", got)
+	}
+}
+
 func BenchmarkReportWithMissingGateways(b *testing.B) {
 	for _, missing := range []int{0, 10, maxMissing} {
 		b.Run(fmt.Sprint(missing), func(b *testing.B) {

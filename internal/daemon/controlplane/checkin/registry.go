@@ -141,7 +141,7 @@ func (r *Registry) merge(g *ringmodv1.GatewayRun) bool {
 		if time.Since(oldest.seen) < max(g.GetAge().AsDuration(), health.GatewayDownAfter) {
 			return false
 		}
-		delete(r.runs, oldest.record.GetBootId())
+		r.evict(oldest)
 	}
 	if health.NewerRun(g, known.record) {
 		if known.record == nil {
@@ -173,6 +173,7 @@ func (r *Registry) AddTo(report *ringmodv1.MemberReport) {
 	for _, id := range slices.Sorted(maps.Keys(r.removed)) {
 		report.RemovedMembers = append(report.RemovedMembers, r.removed[id])
 	}
+	r.noticeTimeouts()
 	maps.DeleteFunc(r.runs, func(_ uint64, known *run) bool {
 		expired := r.missed(known) >= health.ForgetAfter(known.record)+retention
 		if expired {
@@ -180,7 +181,6 @@ func (r *Registry) AddTo(report *ringmodv1.MemberReport) {
 		}
 		return expired
 	})
-	r.noticeTimeouts()
 	for _, g := range records(r.runs) {
 		known := r.runs[g.GetBootId()]
 		known.extra = slices.DeleteFunc(known.extra, r.isSettled)
@@ -226,7 +226,11 @@ func (r *Registry) PresumeRunning(report *ringmodv1.MemberReport) {
 // isSettled reports whether the node has a gateway's tombstone or a later one.
 func (r *Registry) isSettled(t purge.Tombstone) bool {
 	own, _ := r.cfg.Purges.Get(t.Name)
-	return own.Epoch > t.Epoch || own.Epoch == t.Epoch && !own.Lifted
+	if own.Epoch != t.Epoch {
+		return own.Epoch > t.Epoch
+	}
+	expiredOnlyHere := t.Permanent && !own.Permanent // the gateway was upgraded in time, and the node was not
+	return !own.Lifted && !expiredOnlyHere
 }
 
 // Run stores the runs and copies those that other nodes know, until ctx ends.
@@ -263,12 +267,19 @@ func (r *Registry) Run(ctx context.Context) error {
 		}
 		saved := &ringmodv1.MemberReport{Clock: timestamppb.Now()}
 		r.AddTo(saved)
+		if r.hasLeft() { // no node keeps evidence for this one, which would report these runs as missing if it rejoined
+			saved.GatewayRuns, changed = nil, true
+		}
 		if changed || len(saved.GetGatewayRuns()) > 0 {
 			data, _ := proto.Marshal(saved)                             // its strings came from valid messages
 			_ = r.cfg.Tables.Apply(table.Put(runsTable, runsKey, data)) // the disk reports its own failures
 		}
 	}
 	return nil
+}
+
+func (r *Registry) hasLeft() bool {
+	return slices.ContainsFunc(r.cfg.Members(), func(m member.Status) bool { return m.Entry.ID == r.cfg.Peers.Self && m.Entry.State == ring.Left })
 }
 
 // pull merges the records that the given nodes know, and returns the reports of those that respond.

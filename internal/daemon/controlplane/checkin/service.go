@@ -57,8 +57,9 @@ func (r *Registry) CheckIn(stream grpc.BidiStreamingServer[ringmodv1.CheckInRequ
 
 func (s *session) serve() error {
 	var (
-		seq, listed uint64 // listed is the gateway's digest when it last sent its purges
-		news        []*ringmodv1.Tombstone
+		seq    uint64
+		listed [2]uint64 // the gateway's digests when it last sent its purges
+		news   []*ringmodv1.Tombstone
 	)
 	err := s.receive()
 	if err == nil && !s.record.GetStopped() {
@@ -67,7 +68,7 @@ func (s *session) serve() error {
 	for err == nil && !s.record.GetStopped() {
 		changed := s.cfg.Purges.Changed()
 		news, seq = s.cfg.Purges.News(seq)
-		if s.last.GetPurgeDigest() != s.cfg.Purges.Digest() {
+		if !s.hasSamePurges() {
 			for batch := range slices.Chunk(news, batchSize) {
 				if err := s.exchange(&ringmodv1.CheckInResponse{Tombstones: batch}); err != nil {
 					return err
@@ -76,7 +77,7 @@ func (s *session) serve() error {
 		}
 		s.update(s.record.GetBootId(), func(r *run) { r.behind = changed })
 		for idle := true; idle && err == nil; idle, err = s.wait(changed) {
-			if theirs := s.last.GetPurgeDigest(); theirs != listed {
+			if theirs := [2]uint64{s.last.GetPurgeDigest(), s.last.GetPermanentDigest()}; theirs != listed {
 				if err := s.listExtra(); err != nil {
 					return err
 				}
@@ -85,6 +86,10 @@ func (s *session) serve() error {
 		}
 	}
 	return err
+}
+
+func (s *session) hasSamePurges() bool {
+	return s.cfg.Purges.Matches(s.last.GetPurgeDigest(), s.last.PermanentDigest)
 }
 
 // wait returns false when the purges change, or true after a heartbeat.
@@ -115,7 +120,7 @@ func (s *session) wait(changed <-chan struct{}) (idle bool, err error) {
 // listExtra finds the purges that the gateway has and the node lacks.
 func (s *session) listExtra() error {
 	var extra []purge.Tombstone
-	for more := s.last.GetPurgeDigest() != s.cfg.Purges.Digest(); more; more = len(s.last.GetTombstones()) == batchSize {
+	for more := !s.hasSamePurges(); more; more = len(s.last.GetTombstones()) == batchSize {
 		if err := s.exchange(&ringmodv1.CheckInResponse{SendTombstones: true}); err != nil {
 			return err
 		}

@@ -27,7 +27,7 @@ import (
 const (
 	formatName  = "ringmod gateway state 1 "
 	fileSuffix  = ".state"
-	maxFileSize = 64 << 20 // fits purge.MaxTombstones with the longest names and reasons
+	maxFileSize = 64 << 20 // fits a full purge.Set with the longest names and reasons
 )
 
 // record is the content of the file.

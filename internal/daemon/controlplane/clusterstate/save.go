@@ -19,18 +19,18 @@ const (
 	clockSkew    = time.Minute      // by which a file may be dated in the future
 )
 
-// restore applies the file and returns its addresses. These, the private patterns and the purges are
+// restore applies the file and returns what it contains. Its addresses, private patterns and purges are
 // safe to use from any intact file.
-func (s *State) restore(ctx context.Context) (nodes []string) {
+func (s *State) restore(ctx context.Context) snapshot {
 	log := s.cfg.Logger.With("path", s.file.path)
 	r, err := s.file.read()
 	if errors.Is(err, fs.ErrNotExist) {
 		log.InfoContext(ctx, "no saved cluster state")
-		return nil
+		return s.snapshot(nil)
 	}
 	if err != nil {
 		log.WarnContext(ctx, "ignoring the saved cluster state", "err", err)
-		return nil
+		return s.snapshot(nil)
 	}
 	s.addSettings(settingsOf(r.message))
 	if _, err = s.cfg.Purges.Merge(r.tombstones...); err == nil {
@@ -40,11 +40,15 @@ func (s *State) restore(ctx context.Context) (nodes []string) {
 	s.cfg.Shared.Merge(ctx, r.shared)
 	if err != nil {
 		log.WarnContext(ctx, "saved cluster state may be out of date, not using upstream until a node responds", "err", err)
-		return r.Nodes
+	} else {
+		s.contact = r.Contact
+		log.InfoContext(ctx, "restored the cluster state", "nodes", len(r.Nodes), "contact", r.Contact)
 	}
-	s.contact = r.Contact
-	log.InfoContext(ctx, "restored the cluster state", "nodes", len(r.Nodes), "contact", r.Contact)
-	return r.Nodes
+	restored := s.snapshot(r.Nodes)
+	if slices.ContainsFunc(r.tombstones, s.cfg.Purges.HasMarked) {
+		restored.purges.permanent = 0 // the file lacks the marks
+	}
+	return restored
 }
 
 // checkCurrent returns the reason why r may lack purges or private patterns, or nil.
@@ -63,15 +67,18 @@ func (s *State) checkCurrent(r *record) error {
 type snapshot struct {
 	settings settings
 	shared   *gatewayconfig.Snapshot
-	purges   uint64 // digest
+	purges   purgeDigests
 	nodes    []string
 	contact  time.Time
 }
 
+type purgeDigests struct{ all, permanent uint64 }
+
 func (s *State) snapshot(nodes []string) snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return snapshot{settings: *s.settings.Load(), shared: s.cfg.Shared.Snapshot(), purges: s.cfg.Purges.Digest(), nodes: nodes, contact: s.contact}
+	purges := purgeDigests{s.cfg.Purges.Digest(), s.cfg.Purges.PermanentDigest()}
+	return snapshot{settings: *s.settings.Load(), shared: s.cfg.Shared.Snapshot(), purges: purges, nodes: nodes, contact: s.contact}
 }
 
 // addresses returns the addresses to save, starting with nodes that are up, or nil if members is no cluster.

@@ -131,8 +131,7 @@ func Open(ctx context.Context, cfg Config) *State {
 	}
 	if cfg.Dir != "" {
 		s.file = findFile(cfg)
-		nodes := s.restore(ctx)
-		s.restored = s.snapshot(nodes)
+		s.restored = s.restore(ctx)
 	}
 	return s
 }

@@ -212,7 +212,7 @@ func TestAgeCountsFromTheLastContact(t *testing.T) {
 	})
 }
 
-func TestSavedPurgesExpireOnTime(t *testing.T) {
+func TestSavedPurgeDoesNotExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cfg := newConfig(t)
@@ -220,8 +220,8 @@ func TestSavedPurgesExpireOnTime(t *testing.T) {
 		g.receive(&message{Tombstones: []*ringmodv1.Tombstone{{Name: leaked, Epoch: 1, Age: durationpb.New(29 * 24 * time.Hour)}}})
 		g.stop()
 		time.Sleep(25 * time.Hour)
-		if err := start(t, cfg).Check(leaked); err != nil {
-			t.Errorf("after 30 days: %v", err)
+		if err := start(t, cfg).Check(leaked); err == nil {
+			t.Error("the purge has ended after 30 days")
 		}
 	})
 }
