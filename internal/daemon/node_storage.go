@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"time"
@@ -43,6 +44,9 @@ func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, 
 	s.inspector = node.NewInspector(s.verifier)
 	if s.purges, err = s.purgeFile.Load(log); err != nil {
 		return s, err
+	}
+	if s.purges.Damaged && b.isStandalone() { // the purged versions would be served again
+		return s, fmt.Errorf("%s has corrupt lines, and no other node has those purges: move the file away, start, and repeat the purges that it lists", s.purgeFile)
 	}
 	b.Purges = purge.Restore(s.purges)
 	open := b.machine.OpenDisk

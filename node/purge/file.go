@@ -36,6 +36,8 @@ type State struct {
 	// Deprecated: Forgotten is neither saved nor loaded.
 	Forgotten time.Time
 	Heard     time.Time // time of the first sync with another node; zero if there has been none
+	// Damaged is set by File.Load if it has skipped corrupt lines.
+	Damaged bool
 }
 
 // record is one line of the file: a tombstone if Name is set, or else State.Epoch and State.Heard.
@@ -146,7 +148,7 @@ func (f File) Load(log *slog.Logger) (State, error) {
 	if err != nil {
 		return State{}, fmt.Errorf("reading purges from %s: %w; remove the file to start without them", string(f), err)
 	}
-	if damaged > 0 {
+	if s.Damaged = damaged > 0; s.Damaged {
 		aside := string(f) + ".damaged"
 		log.Error("tombstone file has corrupt lines; their purges are lost unless another node has them", "path", string(f), "aside", aside, "lines", damaged)
 		if err := store.ReplaceFile(aside, b); err != nil {

@@ -91,7 +91,7 @@ func TestGatewayThatRequiresTokensServesNothingUntilTheyAreApplied(t *testing.T)
 	})
 }
 
-func TestGatewaysThatDoNotRequireTheTokensAreNamedInANote(t *testing.T) {
+func TestGatewaysThatDoNotRequireTheRulesAreNamedInANote(t *testing.T) {
 	t.Parallel()
 	runProtectedWorld(t, 1, []int{2}, func(w *settingsWorld) {
 		n1 := w.machines["n1"]
@@ -99,11 +99,15 @@ func TestGatewaysThatDoNotRequireTheTokensAreNamedInANote(t *testing.T) {
 		w.run(w.addMember("r1", ring.Gateway))
 		w.awaitOK()
 		applied, err := w.send(n1, &ringmodv1.ApplySettingsRequest{Tokens: w.tokenFile()})
+		if err != nil || len(applied.GetNotes()) > 0 { // g2 does not require the tokens, which exposes no private module
+			t.Fatalf("without rules: got %v, %v", applied, err)
+		}
+		applied, err = w.send(n1, &ringmodv1.ApplySettingsRequest{Rules: new("rules: []")})
 		w.must(err)
 		r, err := w.checkedStatus(n1)
 		w.must(err)
 		notes := applied.GetNotes()
-		if len(notes) != 1 || !strings.Contains(notes[0], "g2") || strings.Contains(notes[0], "g1") || len(unconfirmedIn(applied))+len(applied.GetWarnings()) > 0 {
+		if len(notes) != 1 || !strings.Contains(notes[0], "g2") || !strings.Contains(notes[0], "g1") || len(unconfirmedIn(applied))+len(applied.GetWarnings()) > 0 {
 			t.Fatalf("got %v", applied)
 		}
 		if !isOK(r) || !slices.Contains(r.GetHealth().GetAdvice(), notes[0]) {

@@ -62,9 +62,9 @@ func TestSecurityAdviceIsShownWithAndWithoutAProblem(t *testing.T) {
 	r := healthtest.Healthy()
 	r.Members, r.Regions = r.GetMembers()[:1], r.GetRegions()[:1]
 	report := r.GetMembers()[0].GetReport()
-	report.Settings = &ringmodv1.SettingsSummary{Number: 1, HasTokens: true}
+	report.Settings = &ringmodv1.SettingsSummary{Number: 1, HasRules: true}
 	report.Gateways = []*ringmodv1.GatewayReport{{Id: "eu-1", Region: "eu", Nodes: 1, Settings: report.GetSettings()}}
-	want := health.SettingsNotes(r, true, false)
+	want := health.RulesNotes(r, true)
 	for _, readOnly := range []bool{false, true} {
 		report.DiskReadOnly = readOnly
 		h := health.Judge(r, healthtest.Now)

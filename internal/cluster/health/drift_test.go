@@ -132,7 +132,7 @@ func TestRecordFromAnOlderNodeDoesNotHideThatAGatewayRequiresTokens(t *testing.T
 		r := &ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{
 			report(time.Minute, &ringmodv1.SettingsSummary{RequiresTokens: requires, Expires: true}), report(time.Hour, &ringmodv1.SettingsSummary{}),
 		}}
-		if got := health.SettingsNotes(r, true, false); len(got) != want {
+		if got := health.RunningGateways(r, func(s *ringmodv1.SettingsSummary) bool { return !s.GetRequiresTokens() }); len(got) != want {
 			t.Errorf("requires tokens: %t; got %q", requires, got)
 		}
 	}

@@ -258,7 +258,7 @@ func reasons() []reason {
 		}, {
 			code: "gateway-open", verdict: degraded, find: gatewayOpen,
 			text:   "{Who} {has} other access settings than {others}[: {it} {serves} clients without a token].",
-			effect: "Access depends on the gateway that receives the request.[ Anyone who can reach {them} can read all modules, including private ones.]",
+			effect: "Access depends on the gateway that receives the request.[ Anyone who can reach {them} can read public modules, and a local client private ones too.]",
 			cure:   "Give {them} the same --auth-file, or share the tokens with `ringmod settings apply`. If the difference is intended, set --own-settings on {them}.",
 		}, {
 			code: "tokens-differ", verdict: degraded, find: tokensDiffer, causes: []string{"tokens-invalid"},

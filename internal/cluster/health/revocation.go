@@ -93,26 +93,19 @@ func RunningGateways(r *ringmodv1.StatusResponse, match func(*ringmodv1.Settings
 	return unique(ids)
 }
 
-// SettingsNotes names the gateways that would serve without the cluster's token file or rules if they failed to find them.
-func SettingsNotes(r *ringmodv1.StatusResponse, hasTokens, hasRules bool) (notes []string) {
-	note := func(flag, risk string, isIndependent func(*ringmodv1.SettingsSummary) bool) {
-		if ids := RunningGateways(r, func(s *ringmodv1.SettingsSummary) bool { return !isIndependent(s) }); len(ids) > 0 {
-			notes = append(notes, "Set "+flag+" cluster on "+textfmt.List(ids)+". Without it, a gateway that does not find the shared "+risk+".")
-		}
+// RulesNotes names the gateways that would serve without the cluster's rules if they failed to find them.
+func RulesNotes(r *ringmodv1.StatusResponse, hasRules bool) []string {
+	ids := RunningGateways(r, func(s *ringmodv1.SettingsSummary) bool { return !s.GetOwnRules() && !s.GetRequiresRules() })
+	if !hasRules || len(ids) == 0 {
+		return nil
 	}
-	if hasTokens {
-		note("--auth-file", "tokens serves all modules to everyone", func(s *ringmodv1.SettingsSummary) bool { return s.GetOwnTokens() || s.GetRequiresTokens() })
-	}
-	if hasRules {
-		note("--rules", "rules enforces none", func(s *ringmodv1.SettingsSummary) bool { return s.GetOwnRules() || s.GetRequiresRules() })
-	}
-	return notes
+	return []string{"Set --rules cluster on " + textfmt.List(ids) + ". Without it, a gateway that does not find the shared rules enforces none."}
 }
 
 func settingsAdvice(c *cluster) []string {
 	holders := c.settingsHolders()
 	hasTokens, hasRules := slices.ContainsFunc(holders, settingsHolder.GetHasTokens), slices.ContainsFunc(holders, settingsHolder.GetHasRules)
-	advice := SettingsNotes(c.StatusResponse, hasTokens, hasRules)
+	advice := RulesNotes(c.StatusResponse, hasRules)
 	nodes := unique(sliceutil.Map(RemovedMembers(c.StatusResponse), (*ringmodv1.RemovedMember).GetNode))
 	if hasTokens && len(nodes) > 0 {
 		advice = append(advice, "`ringmod settings apply` cannot confirm a revocation while a node that left without a command may only be cut off. "+

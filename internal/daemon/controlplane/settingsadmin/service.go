@@ -144,7 +144,7 @@ func (s *Service) ApplySettings(ctx context.Context, req *ringmodv1.ApplySetting
 	}
 	resp := &ringmodv1.ApplySettingsResponse{
 		Number: p.number, Changed: p.entry != nil, Changes: p.changes, CheckedRevision: req.IfRevision != nil, ConfirmedTokens: p.confirmed,
-		Notes:    health.SettingsNotes(reports, p.content.GetTokens() != "", p.content.GetRules() != ""),
+		Notes:    health.RulesNotes(reports, p.content.GetRules() != ""),
 		Warnings: privateWarnings(p.content.GetTokens(), string(s.Private.Patterns())),
 	}
 	if req.GetDryRun() {
