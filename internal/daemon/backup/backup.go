@@ -3,7 +3,7 @@
 // Each kind of state merges in any order and any number of times, so a backup is the concatenation of what
 // the nodes have, in the messages that they exchange. See docs/operate/backup.md.
 //
-// A restore refuses the backup of another cluster, and keeps the expiry of purges. Package admincmd reads and
+// A restore refuses the backup of another cluster. Package admincmd reads and
 // writes the file. Between backups, this package also sends each node's vanity records to the other nodes.
 package backup
 
