@@ -118,7 +118,7 @@ func TestCheckRefusesPlaceholdersAndWarnsOfLikelyMistakes(t *testing.T) { //noli
 	}
 }
 
-func TestCheckPrintsTheUpgradeStepsThatApplyToAConfiguration(t *testing.T) { //nolint:paralleltest // changes the directory
+func TestCheckPrintsTheUpgradeStepsThatApplyToAConfiguration(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("NETRC", "netrc")
 	const base = "sumdb: off\ndata-dir: data\n"

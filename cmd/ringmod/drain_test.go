@@ -67,7 +67,7 @@ func TestDrainPrintsProgressUntilTheNodeLeaves(t *testing.T) {
 		},
 		{sequence[:1], status.Error(codes.Aborted, "it ends"), "n3 --stream-timeout 0s", 1, "n3 is leaving: counting objects to hand off\n", "it ends"},
 		{nil, nil, "n4", 1, "", `there is no member "n4"`},
-		{nil, nil, "", 2, "", "specify one node ID"},
+		{nil, nil, "", 2, "", "specify one node or gateway ID"},
 		{nil, nil, "n3 n4", 2, "", "specify one node ID"},
 	} {
 		addr := serveMember(t, &fakeMember{drainResponses: test.responses, err: test.err})

@@ -101,9 +101,7 @@ func (l *List) logChange(ctx context.Context, old, s *state) {
 	for _, err := range s.unfilled {
 		log.WarnContext(ctx, "the token file was not filled in", "err", err)
 	}
-	switch {
-	case old.settings == nil: // the process is starting
-	default:
+	if old.settings != nil { // otherwise the process is starting
 		log.InfoContext(ctx, "the tokens changed", "digest", s.digest, "added", s.namesNotIn(old.table), "removed", old.namesNotIn(s.table))
 	}
 }

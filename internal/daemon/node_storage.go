@@ -45,8 +45,9 @@ func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, 
 	if s.purges, err = s.purgeFile.Load(log); err != nil {
 		return s, err
 	}
-	if s.purges.Damaged && b.isStandalone() { // the purged versions would be served again
-		return s, fmt.Errorf("%s has corrupt lines, and no other node has those purges: move the file away, start, and repeat the purges that it lists", s.purgeFile)
+	if s.purges.DamagedLine > 0 && b.isStandalone() { // the purged versions would be served again
+		return s, fmt.Errorf("%s: line %d is corrupt, and no other node has its purge: delete the line, start the node, and repeat that purge",
+			s.purgeFile, s.purges.DamagedLine)
 	}
 	b.Purges = purge.Restore(s.purges)
 	open := b.machine.OpenDisk

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestUpgradeStepIsGivenOnlyIfPublicModulesCouldUseALogin(t *testing.T) {
+func TestUpgradeStepIsGivenOnlyIfPublicModulesCouldUseALogin(t *testing.T) { //nolint:paralleltest // sets variables
 	const login, helper = "machine git.example.com login me password pw\n", "[credential]\nhelper = store\n"
 	for _, name := range []string{"SSH_AUTH_SOCK", "GIT_SSH", "GIT_SSH_COMMAND", "HGRCPATH"} {
 		t.Setenv(name, "")

@@ -36,8 +36,8 @@ type State struct {
 	// Deprecated: Forgotten is neither saved nor loaded.
 	Forgotten time.Time
 	Heard     time.Time // time of the first sync with another node; zero if there has been none
-	// Damaged is set by File.Load if it has skipped corrupt lines.
-	Damaged bool
+	// DamagedLine is the number of the first corrupt line that File.Load has skipped, or 0.
+	DamagedLine int
 }
 
 // record is one line of the file: a tombstone if Name is set, or else State.Epoch and State.Heard.
@@ -77,18 +77,20 @@ func EncodeState(s State) ([]byte, error) {
 
 var errFormat = errors.New("not a tombstone file, or written by a newer version of ringmod")
 
-// DecodeState parses a tombstone file. It skips corrupt lines and returns their number. It fails
+// DecodeState parses a tombstone file. It skips corrupt lines and returns their numbers. It fails
 // only if the header is wrong or the file is too large.
-func DecodeState(b []byte) (s State, damaged int, err error) {
+func DecodeState(b []byte) (s State, damaged []int, err error) {
 	head, rest, _ := bytes.Cut(b, []byte("\n"))
 	if string(head) != fileHeader || len(b) > maxFileSize {
-		return State{}, 0, errFormat
+		return State{}, nil, errFormat
 	}
+	number := 1
 	for line := range bytes.Lines(rest) {
+		number++
 		r, err := parseRecord(line)
 		switch {
 		case err != nil, len(s.Tombstones) >= maxStored:
-			damaged++
+			damaged = append(damaged, number)
 			continue
 		case r.Name == "":
 			s.Heard = r.Heard
@@ -148,9 +150,10 @@ func (f File) Load(log *slog.Logger) (State, error) {
 	if err != nil {
 		return State{}, fmt.Errorf("reading purges from %s: %w; remove the file to start without them", string(f), err)
 	}
-	if s.Damaged = damaged > 0; s.Damaged {
+	if len(damaged) > 0 {
+		s.DamagedLine = damaged[0]
 		aside := string(f) + ".damaged"
-		log.Error("tombstone file has corrupt lines; their purges are lost unless another node has them", "path", string(f), "aside", aside, "lines", damaged)
+		log.Error("tombstone file has corrupt lines; their purges are lost unless another node has them", "path", string(f), "aside", aside, "lines", len(damaged))
 		if err := store.ReplaceFile(aside, b); err != nil {
 			log.Error("failed to keep a copy of the corrupt file", "path", aside, "err", err)
 		}

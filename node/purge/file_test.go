@@ -37,8 +37,8 @@ func TestStateSurvivesEncodingAndDecoding(t *testing.T) {
 	t.Parallel()
 	for _, want := range []purge.State{{}, sampleState()} {
 		got, damaged, err := purge.DecodeState(encode(t, want))
-		if err != nil || damaged != 0 || !reflect.DeepEqual(got, want) {
-			t.Errorf("got %+v, %d damaged, %v\nwant %+v", got, damaged, err, want)
+		if err != nil || len(damaged) != 0 || !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, %v damaged, %v\nwant %+v", got, damaged, err, want)
 		}
 	}
 }
@@ -58,8 +58,8 @@ func TestDecodeStateSkipsCorruptAndTruncatedLines(t *testing.T) {
 			}
 			continue
 		}
-		if err != nil || damaged == 0 || len(got.Tombstones) == 2 && got.Epoch == 9 && !got.Heard.IsZero() {
-			t.Errorf("byte %d (%q): got %+v, %d damaged, %v", i, good[i], got, damaged, err)
+		if err != nil || len(damaged) == 0 || len(got.Tombstones) == 2 && got.Epoch == 9 && !got.Heard.IsZero() {
+			t.Errorf("byte %d (%q): got %+v, %v damaged, %v", i, good[i], got, damaged, err)
 		}
 	}
 	for n := head; n < len(good); n++ {
@@ -132,8 +132,8 @@ func FuzzDecodeState(f *testing.F) {
 			return
 		}
 		again, damaged, err := purge.DecodeState(encode(t, s))
-		if err != nil || damaged != 0 || len(again.Tombstones) != len(s.Tombstones) {
-			t.Errorf("%d damaged, %v\ngot  %+v\nwant %+v", damaged, err, again, s)
+		if err != nil || len(damaged) != 0 || len(again.Tombstones) != len(s.Tombstones) {
+			t.Errorf("%v damaged, %v\ngot  %+v\nwant %+v", damaged, err, again, s)
 		}
 		purge.Restore(s).Purged("a.b/c/@v/list")
 	})

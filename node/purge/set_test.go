@@ -244,19 +244,6 @@ func TestFullSetEvictsTheOldestExpiredTombstones(t *testing.T) {
 	}
 }
 
-func decode(t *testing.T, encoded ...*ringmodv1.Tombstone) []purge.Tombstone {
-	t.Helper()
-	var all []purge.Tombstone
-	for _, p := range encoded {
-		decoded, err := purge.Decode(p)
-		if err != nil {
-			t.Fatal(err)
-		}
-		all = append(all, decoded)
-	}
-	return all
-}
-
 func TestInvalidModuleVersionsAndPurgeNamesAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, m := range []module.Version{

@@ -149,11 +149,11 @@ var escapeInDoubleQuotes = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "$", `\$`, 
 // addPatterns returns a command that sets a variable of the go command to patterns, followed by the
 // client's values of the variables in keep. The form works in POSIX shells and PowerShell.
 func addPatterns(name, patterns string, keep ...string) string {
-	value := escapeInDoubleQuotes.Replace(patterns)
+	values := []string{escapeInDoubleQuotes.Replace(patterns)}
 	for _, variable := range keep {
-		value += ",$(go env " + variable + ")"
+		values = append(values, "$(go env "+variable+")")
 	}
-	return `go env -w "` + name + "=" + strings.TrimPrefix(value, ",") + `"`
+	return `go env -w "` + name + "=" + strings.TrimPrefix(strings.Join(values, ","), ",") + `"`
 }
 
 // Quote returns text as one shell word.

@@ -107,7 +107,7 @@ func create(file string) error {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(staged)
+	defer func() { _ = os.Remove(staged) }()
 	_, err = f.Write(text)
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
@@ -124,7 +124,9 @@ func renameIfAbsent(from, to string) error {
 	if err != nil {
 		return err
 	}
-	defer lock.Close()
+	defer func() { _ = lock.Close() }()
+	retry := time.NewTicker(10 * time.Millisecond)
+	defer retry.Stop()
 	for {
 		locked, err := sysfile.TryLock(lock)
 		if err != nil {
@@ -133,7 +135,7 @@ func renameIfAbsent(from, to string) error {
 		if locked {
 			break
 		}
-		time.Sleep(10 * time.Millisecond)
+		<-retry.C
 	}
 	defer func() { _ = sysfile.Unlock(lock) }()
 	if _, err := os.Lstat(to); !errors.Is(err, fs.ErrNotExist) {
