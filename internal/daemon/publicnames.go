@@ -41,10 +41,16 @@ func (o *Options) PublicNamesStep(ctx context.Context) (string, error) {
 	if direct.EnvironHasLogin() {
 		lost = append(lost, "the node's SSH or Mercurial settings")
 	}
+	if end == 0 && len(o.Sumdbs) > 0 { // behind a proxy, "direct" rarely supplies a module that the database knows
+		lost = append(lost, "access to internal addresses")
+	}
+	if end == 0 && o.hasPrivate() {
+		lost = append(lost, "access to the repositories that match --private")
+	}
 	if len(lost) == 0 {
 		return "", nil
 	}
-	return `Modules outside --private are fetched from "direct" without ` + strings.Join(lost, " or ") + ": add those that need a login to --private.", nil
+	return `Modules outside --private are fetched from "direct" without ` + strings.Join(lost, " or ") + ": add those that depend on this to --private, or they get no new versions.", nil
 }
 
 // publicNetrcHosts returns the hosts with a netrc login, except those that are entirely private or are among the proxies.

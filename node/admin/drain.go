@@ -156,7 +156,7 @@ func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) 
 	}
 	switch {
 	case errors.Is(err, member.ErrUp):
-		return nil, status.Errorf(codes.FailedPrecondition, "%s is up: drain it to remove it permanently; use --force only if it is wrongly reported as up", id)
+		return nil, status.Errorf(codes.FailedPrecondition, "%s is up: if it has just failed, try again in a minute; otherwise drain it to remove it permanently; use --force only if it is wrongly reported as up", id)
 	case errors.Is(err, member.ErrUnknown):
 		return nil, status.Errorf(codes.NotFound, "unknown member %q", id)
 	case errors.Is(err, member.ErrSelf):
