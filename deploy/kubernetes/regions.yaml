@@ -1154,8 +1154,8 @@ spec:
         cause: The gateway has neither `--auth-file` nor tokens from the shared settings.
         cure: Stop it, or give it the tokens. If it should be open, set `--own-settings`.
         runbook: docs/operate/monitoring.md#gateways-that-differ
-        summary: '{{ $labels.instance }} serves modules without a token, unlike
-          other gateways'
+        summary: '{{ $labels.instance }} serves modules without a token, unlike other
+          gateways'
       expr: |
         (ringmod_tokens_info{namespace="default",release="ringmod",digest="none"} unless on (cluster, namespace, release, instance) ringmod_own_settings{namespace="default",release="ringmod"})
         and on (cluster, namespace, release) (ringmod_tokens_info{namespace="default",release="ringmod",digest!~"none|unknown"} unless on (cluster, namespace, release, instance) ringmod_own_settings{namespace="default",release="ringmod"})

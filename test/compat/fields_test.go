@@ -101,18 +101,16 @@ func runScenario(t *testing.T, program string) (fields, metrics names) {
 		}
 	}
 	metrics = names{}
-	for _, p := range c.Running() {
-		resp, err := p.Client().Get("http://" + p.Admin + "/metrics")
-		if err != nil {
-			t.Fatal(err)
+	systest.EventuallyWithin(t, waitLimit, "the loss of two nodes to appear in the metrics", func() bool {
+		for _, p := range c.Running() {
+			resp, err := systest.Fetch(t, "http://"+p.Admin+"/metrics")
+			if err != nil {
+				t.Fatal(err)
+			}
+			maps.Copy(metrics, metricsOf(resp.Body))
 		}
-		text, err := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if err != nil {
-			t.Fatal(err)
-		}
-		maps.Copy(metrics, metricsOf(string(text)))
-	}
+		return metrics["ringmod_health_info{fix,reason}"]
+	})
 	return fields, metrics
 }
 

@@ -344,10 +344,14 @@ func (r *rollout) wantHealthy(t *testing.T) {
 	t.Helper()
 	r.WaitConverged()
 	r.load.more(t)
+	members := len(r.Running())
+	if r.keys != "" { // the gateways do not gossip
+		members = len(r.nodes)
+	}
 	systest.Within(t, 30*time.Second, "the status lists exactly the running members", func() error {
 		status := &ringmodv1.StatusResponse{}
 		err := r.query(t, status, "status")
-		if err == nil && (len(status.GetHealth().GetReasons()) > 0 || len(status.GetMembers()) != len(r.Running()) ||
+		if err == nil && (len(status.GetHealth().GetReasons()) > 0 || len(status.GetMembers()) != members ||
 			len(health.Gateways(status)) != len(r.gateways) || len(health.ExpectedGateways(status)) != len(r.gateways)) {
 			err = fmt.Errorf("%v", status)
 		}
