@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cluster/docindex"
+	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -55,15 +56,16 @@ func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, 
 		open = func(cfg store.DiskConfig) (Disk, error) { return store.OpenDisk(cfg) }
 	}
 	s.disk, err = open(store.DiskConfig{
-		Dir:     b.DataDir,
-		Limit:   b.limit,
-		Purged:  b.Purges.Purged,
-		Class:   s.orphans.ClassOf(node.ClassOf(b.private.Own())),
-		Place:   antientropy.Place,
-		Inspect: s.inspector.Inspect,
-		Tasks:   &b.periodic,
-		Logger:  log,
-		Archive: b.writableArchive(),
+		Dir:      b.DataDir,
+		Limit:    b.limit,
+		Purged:   b.Purges.Purged,
+		Class:    s.orphans.ClassOf(node.ClassOf(b.private.Own())),
+		NoSource: b.hasNoSource(),
+		Place:    antientropy.Place,
+		Inspect:  s.inspector.Inspect,
+		Tasks:    &b.periodic,
+		Logger:   log,
+		Archive:  b.writableArchive(),
 		Disposable: func() int64 {
 			if vcs := later.vcs.OrZero(); vcs != nil {
 				return vcs.CloneBytes()
@@ -88,6 +90,11 @@ func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, 
 	s.inventory = inventory.New(s.disk)
 	s.documents = newDocumentIndex(s.disk)
 	return s, nil
+}
+
+// hasNoSource reports whether a node gets its modules only from imports and its replicas.
+func (o *Options) hasNoSource() bool {
+	return o.Upstream == "off" && o.Archive == "" && o.Fetch != fetchmode.Remote
 }
 
 func (b *base) newPurger(s storage, later *lateComponents) *purge.Keeper {

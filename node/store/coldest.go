@@ -156,7 +156,7 @@ func (v *version) add(other *version) {
 }
 
 // isEvictable reports whether v may be evicted. A version must stay if it is pinned (for example by
-// a write), or if it is private and not yet archived. As a side effect, isEvictable sets v.class
+// a write), or if it may be the only copy. As a side effect, isEvictable sets v.class
 // and adds the uses that are not yet in the index to v.score and v.used.
 func (d *Disk) isEvictable(v *version) bool {
 	unsaved, pinned := d.uses.get(v.name)
@@ -170,7 +170,8 @@ func (d *Disk) isEvictable(v *version) bool {
 	if v.suffixes[0] != "" {
 		v.class = d.class(v.name + v.suffixes[0])
 	}
-	return !pinned && !(v.unarchived && v.class == Private)
+	mayBeOnlyCopy := (v.unarchived && v.class == Private) || (d.noSource && v.class != Orphaned)
+	return !pinned && !mayBeOnlyCopy
 }
 
 // maxScore caps a version's current weighted use count at 2^maxScore, about a million.

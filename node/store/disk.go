@@ -43,6 +43,8 @@ type DiskConfig struct {
 	Purged func(name string) bool
 	// Class returns the eviction class of a module file. If nil, all module files are Public.
 	Class func(name string) Class
+	// NoSource means that no object could be fetched again, so only Orphaned versions are evicted.
+	NoSource bool
 	// IgnoreFrequency orders eviction within a class by the last use alone, so that new objects always displace old ones.
 	IgnoreFrequency bool
 	// Archive is the URL of the archive, if any. Module files not yet passed to Disk.Archived are
@@ -104,6 +106,7 @@ type Disk struct {
 	inspect         func(name string, f *os.File) (Proof, error)
 	purged          func(name string) bool
 	class           func(name string) Class
+	noSource        bool
 	ignoreFrequency bool
 	archive         *archiveMarker // nil if there is no archive
 	archiving       func() bool
@@ -166,7 +169,7 @@ func OpenDisk(cfg DiskConfig) (*Disk, error) {
 		refetches:  newRefetches(),
 		quarantine: quarantine{dir: filepath.Join(cfg.Dir, "quarantine"), maxBytes: maxQuarantineBytes},
 		rebuild:    work.NewSignal(), evictNow: work.NewSignal(), flush: work.NewSignal(),
-		lossFound: work.NewSignal(), recovered: work.NewSignal(), ignoreFrequency: cfg.IgnoreFrequency,
+		lossFound: work.NewSignal(), recovered: work.NewSignal(), ignoreFrequency: cfg.IgnoreFrequency, noSource: cfg.NoSource,
 	}
 	d.hot = newHotArea(d)
 	d.budget = newBudget(cfg.Limit, d.usedBytes, func() (space, error) { return d.spaceWithout(cfg.Disposable) }, d.evictNow.Notify)
