@@ -5,6 +5,7 @@
 // the queue survives restarts. A version's first coordinator archives it shortly after storing it.
 // Other replicas check later, or immediately when their disk needs the space. A version is written
 // with its checksum proofs and joins its module's list once its .info, .mod and .zip are archived.
+// A file loses its mark if a complete listing of the archive lacks it.
 //
 // A read has three outcomes: found, absent or unknown. Reads are retried within a time limit, and
 // only a periodic health probe marks the archive down. During an outage, the nodes' local catalogs
@@ -60,6 +61,8 @@ type Disk interface {
 	Unarchived(from string, limit int) (all []store.Entry, next string, err error)
 	IsArchived(name string) bool
 	Archived(all ...store.Entry) error
+	Marked(from string, limit int) (all []store.Entry, next string, err error)
+	Unmark(all ...store.Entry) error
 }
 
 // Node fetches a version's missing files and proofs. *node.Node implements it.
@@ -108,6 +111,7 @@ type Keeper struct {
 
 	queue     *queue
 	deletions deletions
+	sighted   sightings
 	listings  *listings
 	texts     *textCache
 	fetched   lru.Cache[string, int64]    // sizes of files just read from the archive, which need no write

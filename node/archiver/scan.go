@@ -47,6 +47,8 @@ func (k *Keeper) scan(ctx context.Context) (files int, err error) {
 	layout := layoutCheck{zips: map[string]string{}, lists: map[string]bool{}}
 	start := time.Now()
 	k.contents.startListing()
+	k.sighted.reset(new(hashSet))
+	defer k.sighted.reset(nil)
 	var seen []uint64
 	var pacer work.Pacer
 	for file, err := range k.store.List(ctx, "", "") {
@@ -58,9 +60,11 @@ func (k *Keeper) scan(ctx context.Context) (files int, err error) {
 			_ = pacer.Pause(ctx) // the listing returns the error
 		}
 		seen = k.contents.found(file, seen)
+		k.sighted.add(file.Name)
 		layout.add(file)
 	}
 	k.catalog.add(factListed)
+	k.requeueLost(ctx)
 	example := layout.foreign()
 	if old := k.foreign.Swap(&example); example != "" && (old == nil || *old == "") {
 		k.log.WarnContext(ctx, "the archive contains another proxy's storage, which is only partly readable: "+

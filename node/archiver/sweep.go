@@ -14,7 +14,7 @@ import (
 )
 
 // unarchivedTable has an empty row for each file that was found unarchived, by its name. It gains
-// the files in the log of changes, and those whose archive mark has expired.
+// the files in the log of changes, and those whose archive mark has expired or was removed.
 const unarchivedTable = "unarchived"
 
 const (

@@ -119,7 +119,7 @@ func (k *Keeper) runJob(ctx context.Context, j *job) error {
 			return err
 		}
 	}
-	return k.cfg.Disk.Archived(done...)
+	return k.mark(done...)
 }
 
 // hasSame reports whether the archive already has an undamaged copy of e. It compares the sizes
@@ -240,7 +240,7 @@ func (k *Keeper) Secure(ctx context.Context, t target.Target, obj *cacheapi.Obje
 		return unavailable(err)
 	}
 	k.queue.remove(e.Name)
-	if err := k.cfg.Disk.Archived(e); err != nil {
+	if err := k.mark(e); err != nil {
 		k.log.WarnContext(ctx, "cannot record that a file is archived", "key", e.Name, "err", err)
 	}
 	return nil
@@ -276,7 +276,7 @@ func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.En
 	defer cancel()
 	data, err := archive.Read(ctx, k.store, info.String(), maxText)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // the .info was deleted from the archive; an index scan queues it again once its archive mark expires
+		return nil // the .info was deleted from the archive; the next complete listing queues it again
 	}
 	if err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 //	mark = 2 urlHash(4 bytes) sha256(first 8 bytes) day(4 bytes, since 1970)
 //
 // The mark stops matching when the archive URL or the object's content changes. It also expires, so
-// that an object deleted from the archive is eventually written again.
+// that an object that is still listed but has changed in the archive is eventually compared again.
 const archivedVersion = 2
 
 // A mark is valid for 28 to 35 days. The jitter keeps marks from expiring together.
@@ -48,18 +48,27 @@ func (s *snapshot) isArchived(m *archiveMarker, e *Entry) bool {
 	return today() < binary.LittleEndian.Uint32(day)+markMinDays+uint32(e.SHA256[8])%markJitterDays
 }
 
-var errArchived = errors.New("already archived")
+var errNotSelected = errors.New("not selected")
 
 // Unarchived examines up to limit index entries in name order, starting at from, and returns the
 // module files not known to be archived. next is the name at which to continue, or "" at the end.
 func (d *Disk) Unarchived(from string, limit int) (entries []Entry, next string, err error) {
+	return d.moduleFiles(from, limit, false)
+}
+
+// Marked is like Unarchived, but returns the module files that are known to be archived.
+func (d *Disk) Marked(from string, limit int) (entries []Entry, next string, err error) {
+	return d.moduleFiles(from, limit, true)
+}
+
+func (d *Disk) moduleFiles(from string, limit int, archived bool) (entries []Entry, next string, err error) {
 	if d.archive == nil {
 		return nil, "", nil
 	}
 	entries, next, err = readPage(d.index, bucketObjects, "", from, limit, func(s *snapshot, name string, payload []byte) (Entry, error) {
 		e, err := decodeEntry(name, payload)
-		if err == nil && (s.isArchived(d.archive, &e) || versionOf(name) == name) {
-			err = errArchived
+		if err == nil && (s.isArchived(d.archive, &e) != archived || versionOf(name) == name) {
+			err = errNotSelected
 		}
 		return e, err
 	})
@@ -86,5 +95,17 @@ func (d *Disk) Archived(entries ...Entry) error {
 		writes[i] = &indexWrite{bucket: bucketArchived, name: e.Name, value: seal(bucketArchived, e.Name, binary.LittleEndian.AppendUint32(d.archive.prefix(&e), today()))}
 	}
 	defer d.evictNow.Notify() // archived objects can now be evicted
+	return d.checkWriteError(d.index.submit(writes...))
+}
+
+// Unmark records that the given objects are no longer in the archive. It does nothing on a read-only disk.
+func (d *Disk) Unmark(entries ...Entry) error {
+	if d.archive == nil || d.ReadOnly() != nil {
+		return nil
+	}
+	writes := make([]*indexWrite, len(entries))
+	for i, e := range entries {
+		writes[i] = &indexWrite{bucket: bucketArchived, name: e.Name}
+	}
 	return d.checkWriteError(d.index.submit(writes...))
 }
