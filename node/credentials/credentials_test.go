@@ -117,6 +117,12 @@ func TestInvalidFileIsRejectedWithoutRevealingSecrets(t *testing.T) {
 		{"git.example.com: {token: [hunter2]}", "expected a non-empty string"},
 		{"git.example.com: {token: ''}", "expected a non-empty string"},
 		{"git.example.com: {token: ~}", "expected a non-empty string"},
+		{"git.example.com:\n  login: a\n  password: !hunter2\n", "quote"},
+		{"git.example.com:\n  login: a\n  password: &hunter2\n", "quote"},
+		{"git.example.com:\n  token: #hunter2\n", "quote"},
+		{"", "{}"},
+		{"# nothing yet\n", "{}"},
+		{"---\nnull\n", "{}"},
 		{"git.example.com: {token: a, token: hunter2}", "duplicate key"},
 		{"git.example.com: {token: a, login: x, password: hunter2}", "both"},
 		{"git.example.com: {password: hunter2}", "set together"},
@@ -183,7 +189,7 @@ func TestInvalidFileIsRejectedWithoutRevealingSecrets(t *testing.T) {
 			t.Errorf("%q: %v", test.text, err)
 		}
 	}
-	for _, empty := range []string{"", "# nothing yet\n"} {
+	for _, empty := range []string{"{}", "# nothing yet\n---\n{ }\n", "\ufeff{}\r\n"} {
 		if _, err := open(t, empty); err != nil {
 			t.Errorf("%q: %v", empty, err)
 		}

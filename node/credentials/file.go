@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/pemfile"
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/config/secret"
+	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/config/yamlfile"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/node/credentials/internal/githubapp"
@@ -46,6 +47,9 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(nodes) == 0 && !isMapping(data) { // more likely a failed template run than the removal of every secret
+		return nil, errors.New("the file is empty: write {} if it should have no entries")
+	}
 	var entries, aliases []Entry // aliases are entries for the equivalent spellings of a pattern; they come last, so that an explicitly written pattern wins
 	seen := make(map[string]bool)
 	for i := 0; i+1 < len(nodes); i += 2 {
@@ -71,6 +75,12 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 		return nil, errors.New("contains secrets but is world-readable; run chmod o= " + r.file)
 	}
 	return append(entries, aliases...), nil
+}
+
+// isMapping distinguishes {} from a document without content.
+func isMapping(data []byte) bool {
+	var mapping map[string]any
+	return yaml.Unmarshal(textfile.Decode(data), &mapping) == nil && mapping != nil
 }
 
 func lineError(node *yaml.Node, text string) error { return fmt.Errorf("line %d: %s", node.Line, text) }
@@ -210,7 +220,7 @@ func isInvalidChar(c rune) bool { return unicode.IsSpace(c) || !unicode.IsGraphi
 
 func (r *reader) text(value *yaml.Node) (string, error) {
 	if value.Kind != yaml.ScalarNode || value.Value == "" || value.Tag == "!!null" {
-		return "", lineError(value, "expected a non-empty string")
+		return "", lineError(value, "expected a non-empty string; quote values that start with !, &, #, [ or {")
 	}
 	return value.Value, nil
 }

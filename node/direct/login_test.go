@@ -27,6 +27,9 @@ func withEntry(t *testing.T, entry string) func(*direct.Config) {
 // withEntryAndGitConfig is like withEntry, but adds the operator's git configuration, unless that is empty.
 func withEntryAndGitConfig(t *testing.T, entry, gitConfig string) func(*direct.Config) {
 	t.Helper()
+	if entry == "" {
+		entry = "{}"
+	}
 	name := filepath.Join(t.TempDir(), "credentials")
 	if err := os.WriteFile(name, []byte(entry), 0o600); err != nil {
 		t.Fatal(err)

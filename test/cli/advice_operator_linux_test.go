@@ -107,7 +107,7 @@ func TestAdviceOnAPrivateRepositoryLetsTheGoCommandDownload(t *testing.T) {
 	})
 	t.Run("no credentials", func(t *testing.T) {
 		t.Parallel()
-		d, _ := start(t, "", "--private", "git.example.com")
+		d, _ := start(t, "{}", "--private", "git.example.com")
 		d.follow(adviceCase{
 			command: download, problem: "no credentials", advice: `add (\S+) with a token, password or SSH key to the --credentials file`,
 			script: "echo '" + entry("$1", adviceToken) + "' >$$CREDENTIALS",
