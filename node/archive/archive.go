@@ -116,9 +116,9 @@ func openService(scheme, name string, cfg Config) (objects.Service, error) {
 	case scheme == "s3":
 		return openS3(name, cfg)
 	case scheme == "azblob":
-		return azure.Open(name, transport)
+		return azure.Open(name, recoveringTransport{transport})
 	case scheme == "gs":
-		return gcs.Open(name, transport)
+		return gcs.Open(name, recoveringTransport{transport})
 	}
 	return nil, errors.New("must be " + urlForms)
 }

@@ -34,7 +34,7 @@ func newCredentialChain(store *url.URL, transport *http.Transport) *credentialCh
 		}
 	}
 	if s.roleEnv != "" || !strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true") {
-		s.role = &credentials.IAM{Client: &http.Client{Timeout: credentialsTimeout, Transport: transport}}
+		s.role = &credentials.IAM{Client: &http.Client{Timeout: credentialsTimeout, Transport: recoveringTransport{transport}}}
 	}
 	if s.roleEnv == "AWS_WEB_IDENTITY_TOKEN_FILE" {
 		s.role.Endpoint = stsEndpoint(store)

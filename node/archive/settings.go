@@ -114,7 +114,7 @@ func readProfile() map[string]string {
 
 func (s *settings) client() (*minio.Client, error) {
 	client, err := minio.New(s.endpoint.Host, &minio.Options{
-		Creds: s.creds, Secure: s.endpoint.Scheme == "https", Region: s.region, BucketLookup: s.lookup, Transport: s3Transport{s.transport},
+		Creds: s.creds, Secure: s.endpoint.Scheme == "https", Region: s.region, BucketLookup: s.lookup, Transport: s3Transport{recoveringTransport{s.transport}},
 		MaxRetries: 1, // callers implement their own retries
 	})
 	if err != nil {

@@ -11,6 +11,20 @@ import (
 	"github.com/ringmod/ringmod/node/archive/internal/objects"
 )
 
+// recoveringTransport closes its idle connections when a request gets no response. If the store has
+// moved, they are all dead, and each would cost another request its timeout. A canceled request
+// counts too, because callers give up before the system detects a dead connection.
+type recoveringTransport struct{ pool *http.Transport }
+
+// RoundTrip implements http.RoundTripper.
+func (t recoveringTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := t.pool.RoundTrip(req)
+	if err != nil {
+		t.pool.CloseIdleConnections()
+	}
+	return resp, err
+}
+
 // unquotedETag is the context key for an ETag that s3Transport sends in If-Match without quotes. It
 // is needed because minio-go always adds them.
 type unquotedETag struct{}
