@@ -87,7 +87,7 @@ func TestDrainAdvisesDeletingDataOnlyAfterFullReplication(t *testing.T) {
 		exit int
 	}{
 		{&ringmodv1.DrainResponse{State: left, Counted: true, Replicated: true}, 0},
-		{&ringmodv1.DrainResponse{State: left, Counted: true}, 0}, // an older release, which does not report Replicated
+		{&ringmodv1.DrainResponse{State: left, Counted: true}, 1}, // the node had already left, or runs an older release
 		{&ringmodv1.DrainResponse{State: left, Counted: true, ObjectsDeclined: 7}, 1},
 	} {
 		addr := serveMember(t, &fakeMember{drainResponses: []*ringmodv1.DrainResponse{{State: leaving, Waiting: "n2 is down"}, test.last}})
@@ -139,8 +139,8 @@ func TestDrainReportsLostObjects(t *testing.T) {
 	t.Parallel()
 	last := &ringmodv1.DrainResponse{State: ringmodv1.MemberState_MEMBER_STATE_LEFT, Counted: true, ObjectsLost: 7}
 	exit, stdout, stderr := runCLI(t, "drain", "n3", "--addr", serveMember(t, &fakeMember{drainResponses: []*ringmodv1.DrainResponse{last}}))
-	if exit != 0 || !strings.Contains(stdout, "7 ") {
-		t.Errorf("exit %d, want 0 and the number of lost objects:\n%s%s", exit, stdout, stderr)
+	if exit != 1 || !strings.Contains(stdout, "7 ") {
+		t.Errorf("exit %d, want 1 and the number of lost objects:\n%s%s", exit, stdout, stderr)
 	}
 }
 

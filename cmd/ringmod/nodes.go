@@ -61,9 +61,9 @@ cluster, so disable automatic restarts.
 To restart or upgrade a node, stop it with SIGTERM instead. To remove a failed node, use
 'ringmod forget'.
 
-Exit status: 1 if the node did not leave or other nodes declined some of its data, 0
-otherwise. For a node that has already left, the status is 0 however its drain ended, so
-a script must not retry a failed drain and then delete the data directory.`,
+Exit status: 0 if the node left and confirmed that all its data is on other nodes, 1
+otherwise. A node that had already left cannot confirm that, so the status is then 1
+however its drain ended.`,
 		Example: "  ringmod drain n3\n  ringmod drain n3 --addr n1.example.com:8082 --stream-timeout 5m",
 		Args:    requireOne("node ID, as shown by 'ringmod status'; see '%s --help'"),
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.Drain(cmd.Context(), args[0], streamTimeout) },

@@ -20,7 +20,8 @@ import (
 const commandTimeout = 15 * time.Minute
 
 // retryCommand runs an admin command against each running node in turn, skipping the given node. It
-// repeats until the command succeeds and prints wantOutput, or ctx ends.
+// repeats until the command succeeds and prints wantOutput, or ctx ends. A drain also ends if the
+// node has left during an earlier attempt, although it then exits with status 1.
 func (c *chaos) retryCommand(ctx context.Context, node, wantOutput string, args ...string) error {
 	lastFailure := ""
 	for ctx.Err() == nil {
@@ -28,9 +29,12 @@ func (c *chaos) retryCommand(ctx context.Context, node, wantOutput string, args 
 			if p.GRPC == "" || p.Name == node || ctx.Err() != nil {
 				continue
 			}
-			if status, text := p.Command(ctx, args...); status == 0 && strings.Contains(text, wantOutput) {
+			status, text := p.Command(ctx, args...)
+			repeatedDrain := status == 1 && args[0] == "drain" && strings.Contains(text, "had already left")
+			if (status == 0 || repeatedDrain) && strings.Contains(text, wantOutput) {
 				return nil
-			} else if ctx.Err() == nil {
+			}
+			if ctx.Err() == nil {
 				lastFailure = fmt.Sprintf("%s: exit status %d: %s", p.Name, status, text)
 			}
 		}

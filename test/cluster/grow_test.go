@@ -48,7 +48,7 @@ func TestNoObjectIsLostWhenNodesJoinDrainOrDie(t *testing.T) { //nolint:parallel
 	step("before", func() {})
 	step("a fourth node joins", func() { joinNode(t, c, "n4", objects) })
 	step("after", func() {})
-	step("a node is drained", func() { drainNode(t, c, "n2", objects) })
+	step("a node is drained", func() { drainNode(t, c, "n2", objects, false) })
 	step("a node is lost", func() { killAndForget(t, c, "n3", objects) })
 	step("after the loss", func() {})
 }
@@ -106,8 +106,8 @@ func ownedBytes(c *harness.Cluster, objects systest.Objects) (sizes map[string]f
 }
 
 // drainNode runs "ringmod drain" for a node, and waits until the node has exited and all objects
-// are on their replicas.
-func drainNode(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
+// are on their replicas. If resumed is set, the node may have left already, and cannot confirm its drain.
+func drainNode(t *testing.T, c *harness.Cluster, name string, objects systest.Objects, resumed bool) {
 	t.Helper()
 	p, start := c.Member(name), time.Now()
 	// Send the command to another node: if the named node is already draining, it may exit before
@@ -115,7 +115,11 @@ func drainNode(t *testing.T, c *harness.Cluster, name string, objects systest.Ob
 	others := slices.DeleteFunc(c.Running(), func(other *harness.Process) bool { return other == p || other.GRPC == "" })
 	code, out, errOut := harness.Run(t, nil, "drain", name, "--addr", others[0].GRPC)
 	t.Logf("drain ended after %v:\n%s", time.Since(start).Round(10*time.Millisecond), out)
-	if code != 0 || !strings.Contains(out, "has left") {
+	wantCode := 0
+	if resumed && strings.Contains(out, "had already left") {
+		wantCode = 1
+	}
+	if code != wantCode || !strings.Contains(out, "has left") {
 		t.Fatalf("drain exited with status %d: %s%s", code, out, errOut)
 	}
 	if err := p.Wait(); err != nil {
@@ -192,7 +196,7 @@ func TestKilledNodesResumeJoiningOrDrainingAfterARestart(t *testing.T) {
 		n2 := c.Member("n2")
 		return n2.Metric(`ringmod_members_up{role="node",state="leaving"}`) == 1 || n2.Metric(`ringmod_members{role="node",state="left"}`) == 1
 	})
-	drainNode(t, c, "n1", objects)
+	drainNode(t, c, "n1", objects, true)
 	for _, name := range []string{"n5", "n6"} {
 		c.Member(name).WaitReady(settleTimeout)
 	}

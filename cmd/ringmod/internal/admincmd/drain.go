@@ -17,7 +17,8 @@ import (
 )
 
 // Drain decommissions a node and shows its progress until it has left. streamTimeout is how long
-// active downloads may continue after the handover.
+// active downloads may continue after the handover. It fails unless the node confirms that its data
+// is fully replicated, which a node that had already left cannot do.
 func (c *Client) Drain(ctx context.Context, node string, streamTimeout time.Duration) error {
 	v := &drainView{json: c.JSON, out: c.Out, progress: c.Progress(), node: node}
 	defer v.progress.Clear()
@@ -29,6 +30,9 @@ func (c *Client) Drain(ctx context.Context, node string, streamTimeout time.Dura
 	if err == nil && v.declined > 0 {
 		err = fmt.Errorf("other nodes declined %s of %s, probably for lack of space: keep its data directory, and add disk space and import its objects directory if you need them",
 			textfmt.Number(int(v.declined), "object", "objects"), node)
+	}
+	if err == nil && !v.replicated {
+		err = fmt.Errorf("%s did not confirm that all its data is on other nodes: keep its data directory, unless an earlier drain said that you can delete it", node)
 	}
 	return err
 }
@@ -134,11 +138,13 @@ type drainView struct {
 	last     string
 	left     bool
 	declined uint64
+
+	replicated bool // the node confirmed that other nodes have all its data
 }
 
 func (v *drainView) show(r *ringmodv1.DrainResponse) error {
 	v.left = v.left || r.GetState() == ringmodv1.MemberState_MEMBER_STATE_LEFT
-	v.declined = r.GetObjectsDeclined()
+	v.declined, v.replicated = r.GetObjectsDeclined(), r.GetReplicated()
 	if v.json {
 		return printJSONLine(v.out, r)
 	}
