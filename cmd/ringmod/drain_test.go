@@ -67,7 +67,7 @@ func TestDrainPrintsProgressUntilTheNodeLeaves(t *testing.T) {
 		},
 		{sequence[:1], status.Error(codes.Aborted, "it ends"), "n3 --stream-timeout 0s", 1, "n3 is leaving: counting objects to hand off\n", "it ends"},
 		{nil, nil, "n4", 1, "", `there is no member "n4"`},
-		{nil, nil, "", 2, "", "specify one node or gateway ID"},
+		{nil, nil, "", 2, "", "specify one node ID"},
 		{nil, nil, "n3 n4", 2, "", "specify one node ID"},
 	} {
 		addr := serveMember(t, &fakeMember{drainResponses: test.responses, err: test.err})
@@ -110,7 +110,7 @@ func TestForgetSendsForceFlagAndPrintsTheOutcome(t *testing.T) {
 		{"n3 n4 --force", 0, "n3 was removed from the cluster.\nn4 was removed"},
 		{"n3 n4 --force", 0, "n3, n4 from any --join and --view-from"},
 		{"n3", 1, "n3 is up"},
-		{"", 2, "specify one node ID"},
+		{"", 2, "specify one node or gateway ID"},
 	} {
 		exit, stdout, stderr := runCLI(t, append([]string{"forget", "--addr", addr}, strings.Fields(test.args)...)...)
 		if got := fmt.Sprint(stdout, stderr); exit != test.exit || !strings.Contains(got, test.want) {
