@@ -191,12 +191,14 @@ func (o *options) logSettingWarnings(ctx context.Context, log *slog.Logger) {
 }
 
 // signalContexts returns two contexts. The first SIGINT, SIGTERM or SIGHUP cancels the graceful
-// context, and a signal during shutdown cancels the immediate context. If SIGHUP is ignored, as
-// under nohup, it stays ignored.
+// context, and a signal during shutdown cancels the immediate context. SIGHUP is ignored under
+// nohup, and without a controlling terminal, where its sender expects a reload and not a stop.
 func signalContexts(ctx context.Context) (graceful, immediate context.Context, stop func()) {
 	signals := []os.Signal{syscall.SIGTERM, os.Interrupt}
-	if !signal.Ignored(syscall.SIGHUP) {
+	if hasControllingTerminal() && !signal.Ignored(syscall.SIGHUP) {
 		signals = append(signals, syscall.SIGHUP)
+	} else {
+		signal.Ignore(syscall.SIGHUP)
 	}
 	received := make(chan os.Signal, 1)
 	signal.Notify(received, signals...)
@@ -216,6 +218,16 @@ func signalContexts(ctx context.Context) (graceful, immediate context.Context, s
 		cancelGraceful()
 		cancelImmediate()
 	}
+}
+
+// hasControllingTerminal does not depend on where the standard streams are redirected.
+func hasControllingTerminal() bool {
+	terminal, err := os.Open("/dev/tty")
+	if err != nil {
+		return false
+	}
+	_ = terminal.Close()
+	return true
 }
 
 // completeFlags sets unset flags from the environment and the configuration file.
