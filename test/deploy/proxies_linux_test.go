@@ -273,6 +273,53 @@ func TestDocumentedBalancersRetryA503OnceAtTheOtherGateway(t *testing.T) {
 	}
 }
 
+func TestDocumentedBalancersSurviveTheCrashOfAGateway(t *testing.T) {
+	t.Parallel()
+	starts := map[string]func(*testing.T, ...string) balancer{"Caddy": startDocumentedCaddy}
+	for _, recipe := range balancerRecipes(t) {
+		starts[recipe.name] = recipe.start
+	}
+	for name, start := range starts {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var gateways refusingGateways
+			crashing := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+			t.Cleanup(crashing.Close)
+			b := start(t, crashing.Listener.Addr().String(), gateways.start(t, "g2"))
+			const clients = 16
+			for client := range clients { // leaves idle connections to both gateways
+				b.request(t, client, "/served")
+			}
+			crashing.Close()
+			for client := range clients {
+				if got := b.request(t, client, "/served"); got != "g2 200" {
+					t.Fatalf("client %d: got %q, want the running gateway's response", client, got)
+				}
+			}
+		})
+	}
+}
+
+// startDocumentedCaddy runs the manual's reverse_proxy block in front of two gateways.
+func startDocumentedCaddy(t *testing.T, gateways ...string) balancer {
+	t.Helper()
+	program, err := systest.LookForServer("caddy")
+	if err != nil && os.Getenv("CI") != "true" {
+		t.Skipf("%v: install caddy", err)
+	}
+	_, block, _ := strings.Cut(readText(t, "../../docs/deploy/networking.md"), "```txt\nreverse_proxy")
+	block, _, _ = strings.Cut(block, "```")
+	block = strings.NewReplacer("10.0.0.1:8080", gateways[0], "10.0.0.2:8080", gateways[1]).Replace(block)
+	addr, dir := reserve.Address(t), t.TempDir()
+	config := "{\nadmin off\n}\nhttp://" + addr + " {\nbind 127.0.0.1\nreverse_proxy" + block + "}\n"
+	if err := os.WriteFile(dir+"/Caddyfile", []byte(config), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	systest.StartProxy(t, addr, "env", "XDG_CONFIG_HOME="+dir, "XDG_DATA_HOME="+dir, program, "run", "--adapter", "caddyfile", "--config", dir+"/Caddyfile")
+	cert, _ := systest.Certificate(t) // unused over HTTP, but curl needs the file
+	return balancer{"http://" + addr, cert}
+}
+
 // nginx has one limit for retries after a 503 and after a connection error, and polls no health checks.
 func TestDocumentedNginxReachesTheLastOfThreeGateways(t *testing.T) {
 	t.Parallel()
