@@ -14,12 +14,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// idleTimeout exceeds the 600 s for which Google Cloud's load balancers reuse a connection. If the gateway
-// closed it first, a request could get 502, which the go command does not retry.
-const idleTimeout = 620 * time.Second
+// idleTimeout exceeds the time for which a load balancer reuses a connection: up to 4000 s on AWS, and 600 s
+// on Google Cloud. If the gateway closed it first, a request could get 502, which the go command does not retry.
+const idleTimeout = 4020 * time.Second
 
 // Server returns a server for g with limits for a public listener: 32 KiB of request headers within
-// 10 s, and an idle timeout of 620 s. A Gateway sets its own write deadlines. Errors from
+// 10 s, and an idle timeout of 4020 s. A Gateway sets its own write deadlines. Errors from
 // net/http go to logger, which may be nil, at debug level.
 func Server(g http.Handler, logger *slog.Logger) *http.Server {
 	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))

@@ -15,7 +15,7 @@ import (
 func TestIdleConnectionIsClosedSoonAfterLoadBalancersStopReusingIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const reuse = 600 * time.Second // by Google Cloud's load balancers
+		const reuse = 4000 * time.Second // at most, by an AWS Application Load Balancer
 		server, listener := gateway.Server(http.NotFoundHandler(), nil), bufconn.Listen(4096)
 		limited := gateway.Limit(server, listener, 1024)
 		go func() { _ = server.Serve(limited) }()

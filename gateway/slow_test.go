@@ -150,7 +150,7 @@ func TestIncompleteHeadersAndIdleConnectionsTimeOut(t *testing.T) {
 		go func() { defer close(done); _ = s.Serve(l) }()
 		for text, want := range map[string]time.Duration{
 			"GET /healthz HTTP/1.1\r\nHost: x\r\nX-":   10 * time.Second,
-			"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n": 620 * time.Second,
+			"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n": 4020 * time.Second,
 		} {
 			client, server := net.Pipe()
 			l.conns <- server
