@@ -12,6 +12,21 @@ import (
 func TestMTUProbeSendsOneFullSegment(t *testing.T) {
 	t.Parallel()
 	const maxSegment, timestampOption = 1000, 12
+	if got := probedBytes(t, maxSegment); got != maxSegment && got != maxSegment-timestampOption {
+		t.Errorf("got %d bytes, want a segment of %d", got, maxSegment)
+	}
+}
+
+func TestMTUProbeIsLargeIfTheSystemReportsTheDefaultSegmentSize(t *testing.T) {
+	t.Parallel()
+	if got := probedBytes(t, 536); got != mtuProbeSize {
+		t.Errorf("got %d bytes, want %d", got, mtuProbeSize)
+	}
+}
+
+// probedBytes returns the size of the probe that a peer with the given segment size receives.
+func probedBytes(t *testing.T, maxSegment int) int {
+	t.Helper()
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) (err error) {
 		controlErr := raw.Control(func(fd uintptr) {
 			err = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, maxSegment)
@@ -44,11 +59,8 @@ func TestMTUProbeSendsOneFullSegment(t *testing.T) {
 		t.Fatal(err)
 	}
 	data, err := io.ReadAll(conn)
-	full := len(data) == maxSegment || len(data) == maxSegment-timestampOption
-	if err != nil || !full {
-		t.Errorf("got %d bytes and %v, want a segment of %d", len(data), err, maxSegment)
-	}
-	if err := <-probed; err != nil {
+	if err := errors.Join(err, <-probed); err != nil {
 		t.Error(err)
 	}
+	return len(data)
 }
