@@ -31,6 +31,44 @@ func TestMemberWithAKeyRefusesAnUntrustedOrUnexpectedServer(t *testing.T) {
 	})
 }
 
+func TestStrangerAtAMembersAddressIsLockedOutOnNeitherSide(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		dialed       string
+		isNewer      bool // the server's key has a higher generation
+		wantRejected bool
+	}{
+		"stranger":                  {dialed: "failed"},
+		"stranger with a newer key": {dialed: "failed", isNewer: true},
+		"member with another key":   {dialed: "x1", wantRejected: true},
+		"seed with another key":     {wantRejected: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				keys := newKeys(t, clusterkey.New)
+				if tt.isNewer {
+					keys = rotate(t, rotate(t, keys))
+				}
+				server := open(t, withKey(t, Config{}, keys[Node]))
+				client := open(t, withKey(t, Config{}, newKeys(t, clusterkey.New)[Node]))
+				_, l := serve(t, server)
+				for range anonymousAfter/time.Second + 2 {
+					if call(t.Context(), dial(t, l, client.Client(tt.dialed, 0).Clone())) == nil {
+						t.Fatal("the call succeeded")
+					}
+					time.Sleep(time.Second)
+				}
+				for side, c := range map[string]*Credentials{"client": client, "server": server} {
+					if got := c.Rejections(); (len(got) > 0) != tt.wantRejected {
+						t.Errorf("the %s reports %+v", side, got)
+					}
+				}
+			})
+		})
+	}
+}
+
 func TestRejectionNamesAPeerWithAWrongClockUntilItStopsTrying(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -56,9 +57,10 @@ func (c *Credentials) transport(usage x509.ExtKeyUsage, want Identity) credentia
 			return verify(s)
 		}, verify
 	}
-	current := func() *tls.Certificate { return &c.current.Load().cert }
-	return &transport{c: c, usage: usage, verifyAfter: after, TransportCredentials: newTLS(current, during)}
+	return &transport{c: c, usage: usage, want: want, verifyDuring: during, verifyAfter: after, TransportCredentials: newTLS(c.ownCertificate, during)}
 }
+
+func (c *Credentials) ownCertificate() *tls.Certificate { return &c.current.Load().cert }
 
 // newTLS returns credentials that present own. On a client, verify runs before own is called.
 func newTLS(own func() *tls.Certificate, verify func(tls.ConnectionState) error) credentials.TransportCredentials {
@@ -100,9 +102,11 @@ func (c *Credentials) verify(s tls.ConnectionState, usage x509.ExtKeyUsage, want
 type transport struct {
 	credentials.TransportCredentials
 
-	c           *Credentials
-	verifyAfter func(tls.ConnectionState) error // must pass before an outgoing connection is used
-	usage       x509.ExtKeyUsage                // what the peer's certificate must permit
+	c            *Credentials
+	want         Identity                        // an empty ID or role matches any
+	verifyDuring func(tls.ConnectionState) error // must pass before a client presents its certificate
+	verifyAfter  func(tls.ConnectionState) error // must pass before an outgoing connection is used
+	usage        x509.ExtKeyUsage                // what the peer's certificate must permit
 }
 
 // authInfo makes the peer's identity available through a call's context.
@@ -138,7 +142,18 @@ func (t *transport) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInf
 
 func (t *transport) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	own := t.c.fresh()
-	conn, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, raw)
+	var strangerErr error
+	conn, info, err := newTLS(t.c.ownCertificate, func(s tls.ConnectionState) error {
+		if !t.isStranger(s) {
+			return t.verifyDuring(s)
+		}
+		raw.Close() // before TLS sends an alert, for which the stranger would report this process as locked out
+		strangerErr = cmp.Or(t.c.verify(s, t.usage, t.want), ErrRejected)
+		return strangerErr
+	}).ClientHandshake(ctx, authority, raw)
+	if strangerErr != nil {
+		return nil, nil, strangerErr
+	}
 	if err == nil {
 		tlsInfo, _ := info.(credentials.TLSInfo)
 		if err = t.verifyAfter(tlsInfo.State); err != nil {
@@ -152,8 +167,20 @@ func (t *transport) ClientHandshake(ctx context.Context, authority string, raw n
 	return t.accept(&connection{Conn: goaway.Client(conn), raw: raw, own: own.cert.Leaf}, info)
 }
 
+// isStranger reports whether a server does not even claim to be the member that was dialed, as when
+// another process has taken a failed node's address. That says nothing about the key of either side.
+func (t *transport) isStranger(s tls.ConnectionState) bool {
+	if t.want.ID == "" || len(s.PeerCertificates) == 0 {
+		return false
+	}
+	claimed, err := Of(s.PeerCertificates[0])
+	return err == nil && claimed.matches(Identity{Cluster: t.c.Self().Cluster, ID: t.want.ID}) != nil
+}
+
 func (t *transport) Clone() credentials.TransportCredentials {
-	return &transport{TransportCredentials: t.TransportCredentials.Clone(), c: t.c, usage: t.usage, verifyAfter: t.verifyAfter}
+	clone := *t
+	clone.TransportCredentials = t.TransportCredentials.Clone()
+	return &clone
 }
 
 // accept starts to track conn, and adds the peer's identity, which the handshake has verified, to info.
