@@ -8,7 +8,9 @@ image:
 # Settings for both nodes and gateways. Keys are flag names without the leading dashes;
 # see docs/reference/configuration.md.
 settings:
-  cluster: ringmod # must match the cluster name in the keys or certificates
+  # The cluster name must match the one in the keys or certificates, and defaults to ringmod. With
+  # "certificates.from: none", a new release defaults to RELEASE.NAMESPACE, and an upgrade keeps its name.
+  # cluster: ringmod
   upstream: "" # if empty, nodes run the -direct image and use its go command's default
 
 # Each region gets its own nodes and gateways, and can override settings, node, gateway and ingress.

@@ -84,11 +84,15 @@ spec:
             - --http-addr=:8080
             - --admin-addr=:8081
             - --insecure
-            - --cluster=ringmod
+            - --cluster=$(POD_NAMESPACE)
             - --zip-memory=128MiB
           env: # CACHE_DIRECTORY is the default of --cache-dir, for the saved state and the keys of OIDC issuers
             - name: CACHE_DIRECTORY
               value: "/var/lib/ringmod"
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
           ports:
             - {name: http, containerPort: 8080}
             - {name: admin, containerPort: 8081}
@@ -173,12 +177,16 @@ spec:
             - --admin-addr=:8081
             - --data-dir=/var/lib/ringmod
             - --insecure
-            - --cluster=ringmod
+            - --cluster=$(POD_NAMESPACE)
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
           ports:
             - {name: admin, containerPort: 8081}
             - {name: grpc, containerPort: 8082}

@@ -121,14 +121,71 @@ func TestChartDerivesSeedsImagesAndRulesFromItsValues(t *testing.T) {
 	}
 }
 
-// renderChart returns the chart's manifest for the given --set argument.
-func renderChart(t *testing.T, values string) string {
+func TestOnlyNewKeylessReleasesGetTheirOwnClusterName(t *testing.T) {
+	t.Parallel()
+	const keyless = "certificates.from=none"
+	long := strings.Repeat("n", 62)
+	flag := regexp.MustCompile(`--cluster=(.*)`)
+	for _, row := range []struct{ values, flag, want string }{
+		{keyless, "--namespace=a", `ringmod\.a`},
+		{keyless, "--namespace=" + long, `ringmod\.n{46}-[0-9a-f]{8}`},
+		{keyless, "--is-upgrade", "ringmod"},
+		{keyless + ",settings.cluster=ringmod", "--namespace=a", "ringmod"},
+		{"certificates.from=keys", "--namespace=a", "ringmod"},
+	} {
+		got := flag.FindAllStringSubmatch(renderChart(t, row.values, row.flag), -1)
+		if len(got) != 2 || got[0][1] != got[1][1] || !regexp.MustCompile("^"+row.want+"$").MatchString(got[0][1]) {
+			t.Errorf("%s %s: got %q, want %s for nodes and gateways", row.values, row.flag, got, row.want)
+		}
+	}
+}
+
+func TestUpgradeOfAKeylessReleaseKeepsTheClusterNameOfItsPods(t *testing.T) {
+	t.Parallel()
+	const workload = `{"spec": {"template": {"metadata": {"labels": {"app.kubernetes.io/part-of": %q}}, "spec": {"containers": [{"args": ["--cluster=%s"]}]}}}}`
+	const resource = `{"name": %q, "kind": %q, "namespaced": true, "verbs": ["get", "list"]}`
+	for _, name := range []string{"ringmod", "ringmod.default"} {
+		responses := map[string]string{
+			"/version": `{"major": "1", "minor": "34", "gitVersion": "v1.34.0"}`,
+			"/api":     `{"versions": ["v1"]}`,
+			"/apis": `{"groups": [{"name": "apps", "versions": [{"groupVersion": "apps/v1", "version": "v1"}]},
+				{"name": "policy", "versions": [{"groupVersion": "policy/v1", "version": "v1"}]}]}`,
+			"/apis/policy/v1": `{"groupVersion": "policy/v1", "resources": [` + fmt.Sprintf(resource, "poddisruptionbudgets", "PodDisruptionBudget") + `]}`,
+			"/api/v1":         `{"groupVersion": "v1", "resources": [` + fmt.Sprintf(resource, "services", "Service") + `]}`,
+			"/apis/apps/v1": `{"groupVersion": "apps/v1", "resources": [` +
+				fmt.Sprintf(resource+","+resource, "deployments", "Deployment", "statefulsets", "StatefulSet") + `]}`,
+			"/apis/apps/v1/namespaces/default/deployments": `{"apiVersion": "apps/v1", "kind": "DeploymentList", "items": []}`,
+			"/apis/apps/v1/namespaces/default/statefulsets": `{"apiVersion": "apps/v1", "kind": "StatefulSetList", "items": [` +
+				fmt.Sprintf(workload+","+workload, "ringmod", name, "other", "other.default") + `]}`,
+		}
+		api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			body, ok := responses[r.URL.Path]
+			if !ok {
+				http.NotFound(w, r)
+				return
+			}
+			w.Header().Set("Content-Type", "application/json")
+			fmt.Fprint(w, body)
+		}))
+		t.Cleanup(api.Close)
+		text := renderChart(t, "certificates.from=none", "--is-upgrade", "--dry-run=server", "--disable-openapi-validation",
+			"--kubeconfig", os.DevNull, "--kube-apiserver", api.URL)
+		if got := strings.Count(text, "--cluster="+name+"\n"); got != 2 {
+			t.Errorf("%d of 2 workloads keep the name %s:\n%s", got, name, text)
+		}
+	}
+}
+
+// renderChart returns the chart's manifest for the given --set argument and further flags of helm.
+func renderChart(t *testing.T, values string, flags ...string) string {
 	t.Helper()
 	helm, err := exec.LookPath("../../.tmp/bin/helm")
 	if err != nil && os.Getenv("CI") != "true" {
 		t.Skipf("%v: make test-system installs it", err)
 	}
 	cmd := exec.CommandContext(t.Context(), helm, "template", "ringmod", "../../deploy/helm", "--namespace", "default", "--set", values)
+	cmd.Args = append(cmd.Args, flags...)
+	cmd.Env = append(os.Environ(), "KUBECACHEDIR="+t.TempDir())
 	cmd.Stderr = t.Output()
 	text, err := cmd.Output()
 	if err != nil {
@@ -383,7 +440,7 @@ func (o object) container(name, addr string) container {
 	first := spec.Containers[0]
 	c := container{name: name, addr: addr, ports: map[string]int{}, probes: []string{first.Liveness.HTTPGet.Path, first.Readiness.HTTPGet.Path}}
 	c.grace = time.Duration(spec.Grace-first.Lifecycle.PreStop.Sleep.Seconds) * time.Second
-	fields := map[string]string{"metadata.name": name, "status.podIP": addr}
+	fields := map[string]string{"metadata.name": name, "metadata.namespace": "default", "status.podIP": addr}
 	var expand []string
 	for _, e := range first.Env {
 		value := strings.NewReplacer(expand...).Replace(e.Value) + fields[e.ValueFrom.FieldRef.FieldPath]

@@ -12,6 +12,37 @@
 {{- end }}
 {{- end }}
 
+{{/*
+The cluster name. Without keys, only the name keeps two releases from merging when a pod of one gets the address
+that a pod of the other had. An upgrade keeps the name of the running pods, since members with different names
+reject each other. If it finds no pods, it assumes "ringmod", which was the default up to 0.9.0.
+*/}}
+{{- define "ringmod.cluster" -}}
+{{- $name := "ringmod" }}
+{{- $keyless := eq .Values.certificates.from "none" }}
+{{- if hasKey .Values.settings "cluster" }}
+{{- $name = .Values.settings.cluster | default "" }}
+{{- else if and $keyless .Release.IsInstall }}
+{{- $name = printf "%s.%s" .Release.Name .Release.Namespace }}
+{{- if gt (len $name) 63 }}
+{{- $name = printf "%s-%s" (trunc 54 $name) (sha256sum $name | trunc 8) }}
+{{- end }}
+{{- else if $keyless }}
+{{- range $kind := list "Deployment" "StatefulSet" }}
+{{- range (lookup "apps/v1" $kind $.Release.Namespace "").items }}
+{{- if eq (dig "metadata" "labels" "app.kubernetes.io/part-of" "" .spec.template) $.Release.Name }}
+{{- range (first .spec.template.spec.containers).args }}
+{{- if hasPrefix "--cluster=" . }}
+{{- $name = trimPrefix "--cluster=" . }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $name }}
+{{- end }}
+
 {{/* Renders settings as flags, joining lists with commas. */}}
 {{- define "ringmod.flags" -}}
 {{- range $name, $value := . }}

@@ -1,5 +1,5 @@
 {{- if eq (include "ringmod.trust" .Values.certificates | fromYaml).files "cert-manager" }}
-{{- $root := printf "spiffe://%s" .Values.settings.cluster }}
+{{- $root := printf "spiffe://%s" (include "ringmod.cluster" .) }}
 {{- $issuer := .Values.certificates.issuer }}
 {{- if not $issuer }}
 {{- $issuer = dict "name" (printf "%s-ca" .Release.Name) }}

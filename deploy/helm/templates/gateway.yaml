@@ -11,7 +11,7 @@ data:
 {{- $v := mergeOverwrite (deepCopy $.Values) (omit . "name") }}
 {{- $suffix := include "ringmod.suffix" . }}
 {{- $name := printf "%s-gateway%s" $.Release.Name $suffix }}
-{{- $settings := mergeOverwrite (dict) $v.settings $v.gateway.settings }}
+{{- $settings := mergeOverwrite (dict "cluster" (include "ringmod.cluster" $)) $v.settings $v.gateway.settings }}
 {{- /* Without a limit, the default would follow the machine's memory and exceed the request. */}}
 {{- if not (or (hasKey $settings "zip-memory") (dig "resources" "limits" "memory" "" $v.gateway)) }}
 {{- $_ := set $settings "zip-memory" "128MiB" }}

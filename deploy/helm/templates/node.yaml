@@ -6,7 +6,7 @@
 {{- range .Values.regions }}
 {{- $v := mergeOverwrite (deepCopy $.Values) (omit . "name") }}
 {{- $name := printf "%s-node%s" $.Release.Name (include "ringmod.suffix" .) }}
-{{- $settings := mergeOverwrite (dict) $v.settings $v.node.settings }}
+{{- $settings := mergeOverwrite (dict "cluster" (include "ringmod.cluster" $)) $v.settings $v.node.settings }}
 {{- $trust := include "ringmod.trust" $v.certificates | fromYaml }}
 {{- $identity := include "ringmod.identity" (dict "trust" $trust "role" "node" "id" "$(POD_NAME)") }}
 {{- $upstream := $settings.upstream | default "direct" | toString }}
