@@ -174,6 +174,9 @@ func TestNotFoundResponseWithAFailureMessageCountsAsAnUpstreamFailure(t *testing
 			if got := !cacheapi.ReasonOf(err).Absent(); err == nil || got != isFailure {
 				t.Errorf("%d %q: %v, want a failure: %v", status, text, err, isFailure)
 			}
+			if got := cacheapi.Details(err).PartlyAbsent; got != isFailure {
+				t.Errorf("%d %q: PartlyAbsent is %v", status, text, got)
+			}
 			if _, err := read(t, client(t, upstream.Config{List: s.URL + "," + good.URL}), mod); err != nil {
 				t.Errorf("%d %q: the next source was not tried: %v", status, text, err)
 			}

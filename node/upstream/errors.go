@@ -205,6 +205,7 @@ func statusError(source string, resp *http.Response) *failure {
 	}
 	if failed := failureLine(body); e.Reason.Absent() && failed != "" {
 		e.Reason, e.Err, e.Text = cacheapi.Broken, errFalseNotFound, fmt.Sprintf("%d %s: %s", resp.StatusCode, http.StatusText(resp.StatusCode), failed)
+		e.PartlyAbsent = true // the path may be a package of a module that the proxy still has
 	}
 	if e.Reason.Absent() && line != "" {
 		e.Text = line // omit the status, which the reason already conveys
