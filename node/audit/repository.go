@@ -8,6 +8,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/upstream"
 )
 
 // Leads records a finding that a module path prefix (root) resolves to a different repository. The
@@ -26,10 +27,10 @@ func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 	host, _, _ := strings.Cut(root, "/")
 	event := moved
 	switch known := err == nil && f.IsOpen(); {
-	case known && f.Old == now:
+	case known && upstream.SameRepository(f.Old, now):
 		f.Looked, f.Closed, event = seen, seen, restored
 		a.log.InfoContext(ctx, "module path resolves to its original repository again", "module", root, "upstream", now)
-	case before == now:
+	case upstream.SameRepository(before, now):
 		return
 	case !known && a.numFindings >= maxFindings:
 		a.log.WarnContext(ctx, "too many audit findings, discarding this one", "module", root)

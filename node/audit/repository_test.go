@@ -14,6 +14,9 @@ func TestRepositoryChangeIsReportedUntilItIsReverted(t *testing.T) {
 		{"https://two", "", "list https://one>"},
 		{"https://two", "https://one", "list https://one> closed"},
 		{"https://one", "https://one", "list https://one> closed"},
+		{"https://one", "http://one", "list https://one> closed"},
+		{"http://one", "https://two", "list http://one>https://two"},
+		{"https://two", "https://one", "list http://one>https://two closed"},
 	} {
 		a.Leads(t.Context(), "example.com/m", step.before, step.now)
 		w.wantFindings(a, step.now, step.want)

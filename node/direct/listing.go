@@ -3,9 +3,8 @@ package direct
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -142,8 +141,8 @@ func (r *request) listing(ctx context.Context, loc location, notBefore time.Time
 // RefsWith maps each tag ref of the git repository at url, such as "refs/tags/v1.0.0", to its commit
 // hash, without fetching the commits. path is the module that url is claimed to contain.
 //
-// url is not trusted, because a module proxy could name a host on the internal network. The error has the
-// reason cacheapi.Broken if path's repository is at another URL, and NotFound or Gone if it is missing.
+// url is not trusted, because a module proxy could name a host on the internal network. It is only compared with
+// path's own URL. The error has the reason cacheapi.Broken if that is another repository, and NotFound or Gone if it is missing.
 func (d *Direct) RefsWith(ctx context.Context, path, url string, o call.Options) (map[string]string, error) {
 	list, err := target.ForModule(path, target.List)
 	if err != nil {
@@ -155,17 +154,24 @@ func (d *Direct) RefsWith(ctx context.Context, path, url string, o call.Options)
 	}
 	record, _ := d.records.Record(path)
 	loc := location{Tag: record.Tag}
-	if loc.URL != url {
+	isRecorded := loc.isGitAt(url)
+	if !isRecorded {
 		if loc, err = r.locate(ctx); err != nil {
 			return nil, r.explain(ctx, err)
 		}
 		r.storeImport(ctx, loc, true)
 	}
-	isAtURL := loc.VCS == "git" && (slices.Contains(loc.urls(r.isInsecure(path)), strings.TrimPrefix(url, "git+")) || loc.URL == url)
-	if !isAtURL {
+	if !loc.isGitAt(url) {
 		return nil, &cacheapi.Error{Reason: cacheapi.Broken, Source: source, Text: "the module has moved to another repository or is not in a git repository"}
 	}
 	l, err := r.listing(ctx, loc, r.began)
+	if _, failed := errors.AsType[*hostError](err); failed && isRecorded { // the recorded scheme may no longer be served
+		r.pages.Remove(pageKey{path, r.entry.Pattern, r.private})
+		if now, locateErr := r.locate(ctx); locateErr == nil && now.URL != loc.URL && now.isGitAt(url) {
+			r.storeImport(ctx, now, true)
+			l, err = r.listing(ctx, now, r.began)
+		}
+	}
 	if err != nil {
 		return nil, r.explain(ctx, err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/node/direct/internal/shared"
 	"github.com/ringmod/ringmod/node/polite"
+	"github.com/ringmod/ringmod/node/upstream"
 )
 
 // How long a go-import tag is reused. A stored version is permanent, so it needs a more recent one.
@@ -39,6 +40,11 @@ func (l location) urls(insecure bool) []string {
 		schemes = []string{"git", "https", "http", "ssh"}
 	}
 	return sliceutil.Map(schemes, func(scheme string) string { return scheme + "://" + l.URL })
+}
+
+// isGitAt reports whether l is the git repository at url, over any protocol.
+func (l location) isGitAt(url string) bool {
+	return l.VCS == "git" && (l.URL == url || upstream.SameRepository(l.urls(false)[0], url))
 }
 
 // hostname returns the repository's host, without a port.

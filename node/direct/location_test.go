@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/node/direct"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
@@ -155,5 +156,41 @@ func TestMovedCallbackRunsWhenTheGoImportTagDisappearsAndReturns(t *testing.T) {
 	const repoURL = "https://code.example.com/lib.git"
 	if want := []string{vanityLib + " " + repoURL + " ", vanityLib + " " + repoURL + " " + repoURL}; !slices.Equal(moves, want) {
 		t.Errorf("got %q, want %q", moves, want)
+	}
+}
+
+func TestRefsAreListedAtTheCurrentSpellingOfTheRepositoryURL(t *testing.T) {
+	t.Parallel()
+	s, _ := vanityHost(t)
+	d, _ := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
+	for url, same := range map[string]bool{
+		"http://code.example.com/lib.git":         true,
+		"http://code.example.com:3000/lib":        true,
+		"ssh://git@code.example.com:2222/lib.git": true,
+		"https://code.example.com:8443/lib.git":   false,
+		"http://code.example.com/fork.git":        false,
+		"http://other.example.com/lib.git":        false,
+	} {
+		if tags, err := d.RefsWith(t.Context(), vanityLib, url, call.Options{}); (tags["refs/tags/v1.0.0"] != "") != same {
+			t.Errorf("%s: got %v, %v", url, tags, err)
+		}
+	}
+}
+
+func TestRefsAreListedAtTheNewURLIfTheRecordedOneFails(t *testing.T) {
+	t.Parallel()
+	const old = "https://code.example.com/lib.git"
+	s, _ := vanityHost(t)
+	d, _ := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
+	mustFetch(t, d, vanityLib+"/@v/list")
+	s.Answer("go.example.com", metaTag(vanityLib+" git https://code.example.com/lib"))
+	s.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if strings.HasPrefix(r.URL.Path, "/lib.git/") {
+			next = http.NotFoundHandler()
+		}
+		next.ServeHTTP(w, r)
+	})
+	if tags, err := d.RefsWith(t.Context(), vanityLib, old, call.Options{}); tags["refs/tags/v1.0.0"] == "" {
+		t.Errorf("got %v, %v", tags, err)
 	}
 }
