@@ -37,6 +37,8 @@ type hostError struct {
 	anonymous bool   // git has used HTTP, and sent no login
 	location  string // the target of a redirect that git has not followed
 
+	anonymousAt string // the scheme and host of a server that has refused this node's own request, which had no login
+
 	throttled  string // the name of the host, if that is now throttled
 	retryAfter time.Duration
 }
@@ -164,9 +166,9 @@ func (r *request) credentialAdvice(ctx context.Context, failure *hostError, patt
 	const file = " in the --credentials file"
 	_, known := r.knownLocation(ctx, r.target.Path)
 	loginStoppedWorking := r.outcomeOf(failure) == prober.LoginRequired && r.cfg.Prober.HasSupplied(r.sourceOf(ctx, known))
-	switch e := r.entry; {
-	case e.Password != "" && strings.HasPrefix(failure.url, "http://"):
-		return "the credentials for " + e.Pattern + file + " were not sent, because the repository does not use HTTPS"
+	switch e, withheld := r.entry, whyWithheld(r.entry, failure); {
+	case withheld != "":
+		return withheld
 	case !e.HasSecret() && (failure.rejectsLogin() || loginStoppedWorking):
 		return "the host rejected this node's credentials from its netrc file, SSH configuration or --git-config"
 	case !e.HasSecret() && r.authenticated(failure):

@@ -58,15 +58,46 @@ func (r *request) findHiddenTags(ctx context.Context, path string, p page) ([]go
 			return r.verifyAnonymousTag(ctx, path, tag)
 		}
 	}
+	root, err := r.findRepository(ctx, roots)
+	if root == "" {
+		return nil, err
+	}
+	return r.rereadPage(ctx, path, root)
+}
+
+// findRepository returns the first of roots that is a repository, or "". A web page in place of refs is an error only
+// if there is none, because a host may send one for the group that contains the repository.
+func (r *request) findRepository(ctx context.Context, roots []string) (string, error) {
+	var pageErr error
 	for _, root := range roots {
 		switch exists, err := r.probeRepository(ctx, root); {
+		case isWebPageError(err):
+			pageErr = err
 		case err != nil:
-			return nil, err
+			return "", err
 		case exists:
-			return r.rereadPage(ctx, path, root)
+			return root, nil
 		}
 	}
-	return nil, nil
+	return "", pageErr
+}
+
+// detectFilter examines a page without tags that was sent to an anonymous request. It returns an
+// error if the page has come from a code host that also sends a web page in place of refs.
+func (r *request) detectFilter(ctx context.Context, path string) error {
+	roots := possibleRoots(path)
+	if len(roots) == 0 || !r.siteIsCodeHost(ctx) {
+		return nil
+	}
+	if _, err := r.findRepository(ctx, roots); isWebPageError(err) {
+		return err
+	}
+	return nil
+}
+
+// siteIsCodeHost reports whether the host in the requested path has served a repository.
+func (r *request) siteIsCodeHost(ctx context.Context) bool {
+	return r.cfg.Prober.HostHasSupplied(ctx, r.sourceOf(ctx, location{}))
 }
 
 // verifyAnonymousTag returns the tag of the repository that git finds for path, if any. GitLab tells anonymous clients
@@ -129,6 +160,12 @@ func (r *request) probeRepository(ctx context.Context, root string) (exists bool
 			exists = resp.StatusCode == http.StatusOK && strings.HasPrefix(resp.Header.Get("Content-Type"), "application/x-git")
 			if !exists && isSignIn(resp) {
 				return signInError(url, hadLogin(resp))
+			}
+			isWebPage := resp.StatusCode == http.StatusOK && strings.Contains(resp.Header.Get("Content-Type"), "html")
+			if isWebPage && r.siteIsCodeHost(ctx) {
+				failure := webPageError(url)
+				failure.discovery = true
+				return failure
 			}
 			if resp.StatusCode == http.StatusOK {
 				return nil

@@ -72,3 +72,15 @@ func TestThrottledVanityHostDoesNotThrottleTheCodeHost(t *testing.T) {
 	}
 	mustFetch(t, d, "code.example.com/lib/@v/v1.0.0.info")
 }
+
+func TestUnexplainedSSHFailureIsAnOutageAlthoughHTTPSDemandsALogin(t *testing.T) {
+	t.Parallel()
+	d, _ := newDirect(t, nil, func(cfg *direct.Config) {
+		failingGit(t, "fatal: could not read Username for 'https://git.example.com': terminal prompts disabled")(cfg)
+		cfg.Private = "git.example.com"
+		cfg.Env = append(cfg.Env, "GIT_ALLOW_PROTOCOL=https:ssh", "GIT_SSH_COMMAND="+writeScript(t, "echo 'Gogs: Internal error' >&2; exit 1"))
+	})
+	if _, err := fetch(t, d, team+".git/@v/list"); cacheapi.ReasonOf(err) != cacheapi.Broken {
+		t.Errorf("got %v, want Broken", err)
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -106,5 +107,16 @@ func TestRevokedTokenOfAGitHubAppIsReplacedWithinTheRequest(t *testing.T) {
 		h.Guard(team, "x-access-token", "ghs_"+n)
 		h.release("v1.1." + n)
 		h.wantRelease(t, "v1.1."+n)
+	}
+}
+
+func TestErrorNamesTheHostKeyIfTheTokenWasWithheld(t *testing.T) {
+	t.Parallel()
+	h := newHost(t, withEntry(t, "git.example.com: {token: hunter2}"))
+	h.Repo("code.example.com/x").Commit(filesOf("v1.0.0"), "v1.0.0")
+	h.Guard("code.example.com", "me", "hunter2")
+	h.Answer(team, metaTag(team+" git https://code.example.com/x.git"))
+	if _, err := fetch(t, h.direct, team+"/@v/list"); err == nil || !strings.Contains(err.Error(), `"host"`) {
+		t.Errorf("got %v, want an error that names the key", err)
 	}
 }

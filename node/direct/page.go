@@ -115,10 +115,13 @@ func (d *Direct) status(ctx context.Context, url string) (int, error) {
 // getPage returns the go-import tags of an import path.
 func (r *request) getPage(ctx context.Context, path string) (page, error) {
 	p, err := r.authenticatedPage(ctx, path)
-	if mayBeHidden := p.hasLogin || p.signIn; mayBeHidden && lacksTags(p, err) {
+	switch mayBeHidden := p.hasLogin || p.signIn; {
+	case mayBeHidden && lacksTags(p, err):
 		if tags, hiddenErr := r.findHiddenTags(ctx, path, p); len(tags) > 0 || hiddenErr != nil {
 			p.tags, err = tags, hiddenErr
 		}
+	case err == nil && len(p.tags) == 0:
+		err = r.detectFilter(ctx, path)
 	}
 	if err != nil || len(p.tags) == 0 {
 		_, known := r.knownLocation(ctx, r.target.Path)
@@ -238,6 +241,9 @@ func connectionFailure(err error) error {
 // responseFailure classifies a response with an unexpected status.
 func responseFailure(resp *http.Response, output string) *hostError {
 	e := &hostError{verdict: verdictOfStatus(resp.StatusCode), output: output}
+	if req := resp.Request; req.Header.Get("Authorization") == "" {
+		e.anonymousAt = req.URL.Scheme + "://" + req.URL.Host
+	}
 	e.applyRetryAfter(resp.StatusCode, resp.Header.Get("Retry-After"))
 	return e
 }

@@ -161,7 +161,11 @@ func (r *request) listRefs(ctx context.Context, loc location, preferred string, 
 			if !failed || e.reason == cacheapi.Busy {
 				return err
 			}
-			failures = append(failures, e)
+			// Without a message, a failure of the fallback protocol may only mean that SSH is disabled.
+			isSilentSSH := strings.HasPrefix(strings.TrimSpace(e.output), "fatal: "+overSSH)
+			if !isSilentSSH || len(failures) == 0 || failures[0].unreachable {
+				failures = append(failures, e)
+			}
 		}
 		e := mostTelling(failures)
 		if e.reason == cacheapi.Broken { // any of the protocols may work next time
@@ -176,7 +180,12 @@ func (r *request) listRefs(ctx context.Context, loc location, preferred string, 
 
 // mostTelling returns the failure of the first protocol over which the host has responded. If that is not the
 // first one, the host may serve the repository over another once it is reachable, so the result is an outage.
+// It is also one if a host that demands a login fails over SSH with an unknown message.
 func mostTelling(failures []*hostError) *hostError {
+	lacksLogin := failures[0].reason == cacheapi.Denied && !failures[0].hasLogin && prompted.MatchString(failures[0].output)
+	if i := slices.IndexFunc(failures, func(e *hostError) bool { return e.matched == overSSH }); i >= 0 && lacksLogin {
+		return failures[i]
+	}
 	i := slices.IndexFunc(failures, func(e *hostError) bool { return !e.unreachable })
 	if i <= 0 {
 		return failures[0]
@@ -213,7 +222,7 @@ func (r *request) listRefsAt(ctx context.Context, loc location, url string, kind
 	empty := err == nil && len(l.refs) == 0
 	unparsable := failed && strings.Contains(e.output, "is this a git repository")
 	mayBePage := empty || unparsable
-	if mayBePage && strings.HasPrefix(l.fetchURL, "https://") {
+	if mayBePage && strings.HasPrefix(l.fetchURL, "http") {
 		_, pageErr := r.advertisement(ctx, l.fetchURL)
 		err = cmp.Or(pageErr, err)
 	}
@@ -237,11 +246,23 @@ func (r *request) advertisement(ctx context.Context, url string) (moved string, 
 		case isSignIn(resp):
 			pageErr = signInError(url, logins.covers(withoutScheme(url)))
 		case resp.StatusCode == http.StatusOK && contentType != "":
-			pageErr = &hostError{verdict: verdict{reason: cacheapi.Broken}, url: url, output: "the host sent a web page instead of the repository's refs"}
+			pageErr = webPageError(url)
 		}
 		return resp.Body.Close()
 	})
 	return cmp.Or(moved, url), pageErr
+}
+
+const sentWebPage = "the host sent a web page instead of the repository's refs"
+
+// webPageError is the failure of a request for the repository at url that a bot filter or maintenance page has answered.
+func webPageError(url string) *hostError {
+	return &hostError{verdict: verdict{reason: cacheapi.Broken}, url: url, output: sentWebPage}
+}
+
+func isWebPageError(err error) bool {
+	e, ok := errors.AsType[*hostError](err)
+	return ok && e.output == sentWebPage
 }
 
 // remote returns the repository of a.listed, for fetches that may outlive a.

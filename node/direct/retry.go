@@ -16,7 +16,7 @@ const (
 	lasting      transience = iota
 	dropped                 // the connection was cut, or one of the host's servers has failed or lags
 	loginDropped            // by an SSH server, before the login
-	unavailable             // the host has returned 503 without Retry-After
+	unavailable             // the host has returned 503 without Retry-After, or has failed after an SSH login
 )
 
 var dropBackoff = work.Backoff{Min: 250 * time.Millisecond, Max: 4 * time.Second}

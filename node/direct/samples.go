@@ -136,6 +136,15 @@ func (d *Direct) requestSample(ctx context.Context, source prober.Source, t targ
 	switch {
 	case !isSameSource(loc), !isGit:
 		return prober.Result{Outcome: prober.Obsolete}
+	case errors.Is(err, errNoTag) && known.URL != "" && !r.isRefused(ctx, known):
+		// A bot filter's page has no tag either. Only the repository tells it from a refusal.
+		if !gitFirst {
+			_, listErr = r.listRefs(ctx, known, "", "--heads")
+		}
+		if result := r.resultOf(listErr); result.Outcome == prober.Unavailable {
+			return result
+		}
+		return r.resultOf(err)
 	case err != nil:
 		return r.resultOf(err)
 	case r.isRefused(ctx, loc):
@@ -154,6 +163,9 @@ func (r *request) resultOf(err error) prober.Result {
 		return prober.Result{Outcome: prober.Obsolete}
 	}
 	result := prober.Result{Outcome: r.outcomeOf(err), Detail: r.summarize(err.Error())}
+	if e, ok := errors.AsType[*hostError](err); ok && e.reason == cacheapi.Denied && e.hint == "" {
+		result.Detail = cmp.Or(whyWithheld(r.entry, e), result.Detail)
+	}
 	isKeyRejected := result.Outcome == prober.LoginRejected && strings.Contains(err.Error(), overSSH)
 	if isKeyRejected && pemfile.IsEncrypted([]byte(r.entry.SSHKey)) {
 		result.Detail = "the SSH key " + secret.ErrPassphrase.Error()

@@ -55,7 +55,7 @@ var (
 	// loginRejected matches the reports of git, ssh and hg that a login has failed, whatever text the host adds.
 	loginRejected = anyOf(
 		`Authentication failed`, `Permission denied (\(|, please try)`, `Too many authentication failures`, `SAML SSO`,
-		`returned error: 401`, `401 Unauthorized`, `HTTP Error 401`, `authorization failed`,
+		`returned error: 401`, `401 Unauthorized`, `HTTP Error 401`, `authorization failed`, `Public key authentication failed`,
 		`CAPTCHA required`, `Bitbucket account has been (marked as )?locked`, // Bitbucket Data Center
 	)
 	// hashRefused matches the refusal of a commit that is not the tip of a ref on the server that got the request.
@@ -131,7 +131,10 @@ var verdicts = []verdict{
 		`[Ii]nternal API (unreachable|error)`, `API is not accessible`, // GitLab over SSH, for an outage and also for its rate limit
 	)},
 	{reason: cacheapi.Denied, rejected: true, pattern: loginRejected},
-	{reason: cacheapi.Denied, pattern: anyOf(`Access denied`, `not authorized to`, `returned error: 403`, `403 Forbidden`, `HTTP Error 403`, `http authorization required`)},
+	{reason: cacheapi.Denied, pattern: anyOf(
+		`Access denied`, `not authorized to`, `returned error: 403`, `403 Forbidden`, `HTTP Error 403`, `http authorization required`,
+		`epository access denied`, `not allowed to download code`, `account has been blocked`, `SSH key has expired`,
+	)},
 
 	// Network and server failures.
 	{reason: cacheapi.Slow, unreachable: true, pattern: anyOf(`i/o timeout`, `[Cc]onnection timed out`, `Timeout was reached`, `TLS handshake timeout`, `Operation timed out`)},
@@ -153,7 +156,9 @@ var verdicts = []verdict{
 		`404 Not Found`, `no go-import meta tag`, `XML syntax error`, `can't decode XML`, `go-get=1: (400|451) `, `returned error: 451`, `create zip: `, `zip file too large`,
 	)},
 	{reason: cacheapi.NotFound, ambiguous: true, pattern: anyOf(`' not found`, `epository not found`, `returned error: 404`, `HTTP Error 404`, `does not appear to be a git repository`)},
-	{reason: cacheapi.Denied, ambiguous: true, pattern: anyOf(`correct access rights`)}, // git's generic SSH error, with no further detail
+
+	// Git prints this, and its advice on access rights, after every SSH failure.
+	{reason: cacheapi.Broken, transience: unavailable, pattern: anyOf(overSSH)},
 }
 
 const (

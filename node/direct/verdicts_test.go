@@ -90,7 +90,11 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 		{git + "FATAL: R any y u DENIED by fallthru\n\t(or you mis-spelled the reponame)" + ssh, absent, denied},
 		{git + "fatal: remote error: access denied or repository not exported: /y.git", absent, denied},
 		{git + "fatal: '/x/y.git' does not appear to be a git repository" + ssh, absent, denied},
-		{git + ssh, absent, denied},
+		{git + "remote: Public key authentication failed." + ssh, denied, denied},
+		{git + "repository access denied." + ssh, denied, denied},
+		{git + "Gitea: Internal Server Connection Error" + ssh, broken, broken},
+		{git + "Gogs: Internal error" + ssh, broken, broken},
+		{git + ssh, broken, broken},
 
 		// Problems on this node, such as missing programs, and similar messages from hosts
 		{git + "No user exists for uid 123456" + ssh, broken, broken},
