@@ -35,6 +35,7 @@ type hostError struct {
 	discovery bool   // it was for a go-import page
 	fetching  bool   // it was for objects of a repository that had just been listed
 	anonymous bool   // git has used HTTP, and sent no login
+	webPage   bool   // the host has sent a web page instead of refs
 	location  string // the target of a redirect that git has not followed
 
 	anonymousAt string // the scheme and host of a server that has refused this node's own request, which had no login

@@ -253,16 +253,14 @@ func (r *request) advertisement(ctx context.Context, url string) (moved string, 
 	return cmp.Or(moved, url), pageErr
 }
 
-const sentWebPage = "the host sent a web page instead of the repository's refs"
-
 // webPageError is the failure of a request for the repository at url that a bot filter or maintenance page has answered.
 func webPageError(url string) *hostError {
-	return &hostError{verdict: verdict{reason: cacheapi.Broken}, url: url, output: sentWebPage}
+	return &hostError{verdict: verdict{reason: cacheapi.Broken}, url: url, webPage: true, output: "the host sent a web page instead of the repository's refs"}
 }
 
 func isWebPageError(err error) bool {
 	e, ok := errors.AsType[*hostError](err)
-	return ok && e.output == sentWebPage
+	return ok && e.webPage
 }
 
 // remote returns the repository of a.listed, for fetches that may outlive a.
