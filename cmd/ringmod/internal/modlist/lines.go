@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
@@ -182,8 +183,9 @@ func isGraph(lines []line) bool {
 	if len(fields) != 2 {
 		return false
 	}
+	isBullet := !strings.ContainsFunc(fields[0], unicode.IsLetter)
 	path, version, ok := strings.Cut(fields[1], "@")
-	return ok && path != "" && version != ""
+	return !isBullet && ok && path != "" && version != ""
 }
 
 // addGraph adds all files of each module's highest version, and the go.mod of its other versions.

@@ -102,6 +102,7 @@ func TestAddDetectsAndParsesInputFormats(t *testing.T) {
 		{"a table", "x", "MODULE         VERSION\nexample.com/a  v1.0.0\n", "a@v1.0.0"},
 		{"links", "x", "https://github.com/acme/lib/releases/tag/v1.2.3\n", "github.com/acme/lib@v1.2.3"},
 		{"bullets", "x", "- example.com/a v1.0.0\n* example.com/b@v1.0.0\n", "a@v1.0.0 b@v1.0.0"},
+		{"bullets before module@version", "x", "- example.com/a@v1.0.0\n- example.com/a@v1.1.0\n- example.com/b@latest\n", "a@v1.0.0 a@v1.1.0 ?b@latest"},
 		{"escaped capital letters", "x", "example.com/!a v1.0.0\n", "A@v1.0.0"},
 		{"an array in JSON", "x", `["example.com/a@v1.0.0", {"module": "example.com/b", "version": "v1.0.0"}]`, "a@v1.0.0 b@v1.0.0"},
 		{"version queries", "x", "example.com/a@latest\nexample.com/b main\n", "?a@latest ?b@main"},

@@ -133,6 +133,7 @@ var outputs = map[string]struct {
 	"package with an error":    {`{"ImportPath":"app","Module":{"Path":"app","Main":true},"DepsErrors":[{"Err":"missing"}]}`, "", "", 1, 0},
 	"graph":                    {"tool a.test/a@v1.0.0\ntool lib@v0.0.0\n", "a.test/a@v1.0.0", "", 1, 0},
 	"graph without modules":    {"app go@1.26\ngo@1.26 toolchain@go1.26\n", "", "", 0, 0},
+	"bullets":                  {"- a.test/a@v1.0.0\n- a.test/a@v1.1.0\n", "a.test/a@v1.0.0 a.test/a@v1.1.0", "", 0, 0},
 	"checksums":                {"a.test/a v1.0.0 h1:x=\n", "a.test/a@v1.0.0", "", 1, 0},
 	"go mod edit -json":        {`{"Module":{"Path":"app"},"Go":"1.24","Require":[{"Path":"a.test/a","Version":"v1.1.0"},{"Path":"b","Version":"v0.0.0"}],"Replace":[{"Old":{"Path":"a.test/a"},"New":{"Path":"a.test/a","Version":"v1.0.0"}},{"Old":{"Path":"b"},"New":{"Path":"./b"}}]}`, "a.test/a@v1.0.0", "", 0, 1},
 	"go mod edit -json, 1.16":  {`{"Module":{"Path":"app"},"Go":"1.16","Require":[{"Path":"a.test/a","Version":"v1.1.0"}]}`, "a.test/a@v1.1.0", "", 1, 0},
