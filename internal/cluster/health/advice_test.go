@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
@@ -196,5 +197,19 @@ func TestHostIsReportedOnceNodesHaveSeenItRefuseUnrelatedModules(t *testing.T) {
 		if got := reasonOf(r, "upstream-held"); (got.GetVerdict() == ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING) != tt.want {
 			t.Errorf("%s: got %v, want failing: %v", name, got, tt.want)
 		}
+	}
+}
+
+func TestCertificateThatANodeAndItsGatewayShareIsNamedOnce(t *testing.T) {
+	t.Parallel()
+	r := healthtest.Healthy()
+	node := r.GetMembers()[0]
+	expired := node.GetReport().GetCertificates()[0]
+	expired.NotAfter = timestamppb.New(healthtest.Now.Add(-time.Hour))
+	node.GetReport().Gateways = append(node.GetReport().Gateways, &ringmodv1.GatewayReport{
+		Id: node.GetMember().GetId(), Certificates: []*ringmodv1.CertificateStatus{expired},
+	})
+	if text := reasonOf(r, "certificate-ended").GetText(); strings.Count(text, expired.GetFile()) != 1 {
+		t.Errorf("got %q", text)
 	}
 }

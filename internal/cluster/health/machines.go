@@ -124,9 +124,10 @@ func (c *cluster) certificates(match func(h memberCert, left time.Duration) bool
 			files[i] += " of " + who[i]
 		}
 	}
+	files = sliceutil.Unique(files) // a node and a gateway in one process report the same file
 	first := expiring[0].GetNotAfter().AsTime()
 	w := placeholders{"s": "", "files": textfmt.List(files), "issuer": textfmt.List(unique(issuers)), "refused": textfmt.List(unique(refused))}
-	return []finding{{who: c.group(unique(who)...), values: withExpiry(w, len(expiring), first.Before(c.now), textfmt.Duration(first.Sub(c.now).Abs()))}}
+	return []finding{{who: c.group(unique(who)...), values: withExpiry(w, len(files), first.Before(c.now), textfmt.Duration(first.Sub(c.now).Abs()))}}
 }
 
 // withExpiry sets the placeholders {end} and {s} for n certificates. The argument when is the time
