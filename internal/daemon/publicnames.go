@@ -50,7 +50,8 @@ func (o *Options) PublicNamesStep(ctx context.Context) (string, error) {
 	if len(lost) == 0 {
 		return "", nil
 	}
-	return `Modules outside --private are fetched from "direct" without ` + strings.Join(lost, " or ") + ": add those that depend on this to --private, or they get no new versions.", nil
+	return `Modules outside --private are fetched from "direct" without ` + strings.Join(lost, " or ") +
+		": add those that depend on this to --private, or they get no new versions.", nil
 }
 
 // publicNetrcHosts returns the hosts with a netrc login, except those that are entirely private or are among the proxies.

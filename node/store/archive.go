@@ -85,9 +85,11 @@ func (d *Disk) IsArchived(name string) (archived bool) {
 	return archived
 }
 
+func (d *Disk) canMark() bool { return d.archive != nil && d.ReadOnly() == nil }
+
 // Archived records that the given objects are in the archive. It does nothing on a read-only disk.
 func (d *Disk) Archived(entries ...Entry) error {
-	if d.archive == nil || d.ReadOnly() != nil {
+	if !d.canMark() {
 		return nil
 	}
 	writes := make([]*indexWrite, len(entries))
@@ -100,7 +102,7 @@ func (d *Disk) Archived(entries ...Entry) error {
 
 // Unmark records that the given objects are no longer in the archive. It does nothing on a read-only disk.
 func (d *Disk) Unmark(entries ...Entry) error {
-	if d.archive == nil || d.ReadOnly() != nil {
+	if !d.canMark() {
 		return nil
 	}
 	writes := make([]*indexWrite, len(entries))
