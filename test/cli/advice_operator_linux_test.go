@@ -94,7 +94,7 @@ func TestAdviceOnAPrivateRepositoryLetsTheGoCommandDownload(t *testing.T) {
 	entry := func(pattern, token string) string { return pattern + ":\n  token: " + token + "\n" }
 	t.Run("not private", func(t *testing.T) {
 		t.Parallel()
-		d, file := start(t, "")
+		d, file := start(t, "{}")
 		d.follow(adviceCase{
 			command: download, problem: "denied access", advice: `add (\S+) to (--private) and a token`,
 			act: func(groups ...string) {
