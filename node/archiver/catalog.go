@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 
@@ -79,6 +80,13 @@ func (c *catalog) contains(key string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.entries.contains(xxhash.Sum64String(key))
+}
+
+// hashes returns a copy of the entries.
+func (c *catalog) hashes() []uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.entries.compact())
 }
 
 // addFile adds a module file and its module. Other names are ignored.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -35,29 +36,48 @@ func (s *sightings) add(name string) {
 	}
 }
 
+// addFile adds a file and its module, like catalog.addFile.
+func (s *sightings) addFile(name string) {
+	module, _, _ := strings.Cut(name, "/@")
+	s.add(module)
+	s.add(name)
+}
+
 // contains must be called only during a listing.
-func (s *sightings) contains(name string) bool {
+func (s *sightings) contains(hash uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.names.contains(xxhash.Sum64String(name))
+	return s.names.contains(hash)
 }
 
 // mark records that the files are in the archive.
 func (k *Keeper) mark(entries ...store.Entry) error {
 	for _, e := range entries {
-		k.sighted.add(e.Name)
+		k.sighted.addFile(e.Name)
+		k.catalog.addFile(e.Name)
 	}
 	return k.cfg.Disk.Archived(entries...)
 }
 
-// requeueLost makes the marked files that a complete listing lacks pending again.
+// listingIsShort reports whether a complete listing lacks a name in the catalog, which has every marked file.
+func (k *Keeper) listingIsShort() bool {
+	k.sighted.add(factMarked)
+	k.sighted.add(factListed)
+	return slices.ContainsFunc(k.catalog.hashes(), func(hash uint64) bool { return !k.sighted.contains(hash) })
+}
+
+// requeueLost makes the marked files that a complete listing lacks pending again. It reads the
+// index only if a file may be missing.
 func (k *Keeper) requeueLost(ctx context.Context) {
+	if !k.listingIsShort() {
+		return
+	}
 	var pacer work.Pacer
 	var failure error
 	files, example := 0, ""
 	for from := ""; ; {
 		marked, next, err := k.cfg.Disk.Marked(from, sweepPage)
-		lost := slices.DeleteFunc(marked, func(e store.Entry) bool { return k.sighted.contains(e.Name) })
+		lost := slices.DeleteFunc(marked, func(e store.Entry) bool { return k.sighted.contains(xxhash.Sum64String(e.Name)) })
 		if len(lost) > 0 {
 			files, example = files+len(lost), lost[0].Name
 			failure = cmp.Or(failure, k.requeue(lost))

@@ -5,11 +5,13 @@ import (
 	"iter"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/store"
 )
 
 // cacheAndLose caches and archives privateLib, and deletes the named files from the archive.
@@ -64,6 +66,35 @@ func TestOnlyACompleteListingMakesALostFilePending(t *testing.T) {
 			t.Errorf("state is %+v, want only the zip to be pending", s.keeper.State())
 		}
 	})
+}
+
+// countingDisk counts the pages of marks that are read.
+type countingDisk struct {
+	Disk
+
+	pages atomic.Int64
+}
+
+func (d *countingDisk) Marked(from string, limit int) ([]store.Entry, string, error) {
+	d.pages.Add(1)
+	return d.Disk.Marked(from, limit)
+}
+
+func TestListingReadsTheMarksOnlyIfAFileIsMissing(t *testing.T) {
+	t.Parallel()
+	for _, lost := range [][]string{nil, {libZip}} {
+		withTestNode(t, func(s *testNode) {
+			s.cacheAndLose(lost...)
+			synctest.Wait()
+			disk := &countingDisk{Disk: s.keeper.cfg.Disk}
+			s.keeper.cfg.Disk = disk
+			_, err := s.keeper.scan(s.t.Context())
+			s.must(err)
+			if got := disk.pages.Load(); (got > 0) != (lost != nil) {
+				t.Errorf("after the loss of %q, %d pages were read", lost, got)
+			}
+		})
+	}
 }
 
 // lateListing calls during after the last file of each listing of the whole archive.

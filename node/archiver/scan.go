@@ -60,7 +60,7 @@ func (k *Keeper) scan(ctx context.Context) (files int, err error) {
 			_ = pacer.Pause(ctx) // the listing returns the error
 		}
 		seen = k.contents.found(file, seen)
-		k.sighted.add(file.Name)
+		k.sighted.addFile(file.Name)
 		layout.add(file)
 	}
 	k.catalog.add(factListed)
