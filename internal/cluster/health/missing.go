@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -31,13 +32,7 @@ func HasReturned(missing, run *ringmodv1.GatewayRun) bool {
 
 // ForgettableGateways returns the runs that 'ringmod forget' can remove, because a purge or a revocation waits for them.
 func ForgettableGateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
-	all := GatewaysWithSettings(r)
-	for _, g := range GatewaysThatMayServe(r) {
-		if !slices.Contains(all, g) {
-			all = append(all, g)
-		}
-	}
-	return all
+	return sliceutil.Unique(slices.Concat(GatewaysWithSettings(r), GatewaysThatMayServe(r)))
 }
 
 func missingGatewayAdvice(c *cluster) []string {

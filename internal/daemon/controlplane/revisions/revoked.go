@@ -84,14 +84,9 @@ func interleave(lists [][]uint64) (all []uint64) {
 }
 
 // without returns the distinct hashes that are not in a token file.
-func without(hashes []uint64, tokens string) (rest []uint64) {
-	skip := setOf(hashesIn(tokens))
-	for _, hash := range hashes {
-		if !skip[hash] {
-			rest, skip[hash] = append(rest, hash), true
-		}
-	}
-	return rest
+func without(hashes []uint64, tokens string) []uint64 {
+	present := setOf(hashesIn(tokens))
+	return sliceutil.Unique(sliceutil.Filter(hashes, func(hash uint64) bool { return !present[hash] }))
 }
 
 func shortHash(sum [sha256.Size]byte) uint64 { return binary.BigEndian.Uint64(sum[:]) }
