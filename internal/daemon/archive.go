@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon/consistency/holdings"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/archiver"
@@ -55,6 +56,7 @@ func (b *base) openArchive(s storage, others *peer.Peers, purger *purge.Keeper) 
 		Catalog:  filepath.Join(b.DataDir, catalogFile),
 		Verifier: s.verifier,
 		Peers:    b.queryCatalogs,
+		Copied:   b.isCopied,
 		Tables:   s.disk.Tables(),
 		Private:  b.private.Own(),
 		Ready:    purger.Wait,
@@ -69,6 +71,17 @@ func (o *Options) writableArchive() string {
 		return ""
 	}
 	return o.Archive
+}
+
+// isCopied reports whether another node that responds has t.
+func (b *base) isCopied(ctx context.Context, t target.Target) bool {
+	holdings, _ := b.holdings.Holdings(ctx, false, t)
+	for _, files := range holdings {
+		if files[0].GetCopy() != nil {
+			return true
+		}
+	}
+	return false
 }
 
 const catalogTimeout = 2 * time.Second

@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/sys/systemd"
 	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/archiver"
@@ -68,9 +69,12 @@ type Machine struct {
 type Disk interface {
 	store.Store
 	store.Documents
+	admin.ImportDisk
+	antientropy.Keeps
 	antientropy.Store
 	archiver.Disk
 	audit.Disk
+	audit.KeptVersions
 	inventory.Disk
 	listing.Disk
 	modindex.Objects
@@ -83,7 +87,6 @@ type Disk interface {
 	Evicted(name string) time.Time
 	Hot() *store.HotArea
 	NoteRequest(name string)
-	Room(ctx context.Context) (bytes, perObject int64, err error)
 	Usage() store.Usage
 	Close() error
 }

@@ -123,7 +123,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		return nil, err
 	}
 	later.scrubber.Set(b.newScrubber(stored.disk, cached.node, sources.peers, replicas.copies, archived))
-	later.auditor.Set(b.newAuditor(stored.disk, sources.peers))
+	later.auditor.Set(b.newAuditor(stored, sources.peers, replicas.copies))
 
 	vulnDB, err := b.openVulnDB(server.services, cached.dbs) //nolint:contextcheck // it reads only a local file
 	if err != nil {
@@ -159,7 +159,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	n.revisions = n.serveSettings(ctx, roster, newDisk)
 	n.serveBackups(roster, cached.records, downloads, sources.peers, n.serveBundles())
 	n.reporter = n.newReporter(replicas, sources, archived, cached.dbs) //nolint:contextcheck // reports are made later
-	n.admin = n.serveAdmin(stored, cached, archived, later.auditor.Get(), refreshes)
+	n.admin = n.serveAdmin(stored, cached, archived, replicas.copies, later.auditor.Get(), refreshes)
 	n.watchReplication(replicas)
 	b.run("disk-watch", func(ctx context.Context) error { return n.watchDisk(ctx, replicas.comparer.Wake) })
 	b.run("git-check", n.checkGit)

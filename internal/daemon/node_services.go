@@ -248,7 +248,9 @@ func (n *NodeRole) serveBackups(roster *catalog.Roster, records *recordlog.Log, 
 	n.run("vanity-sync", service.ShareVanity)
 }
 
-func (n *NodeRole) serveAdmin(s storage, c nodeCache, a nodeArchive, auditor *audit.Auditor, refreshes *admin.Refreshes) ringmodv1.AdminServiceServer {
+func (n *NodeRole) serveAdmin(
+	s storage, c nodeCache, a nodeArchive, replicas admin.Replicas, auditor *audit.Auditor, refreshes *admin.Refreshes,
+) ringmodv1.AdminServiceServer {
 	cfg := admin.Config{
 		Self:        n.ID,
 		Membership:  n.Membership,
@@ -265,7 +267,8 @@ func (n *NodeRole) serveAdmin(s storage, c nodeCache, a nodeArchive, auditor *au
 		Ending:      n.server.ending,
 		Logger:      n.log,
 		Reporter:    n.reporter,
-		Room:        n.disk.Room,
+		Disk:        n.disk,
+		Replicas:    replicas,
 		ConfirmHash: c.quorum.Confirm,
 		WorkingSet:  n.daily.WorkingSet,
 		Traffic:     n.daily.Traffic,

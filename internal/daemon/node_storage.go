@@ -92,9 +92,10 @@ func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, 
 	return s, nil
 }
 
-// hasNoSource reports whether a node gets its modules only from imports and its replicas.
+// hasNoSource reports whether a node cannot fetch an unarchived object again. The store does not
+// know what a read-only archive has, so such a node relies on the marks of its imports.
 func (o *Options) hasNoSource() bool {
-	return o.Upstream == "off" && o.Archive == "" && o.Fetch != fetchmode.Remote
+	return o.Upstream == "off" && o.Fetch != fetchmode.Remote && (o.Archive == "" || !o.ArchiveReadOnly)
 }
 
 func (b *base) newPurger(s storage, later *lateComponents) *purge.Keeper {
@@ -148,6 +149,7 @@ func (b *base) newReplication(s storage, later *lateComponents) replication {
 		Nodes:      pulls,
 		Store:      s.disk,
 		Documents:  s.disk,
+		Keeps:      s.disk,
 		Dir:        filepath.Join(b.DataDir, hintsDir),
 		Rate:       b.machine.PullRate,
 		Serving:    func() bool { return later.node.Get().node.Serving() },
@@ -165,6 +167,7 @@ func (b *base) newReplication(s storage, later *lateComponents) replication {
 		Changed:      b.members.Changed,
 		Nodes:        b.conns,
 		Store:        s.disk,
+		Keeps:        s.disk,
 		Pulls:        copier,
 		Hints:        copier,
 		Documents:    s.documents,
@@ -190,13 +193,14 @@ func (b *base) newReplication(s storage, later *lateComponents) replication {
 func hasSpareRoom(u store.Usage) bool { return u.Limit == 0 || u.Taken-u.Hot < u.Limit/5*4 }
 
 // declines reports whether this node should not pull another node's copy (theirs) of t: the disk is
-// read-only, t is purged, or this node evicted t after that copy was stored.
+// read-only, t is purged, or this node evicted t after that copy was stored and need not keep it.
 func (b *base) declines(disk Disk, t target.Target, theirs *ringmodv1.Copy) bool {
 	if disk.ReadOnly() != nil || b.Purges.Purged(t.String()) {
 		return true
 	}
 	evictedAt := disk.Evicted(t.String())
-	return !evictedAt.IsZero() && theirs.GetStoredAge().AsDuration() > time.Since(evictedAt)
+	mustKeep := theirs.GetKeep() != nil && b.writableArchive() == ""
+	return !mustKeep && !evictedAt.IsZero() && theirs.GetStoredAge().AsDuration() > time.Since(evictedAt)
 }
 
 func (b *base) newScrubber(disk Disk, n *node.Node, others *peer.Peers, copier *copies.Keeper, a nodeArchive) *scrub.Scrubber {
@@ -217,8 +221,19 @@ func (b *base) newScrubber(disk Disk, n *node.Node, others *peer.Peers, copier *
 	return scrubber
 }
 
-func (b *base) newAuditor(disk Disk, others *peer.Peers) *audit.Auditor {
-	auditor := audit.New(audit.Config{Disk: disk, Source: b.upstream, Private: b.private, Mine: coordinates(others), Metrics: b.Metrics, Logger: b.log})
+func (b *base) newAuditor(s storage, others *peer.Peers, copier *copies.Keeper) *audit.Auditor {
+	keep := func(ctx context.Context, t target.Target) (err error) {
+		if s.disk.KeepMark(t.String()).IsZero() {
+			_, err = copier.Keep(ctx, t, store.KeepMark{Since: time.Now().UnixNano()})
+		}
+		return err
+	}
+	auditor := audit.New(audit.Config{Disk: s.disk, Source: b.upstream, Private: b.private, Mine: coordinates(others), Keep: keep, Metrics: b.Metrics, Logger: b.log})
 	b.run("audit", auditor.Run)
+	mayFetch := !b.upstream.Offline() && b.Fetch != fetchmode.Remote
+	if mayFetch && b.writableArchive() == "" { // archived versions are evictable anyway
+		releaser := &audit.Releaser{Disk: s.disk, Source: b.upstream, Private: b.private, Verifier: s.verifier, Logger: b.log}
+		b.run("release", releaser.Run)
+	}
 	return auditor
 }

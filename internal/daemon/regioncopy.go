@@ -42,7 +42,7 @@ func (n *NodeRole) copyRegions(r replication) *regioncopy.Copier {
 		return u.Taken - u.Hot, u.Limit
 	}})
 	comparer := antientropy.New(antientropy.Config{
-		Self: n.ID, Region: n.Region, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Store: n.disk, Pulls: copier,
+		Self: n.ID, Region: n.Region, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Store: n.disk, Keeps: n.disk, Pulls: copier,
 		Declines:   func(t target.Target, _ *ringmodv1.Copy) bool { return n.Purges.Purged(t.String()) },
 		OnConflict: n.Scrubber.Conflict, Period: regioncopy.Period, Logger: n.log,
 	})

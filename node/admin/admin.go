@@ -102,9 +102,9 @@ type Config struct {
 	// ConfirmHash, if set, returns once the cluster will refuse other content for an imported .mod or zip.
 	// It is called for the files that neither a checksum database nor a writable archive covers.
 	ConfirmHash func(ctx context.Context, t target.Target, h1 string) error
-	// Room returns the disk space that an import may use if there is no writable archive; see
-	// store.Disk.Room. If nil, imports are not limited.
-	Room      func(ctx context.Context) (bytes, perObject int64, err error)
+	// Disk and Replicas protect imported versions from eviction. If they are nil, imports are neither limited nor kept.
+	Disk      ImportDisk
+	Replicas  Replicas
 	Purges    Purges          // if nil, Purge and Purges return Unimplemented
 	Filler    Filler          // nil on a gateway
 	Refreshes *Refreshes      // if nil, Refresh is unimplemented

@@ -76,7 +76,7 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 		return err
 	}
 	i.awaitReplication(ctx)
-	return i.checkRetained(ctx)
+	return nil
 }
 
 // checkNotLeaving fails if this node is draining, because the drain could miss imported files.
@@ -213,6 +213,9 @@ func (i *importer) receiveFile(ctx context.Context, t target.Target, first *ring
 	in := &fileReader{recv: i.recv, next: first, remaining: upstream.Limit(t.Kind)}
 	b := &importedFile{proofs: i.proofSource, target: t, h1: first.GetH1(), generated: first.GetMade()}
 	switch {
+	case first.GetPresent() && t.Kind.Immutable() && !t.Kind.Sumdb():
+		i.keepPresent(ctx, b)
+		return nil
 	case t.Kind == target.Zip:
 		return i.receiveZip(ctx, b, in)
 	case !t.Kind.Immutable():
@@ -227,6 +230,23 @@ func (i *importer) receiveFile(ctx context.Context, t target.Target, first *ring
 	}
 	b.size, b.open = int64(len(data)), func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(data)), nil }
 	return i.store(ctx, b, func() {})
+}
+
+// keepPresent starts to protect a file that the client has not sent, because this node has it.
+func (i *importer) keepPresent(ctx context.Context, b *importedFile) {
+	i.group.Go(func() error {
+		resp := &ringmodv1.ImportResponse{Target: b.target.String()}
+		var err error
+		resp.Held, err = i.retain(ctx, b, func() (bool, error) {
+			h, err := i.cfg.Holder.Holding(ctx, b.target)
+			if err == nil && h.GetCopy() == nil {
+				err = &cacheapi.Error{Reason: cacheapi.Busy, Text: "the node has just evicted it: run the import again"}
+			}
+			return err == nil, err
+		})
+		i.report(ctx, resp, err)
+		return nil
+	})
 }
 
 func (i *importer) receiveZip(ctx context.Context, b *importedFile, in io.Reader) error {
@@ -291,6 +311,12 @@ func (i *importer) storeAndReport(ctx context.Context, t target.Target, store fu
 		i.updated[t.Path] = true
 		i.mu.Unlock()
 	}
+	resp.Held = existed
+	i.report(ctx, resp, err)
+}
+
+// report sends the result for one file.
+func (i *importer) report(ctx context.Context, resp *ringmodv1.ImportResponse, err error) {
 	if err != nil && ctx.Err() != nil { // the import was canceled, which the RPC's status reports
 		return
 	}
@@ -301,7 +327,6 @@ func (i *importer) storeAndReport(ctx context.Context, t target.Target, store fu
 		}
 		resp.Error = wire.Detail(cacheErr)
 	}
-	resp.Held = existed
 	i.send(resp)
 }
 
@@ -332,11 +357,6 @@ func (i *importer) fetchOriginal(ctx context.Context, b *importedFile) bool {
 
 // storeFile stores b. If the client's proofs may have caused a failure, it retries without them.
 func (i *importer) storeFile(ctx context.Context, b *importedFile) (existed bool, err error) {
-	unlock, err := i.importing.Lock(ctx, b.target.Module().String()) // each file is compared with the earlier ones
-	if err != nil {
-		return false, err
-	}
-	defer unlock()
 	files := &cacheapi.Import{Open: b.supply, Check: b.check, HasProofs: true}
 	existed, err = i.get(ctx, b.target, files, b)
 	for delay := 100 * time.Millisecond; errors.Is(err, fault.ErrConcurrent) && delay < maxImportDelay; delay *= 2 {

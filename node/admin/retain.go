@@ -2,23 +2,16 @@ package admin
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
-	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/fanout"
-	"github.com/ringmod/ringmod/internal/rpc/wire"
-	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/fault"
-	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/node/store"
 )
 
 // importStallTimeout is how long an import keeps retrying without progress while the archive is
@@ -27,11 +20,24 @@ const importStallTimeout = 2 * time.Minute
 
 var importBackoff = work.Backoff{Min: 200 * time.Millisecond, Max: 5 * time.Second}
 
-// retention keeps an import from acknowledging files that would soon be lost. With a writable
-// archive, it waits until each file is archived. Without one, it refuses files that would evict
-// recently stored or used modules.
+// ImportDisk tells how much an import may store. *store.Disk implements it.
+type ImportDisk interface {
+	Room(ctx context.Context) (bytes int64, err error)
+	FreeRoom() int64
+	KeepCost(name string, size int64) (bytes int64, err error)
+}
+
+// Replicas keeps versions on this node and their replicas. *copies.Keeper implements it.
+type Replicas interface {
+	Keep(ctx context.Context, t target.Target, mark store.KeepMark) (stored bool, err error)
+	HandOver(ctx context.Context, t target.Target) error
+}
+
+// retention keeps an import from acknowledging files that could be lost. It marks each version as kept.
+// With a writable archive, it waits until each file is archived. Without one, it refuses files that exceed the disk's room.
 type retention struct {
 	secure func(ctx context.Context, t target.Target, obj *cacheapi.Object) error // nil without a writable archive
+	mark   store.KeepMark
 
 	limited bool
 	share   float64 // estimated fraction of the imported bytes that stays on this node
@@ -40,57 +46,54 @@ type retention struct {
 	failure error // of the measurement
 
 	mu           sync.Mutex
-	room         int64 // bytes that this node had available at the start
-	perObject    int64
+	room         float64 // bytes that this node had available at the start
 	used         float64
-	acknowledged nameList
 	stalledSince time.Time
 }
 
-// Measuring the room takes a pass over the index, which an import needs only if it may cause evictions.
-const (
-	// evictionLevel is the fraction of the disk limit above which the store evicts.
-	evictionLevel = 0.9
-	// An import may use half of the space below that level, and this fraction of the limit, unmeasured.
-	maxUnmeasured = 0.01
-	// assumedOverhead is the space per object besides its content, until the store has reported it.
-	assumedOverhead = 4 << 10
-)
+// maxUnmeasured is how many bytes an import may use before it measures the room, which takes a pass
+// over the index. It also measures once it has used half of the room that needs no eviction.
+const maxUnmeasured = 256 << 20
 
 func (i *importer) prepareRetention() {
 	r := &i.retention
+	r.mark = store.KeepMark{Since: time.Now().UnixNano(), Imported: true}
 	if i.cfg.Archive != nil {
 		r.secure = i.cfg.Archive.Secure
 	}
-	if r.secure != nil || i.cfg.Room == nil {
-		return
-	}
-	r.limited, r.share, r.perObject = true, i.ownShare(), assumedOverhead
-	if i.cfg.Reporter != nil {
-		report := i.cfg.Reporter.Report()
-		limit := float64(report.GetDiskLimit())
-		r.room = int64(min((evictionLevel*limit-float64(report.GetDiskUsed()))/2, maxUnmeasured*limit))
+	if r.secure == nil && i.cfg.Disk != nil {
+		r.limited, r.share, r.room = true, i.ownShare(), float64(min(i.cfg.Disk.FreeRoom()/2, maxUnmeasured))
 	}
 }
 
-// reserve counts a file against the room, and returns its cost and whether it fits.
-func (i *importer) reserve(ctx context.Context, size int64) (cost float64, fits bool, err error) {
+// reserve counts b against the room, and returns its cost.
+func (i *importer) reserve(ctx context.Context, b *importedFile) (cost float64, err error) {
 	r := &i.retention
-	if cost, fits = r.charge(size); fits {
-		return cost, true, nil
+	if !r.limited {
+		return 0, nil
+	}
+	bytes, err := i.cfg.Disk.KeepCost(b.target.String(), b.size)
+	if err != nil {
+		return 0, fault.Unreadable(err)
+	}
+	if cost = float64(bytes) * r.share; r.charge(cost) {
+		return cost, nil
 	}
 	r.measure.Do(func() {
-		room, perObject, err := i.cfg.Room(ctx)
+		room, err := i.cfg.Disk.Room(ctx)
 		if err != nil {
 			r.failure = fault.Unreadable(err)
 			return
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.room, r.perObject = max(room, room+int64(r.used)), perObject // the sum overflows without a disk limit
+		r.room = float64(room) + r.used
 	})
-	cost, fits = r.charge(size)
-	return cost, fits, r.failure
+	if r.failure != nil || r.charge(cost) {
+		return cost, r.failure
+	}
+	return 0, &cacheapi.Error{Reason: cacheapi.Busy, Text: "the import does not fit: node " + i.cfg.Self + " had room for " + textfmt.Size(uint64(max(0, r.room))) +
+		" of modules that it must not evict; raise --disk-limit, add nodes or configure --archive"}
 }
 
 // ownShare estimates the fraction of its region's objects that this node stores.
@@ -109,40 +112,63 @@ func (s *service) ownShare() float64 {
 	return min(1, float64(view.Spec().Replicas*self.Weight)/float64(max(1, total)))
 }
 
-// retain calls store() to store the file b, and retries while mayRetry allows it. It fails without
-// calling store() if b exceeds the room left for the import and is not already cached.
-func (i *importer) retain(ctx context.Context, b *importedFile, store func() (existed bool, err error)) (existed bool, err error) {
-	cost, fits, err := i.reserve(ctx, b.size)
+// retain calls write to store the file b, retries while mayRetry allows it, and keeps b's version. It fails
+// without calling write if b exceeds the room left for the import.
+func (i *importer) retain(ctx context.Context, b *importedFile, write func() (existed bool, err error)) (existed bool, err error) {
+	unlock, err := i.importing.Lock(ctx, b.target.Module().String()) // each file is compared with the earlier ones
 	if err != nil {
 		return false, err
 	}
-	if !fits {
-		if h, err := i.cfg.Holder.Holding(ctx, b.target); err != nil || h.GetCopy() == nil {
-			return false, &cacheapi.Error{Reason: cacheapi.Busy, Text: "the import does not fit: node " + i.cfg.Self + " had room for " +
-				textfmt.Size(uint64(max(0, i.retention.room))) + " without evicting recently used modules; raise --disk-limit, add nodes or configure --archive"}
-		}
+	defer unlock()
+	cost, err := i.reserve(ctx, b)
+	if err != nil {
+		return false, err
 	}
-	existed, err = store()
+	existed, err = write()
 	for failures := 0; i.retention.mayRetry(err) && work.Sleep(ctx, importBackoff.Delay(failures)) == nil; failures++ {
-		_, err = store()
-	}
-	if err != nil || existed {
-		i.retention.refund(cost)
+		_, err = write()
 	}
 	if err == nil {
-		i.retention.acknowledge(b.target)
+		err = i.keep(ctx, b.target, write)
 	}
-	return existed, err
+	if err != nil {
+		i.retention.refund(cost)
+		return false, err
+	}
+	i.retention.noteProgress()
+	return existed, nil
 }
 
-func (r *retention) charge(size int64) (cost float64, fits bool) {
+// keep marks the version of t, which write has stored. It calls write again if t was evicted before that.
+func (i *importer) keep(ctx context.Context, t target.Target, write func() (existed bool, err error)) error {
+	if i.cfg.Replicas == nil {
+		return nil
+	}
+	stored, err := i.cfg.Replicas.Keep(ctx, t, i.retention.mark)
+	switch {
+	case i.retention.secure != nil: // the archive has it
+		return nil
+	case err != nil:
+		return fault.Disk(err)
+	case !stored:
+		if _, err := write(); err != nil {
+			return err
+		}
+	}
+	// Otherwise, a node would have to keep all that it imports for the others until its next comparison.
+	if err := i.cfg.Replicas.HandOver(ctx, t); err != nil {
+		i.cfg.Logger.DebugContext(ctx, "imported file is handed over later", "key", t.String(), "err", err)
+	}
+	return nil
+}
+
+func (r *retention) charge(cost float64) (fits bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if cost = float64(size+r.perObject) * r.share; r.limited && cost > 0 && r.used+cost > float64(r.room) {
-		return 0, false
+	if fits = cost == 0 || r.used+cost <= r.room; fits {
+		r.used += cost
 	}
-	r.used += cost
-	return cost, true
+	return fits
 }
 
 func (r *retention) refund(cost float64) {
@@ -167,13 +193,10 @@ func (r *retention) mayRetry(err error) bool {
 	return time.Since(r.stalledSince) < importStallTimeout
 }
 
-func (r *retention) acknowledge(t target.Target) {
+func (r *retention) noteProgress() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.stalledSince = time.Time{}
-	if r.limited {
-		r.acknowledged.add(t.String())
-	}
 }
 
 // awaitReplication waits until files that cannot be fetched again are replicated, or for long enough
@@ -181,62 +204,6 @@ func (r *retention) acknowledge(t target.Target) {
 func (i *importer) awaitReplication(ctx context.Context) {
 	for end := time.Now().Add(3 * time.Second); i.cfg.Reporter != nil && time.Now().Before(end); {
 		if r := i.cfg.Reporter.Report(); !r.GetCannotRefetch() || r.GetReplicationLag() == nil || work.Sleep(ctx, 50*time.Millisecond) != nil {
-			return
-		}
-	}
-}
-
-// checkRetained fails if an imported file has already been evicted from all reachable nodes. It
-// applies only without a writable archive. The space estimate in i.retain cannot rule out such
-// evictions, because it ignores concurrent downloads and other nodes' disks.
-func (i *importer) checkRetained(ctx context.Context) error {
-	var evicted []string
-	for name := range i.retention.acknowledged.all {
-		if h, err := i.cfg.Holder.Holding(ctx, target.MustParse(name)); err != nil || h.GetCopy() == nil {
-			evicted = append(evicted, name)
-		}
-	}
-	lost := map[string]bool{}
-	for batch := range slices.Chunk(evicted, wire.MaxStatTargets) {
-		for _, name := range batch {
-			lost[name] = true
-		}
-		responses := collect(ctx, i.service, i.otherNodeIDs(), fanout.Call[*ringmodv1.StatResponse]{
-			Remote: fanout.Unary(ringmodv1.NewCacheServiceClient, ringmodv1.CacheServiceClient.Stat, &ringmodv1.StatRequest{Targets: batch}),
-		})
-		for _, resp := range responses {
-			for _, h := range resp.GetHoldings() {
-				if h.GetCopy() != nil {
-					delete(lost, h.GetTarget())
-				}
-			}
-		}
-	}
-	if len(lost) == 0 {
-		return nil
-	}
-	return &cacheapi.Error{Reason: cacheapi.Busy, Text: fmt.Sprintf("the import does not fit: %d imported files, such as %s, were evicted again; "+
-		"raise --disk-limit, add nodes or configure --archive, then repeat the import", len(lost), slices.Min(slices.Collect(maps.Keys(lost))))}
-}
-
-// nameList holds the millions of names of a migration. Each is stored as the length of the prefix
-// that it shares with the previous one, and the rest.
-type nameList struct {
-	data []byte
-	last string
-}
-
-func (l *nameList) add(name string) {
-	shared := 0
-	for shared < min(len(name), len(l.last)) && name[shared] == l.last[shared] {
-		shared++
-	}
-	l.data, l.last = table.AppendText(binary.AppendUvarint(l.data, uint64(shared)), name[shared:]), name
-}
-
-func (l *nameList) all(yield func(string) bool) {
-	for d, name := (table.Decoder{Rest: l.data}), ""; len(d.Rest) > 0; {
-		if name = name[:d.Uvarint()] + d.Text(); !yield(name) {
 			return
 		}
 	}

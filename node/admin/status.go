@@ -262,7 +262,7 @@ func (l *Local) Report() *ringmodv1.MemberReport {
 		r.DiskLimit, r.DiskUsed, r.DiskFree = uint64(u.Limit), uint64(u.Taken), uint64(u.Free)
 		r.Objects, r.Quarantined, r.DiskTrouble = uint64(u.Objects), uint64(u.Quarantined), wire.Line(u.Trouble)
 		r.DiskProblem, r.DiskFix = wire.Line(u.Problem), wire.Line(u.Fix)
-		r.DiskReadOnly, r.DiskConfigured = u.ReadOnly, uint64(u.Configured)
+		r.DiskReadOnly, r.DiskConfigured, r.DiskUnevictable = u.ReadOnly, uint64(u.Configured), uint64(u.Unevictable)
 		if u.Retained > 0 {
 			r.Retained = &ringmodv1.Retained{Bytes: uint64(u.Retained), WeeklyGrowthBytes: uint64(u.RetainedGrowth)}
 		}

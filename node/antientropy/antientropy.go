@@ -91,6 +91,7 @@ type Config struct {
 	Changed      func() <-chan struct{} // returns a channel that is closed when View or Nodes.Usable may have changed
 	Nodes        Nodes
 	Store        Store // must partition objects with this package's Place
+	Keeps        Keeps // of Store; nil if no version is kept
 	Pulls        Puller
 	Hints        Hints         // optional
 	Period       time.Duration // interval between rounds; if zero, DefaultPeriod

@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/internal/keepwire"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -12,33 +13,46 @@ import (
 )
 
 // compare compares one partition with a partner. It adds the objects that this node
-// lacks to r.wants or r.optional, and reports objects whose content differs.
+// lacks to r.wants or r.optional, accepts the partner's marks, and reports objects whose content differs.
 func (r *round) compare(ctx context.Context, ch check) error {
 	var mismatched []uint64
 	var cold, missing int64
+	marks := map[string]*ringmodv1.KeepMark{}
 	isCold := func(unusedDays uint32) bool {
 		return unusedDays >= recentDays && r.regions == nil && !r.cfg.PullUnused
 	}
 	err := r.merge(ctx, ch.key.peer, ch.key.partition, func(ours *store.Key, theirs *ringmodv1.Key) {
 		switch {
-		case ours != nil && isCold(unusedDays(ours.Used, r.now)):
+		case ours != nil && ours.Keep.IsZero() && isCold(unusedDays(ours.Used, r.now)):
 			cold += ours.Size
 		case ours == nil && theirs.GetSize() <= uint64(upstream.Limit(target.Zip)):
 			w := &want{
 				wantKey: wantKey{ch.key.partition, theirs.GetHash()}, digest: theirs.GetDigest(), size: int64(theirs.GetSize()),
-				unusedDays: theirs.GetUnusedDays(), holder: ch.key.peer, optional: isCold(theirs.GetUnusedDays()),
+				unusedDays: theirs.GetUnusedDays(), holder: ch.key.peer, kept: theirs.GetKeep() != nil,
 			}
-			if w.optional {
+			w.optional = isCold(w.unusedDays) && !w.kept
+			switch fits := r.hasRoom || (w.kept && r.hasRoomFor(w)); {
+			case !fits:
+			case w.optional:
 				r.addOptional(w)
-			} else {
+			default:
 				missing += w.size
 				r.addWant(w)
 			}
+		}
+		if ours != nil && !ours.Keep.Covers(keepwire.Decode(theirs.GetKeep())) {
+			marks[ours.Name] = theirs.GetKeep()
 		}
 		if ours != nil && theirs != nil && ours.Digest != theirs.GetDigest() && len(mismatched) < maxPage {
 			mismatched = append(mismatched, ours.Hash)
 		}
 	})
+	for name, mark := range marks {
+		if r.acceptMark(ctx, name, mark) != nil { // the disk is failing, or the version is purged
+			r.markIncomplete()
+			r.addOpen(ch.key.partition)
+		}
+	}
 	if err == nil && len(mismatched) > 0 {
 		err = r.reportConflicts(ctx, ch, mismatched)
 	}
@@ -51,6 +65,13 @@ func (r *round) compare(ctx context.Context, ch check) error {
 	r.mostMissing[ch.key.partition] = max(r.mostMissing[ch.key.partition], missing)
 	r.checks = append(r.checks, ch)
 	return nil
+}
+
+// addOpen keeps a partition from counting as settled.
+func (r *round) addOpen(p ring.Partition) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.optional.open[p]++
 }
 
 // reportConflicts checks the objects whose key digests differ from the peer's, and reports those

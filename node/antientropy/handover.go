@@ -116,6 +116,9 @@ func (r *round) handOverPartition(ctx context.Context, p ring.Partition, sums he
 	if !r.plan.leaving && !r.reannounce(ctx, p, ids, sums) {
 		r.markIncomplete()
 	}
+	if !r.plan.leaving && r.sums[p].Kept != 0 && r.handOverKept(ctx, p, ids, sums) != nil {
+		r.markIncomplete()
+	}
 	if failed {
 		r.markIncomplete()
 		left := r.estimateRemainder(p, ids, sums)

@@ -40,8 +40,8 @@ func (r *round) pullOptional(ctx context.Context) {
 		limit /= 10
 	}
 	start := time.Now()
-	r.pullWhile(ctx, inPullOrder(r.optional.wants), 1, func() bool {
+	r.pullWhile(ctx, inPullOrder(r.optional.wants), 1, func(w *want) bool {
 		roundDue := time.Since(start) > limit || len(r.wake) > 0 || r.partnerReturned()
-		return !roundDue && r.canContinue(ctx) && r.cfg.HasSpareRoom()
+		return !roundDue && r.canPull(ctx, w) && r.cfg.HasSpareRoom()
 	})
 }

@@ -27,7 +27,7 @@ var errInvalidResponse = errors.New("invalid response")
 
 func digestOf(p ring.Partition, s store.Sum) *ringmodv1.PartitionDigest {
 	return &ringmodv1.PartitionDigest{
-		Partition: uint32(p), Count: uint64(s.Objects), Bytes: uint64(s.Bytes), SumHigh: s.High, SumLow: s.Low,
+		Partition: uint32(p), Count: uint64(s.Objects), Bytes: uint64(s.Bytes), SumHigh: s.High, SumLow: s.Low, Kept: s.Kept,
 	}
 }
 
@@ -36,7 +36,7 @@ func sumOf(d *ringmodv1.PartitionDigest) (p ring.Partition, s store.Sum, ok bool
 	if d.GetPartition() >= ring.Partitions || d.GetCount() > math.MaxInt64 || d.GetBytes() > math.MaxInt64 {
 		return 0, store.Sum{}, false
 	}
-	s = store.Sum{Objects: int64(d.GetCount()), Bytes: int64(d.GetBytes()), High: d.GetSumHigh(), Low: d.GetSumLow()}
+	s = store.Sum{Objects: int64(d.GetCount()), Bytes: int64(d.GetBytes()), High: d.GetSumHigh(), Low: d.GetSumLow(), Kept: d.GetKept()}
 	return ring.Partition(d.GetPartition()), s, true
 }
 

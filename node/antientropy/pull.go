@@ -20,14 +20,14 @@ import (
 
 // pullAll pulls the wanted objects until the placement changes or the store runs out of room.
 func (r *round) pullAll(ctx context.Context) {
-	r.pullWhile(ctx, inPullOrder(r.wants), r.inFlight(pullConcurrency), func() bool { return r.canContinue(ctx) })
+	r.pullWhile(ctx, inPullOrder(r.wants), r.inFlight(pullConcurrency), func(w *want) bool { return r.canPull(ctx, w) })
 }
 
 // pullWhile pulls objects in the given number of concurrent batches. It calls proceed before each one.
-func (r *round) pullWhile(ctx context.Context, wants []*want, batches int, proceed func() bool) {
+func (r *round) pullWhile(ctx context.Context, wants []*want, batches int, proceed func(*want) bool) {
 	var group errgroup.Group
 	group.SetLimit(batches)
-	for len(wants) > 0 && proceed() {
+	for len(wants) > 0 && proceed(wants[0]) {
 		n := 1
 		for n < min(len(wants), maxPage) && wants[n].partition == wants[0].partition && wants[n].holder == wants[0].holder {
 			n++
@@ -48,8 +48,8 @@ func (r *round) pullWhile(ctx context.Context, wants []*want, batches int, proce
 	}
 }
 
-func (r *round) canContinue(ctx context.Context) bool {
-	return ctx.Err() == nil && r.cfg.View().Digest() == r.plan.view.Digest() && r.cfg.Store.HasRoom()
+func (r *round) canPull(ctx context.Context, w *want) bool {
+	return ctx.Err() == nil && r.cfg.View().Digest() == r.plan.view.Digest() && r.hasRoomFor(w)
 }
 
 func (r *round) markIncomplete() {
@@ -71,7 +71,7 @@ func (r *round) exclude(holder string) {
 }
 
 // pullBatch pulls objects that all have the same partition and holder.
-func (r *round) pullBatch(ctx context.Context, batch []*want, proceed func() bool) {
+func (r *round) pullBatch(ctx context.Context, batch []*want, proceed func(*want) bool) {
 	byHash := make(map[uint64]*want, len(batch))
 	hashes := make([]uint64, 0, len(batch))
 	for _, w := range batch {
@@ -90,7 +90,7 @@ func (r *round) pullBatch(ctx context.Context, batch []*want, proceed func() boo
 		return
 	}
 	for _, w := range batch {
-		if !proceed() {
+		if !proceed(w) {
 			r.markIncomplete()
 			return
 		}
@@ -108,6 +108,9 @@ func (r *round) pullOne(ctx context.Context, w *want, theirs *ringmodv1.Copy) {
 	if errors.Is(err, regioncopy.ErrFull) {
 		r.skippedForRoom.Store(true)
 		return
+	}
+	if err == nil {
+		err = r.acceptMark(ctx, t.String(), theirs.GetKeep())
 	}
 	if err == nil && pulled && w.unusedDays > 0 {
 		err = r.cfg.Store.Backdate(t.String(), r.now.Add(-time.Duration(w.unusedDays)*day))

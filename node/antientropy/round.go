@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -68,6 +69,7 @@ type want struct {
 	unusedDays uint32
 	holder     string
 	optional   bool // see optionalWants
+	kept       bool // the holder keeps its version
 }
 
 // check is a comparison of one partition with one other replica.
@@ -153,7 +155,7 @@ func (r *round) compareWith(ctx context.Context, id string) {
 	// Hide the timeout from work.Each, so that remaining partitions fail instead of being skipped.
 	work.Each(context.WithoutCancel(ctx), r.inFlight(concurrency), slices.Collect(maps.Keys(differing)), func(p ring.Partition) {
 		ch := check{pairKey{id, p, false}, r.sums[p], differing[p]}
-		if !r.hasRoom || r.isSettled(ch) {
+		if isUseful := r.hasRoom || ch.mayLackKept(); !isUseful || r.isSettled(ch) {
 			return
 		}
 		if err := r.compare(ctx, ch); err != nil {
@@ -183,6 +185,7 @@ func (r *round) addWant(w *want) {
 		if remote, was := r.plan.isRemote(w.holder), r.plan.isRemote(other.holder); was && !remote || was == remote && rand.IntN(2) == 0 {
 			other.holder, other.digest = w.holder, w.digest
 		}
+		other.kept = other.kept || w.kept
 		return
 	}
 	r.missing += w.size
@@ -205,12 +208,13 @@ func (r *round) trimWants() {
 	r.incomplete, r.trimmed = true, true
 }
 
-// inPullOrder returns the wanted objects, most recently used first, then grouped by
+// inPullOrder returns the wanted objects: kept ones first, then the most recently used, then grouped by
 // partition and holder so that one Keys call covers many objects.
 func inPullOrder(wants map[wantKey]*want) []*want {
 	return slices.SortedFunc(maps.Values(wants), func(a, b *want) int {
 		return cmp.Or(
-			cmp.Compare(a.unusedDays, b.unusedDays), cmp.Compare(a.partition, b.partition), cmp.Compare(a.holder, b.holder), cmp.Compare(a.hash, b.hash),
+			sliceutil.TrueFirst(a.kept, b.kept), cmp.Compare(a.unusedDays, b.unusedDays),
+			cmp.Compare(a.partition, b.partition), cmp.Compare(a.holder, b.holder), cmp.Compare(a.hash, b.hash),
 		)
 	})
 }
@@ -258,7 +262,7 @@ func (c *Comparer) reduceMissing(n int64) {
 // them while the nodes differ in the same objects. It does nothing if the store is full, because
 // objects may have been declined for lack of room.
 func (r *round) recordSettled() {
-	if !r.cfg.Store.HasRoom() {
+	if !r.hasRoom || !r.cfg.Store.HasRoom() {
 		return
 	}
 	r.mu.Lock()

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/internal/keepwire"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -148,7 +149,7 @@ func (c *Comparer) ourKeys(ctx context.Context, p ring.Partition) iter.Seq2[stor
 }
 
 func describe(k store.Key, now time.Time) *ringmodv1.Key {
-	return &ringmodv1.Key{Hash: k.Hash, Digest: k.Digest, Size: uint64(k.Size), UnusedDays: unusedDays(k.Used, now)}
+	return &ringmodv1.Key{Hash: k.Hash, Digest: k.Digest, Size: uint64(k.Size), UnusedDays: unusedDays(k.Used, now), Keep: keepwire.Encode(k.Keep)}
 }
 
 const day = 24 * time.Hour
@@ -180,10 +181,14 @@ func (c *Comparer) copyOf(name string) (*ringmodv1.Copy, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &ringmodv1.Copy{
+	stored := &ringmodv1.Copy{
 		Target: name, Size: uint64(e.Size), Sha256: e.SHA256[:], H1: e.H1, Verified: e.Verified,
 		StoredAge: durationpb.New(max(0, time.Since(e.Stored))),
-	}, nil
+	}
+	if c.cfg.Keeps != nil {
+		stored.Keep = keepwire.Encode(c.cfg.Keeps.KeepMark(name))
+	}
+	return stored, nil
 }
 
 func digestIn(c *ringmodv1.Copy) (sum [sha256.Size]byte, ok bool) {

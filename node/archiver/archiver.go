@@ -92,6 +92,8 @@ type Config struct {
 	// Peers, if not nil, looks up name in the catalog of each other node. It returns
 	// ARCHIVE_PRESENCE_UNSPECIFIED for a node that does not respond.
 	Peers func(ctx context.Context, name string) []ringmodv1.ArchivePresence
+	// Copied, if not nil, reports whether another node has t.
+	Copied func(ctx context.Context, t target.Target) bool
 	// Ready, if not nil, blocks until the node's set of purges is up to date.
 	Ready func(ctx context.Context) error
 }
@@ -119,9 +121,10 @@ type Keeper struct {
 
 	writing, reading, deleting *failureTracker
 	problems                   problems
-	failedJob                  atomic.Pointer[string] // job key of the most recent write if it failed, otherwise nil
-	writesDown                 atomic.Bool            // consecutive writes of different versions failed
-	foreign                    atomic.Pointer[string] // name of a file in another proxy's layout, or ""; see layoutCheck
+	failedJob                  atomic.Pointer[string]       // job key of the most recent write if it failed, otherwise nil
+	writesDown                 atomic.Bool                  // consecutive writes of different versions failed
+	foreign                    atomic.Pointer[string]       // name of a file in another proxy's layout, or ""; see layoutCheck
+	gone                       atomic.Pointer[goneVersions] // nil if there are none
 	recheck, urgent            work.Signal
 }
 
@@ -223,6 +226,9 @@ type State struct {
 func (k *Keeper) State() State {
 	s := k.queue.state()
 	s.BadFiles, s.BadFile = k.problems.summary()
+	if gone := k.gone.Load(); gone != nil {
+		s.BadFiles, s.BadFile = max(s.BadFiles, gone.count), gone.example+": it was published, but neither the archive nor a node has it"
+	}
 	s.ForeignFile, s.ID = *cmp.Or(k.foreign.Load(), new(string)), *cmp.Or(k.store.id.Load(), new(string))
 	for _, t := range []*failureTracker{k.writing, k.reading, k.deleting} {
 		if why, since := t.status(); why != "" && s.Trouble == "" {

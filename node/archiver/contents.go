@@ -275,10 +275,17 @@ func (c *Contents) save() error {
 	return nil
 }
 
-// reconcile updates the table after a listing that began at start. It deletes the rows that predate
-// the listing and whose key hashes are not in seen. It also reads the .info files of new private
-// versions, to find those added by 'ringmod publish'.
-func (c *Contents) reconcile(ctx context.Context, store archive.Store, seen []uint64, start time.Time) (err error) {
+// completeListing is the result of listing the whole archive.
+type completeListing struct {
+	start    time.Time
+	versions []uint64 // hashes of the keys in ContentsTable
+	files    *sightings
+}
+
+// reconcile updates the table after a listing. It deletes the rows that predate the listing and
+// that it lacks, and adds the published versions whose zip it lacks to lostTable. It also reads the
+// .info files of new private versions, to find those added by 'ringmod publish'.
+func (c *Contents) reconcile(ctx context.Context, store archive.Store, found completeListing) (err error) {
 	if c.cfg.Tables == nil {
 		return nil
 	}
@@ -286,11 +293,11 @@ func (c *Contents) reconcile(ctx context.Context, store archive.Store, seen []ui
 	if err := c.save(); err != nil {
 		return err
 	}
-	slices.Sort(seen)
+	slices.Sort(found.versions)
 	kept := 0
 	for from, more := "", true; more; more = from != "" {
 		var unread []string
-		if unread, from, err = c.prune(from, seen, start, &kept); err != nil {
+		if unread, from, err = c.prune(from, found, &kept); err != nil {
 			return err
 		}
 		var failed atomic.Pointer[error]
@@ -312,7 +319,7 @@ func (c *Contents) reconcile(ctx context.Context, store archive.Store, seen []ui
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.dropped.Before(start) {
+	if !c.dropped.Before(found.start) {
 		return errContentsFull
 	}
 	return nil
@@ -320,7 +327,7 @@ func (c *Contents) reconcile(ctx context.Context, store archive.Store, seen []ui
 
 // prune deletes the obsolete rows (see reconcile) of one page and counts the others in *kept. It
 // returns the keys of private versions whose .info has not been read, and the next page's start.
-func (c *Contents) prune(from string, seen []uint64, start time.Time, kept *int) (unread []string, next string, err error) {
+func (c *Contents) prune(from string, found completeListing, kept *int) (unread []string, next string, err error) {
 	c.saving.Lock()
 	defer c.saving.Unlock()
 	rows, next, err := c.cfg.Tables.Scan(ContentsTable, from, contentsPage)
@@ -331,7 +338,11 @@ func (c *Contents) prune(from string, seen []uint64, start time.Time, kept *int)
 	for _, row := range rows {
 		m := versionOfKey(row.Key)
 		r := c.decode(m, row.Value)
-		if _, ok := slices.BinarySearch(seen, xxhash.Sum64String(row.Key)); !ok && r.recorded < start.UnixMicro() {
+		predatesListing := r.recorded < found.start.UnixMicro()
+		if r.provenance == provenancePublished && predatesListing && !found.files.contains(xxhash.Sum64String(row.Key+".zip")) {
+			changes = append(changes, table.Put(lostTable, row.Key, row.Value))
+		}
+		if _, ok := slices.BinarySearch(found.versions, xxhash.Sum64String(row.Key)); !ok && predatesListing {
 			changes = append(changes, table.Delete(ContentsTable, row.Key))
 			continue
 		}

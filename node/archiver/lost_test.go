@@ -137,3 +137,35 @@ func TestFilesWrittenOrPurgedDuringAListingAreNotLost(t *testing.T) {
 		})
 	}
 }
+
+func TestPublishedVersionThatIsGoneEverywhereIsReportedUntilItIsBackOrPurged(t *testing.T) {
+	t.Parallel()
+	for name, resolve := range map[string]func(s *testNode, zip []byte){
+		"restored": func(s *testNode, zip []byte) { s.must(os.WriteFile(filepath.Join(s.dir, libZip), zip, 0o600)) },
+		"purged":   func(s *testNode, _ []byte) { s.writeTombstones(false) },
+	} {
+		withTestNode(t, func(s *testNode) {
+			wantBad := func(want int, when string) {
+				t.Helper()
+				if state := s.keeper.State(); state.BadFiles != want {
+					t.Fatalf("%s, %s: state is %+v", name, when, state)
+				}
+			}
+			s.archiveOnly()
+			time.Sleep(minScanInterval + time.Second)
+			wantBad(0, "before the loss")
+			for _, name := range []string{libZip, libFiles + ".mod", libFiles + ".info"} {
+				s.must(os.Remove(filepath.Join(s.dir, name)))
+			}
+			time.Sleep(minScanInterval)
+			wantBad(1, "after a listing")
+			s.stop()
+			s.start()
+			time.Sleep(2*minScanInterval + time.Second)
+			wantBad(1, "after a restart")
+			resolve(s, zipOf(privateLib, "archived"))
+			time.Sleep(damageInterval)
+			wantBad(0, "afterwards")
+		})
+	}
+}

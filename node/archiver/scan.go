@@ -34,8 +34,12 @@ func (k *Keeper) scanLoop(ctx context.Context) {
 			failures = 0
 			passes.Succeeded()
 		}
+		k.checkPublished(ctx)
 		for work.Sleep(ctx, min(delay, damageInterval)) == nil && delay > damageInterval && !k.contents.isDamaged() {
 			delay -= damageInterval
+			if k.gone.Load() != nil {
+				k.checkPublished(ctx)
+			}
 		}
 	}
 }
@@ -70,7 +74,7 @@ func (k *Keeper) scan(ctx context.Context) (files int, err error) {
 		k.log.WarnContext(ctx, "the archive contains another proxy's storage, which is only partly readable: "+
 			"use an empty prefix as --archive, and run 'ringmod import' on the old bucket or directory", "key", example)
 	}
-	if err := k.contents.reconcile(ctx, k.store, seen, start); err != nil && ctx.Err() == nil {
+	if err := k.contents.reconcile(ctx, k.store, completeListing{start, seen, &k.sighted}); err != nil && ctx.Err() == nil {
 		k.log.WarnContext(ctx, "cannot update the table of archived versions, so the inventory is partial", "err", err)
 	}
 	return files, nil

@@ -74,7 +74,7 @@ func (s *testNode) start() {
 	}
 	s.keeper = New(Config{
 		Archive: s.archive, Disk: s.disk, Purges: s.purges, Mine: func(target.Target) bool { return true },
-		URL: "file://" + s.dir, ReadOnly: s.readOnly, Catalog: filepath.Join(s.data, "catalog"),
+		URL: "file://" + s.dir, ReadOnly: s.readOnly, Catalog: filepath.Join(s.data, "catalog"), Tables: s.disk.Tables(), Private: "corp.test",
 		Peers: func(context.Context, string) []ringmodv1.ArchivePresence { return s.peers },
 	})
 	s.node = node.New(node.Config{

@@ -5,6 +5,8 @@
 // Config.Mine selects. Checks use the sources and rate limits of a fill, so private names are not
 // sent to a public proxy. An upstream failure never counts as a change. Background audits obey
 // robots.txt (see package polite); audits started by an operator do not.
+//
+// A deleted or changed version is kept from eviction, like an imported one, until a [Releaser] finds it at a source.
 package audit
 
 import (
@@ -90,7 +92,9 @@ type Config struct {
 	Source  Source
 	Private *privacy.Modules // optional
 	// Mine reports whether this node is currently responsible for auditing a version.
-	Mine    func(t target.Target) bool
+	Mine func(t target.Target) bool
+	// Keep, if set, protects the version of t from eviction. It is called whenever a check finds it deleted or changed.
+	Keep    func(ctx context.Context, t target.Target) error
 	Rest    time.Duration         // delay after each background request; if zero, DefaultRest
 	Metrics prometheus.Registerer // optional
 	Logger  *slog.Logger          // optional

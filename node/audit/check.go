@@ -114,7 +114,10 @@ func (r *round) compare(ctx context.Context, name string) (verdict, error) {
 		return failed, err
 	}
 	v := verdictOf(cached, reply)
-	if err := r.record(ctx, t, v, cached, reply); err != nil {
+	if isLastCopy := v == moved || v == vanished; isLastCopy && r.cfg.Keep != nil {
+		err = r.cfg.Keep(ctx, t)
+	}
+	if err = errors.Join(err, r.record(ctx, t, v, cached, reply)); err != nil {
 		return failed, err
 	}
 	return v, nil

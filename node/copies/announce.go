@@ -119,7 +119,7 @@ func (k *Keeper) buildRequest(ctx context.Context, b *backlog, batch []string) *
 			b.drop(name)
 		case size < maxCallBytes:
 			size += len(name) + 256
-			req.Copies = append(req.Copies, h.GetCopy())
+			req.Copies = append(req.Copies, k.withMark(h.GetCopy()))
 		}
 	}
 	return req

@@ -61,6 +61,7 @@ type Config struct {
 	Nodes        Nodes
 	Store        store.Store
 	Documents    store.Documents
+	Keeps        Keeps  // of Store; nil if no version is kept
 	Dir          string // hint directory, created on demand; if empty, hints are not saved
 	Rate         int64  // pull limit in bytes per second; if zero, DefaultRate
 	// Declines reports whether to reject an announced object that this node lacks. OnConflict is

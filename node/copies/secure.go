@@ -58,7 +58,7 @@ func (k *Keeper) secure(ctx context.Context, t target.Target) error {
 	if h.GetCopy() == nil {
 		return fmt.Errorf("%s is not cached on this node", t)
 	}
-	ctx, cancel := context.WithTimeout(ctx, secureTimeout+time.Duration(float64(h.GetCopy().GetSize())/secureRate*float64(time.Second)))
+	ctx, cancel := withSecureTimeout(ctx, h.GetCopy())
 	defer cancel()
 	for tried := ids; len(ids) > 0; tried = append(tried, ids...) {
 		if err = k.secureAtAny(ctx, ids, h.GetCopy()); err == nil || ctx.Err() != nil {
@@ -69,10 +69,18 @@ func (k *Keeper) secure(ctx context.Context, t target.Target) error {
 	return err
 }
 
-// secureAtAny asks the given nodes concurrently to store c, and returns nil as soon as one has.
-func (k *Keeper) secureAtAny(ctx context.Context, ids []string, c *ringmodv1.Copy) error {
+func withSecureTimeout(ctx context.Context, files ...*ringmodv1.Copy) (context.Context, context.CancelFunc) {
+	timeout := secureTimeout
+	for _, c := range files {
+		timeout += time.Duration(float64(c.GetSize()) / secureRate * float64(time.Second))
+	}
+	return context.WithTimeout(ctx, timeout)
+}
+
+// secureAtAny asks the given nodes concurrently to store some files, and returns nil as soon as one has.
+func (k *Keeper) secureAtAny(ctx context.Context, ids []string, files ...*ringmodv1.Copy) error {
 	call := fanout.Call[struct{}]{Conns: k.cfg.Nodes, Logger: k.log, Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (struct{}, error) {
-		return struct{}{}, k.secureAt(ctx, conn, id, c)
+		return struct{}{}, k.secureAt(ctx, conn, id, files)
 	}}
 	var errs []error
 	for r := range fanout.Stream(ctx, ids, call) {
@@ -102,7 +110,7 @@ func (k *Keeper) candidates(t target.Target, exclude ...string) []string {
 	return ids
 }
 
-func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id string, c *ringmodv1.Copy) (err error) {
+func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id string, files []*ringmodv1.Copy) (err error) {
 	defer work.Recover(ctx, k.log, "replicating synchronously", &err, "peer", id)
 	if !k.cfg.Nodes.Answers(ctx, id) { // fail fast rather than wait for the whole transfer timeout
 		if errors.Is(ctx.Err(), context.Canceled) { // the caller canceled, so do not mark the node unresponsive
@@ -111,7 +119,7 @@ func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id
 		return k.markUnresponsive(id)
 	}
 	view := k.cfg.View()
-	req := &ringmodv1.AnnounceRequest{Holder: k.cfg.Self, Copies: []*ringmodv1.Copy{c}, Wait: true, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
+	req := &ringmodv1.AnnounceRequest{Holder: k.cfg.Self, Copies: files, Wait: true, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
 	callCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go k.watchHealth(callCtx, id, cancel)
@@ -121,7 +129,7 @@ func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id
 		return k.markUnresponsive(id)
 	case err != nil:
 		return err
-	case len(resp.GetOutcomes()) != 1 || resp.GetOutcomes()[0] != ringmodv1.Outcome_OUTCOME_HELD:
+	case !slices.Equal(resp.GetOutcomes(), slices.Repeat([]ringmodv1.Outcome{ringmodv1.Outcome_OUTCOME_HELD}, len(files))):
 		return errNotStored
 	default:
 		return nil

@@ -47,6 +47,7 @@ func (k *Keeper) Announce(ctx context.Context, req *ringmodv1.AnnounceRequest) (
 			return nil, status.FromContextError(err).Err()
 		}
 	}
+	k.acceptMarks(ctx, req.GetCopies(), resp.GetOutcomes())
 	view := k.cfg.View()
 	resp.ViewDigest, resp.ViewSeq = view.Digest(), view.Seq()
 	return resp, nil

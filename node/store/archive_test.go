@@ -176,23 +176,3 @@ func TestUnarchivedObjectsAreEvictedOnlyIfTheArchiverIsStuck(t *testing.T) {
 		}
 	})
 }
-
-func TestVersionCountsAsReclaimableSpaceOnlyOnceItIsIdle(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		const size = 1 << 20
-		d, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Inspect: inspectContent, Limit: Limit{Bytes: 10 * size}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer d.Close()
-		commitVersion(t, d, "example.com/a/@v/v1.0.0", 6*size)
-		if room, _, err := d.Room(t.Context()); err != nil || room > 3*size {
-			t.Errorf("Room with a new version stored = %d, %v", room, err)
-		}
-		time.Sleep(25 * time.Hour)
-		if room, _, err := d.Room(t.Context()); err != nil || room < 7*size {
-			t.Errorf("Room with an idle version stored = %d, %v", room, err)
-		}
-	})
-}

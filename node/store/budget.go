@@ -23,6 +23,8 @@ const (
 	lowWatermark  = 0.85
 	// spareWatermark is where prefetching normally stops, leaving room before eviction starts.
 	spareWatermark = 0.88
+	// importWatermark is how much of the limit imports may make unevictable. It leaves a tenth for downloads.
+	importWatermark = highWatermark - 0.10
 	// overhead estimates an object's extra space: its index entry and the rest of its last block.
 	overhead = 4 << 10
 	// reserveStep is the reservation increment for objects of unknown length.

@@ -3,7 +3,6 @@ package store
 import (
 	"cmp"
 	"context"
-	"math"
 	"slices"
 	"time"
 	"unique"
@@ -20,6 +19,8 @@ type version struct {
 	used       time.Time // time of the last use or commit
 	bytes      int64     // including overhead
 	unarchived bool      // at least one of its objects is waiting to be archived
+	keep       keepRow
+	lastCopy   bool // it may not be available elsewhere
 }
 
 func (v *version) compare(w *version) int {
@@ -52,14 +53,17 @@ func (d *Disk) coldest(ctx context.Context, need int64) (candidates []*version, 
 		}
 	}
 	limit, free, anyUnarchived := scanPage, int64(0), false
+	evictableBytes, anyLastCopy := int64(0), false
 	retained := retainedTally{now: time.Now()}
 	err = d.eachVersion(ctx, func(v *version) {
 		anyUnarchived = anyUnarchived || v.unarchived
 		evictable := d.isEvictable(v)
 		retained.add(v)
+		anyLastCopy = anyLastCopy || v.lastCopy
 		if !evictable {
 			return
 		}
+		evictableBytes += v.bytes
 		if !v.unarchived {
 			free += v.bytes
 		}
@@ -75,6 +79,12 @@ func (d *Disk) coldest(ctx context.Context, need int64) (candidates []*version, 
 		return nil, false, err
 	}
 	d.retained.Store(retained.result(d.usedBytes() - need))
+	unevictable := int64(0)
+	if anyLastCopy {
+		_, hot := d.hot.Usage()
+		unevictable = d.usedBytes() - hot - evictableBytes
+	}
+	d.unevictable.Store(unevictable)
 	trim()
 	return candidates, anyUnarchived && free < need, nil
 }
@@ -83,7 +93,11 @@ func (d *Disk) coldest(ctx context.Context, need int64) (candidates []*version, 
 func (d *Disk) eachVersion(ctx context.Context, visit func(*version)) error {
 	var last *version // not visited yet, because more of its objects may follow on the next page
 	var pacer work.Pacer
-	for page, err := range scan(ctx, d.index, bucketObjects, "", d.readVersion) {
+	read, err := d.versionReader()
+	if err != nil {
+		return err
+	}
+	for page, err := range scan(ctx, d.index, bucketObjects, "", read) {
 		if err == nil && !d.budget.hasWaiter() {
 			err = pacer.Pause(ctx)
 		}
@@ -107,27 +121,26 @@ func (d *Disk) eachVersion(ctx context.Context, visit func(*version)) error {
 	return nil
 }
 
-// Room returns how many more bytes the disk can store by evicting only Orphaned versions and Public
-// ones unused for about a day. perObject is the overhead in bytes of each stored object.
-func (d *Disk) Room(ctx context.Context) (bytes, perObject int64, err error) {
-	capacity := d.budget.capacity()
-	if capacity == math.MaxInt64 {
-		return capacity, overhead, nil
-	}
-	idle, recent := int64(0), scoreAt(time.Now().Add(-halfLife))
-	err = d.eachVersion(ctx, func(v *version) {
-		if !d.isEvictable(v) { // it sets v.class and v.score
-			return
-		}
-		idlePublic := v.class == Public && v.score < recent
-		if v.class == Orphaned || idlePublic {
-			idle += v.bytes
-		}
+// versionReader returns the decoder for a pass over the versions.
+func (d *Disk) versionReader() (read rowDecoder[*version], err error) {
+	var hasRows, hasKept bool
+	err = d.index.view(func(s *snapshot) error {
+		hasRows, hasKept = !s.isEmpty(bucketKeeps), !s.isEmpty(bucketKeepSums)
+		return nil
 	})
-	taken, _ := d.budget.taken()
-	_, hot := d.hot.Usage()
-	// Staying below lowWatermark leaves space for the index to grow.
-	return int64(lowWatermark*float64(capacity)) + idle - taken + hot, overhead, err
+	var previous string
+	return func(s *snapshot, name string, payload []byte) (*version, error) {
+		v, err := d.readVersion(s, name, payload)
+		switch {
+		case err != nil:
+		case v.suffixes[0] == "":
+			// A node cannot tell which checksum records and tiles its kept versions need. An archive has them.
+			v.lastCopy = hasKept && d.archive == nil
+		case hasRows && v.name != previous: // version.add uses the row of the first file
+			v.keep, previous = s.keepRow(v.name), v.name
+		}
+		return v, err
+	}, err
 }
 
 // readVersion decodes an index entry as a version with a single object.
@@ -156,7 +169,7 @@ func (v *version) add(other *version) {
 }
 
 // isEvictable reports whether v may be evicted. A version must stay if it is pinned (for example by
-// a write), or if it may be the only copy. As a side effect, isEvictable sets v.class
+// a write), or if it may be the only copy. As a side effect, isEvictable sets v.class and v.lastCopy,
 // and adds the uses that are not yet in the index to v.score and v.used.
 func (d *Disk) isEvictable(v *version) bool {
 	unsaved, pinned := d.uses.get(v.name)
@@ -170,8 +183,28 @@ func (d *Disk) isEvictable(v *version) bool {
 	if v.suffixes[0] != "" {
 		v.class = d.class(v.name + v.suffixes[0])
 	}
-	mayBeOnlyCopy := (v.unarchived && v.class == Private) || (d.noSource && v.class != Orphaned)
-	return !pinned && !mayBeOnlyCopy
+	if v.keep.state == handedOver && v.keep.accountsFor(fileSetOf(v.suffixes...)) {
+		v.class = Orphaned
+	}
+	v.lastCopy = v.lastCopy || d.isLastCopy(v)
+	return !pinned && !v.lastCopy
+}
+
+func (d *Disk) isLastCopy(v *version) bool {
+	if d.isInArchive(v) {
+		return false
+	}
+	unarchivedPrivate := v.unarchived && v.class == Private
+	return v.keep.state == kept || unarchivedPrivate || (d.noSource && v.class != Orphaned)
+}
+
+// isInArchive reports whether there is an archive, and v is not waiting for it.
+func (d *Disk) isInArchive(v *version) bool { return d.archive != nil && !v.unarchived }
+
+// isFullOfLastCopies reports whether eviction cannot make room for new objects, because too many may not be available elsewhere.
+func (d *Disk) isFullOfLastCopies() bool {
+	unevictable := min(d.unevictable.Load(), d.usedBytes())
+	return unevictable > 0 && float64(unevictable) > highWatermark*float64(d.budget.capacity())
 }
 
 // maxScore caps a version's current weighted use count at 2^maxScore, about a million.

@@ -43,7 +43,7 @@ type DiskConfig struct {
 	Purged func(name string) bool
 	// Class returns the eviction class of a module file. If nil, all module files are Public.
 	Class func(name string) Class
-	// NoSource means that no object could be fetched again, so only Orphaned versions are evicted.
+	// NoSource means that no object could be fetched again, so only Orphaned and archived versions are evicted.
 	NoSource bool
 	// IgnoreFrequency orders eviction within a class by the last use alone, so that new objects always displace old ones.
 	IgnoreFrequency bool
@@ -77,6 +77,7 @@ type DiskConfig struct {
 //	<dir>/index.db        object entries, totals, keys by partition, use and check times,
 //	                      losses, documents and feature tables
 //	<dir>/index.stamp     the last transaction of the index
+//	<dir>/kept/           an empty file for each version with a KeepMark
 //	<dir>/quarantine/     corrupt files, up to 1 GiB, 5% of the limit or 1000 files;
 //	                      the oldest are deleted first
 //	<dir>/tmp/            objects being written; emptied at startup, after complete ones are committed
@@ -97,7 +98,8 @@ type DiskConfig struct {
 // Writers reserve space within DiskConfig.Limit and get ErrFull if there is none. Above 90% of the
 // limit, whole module versions are evicted until usage is down to 85%: by Class, and within a class
 // the least used first. The weight of a use halves every day. Uses are counted in memory and saved
-// once a minute. A version that is being written is never evicted, and open files stay readable.
+// once a minute. A version that is being written is never evicted, nor is an unarchived one with a KeepMark.
+// Open files stay readable.
 //
 // A full or failing disk refuses writes with ErrReadOnly but still serves reads. An unreadable disk
 // fails reads with ErrDead until it recovers.
@@ -129,6 +131,7 @@ type Disk struct {
 	repaired        atomic.Int64 // the table.Damage after which all files were indexed, or -1
 	evicted         [numClasses]evictedCount
 	retained        atomic.Pointer[retainedSize]
+	unevictable     atomic.Int64                   // bytes in use that the last pass could not have freed; 0 if it found no last copy
 	lastEviction    atomic.Pointer[evictionRecord] // nil before the first eviction
 	recentlyEvicted evictedNames
 	refetches       *refetches
@@ -139,8 +142,9 @@ type Disk struct {
 
 	nextPass time.Time // before it, only a lack of space starts an eviction pass; used only by evictLoop
 
-	names    work.KeyLock // per object name; held while the file and its index entry may disagree
-	removing sync.Mutex   // serializes callers that lock several names, to prevent deadlock
+	names     work.KeyLock // per object name; held while the file and its index entry may disagree
+	keepLocks work.KeyLock // per version; held while its KeepMark changes, and may be acquired while names are locked
+	removing  sync.Mutex   // serializes callers that lock several names, to prevent deadlock
 
 	rebuild   work.Signal // requests an index rebuild
 	evictNow  work.Signal // requests an eviction pass
@@ -148,6 +152,7 @@ type Disk struct {
 	recovered work.Signal // signaled when the disk becomes writable again
 
 	lossFound work.Signal // signaled when a Loss is recorded
+	keepAdded work.Signal // signaled when a version gets a new KeepMark
 
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -169,7 +174,7 @@ func OpenDisk(cfg DiskConfig) (*Disk, error) {
 		refetches:  newRefetches(),
 		quarantine: quarantine{dir: filepath.Join(cfg.Dir, "quarantine"), maxBytes: maxQuarantineBytes},
 		rebuild:    work.NewSignal(), evictNow: work.NewSignal(), flush: work.NewSignal(),
-		lossFound: work.NewSignal(), recovered: work.NewSignal(), ignoreFrequency: cfg.IgnoreFrequency, noSource: cfg.NoSource,
+		lossFound: work.NewSignal(), keepAdded: work.NewSignal(), recovered: work.NewSignal(), ignoreFrequency: cfg.IgnoreFrequency, noSource: cfg.NoSource,
 	}
 	d.hot = newHotArea(d)
 	d.budget = newBudget(cfg.Limit, d.usedBytes, func() (space, error) { return d.spaceWithout(cfg.Disposable) }, d.evictNow.Notify)

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -106,7 +107,7 @@ func (d *Disk) evict(ctx context.Context) {
 		if bytes > 0 || len(stuck) == 0 {
 			done(bytes > 0)
 		}
-		if err != nil {
+		if err != nil && !errors.Is(err, errKept) {
 			d.logger.ErrorContext(ctx, "eviction failed", "err", d.checkWriteError(err))
 		}
 		if len(stuck) == 0 && (err != nil || bytes == 0) {
@@ -176,15 +177,10 @@ func (d *Disk) postponePass(foundTooLittle bool) {
 }
 
 // evictVersions removes a batch of versions. stuck lists those with a file that cannot be removed
-// although the disk is healthy, which happens on Windows while another program has the file open.
+// although the disk is healthy, which happens on Windows while another program has the file open,
+// and those that turn out to be kept.
 func (d *Disk) evictVersions(ctx context.Context, batch []*version) (stuck []*version, err error) {
-	var names []string
-	for _, v := range batch {
-		for _, suffix := range v.suffixes {
-			names = append(names, v.name+suffix)
-		}
-	}
-	err = d.evictAll(ctx, names)
+	err = d.evictAll(ctx, batch)
 	if err == nil || ctx.Err() != nil || isDiskError(err) {
 		return nil, err
 	}
@@ -201,13 +197,27 @@ func (d *Disk) evictVersions(ctx context.Context, batch []*version) (stuck []*ve
 	return stuck, err
 }
 
-// evictAll removes the named objects and their index records, and records the names for d.Evicted.
-func (d *Disk) evictAll(ctx context.Context, names []string) error {
+var errKept = errors.New("the version is kept")
+
+// evictAll removes the objects of a batch and their index records, and records the names for d.Evicted.
+// It removes nothing if a version was marked after its selection, or the index has lost its mark.
+func (d *Disk) evictAll(ctx context.Context, batch []*version) error {
+	var names []string
+	for _, v := range batch {
+		for _, suffix := range v.suffixes {
+			names = append(names, v.name+suffix)
+		}
+	}
 	release, err := d.lockAll(ctx, names)
 	if err != nil {
 		return err
 	}
 	defer release()
+	for _, v := range batch {
+		if !d.isInArchive(v) && d.hasKeepFile(v.name) {
+			return cmp.Or(d.restoreKeep(ctx, v.name), errKept)
+		}
+	}
 	for _, name := range names {
 		d.recentlyEvicted.add(name)
 	}

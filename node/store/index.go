@@ -24,16 +24,22 @@ const (
 	bucketDocuments = "documents"
 	bucketUses      = "uses"
 	bucketKeys      = "keys"
-	bucketChecks    = "checks"   // when objects were last scrubbed
-	bucketLost      = "lost"     // objects that were quarantined and await repair
-	bucketAudits    = "audits"   // when objects were last compared with upstream
-	bucketArchived  = "archived" // objects that are in the archive
+	bucketChecks    = "checks"    // when objects were last scrubbed
+	bucketLost      = "lost"      // objects that were quarantined and await repair
+	bucketAudits    = "audits"    // when objects were last compared with upstream
+	bucketArchived  = "archived"  // objects that are in the archive
+	bucketKeeps     = "keeps"     // see keepRow
+	bucketKeepSums  = "keep-sums" // Sum.Kept by partition
+	bucketRechecks  = "rechecks"  // when to check whether a kept version can be released
 	bucketState     = "state"
 	keyComplete     = "complete"
 )
 
 // ownBuckets exist in every intact index. Any other bucket is a table, created when first written.
-var ownBuckets = []string{bucketObjects, bucketDocuments, bucketUses, bucketKeys, bucketChecks, bucketLost, bucketAudits, bucketArchived, bucketState}
+var ownBuckets = []string{
+	bucketObjects, bucketDocuments, bucketUses, bucketKeys, bucketChecks, bucketLost, bucketAudits, bucketArchived,
+	bucketKeeps, bucketKeepSums, bucketRechecks, bucketState,
+}
 
 // index stores sealed values by bucket and name in one bbolt file. A corrupt file is renamed and
 // replaced by an empty one, which loses all of its contents.

@@ -147,10 +147,10 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 			if w.keyOnly {
 				continue
 			}
-			if !w.ifCorrupt { // the end of the transaction may write that row again
+			if !w.ifCorrupt && !followsEntries(w.bucket) { // the transaction may write those rows again
 				last[rowID{w.bucket, w.name}] = w
 			}
-			if err := putOrDelete(b, []byte(w.name), w.value); err != nil {
+			if err := s.updateKeeps(w, func() error { return putOrDelete(b, []byte(w.name), w.value) }); err != nil {
 				return err
 			}
 		}

@@ -295,6 +295,9 @@ func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) 
 	if err == nil {
 		err = d.index.put(bucketObjects, name, r.encode())
 	}
+	if err == nil && d.hasKeepFile(versionOf(name)) {
+		err = d.restoreKeep(ctx, versionOf(name))
+	}
 	if err != nil {
 		// The content is valid, so serve it even if it cannot be indexed.
 		d.logger.WarnContext(ctx, "failed to index object", "key", name, "err", err)

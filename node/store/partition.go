@@ -31,18 +31,20 @@ type Sum struct {
 	// endian, of SHA-256(name | 0 | SHA-256 of the content). If the content is not fixed, 32 zero
 	// bytes replace its hash.
 	High, Low uint64
+	// Kept is the XOR of Key.Hash over the objects that have a Key.Keep.
+	Kept uint64
 }
 
 func (s Sum) plus(o Sum) Sum {
 	low, carry := bits.Add64(s.Low, o.Low, 0)
 	high, _ := bits.Add64(s.High, o.High, carry)
-	return Sum{s.Objects + o.Objects, s.Bytes + o.Bytes, high, low}
+	return Sum{Objects: s.Objects + o.Objects, Bytes: s.Bytes + o.Bytes, High: high, Low: low}
 }
 
 func (s Sum) minus(o Sum) Sum {
 	low, borrow := bits.Sub64(s.Low, o.Low, 0)
 	high, _ := bits.Sub64(s.High, o.High, borrow)
-	return Sum{s.Objects - o.Objects, s.Bytes - o.Bytes, high, low}
+	return Sum{Objects: s.Objects - o.Objects, Bytes: s.Bytes - o.Bytes, High: high, Low: low}
 }
 
 // Key is a compact description of an object, used to compare replicas.
@@ -52,6 +54,7 @@ type Key struct {
 	Digest uint64    // first 8 bytes of the SHA-256, big endian; 0 if the content is not fixed
 	Size   int64     // in bytes; 0 if the content is not fixed
 	Used   time.Time // when its module version was last opened or, if never, when the object was stored
+	Keep   KeepMark  // of its version; zero with an archive, which replaces the replicas as a safeguard
 }
 
 func (k Key) compare(o Key) int {
@@ -66,7 +69,7 @@ func keyAndSum(e Entry, fixed bool) (Key, Sum) {
 	text := append(append([]byte(e.Name), 0), e.SHA256[:]...)
 	hash := sha256.Sum256(text)
 	key := Key{Hash: xxhash.Sum64String(e.Name), Name: e.Name, Digest: binary.BigEndian.Uint64(e.SHA256[:]), Size: e.Size, Used: e.Stored}
-	return key, Sum{1, e.Size, binary.BigEndian.Uint64(hash[:]), binary.BigEndian.Uint64(hash[8:])}
+	return key, Sum{Objects: 1, Bytes: e.Size, High: binary.BigEndian.Uint64(hash[:]), Low: binary.BigEndian.Uint64(hash[8:])}
 }
 
 // partitionSums holds the Sum of every partition. The first call to Sums or Keys computes them (the
@@ -191,8 +194,15 @@ func (d *Disk) Sums(ctx context.Context) ([]Sum, error) {
 		return nil, err
 	}
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Clone(s.sums), nil
+	sums := slices.Clone(s.sums)
+	s.mu.Unlock()
+	if d.archive != nil {
+		return sums, nil
+	}
+	return sums, d.index.view(func(s *snapshot) error {
+		s.addKeepSums(sums)
+		return nil
+	})
 }
 
 func (d *Disk) ensureCounted(ctx context.Context) (s *partitionSums, err error) {
@@ -284,6 +294,7 @@ func (d *Disk) Keys(ctx context.Context, partition int, after Key, limit int) ([
 	from := keyAt(partition, after)
 	err := d.index.view(func(s *snapshot) error {
 		page = nil
+		hasKept := d.archive == nil && s.keepSum(partition) != 0
 		c := s.cursor(bucketKeys)
 		for at, value := c.seek(from); at != nil && len(page) < limit && bytes.HasPrefix(at, from[:2]); at, value = c.next() {
 			k, err := decodeKey(at, value)
@@ -291,6 +302,9 @@ func (d *Disk) Keys(ctx context.Context, partition int, after Key, limit int) ([
 				continue
 			}
 			k.Used = s.savedUses(versionOf(k.Name)).merge(usedAt(k.Used)).last
+			if hasKept {
+				k.Keep = s.keepRow(versionOf(k.Name)).active()
+			}
 			page = append(page, k)
 		}
 		return nil

@@ -145,6 +145,7 @@ func (d *Disk) removeLocked(names []string, buckets ...string) error {
 	if err := d.index.submit(writes...); err != nil {
 		return fmt.Errorf("removing entries: %w", err)
 	}
+	d.removeKeepFiles(names)
 	return nil
 }
 

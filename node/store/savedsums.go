@@ -85,7 +85,7 @@ func (f *indexFile) loadSums(view *snapshot) {
 	var sums []Sum
 	for p := range int(partitions) {
 		d.Rest = view.get(sumsTable, sumKey(p))
-		sums = append(sums, Sum{int64(d.Uvarint()), int64(d.Uvarint()), d.Uvarint(), d.Uvarint()})
+		sums = append(sums, Sum{Objects: int64(d.Uvarint()), Bytes: int64(d.Uvarint()), High: d.Uvarint(), Low: d.Uvarint()})
 		if d.Bad {
 			return
 		}

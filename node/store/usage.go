@@ -28,6 +28,9 @@ type Usage struct {
 	Problem     string        // what is wrong with the disk
 	Fix         string        // what the operator should do
 
+	// Unevictable is the part of Taken that eviction cannot free, if last copies leave no room for new objects; otherwise 0.
+	Unevictable int64
+
 	EvictedUnarchived     int64     // number of objects whose version was evicted before it was archived, not counting the Orphaned class
 	LastEvictedUnarchived time.Time // time of the last eviction counted in EvictedUnarchived; zero if there was none
 
@@ -100,6 +103,9 @@ func (d *Disk) Usage() Usage {
 	}
 	if r := d.retained.Load(); r != nil {
 		u.Retained, u.RetainedGrowth = r.bytes, r.weeklyGrowth
+	}
+	if d.isFullOfLastCopies() {
+		u.Unevictable = d.unevictable.Load()
 	}
 	u.Refetched = d.refetches.count()
 	u.Taken, u.Reserved = d.budget.taken()

@@ -279,6 +279,10 @@
 //   - I1: Only one content is acknowledged, whichever nodes are down, are cut off or import concurrently.
 //   - I2: A new version is acknowledged exactly if the importing node reaches most nodes.
 //
+// TestSeedsKeepTheLastCopy fills small disks again and again, while nodes join, drain, restart and lose their disks or indexes:
+//   - K1: A version that no source has, and that was imported or found deleted, is on all its replicas once
+//     anti-entropy has run. It therefore stays retrievable while any of their disks survives.
+//
 // # Edges and copying regions
 //
 // TestSeedsSatisfyTheSiteInvariants adds an edge and a region with --copy all to that cluster:

@@ -33,7 +33,7 @@ const (
 	// QueuedProbe finds that out within a host's limits. It is for code hosts, and for proxies that are down.
 	// It is sent with call.Options.SkipThrottled, which overrides what it may do at a throttled host, and raises no alarm for a code host.
 	QueuedProbe
-	// Sample tests a source with a file that it has supplied before; see package prober.
+	// Sample tests whether a source has a file that is already stored; see packages prober and audit.
 	Sample
 	// Audit is the periodic check for files that have changed upstream.
 	Audit

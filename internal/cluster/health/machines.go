@@ -39,6 +39,20 @@ func diskReadOnly(c *cluster) (found []finding) {
 	return append(found, c.findingFor(unexplained, placeholders{})...)
 }
 
+func isUnevictable(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetDiskUnevictable() > 0 }
+
+func diskUnevictable(c *cluster) (found []finding) {
+	for _, m := range c.members(isUnevictable) {
+		r := m.GetReport()
+		usage := "they use " + textfmt.Size(r.GetDiskUnevictable()) + " of a limit of " + textfmt.Size(r.GetDiskLimit())
+		if r.GetDiskLimit() < r.GetDiskConfigured()/10*9 {
+			usage += ", which other files have reduced from " + textfmt.Size(r.GetDiskConfigured())
+		}
+		found = append(found, finding{who: c.group(m.GetMember().GetId()), values: placeholders{"usage": usage}})
+	}
+	return found
+}
+
 // isSqueezed reports whether m has a disk problem, or whether other files have shrunk its cache to
 // under half the configured size and the cache is now very small or nearly full.
 func isSqueezed(m *ringmodv1.MemberStatus) bool {
@@ -48,7 +62,7 @@ func isSqueezed(m *ringmodv1.MemberStatus) bool {
 }
 
 func cacheSqueezed(c *cluster) []finding {
-	all := c.members(isSqueezed, not(isReadOnly))
+	all := c.members(isSqueezed, not(isReadOnly), not(isUnevictable))
 	if len(all) == 0 {
 		return nil
 	}
@@ -63,7 +77,7 @@ func cacheSqueezed(c *cluster) []finding {
 }
 
 func evictingEarly(c *cluster) []finding {
-	all := c.members(not(isSqueezed), not(isReadOnly), func(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetRefetchedZips() >= minRefetchedZips })
+	all := c.members(not(isSqueezed), not(isReadOnly), not(isUnevictable), func(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetRefetchedZips() >= minRefetchedZips })
 	zips := 0
 	for _, m := range all {
 		zips += int(m.GetReport().GetRefetchedZips())

@@ -196,6 +196,11 @@ func reasons() []reason {
 			effect: "<Downloads continue, but >newly fetched modules are not cached there.",
 			cure:   "Free disk space or replace the disk. A recovered disk is used again within 15 seconds.",
 		}, {
+			code: "disk-unevictable", verdict: degraded, find: diskUnevictable,
+			text:   "Modules that cannot be fetched again leave {who} no room for others: {usage}.",
+			effect: "<Cached modules are still served, but >imports fail and newly fetched modules are not cached there.",
+			cure:   "Free space on the disk, raise --disk-limit, add a node, set --archive, or purge imported versions that you no longer need.",
+		}, {
 			code: "cache-squeezed", verdict: degraded, find: cacheSqueezed,
 			text:   "Other files on the disk, or a lack of inodes, limit the cache of {who} to {room}.",
 			effect: "Modules are evicted early and must be fetched again.",

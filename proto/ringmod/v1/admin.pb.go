@@ -1087,6 +1087,8 @@ type MemberReport struct {
 	// A run has forgotten set if its gateway has returned or stopped, or an operator has forgotten it.
 	// One more, with boot ID 0, stands for the gateways that did not fit.
 	MissingGateways []*GatewayRun `protobuf:"bytes,72,rep,name=missing_gateways,json=missingGateways,proto3" json:"missing_gateways,omitempty"`
+	// The bytes in use that the node must not evict, if they leave no room for new objects.
+	DiskUnevictable uint64 `protobuf:"varint,73,opt,name=disk_unevictable,json=diskUnevictable,proto3" json:"disk_unevictable,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1567,6 +1569,13 @@ func (x *MemberReport) GetMissingGateways() []*GatewayRun {
 		return x.MissingGateways
 	}
 	return nil
+}
+
+func (x *MemberReport) GetDiskUnevictable() uint64 {
+	if x != nil {
+		return x.DiskUnevictable
+	}
+	return 0
 }
 
 // RemovedMember is a node that was removed without draining it, or a gateway that was silent at
@@ -5245,7 +5254,10 @@ type ImportRequest struct {
 	Absent bool `protobuf:"varint,7,opt,name=absent,proto3" json:"absent,omitempty"`
 	// Optional, in the first message of a checksum database file. A signed head of that
 	// database, which the node verifies before the files. Nodes of 0.5.0 ignore it.
-	TreeHead      []byte `protobuf:"bytes,8,opt,name=tree_head,json=treeHead,proto3" json:"tree_head,omitempty"`
+	TreeHead []byte `protobuf:"bytes,8,opt,name=tree_head,json=treeHead,proto3" json:"tree_head,omitempty"`
+	// Whether the caller omits the content because the node has the file, which the node
+	// then only protects from eviction. Set made too, which 0.9.0 reads instead.
+	Present       bool `protobuf:"varint,9,opt,name=present,proto3" json:"present,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5334,6 +5346,13 @@ func (x *ImportRequest) GetTreeHead() []byte {
 		return x.TreeHead
 	}
 	return nil
+}
+
+func (x *ImportRequest) GetPresent() bool {
+	if x != nil {
+		return x.Present
+	}
+	return false
 }
 
 // ImportResponse reports the result for one file, or requests a checksum database file.
@@ -6027,7 +6046,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xde\x16\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\x89\x17\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -6102,7 +6121,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x0fremoved_members\x18E \x03(\v2\x19.ringmod.v1.RemovedMemberR\x0eremovedMembers\x12-\n" +
 	"\x12completion_backlog\x18F \x01(\rR\x11completionBacklog\x12%\n" +
 	"\x0erefetched_zips\x18G \x01(\rR\rrefetchedZips\x12A\n" +
-	"\x10missing_gateways\x18H \x03(\v2\x16.ringmod.v1.GatewayRunR\x0fmissingGatewaysB\x12\n" +
+	"\x10missing_gateways\x18H \x03(\v2\x16.ringmod.v1.GatewayRunR\x0fmissingGateways\x12)\n" +
+	"\x10disk_unevictable\x18I \x01(\x04R\x0fdiskUnevictableB\x12\n" +
 	"\x10_moved_per_milleB\x0f\n" +
 	"\r_purge_digestB\f\n" +
 	"\n" +
@@ -6413,7 +6433,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x04spec\x18\x01 \x01(\v2\x14.ringmod.v1.RingSpecR\x04spec\"Y\n" +
 	"\x0fSetSpecResponse\x12$\n" +
 	"\x04view\x18\x01 \x01(\v2\x10.ringmod.v1.ViewR\x04view\x12 \n" +
-	"\vunsupported\x18\x02 \x03(\tR\vunsupported\"\xc2\x01\n" +
+	"\vunsupported\x18\x02 \x03(\tR\vunsupported\"\xdc\x01\n" +
 	"\rImportRequest\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x12\n" +
@@ -6422,7 +6442,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x02h1\x18\x05 \x01(\tR\x02h1\x12\x12\n" +
 	"\x04made\x18\x06 \x01(\bR\x04made\x12\x16\n" +
 	"\x06absent\x18\a \x01(\bR\x06absent\x12\x1b\n" +
-	"\ttree_head\x18\b \x01(\fR\btreeHead\"\x83\x01\n" +
+	"\ttree_head\x18\b \x01(\fR\btreeHead\x12\x18\n" +
+	"\apresent\x18\t \x01(\bR\apresent\"\x83\x01\n" +
 	"\x0eImportResponse\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x12\n" +
 	"\x04held\x18\x02 \x01(\bR\x04held\x12-\n" +

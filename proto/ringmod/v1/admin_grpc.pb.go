@@ -118,9 +118,8 @@ type AdminServiceClient interface {
 	// Checksum database files let the node verify modules without network access. The
 	// caller sends them before the modules or, with ImportRequest.answers, on demand.
 	//
-	// Errors: MALFORMED if the receiver is a gateway or the stream is invalid; BUSY if
-	// the import does not fit on the disk. A failure of one file is reported in
-	// ImportResponse.error.
+	// Errors: MALFORMED if the receiver is a gateway or the stream is invalid. A failure
+	// of one file, such as BUSY if it does not fit, is reported in ImportResponse.error.
 	Import(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ImportRequest, ImportResponse], error)
 	// Refresh invalidates the cached mutable data and not-found results for modules on
 	// all members. Gateways call it when they receive a push webhook.
@@ -415,9 +414,8 @@ type AdminServiceServer interface {
 	// Checksum database files let the node verify modules without network access. The
 	// caller sends them before the modules or, with ImportRequest.answers, on demand.
 	//
-	// Errors: MALFORMED if the receiver is a gateway or the stream is invalid; BUSY if
-	// the import does not fit on the disk. A failure of one file is reported in
-	// ImportResponse.error.
+	// Errors: MALFORMED if the receiver is a gateway or the stream is invalid. A failure
+	// of one file, such as BUSY if it does not fit, is reported in ImportResponse.error.
 	Import(grpc.BidiStreamingServer[ImportRequest, ImportResponse]) error
 	// Refresh invalidates the cached mutable data and not-found results for modules on
 	// all members. Gateways call it when they receive a push webhook.

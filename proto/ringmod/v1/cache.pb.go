@@ -1605,7 +1605,9 @@ type Copy struct {
 	Ttl *durationpb.Duration `protobuf:"bytes,12,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// The approximate number of requests to this node for the object's version, decayed
 	// with a half-life of one day.
-	Uses          float64 `protobuf:"fixed64,13,opt,name=uses,proto3" json:"uses,omitempty"`
+	Uses float64 `protobuf:"fixed64,13,opt,name=uses,proto3" json:"uses,omitempty"`
+	// Set if the node must not evict the object's version. Only PeerService sets it.
+	Keep          *KeepMark `protobuf:"bytes,14,opt,name=keep,proto3" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1731,6 +1733,69 @@ func (x *Copy) GetUses() float64 {
 	return 0
 }
 
+func (x *Copy) GetKeep() *KeepMark {
+	if x != nil {
+		return x.Keep
+	}
+	return nil
+}
+
+// KeepMark says that a version may have no source, so that its replicas must not evict it.
+type KeepMark struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the version was marked, in Unix nanoseconds. A node that has released the
+	// version ignores marks up to the released one.
+	Since int64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
+	// Whether the version was imported. If not, an audit found it deleted or changed.
+	Imported      bool `protobuf:"varint,2,opt,name=imported,proto3" json:"imported,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepMark) Reset() {
+	*x = KeepMark{}
+	mi := &file_ringmod_v1_cache_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepMark) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepMark) ProtoMessage() {}
+
+func (x *KeepMark) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_cache_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepMark.ProtoReflect.Descriptor instead.
+func (*KeepMark) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *KeepMark) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *KeepMark) GetImported() bool {
+	if x != nil {
+		return x.Imported
+	}
+	return false
+}
+
 // Negative is a cached upstream response that an object does not exist.
 type Negative struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1746,7 +1811,7 @@ type Negative struct {
 
 func (x *Negative) Reset() {
 	*x = Negative{}
-	mi := &file_ringmod_v1_cache_proto_msgTypes[13]
+	mi := &file_ringmod_v1_cache_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1758,7 +1823,7 @@ func (x *Negative) String() string {
 func (*Negative) ProtoMessage() {}
 
 func (x *Negative) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cache_proto_msgTypes[13]
+	mi := &file_ringmod_v1_cache_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1771,7 +1836,7 @@ func (x *Negative) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Negative.ProtoReflect.Descriptor instead.
 func (*Negative) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{13}
+	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Negative) GetError() *ErrorDetail {
@@ -1812,7 +1877,7 @@ type ModuleIndexRequest struct {
 
 func (x *ModuleIndexRequest) Reset() {
 	*x = ModuleIndexRequest{}
-	mi := &file_ringmod_v1_cache_proto_msgTypes[14]
+	mi := &file_ringmod_v1_cache_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1824,7 +1889,7 @@ func (x *ModuleIndexRequest) String() string {
 func (*ModuleIndexRequest) ProtoMessage() {}
 
 func (x *ModuleIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cache_proto_msgTypes[14]
+	mi := &file_ringmod_v1_cache_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1837,7 +1902,7 @@ func (x *ModuleIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ModuleIndexRequest.ProtoReflect.Descriptor instead.
 func (*ModuleIndexRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{14}
+	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ModuleIndexRequest) GetSince() int64 {
@@ -1874,7 +1939,7 @@ type ModuleIndexResponse struct {
 
 func (x *ModuleIndexResponse) Reset() {
 	*x = ModuleIndexResponse{}
-	mi := &file_ringmod_v1_cache_proto_msgTypes[15]
+	mi := &file_ringmod_v1_cache_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1886,7 +1951,7 @@ func (x *ModuleIndexResponse) String() string {
 func (*ModuleIndexResponse) ProtoMessage() {}
 
 func (x *ModuleIndexResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cache_proto_msgTypes[15]
+	mi := &file_ringmod_v1_cache_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1899,7 +1964,7 @@ func (x *ModuleIndexResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ModuleIndexResponse.ProtoReflect.Descriptor instead.
 func (*ModuleIndexResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{15}
+	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ModuleIndexResponse) GetVersions() []*IndexedVersion {
@@ -1929,7 +1994,7 @@ type IndexedVersion struct {
 
 func (x *IndexedVersion) Reset() {
 	*x = IndexedVersion{}
-	mi := &file_ringmod_v1_cache_proto_msgTypes[16]
+	mi := &file_ringmod_v1_cache_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1941,7 +2006,7 @@ func (x *IndexedVersion) String() string {
 func (*IndexedVersion) ProtoMessage() {}
 
 func (x *IndexedVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cache_proto_msgTypes[16]
+	mi := &file_ringmod_v1_cache_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1954,7 +2019,7 @@ func (x *IndexedVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexedVersion.ProtoReflect.Descriptor instead.
 func (*IndexedVersion) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{16}
+	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *IndexedVersion) GetVersion() string {
@@ -2085,7 +2150,7 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\n" +
 	"unarchived\x18\b \x01(\bR\n" +
 	"unarchived\x12,\n" +
-	"\x05claim\x18\t \x01(\x0e2\x16.ringmod.v1.FetchClaimR\x05claim\"\xc6\x03\n" +
+	"\x05claim\x18\t \x01(\x0e2\x16.ringmod.v1.FetchClaimR\x05claim\"\xf0\x03\n" +
 	"\x04Copy\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x04R\x04size\x12\x16\n" +
@@ -2102,7 +2167,11 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"checkedAge\x12+\n" +
 	"\x03age\x18\v \x01(\v2\x19.google.protobuf.DurationR\x03age\x12+\n" +
 	"\x03ttl\x18\f \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x12\n" +
-	"\x04uses\x18\r \x01(\x01R\x04uses\"\x93\x01\n" +
+	"\x04uses\x18\r \x01(\x01R\x04uses\x12(\n" +
+	"\x04keep\x18\x0e \x01(\v2\x14.ringmod.v1.KeepMarkR\x04keep\"<\n" +
+	"\bKeepMark\x12\x14\n" +
+	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x1a\n" +
+	"\bimported\x18\x02 \x01(\bR\bimported\"\x93\x01\n" +
 	"\bNegative\x12-\n" +
 	"\x05error\x18\x01 \x01(\v2\x17.ringmod.v1.ErrorDetailR\x05error\x12+\n" +
 	"\x03age\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12+\n" +
@@ -2171,7 +2240,7 @@ func file_ringmod_v1_cache_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_cache_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_ringmod_v1_cache_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_ringmod_v1_cache_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_ringmod_v1_cache_proto_goTypes = []any{
 	(Mode)(0),                   // 0: ringmod.v1.Mode
 	(Source)(0),                 // 1: ringmod.v1.Source
@@ -2192,58 +2261,60 @@ var file_ringmod_v1_cache_proto_goTypes = []any{
 	(*StatResponse)(nil),        // 16: ringmod.v1.StatResponse
 	(*Holding)(nil),             // 17: ringmod.v1.Holding
 	(*Copy)(nil),                // 18: ringmod.v1.Copy
-	(*Negative)(nil),            // 19: ringmod.v1.Negative
-	(*ModuleIndexRequest)(nil),  // 20: ringmod.v1.ModuleIndexRequest
-	(*ModuleIndexResponse)(nil), // 21: ringmod.v1.ModuleIndexResponse
-	(*IndexedVersion)(nil),      // 22: ringmod.v1.IndexedVersion
-	(*durationpb.Duration)(nil), // 23: google.protobuf.Duration
-	(*ErrorDetail)(nil),         // 24: ringmod.v1.ErrorDetail
+	(*KeepMark)(nil),            // 19: ringmod.v1.KeepMark
+	(*Negative)(nil),            // 20: ringmod.v1.Negative
+	(*ModuleIndexRequest)(nil),  // 21: ringmod.v1.ModuleIndexRequest
+	(*ModuleIndexResponse)(nil), // 22: ringmod.v1.ModuleIndexResponse
+	(*IndexedVersion)(nil),      // 23: ringmod.v1.IndexedVersion
+	(*durationpb.Duration)(nil), // 24: google.protobuf.Duration
+	(*ErrorDetail)(nil),         // 25: ringmod.v1.ErrorDetail
 }
 var file_ringmod_v1_cache_proto_depIdxs = []int32{
 	0,  // 0: ringmod.v1.GetRequest.mode:type_name -> ringmod.v1.Mode
 	7,  // 1: ringmod.v1.GetRequest.freshness:type_name -> ringmod.v1.Freshness
 	3,  // 2: ringmod.v1.GetRequest.scope:type_name -> ringmod.v1.Scope
-	23, // 3: ringmod.v1.Freshness.max_age:type_name -> google.protobuf.Duration
+	24, // 3: ringmod.v1.Freshness.max_age:type_name -> google.protobuf.Duration
 	11, // 4: ringmod.v1.GetResponse.header:type_name -> ringmod.v1.Header
 	12, // 5: ringmod.v1.GetResponse.progress:type_name -> ringmod.v1.Progress
 	13, // 6: ringmod.v1.GetResponse.chunk:type_name -> ringmod.v1.Chunk
 	14, // 7: ringmod.v1.GetResponse.trailer:type_name -> ringmod.v1.Trailer
 	6,  // 8: ringmod.v1.GetSmallRequest.get:type_name -> ringmod.v1.GetRequest
 	11, // 9: ringmod.v1.GetSmallResponse.header:type_name -> ringmod.v1.Header
-	23, // 10: ringmod.v1.Header.stored_age:type_name -> google.protobuf.Duration
-	23, // 11: ringmod.v1.Header.age:type_name -> google.protobuf.Duration
-	23, // 12: ringmod.v1.Header.ttl:type_name -> google.protobuf.Duration
+	24, // 10: ringmod.v1.Header.stored_age:type_name -> google.protobuf.Duration
+	24, // 11: ringmod.v1.Header.age:type_name -> google.protobuf.Duration
+	24, // 12: ringmod.v1.Header.ttl:type_name -> google.protobuf.Duration
 	1,  // 13: ringmod.v1.Header.source:type_name -> ringmod.v1.Source
 	2,  // 14: ringmod.v1.Progress.phase:type_name -> ringmod.v1.FillPhase
 	17, // 15: ringmod.v1.StatResponse.holdings:type_name -> ringmod.v1.Holding
 	18, // 16: ringmod.v1.Holding.copy:type_name -> ringmod.v1.Copy
-	19, // 17: ringmod.v1.Holding.negative:type_name -> ringmod.v1.Negative
-	24, // 18: ringmod.v1.Holding.last_error:type_name -> ringmod.v1.ErrorDetail
-	23, // 19: ringmod.v1.Holding.last_error_age:type_name -> google.protobuf.Duration
+	20, // 17: ringmod.v1.Holding.negative:type_name -> ringmod.v1.Negative
+	25, // 18: ringmod.v1.Holding.last_error:type_name -> ringmod.v1.ErrorDetail
+	24, // 19: ringmod.v1.Holding.last_error_age:type_name -> google.protobuf.Duration
 	5,  // 20: ringmod.v1.Holding.archive:type_name -> ringmod.v1.ArchivePresence
 	4,  // 21: ringmod.v1.Holding.claim:type_name -> ringmod.v1.FetchClaim
-	23, // 22: ringmod.v1.Copy.stored_age:type_name -> google.protobuf.Duration
-	23, // 23: ringmod.v1.Copy.used_age:type_name -> google.protobuf.Duration
-	23, // 24: ringmod.v1.Copy.checked_age:type_name -> google.protobuf.Duration
-	23, // 25: ringmod.v1.Copy.age:type_name -> google.protobuf.Duration
-	23, // 26: ringmod.v1.Copy.ttl:type_name -> google.protobuf.Duration
-	24, // 27: ringmod.v1.Negative.error:type_name -> ringmod.v1.ErrorDetail
-	23, // 28: ringmod.v1.Negative.age:type_name -> google.protobuf.Duration
-	23, // 29: ringmod.v1.Negative.ttl:type_name -> google.protobuf.Duration
-	22, // 30: ringmod.v1.ModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
-	6,  // 31: ringmod.v1.CacheService.Get:input_type -> ringmod.v1.GetRequest
-	9,  // 32: ringmod.v1.CacheService.GetSmall:input_type -> ringmod.v1.GetSmallRequest
-	15, // 33: ringmod.v1.CacheService.Stat:input_type -> ringmod.v1.StatRequest
-	20, // 34: ringmod.v1.CacheService.ModuleIndex:input_type -> ringmod.v1.ModuleIndexRequest
-	8,  // 35: ringmod.v1.CacheService.Get:output_type -> ringmod.v1.GetResponse
-	10, // 36: ringmod.v1.CacheService.GetSmall:output_type -> ringmod.v1.GetSmallResponse
-	16, // 37: ringmod.v1.CacheService.Stat:output_type -> ringmod.v1.StatResponse
-	21, // 38: ringmod.v1.CacheService.ModuleIndex:output_type -> ringmod.v1.ModuleIndexResponse
-	35, // [35:39] is the sub-list for method output_type
-	31, // [31:35] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	24, // 22: ringmod.v1.Copy.stored_age:type_name -> google.protobuf.Duration
+	24, // 23: ringmod.v1.Copy.used_age:type_name -> google.protobuf.Duration
+	24, // 24: ringmod.v1.Copy.checked_age:type_name -> google.protobuf.Duration
+	24, // 25: ringmod.v1.Copy.age:type_name -> google.protobuf.Duration
+	24, // 26: ringmod.v1.Copy.ttl:type_name -> google.protobuf.Duration
+	19, // 27: ringmod.v1.Copy.keep:type_name -> ringmod.v1.KeepMark
+	25, // 28: ringmod.v1.Negative.error:type_name -> ringmod.v1.ErrorDetail
+	24, // 29: ringmod.v1.Negative.age:type_name -> google.protobuf.Duration
+	24, // 30: ringmod.v1.Negative.ttl:type_name -> google.protobuf.Duration
+	23, // 31: ringmod.v1.ModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
+	6,  // 32: ringmod.v1.CacheService.Get:input_type -> ringmod.v1.GetRequest
+	9,  // 33: ringmod.v1.CacheService.GetSmall:input_type -> ringmod.v1.GetSmallRequest
+	15, // 34: ringmod.v1.CacheService.Stat:input_type -> ringmod.v1.StatRequest
+	21, // 35: ringmod.v1.CacheService.ModuleIndex:input_type -> ringmod.v1.ModuleIndexRequest
+	8,  // 36: ringmod.v1.CacheService.Get:output_type -> ringmod.v1.GetResponse
+	10, // 37: ringmod.v1.CacheService.GetSmall:output_type -> ringmod.v1.GetSmallResponse
+	16, // 38: ringmod.v1.CacheService.Stat:output_type -> ringmod.v1.StatResponse
+	22, // 39: ringmod.v1.CacheService.ModuleIndex:output_type -> ringmod.v1.ModuleIndexResponse
+	36, // [36:40] is the sub-list for method output_type
+	32, // [32:36] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_cache_proto_init() }
@@ -2267,7 +2338,7 @@ func file_ringmod_v1_cache_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_cache_proto_rawDesc), len(file_ringmod_v1_cache_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -342,7 +342,10 @@ type PartitionDigest struct {
 	// The sum modulo 2^64 over the partition's lists, @latest responses and provisional
 	// copies. Each contributes the xxHash64 of its target, a zero byte and its content.
 	// Set only in a request with DigestsRequest.documents.
-	Documents     uint64 `protobuf:"fixed64,6,opt,name=documents,proto3" json:"documents,omitempty"`
+	Documents uint64 `protobuf:"fixed64,6,opt,name=documents,proto3" json:"documents,omitempty"`
+	// The XOR of the xxHash64 of the targets whose versions have a KeepMark. 0 on a node
+	// that writes to an archive.
+	Kept          uint64 `protobuf:"fixed64,7,opt,name=kept,proto3" json:"kept,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -415,6 +418,13 @@ func (x *PartitionDigest) GetSumLow() uint64 {
 func (x *PartitionDigest) GetDocuments() uint64 {
 	if x != nil {
 		return x.Documents
+	}
+	return 0
+}
+
+func (x *PartitionDigest) GetKept() uint64 {
+	if x != nil {
+		return x.Kept
 	}
 	return 0
 }
@@ -747,7 +757,9 @@ type Key struct {
 	// The number of whole days since the object was last requested.
 	UnusedDays uint32 `protobuf:"varint,4,opt,name=unused_days,json=unusedDays,proto3" json:"unused_days,omitempty"`
 	// The full description. Set only for keys listed in KeysRequest.hashes.
-	Copy          *Copy `protobuf:"bytes,5,opt,name=copy,proto3" json:"copy,omitempty"`
+	Copy *Copy `protobuf:"bytes,5,opt,name=copy,proto3" json:"copy,omitempty"`
+	// Set if the object counts in PartitionDigest.kept.
+	Keep          *KeepMark `protobuf:"bytes,6,opt,name=keep,proto3" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -813,6 +825,13 @@ func (x *Key) GetUnusedDays() uint32 {
 func (x *Key) GetCopy() *Copy {
 	if x != nil {
 		return x.Copy
+	}
+	return nil
+}
+
+func (x *Key) GetKeep() *KeepMark {
+	if x != nil {
+		return x.Keep
 	}
 	return nil
 }
@@ -1661,14 +1680,15 @@ const file_ringmod_v1_peer_proto_rawDesc = "" +
 	"\vview_digest\x18\x02 \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
 	"\bview_seq\x18\x03 \x01(\x04R\aviewSeq\x12+\n" +
-	"\x11supports_handover\x18\x04 \x01(\bR\x10supportsHandover\"\xad\x01\n" +
+	"\x11supports_handover\x18\x04 \x01(\bR\x10supportsHandover\"\xc1\x01\n" +
 	"\x0fPartitionDigest\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\x12\x19\n" +
 	"\bsum_high\x18\x04 \x01(\x06R\asumHigh\x12\x17\n" +
 	"\asum_low\x18\x05 \x01(\x06R\x06sumLow\x12\x1c\n" +
-	"\tdocuments\x18\x06 \x01(\x06R\tdocuments\"\xdb\x01\n" +
+	"\tdocuments\x18\x06 \x01(\x06R\tdocuments\x12\x12\n" +
+	"\x04kept\x18\a \x01(\x06R\x04kept\"\xdb\x01\n" +
 	"\x0eDigestsRequest\x125\n" +
 	"\adigests\x18\x01 \x03(\v2\x1b.ringmod.v1.PartitionDigestR\adigests\x12\x1f\n" +
 	"\vview_digest\x18\x02 \x01(\x06R\n" +
@@ -1694,14 +1714,15 @@ const file_ringmod_v1_peer_proto_rawDesc = "" +
 	"\x04keys\x18\x01 \x03(\v2\x0f.ringmod.v1.KeyR\x04keys\x12\x1f\n" +
 	"\vview_digest\x18\x02 \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
-	"\bview_seq\x18\x03 \x01(\x04R\aviewSeq\"\x8c\x01\n" +
+	"\bview_seq\x18\x03 \x01(\x04R\aviewSeq\"\xb6\x01\n" +
 	"\x03Key\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\x06R\x04hash\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\x06R\x06digest\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x1f\n" +
 	"\vunused_days\x18\x04 \x01(\rR\n" +
 	"unusedDays\x12$\n" +
-	"\x04copy\x18\x05 \x01(\v2\x10.ringmod.v1.CopyR\x04copy\"\xc8\x01\n" +
+	"\x04copy\x18\x05 \x01(\v2\x10.ringmod.v1.CopyR\x04copy\x12(\n" +
+	"\x04keep\x18\x06 \x01(\v2\x14.ringmod.v1.KeepMarkR\x04keep\"\xc8\x01\n" +
 	"\x11TombstonesRequest\x12\x1f\n" +
 	"\vsince_epoch\x18\x01 \x01(\x04R\n" +
 	"sinceEpoch\x12\x16\n" +
@@ -1819,11 +1840,12 @@ var file_ringmod_v1_peer_proto_goTypes = []any{
 	(*GoImport)(nil),                  // 22: ringmod.v1.GoImport
 	nil,                               // 23: ringmod.v1.AnnounceRequest.DocumentsEntry
 	(*Copy)(nil),                      // 24: ringmod.v1.Copy
-	(*Tombstone)(nil),                 // 25: ringmod.v1.Tombstone
-	(*durationpb.Duration)(nil),       // 26: google.protobuf.Duration
-	(*RefreshOrder)(nil),              // 27: ringmod.v1.RefreshOrder
-	(*ErrorDetail)(nil),               // 28: ringmod.v1.ErrorDetail
-	(*IndexedVersion)(nil),            // 29: ringmod.v1.IndexedVersion
+	(*KeepMark)(nil),                  // 25: ringmod.v1.KeepMark
+	(*Tombstone)(nil),                 // 26: ringmod.v1.Tombstone
+	(*durationpb.Duration)(nil),       // 27: google.protobuf.Duration
+	(*RefreshOrder)(nil),              // 28: ringmod.v1.RefreshOrder
+	(*ErrorDetail)(nil),               // 29: ringmod.v1.ErrorDetail
+	(*IndexedVersion)(nil),            // 30: ringmod.v1.IndexedVersion
 }
 var file_ringmod_v1_peer_proto_depIdxs = []int32{
 	24, // 0: ringmod.v1.AnnounceRequest.copies:type_name -> ringmod.v1.Copy
@@ -1833,41 +1855,42 @@ var file_ringmod_v1_peer_proto_depIdxs = []int32{
 	4,  // 4: ringmod.v1.DigestsResponse.digests:type_name -> ringmod.v1.PartitionDigest
 	9,  // 5: ringmod.v1.KeysResponse.keys:type_name -> ringmod.v1.Key
 	24, // 6: ringmod.v1.Key.copy:type_name -> ringmod.v1.Copy
-	25, // 7: ringmod.v1.TombstonesRequest.tombstones:type_name -> ringmod.v1.Tombstone
-	25, // 8: ringmod.v1.TombstonesResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	26, // 9: ringmod.v1.TombstonesResponse.forgotten_age:type_name -> google.protobuf.Duration
-	12, // 10: ringmod.v1.TombstonesResponse.held:type_name -> ringmod.v1.HeldVersions
-	27, // 11: ringmod.v1.OutdateRequest.orders:type_name -> ringmod.v1.RefreshOrder
-	1,  // 12: ringmod.v1.HostHold.state:type_name -> ringmod.v1.HostState
-	26, // 13: ringmod.v1.HostHold.left:type_name -> google.protobuf.Duration
-	28, // 14: ringmod.v1.HostHold.error:type_name -> ringmod.v1.ErrorDetail
-	15, // 15: ringmod.v1.HostsRequest.holds:type_name -> ringmod.v1.HostHold
-	15, // 16: ringmod.v1.HostsRequest.account_holds:type_name -> ringmod.v1.HostHold
-	15, // 17: ringmod.v1.HostsResponse.holds:type_name -> ringmod.v1.HostHold
-	15, // 18: ringmod.v1.HostsResponse.account_holds:type_name -> ringmod.v1.HostHold
-	29, // 19: ringmod.v1.FollowModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
-	22, // 20: ringmod.v1.PlaceResponse.imports:type_name -> ringmod.v1.GoImport
-	2,  // 21: ringmod.v1.PeerService.Announce:input_type -> ringmod.v1.AnnounceRequest
-	5,  // 22: ringmod.v1.PeerService.Digests:input_type -> ringmod.v1.DigestsRequest
-	7,  // 23: ringmod.v1.PeerService.Keys:input_type -> ringmod.v1.KeysRequest
-	10, // 24: ringmod.v1.PeerService.Tombstones:input_type -> ringmod.v1.TombstonesRequest
-	13, // 25: ringmod.v1.PeerService.Outdate:input_type -> ringmod.v1.OutdateRequest
-	16, // 26: ringmod.v1.PeerService.Hosts:input_type -> ringmod.v1.HostsRequest
-	18, // 27: ringmod.v1.PeerService.FollowModuleIndex:input_type -> ringmod.v1.FollowModuleIndexRequest
-	20, // 28: ringmod.v1.PeerService.Place:input_type -> ringmod.v1.PlaceRequest
-	3,  // 29: ringmod.v1.PeerService.Announce:output_type -> ringmod.v1.AnnounceResponse
-	6,  // 30: ringmod.v1.PeerService.Digests:output_type -> ringmod.v1.DigestsResponse
-	8,  // 31: ringmod.v1.PeerService.Keys:output_type -> ringmod.v1.KeysResponse
-	11, // 32: ringmod.v1.PeerService.Tombstones:output_type -> ringmod.v1.TombstonesResponse
-	14, // 33: ringmod.v1.PeerService.Outdate:output_type -> ringmod.v1.OutdateResponse
-	17, // 34: ringmod.v1.PeerService.Hosts:output_type -> ringmod.v1.HostsResponse
-	19, // 35: ringmod.v1.PeerService.FollowModuleIndex:output_type -> ringmod.v1.FollowModuleIndexResponse
-	21, // 36: ringmod.v1.PeerService.Place:output_type -> ringmod.v1.PlaceResponse
-	29, // [29:37] is the sub-list for method output_type
-	21, // [21:29] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	25, // 7: ringmod.v1.Key.keep:type_name -> ringmod.v1.KeepMark
+	26, // 8: ringmod.v1.TombstonesRequest.tombstones:type_name -> ringmod.v1.Tombstone
+	26, // 9: ringmod.v1.TombstonesResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	27, // 10: ringmod.v1.TombstonesResponse.forgotten_age:type_name -> google.protobuf.Duration
+	12, // 11: ringmod.v1.TombstonesResponse.held:type_name -> ringmod.v1.HeldVersions
+	28, // 12: ringmod.v1.OutdateRequest.orders:type_name -> ringmod.v1.RefreshOrder
+	1,  // 13: ringmod.v1.HostHold.state:type_name -> ringmod.v1.HostState
+	27, // 14: ringmod.v1.HostHold.left:type_name -> google.protobuf.Duration
+	29, // 15: ringmod.v1.HostHold.error:type_name -> ringmod.v1.ErrorDetail
+	15, // 16: ringmod.v1.HostsRequest.holds:type_name -> ringmod.v1.HostHold
+	15, // 17: ringmod.v1.HostsRequest.account_holds:type_name -> ringmod.v1.HostHold
+	15, // 18: ringmod.v1.HostsResponse.holds:type_name -> ringmod.v1.HostHold
+	15, // 19: ringmod.v1.HostsResponse.account_holds:type_name -> ringmod.v1.HostHold
+	30, // 20: ringmod.v1.FollowModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
+	22, // 21: ringmod.v1.PlaceResponse.imports:type_name -> ringmod.v1.GoImport
+	2,  // 22: ringmod.v1.PeerService.Announce:input_type -> ringmod.v1.AnnounceRequest
+	5,  // 23: ringmod.v1.PeerService.Digests:input_type -> ringmod.v1.DigestsRequest
+	7,  // 24: ringmod.v1.PeerService.Keys:input_type -> ringmod.v1.KeysRequest
+	10, // 25: ringmod.v1.PeerService.Tombstones:input_type -> ringmod.v1.TombstonesRequest
+	13, // 26: ringmod.v1.PeerService.Outdate:input_type -> ringmod.v1.OutdateRequest
+	16, // 27: ringmod.v1.PeerService.Hosts:input_type -> ringmod.v1.HostsRequest
+	18, // 28: ringmod.v1.PeerService.FollowModuleIndex:input_type -> ringmod.v1.FollowModuleIndexRequest
+	20, // 29: ringmod.v1.PeerService.Place:input_type -> ringmod.v1.PlaceRequest
+	3,  // 30: ringmod.v1.PeerService.Announce:output_type -> ringmod.v1.AnnounceResponse
+	6,  // 31: ringmod.v1.PeerService.Digests:output_type -> ringmod.v1.DigestsResponse
+	8,  // 32: ringmod.v1.PeerService.Keys:output_type -> ringmod.v1.KeysResponse
+	11, // 33: ringmod.v1.PeerService.Tombstones:output_type -> ringmod.v1.TombstonesResponse
+	14, // 34: ringmod.v1.PeerService.Outdate:output_type -> ringmod.v1.OutdateResponse
+	17, // 35: ringmod.v1.PeerService.Hosts:output_type -> ringmod.v1.HostsResponse
+	19, // 36: ringmod.v1.PeerService.FollowModuleIndex:output_type -> ringmod.v1.FollowModuleIndexResponse
+	21, // 37: ringmod.v1.PeerService.Place:output_type -> ringmod.v1.PlaceResponse
+	30, // [30:38] is the sub-list for method output_type
+	22, // [22:30] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_peer_proto_init() }

@@ -31,7 +31,7 @@ const (
 
 // These are the health codes that involve each optional part of the status.
 var (
-	capacityCodes = []string{"archive-evicted", "cache-squeezed", "capacity-low", "copy-full", "evicting-early"}
+	capacityCodes = []string{"archive-evicted", "cache-squeezed", "capacity-low", "copy-full", "disk-unevictable", "evicting-early"}
 	trafficCodes  = []string{"evicting-early", "fetch-differs"}
 	keyCodes      = []string{"certificate-ended", "certificate-ending", "cluster-key-expiring", "join-failed", "key-file-invalid", "member-locked-out"}
 )

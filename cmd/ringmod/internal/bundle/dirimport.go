@@ -226,6 +226,9 @@ func (i *dirImporter) importFile(ctx context.Context, v *dirVersion, t target.Ta
 			if conflict == nil && t.Kind == target.Mod && h.GetCopy().GetVerified() && i.dir.hasProofs {
 				_, _, _ = i.upload(ctx, t, v.open) // makes an offline node request the proofs that it has lost
 			}
+			if conflict == nil && t == v.files[0] { // the node keeps whole versions
+				return true, 0, i.keepPresent(ctx, t)
+			}
 			return true, 0, v.withPath(t, conflict)
 		}
 	}
@@ -249,6 +252,19 @@ func (i *dirImporter) importFile(ctx context.Context, v *dirVersion, t target.Ta
 		err = nil
 	}
 	return resp.GetHeld(), size, err
+}
+
+// keepPresent makes the node protect a file that it already has from eviction.
+func (i *dirImporter) keepPresent(ctx context.Context, t target.Target) error {
+	_, resp, err := i.upload(ctx, t, func(target.Kind) (*content, error) {
+		empty := contentOf(nil)
+		empty.generated, empty.present = true, true
+		return empty, nil
+	})
+	if err == nil && resp.GetError() != nil {
+		err = importError(resp.GetError())
+	}
+	return err
 }
 
 // fetchFromUpstream makes the node fetch a file that is corrupt in the directory, and reports
@@ -299,7 +315,7 @@ func (i *dirImporter) upload(ctx context.Context, t target.Target, open func(tar
 func (i *dirImporter) sendContent(t target.Target, c *content) error {
 	i.fileMu.Lock()
 	defer i.fileMu.Unlock()
-	first := &ringmodv1.ImportRequest{Target: t.String(), H1: c.h1, Made: c.generated, Answers: !i.sentFirst}
+	first := &ringmodv1.ImportRequest{Target: t.String(), H1: c.h1, Made: c.generated, Present: c.present, Answers: !i.sentFirst}
 	started := false // the node has received a part of the file, and the stream is intact
 	err := sendChunks(first, c.size, c, func(req *ringmodv1.ImportRequest) error {
 		err := i.send(req)

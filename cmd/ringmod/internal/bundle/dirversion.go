@@ -100,6 +100,7 @@ type content struct {
 	size      int64
 	h1        string // the hash that the version's other files require, if any
 	generated bool   // derived from other files; the node prefers upstream's copy
+	present   bool   // the node has the file, so the content is omitted
 }
 
 func contentOf(data []byte) *content {

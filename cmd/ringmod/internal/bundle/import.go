@@ -199,11 +199,10 @@ func (i *importer) sendModules(s *source) error {
 		i.observe(s, f)
 		sightings := i.ages.read(f.Target, f.header)
 		i.report.expect(f.Target, f.size)
-		// Skip a cached file, unless the node has yet to archive it or has not verified its hash.
+		// Omit the content of a cached file, unless the node has yet to archive it or has not verified its hash.
 		if h := s.holdings[f.String()]; h.GetCopy() != nil && !h.GetUnarchived() && (h.GetCopy().GetVerified() || h.GetCopy().GetH1() == "") {
 			i.ages.sightings = append(i.ages.sightings, withHash(sightings, h.GetCopy().GetH1())...)
-			i.report.done(f.Target, true, 0, nil)
-			return nil
+			return i.stream.Send(&ringmodv1.ImportRequest{Target: f.String(), Present: true, Made: true, Last: true})
 		}
 		if !i.public[f.Path] {
 			if err := i.guard(f.Path); err != nil {

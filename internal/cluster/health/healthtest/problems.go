@@ -160,6 +160,10 @@ var problems = []struct {
 		m.Member.ReadOnly, m.Report.DiskReadOnly, m.Report.PartitionsLacking, m.Report.DiskFree = true, true, 300, 0
 		m.Report.DiskTrouble = "the disk of /var/lib/ringmod is full (no space left on device): free space there; until then nothing is stored"
 	}},
+	{"disk-unevictable", func(r *ringmodv1.StatusResponse) {
+		m := reports(r)[0]
+		m.DiskLimit, m.DiskUsed, m.DiskUnevictable, m.DiskFree = 30*gib, 32*gib, 32*gib, gib
+	}},
 	{"cache-squeezed", func(r *ringmodv1.StatusResponse) {
 		m := reports(r)[0]
 		m.DiskLimit, m.DiskUsed, m.DiskFree, m.EvictedUnused = 9*gib, 9*gib, gib/2, durationpb.New(3*time.Hour)
