@@ -115,8 +115,8 @@ func BenchmarkRelease(b *testing.B) {
 		data := b.TempDir()
 		p := harness.Serve(b, "--upstream", mirror.URL, "--sumdb", mirror.SumdbKey(), "--data-dir", data)
 		start := time.Now()
-		if status, out, stderr := harness.Run(b, nil, "import", "--addr", p.GRPC, dir); status != 0 {
-			b.Fatal(out, stderr)
+		if status, text := p.Command(b.Context(), "import", dir); status != 0 {
+			b.Fatal(text)
 		}
 		b.ReportMetric(time.Since(start).Seconds(), "s/import")
 		b.ReportMetric(awaitRelease(b, data, 0, 30*time.Minute).Seconds(), "s/release")
