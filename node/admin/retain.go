@@ -92,8 +92,8 @@ func (i *importer) reserve(ctx context.Context, b *importedFile) (cost float64, 
 	if r.failure != nil || r.charge(cost) {
 		return cost, r.failure
 	}
-	return 0, &cacheapi.Error{Reason: cacheapi.Busy, Text: "the import does not fit: node " + i.cfg.Self + " had room for " + textfmt.Size(uint64(max(0, r.room))) +
-		" of modules that it must not evict; raise --disk-limit, add nodes or configure --archive"}
+	return 0, &cacheapi.Error{Reason: cacheapi.Busy, Text: "the import does not fit: it needs more than the " + textfmt.Size(uint64(max(0, r.room))) +
+		" that node " + i.cfg.Self + " had left for imports; raise --disk-limit, add nodes or configure --archive"}
 }
 
 // ownShare estimates the fraction of its region's objects that this node stores.
@@ -139,21 +139,31 @@ func (i *importer) retain(ctx context.Context, b *importedFile, write func() (ex
 	return existed, nil
 }
 
-// keep marks the version of t, which write has stored. It calls write again if t was evicted before that.
+var errOnlyInMemory = errors.New("the disk has not accepted the file")
+
+// keep marks the version of t, which write has stored. If t is not on the disk, it calls write once more:
+// t may have been evicted before it had the mark, or the node may hold it only in memory.
 func (i *importer) keep(ctx context.Context, t target.Target, write func() (existed bool, err error)) error {
 	if i.cfg.Replicas == nil {
 		return nil
 	}
 	stored, err := i.cfg.Replicas.Keep(ctx, t, i.retention.mark)
-	switch {
-	case i.retention.secure != nil: // the archive has it
+	if i.retention.secure != nil { // the archive has it
 		return nil
-	case err != nil:
-		return fault.Disk(err)
-	case !stored:
+	}
+	if err == nil && !stored {
+		if err := work.Sleep(ctx, importBackoff.Min); err != nil { // a download's write may still be queued
+			return err
+		}
 		if _, err := write(); err != nil {
 			return err
 		}
+		if stored, err = i.cfg.Replicas.Keep(ctx, t, i.retention.mark); err == nil && !stored {
+			err = errOnlyInMemory
+		}
+	}
+	if err != nil {
+		return fault.Disk(err)
 	}
 	// Otherwise, a node would have to keep all that it imports for the others until its next comparison.
 	if err := i.cfg.Replicas.HandOver(ctx, t); err != nil {

@@ -26,6 +26,7 @@ type disk struct {
 	limit int64 // in bytes; 0 means no limit
 
 	failWrites, failReads atomic.Bool
+	failCommits           atomic.Bool                   // only the last step of storing a file fails
 	slowChecks            atomic.Bool                   // verifying a file takes a second
 	hung                  atomic.Pointer[chan struct{}] // non-nil while the disk hangs; closed when it resumes
 
@@ -400,6 +401,10 @@ func (p *pending) Open() (store.File, error) {
 }
 
 func (p *pending) Commit(proof store.Proof) (store.Entry, error) {
+	if p.handle.disk.failCommits.Load() {
+		p.Abort()
+		return store.Entry{}, syscall.ENOSPC
+	}
 	defer p.end()
 	entry, err := p.Pending.Commit(proof)
 	if err == nil {

@@ -325,3 +325,21 @@ func TestImportsLeaveRoomForDownloads(t *testing.T) {
 		}
 	})
 }
+
+func TestImportOfAZipSucceedsOnlyOnceItIsOnTheDisk(t *testing.T) {
+	t.Parallel()
+	runLastCopyWorld(t, 1, 1, func(w *lastCopyWorld) {
+		n1 := w.machines["n1"]
+		m, files := publicFiles(lastCopyModule, 0)
+		w.withdrawn.Store(m, true)
+		importZip := func() bool { return importFiles(w.t.Context(), w.admin(n1), m, files, []target.Kind{target.Zip}) == 1 }
+		n1.disk.failCommits.Store(true)
+		if importZip() {
+			w.t.Error("a zip that the disk has refused was acknowledged")
+		}
+		n1.disk.failCommits.Store(false)
+		if !importZip() || !n1.disk.has(file(lastCopyModule, 0, ".zip").String()) {
+			w.t.Error("the repeated import has not stored the zip")
+		}
+	})
+}

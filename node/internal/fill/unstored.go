@@ -76,9 +76,9 @@ func (u *unstoredZips) get(name string) *flight {
 
 // OpenUnstored returns an object that could not be written to disk and is still in memory, or nil.
 // It serves only other nodes and requests that would otherwise fetch the object again. Other
-// requests get nil, so that they fail over to a node that can store the object.
+// requests get nil, so that they fail over to a node that can store the object. An import tries the disk again.
 func (f *Fills) OpenUnstored(ctx context.Context, req cacheapi.Request) *cacheapi.Object {
-	if req.Hops == 0 && !route.MayFill(req.Mode) {
+	if req.Import != nil || (req.Hops == 0 && !route.MayFill(req.Mode)) {
 		return nil
 	}
 	if o, ok := f.Files.Writes.Refused(req.Target.String()); ok {
