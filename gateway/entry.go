@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -257,6 +258,20 @@ func (g *Gateway) keepNewest(req cacheapi.Request, e *entry, o origin, err error
 		g.mutable.put(e)
 	}
 	return e, o, nil
+}
+
+// expireListWithout makes the next request for the list of zip's module go to a node, if the list in memory lacks
+// that version. Otherwise @latest could downgrade a tag that was just fetched by name.
+func (g *Gateway) expireListWithout(zip target.Target) {
+	escapedPath, _, _ := strings.Cut(zip.String(), "/@v/")
+	g.newestMu.Lock()
+	defer g.newestMu.Unlock()
+	list := g.mutable.get(escapedPath + "/@v/list")
+	if list != nil && time.Now().Before(list.freshUntil) && !slices.Contains(slices.Collect(target.Versions(list.body)), zip.Version) {
+		expired := *list
+		expired.freshUntil = time.Time{}
+		g.mutable.put(&expired)
+	}
 }
 
 // allowsStale reports whether a stale response may replace err: a transient failure, NotCached or an assumed absence.

@@ -94,6 +94,9 @@ func (g *Gateway) serveDirect(x *exchange, req cacheapi.Request, q *readahead.Qu
 	o := originOf(obj)
 	q.Answer(nil, 0, o.fetched())
 	defer countFetch(x, q, obj)
+	if req.Target.Kind == target.Zip && (x.private || obj.Private) {
+		g.expireListWithout(req.Target)
+	}
 	_, seekable := cacheapi.Seekable(obj.Body)
 	smallZip := req.Target.Kind == target.Zip && obj.Size <= cacheapi.MaxSmallZip
 	cacheable := smallZip && seekable && !obj.Unverified

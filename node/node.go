@@ -19,7 +19,7 @@
 //   - A caller never receives all of an unverified object. The last 64 KiB of a zip are withheld
 //     until its length, structure and checksum are verified. Small objects are withheld entirely.
 //   - NotFound and Gone come from upstream, except for a package path (see package absence).
-//     The node that received them caches them for 60 seconds,
+//     The node that received them caches them for up to 60 seconds,
 //     and passing them on never extends that time. No other failure is
 //     cached as a missing module.
 //   - A fill belongs to the node, not to the caller that started it. It is dropped only if it is
@@ -105,6 +105,12 @@ type Config struct {
 	Records content.Records
 	// CheckPattern, if set, fails for a module that is private only on other nodes.
 	CheckPattern func(path string) error
+	// IsDirect, if set, reports whether version control is the first source of a module.
+	IsDirect func(path string) bool
+	// RepositoryOf, if set, identifies the repository of a module without contacting its host.
+	RepositoryOf func(ctx context.Context, path string) string
+	// TagMoved, if set, is called with a private version's .info after a fill has found its tag at another commit, or deleted.
+	TagMoved func(ctx context.Context, info target.Target, data []byte) error
 	// Refreshes holds the refresh orders, which make cached responses outdated. If nil, the node
 	// learns of them only from cacheapi.Request.Refresh.
 	Refreshes *refresh.Orders
@@ -162,8 +168,8 @@ func New(cfg Config) *Node {
 	n.documents = document.New(document.Config{
 		Store: cfg.Documents, Files: n.files, Jobs: n.jobs, Routes: n.routes, Purges: cfg.Purges, Object: n.getForDocument, Log: cfg.Logger,
 		Inventories: cfg.Inventories, Regions: cfg.Regions, Hangs: cfg.Hangs, IndexedBelow: cfg.IndexedBelow, ModulesBelow: cfg.ModulesBelow,
-		Archived: document.ArchivedIn(cfg.Archive),
-		Records:  cfg.Records, Pacer: cfg.Pacer, Listed: func(list target.Target) { n.incomplete.Add(list) },
+		Archived: document.ArchivedIn(cfg.Archive), IsDirect: cfg.IsDirect, RepositoryOf: cfg.RepositoryOf,
+		Records: cfg.Records, Pacer: cfg.Pacer, Listed: func(list target.Target) { n.incomplete.Add(list) },
 	})
 	n.incomplete = incomplete.New(incomplete.Config{
 		Node: completer{Node: n}, Store: cfg.Store, Tables: n.tables, Verifies: len(cfg.Databases) > 0, Archives: n.documents.Archived != nil,
@@ -171,7 +177,7 @@ func New(cfg Config) *Node {
 	})
 	fillCfg := fill.Config{
 		Files: n.files, Jobs: n.jobs, Routes: n.routes, Verifier: cfg.Verifier, Copier: cfg.Copier,
-		Cluster: cfg.Regions, Records: cfg.Records, CheckPattern: cfg.CheckPattern, ZipFilled: n.incomplete.Add,
+		Cluster: cfg.Regions, Records: cfg.Records, CheckPattern: cfg.CheckPattern, ZipFilled: n.incomplete.Add, IsDirect: cfg.IsDirect, TagMoved: cfg.TagMoved,
 		Purged: cfg.Purges.Check, Verified: cfg.Verified, Slots: cfg.Fills, Spool: cfg.Spool, Log: cfg.Logger,
 		CheckPrefetchSpace: func(size int64) error { return cfg.Usage().Spare(size) }, ReadOnly: func() bool { return cfg.Usage().ReadOnly },
 	}
@@ -195,6 +201,12 @@ func (cfg *Config) setDefaults() {
 	cfg.Pacer = cmp.Or(cfg.Pacer, &completion.Pacer{})
 	if cfg.Used == nil {
 		cfg.Used = func(string) (time.Time, float64) { return time.Time{}, 0 }
+	}
+	if cfg.IsDirect == nil {
+		cfg.IsDirect = func(string) bool { return false }
+	}
+	if cfg.RepositoryOf == nil {
+		cfg.RepositoryOf = func(_ context.Context, path string) string { return path }
 	}
 	if cfg.Usage == nil {
 		cfg.Usage = func() store.Usage { return store.Usage{} }
@@ -335,6 +347,7 @@ func (n *Node) getImmutable(ctx context.Context, req cacheapi.Request) (*cacheap
 
 // fill serves a miss. Only a .info or .mod file can have a stand-in while its source fails.
 func (n *Node) fill(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	n.documents.RecheckMissing(ctx, req)
 	if req.Target.Kind == target.Zip {
 		return n.fills.Get(ctx, req)
 	}
@@ -363,11 +376,13 @@ func (n *Node) mayRefetch(ctx context.Context, req cacheapi.Request, readErr err
 
 // getFromRepository serves a coordinator that leaves version control to this node.
 func (n *Node) getFromRepository(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
-	resp, err := n.cfg.Source.FetchWith(ctx, req.Target, upstream.Validators{}, call.Options{Purpose: req.Purpose, Delegated: true, Revalidate: req.Revalidate})
+	options := call.Options{Purpose: req.Purpose, Delegated: true, Revalidate: req.Revalidate, VCS: req.VCS}
+	resp, err := n.cfg.Source.FetchWith(ctx, req.Target, upstream.Validators{}, options)
 	if err != nil {
 		return nil, err
 	}
-	return &cacheapi.Object{Size: resp.Size, Age: resp.Age, Source: cacheapi.Upstream, Body: struct{ io.ReadCloser }{resp.Body}}, nil // a body that can seek would count as verified
+	body := struct{ io.ReadCloser }{resp.Body} // a body that can seek would count as verified
+	return &cacheapi.Object{Size: resp.Size, Age: resp.Age, Source: cacheapi.Upstream, TagMoved: resp.TagMoved, Body: body}, nil
 }
 
 // qualifyMiss returns err, which it marks as Uncertain if it is a miss that does not speak for other nodes.

@@ -117,8 +117,10 @@ func TestErrorFromTheCoordinatorDeterminesWhetherTheNodeFailsOver(t *testing.T) 
 	} {
 		for _, name := range []string{modName, zipName, listName} {
 			test := test
-			if isRefusal := slices.Contains([]cacheapi.Reason{cacheapi.Denied, cacheapi.Broken, cacheapi.Mismatch}, cacheapi.ReasonOf(test.err)); isRefusal && name == zipName {
-				test.called, test.upstreamRequests, test.reason = test.route, 0, 0 // one more node tries a zip
+			reason := cacheapi.ReasonOf(test.err)
+			isRefusedZip := name == zipName && slices.Contains([]cacheapi.Reason{cacheapi.Denied, cacheapi.Broken}, reason)
+			if isWrongFile := name != listName && reason == cacheapi.Mismatch; isRefusedZip || isWrongFile {
+				test.called, test.upstreamRequests, test.reason = test.route, 0, 0 // one more node tries it
 			}
 			t.Run(test.name+" "+name, func(t *testing.T) {
 				t.Parallel()

@@ -51,6 +51,8 @@ func stepAfter(err error, mode cacheapi.Mode, immutable bool) step {
 		switch {
 		case mode != cacheapi.AllowFill:
 			return row.cached
+		case e.NoCopy:
+			return stepFail
 		case immutable:
 			return row.immutable
 		default:

@@ -62,8 +62,9 @@ type Request struct {
 	// Unless a client has done so, the response is a provisional copy of the .info or .mod.
 	Provisional bool
 	// FromRepository makes a node read the object from version control, and neither verify nor store it.
-	// Revalidate is then as in call.Options.
+	// Revalidate and VCS are then as in call.Options.
 	FromRepository, Revalidate bool
+	VCS                        VCSOptions
 	// Private makes a node refuse the request unless it knows that the module is private.
 	Private bool
 
@@ -79,6 +80,16 @@ type Request struct {
 
 // IsPrefetch reports whether the request has low priority until a client joins it.
 func (r Request) IsPrefetch() bool { return !r.Purpose.May(purpose.KeepPriority) }
+
+// VCSOptions say how to read from a git repository.
+type VCSOptions struct {
+	// Commit, if set, replaces the commit of a version's tag while a branch or tag reaches it.
+	Commit string
+	// OnlyCloned fails the request with NotCached if the repository has no clone.
+	OnlyCloned bool
+	// IsEarly marks an optional check of a document that is still fresh. It never lists refs that could be reused.
+	IsEarly bool
+}
 
 // Import supplies the files that a client has sent.
 type Import struct {
@@ -144,6 +155,8 @@ type Object struct {
 
 	// Single reports that only one node has the object so far, although --durability is 2.
 	Single bool
+	// TagMoved reports that the version's tag does not name Request.VCS.Commit.
+	TagMoved bool
 
 	Private bool // the module is private, so shared HTTP caches must not store the object
 	Source  Source

@@ -71,6 +71,8 @@ type Error struct {
 	Uncertain bool
 	// Assumed marks a NotFound error that not every source has confirmed. Clients must not cache it.
 	Assumed bool
+	// NoCopy marks a NotFound or Gone error after a search of all nodes, which the caller need not repeat.
+	NoCopy bool
 	// PartlyAbsent marks the failure of one source after another has reported the object missing.
 	PartlyAbsent bool
 	// Mistyped marks a failure that the requested path has probably caused, such as by naming a host that

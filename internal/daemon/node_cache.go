@@ -6,6 +6,7 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon/consistency/holdings"
 	"github.com/ringmod/ringmod/internal/daemon/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/modules/completion"
+	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/archiver"
@@ -50,13 +51,20 @@ func (b *base) openCache(
 		Refreshes:     b.refreshes,
 		Private:       b.private.Own(),
 		CheckPattern:  b.upstream.Guard.CheckPattern,
-		Readahead:     b.Readahead,
-		Usage:         s.disk.Usage,
-		Metrics:       b.nodeMetrics,
-		Logger:        b.log,
+		IsDirect:      b.upstream.IsDirect,
+		TagMoved: func(ctx context.Context, info target.Target, data []byte) error {
+			return later.auditor.Get().CheckTag(ctx, info, data)
+		},
+		Readahead: b.Readahead,
+		Usage:     s.disk.Usage,
+		Metrics:   b.nodeMetrics,
+		Logger:    b.log,
 	}
 	if a.keeper != nil {
 		cfg.Store, cfg.Archive = a.keeper.Store(cfg.Store), a.keeper
+	}
+	if vcs := later.vcs.Get(); vcs != nil {
+		cfg.RepositoryOf = vcs.RepositoryOf
 	}
 	if b.Durability > 1 {
 		cfg.Copier = copier

@@ -249,7 +249,7 @@ func (o *Options) member(id, addr string) ring.Member {
 	m := ring.Member{ID: id, Epoch: 1, State: ring.Active, Role: ring.Gateway, Region: o.Region, Zone: o.Zone, Weight: 1}
 	if o.Node {
 		m.Role, m.Weight, m.Addr = ring.Node, o.Weight, addr
-		m.Features |= uint64(feature.WholeModules)
+		m.Features |= uint64(feature.WholeModules | feature.FixesCommits)
 		hasSource := o.Upstream != "off" || o.Archive != ""
 		if hasSource || o.Fetch != fetchmode.Nearest { // a node without a source has no use for coming first
 			m = o.Fetch.Apply(m)

@@ -23,3 +23,12 @@ func VersionOf(info []byte) string {
 	_ = json.Unmarshal(info, &parsed) // invalid JSON leaves Version empty
 	return parsed.Version
 }
+
+// CommitOf returns the git commit that the body of an Info response names, or "".
+func CommitOf(info []byte) string {
+	var parsed struct{ Origin struct{ VCS, Hash string } }
+	if json.Unmarshal(info, &parsed) != nil || parsed.Origin.VCS != "git" {
+		return ""
+	}
+	return parsed.Origin.Hash
+}

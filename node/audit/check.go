@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -106,6 +107,23 @@ func (r *round) compare(ctx context.Context, name string) (verdict, error) {
 	if err != nil {
 		return failed, err
 	}
+	return r.compareOrigin(ctx, t, cached)
+}
+
+// CheckTag immediately audits the version of a .info file with the given content, which need not be on disk yet.
+func (a *Auditor) CheckTag(ctx context.Context, info target.Target, data []byte) error {
+	cached, err := readOrigin(bytes.NewReader(data))
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	_, err = a.newRound(0, call.Options{}).compareOrigin(ctx, info, cached)
+	return err
+}
+
+// compareOrigin compares the origin in the cached .info t with upstream, and records the result.
+func (r *round) compareOrigin(ctx context.Context, t target.Target, cached origin) (verdict, error) {
 	if cached.VCS == verify.Published { // added by 'ringmod publish', so there is no upstream to compare with
 		return same, nil
 	}

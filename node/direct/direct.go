@@ -178,6 +178,7 @@ type Direct struct {
 	confirmed    sync.Map // set of (module path, guessed location) pairs accepted by request.confirm
 	repositories repositories
 	versions     lru.Cache[versionKey, resolved]
+	queries      lru.Cache[versionKey, queryResult] // by the query, which is empty for @latest
 	clones       *clone.Set
 	needsCADir   lru.Cache[string, bool]       // by host; see withFewCAs
 	sshServers   lru.Cache[routeKey, string]   // see request.sshServer
@@ -216,6 +217,7 @@ func New(cfg Config) *Direct {
 	d.publicPrefetches, d.privatePrefetches = make(chan struct{}, maxPrefetches), make(chan struct{}, maxPrefetches)
 	d.pages = lru.New[pageKey, *shared.Value[page]](maxRemembered)
 	d.versions = lru.New[versionKey, resolved](maxRemembered)
+	d.queries = lru.New[versionKey, queryResult](maxRemembered)
 	d.needsCADir = lru.New[string, bool](maxRemembered)
 	d.sshServers = lru.New[routeKey, string](maxRemembered)
 	d.sshLogins = lru.New[string, *gate.Gate](maxRemembered)
@@ -307,6 +309,9 @@ func (d *Direct) FetchWith(ctx context.Context, t target.Target, o call.Options)
 }
 
 func (r *request) fetch(ctx context.Context) (*upstream.Response, error) {
+	if r.options.VCS.OnlyCloned && !r.HasLocation(ctx, r.target.Path) {
+		return nil, errNotCloned()
+	}
 	locate := sync.OnceValues(func() (location, error) { return r.locateUnlessHanging(ctx) })
 	if r.cfg.Delegate != nil && !r.options.Delegated {
 		if url := r.likelyURL(ctx, locate); url != "" && r.checkRepository(ctx, location{Tag: goimport.Tag{URL: url}}) == nil {
@@ -314,6 +319,9 @@ func (r *request) fetch(ctx context.Context) (*upstream.Response, error) {
 				return resp, err
 			}
 		}
+	}
+	if r.options.VCS.OnlyCloned && !r.isCloned(ctx) {
+		return nil, errNotCloned()
 	}
 	loc, err := locate()
 	if err != nil {
@@ -331,7 +339,20 @@ func (r *request) fetch(ctx context.Context) (*upstream.Response, error) {
 	return resp, err
 }
 
+// isCloned reports whether the last known repository of r's module has a clone.
+func (r *request) isCloned(ctx context.Context) bool {
+	_, loc := r.knownLocation(ctx, r.target.Path)
+	return r.clones.Has(r.repositoryKey(loc))
+}
+
+func errNotCloned() error {
+	return &cacheapi.Error{Reason: cacheapi.NotCached, Source: source, Text: "the repository has not been cloned"}
+}
+
 func (r *request) fetchFrom(ctx context.Context, loc location) (*upstream.Response, error) {
+	if loc.VCS != "git" && r.options.VCS.IsEarly { // each check would run the go command
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Source: source, Text: "only git repositories are checked early"}
+	}
 	if loc.VCS != "git" {
 		return r.fetchWithGo(ctx, loc)
 	}

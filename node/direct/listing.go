@@ -30,6 +30,7 @@ const (
 // listing is a repository's refs at one time.
 type listing struct {
 	refs      refs.Listing
+	digest    uint64 // of refs
 	url       string // at which the repository was found
 	fetchURL  string // to which that redirects
 	began     time.Time
@@ -127,7 +128,7 @@ func (r *request) listing(ctx context.Context, loc location, notBefore time.Time
 		if err == nil {
 			r.repositories.noteListing(repo, l, time.Since(start))
 		}
-		l.unrequested = unrequested
+		l.unrequested, l.digest = unrequested, l.refs.Digest()
 		return l, err
 	}
 	l, began, err := repo.listing.Get(ctx, r.background, notBefore, list)

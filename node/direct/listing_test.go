@@ -2,6 +2,7 @@ package direct_test
 
 import (
 	"fmt"
+	"io"
 	"net/http"
 	"sync"
 	"testing"
@@ -113,5 +114,70 @@ func TestMaintenancePageIsAFailureAndNotAnEmptyRepository(t *testing.T) {
 	h.Intercept(func(w http.ResponseWriter, r *http.Request, _ http.Handler) { html("<p>Back soon</p>")(w, r) })
 	for _, invalidated = range []time.Time{{}, time.Now()} { // with and without the cached go-import tag
 		wantUnavailable(t, h.direct, team+"/@v/list", team+"/@v/v1.0.0.info", team+"/@v/main.info")
+	}
+}
+
+// fetchVCS returns a small file and the response's TagMoved.
+func fetchVCS(t *testing.T, d *direct.Direct, name string, o cacheapi.VCSOptions) (text string, tagMoved bool) {
+	t.Helper()
+	resp, err := d.FetchWith(t.Context(), target.MustParse(name), call.Options{VCS: o})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	data, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(data), resp.TagMoved
+}
+
+func TestFixedCommitIsUsedOnlyWhileARefReachesIt(t *testing.T) {
+	t.Parallel()
+	h := newHost(t, func(cfg *direct.Config) { cfg.Invalidated = nil })
+	base := h.repo.Commit(filesOf("base"))
+	first := h.repo.Commit(filesOf("first"), "v1.1.0")
+	want := func(when, text string, moved bool) {
+		t.Helper()
+		got, gotMoved := fetchVCS(t, h.direct, team+"/@v/v1.1.0.mod", cacheapi.VCSOptions{Commit: first})
+		if got != filesOf(text)["go.mod"] || gotMoved != moved {
+			t.Errorf("%s: got %q, TagMoved = %v", when, got, gotMoved)
+		}
+	}
+	want("at the tag", "first", false)
+	h.repo.Git("tag", "-f", "v1.1.0", h.repo.Commit(filesOf("second")))
+	want("after a move", "first", true)
+	h.repo.Git("tag", "-d", "v1.1.0")
+	want("without the tag", "first", true)
+	h.repo.Git("reset", "--hard", base)
+	h.repo.Commit(filesOf("rewritten"), "v1.1.0")
+	want("after a forced push", "rewritten", true)
+}
+
+func TestOnlyClonedContactsNoHostWithoutAClone(t *testing.T) {
+	t.Parallel()
+	h := newHost(t)
+	const name = team + "/@v/v1.0.0.mod"
+	_, err := h.direct.FetchWith(t.Context(), target.MustParse(name), call.Options{VCS: cacheapi.VCSOptions{OnlyCloned: true}})
+	if cacheapi.ReasonOf(err) != cacheapi.NotCached || len(h.Requests()) > 0 {
+		t.Errorf("got %v after the requests %q", err, h.Requests())
+	}
+	want := mustFetch(t, h.direct, name)
+	if got, _ := fetchVCS(t, h.direct, name, cacheapi.VCSOptions{OnlyCloned: true}); got != want {
+		t.Errorf("with a clone: got %q", got)
+	}
+}
+
+func TestEarlyCheckOfABranchFollowsAPush(t *testing.T) {
+	t.Parallel()
+	h := newHost(t)
+	h.repo.Git("checkout", "-b", "fix")
+	for _, text := range []string{"first", "second"} {
+		commit := h.repo.Commit(filesOf(text))
+		for range 2 {
+			if got, _ := fetchVCS(t, h.direct, team+"/@v/fix.info", cacheapi.VCSOptions{IsEarly: true}); target.CommitOf([]byte(got)) != commit {
+				t.Errorf("got %s, want commit %s", got, commit)
+			}
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package direct
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -38,6 +39,12 @@ func (d *Direct) knownLocation(ctx context.Context, path string) (*request, loca
 func (d *Direct) HasLocation(ctx context.Context, path string) bool {
 	_, loc := d.knownLocation(ctx, path)
 	return loc.URL != ""
+}
+
+// RepositoryOf returns the URL of the repository of a path, or the path if that is unknown.
+func (d *Direct) RepositoryOf(ctx context.Context, path string) string {
+	_, loc := d.knownLocation(ctx, path)
+	return cmp.Or(loc.URL, path)
 }
 
 // HostOf names the server on which a fetch of path depends: that of its repository, or of its go-import page.

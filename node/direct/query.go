@@ -25,7 +25,7 @@ func (a *attempt) query(ctx context.Context, query string) (version, error) {
 	if query == module.CanonicalVersion(query) { // its major version does not fit the path
 		return a.findListed(ctx, query, a.queryVersion)
 	}
-	if err := a.list(ctx, true); err != nil {
+	if err := a.list(ctx, !a.options.VCS.IsEarly); err != nil {
 		return version{}, err
 	}
 	switch ref, isNamed := a.listed.refs.Named(query); {

@@ -89,58 +89,112 @@ func (a *attempt) respond(ctx context.Context) (*upstream.Response, error) {
 	return resp, nil
 }
 
+// queryResult is the version that a query or @latest has selected among the refs with a digest.
+type queryResult struct {
+	info
+
+	refs uint64
+}
+
 func (a *attempt) document(ctx context.Context) (_ *upstream.Response, err error) {
-	var v version
-	switch a.target.Kind {
-	case target.List:
+	if a.target.Kind == target.List {
 		return a.versionList(ctx)
-	case target.Latest:
+	}
+	key := a.keyOf(a.target.Version)
+	if last, ok := a.queries.Get(key); ok && a.options.VCS.IsEarly { // this saves running the go command
+		if err := a.list(ctx, false); err != nil {
+			return nil, err
+		}
+		if last.refs == a.listed.digest {
+			return last.response()
+		}
+	}
+	var v version
+	if a.target.Kind == target.Latest {
 		v, err = a.latest(ctx)
-	default:
+	} else {
 		v, err = a.query(ctx, a.target.Version)
 	}
 	if err != nil {
 		return nil, err
 	}
+	a.queries.Add(key, queryResult{v.info, a.listed.digest})
 	return v.response()
 }
 
 func (a *attempt) versionFile(ctx context.Context) (*upstream.Response, error) {
-	v, err := a.resolve(ctx, a.target.Version)
-	switch {
-	case err != nil:
+	v, tagMoved, err := a.resolve(ctx, a.target.Version)
+	if err != nil {
 		return nil, err
-	case a.target.Kind == target.Info:
-		return v.response()
-	case a.target.Kind == target.Mod:
-		return bytesResponse(v.root.GoMod), nil
 	}
-	return a.zip(ctx, v)
+	resp, err := a.fileOf(ctx, v)
+	if err == nil {
+		resp.TagMoved = tagMoved
+	}
+	return resp, err
+}
+
+func (a *attempt) fileOf(ctx context.Context, v version) (*upstream.Response, error) {
+	switch a.target.Kind {
+	case target.Info:
+		return v.response()
+	case target.Mod:
+		return bytesResponse(v.root.GoMod), nil
+	default:
+		return a.zip(ctx, v)
+	}
 }
 
 func (a *attempt) keyOf(version string) versionKey {
 	return versionKey{a.repositoryKey(a.loc), a.module, version}
 }
 
-// resolve finds a canonical version.
-func (a *attempt) resolve(ctx context.Context, name string) (v version, err error) {
-	if known, ok := a.versions.Get(a.keyOf(name)); ok && !known.listed.Before(a.oldest(versionLifetime)) {
+// resolve finds a canonical version. tagMoved reports that its tag does not name the commit in the options.
+func (a *attempt) resolve(ctx context.Context, name string) (v version, tagMoved bool, err error) {
+	fixed := a.options.VCS.Commit
+	if !gitobj.IsHash(fixed) { // an imported .info can name anything
+		fixed = ""
+	}
+	known, isKnown := a.versions.Get(a.keyOf(name))
+	isCurrent := isKnown && !known.listed.Before(a.oldest(versionLifetime))
+	if isCurrent && (fixed == "" || fixed == known.Origin.Hash) {
 		if err := a.open(ctx, known.Origin.Hash); err != nil {
-			return v, err
+			return v, false, err
 		}
 		if s, err := a.snapshotAt(ctx, known.Origin.Hash); !errors.Is(err, gitobj.ErrMissing) { // or else the clone was evicted
-			return version{known.info, s}, err
+			return version{known.info, s}, false, err
 		}
 	}
-	find := a.tagged
-	if module.IsPseudoVersion(name) {
-		find = a.pseudoVersion
+	switch {
+	case module.IsPseudoVersion(name):
+		v, err = a.findListed(ctx, name, a.pseudoVersion)
+	case fixed == "":
+		v, err = a.findListed(ctx, name, a.tagged)
+	default:
+		v, tagMoved, err = a.findFixed(ctx, name, fixed)
 	}
-	v, err = a.findListed(ctx, name, find)
-	if err == nil && a.options.May(purpose.ShareResult) { // a provisional copy must not choose the commit for a later client
+	if err == nil && !tagMoved && a.options.May(purpose.ShareResult) { // a provisional copy must not choose the commit for a later client
 		a.versions.Add(a.keyOf(name), resolved{v.info, a.listed.began})
 	}
-	return v, err
+	return v, tagMoved, err
+}
+
+// findFixed finds a tagged version at a commit, or at its tag if no branch or tag reaches that commit any more.
+func (a *attempt) findFixed(ctx context.Context, name, commit string) (v version, tagMoved bool, err error) {
+	v, err = a.findListed(ctx, name, func(ctx context.Context, name string) (version, error) {
+		ref, err := a.tagOf(name)
+		if tagMoved = ref.Commit != commit; tagMoved {
+			ref, err = a.findCommit(ctx, commit)
+		}
+		if err != nil {
+			return version{}, err
+		}
+		return a.versionAt(ctx, name, ref)
+	})
+	if tagMoved && isAbsent(err) {
+		v, err = a.tagged(ctx, name)
+	}
+	return v, tagMoved, err
 }
 
 // findListed calls find with a listing that may be reused, and again with a new one if the version may have been pushed since.
@@ -151,7 +205,7 @@ func (a *attempt) findListed(ctx context.Context, name string, find func(context
 	v, err := find(ctx, name)
 	// The go command tries each version with the prefixes of a module's path, whose go.mod has another major version.
 	isPathLookup := a.target.Kind == target.Query && a.listed.large && isInvalid(err)
-	if !isAbsent(err) || isPathLookup || !a.listed.began.Before(a.began) {
+	if !isAbsent(err) || isPathLookup || a.options.VCS.IsEarly || !a.listed.began.Before(a.began) {
 		return v, err
 	}
 	if err := a.list(ctx, true); err != nil {
@@ -175,6 +229,11 @@ func (a *attempt) tagged(ctx context.Context, name string) (version, error) {
 	if err != nil {
 		return version{}, err
 	}
+	return a.versionAt(ctx, name, ref)
+}
+
+// versionAt returns a tagged version with the files at ref.
+func (a *attempt) versionAt(ctx context.Context, name string, ref refs.Ref) (version, error) {
 	s, err := a.snapshotOf(ctx, ref)
 	if err != nil {
 		return version{}, err

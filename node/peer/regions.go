@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cluster/feature"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/ring"
@@ -41,6 +42,10 @@ func (r regions) Compare(id string, t target.Target) int {
 	}
 	order, theirs, own := view.Next().RegionOrder(ring.OfTarget(t)), view.Member(i).Region, r.peers.cfg.Region
 	return cmp.Or(cmp.Compare(slices.Index(order, theirs), slices.Index(order, own)), cmp.Compare(theirs, own)) // a region that is leaving has no rank
+}
+
+func (r regions) AllFixCommits() bool {
+	return !slices.ContainsFunc(r.peers.cfg.View().Members(), func(m ring.Member) bool { return feature.Set(m.Features)&feature.FixesCommits == 0 })
 }
 
 func (r regions) Proxies(c route.Coordinator) []string {

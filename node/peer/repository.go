@@ -31,7 +31,9 @@ func (p *Peers) repositoryOwners(url string, t target.Target) (ids []string) {
 // FromRepository requests t from the node that clones the repository at url, so that a region needs only one
 // clone. handled is false if this node should fetch t itself. refresh is as in cacheapi.Request.
 func (p *Peers) FromRepository(ctx context.Context, url string, t target.Target, refresh uint64, o call.Options) (_ *upstream.Response, handled bool, _ error) {
-	req := cacheapi.Request{Target: t, Purpose: o.Promoted().Purpose, Mode: cacheapi.Peek, Hops: 1, Refresh: refresh, FromRepository: true, Revalidate: o.Revalidate}
+	req := cacheapi.Request{
+		Target: t, Purpose: o.Promoted().Purpose, Mode: cacheapi.Peek, Hops: 1, Refresh: refresh, FromRepository: true, Revalidate: o.Revalidate, VCS: o.VCS,
+	}
 	for _, id := range p.repositoryOwners(url, t) {
 		resp, err := p.receive(ctx, id, req)
 		if err == nil || ctx.Err() != nil || cacheapi.ReasonOf(err).Missing() {
@@ -42,7 +44,7 @@ func (p *Peers) FromRepository(ctx context.Context, url string, t target.Target,
 			// The host has failed. This node has its own route and credentials, but must not wait a second
 			// time, or add to a rate limit with a clone of its own.
 			hostIsSlow := e.Reason == cacheapi.Slow && !e.Unreachable
-			return nil, e.Reason == cacheapi.Busy || hostIsSlow, err
+			return nil, e.Reason == cacheapi.Busy || hostIsSlow || o.VCS.IsEarly, err
 		}
 	}
 	return nil, false, nil
@@ -60,7 +62,7 @@ func (p *Peers) receive(ctx context.Context, id string, req cacheapi.Request) (*
 	if obj.Source != cacheapi.Upstream {
 		return nil, errOlderRelease
 	}
-	resp, limit := &upstream.Response{Size: obj.Size, Age: obj.Age, Source: "direct"}, upstream.Limit(req.Target.Kind)
+	resp, limit := &upstream.Response{Size: obj.Size, Age: obj.Age, Source: "direct", TagMoved: obj.TagMoved}, upstream.Limit(req.Target.Kind)
 	if req.Target.Kind != target.Zip || obj.Size <= cacheapi.MaxSmallZip {
 		data, err := obj.ReadAll(limit)
 		resp.Body = cacheapi.NewBytesBody(data)

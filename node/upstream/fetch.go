@@ -101,6 +101,12 @@ func (c *Client) SourceOf(path string) egress.Source {
 	return egress.Public
 }
 
+// IsDirect reports whether a fetch of the module begins with version control.
+func (c *Client) IsDirect(path string) bool {
+	entries := c.listFor(path)
+	return len(entries) > 0 && entries[0].kind == directEntry
+}
+
 func (c *Client) isUnproxied(path string) bool {
 	if c.cfg.Unproxied != nil {
 		return c.cfg.Unproxied(path)

@@ -255,6 +255,8 @@ type Response struct {
 	Age time.Duration
 	// NotModified reports that the request's validators still match. Body is then empty.
 	NotModified bool
+	// TagMoved reports that the version's tag does not name the commit in the request's options.
+	TagMoved bool
 	// Delivery takes the result of verifying the content. It may be nil.
 	Delivery *outcomes.Delivery
 

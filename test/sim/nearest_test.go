@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -22,6 +23,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
 // regionTrip is the round trip between the regions of a nearestWorld.
@@ -176,7 +178,11 @@ func TestRegionFetchesPublicFilesWithoutWaitingForAnother(t *testing.T) {
 				for i, region := range regions {
 					for _, m := range versions {
 						for _, file := range filesOf(m) {
-							w.download(region, file, regionTrip/2)
+							limit := regionTrip / 2
+							if isFirstUnverifiedZip := setup.noSumdb && i == 0 && file.Kind == target.Zip; isFirstUnverifiedZip {
+								limit += regionTrip
+							}
+							w.download(region, file, limit)
 							if got := w.fetchersOf(file); !slices.Equal(got, regions[:i+1]) {
 								t.Errorf("%s was fetched in %v, want %v", file, got, regions[:i+1])
 							}
@@ -468,4 +474,60 @@ func (w *nearestWorld) race(file target.Target, gap, latency time.Duration) {
 	if regions := w.fetchersOf(file); len(regions) > 1 && latency < 10*time.Second {
 		w.t.Errorf("%s, requested %v apart, was fetched in %v", file, gap, regions)
 	}
+}
+
+func TestUnverifiedPublicZipHasOneContentWhenRegionsFetchItTogether(t *testing.T) {
+	t.Parallel()
+	runNearest(t, nearestSetup{noSumdb: true}, func(w *nearestWorld) {
+		w.interceptResponses(func(_ context.Context, region string, file target.Target, resp *upstream.Response) {
+			if file.Kind == target.Zip {
+				resp.Body = io.NopCloser(bytes.NewReader(withComment(file, region)))
+				resp.Size = -1
+			}
+		})
+		var clients sync.WaitGroup
+		for mod, m := range w.releaseAll(retiredFamily, retainedModules) {
+			var first sync.Map
+			for i, region := range []string{"r1", "r2", "r3"} {
+				clients.Go(func() {
+					time.Sleep(time.Duration(i*mod) * regionTrip / 8)
+					got := string(w.download(region, filesOf(m)[2], 3*time.Second))
+					if want, _ := first.LoadOrStore(m, got); got != want {
+						t.Errorf("%s has other content in %s", m, region)
+					}
+				})
+			}
+		}
+		clients.Wait()
+	})
+}
+
+// withComment returns a zip that has the usual go.mod, but another hash in each region.
+func withComment(zip target.Target, region string) []byte {
+	mod, _ := zip.Sibling(target.Mod)
+	data, _ := upstreamtest.Module{
+		Path: zip.Path, Version: zip.Version, Pad: 200 << 10, Files: map[string]string{"go.mod": string(variant(0).content(mod)), "m.go": "package m // " + region},
+	}.File(".zip")
+	return data
+}
+
+func TestWrongContentFromOneRegionsMirrorFailsNoDownload(t *testing.T) {
+	t.Parallel()
+	runNearest(t, nearestSetup{}, func(w *nearestWorld) {
+		versions := w.releaseAll(retiredFamily, 2)
+		copied, uncached := filesOf(versions[0])[2], filesOf(versions[1])[1]
+		w.download("r1", copied, time.Second)
+		w.sleep(10 * time.Second)
+		w.interceptResponses(func(_ context.Context, region string, file target.Target, resp *upstream.Response) {
+			if file == copied || (file == uncached && region == "r2") {
+				content := variant(1).content(file)
+				resp.Size, resp.Body = int64(len(content)), io.NopCloser(bytes.NewReader(content))
+			}
+		})
+		for _, file := range []target.Target{copied, uncached} {
+			if got := variantOf(file, w.download("r2", file, 3*time.Second)); got != 0 {
+				t.Errorf("%s: got variant %d", file, got)
+			}
+		}
+	})
 }

@@ -163,6 +163,9 @@ func (s *source) SourceOf(path string) egress.Source {
 	return egress.Public
 }
 
+// IsDirect implements daemon.Upstream.
+func (s *source) IsDirect(string) bool { return false }
+
 // Hosts implements daemon.Upstream.
 func (s *source) Hosts() []string { return nil }
 

@@ -23,6 +23,7 @@ type Options struct {
 	Revalidate  bool // do not reuse a repository's earlier refs
 	Delegated   bool // another node has tried the module proxies, and leaves version control to this one
 	ProxiesLack bool // the module proxies before "direct" have reported the file missing
+	VCS         cacheapi.VCSOptions
 	// SkipThrottled fails the request instead of waiting for a throttled host, because another source may answer.
 	SkipThrottled bool
 	// Lookup is the forwarded lookup that is being verified. Its coordinator has the tiles of the proof.

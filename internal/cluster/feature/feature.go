@@ -17,3 +17,6 @@ const (
 	FetchNearest Set = 1 << 4
 	FetchShared  Set = 1 << 5
 )
+
+// FixesCommits marks a node that builds a private version's files from the commit in its .info.
+const FixesCommits Set = 1 << 6

@@ -32,6 +32,8 @@ type Upstream interface {
 	Hosts() []string   // the hosts of all proxies, including private ones
 	// SourceOf returns the first network source that a fetch of the module would use.
 	SourceOf(path string) egress.Source
+	// IsDirect reports whether a fetch of the module begins with version control.
+	IsDirect(path string) bool
 }
 
 // Guarded is an Upstream that checks each module path first.

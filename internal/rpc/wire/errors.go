@@ -151,6 +151,7 @@ func Detail(e *cacheapi.Error) *ringmodv1.ErrorDetail {
 	detail.MissingProof, detail.MissingProofDatabase = ringmodv1.ProofPart(e.MissingProof.Part), Line(e.MissingProof.Database)
 	detail.Conclusive = e.Reason == cacheapi.NotCached && !e.Uncertain
 	detail.Assumed, detail.PartlyAbsent = e.Assumed, e.PartlyAbsent
+	detail.NoCopy = e.NoCopy
 	detail.Mistyped = e.Mistyped
 	detail.ModuleOnly = e.ModuleOnly
 	if e.RetryAfter > 0 {
@@ -184,6 +185,7 @@ func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	e.SourceIsNode = e.Source == node || d.GetSourceIsNode()
 	e.MissingProof = MissingProof(d)
 	e.Assumed, e.PartlyAbsent = d.GetAssumed(), d.GetPartlyAbsent()
+	e.NoCopy = d.GetNoCopy()
 	e.Mistyped = d.GetMistyped()
 	e.ModuleOnly = d.GetModuleOnly()
 	if d.GetReason() == ringmodv1.Reason_REASON_NOT_CACHED {

@@ -102,6 +102,7 @@ func request(req cacheapi.Request, o Options) *ringmodv1.GetRequest {
 		Freshness: t.GetFreshness(),
 		Target:    req.Target.String(), Whole: req.Whole, Mode: modeOf(req.Mode), Refresh: req.Refresh,
 		FromRepository: req.FromRepository, Revalidate: req.Revalidate, Private: req.Private, Provisional: req.Provisional,
+		Commit: req.VCS.Commit, OnlyCloned: req.VCS.OnlyCloned, Early: req.VCS.IsEarly,
 		Hops:   uint32(min(max(MaxHops-req.Hops, 0), MaxHops)), // the wire field counts the remaining hops
 		Fanout: uint32(max(o.Fanout, 0)), MaxInline: MaxInline, Scope: ringmodv1.Scope(req.Scope),
 	}
@@ -301,7 +302,8 @@ func (s *stream) header() (*ringmodv1.Header, error) {
 func (s *stream) parseHeader(h *ringmodv1.Header) (*cacheapi.Object, error) {
 	obj := &cacheapi.Object{
 		Size: -1, Age: duration(h.GetAge()), TTL: duration(h.GetTtl()), Stale: h.GetStale(), Private: h.GetPrivate(), Single: h.GetSingle(),
-		H1: h.GetH1(), Verified: h.GetVerified(), Source: sourceOf(h.GetSource()),
+		TagMoved: h.GetTagMoved(),
+		H1:       h.GetH1(), Verified: h.GetVerified(), Source: sourceOf(h.GetSource()),
 	}
 	if len(obj.H1) > maxH1 {
 		return nil, s.protocolError("module hash is too long (%d bytes)", len(obj.H1))

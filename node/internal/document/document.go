@@ -1,6 +1,7 @@
 // Package document serves mutable module data: version lists, @latest and queries.
 //
-// Each response is cached as a document, which is fresh for a minute. While its source fails, the last
+// Each response is cached as a document, which is fresh for a minute, although that of a private module from
+// version control is checked earlier (early.go). While its source fails, the last
 // document is served stale, however old it is. Only if upstream is disabled or lacks the module is
 // the response resolved among the stored files, by package resolve. See docs/design/outages.md.
 //
@@ -89,6 +90,9 @@ type Config struct {
 	// Records, if set, has the hashes of the private files that clients have made permanent.
 	Records content.Records
 	Pacer   *completion.Pacer
+	// IsDirect and RepositoryOf are as in node.Config. They are used only for private modules.
+	IsDirect     func(path string) bool
+	RepositoryOf func(ctx context.Context, path string) string
 	// Listed is called with the list of a stored module after a request to its source. It must not block.
 	Listed func(list target.Target)
 }
@@ -102,9 +106,11 @@ type Documents struct {
 	keepLock    work.KeyLock // per document; held while fetching it in the background
 
 	zips            pkgpath.Zips
-	importRefreshes lru.Cache[string, time.Time] // by module: when Name last requested its list
-	compared        lru.Cache[string, time.Time] // by document: when newest last asked the other nodes
-	searches        lru.Cache[string, search]    // by module
+	importRefreshes lru.Cache[string, time.Time]   // by module: when Name last requested its list
+	compared        lru.Cache[string, time.Time]   // by document: when newest last asked the other nodes
+	searches        lru.Cache[string, search]      // by module
+	earlyChecks     lru.Cache[string, *earlyCheck] // by document
+	earlyPauses     lru.Cache[string, time.Time]   // by repository: when an early check last failed
 	mu              sync.Mutex
 	refreshes       map[key]*flight
 	unclaimed       map[string]*prefetched
@@ -120,6 +126,7 @@ func New(cfg Config) *Documents {
 	return &Documents{
 		Config: cfg, zips: pkgpath.Zips{Log: cfg.Log}, importRefreshes: importRefreshes, compared: compared, searches: searches, unclaimed: map[string]*prefetched{},
 		refreshes: map[key]*flight{}, failures: map[string]failure{}, renewed: map[string]uint64{},
+		earlyChecks: lru.New[string, *earlyCheck](maxEarlyChecks), earlyPauses: lru.New[string, time.Time](maxEarlyChecks),
 	}
 }
 
@@ -162,6 +169,9 @@ func (d *Documents) object(t target.Target, a response) *cacheapi.Object {
 		obj.Stale = a.stale || obj.Age > FreshFor // the document may have expired while d.supersede was waiting
 		// The TTL ends when the background refresh is due. Older documents get at most shortTTL.
 		obj.TTL = max(refreshAfter-obj.Age, min(shortTTL, FreshFor-obj.Age), 0)
+		if a.origin == fromSource && d.followsPushes(t, a.Source) {
+			obj.TTL = min(obj.TTL, d.untilEarlyCheck(t, a.Fetched))
+		}
 	}
 	return obj
 }
@@ -209,10 +219,14 @@ func (d *Documents) peek(ctx context.Context, req cacheapi.Request) (response, e
 // getOrRefresh returns the stored document, a refreshed one, or one resolved without upstream.
 func (d *Documents) getOrRefresh(ctx context.Context, req cacheapi.Request) (response, error) {
 	t := req.Target
+	mayFetch := route.MayFill(req.Mode) && !d.Routes.Isolated()
+	d.RecheckMissing(ctx, req)
 	doc := d.stored(ctx, t)
+	if mayFetch && d.followsPushes(t, doc.Source) && d.isFresh(t, doc) && d.checkEarly(ctx, req, doc.Fetched) {
+		doc = d.stored(ctx, t)
+	}
 	fresh, usable := d.isFresh(t, doc), d.isUsable(doc)
 	age := time.Since(doc.Fetched)
-	mayFetch := route.MayFill(req.Mode) && !d.Routes.Isolated()
 	_, backingOff := d.backoffState(t)
 	var offline error
 	if d.Routes.Upstream.Offline() {

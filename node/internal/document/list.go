@@ -43,16 +43,22 @@ func withLocal(list []byte, available resolve.Inventory) []byte {
 type search struct {
 	fetched  time.Time
 	order    uint64
+	indexed  int // the number of the module's entries in the module index
 	versions []string
 	list     []byte // kept only by a node that cannot list the files of its peers
 }
 
 // localVersions returns at least those of a module's zips that the list in a lacks: imported versions, and deleted tags. It
-// searches once for each fresh list. If a node or the archive does not respond, the result of the previous search stays listed.
+// searches once for each fresh list, and again when the cluster has stored another zip. If a node or the archive does not respond, the result of the previous search stays listed.
 func (d *Documents) localVersions(ctx context.Context, t target.Target, a response) resolve.Inventory {
 	order := d.Jobs.Orders.Latest(t.Path).Number
 	previous, searched := d.searches.Get(t.Path)
-	if searched && !a.stale && previous.fetched.Equal(a.Fetched) && previous.order == order {
+	next := search{fetched: a.Fetched, order: order}
+	if d.Regions != nil {
+		versions, _ := d.Regions.Indexed(t.Path)
+		next.indexed = len(versions)
+	}
+	if searched && !a.stale && previous.fetched.Equal(a.Fetched) && previous.order == order && previous.indexed == next.indexed {
 		return resolve.CompleteInventory(previous.versions...)
 	}
 	found := resolve.Inventory{}
@@ -67,7 +73,6 @@ func (d *Documents) localVersions(ctx context.Context, t target.Target, a respon
 		}
 		found.Merge(f.cached)
 	}
-	next := search{fetched: a.Fetched, order: order}
 	if d.Routes.Peers != nil && d.Inventories == nil {
 		next.list = a.Body
 		earlier := resolve.CompleteInventory(slices.Concat(previous.versions, versionsOf(previous.list))...)

@@ -2,11 +2,14 @@ package fill
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/internal/work/lru"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -16,8 +19,11 @@ import (
 // fills, at least one therefore sees the other. It waits, and withdraws its claim meanwhile if the other region comes
 // first by hash, so that they cannot wait for each other. This is Lamport's one-bit algorithm for mutual exclusion.
 //
-// A fill takes a turn twice. That before its fetch only saves a request and may last long, so a fill whose wait times out
+// There are two turns. That before the fetch only saves a request and may last long, so a fill whose wait times out
 // fetches too. The turn to store is brief, and ensures that the later fill finds the content of the earlier one.
+//
+// A fill skips the turn to store if no other node has searched for the file. It sets its claim before it checks that,
+// and a search is noted before it reads the claim, so again at least one of two fills sees the other.
 
 const (
 	noClaim    = ringmodv1.FetchClaim_FETCH_CLAIM_UNSPECIFIED
@@ -27,6 +33,13 @@ const (
 
 // maxTurnWait limits how long a slow region delays the others.
 const maxTurnWait = 10 * time.Second
+
+const (
+	// searchMemory is how long before a fill a search still counts. For that long, package direct may
+	// build from a commit without noticing that it has been withdrawn, so that the searcher used another.
+	searchMemory = time.Minute
+	maxSearches  = 1 << 16
+)
 
 var turnPolling = work.Backoff{Min: 25 * time.Millisecond, Max: 400 * time.Millisecond}
 
@@ -40,6 +53,18 @@ type claim struct {
 type claims struct {
 	mu     sync.Mutex
 	byName map[string]map[*claim]struct{}
+
+	searched lru.Cache[uint64, time.Time] // by the hash of a private file's name: when another node last asked for its claim
+}
+
+func newClaims() *claims {
+	return &claims{byName: map[string]map[*claim]struct{}{}, searched: lru.New[uint64, time.Time](maxSearches)}
+}
+
+// wasSearched reports whether another node may be interested in t, for a fill that began at a time.
+func (cs *claims) wasSearched(t target.Target, began time.Time) bool {
+	last, _ := cs.searched.Peek(xxhash.Sum64String(t.String()))
+	return last.After(began.Add(-searchMemory))
 }
 
 // set changes c, which is always for the same t.
@@ -57,18 +82,18 @@ func (cs *claims) set(c *claim, t target.Target, step ringmodv1.FetchClaim) {
 		}
 		return
 	}
-	if cs.byName == nil {
-		cs.byName = map[string]map[*claim]struct{}{}
-	}
 	if cs.byName[name] == nil {
 		cs.byName[name] = map[*claim]struct{}{}
 	}
 	cs.byName[name][c] = struct{}{}
 }
 
-// Claim returns the highest claim of the fills of t. A fill ends its claim after it has stored t,
+// Claim notes a search for t, and returns the highest claim of its fills. A fill ends its claim after it has stored t,
 // so read the claim before the copy.
 func (f *Fills) Claim(t target.Target) (highest ringmodv1.FetchClaim) {
+	if f.Files.IsPrivate(t) {
+		f.claims.searched.Add(xxhash.Sum64String(t.String()), time.Now())
+	}
 	f.claims.mu.Lock()
 	defer f.claims.mu.Unlock()
 	for c := range f.claims.byName[t.String()] {
@@ -79,17 +104,45 @@ func (f *Fills) Claim(t target.Target) (highest ringmodv1.FetchClaim) {
 	return highest
 }
 
-// takesTurns reports whether another region could fetch other content for t.
-func (f *Fills) takesTurns(t target.Target) bool {
+// isSharedByRegions reports whether t is private, so that regions copy it from each other.
+func (f *Fills) isSharedByRegions(t target.Target) bool {
 	return f.Cluster != nil && f.Files.IsPrivate(t) && f.Routes.Regions() != nil
+}
+
+// takesTurns reports whether another region could fetch other content for the private file t.
+func (f *Fills) takesTurns(t target.Target) bool { return f.isSharedByRegions(t) && !f.namesCommit(t) }
+
+// searchBeforeFetch sets f.others to the state of t's version on the other nodes.
+func (f *operation) searchBeforeFetch(ctx context.Context, t target.Target) {
+	var err error
+	if f.takesTurns(t) {
+		f.others, err = f.awaitTurn(ctx, t, fetchClaim)
+	} else {
+		f.others, err = f.holdings(ctx, false, t)
+	}
+	f.maySkipTurn = err == nil
+	f.foundNoFile = err == nil && !slices.ContainsFunc([]target.Kind{target.Info, target.Mod, target.Zip}, f.others.have)
+}
+
+// searchBeforeStore returns the state of t's version on the other nodes after its download. It repeats
+// the search only if another region may have stored other content since. The error is as for Cluster.Holdings.
+func (f *operation) searchBeforeStore(ctx context.Context, t target.Target) (holdings, error) {
+	switch {
+	case !f.isSharedByRegions(t):
+		return f.holdings(ctx, false, t)
+	case f.namesCommit(t):
+		return f.others, nil
+	}
+	f.claims.set(f.claim, t, storeClaim)
+	if f.maySkipTurn && !f.claims.wasSearched(t, f.began) {
+		return f.others, nil
+	}
+	return f.awaitTurn(ctx, t, storeClaim)
 }
 
 // awaitTurn claims a step, and returns the state of t's version on the other nodes once no other region
 // claims as much, or a node has t. The error is as for Cluster.Holdings.
 func (f *operation) awaitTurn(ctx context.Context, t target.Target, step ringmodv1.FetchClaim) (holdings, error) {
-	if !f.takesTurns(t) {
-		return f.holdings(ctx, false, t)
-	}
 	deadline, claimed := time.Now().Add(maxTurnWait), step
 	for polls := 0; ; polls++ {
 		f.claims.set(f.claim, t, claimed)

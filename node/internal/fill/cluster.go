@@ -23,6 +23,8 @@ type Cluster interface {
 	WasPurged(t target.Target) bool
 	// MayHaveUnreachableCopy reports whether a node that does not respond may have t.
 	MayHaveUnreachableCopy(ctx context.Context, t target.Target) bool
+	// MayBeStored reports whether the module index names t's version, or is unavailable.
+	MayBeStored(t target.Target) bool
 	// IsMissUncertain reports whether another replica may have t although this node lacks it.
 	IsMissUncertain(t target.Target) bool
 }
@@ -98,6 +100,18 @@ func (f *Fills) mayBeElsewhere(ctx context.Context, t target.Target) bool {
 	return len(hashes) > 0 || err != nil
 }
 
+// isFirstUnverifiedZip reports whether t is a public zip whose content nothing has fixed yet, so that
+// another region could be fetching other content. Its .mod and .info never wait for another region.
+func (f *Fills) isFirstUnverifiedZip(ctx context.Context, t target.Target) bool {
+	isUnverifiedZip := t.Kind == target.Zip && f.database(t) == nil && !f.Files.IsPrivate(t)
+	return isUnverifiedZip && f.Cluster != nil && f.Routes.Regions() != nil && !f.mayBeElsewhere(ctx, t)
+}
+
+// mayHaveVerifiedCopy reports whether another region may have the zip t, for use if upstream's content is wrong.
+func (f *Fills) mayHaveVerifiedCopy(t target.Target) bool {
+	return t.Kind == target.Zip && f.database(t) != nil && f.Cluster != nil && f.Routes.Regions() != nil && f.Cluster.MayBeStored(t)
+}
+
 // expectedHash returns the recorded hash of the public file t, if a region that fetches its own misses should try
 // upstream before the other regions' copies. No checksum database covers such a file, so the record takes its place.
 func (f *Fills) expectedHash(ctx context.Context, t target.Target) string {
@@ -118,11 +132,11 @@ func (f *Fills) expectedHash(ctx context.Context, t target.Target) string {
 // If not, unreadable reports whether a node still has a copy.
 // It searches all regions because an import can arrive in any of them, and upstream may have other content.
 func (f *operation) useAnyCopy(ctx context.Context, t target.Target, use func(*route.Supply) error) (used, unreadable bool) {
-	if t.Kind == target.Info && !f.takesTurns(t) {
+	if t.Kind == target.Info && !f.isSharedByRegions(t) {
 		return false, false
 	}
-	all, _ := f.awaitTurn(ctx, t, fetchClaim)
-	for _, h := range all {
+	f.searchBeforeFetch(ctx, t)
+	for _, h := range f.others {
 		if !h.has(t.Kind) {
 			continue
 		}
@@ -136,7 +150,7 @@ func (f *operation) useAnyCopy(ctx context.Context, t target.Target, use func(*r
 			_ = obj.Body.Close()
 		}
 		if err == nil {
-			if t.Kind == target.Mod && f.takesTurns(t) && all.have(target.Info) {
+			if t.Kind == target.Mod && f.isSharedByRegions(t) && f.others.have(target.Info) {
 				f.fillSibling(ctx, t, target.Info)
 			}
 			return true, false

@@ -52,7 +52,10 @@ func (f *operation) checkContent(ctx context.Context, t target.Target, s *route.
 	case t.Kind == target.Info && f.options.Import != nil:
 		return f.checkImportedInfo(ctx, t)
 	case t.Kind == target.Info:
-		return f.checkFetchedInfo(ctx, t, s)
+		if err := f.checkFetchedInfo(ctx, t, s); err != nil {
+			return err
+		}
+		return f.checkFirstInfo(ctx, t, s)
 	}
 	c := candidate{Supply: s, target: t, hash: h1, goMod: goMod}
 	if c.sibling, err = siblingOf(t); err != nil {
@@ -89,10 +92,14 @@ func (f *operation) originOf(s *route.Supply) content.Origin {
 func (f *operation) examineFetched(ctx context.Context, c candidate, found *findings) {
 	everywhere, fromUpstream := c.hash != f.expected && f.mayBeElsewhere(ctx, c.target), found.Origin == content.Fetched
 	var others holdings
-	if everywhere { // repeat useAnyCopy's search, because another region may have stored the version during the download
+	switch {
+	case everywhere:
 		var err error
-		others, err = f.awaitTurn(ctx, c.target, storeClaim)
+		others, err = f.searchBeforeStore(ctx, c.target)
 		f.addCopies(found, c, others, err)
+	case f.isFirstZip:
+		rivals, err := f.awaitTurn(ctx, c.target, storeClaim)
+		f.addCopies(found, c, rivals, err)
 	}
 	if fromUpstream && content.Accept(found.Evidence) == content.ConflictsWithCopy {
 		return // that copy is used instead, whatever its sibling contains
@@ -147,6 +154,10 @@ func (f *operation) findRecord(ctx context.Context, c candidate, found *findings
 // errOtherCopy is wrapped by the error for fetched content that differs from another node's copy.
 var errOtherCopy = errors.New("another node has other content")
 
+func otherCopyError(cause error) error {
+	return &cacheapi.Error{Reason: cacheapi.Busy, Text: "the version has changed upstream, and its cached copy cannot be read: try again", Err: errors.Join(cause, errOtherCopy)}
+}
+
 // refusal returns the error for a verdict. Mismatch and Broken become status 502. Busy becomes 503, and
 // is used if the right content may be available later. A response that has begun is aborted instead.
 func (found *findings) refusal(c candidate, verdict content.Verdict) error {
@@ -157,7 +168,7 @@ func (found *findings) refusal(c candidate, verdict content.Verdict) error {
 		if found.Origin == content.Imported {
 			return err
 		}
-		return &cacheapi.Error{Reason: cacheapi.Busy, Text: "the version has changed upstream, and its cached copy cannot be read: try again", Err: errors.Join(err, errOtherCopy)}
+		return otherCopyError(err)
 	case content.ConflictsWithSibling:
 		reason := cacheapi.Mismatch
 		if c.Source == cacheapi.Archive { // a mismatch would mark the archived file as damaged
@@ -235,6 +246,17 @@ func (f *operation) checkFetchedInfo(ctx context.Context, info target.Target, s 
 	}
 	found := findings{recordOf: zip, copiesErr: unreachable, Evidence: content.Evidence{Record: content.Record{Hashes: hashes, Hash: h1}}}
 	return found.recordConflict(c)
+}
+
+// checkFirstInfo refuses a .info from a repository if another region has stored one during its fetch. That one fixes the commit.
+func (f *operation) checkFirstInfo(ctx context.Context, info target.Target, s *route.Supply) error {
+	if s.Name != "direct" || !f.takesTurns(info) || f.others.have(target.Info) {
+		return nil
+	}
+	if others, _ := f.searchBeforeStore(ctx, info); others.have(target.Info) {
+		return otherCopyError(nil)
+	}
+	return nil
 }
 
 // checkImportedInfo refuses an imported .info if its zip will be refused because a node is down. Lists would

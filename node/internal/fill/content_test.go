@@ -134,6 +134,7 @@ func (w world) operation(t *testing.T) *operation {
 		Files:  &local.Files{Store: mem, Writes: local.NewWriteBehind(mem, log), Log: log},
 		Routes: &route.Routes{Upstream: w, Jobs: running, Log: log},
 		Jobs:   running, Verifier: verify.New(1), Cluster: w, Records: w, Log: log,
+		IsDirect: func(string) bool { return false },
 	})
 	if !w.public {
 		f.Files.Private = "a.b"

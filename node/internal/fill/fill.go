@@ -66,6 +66,9 @@ type Config struct {
 	ZipFilled func(zip target.Target)
 	// CheckPattern, if set, fails for a module that is private only on other nodes.
 	CheckPattern func(path string) error
+	// IsDirect and TagMoved are as in node.Config. IsDirect is used only for private modules.
+	IsDirect func(path string) bool
+	TagMoved func(ctx context.Context, info target.Target, data []byte) error
 	// CheckPrefetchSpace returns an error if the disk has no room for a prefetch of size bytes.
 	CheckPrefetchSpace func(size int64) error
 	ReadOnly           func() bool // reports whether the disk rejects new objects
@@ -77,7 +80,7 @@ type Fills struct {
 	Config
 
 	flights          *flights
-	claims           claims
+	claims           *claims
 	memory           *memoryBudget
 	remotePrefetches *semaphore.Weighted
 	earlyZips        *semaphore.Weighted                  // see awaitLookupIfBusy
@@ -90,6 +93,7 @@ func New(cfg Config) *Fills {
 	return &Fills{
 		Config: cfg, flights: &flights{running: map[flightKey]*flight{}, queuedGauge: cfg.Jobs.Metrics.Queued}, memory: newMemoryBudget(cfg.Spool),
 		remotePrefetches: semaphore.NewWeighted(maxRemotePrefetches), earlyZips: semaphore.NewWeighted(int64(cfg.Slots / 2)), unrecorded: unrecorded,
+		claims: newClaims(),
 	}
 }
 
@@ -100,11 +104,18 @@ type operation struct {
 	options  call.Options
 	slot     *jobs.Slot
 	claim    *claim
+	began    time.Time
 	expected string // see expectedHash
+	info     []byte // the version's .info, if that chooses the commit
+
+	others      holdings // as of the search before the fetch
+	foundNoFile bool     // all nodes responded to that search, and none has a file of the version
+	maySkipTurn bool     // see searchBeforeStore
+	isFirstZip  bool     // see isFirstUnverifiedZip
 }
 
 func (f *Fills) newOperation(o call.Options) *operation {
-	return &operation{Fills: f, options: o, slot: f.Jobs.NewSlot(), claim: new(claim)}
+	return &operation{Fills: f, options: o, slot: f.Jobs.NewSlot(), claim: new(claim), began: time.Now()}
 }
 
 // Get serves req by joining the running fill for its target or starting a new one.

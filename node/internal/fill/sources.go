@@ -15,6 +15,9 @@ import (
 
 // This file tries the sources of a fill in order.
 
+// useFunc reads, verifies and keeps the content of a file from one source.
+type useFunc = func(*route.Supply) error
+
 // source passes the content of a file to use, if it has that. done is false if the next source should be tried.
 // The callback may have consumed part of a source that then failed.
 type source func(ctx context.Context, t target.Target, use func(*route.Supply) error) (done bool, err error)
@@ -136,7 +139,9 @@ func (f *operation) fetchExternal(ctx context.Context, t target.Target, use func
 	if missingUpstream && (unreadableCopy || f.mayHaveUnreachableCopy(ctx, t)) {
 		nodes = cacheapi.UnreachableCopy()
 	}
-	return absence.Combine(err, archive.Result(ctx, hasUpstream), nodes)
+	result := absence.Combine(err, archive.Result(ctx, hasUpstream), nodes)
+	result.NoCopy = result.Reason.Missing() && (result.NoCopy || f.foundNoFile)
+	return result
 }
 
 // copyOrFetch gets t from upstream, where its hash must be h1 unless that is empty. If mayCopy is set and no checksum
@@ -147,22 +152,35 @@ func (f *operation) copyOrFetch(ctx context.Context, t target.Target, h1 string,
 			f.claims.set(f.claim, t, noClaim)
 		}
 	}()
-	mayCopy = mayCopy && f.Cluster != nil && f.mayBeElsewhere(ctx, t)
-	f.expected = f.expectedHash(ctx, t)
+	mayCopy = mayCopy && f.Cluster != nil
+	f.expected, f.isFirstZip = f.expectedHash(ctx, t), mayCopy && f.isFirstUnverifiedZip(ctx, t)
+	mayCopy = mayCopy && f.mayBeElsewhere(ctx, t)
+	if err := f.fixCommit(ctx, t); err != nil {
+		return false, err
+	}
+	if f.needsNoSearch(ctx, t) {
+		if err = f.fetchUnsearched(ctx, t, h1, use); err == nil || ctx.Err() != nil || errors.Is(err, fault.ErrDisk) {
+			return false, err
+		}
+	}
 	var usedCopy bool
 	if mayCopy && f.expected == "" {
 		if usedCopy, unreadableCopy = f.useAnyCopy(ctx, t, use); usedCopy {
 			return false, nil
 		}
 	}
+	if err != nil && cacheapi.ReasonOf(err) != cacheapi.NotCached { // the source has just been tried
+		return unreadableCopy, err
+	}
 	if f.Routes.Upstream.Offline() {
 		return unreadableCopy, f.offlineError(t)
 	}
+	f.findCommit(ctx, t)
 	f.slot.Release()
 	defer f.awaitLookupIfBusy(ctx, t)()
 	err = f.fetchUpstream(ctx, t, h1, use)
 	searchesAgain := errors.Is(err, errOtherCopy) || (err != nil && f.expected != "")
-	if mayCopy && searchesAgain && ctx.Err() == nil {
+	if (mayCopy || f.isFirstZip) && searchesAgain && ctx.Err() == nil {
 		if usedCopy, unreadableCopy = f.useAnyCopy(ctx, t, use); usedCopy {
 			return false, nil
 		}

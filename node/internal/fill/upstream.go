@@ -42,6 +42,10 @@ func (f *operation) fetchUpstream(ctx context.Context, t target.Target, h1 strin
 		if err != nil {
 			return err
 		}
+		if resp.TagMoved {
+			f.maySkipTurn = false // another region may have seen other refs
+			f.reportMovedTag(ctx, t)
+		}
 		err = f.useResponse(t, resp, h1, use)
 		switch {
 		case err == nil:
@@ -51,6 +55,10 @@ func (f *operation) fetchUpstream(ctx context.Context, t target.Target, h1 strin
 			return nil
 		case !f.isWrongContent(err):
 			return err
+		case cacheapi.ReasonOf(err) == cacheapi.Mismatch && resp.Source == "direct" && f.options.VCS.Commit != "":
+			// The stored content outranks the .info, and may be from the tag's present commit.
+			f.options.VCS.Commit, f.maySkipTurn = "", false
+			attempt.options.VCS.Commit, attempt.options.Revalidate = "", true
 		case cacheapi.ReasonOf(err) == cacheapi.Mismatch && resp.Source == "direct" && !attempt.options.Revalidate:
 			attempt.options.Revalidate = true // a moved tag may have been restored since the refs were read
 		default:
@@ -72,9 +80,10 @@ func (f *operation) useResponse(t target.Target, resp *upstream.Response, h1 str
 	defer resp.Body.Close()
 	// A go-import tag can name any repository. Only the checksum database shows that everyone can read it.
 	mayBePrivate := resp.Source == "direct" && f.database(t) != nil
+	mayBeReplaced := f.expected != "" || f.isFirstZip || resp.TagMoved || f.mayHaveVerifiedCopy(t)
 	return use(&route.Supply{
 		Source: cacheapi.Upstream, Name: resp.Source, Size: resp.Size, Body: resp.Body, Close: resp.Body.Close, H1: h1,
-		Suspect: resp.Delivery.IsSuspect() || f.expected != "" || mayBePrivate,
+		Suspect: resp.Delivery.IsSuspect() || mayBeReplaced || mayBePrivate,
 	})
 }
 
@@ -102,7 +111,7 @@ func (f *operation) fetchPrivateSibling(ctx context.Context, t target.Target, so
 	case f.Cluster == nil || !f.Files.IsPrivate(t):
 	case t.Kind == target.Zip: // conflict detection compares copies of the same file, so it would miss a zip that disagrees with another node's .mod
 		f.fillSibling(ctx, t, target.Mod)
-	case t.Kind == target.Mod && source == "direct" && f.Routes.Regions() != nil: // the clone has the .info too
+	case t.Kind == target.Mod && source == "direct": // the clone has the .info too, which fixes the commit for the zip
 		f.fillSibling(ctx, t, target.Info)
 	}
 }

@@ -85,9 +85,21 @@ func (j *Jobs) CachedNotFound(t target.Target) error {
 		return nil
 	}
 	absence := *entry.err
-	absence.RetryAfter = left
+	absence.RetryAfter, absence.NoCopy = left, false // an import may have arrived since
 	return &absence
 }
+
+// NotFoundSince returns the cached 404 or 410 for t and when it was requested. The error is nil if there is none.
+func (j *Jobs) NotFoundSince(t target.Target) (requested time.Time, _ *cacheapi.Error) {
+	entry, _ := j.failures.negatives.Peek(t.String())
+	if !time.Now().Before(entry.expires) {
+		return time.Time{}, nil
+	}
+	return entry.requested, entry.err
+}
+
+// ForgetNotFound removes the cached 404 or 410 for t.
+func (j *Jobs) ForgetNotFound(t target.Target) { j.failures.negatives.Remove(t.String()) }
 
 // ClearNotFound removes cached 404s and 410s for t and for the versions of its module for which
 // exists(version) is true. It scans the cached errors instead of looking up each version, because a

@@ -151,6 +151,18 @@ func (j *Jobs) Do(ctx context.Context, t target.Target, o call.Options, timeout 
 	return err
 }
 
+// DoOptional is like Do for work that no request depends on. It neither records nor counts the result.
+func (j *Jobs) DoOptional(ctx context.Context, t target.Target, timeout time.Duration, do func(context.Context) error) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	defer context.AfterFunc(j.accepting, cancel)() //nolint:contextcheck // shutdown cancels the job in addition to ctx
+	defer work.Recover(ctx, j.log, "fetching "+t.Describe(), &err, "key", t.String())
+	if err = do(ctx); err != nil {
+		j.log.DebugContext(ctx, "optional fetch failed", "key", t.String(), "err", err)
+	}
+	return err
+}
+
 // logResult logs one line per job. It uses the debug level for missing objects, which are normal,
 // and for upstream backoff and import errors, which are reported elsewhere. A refusal is usually a
 // client's mistake; otherwise the prober warns about its source.

@@ -48,7 +48,7 @@ const (
 	// does not report route failures. Another region may have a different mirror, address or
 	// credentials.
 	fileFailure
-	// addressFailure: the first failure of a proxy to supply a zip. A filter or the proxy's object store may
+	// addressFailure: the first failure of a proxy to supply a zip or the right .mod. A filter or the proxy's object store may
 	// refuse only this node's address, so one more node is tried.
 	addressFailure
 	// throttled: a proxy is rate limiting requests. Only a coordinator with another proxy may be tried.
@@ -76,14 +76,21 @@ func classify(ctx context.Context, c Coordinator, err error) failure {
 	return final
 }
 
-// mayBeDueToAddress reports whether err means that a proxy has refused the zip t or sent something else.
+// isFromProxy reports whether a proxy has caused e. Version control has its own second node.
+func isFromProxy(e *cacheapi.Error) bool {
+	return e.Source != "" && e.Source != "direct" && !e.SourceIsNode
+}
+
+// mayBeDueToAddress reports whether err means that a proxy has refused the zip t, or sent something else for a zip or .mod.
 func mayBeDueToAddress(ctx context.Context, t target.Target, err error) bool {
 	e, responded := errors.AsType[*cacheapi.Error](err)
-	if !responded || t.Kind != target.Zip || isLocal(ctx, err) || e.Unreachable {
+	if !responded || isLocal(ctx, err) || e.Unreachable || !isFromProxy(e) {
 		return false
 	}
-	isFromProxy := e.Source != "" && e.Source != "direct" && !e.SourceIsNode // version control has its own second node
-	return isFromProxy && (e.Reason == cacheapi.Denied || e.Reason == cacheapi.Broken || e.Reason == cacheapi.Mismatch)
+	if e.Reason == cacheapi.Mismatch {
+		return t.Kind == target.Zip || t.Kind == target.Mod
+	}
+	return t.Kind == target.Zip && (e.Reason == cacheapi.Denied || e.Reason == cacheapi.Broken)
 }
 
 // isLocal reports whether err is a local disk error or ctx is done, so no other source can help.
@@ -146,8 +153,11 @@ func (f Failover) Run(ctx context.Context, t target.Target, first Coordinator, t
 			continue
 		}
 		kind := classify(ctx, c, err)
-		if !a.fileFailed && mayBeDueToAddress(ctx, t, err) {
+		if mayBeDueToAddress(ctx, t, err) { // even wrong content, because another region's mirror may differ
 			kind = addressFailure
+			if a.fileFailed {
+				kind = fileFailure
+			}
 		}
 		if kind == final && c.Far && cacheapi.ReasonOf(err).Missing() {
 			return a.confirmAbsence(ctx, err, try)

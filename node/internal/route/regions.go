@@ -27,6 +27,8 @@ type Regions interface {
 	// Compare orders the region of a node and this one by their hash for t, on which all nodes agree. The
 	// result is negative if that region comes first, and zero if it is this one or the node is unknown.
 	Compare(id string, t target.Target) int
+	// AllFixCommits reports whether every node builds a private version's files from the commit in its .info.
+	AllFixCommits() bool
 	// Proxies returns the hosts of a coordinator's proxies and checksum databases, or nil if they are unknown.
 	Proxies(c Coordinator) []string
 }
@@ -76,7 +78,9 @@ func (f Failover) OrCopy(ctx context.Context, fetch Fetch) error {
 			return isDelayed && f.isAwaited() && hasCopy()
 		}, fetch.Run)
 		isInterrupted := errors.Is(err, hang.ErrHangs) && ctx.Err() == nil
-		if cacheapi.ReasonOf(err) == cacheapi.Busy && f.isAwaited() && usedCopy() { // a rate limit gets little failover
+		reason := cacheapi.ReasonOf(err)
+		isCopyBetter := reason == cacheapi.Busy || reason == cacheapi.Mismatch // a rate limit gets little failover, and other regions may use the same mirror
+		if isCopyBetter && f.isAwaited() && usedCopy() {
 			return nil
 		}
 		if !isInterrupted {

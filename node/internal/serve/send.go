@@ -169,6 +169,7 @@ func sendObject(out *sender, req *ringmodv1.GetRequest, kind target.Kind, obj *c
 func headerOf(obj *cacheapi.Object, kind target.Kind) *ringmodv1.Header {
 	h := &ringmodv1.Header{
 		H1: obj.H1, Verified: obj.Verified, Stale: obj.Stale, Private: obj.Private, Single: obj.Single, Source: ringmodv1.Source(obj.Source),
+		TagMoved: obj.TagMoved,
 	}
 	if obj.Size >= 0 {
 		h.Size = new(uint64(obj.Size))

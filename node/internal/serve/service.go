@@ -245,7 +245,7 @@ func parseGet(req *ringmodv1.GetRequest) (cacheapi.Request, error) {
 	return cacheapi.Request{
 		Target: t, Purpose: wire.PurposeOf(req), Mode: modeOf(req.GetMode()), Hops: wire.MaxHops - int(req.GetHops()), Refresh: req.GetRefresh(),
 		Scope: scopeOf(req.GetScope()), FromRepository: req.GetFromRepository(), Revalidate: req.GetRevalidate(), Private: req.GetPrivate(),
-		Provisional: req.GetProvisional(),
+		Provisional: req.GetProvisional(), VCS: cacheapi.VCSOptions{Commit: req.GetCommit(), OnlyCloned: req.GetOnlyCloned(), IsEarly: req.GetEarly()},
 		// A request for a specific SHA-256 must wait, because an unfinished fill has no digest yet.
 		Whole: req.GetWhole() || len(req.GetWantSha256()) > 0,
 	}, nil

@@ -451,7 +451,15 @@ type GetRequest struct {
 	Background bool `protobuf:"varint,21,opt,name=background,proto3" json:"background,omitempty"`
 	// Whether the request must not make a private version permanent. Unless a client has
 	// done so, the response is a provisional copy of the .info or .mod, marked as stale.
-	Provisional   bool `protobuf:"varint,22,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	Provisional bool `protobuf:"varint,22,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	// With from_repository, the commit from which to read a tagged version's file while a
+	// branch or tag reaches it. If empty, the commit of the tag.
+	Commit string `protobuf:"bytes,23,opt,name=commit,proto3" json:"commit,omitempty"`
+	// With from_repository, whether to return NOT_CACHED instead of creating a clone.
+	OnlyCloned bool `protobuf:"varint,24,opt,name=only_cloned,json=onlyCloned,proto3" json:"only_cloned,omitempty"`
+	// With from_repository, whether the caller still has a fresh response, so that the
+	// receiver may reuse its listing of the repository's refs even for a query.
+	Early         bool `protobuf:"varint,25,opt,name=early,proto3" json:"early,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -636,6 +644,27 @@ func (x *GetRequest) GetBackground() bool {
 func (x *GetRequest) GetProvisional() bool {
 	if x != nil {
 		return x.Provisional
+	}
+	return false
+}
+
+func (x *GetRequest) GetCommit() string {
+	if x != nil {
+		return x.Commit
+	}
+	return ""
+}
+
+func (x *GetRequest) GetOnlyCloned() bool {
+	if x != nil {
+		return x.OnlyCloned
+	}
+	return false
+}
+
+func (x *GetRequest) GetEarly() bool {
+	if x != nil {
+		return x.Early
 	}
 	return false
 }
@@ -972,7 +1001,9 @@ type Header struct {
 	// Whether the sender should have replicated the object before responding, but no
 	// second node has accepted it yet. False during a fill, or if a second copy is not
 	// required.
-	Single        bool `protobuf:"varint,15,opt,name=single,proto3" json:"single,omitempty"`
+	Single bool `protobuf:"varint,15,opt,name=single,proto3" json:"single,omitempty"`
+	// Whether the version's tag does not name GetRequest.commit.
+	TagMoved      bool `protobuf:"varint,16,opt,name=tag_moved,json=tagMoved,proto3" json:"tag_moved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1108,6 +1139,13 @@ func (x *Header) GetVerified() bool {
 func (x *Header) GetSingle() bool {
 	if x != nil {
 		return x.Single
+	}
+	return false
+}
+
+func (x *Header) GetTagMoved() bool {
+	if x != nil {
+		return x.TagMoved
 	}
 	return false
 }
@@ -2041,7 +2079,7 @@ var File_ringmod_v1_cache_proto protoreflect.FileDescriptor
 const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/cache.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16ringmod/v1/error.proto\"\xaf\x05\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16ringmod/v1/error.proto\"\xfe\x05\n" +
 	"\n" +
 	"GetRequest\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12$\n" +
@@ -2074,7 +2112,11 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\n" +
 	"background\x18\x15 \x01(\bR\n" +
 	"background\x12 \n" +
-	"\vprovisional\x18\x16 \x01(\bR\vprovisional\"`\n" +
+	"\vprovisional\x18\x16 \x01(\bR\vprovisional\x12\x16\n" +
+	"\x06commit\x18\x17 \x01(\tR\x06commit\x12\x1f\n" +
+	"\vonly_cloned\x18\x18 \x01(\bR\n" +
+	"onlyCloned\x12\x14\n" +
+	"\x05early\x18\x19 \x01(\bR\x05early\"`\n" +
 	"\tFreshness\x122\n" +
 	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12\x1f\n" +
 	"\vallow_stale\x18\x02 \x01(\bR\n" +
@@ -2090,7 +2132,7 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\x03get\x18\x02 \x01(\v2\x16.ringmod.v1.GetRequestR\x03get\"N\n" +
 	"\x10GetSmallResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12*\n" +
-	"\x06header\x18\x02 \x01(\v2\x12.ringmod.v1.HeaderR\x06header\"\xf2\x03\n" +
+	"\x06header\x18\x02 \x01(\v2\x12.ringmod.v1.HeaderR\x06header\"\x8f\x04\n" +
 	"\x06Header\x12\x17\n" +
 	"\x04size\x18\x01 \x01(\x04H\x00R\x04size\x88\x01\x01\x12\x16\n" +
 	"\x06sha256\x18\x02 \x01(\fR\x06sha256\x12\x0e\n" +
@@ -2109,7 +2151,8 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\bview_seq\x18\f \x01(\x04R\aviewSeq\x12\x1b\n" +
 	"\x06inline\x18\r \x01(\fH\x01R\x06inline\x88\x01\x01\x12\x1a\n" +
 	"\bverified\x18\x0e \x01(\bR\bverified\x12\x16\n" +
-	"\x06single\x18\x0f \x01(\bR\x06singleB\a\n" +
+	"\x06single\x18\x0f \x01(\bR\x06single\x12\x1b\n" +
+	"\ttag_moved\x18\x10 \x01(\bR\btagMovedB\a\n" +
 	"\x05_sizeB\t\n" +
 	"\a_inline\"\x99\x01\n" +
 	"\bProgress\x12+\n" +

@@ -232,7 +232,10 @@ type ErrorDetail struct {
 	// Whether the requested path has probably caused the failure, such as by naming a host that has never supplied a module.
 	Mistyped bool `protobuf:"varint,16,opt,name=mistyped,proto3" json:"mistyped,omitempty"`
 	// Whether the source is throttling only this module, as far as is known.
-	ModuleOnly    bool `protobuf:"varint,17,opt,name=module_only,json=moduleOnly,proto3" json:"module_only,omitempty"`
+	ModuleOnly bool `protobuf:"varint,17,opt,name=module_only,json=moduleOnly,proto3" json:"module_only,omitempty"`
+	// With REASON_NOT_FOUND or REASON_GONE: the responder has just asked all nodes, and none has a
+	// file of the version.
+	NoCopy        bool `protobuf:"varint,18,opt,name=no_copy,json=noCopy,proto3" json:"no_copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -386,12 +389,19 @@ func (x *ErrorDetail) GetModuleOnly() bool {
 	return false
 }
 
+func (x *ErrorDetail) GetNoCopy() bool {
+	if x != nil {
+		return x.NoCopy
+	}
+	return false
+}
+
 var File_ringmod_v1_error_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/error.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\x8f\x05\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\xa8\x05\n" +
 	"\vErrorDetail\x12*\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x12.ringmod.v1.ReasonR\x06reason\x12:\n" +
 	"\vretry_after\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -415,7 +425,8 @@ const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\rpartly_absent\x18\x0f \x01(\bR\fpartlyAbsent\x12\x1a\n" +
 	"\bmistyped\x18\x10 \x01(\bR\bmistyped\x12\x1f\n" +
 	"\vmodule_only\x18\x11 \x01(\bR\n" +
-	"moduleOnly*\x94\x02\n" +
+	"moduleOnly\x12\x17\n" +
+	"\ano_copy\x18\x12 \x01(\bR\x06noCopy*\x94\x02\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fREASON_INTERNAL\x10\x01\x12\x14\n" +

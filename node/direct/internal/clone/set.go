@@ -104,7 +104,7 @@ type Clone struct {
 
 // Acquire returns the clone with a key, which may be new and empty. It is not deleted before the caller calls Release.
 func (s *Set) Acquire(key string) (*Clone, error) {
-	id := fmt.Sprintf("%.16x", sha256.Sum256([]byte(key)))
+	id := idOf(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.clones[id]
@@ -119,6 +119,15 @@ func (s *Set) Acquire(key string) (*Clone, error) {
 	}
 	c.users++
 	return c, nil
+}
+
+func idOf(key string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(key))) }
+
+// Has reports whether there is a clone for key.
+func (s *Set) Has(key string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.clones[idOf(key)] != nil
 }
 
 // Release ends a use of c.

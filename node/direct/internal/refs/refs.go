@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/ringmod/ringmod/internal/modules/gitobj"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 )
@@ -117,6 +118,15 @@ func (l Listing) ByName() map[string]string {
 		commits[ref.Name] = ref.Commit
 	}
 	return commits
+}
+
+// Digest returns a hash that changes with any ref.
+func (l Listing) Digest() uint64 {
+	sum := xxhash.New()
+	for _, ref := range l {
+		_, _ = sum.WriteString(ref.Object + ref.Name + "\n") // it never fails
+	}
+	return sum.Sum64()
 }
 
 // Mainline guesses the branch that has most commits of interest. If no name suggests one, it returns all branches.
