@@ -1,6 +1,7 @@
 package direct_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/direct"
 )
 
@@ -180,4 +182,23 @@ func TestEarlyCheckOfABranchFollowsAPush(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestWithdrawnCommitIsNotServedFromARecentRequest(t *testing.T) {
+	t.Parallel()
+	h := newHost(t, func(cfg *direct.Config) { cfg.Invalidated = func(string) time.Time { return time.Time{} } })
+	base := h.repo.Commit(filesOf("base"))
+	first := h.repo.Commit(filesOf("first"), "v1.1.0")
+	mustFetch(t, h.direct, team+"/@v/v1.1.0.info")
+	h.repo.Git("reset", "--hard", base)
+	h.repo.Git("tag", "-f", "v1.1.0", h.repo.Commit(filesOf("rewritten")))
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	for work.Sleep(ctx, 100*time.Millisecond) == nil {
+		got, _ := fetchVCS(t, h.direct, team+"/@v/v1.1.0.mod", cacheapi.VCSOptions{Commit: first})
+		if got == filesOf("rewritten")["go.mod"] {
+			return
+		}
+	}
+	t.Error("the withdrawn commit is still served")
 }

@@ -28,6 +28,8 @@ import (
 const (
 	// versionLifetime is how long the other files of a version come from the same commit without a new listing.
 	versionLifetime = time.Minute
+	// fixedLifetime replaces it if the caller names the commit, which must not have been withdrawn.
+	fixedLifetime = 3 * time.Second
 	// notFoundLifetime is how long a node caches a "not found".
 	notFoundLifetime = time.Minute
 )
@@ -151,12 +153,12 @@ func (a *attempt) keyOf(version string) versionKey {
 
 // resolve finds a canonical version. tagMoved reports that its tag does not name the commit in the options.
 func (a *attempt) resolve(ctx context.Context, name string) (v version, tagMoved bool, err error) {
-	fixed := a.options.VCS.Commit
+	fixed, lifetime := a.options.VCS.Commit, fixedLifetime
 	if !gitobj.IsHash(fixed) { // an imported .info can name anything
-		fixed = ""
+		fixed, lifetime = "", versionLifetime
 	}
 	known, isKnown := a.versions.Get(a.keyOf(name))
-	isCurrent := isKnown && !known.listed.Before(a.oldest(versionLifetime))
+	isCurrent := isKnown && !known.listed.Before(a.oldest(lifetime))
 	if isCurrent && (fixed == "" || fixed == known.Origin.Hash) {
 		if err := a.open(ctx, known.Origin.Hash); err != nil {
 			return v, false, err

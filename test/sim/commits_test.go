@@ -17,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -328,4 +329,28 @@ func TestEarlyCheckThatFailsOrIsSlowDelaysOneRequestAndIsNotRepeated(t *testing.
 			})
 		})
 	}
+}
+
+func TestSlowHostDelaysTheListsOfOnlyTwoRepositoriesPerNode(t *testing.T) {
+	t.Parallel()
+	runGit(t, func(w gitWorld) {
+		const modules = 20
+		listAll := func() time.Duration {
+			start := time.Now()
+			for mod := range modules {
+				w.download("r1", listOf(gitVersion(mod, 0).Path), 2100*time.Millisecond)
+			}
+			return time.Since(start)
+		}
+		for mod := range modules {
+			w.host.tag(gitVersion(mod, 0), 0)
+		}
+		listAll()
+		w.host.update(func() { w.host.delay = 20 * time.Second })
+		time.Sleep(earlyCheckDue)
+		nodes := len(sliceutil.Filter(w.machines["r1-g"].running.Membership.View().Members(), func(m ring.Member) bool { return m.Region == "r1" }))
+		if took, limit := listAll(), time.Duration(2*nodes)*2100*time.Millisecond; took > limit {
+			t.Errorf("the lists took %v, want at most %v", took, limit)
+		}
+	})
 }

@@ -110,7 +110,7 @@ type Documents struct {
 	compared        lru.Cache[string, time.Time]   // by document: when newest last asked the other nodes
 	searches        lru.Cache[string, search]      // by module
 	earlyChecks     lru.Cache[string, *earlyCheck] // by document
-	earlyPauses     lru.Cache[string, time.Time]   // by repository: when an early check last failed
+	earlyPauses     *earlyPauses
 	mu              sync.Mutex
 	refreshes       map[key]*flight
 	unclaimed       map[string]*prefetched
@@ -126,7 +126,7 @@ func New(cfg Config) *Documents {
 	return &Documents{
 		Config: cfg, zips: pkgpath.Zips{Log: cfg.Log}, importRefreshes: importRefreshes, compared: compared, searches: searches, unclaimed: map[string]*prefetched{},
 		refreshes: map[key]*flight{}, failures: map[string]failure{}, renewed: map[string]uint64{},
-		earlyChecks: lru.New[string, *earlyCheck](maxEarlyChecks), earlyPauses: lru.New[string, time.Time](maxEarlyChecks),
+		earlyChecks: lru.New[string, *earlyCheck](maxEarlyChecks), earlyPauses: newEarlyPauses(),
 	}
 }
 
@@ -222,8 +222,8 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cacheapi.Request) (res
 	mayFetch := route.MayFill(req.Mode) && !d.Routes.Isolated()
 	d.RecheckMissing(ctx, req)
 	doc := d.stored(ctx, t)
-	if mayFetch && d.followsPushes(t, doc.Source) && d.isFresh(t, doc) && d.checkEarly(ctx, req, doc.Fetched) {
-		doc = d.stored(ctx, t)
+	if mayFetch {
+		doc = d.afterEarlyCheck(ctx, req, doc)
 	}
 	fresh, usable := d.isFresh(t, doc), d.isUsable(doc)
 	age := time.Since(doc.Fetched)

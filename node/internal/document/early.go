@@ -3,6 +3,9 @@ package document
 import (
 	"bytes"
 	"context"
+	"net/url"
+	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -12,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/internal/work/lru"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node/internal/route"
 )
@@ -27,6 +31,7 @@ const (
 	// earlyWait is how long clients wait for an early check. It goes on for up to earlyTimeout, for later clients.
 	earlyWait, earlyTimeout = 2 * time.Second, 30 * time.Second
 	// earlyPause is how long a repository gets no early check after one has failed or taken longer than earlyWait.
+	// If two repositories of a host are slow within that time, all pause, or one command would wait for each.
 	earlyPause     = time.Minute
 	maxEarlyChecks = 1 << 14
 )
@@ -36,6 +41,50 @@ type earlyCheck struct {
 	began time.Time
 	op    *queuing.Op
 	done  chan struct{}
+}
+
+// earlyPauses holds the repositories and hosts that get no early checks.
+type earlyPauses struct {
+	since lru.Cache[string, time.Time] // by repository or host
+
+	mu       sync.Mutex                // guards lastSlow, because concurrent checks time out together
+	lastSlow lru.Cache[string, string] // the repository, by host
+}
+
+func newEarlyPauses() *earlyPauses {
+	return &earlyPauses{since: lru.New[string, time.Time](maxEarlyChecks), lastSlow: lru.New[string, string](maxEarlyChecks)}
+}
+
+// hostOf returns the host in a repository's URL, or in the module path that stands for it.
+func hostOf(repository string) string {
+	if u, err := url.Parse(repository); err == nil && u.Host != "" {
+		return u.Host
+	}
+	host, _, _ := strings.Cut(repository, "/")
+	return host
+}
+
+func (p *earlyPauses) isPaused(name string) bool {
+	since, ok := p.since.Peek(name)
+	return ok && time.Since(since) < earlyPause
+}
+
+func (p *earlyPauses) has(repository string) bool {
+	return p.isPaused(repository) || p.isPaused(hostOf(repository))
+}
+
+func (p *earlyPauses) add(repository string, isSlow bool) {
+	p.since.Add(repository, time.Now())
+	if !isSlow {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	host := hostOf(repository)
+	previous, _ := p.lastSlow.Peek(host)
+	if p.lastSlow.Add(host, repository); previous != repository && p.isPaused(previous) {
+		p.since.Add(host, time.Now())
+	}
 }
 
 // followsPushes reports whether t is checked early. source is that of its stored response, if known.
@@ -51,16 +100,24 @@ func (d *Documents) untilEarlyCheck(t target.Target, fetched time.Time) time.Dur
 	return max(0, earlyAfter-time.Since(fetched))
 }
 
+// afterEarlyCheck returns doc, the stored document of req, or what an early check has replaced it with.
+func (d *Documents) afterEarlyCheck(ctx context.Context, req cacheapi.Request, doc document) document {
+	if t := req.Target; d.followsPushes(t, doc.Source) && d.isFresh(t, doc) && d.checkEarly(ctx, req, doc.Fetched) {
+		return d.stored(ctx, t)
+	}
+	return doc
+}
+
 // checkEarly checks the document of req if that is due for a response from the given time, and
 // waits briefly for the result. It reports whether a check has ended meanwhile.
 func (d *Documents) checkEarly(ctx context.Context, req cacheapi.Request, fetched time.Time) (checked bool) {
 	t := req.Target
-	isDue := time.Since(fetched) >= earlyAfter && req.Purpose.May(purpose.CountAsUse)
+	isDue := time.Since(fetched) >= earlyAfter && (req.Purpose.May(purpose.CountAsUse) || req.IsPrefetch())
 	if !isDue || d.Routes.Upstream.Offline() || (d.Hangs != nil && d.Hangs.Known(ctx, t)) {
 		return false
 	}
 	repository := d.RepositoryOf(ctx, t.Path)
-	if paused, ok := d.earlyPauses.Peek(repository); ok && time.Since(paused) < earlyPause {
+	if d.earlyPauses.has(repository) {
 		return false
 	}
 	check := d.startEarlyCheck(ctx, req, repository)
@@ -84,14 +141,13 @@ func (d *Documents) startEarlyCheck(ctx context.Context, req cacheapi.Request, r
 	}
 	check := &earlyCheck{began: time.Now(), done: make(chan struct{})}
 	ctx, check.op = queuing.Share(ctx, nil)
-	pause := func() { d.earlyPauses.Add(repository, time.Now()) }
 	if d.Jobs.Go(func() {
 		defer close(check.done)
 		defer check.op.Cancel(nil)
-		defer time.AfterFunc(earlyWait, pause).Stop()
+		defer time.AfterFunc(earlyWait, func() { d.earlyPauses.add(repository, true) }).Stop()
 		err := d.Jobs.DoOptional(ctx, t, earlyTimeout, func(ctx context.Context) error { return d.fetchEarly(ctx, t, first) })
 		if isUnknownRevision := t.Kind == target.Query && cacheapi.ReasonOf(err).Missing(); err != nil && !isUnknownRevision {
-			pause()
+			d.earlyPauses.add(repository, cacheapi.ReasonOf(err) == cacheapi.Slow)
 		}
 	}) != nil {
 		return nil

@@ -37,7 +37,7 @@ func (d *Documents) prefetch(ctx context.Context, req cacheapi.Request) (respons
 	if !mayFetch || (d.Routes.Upstream.Offline() && d.Routes.First(req).Self) {
 		return response{}, fault.NotPrefetchable(t)
 	}
-	doc := d.stored(ctx, t)
+	doc := d.afterEarlyCheck(ctx, req, d.stored(ctx, t)) // or else a check for updates would wait for each repository in turn
 	if d.isFresh(t, doc) && !d.Routes.Upstream.Offline() {
 		return response{doc, cacheapi.Disk, false}, nil
 	}

@@ -182,7 +182,7 @@ func (v *auditView) print(complete bool) {
 		fmt.Fprintf(v.out, "Checked %s upstream.\n", textfmt.Number(checked, "version", "versions"))
 	}
 	if len(*t) > 1 {
-		fmt.Fprintf(v.out, "%s upstream. The cached versions are still served.\n", textfmt.Number(len(*t)-1, "version has changed", "versions have changed"))
+		fmt.Fprintf(v.out, "%s upstream. Cached files are still served.\n", textfmt.Number(len(*t)-1, "version has changed", "versions have changed"))
 	} else if complete {
 		fmt.Fprintln(v.out, "No upstream changes found for cached versions.")
 	}
