@@ -46,6 +46,7 @@ type repository struct {
 
 	// The other fields are guarded by repositories.mu.
 	url         string        // of the last listing
+	digest      uint64        // of the last listing
 	reuse       time.Duration // of the last listing
 	large       bool          // the last listing was
 	path        string        // of the last request
@@ -84,7 +85,18 @@ func (rs *repositories) use(key, path string, isBackground bool) (_ *repository,
 func (rs *repositories) noteListing(repo *repository, l listing, took time.Duration) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
+	repo.digest = l.digest
 	repo.url, repo.large, repo.reuse = l.url, l.large, min(max(10*took, minListingReuse), maxListingReuse)
+}
+
+// lastDigest returns the digest of the refs that a repository was last seen with, or 0.
+func (rs *repositories) lastDigest(key string) uint64 {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if repo := rs.byKey[key]; repo != nil {
+		return repo.digest
+	}
+	return 0
 }
 
 func (rs *repositories) dropIdle() {
@@ -125,10 +137,10 @@ func (r *request) listing(ctx context.Context, loc location, notBefore time.Time
 		start := time.Now()
 		l, err := r.listRefs(ctx, loc, lastURL, "--heads", "--tags")
 		r.noteListing(ctx, loc, l, err)
+		l.unrequested, l.digest = unrequested, l.refs.Digest()
 		if err == nil {
 			r.repositories.noteListing(repo, l, time.Since(start))
 		}
-		l.unrequested, l.digest = unrequested, l.refs.Digest()
 		return l, err
 	}
 	l, began, err := repo.listing.Get(ctx, r.background, notBefore, list)

@@ -1,7 +1,6 @@
 package direct_test
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,7 +12,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/direct"
 )
 
@@ -184,7 +182,7 @@ func TestEarlyCheckOfABranchFollowsAPush(t *testing.T) {
 	}
 }
 
-func TestWithdrawnCommitIsNotServedFromARecentRequest(t *testing.T) {
+func TestRecentlyServedCommitIsDroppedOnceAListingLacksIt(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, func(cfg *direct.Config) { cfg.Invalidated = func(string) time.Time { return time.Time{} } })
 	base := h.repo.Commit(filesOf("base"))
@@ -192,13 +190,8 @@ func TestWithdrawnCommitIsNotServedFromARecentRequest(t *testing.T) {
 	mustFetch(t, h.direct, team+"/@v/v1.1.0.info")
 	h.repo.Git("reset", "--hard", base)
 	h.repo.Git("tag", "-f", "v1.1.0", h.repo.Commit(filesOf("rewritten")))
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	for work.Sleep(ctx, 100*time.Millisecond) == nil {
-		got, _ := fetchVCS(t, h.direct, team+"/@v/v1.1.0.mod", cacheapi.VCSOptions{Commit: first})
-		if got == filesOf("rewritten")["go.mod"] {
-			return
-		}
+	mustFetch(t, h.direct, team+"/@v/list")
+	if got, _ := fetchVCS(t, h.direct, team+"/@v/v1.1.0.mod", cacheapi.VCSOptions{Commit: first}); got != filesOf("rewritten")["go.mod"] {
+		t.Errorf("got %q, want the file of the new commit", got)
 	}
-	t.Error("the withdrawn commit is still served")
 }

@@ -28,8 +28,6 @@ import (
 const (
 	// versionLifetime is how long the other files of a version come from the same commit without a new listing.
 	versionLifetime = time.Minute
-	// fixedLifetime replaces it if the caller names the commit, which must not have been withdrawn.
-	fixedLifetime = 3 * time.Second
 	// notFoundLifetime is how long a node caches a "not found".
 	notFoundLifetime = time.Minute
 )
@@ -71,6 +69,7 @@ type resolved struct {
 	info
 
 	listed time.Time
+	refs   uint64 // the digest of that listing
 }
 
 // respond returns the requested file.
@@ -153,13 +152,14 @@ func (a *attempt) keyOf(version string) versionKey {
 
 // resolve finds a canonical version. tagMoved reports that its tag does not name the commit in the options.
 func (a *attempt) resolve(ctx context.Context, name string) (v version, tagMoved bool, err error) {
-	fixed, lifetime := a.options.VCS.Commit, fixedLifetime
+	fixed := a.options.VCS.Commit
 	if !gitobj.IsHash(fixed) { // an imported .info can name anything
-		fixed, lifetime = "", versionLifetime
+		fixed = ""
 	}
 	known, isKnown := a.versions.Get(a.keyOf(name))
-	isCurrent := isKnown && !known.listed.Before(a.oldest(lifetime))
-	if isCurrent && (fixed == "" || fixed == known.Origin.Hash) {
+	isCurrent := isKnown && !known.listed.Before(a.oldest(versionLifetime))
+	isStillReached := fixed == known.Origin.Hash && known.refs == a.repositories.lastDigest(a.repositoryKey(a.loc))
+	if isCurrent && (fixed == "" || isStillReached) {
 		if err := a.open(ctx, known.Origin.Hash); err != nil {
 			return v, false, err
 		}
@@ -176,7 +176,7 @@ func (a *attempt) resolve(ctx context.Context, name string) (v version, tagMoved
 		v, tagMoved, err = a.findFixed(ctx, name, fixed)
 	}
 	if err == nil && !tagMoved && a.options.May(purpose.ShareResult) { // a provisional copy must not choose the commit for a later client
-		a.versions.Add(a.keyOf(name), resolved{v.info, a.listed.began})
+		a.versions.Add(a.keyOf(name), resolved{v.info, a.listed.began, a.listed.digest})
 	}
 	return v, tagMoved, err
 }
