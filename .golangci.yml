@@ -253,10 +253,6 @@ linters:
         linters: [lll]
       - path: _test\.go
         linters: [lll]
-      # Deprecated names must keep working, so tests use them.
-      - path: (_test\.go|/archivetest/.*)$
-        linters: [staticcheck]
-        text: "SA1019: .*ringmod no longer uses it"
       # The strings that tests build are short.
       - path: _test\.go
         linters: [modernize]

@@ -24,7 +24,7 @@ func gatewayWithTokens(t *testing.T, f *fakeCache, log *slog.Logger) http.Handle
 	if err := os.WriteFile(file, []byte("payments "+teamToken+" git.example.com/team\nanyone - *,!git.example.com\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	readers, err := access.Open(file, nil)
+	readers, err := access.New(access.Config{File: file})
 	if err != nil {
 		t.Fatal(err)
 	}

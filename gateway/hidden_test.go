@@ -14,7 +14,7 @@ import (
 
 func TestVanityHostDoesNotNameAnUnreadableParentModule(t *testing.T) {
 	t.Parallel()
-	readers, err := access.Open(writeConfigFile(t, filepath.Join(t.TempDir(), "tokens"), "team "+teamToken+" go.example.com/lib/pkg\n"), nil)
+	readers, err := access.New(access.Config{File: writeConfigFile(t, filepath.Join(t.TempDir(), "tokens"), "team "+teamToken+" go.example.com/lib/pkg\n")})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,7 +22,7 @@ func TestTokenThatCannotBeVerifiedNeverGetsTheAnonymousView(t *testing.T) {
 	if err := os.WriteFile(file, []byte("ci oidc:"+issuer.URL+" * audience=a claim.repository=acme/*\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	tokens, err := access.Open(file, nil)
+	tokens, err := access.New(access.Config{File: file})
 	if err != nil {
 		t.Fatal(err)
 	}

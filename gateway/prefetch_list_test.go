@@ -237,7 +237,7 @@ func openTokens(t *testing.T, text string) *access.List {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	tokens, err := access.Open(file, nil)
+	tokens, err := access.New(access.Config{File: file})
 	if err != nil {
 		t.Fatal(err)
 	}

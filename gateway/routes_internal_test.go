@@ -29,7 +29,7 @@ func TestMountedHandlerRunsOnlyAfterTokenAndMethodChecksPass(t *testing.T) {
 	if err := os.WriteFile(file, []byte("payments "+token+" example.com\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	tokens, err := access.Open(file, nil)
+	tokens, err := access.New(access.Config{File: file})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -123,7 +123,7 @@ func TestDryRunRuleServesTheZipAndRecordsEachRequest(t *testing.T) {
 
 func TestTokensAreCheckedBeforeRules(t *testing.T) {
 	t.Parallel()
-	tokens, err := access.Open(writeConfigFile(t, filepath.Join(t.TempDir(), "tokens"), "ci "+teamToken+" *\n"), nil)
+	tokens, err := access.New(access.Config{File: writeConfigFile(t, filepath.Join(t.TempDir(), "tokens"), "ci "+teamToken+" *\n")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -200,7 +200,7 @@ func BenchmarkHitWithRules(b *testing.B) {
 		fmt.Fprintf(&tokensText, "team%d %s-%d example.com/m%d\n", i, teamToken, i, i)
 	}
 	rules, _ := openZipRules(b, rulesText.String(), uniformAges{since: time.Unix(1, 0)})
-	tokens, err := access.Open(writeConfigFile(b, filepath.Join(b.TempDir(), "tokens"), tokensText.String()), nil)
+	tokens, err := access.New(access.Config{File: writeConfigFile(b, filepath.Join(b.TempDir(), "tokens"), tokensText.String())})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -22,7 +22,7 @@ const signInLines = "sign-in oidc:https://issuer.test client=cli web-secret=conf
 // signInGateway returns a gateway whose pages show the name of the client, and may be stored.
 func signInGateway(t *testing.T, issuer *oidctest.Issuer, lines string) http.Handler {
 	t.Helper()
-	tokens, err := access.OpenWith(writeConfigFile(t, filepath.Join(t.TempDir(), "tokens"), lines), oidc.Config{Transport: issuer})
+	tokens, err := access.New(access.Config{File: writeConfigFile(t, filepath.Join(t.TempDir(), "tokens"), lines), OIDC: oidc.Config{Transport: issuer}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -97,7 +97,7 @@ func TestVanityHostReturns401WithoutAToken(t *testing.T) {
 	if err := os.WriteFile(file, []byte("team "+teamToken+" go.example.com\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	readers, err := access.Open(file, nil)
+	readers, err := access.New(access.Config{File: file})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,6 @@ type (
 	Peers       = route.Peers
 	Purges      = document.Purges
 	Source      = route.Source
-	Upstream    = route.Upstream
 	WriteBehind = local.WriteBehind
 )
 

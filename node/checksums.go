@@ -85,15 +85,15 @@ func (n *Node) readSumdb(ctx context.Context, db *sumdb.DB, req cacheapi.Request
 func fetchSumdb(ctx context.Context, db *sumdb.DB, req cacheapi.Request, o call.Options) ([]byte, error) {
 	switch t, mode := req.Target, req.Mode; {
 	case t.Kind == target.SumdbLookup && mode == cacheapi.Coordinate:
-		return db.LookupDirectWith(ctx, t.Module(), o)
+		return db.LookupDirect(ctx, t.Module(), o)
 	case t.Kind == target.SumdbLookup:
-		return db.LookupWith(ctx, t.Module(), o)
+		return db.Lookup(ctx, t.Module(), o)
 	case mode == cacheapi.Coordinate && req.Import == nil:
 		return db.Relay(ctx, t)
 	case t.Kind == target.SumdbTile:
-		return db.TileWith(ctx, t, o)
+		return db.Tile(ctx, t, o)
 	default:
-		return db.LatestWith(ctx, o)
+		return db.Latest(ctx, o)
 	}
 }
 
@@ -126,9 +126,9 @@ func (c *ChecksumFiles) ReadFile(ctx context.Context, name string) ([]byte, erro
 	return cacheapi.ReadAtMost(&cacheapi.Object{Size: obj.Size, Body: obj.File}, nil, cacheapi.MaxText)
 }
 
-// WriteFileWith stores a verified lookup or tile. The write is asynchronous, except during an import,
+// WriteFile stores a verified lookup or tile. The write is asynchronous, except during an import,
 // because the import must report whether the file was stored.
-func (c *ChecksumFiles) WriteFileWith(ctx context.Context, name string, data []byte, o call.Options) error {
+func (c *ChecksumFiles) WriteFile(ctx context.Context, name string, data []byte, o call.Options) error {
 	if o.Import != nil {
 		return local.Put(c.Store, name, local.Small{Data: data})
 	}

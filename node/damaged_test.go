@@ -62,7 +62,7 @@ func TestServiceReturnsUnavailableForADeadDisk(t *testing.T) {
 func TestReplaceOverwritesAStoredObjectOnlyWithValidContent(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
-	n, mem := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL), Peers: newPeers(t, "self")})
+	n, mem := newNode(t, node.Config{Source: loopbackClient(t, fake.URL), Peers: newPeers(t, "self")})
 	object := func(data []byte) *cacheapi.Object {
 		return &cacheapi.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), H1: "h1:claimed", Verified: true, Body: io.NopCloser(bytes.NewReader(data))}
 	}

@@ -50,7 +50,7 @@ func TestResponseCompletesOnlyAfterReplicationSucceedsOrFails(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := &blockingCopier{t: t, release: make(chan struct{}), err: test.err}
 				up := newScripted(map[string]string{test.name: string(test.data)})
-				n, mem := newNode(t, node.Config{Upstream: up, Copier: c})
+				n, mem := newNode(t, node.Config{Source: up, Copier: c})
 				c.mem = mem
 				type result struct {
 					data []byte

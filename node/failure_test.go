@@ -26,7 +26,7 @@ func TestNodeReportsTheCached404AndLastErrorOfATarget(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(nil)
-		n, _ := newNode(t, node.Config{Upstream: up})
+		n, _ := newNode(t, node.Config{Source: up})
 		info, list := fileOf(t, "example.com/m", "v1.0.0", target.Info), target.MustParse("example.com/m/@v/list")
 		if h := holdingWithoutCopy(t, n, info); h.GetNegative() != nil || h.GetLastError() != nil || h.GetLastErrorAge() != nil {
 			t.Errorf("before any request: got %v", h)
@@ -71,7 +71,7 @@ func TestFloodOf404sDisplacesOlder404sButNotARecorded500(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(nil)
-		n, _ := newNode(t, node.Config{Upstream: up})
+		n, _ := newNode(t, node.Config{Source: up})
 		request := func(name string) target.Target {
 			tgt := fileOf(t, name, "v1.0.0", target.Mod)
 			if _, _, err := read(t.Context(), n, cacheapi.Request{Target: tgt}); err == nil {

@@ -4,13 +4,17 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"net"
+	"net/http"
 	"sync"
 	"testing"
 	"time"
 
 	"golang.org/x/mod/module"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
@@ -41,7 +45,7 @@ func newScripted(bodies map[string]string) *scriptedUpstream {
 
 func (s *scriptedUpstream) Offline() bool { return s.offline }
 
-func (s *scriptedUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
+func (s *scriptedUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators, _ call.Options) (*upstream.Response, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.fetched[t.String()]++
@@ -71,6 +75,29 @@ func (s *scriptedUpstream) Fetch(ctx context.Context, t target.Target, v upstrea
 	}
 	resp.Body = io.NopCloser(bytes.NewReader(body))
 	return resp, nil
+}
+
+// behindClient returns a real upstream client with a number of slots, to which s is a proxy on an in-memory network.
+func (s *scriptedUpstream) behindClient(t *testing.T, slots int) *upstream.Client {
+	t.Helper()
+	listener := bufconn.Listen(1 << 16)
+	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		resp, err := s.Fetch(r.Context(), target.MustParse(r.URL.Path[1:]), upstream.Validators{}, call.Options{})
+		if err != nil {
+			http.NotFound(w, r)
+			return
+		}
+		_, _ = io.Copy(w, resp.Body)
+	})}
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
+	c, err := upstream.New(upstream.Config{
+		List: "http://127.0.0.1", PerHost: slots, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { return listener.DialContext(ctx) },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
 }
 
 func (s *scriptedUpstream) set(change func()) {

@@ -41,7 +41,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 func TestConcurrentRequestsShareOneUpstreamFetch(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
-	n, mem := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
+	n, mem := newNode(t, node.Config{Source: loopbackClient(t, fake.URL)})
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	want := fake.Zip(modPath, modVers)
 	var callers sync.WaitGroup
@@ -70,7 +70,7 @@ func TestModAndInfoRequestsNeverFetchZips(t *testing.T) {
 		mods = append(mods, upstreamtest.Module{Path: fmt.Sprintf("example.com/m%d", i), Version: modVers})
 	}
 	fake := upstreamtest.New(t, mods...)
-	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
+	n, _ := newNode(t, node.Config{Source: loopbackClient(t, fake.URL)})
 	for _, m := range mods {
 		for _, kind := range []target.Kind{target.Mod, target.Info} {
 			if _, _, err := read(t.Context(), n, cacheapi.Request{Target: fileOf(t, m.Path, m.Version, kind)}); err != nil {
@@ -91,7 +91,7 @@ func TestFillContinuesWhenItsFirstCallerCancels(t *testing.T) {
 	fake := upstreamtest.New(t, oneModule(0))
 	release := make(chan struct{})
 	fake.Fault(".zip", upstreamtest.Fault{Block: release})
-	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
+	n, _ := newNode(t, node.Config{Source: loopbackClient(t, fake.URL)})
 	req := cacheapi.Request{Target: fileOf(t, modPath, modVers, target.Zip)}
 
 	first, cancel := context.WithCancel(t.Context())
@@ -127,7 +127,7 @@ func TestZipStreamsDuringItsFillAndFailsIfTheFillIsCanceled(t *testing.T) {
 	full := fake.Zip(modPath, modVers)
 	stall := int64(len(full) - 1000)
 	fake.Fault(".zip", upstreamtest.Fault{StallAfter: stall, CutAfter: -1})
-	n, mem := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
+	n, mem := newNode(t, node.Config{Source: loopbackClient(t, fake.URL)})
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	obj, err := n.Get(t.Context(), cacheapi.Request{Target: zip})
 	if err != nil {
@@ -177,7 +177,7 @@ func TestInvalidContentFailsTheReadAndIsNotStored(t *testing.T) {
 			t.Parallel()
 			fake := upstreamtest.New(t, oneModule(test.pad))
 			fake.Fault("v1.0.0", upstreamtest.Fault{Corrupt: test.bad, CutAfter: -1, StallAfter: -1})
-			n, mem := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
+			n, mem := newNode(t, node.Config{Source: loopbackClient(t, fake.URL)})
 			file := fileOf(t, modPath, modVers, test.kind)
 			got, _, err := read(t.Context(), n, cacheapi.Request{Target: file})
 			if reason := cacheapi.ReasonOf(err); err == nil || reason != cacheapi.Broken {
@@ -195,7 +195,7 @@ func TestInvalidContentIsAttributedToItsUpstream(t *testing.T) {
 	t.Parallel()
 	for _, file := range []string{"@v/v1.0.0.zip", "@v/v1.0.0.mod", "@v/v1.0.0.info", "@v/list", "@latest"} {
 		name := modPath + "/" + file
-		n, _ := newNode(t, node.Config{Upstream: newScripted(map[string]string{name: "<html>sign in</html>"})})
+		n, _ := newNode(t, node.Config{Source: newScripted(map[string]string{name: "<html>sign in</html>"})})
 		_, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)})
 		if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.Broken || e.Source != "scripted" {
 			t.Errorf("%s: got %v, want a failure of the upstream", file, err)
@@ -210,7 +210,7 @@ func TestCacheHitsDoNotWaitForHungFills(t *testing.T) {
 		mods = append(mods, upstreamtest.Module{Path: fmt.Sprintf("example.com/hang%d", i), Version: modVers})
 	}
 	fake := upstreamtest.New(t, append(mods, oneModule(0))...)
-	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
+	n, _ := newNode(t, node.Config{Source: loopbackClient(t, fake.URL)})
 	mod := cacheapi.Request{Target: fileOf(t, modPath, modVers, target.Mod)}
 	if _, _, err := read(t.Context(), n, mod); err != nil {
 		t.Fatal(err)
@@ -236,7 +236,7 @@ func TestCacheHitsDoNotWaitForHungFills(t *testing.T) {
 func TestCacheOnlyModesNeverContactUpstream(t *testing.T) {
 	t.Parallel()
 	script := newScripted(map[string]string{"example.com/m/@v/v1.0.0.info": `{"Version":"v1.0.0"}`, "example.com/m/@v/list": "v1.0.0\n"})
-	n, _ := newNode(t, node.Config{Upstream: script})
+	n, _ := newNode(t, node.Config{Source: script})
 	for _, mode := range []cacheapi.Mode{cacheapi.OnlyIfCached, cacheapi.Peek} {
 		for _, name := range []string{"example.com/m/@v/v1.0.0.info", "example.com/m/@v/list", "example.com/m/@v/main.info"} {
 			_, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name), Mode: mode})
@@ -260,7 +260,7 @@ func TestModAndListRequestsDoNotWaitForHungZipFills(t *testing.T) {
 	fake := upstreamtest.New(t, append(mods, oneModule(0))...)
 	release := make(chan struct{})
 	fake.Fault(".zip", upstreamtest.Fault{Block: release})
-	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL), Fills: 4})
+	n, _ := newNode(t, node.Config{Source: loopbackClient(t, fake.URL), Fills: 4})
 	ctx, cancel := context.WithCancel(t.Context())
 	var hanging sync.WaitGroup
 	for _, m := range mods {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/jobs"
 	"github.com/ringmod/ringmod/node/store"
@@ -20,13 +21,13 @@ type upstreamFunc func(ctx context.Context) error
 
 func (upstreamFunc) Offline() bool { return false }
 
-func (f upstreamFunc) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators) (*upstream.Response, error) {
+func (f upstreamFunc) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
 	return nil, f(ctx)
 }
 
 func nodeWithUpstream(f upstreamFunc) *Node {
 	mem := store.NewMem()
-	return New(Config{Store: mem, Documents: mem, Upstream: f})
+	return New(Config{Store: mem, Documents: mem, Source: f})
 }
 
 func shutDown(n *Node) {

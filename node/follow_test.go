@@ -56,7 +56,7 @@ func TestCallerJoiningAFailingFillGetsItsError(t *testing.T) {
 	t.Parallel()
 	mem := &pausingStore{store.NewMem(), make(chan struct{}), make(chan struct{}), make(chan struct{})}
 	zip := fileOf(t, modPath, modVers, target.Zip)
-	n := node.New(node.Config{Store: mem, Documents: mem, Upstream: newScripted(map[string]string{zip.String(): strings.Repeat("no zip", 20_000)})})
+	n := node.New(node.Config{Store: mem, Documents: mem, Source: newScripted(map[string]string{zip.String(): strings.Repeat("no zip", 20_000)})})
 	t.Cleanup(func() { stopNode(n) })
 	var callers sync.WaitGroup
 	request := func(whole bool) {

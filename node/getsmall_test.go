@@ -155,7 +155,7 @@ func TestGetSmallUpdatesTheLastUsedTimeButPeekModeDoesNot(t *testing.T) {
 	if err := disk.Backdate(mod.String(), before); err != nil {
 		t.Fatal(err)
 	}
-	n := node.New(node.Config{Store: disk, Documents: disk, Upstream: &scriptedUpstream{}})
+	n := node.New(node.Config{Store: disk, Documents: disk, Source: &scriptedUpstream{}})
 	t.Cleanup(func() { stopNode(n) })
 	cc := serveCache(t, node.ServiceConfig{Cache: n})
 	used := func() time.Time {

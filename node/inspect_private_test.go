@@ -7,17 +7,13 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/verify"
 )
-
-// membersFunc adapts a function to sumdb.Remote, for use as sumdb.Config.Members.
-type membersFunc func(ctx context.Context, t target.Target) ([]byte, error)
-
-func (f membersFunc) Fetch(ctx context.Context, t target.Target) ([]byte, error) { return f(ctx, t) }
 
 // The name of a private module must not be sent even to other members.
 func TestInspectDoesNotLookUpPrivateModules(t *testing.T) {
@@ -27,12 +23,11 @@ func TestInspectDoesNotLookUpPrivateModules(t *testing.T) {
 	records, _ := newFakeSumdb(t, mem, node.NewWriteBehind(mem, nil), zip)
 	lookups := 0
 	files := &node.ChecksumFiles{Store: mem, Documents: mem, Writes: node.NewWriteBehind(mem, nil)}
-	db, err := sumdb.New(sumdb.Config{Spec: records.spec, Remote: records, Storage: files, Heads: files, Members: membersFunc(
-		func(context.Context, target.Target) ([]byte, error) {
-			lookups++
-			return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
-		},
-	)})
+	fromMembers := func(context.Context, target.Target, call.Options) ([]byte, error) {
+		lookups++
+		return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
+	}
+	db, err := sumdb.New(sumdb.Config{Spec: records.spec, Fetch: records.Fetch, Files: files, Heads: files, FetchFromMembers: fromMembers})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -26,7 +26,7 @@ func TestUpstreamWithoutLatestSendsEachVersionFileOnce(t *testing.T) {
 			t.Parallel()
 			up := upstreamtest.New(t, upstreamtest.Module{Path: modPath, Version: modVers})
 			up.Fault("/@latest", upstreamtest.Fault{Status: http.StatusNotFound})
-			n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, up.URL), Readahead: true})
+			n, _ := newNode(t, node.Config{Source: loopbackClient(t, up.URL), Readahead: true})
 			if test.prefetch {
 				if err := <-startPrefetch(t.Context(), n, target.MustParse(latest)); err != nil {
 					t.Fatal(err)

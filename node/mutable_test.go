@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store/storetest"
@@ -101,7 +102,7 @@ func TestListIsRefetchedOrServedStaleDependingOnItsAge(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				script := newScripted(map[string]string{listName: "v1.0.0\n"})
-				n, _ := newNode(t, node.Config{Upstream: script})
+				n, _ := newNode(t, node.Config{Source: script})
 				for i, s := range test.steps {
 					time.Sleep(s.after)
 					if s.change != nil {
@@ -134,7 +135,7 @@ func TestConcurrentListRequestsShareOneUpstreamFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		script := newScripted(map[string]string{listName: "v1.0.0\n"})
 		script.delay = time.Second
-		n, _ := newNode(t, node.Config{Upstream: script})
+		n, _ := newNode(t, node.Config{Source: script})
 		for range 100 {
 			go func() {
 				if body, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)}); err != nil || string(body) != "v1.0.0\n" {
@@ -157,8 +158,8 @@ type slowBodies struct {
 	pause time.Duration
 }
 
-func (s slowBodies) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
-	resp, err := s.scriptedUpstream.Fetch(ctx, t, v)
+func (s slowBodies) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+	resp, err := s.scriptedUpstream.Fetch(ctx, t, v, o)
 	if err == nil {
 		resp.Body = slowBody{resp.Body, s.pause}
 	}
@@ -183,7 +184,7 @@ func TestListAgeCountsFromTheStartOfTheUpstreamRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const pause = 8 * time.Second
-		n, _ := newNode(t, node.Config{Upstream: slowBodies{newScripted(map[string]string{listName: "v1.0.0\n"}), pause}})
+		n, _ := newNode(t, node.Config{Source: slowBodies{newScripted(map[string]string{listName: "v1.0.0\n"}), pause}})
 		if _, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)}); err != nil || obj.Age != pause {
 			t.Errorf("age %v, %v, want %v", obj.Age, err, pause)
 		}
@@ -195,7 +196,7 @@ func TestNotModifiedResponseKeepsTheListAndResetsItsAge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		script := newScripted(map[string]string{listName: "v1.0.0\n"})
 		script.etags[listName] = `"a"`
-		n, _ := newNode(t, node.Config{Upstream: script})
+		n, _ := newNode(t, node.Config{Source: script})
 		for range 2 {
 			body, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)})
 			if err != nil || string(body) != "v1.0.0\n" || obj.Age != 0 {
@@ -212,7 +213,7 @@ func TestCached404IsClearedWhenTheVersionAppearsInAList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		info := "example.com/m/@v/v1.0.0.info"
 		script := newScripted(nil)
-		n, _ := newNode(t, node.Config{Upstream: script})
+		n, _ := newNode(t, node.Config{Source: script})
 		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(info)}); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 			t.Fatalf("an absent version: %v", err)
 		}
@@ -238,7 +239,7 @@ func TestListAndLatestFallBackToCachedVersionsOnlyForAnImportedModule(t *testing
 	}
 	delete(bodies, "example.com/m/@v/v2.0.0-rc.1.info")
 	script := newScripted(bodies)
-	n, _ := newNode(t, node.Config{Upstream: script})
+	n, _ := newNode(t, node.Config{Source: script})
 	for name := range bodies {
 		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)}); err != nil {
 			t.Fatal(err)
@@ -283,7 +284,7 @@ func TestStaleListAndLatestIncludeCachedVersionsThatUpstreamDidNotList(t *testin
 			versions + "v1.2.0.info":                               `{"Version":"v1.2.0"}`, // without its zip
 			versions + "v1.1.1-0.20260101000000-abcdefabcdef.info": `{"Version":"v1.1.1-0.20260101000000-abcdefabcdef"}`,
 		})
-		n, mem := newNode(t, node.Config{Upstream: script})
+		n, mem := newNode(t, node.Config{Source: script})
 		for name := range script.bodies {
 			if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)}); err != nil {
 				t.Fatal(err)
@@ -306,7 +307,7 @@ func TestBranchQueryWaitsForASlowSource(t *testing.T) {
 		const query = "example.com/m/@v/main.info"
 		script := newScripted(map[string]string{})
 		script.delay = 8 * time.Second
-		n, _ := newNode(t, node.Config{Upstream: script})
+		n, _ := newNode(t, node.Config{Source: script})
 		for _, want := range []string{`{"Version":"v0.0.0-20260101000000-aaaaaaaaaaaa"}`, `{"Version":"v0.0.0-20260102000000-bbbbbbbbbbbb"}`} {
 			script.set(func() { script.bodies[query] = []byte(want) })
 			if body, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(query)}); err != nil || string(body) != want {
@@ -321,7 +322,7 @@ func TestOfflineMissReturnsNotCachedWithoutContactingUpstream(t *testing.T) {
 	t.Parallel()
 	script := newScripted(map[string]string{listName: "v1.0.0\n"})
 	script.offline = true
-	n, _ := newNode(t, node.Config{Upstream: script})
+	n, _ := newNode(t, node.Config{Source: script})
 	for _, name := range []string{listName, "example.com/m/@latest", "example.com/m/@v/main.info", "example.com/m/@v/v1.0.0.zip"} {
 		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)}); cacheapi.ReasonOf(err) != cacheapi.NotCached {
 			t.Errorf("%s: %v, want reason %v", name, err, cacheapi.NotCached)

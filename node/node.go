@@ -137,10 +137,6 @@ type Config struct {
 	Metrics   *Metrics           // optional
 	Logger    *slog.Logger       // if nil, nothing is logged
 
-	// Upstream is used if Source is nil.
-	//
-	// Deprecated: ringmod no longer uses it. It keeps working.
-	Upstream Upstream
 }
 
 // Node serves cached objects and fetches missing ones. Its methods may be called concurrently.
@@ -164,7 +160,7 @@ func New(cfg Config) *Node {
 	n := &Node{cfg: cfg, files: &local.Files{Store: cfg.Store, Hot: cfg.Hot, Writes: cfg.Writes, Private: cfg.Private, Log: cfg.Logger}}
 	n.tables = table.Of(cfg.Store)
 	n.jobs = jobs.New(cfg.Fills, cfg.Refreshes, cfg.Metrics, cfg.Logger)
-	n.routes = &route.Routes{Upstream: cfg.Source, Peers: route.AdaptPeers(cfg.Peers), Archive: route.AdaptArchive(cfg.Archive), Jobs: n.jobs, Log: cfg.Logger}
+	n.routes = &route.Routes{Upstream: cfg.Source, Peers: cfg.Peers, Archive: cfg.Archive, Jobs: n.jobs, Log: cfg.Logger}
 	n.documents = document.New(document.Config{
 		Store: cfg.Documents, Files: n.files, Jobs: n.jobs, Routes: n.routes, Purges: cfg.Purges, Object: n.getForDocument, Log: cfg.Logger,
 		Inventories: cfg.Inventories, Regions: cfg.Regions, Hangs: cfg.Hangs, IndexedBelow: cfg.IndexedBelow, ModulesBelow: cfg.ModulesBelow,
@@ -190,9 +186,6 @@ func New(cfg Config) *Node {
 
 func (cfg *Config) setDefaults() {
 	cfg.Fills = cmp.Or(cfg.Fills, DefaultFills)
-	if cfg.Source == nil {
-		cfg.Source = route.Limit(route.AdaptUpstream(cfg.Upstream), cfg.Fills)
-	}
 	cfg.Spool = cmp.Or(cfg.Spool, DefaultSpool)
 	if cfg.Purges == nil {
 		cfg.Purges = noPurges{}
@@ -259,9 +252,6 @@ func (n *Node) Serving() bool {
 // Get serves req. An error is a *cacheapi.Error or comes from ctx. The caller must close the body.
 func (n *Node) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	t := req.Target
-	if files := call.FromContext(ctx).Import; files != nil && req.Import == nil { // from the deprecated upstream.WithBundle
-		req.Purpose, req.Import = purpose.Import, files
-	}
 	n.cfg.Refreshes.Learn(t.Path, req.Refresh)
 	if req.Mode == cacheapi.AllowFill && req.Purpose.May(purpose.CountAsUse) {
 		n.lastRequest.Store(time.Now().UnixNano())
@@ -304,7 +294,7 @@ func (n *Node) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object,
 func (n *Node) restoreProof(ctx context.Context, req cacheapi.Request, obj *cacheapi.Object) {
 	verifiedEarlier := obj.Verified && obj.Source != cacheapi.Upstream
 	if db := n.fills.Database; verifiedEarlier && db != nil && n.cfg.Source.Offline() {
-		_, _ = db.LookupDirectWith(ctx, req.Target.Module(), call.Options{Purpose: req.Purpose, Import: req.Import})
+		_, _ = db.LookupDirect(ctx, req.Target.Module(), call.Options{Purpose: req.Purpose, Import: req.Import})
 	}
 }
 
@@ -377,7 +367,7 @@ func (n *Node) mayRefetch(ctx context.Context, req cacheapi.Request, readErr err
 // getFromRepository serves a coordinator that leaves version control to this node.
 func (n *Node) getFromRepository(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 	options := call.Options{Purpose: req.Purpose, Delegated: true, Revalidate: req.Revalidate, VCS: req.VCS}
-	resp, err := n.cfg.Source.FetchWith(ctx, req.Target, upstream.Validators{}, options)
+	resp, err := n.cfg.Source.Fetch(ctx, req.Target, upstream.Validators{}, options)
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
@@ -31,7 +32,7 @@ func TestRequestsThatACommandCanDoWithoutDoNotOutwaitAHangingSource(t *testing.T
 		script := newScripted(map[string]string{})
 		script.delay = time.Minute // and then it returns 404
 		n, _ := newNode(t, node.Config{
-			Upstream: script, Hangs: hangsAfter(time.Now().Add(time.Second)), IndexedBelow: func(path string) bool { return path == "example.com/org" },
+			Source: script, Hangs: hangsAfter(time.Now().Add(time.Second)), IndexedBelow: func(path string) bool { return path == "example.com/org" },
 		})
 		for _, step := range []struct {
 			name string
@@ -56,7 +57,7 @@ type throttledUpstream struct {
 	pause atomic.Int64
 }
 
-func (u *throttledUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
+func (u *throttledUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	if pause, op := time.Duration(u.pause.Load()), queuing.From(ctx); pause > 0 {
 		op.MarkThrottled("proxy.test")
 		op.BeginWait()
@@ -65,7 +66,7 @@ func (u *throttledUpstream) Fetch(ctx context.Context, t target.Target, v upstre
 			return nil, err
 		}
 	}
-	return u.scriptedUpstream.Fetch(ctx, t, v)
+	return u.scriptedUpstream.Fetch(ctx, t, v, o)
 }
 
 func TestRequestWaitsForAThrottledSourceOnlyIfNothingElseCanAnswer(t *testing.T) {
@@ -87,7 +88,7 @@ func TestRequestWaitsForAThrottledSourceOnlyIfNothingElseCanAnswer(t *testing.T)
 		const own = "example.com/org/@v/v1.3.0.mod"
 		source.bodies[own] = []byte("module example.com/org\n")
 		n, _ := newNode(t, node.Config{
-			Upstream: source, IndexedBelow: func(path string) bool { return path == "example.com/org" },
+			Source: source, IndexedBelow: func(path string) bool { return path == "example.com/org" },
 			ModulesBelow: func(string) []string { return []string{"example.com/org/tool"} },
 		})
 		get := func(name string) (waited bool, err error) {

@@ -14,9 +14,12 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/internal/fault"
+	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
@@ -53,6 +56,14 @@ func newPeers(t *testing.T, ids ...string) *fakePeers {
 }
 
 func (p *fakePeers) Coordinators(target.Target) []node.Coordinator { return p.route }
+
+func (*fakePeers) HasOtherMirror(string) bool { return false }
+func (*fakePeers) Regions() route.Regions     { return nil }
+func (*fakePeers) Usable(string) bool         { return true }
+
+func (*fakePeers) PeekFormerHomes(_ context.Context, t target.Target, _ call.Options) (*cacheapi.Object, error) {
+	return nil, fault.NotCached(t)
+}
 
 func (p *fakePeers) Peek(_ context.Context, t target.Target) (*cacheapi.Object, error) {
 	p.mu.Lock()

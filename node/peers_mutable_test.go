@@ -72,7 +72,7 @@ func TestNodePrefersTheNewestListAmongLocalAndPeerCopies(t *testing.T) {
 					}
 					return test.region()
 				}
-				n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
+				n, mem := newNode(t, node.Config{Source: up, Peers: peers})
 				if test.own > 0 {
 					if err := mem.PutDocument(listName, store.Document{Body: []byte(own), Fetched: time.Now().Add(-test.own)}); err != nil {
 						t.Fatal(err)
@@ -102,7 +102,7 @@ func TestNodeWaitsBeforeRefetchingAStaleListFromTheCoordinator(t *testing.T) {
 		peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
 			return listObject("v1.0.0\n", time.Hour, true), nil
 		}
-		n, _ := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers})
+		n, _ := newNode(t, node.Config{Source: newScripted(nil), Peers: peers})
 		for _, step := range []struct {
 			after    time.Duration
 			requests int
@@ -125,7 +125,7 @@ func TestPeekReturnsOnlyAStoredList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(map[string]string{infoName: infoBody, listName: "v1.0.0\n"})
-		n, _ := newNode(t, node.Config{Upstream: up})
+		n, _ := newNode(t, node.Config{Source: up})
 		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(infoName)}); err != nil {
 			t.Fatal(err)
 		}
@@ -158,7 +158,7 @@ func TestListWithAFutureTimestampIsReplaced(t *testing.T) {
 			peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
 				return listObject("v1.1.0\n", 0, false), nil
 			}
-			n, mem := newNode(t, node.Config{Upstream: newScripted(map[string]string{listName: "v1.1.0\n"}), Peers: peers})
+			n, mem := newNode(t, node.Config{Source: newScripted(map[string]string{listName: "v1.1.0\n"}), Peers: peers})
 			if err := mem.PutDocument(listName, store.Document{Body: []byte("v1.0.0\n"), Fetched: time.Now().Add(time.Hour)}); err != nil {
 				t.Fatal(err)
 			}

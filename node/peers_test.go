@@ -53,7 +53,7 @@ func TestFillFromTheCoordinatorIsStoredWithoutUsingUpstream(t *testing.T) {
 					}
 					return streamingObject(test.data, -1, io.EOF, test.h1), nil
 				}
-				n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
+				n, mem := newNode(t, node.Config{Source: up, Peers: peers})
 				var callers sync.WaitGroup
 				for range 50 {
 					callers.Go(func() {
@@ -135,7 +135,7 @@ func TestErrorFromTheCoordinatorDeterminesWhetherTheNodeFailsOver(t *testing.T) 
 						}
 						return storedObject([]byte(bodies[name]), map[string]string{zipName: h1}[name]), nil
 					}
-					n, _ := newNode(t, node.Config{Upstream: up, Peers: peers})
+					n, _ := newNode(t, node.Config{Source: up, Peers: peers})
 					got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)})
 					if test.reason == 0 && (err != nil || string(got) != bodies[name]) || test.reason != 0 && cacheapi.ReasonOf(err) != test.reason {
 						t.Errorf("%d bytes, %v, want reason %v", len(got), err, test.reason)
@@ -157,7 +157,7 @@ func TestNotFoundFromACoordinatorKeepsItsRemainingTTL(t *testing.T) {
 		peers.coordinate = func(context.Context, string, cacheapi.Request) (*cacheapi.Object, error) {
 			return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "proxy.example", RetryAfter: 20 * time.Second}
 		}
-		n, _ := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers})
+		n, _ := newNode(t, node.Config{Source: newScripted(nil), Peers: peers})
 		for _, step := range []struct {
 			wait     time.Duration
 			requests int
@@ -193,7 +193,7 @@ func TestRegionalCopiesAreTriedBeforeTheCoordinator(t *testing.T) {
 				return storedObject(zip, h1), nil
 			}
 			up := newScripted(nil)
-			n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
+			n, mem := newNode(t, node.Config{Source: up, Peers: peers})
 			got, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName)})
 			if err != nil || !bytes.Equal(got, zip) {
 				t.Errorf("%d failed transfers: %d bytes, %v, want %d", failures, len(got), err, len(zip))
@@ -227,7 +227,7 @@ func TestReadersSurviveCoordinatorsFailingPartwayThroughAZip(t *testing.T) {
 				return obj, nil
 			}
 			up := newScripted(map[string]string{zipName: string(zip)})
-			n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
+			n, mem := newNode(t, node.Config{Source: up, Peers: peers})
 			var callers sync.WaitGroup
 			for i := range 4 {
 				callers.Go(func() {
@@ -282,7 +282,7 @@ func TestFailoverToDifferentContentAbortsStreamingReaders(t *testing.T) {
 					obj.Body.(*fakeBody).Reader = &slowReader{obj.Body.(*fakeBody).Reader}
 					return obj, nil
 				}
-				n, mem := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers})
+				n, mem := newNode(t, node.Config{Source: newScripted(nil), Peers: peers})
 				var callers sync.WaitGroup
 				callers.Go(func() {
 					got, obj, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName)})
@@ -320,7 +320,7 @@ func TestRequestInCoordinateModeDoesNotJoinAFillThatWaitsForAPeer(t *testing.T) 
 				time.Sleep(20 * time.Second)
 				return streamingObject(test.data, -1, io.EOF, h1), nil
 			}
-			n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
+			n, mem := newNode(t, node.Config{Source: up, Peers: peers})
 			request := func(mode cacheapi.Mode, took time.Duration) func() {
 				return func() {
 					start := time.Now()
@@ -363,7 +363,7 @@ func TestNodeThatFailsOverToItselfJoinsItsRunningUpstreamFetch(t *testing.T) {
 				time.Sleep(3 * time.Second)
 				return nil, unresponsiveErr("near1")
 			}
-			n, _ := newNode(t, node.Config{Upstream: up, Peers: peers})
+			n, _ := newNode(t, node.Config{Source: up, Peers: peers})
 			var callers sync.WaitGroup
 			for _, mode := range []cacheapi.Mode{cacheapi.AllowFill, cacheapi.Coordinate, cacheapi.AllowFill} {
 				callers.Go(func() {
@@ -398,7 +398,7 @@ func TestReadersSwitchToAnUpstreamFetchWhenTheCoordinatorFails(t *testing.T) {
 					obj.Body.(*fakeBody).Reader = &slowReader{obj.Body.(*fakeBody).Reader}
 					return obj, nil
 				}
-				n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
+				n, mem := newNode(t, node.Config{Source: up, Peers: peers})
 				var callers sync.WaitGroup
 				for _, req := range []cacheapi.Request{{}, {Whole: true}, {Mode: cacheapi.Coordinate}, {}} {
 					callers.Go(func() {
@@ -424,7 +424,7 @@ func TestForwardedRequestsAreNotForwardedAgain(t *testing.T) {
 	for _, req := range []cacheapi.Request{{Hops: 1}, {Hops: 2}, {Mode: cacheapi.Coordinate}, {Mode: cacheapi.Coordinate, Hops: 1}} {
 		for _, name := range []string{modName, listName} {
 			peers := newPeers(t, "near1", "far1")
-			n, _ := newNode(t, node.Config{Upstream: newScripted(map[string]string{modName: modBody, listName: "v1.0.0\n"}), Peers: peers})
+			n, _ := newNode(t, node.Config{Source: newScripted(map[string]string{modName: modBody, listName: "v1.0.0\n"}), Peers: peers})
 			req.Target = target.MustParse(name)
 			if _, _, err := read(t.Context(), n, req); err != nil || len(peers.requests()) != 0 {
 				t.Errorf("%+v: %v", req, err)
@@ -461,7 +461,7 @@ func TestOfflineNodeTriesItsPeersBeforeReturningNotCached(t *testing.T) {
 						obj.Age = time.Hour
 						return obj, nil
 					}
-					n, _ := newNode(t, node.Config{Upstream: up, Peers: peers, Inventories: func(context.Context, string, bool) (resolve.Inventory, bool) {
+					n, _ := newNode(t, node.Config{Source: up, Peers: peers, Inventories: func(context.Context, string, bool) (resolve.Inventory, bool) {
 						if !test.peek {
 							return nil, true
 						}
@@ -503,7 +503,7 @@ func TestNodeThatFailsOverToItselfFetchesTheZipFromUpstreamOnce(t *testing.T) {
 			return obj, nil
 		}
 		up := newScripted(map[string]string{zipName: string(zip)})
-		n, _ := newNode(t, node.Config{Upstream: up, Peers: peers})
+		n, _ := newNode(t, node.Config{Source: up, Peers: peers})
 		got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName), Whole: true})
 		if err != nil || !bytes.Equal(got, zip) || up.count(zipName) != 1 {
 			t.Errorf("%d bytes, %v, want %d", len(got), err, len(zip))
@@ -534,7 +534,7 @@ func TestFailoverSkipsUnresponsiveCoordinatorsAfterTheFirstTimeout(t *testing.T)
 				return storedObject(data, map[string]string{zipName: h1}[name]), nil
 			}
 			up := newScripted(nil)
-			n, _ := newNode(t, node.Config{Upstream: up, Peers: peers})
+			n, _ := newNode(t, node.Config{Source: up, Peers: peers})
 			start := time.Now()
 			got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(name)})
 			if err != nil || !bytes.Equal(got, data) {

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
@@ -33,7 +34,7 @@ type fakeSumdb struct {
 	lookups atomic.Int64
 }
 
-func (r *fakeSumdb) Fetch(_ context.Context, t target.Target) ([]byte, error) {
+func (r *fakeSumdb) Fetch(_ context.Context, t target.Target, _ call.Options) ([]byte, error) {
 	if t.Kind == target.SumdbLookup {
 		r.lookups.Add(1)
 	}
@@ -73,7 +74,7 @@ func newFakeSumdb(t *testing.T, mem *store.Mem, writes *node.WriteBehind, zip []
 	}
 	r.spec = spec
 	files := &node.ChecksumFiles{Store: mem, Documents: mem, Writes: writes}
-	db, err := sumdb.New(sumdb.Config{Spec: spec, Remote: r, Storage: files, Heads: files})
+	db, err := sumdb.New(sumdb.Config{Spec: spec, Fetch: r.Fetch, Files: files, Heads: files})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +134,7 @@ func TestUnverifiedZipOrModFromAPeerIsCheckedAgainstSumdb(t *testing.T) {
 				mem := store.NewMem()
 				writes := node.NewWriteBehind(mem, nil)
 				records, db := newFakeSumdb(t, mem, writes, zip)
-				n := node.New(node.Config{Store: mem, Documents: mem, Upstream: up, Peers: peers, Writes: writes, Databases: []*sumdb.DB{db}})
+				n := node.New(node.Config{Store: mem, Documents: mem, Source: up, Peers: peers, Writes: writes, Databases: []*sumdb.DB{db}})
 				got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(test.target), Whole: true})
 				stopNode(n)
 				if err != nil || string(got) != bodies[test.target] {
@@ -182,7 +183,7 @@ func TestFirstCopyIsKeptWhenTwoFillsFetchTheSameObject(t *testing.T) {
 				time.Sleep(20 * time.Second)
 				return streamingObject(test.second, -1, io.EOF, h1), nil
 			}
-			n, mem := newNode(t, node.Config{Upstream: up, Peers: peers, Metrics: node.NewMetrics(reg)})
+			n, mem := newNode(t, node.Config{Source: up, Peers: peers, Metrics: node.NewMetrics(reg)})
 			late := make(chan []byte)
 			go func() {
 				got, _, _ := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(test.name)})

@@ -21,7 +21,7 @@ func TestResponseToAZipPrefetchHasAHeaderButNoBody(t *testing.T) {
 	for name, pad := range map[string]int64{"small": 0, "large": 1 << 20} {
 		t.Run(name, func(t *testing.T) {
 			fake := upstreamtest.New(t, oneModule(pad))
-			n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL), Readahead: true})
+			n, _ := newNode(t, node.Config{Source: loopbackClient(t, fake.URL), Readahead: true})
 			cc := serveCache(t, node.ServiceConfig{Cache: n})
 			zip := fileOf(t, modPath, modVers, target.Zip)
 			stream, err := ringmodv1.NewCacheServiceClient(cc).Get(t.Context(), &ringmodv1.GetRequest{
@@ -67,8 +67,8 @@ func remoteCoordinator(t *testing.T, cfg node.Config) *fakePeers {
 func TestPrefetchIsFetchedThroughTheCoordinator(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
-	peers := remoteCoordinator(t, node.Config{Upstream: loopbackClient(t, fake.URL), Readahead: true})
-	n, mem := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers, Readahead: true})
+	peers := remoteCoordinator(t, node.Config{Source: loopbackClient(t, fake.URL), Readahead: true})
+	n, mem := newNode(t, node.Config{Source: newScripted(nil), Peers: peers, Readahead: true})
 	for _, kind := range []target.Kind{target.Info, target.Mod, target.Zip} {
 		file := fileOf(t, modPath, modVers, kind)
 		if err := <-startPrefetch(t.Context(), n, file); err != nil {
@@ -89,8 +89,8 @@ func TestClientSkipsThePrefetchQueueOfARemoteCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScripted(manyMods(40))
 		s.delay = time.Second
-		peers := remoteCoordinator(t, node.Config{Upstream: s, Fills: 8, Readahead: true})
-		n, _ := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers, Readahead: true})
+		peers := remoteCoordinator(t, node.Config{Source: s.behindClient(t, 8), Fills: 8, Readahead: true})
+		n, _ := newNode(t, node.Config{Source: newScripted(nil), Peers: peers, Readahead: true})
 		var results []<-chan error
 		var last target.Target
 		for name := range s.bodies {
@@ -128,7 +128,7 @@ func TestPrefetchFailureOtherThan404IsRetriedForAWaitingClient(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newScripted(manyMods(1))
 				s.delay, s.fail = time.Second, test.fail
-				n, _ := newNode(t, node.Config{Upstream: s, Readahead: true})
+				n, _ := newNode(t, node.Config{Source: s, Readahead: true})
 				mod := target.MustParse("example.com/m0000/@v/v1.0.0.mod")
 				prefetch := startPrefetch(t.Context(), n, mod)
 				time.Sleep(s.delay / 2)

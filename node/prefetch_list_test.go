@@ -32,7 +32,7 @@ func TestPrefetchOfAListNeverDelaysANewTag(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				s, req := newScripted(map[string]string{listName: "v1.0.0\n"}), cacheapi.Request{Target: target.MustParse(listName)}
-				n, _ := newNode(t, node.Config{Upstream: s, Readahead: true})
+				n, _ := newNode(t, node.Config{Source: s, Readahead: true})
 				if _, _, err := read(t.Context(), n, req); err != nil {
 					t.Fatal(err)
 				}
@@ -64,7 +64,7 @@ func TestClientDoesNotWaitForQueuedListPrefetches(t *testing.T) {
 		list := func(i int) target.Target { return target.MustParse(fmt.Sprintf("example.com/m%d/@v/list", i)) }
 		s := newScripted(map[string]string{})
 		s.delay = time.Second
-		n, _ := newNode(t, node.Config{Upstream: s, Fills: 8, Readahead: true})
+		n, _ := newNode(t, node.Config{Source: s.behindClient(t, 8), Fills: 8, Readahead: true})
 		var results []<-chan error
 		for i := range many {
 			results = append(results, startPrefetch(t.Context(), n, list(i)))
@@ -88,7 +88,7 @@ func TestUnclaimedPrefetchDoesNotHideANewModule(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, req := newScripted(map[string]string{}), cacheapi.Request{Target: target.MustParse(listName)}
-		n, _ := newNode(t, node.Config{Upstream: s, Readahead: true})
+		n, _ := newNode(t, node.Config{Source: s, Readahead: true})
 		if err := <-startPrefetch(t.Context(), n, req.Target); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 			t.Fatal(err)
 		}
@@ -108,7 +108,7 @@ func TestRefusedPrefetchDoesNotFallThroughAPipe(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, _ := newNode(t, node.Config{Upstream: client, Readahead: true})
+	n, _ := newNode(t, node.Config{Source: client, Readahead: true})
 	hosts.Host(strings.TrimPrefix(first.URL, "http://"), polite.Proxy).Refused(time.Hour, true, "429")
 	if err := <-startPrefetch(t.Context(), n, target.MustParse(listName)); cacheapi.ReasonOf(err) != cacheapi.Busy || len(second.Requests()) > 0 {
 		t.Errorf("got %v, and the second upstream got %q", err, second.Requests())
@@ -121,9 +121,9 @@ func TestCoordinatorKeepsAPrefetchedListOnlyIfAClientOfAnotherNodeClaimsIt(t *te
 		for claimed, fetches := range map[bool]int{true: 1, false: 2} {
 			synctest.Test(t, func(t *testing.T) {
 				s, req := newScripted(bodies), cacheapi.Request{Target: target.MustParse(listName)}
-				peers := remoteCoordinator(t, node.Config{Upstream: s, Readahead: true})
-				first, _ := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers, Readahead: true})
-				second, _ := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers, Readahead: true})
+				peers := remoteCoordinator(t, node.Config{Source: s, Readahead: true})
+				first, _ := newNode(t, node.Config{Source: newScripted(nil), Peers: peers, Readahead: true})
+				second, _ := newNode(t, node.Config{Source: newScripted(nil), Peers: peers, Readahead: true})
 				check := func(n *node.Node) {
 					if body, _, err := read(t.Context(), n, req); string(body) != bodies[listName] || err != nil && !cacheapi.ReasonOf(err).Missing() {
 						t.Errorf("got %q, %v", body, err)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -45,7 +46,7 @@ func startPrefetch(ctx context.Context, n *node.Node, t target.Target) <-chan er
 func TestPrefetchedZipIsServedFromDisk(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
-	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL), Readahead: true})
+	n, _ := newNode(t, node.Config{Source: loopbackClient(t, fake.URL), Readahead: true})
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	for range 2 {
 		if err := <-startPrefetch(t.Context(), n, zip); err != nil {
@@ -69,7 +70,7 @@ func TestClientDoesNotWaitForQueuedPrefetches(t *testing.T) {
 		const many = 1000
 		s := newScripted(manyMods(many + 1))
 		s.delay = time.Second
-		n, _ := newNode(t, node.Config{Upstream: s, Fills: 8, Readahead: true})
+		n, _ := newNode(t, node.Config{Source: s.behindClient(t, 8), Fills: 8, Readahead: true})
 		name := func(i int) target.Target { return target.MustParse(fmt.Sprintf("example.com/m%04d/@v/v1.0.0.mod", i)) }
 		var results []<-chan error
 		for i := range many {
@@ -95,7 +96,7 @@ func TestQueuedPrefetchesAreCanceledWithTheirCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScripted(manyMods(20))
 		s.delay = time.Second
-		n, _ := newNode(t, node.Config{Upstream: s, Fills: 8, Readahead: true})
+		n, _ := newNode(t, node.Config{Source: s.behindClient(t, 8), Fills: 8, Readahead: true})
 		ctx, cancel := context.WithCancel(t.Context())
 		for name := range s.bodies {
 			startPrefetch(ctx, n, target.MustParse(name))
@@ -110,9 +111,13 @@ func TestQueuedPrefetchesAreCanceledWithTheirCaller(t *testing.T) {
 }
 
 // countingVCS is a version control source that has every go.mod and counts its fetches.
-type countingVCS struct{ fetches int }
+type countingVCS struct {
+	upstream.VCS
 
-func (v *countingVCS) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
+	fetches int
+}
+
+func (v *countingVCS) Fetch(_ context.Context, t target.Target, _ call.Options) (*upstream.Response, error) {
 	v.fetches++
 	return &upstream.Response{Size: -1, Body: io.NopCloser(strings.NewReader("module " + t.Path + "\n"))}, nil
 }
@@ -132,11 +137,11 @@ func TestPrefetchNeverUsesVersionControl(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			vcs := &countingVCS{}
-			client, err := upstream.New(upstream.Config{List: test.list, Private: test.private, Direct: vcs, Dial: upstreamtest.Dial})
+			client, err := upstream.New(upstream.Config{List: test.list, Private: test.private, VCS: vcs, Dial: upstreamtest.Dial})
 			if err != nil {
 				t.Fatal(err)
 			}
-			n, _ := newNode(t, node.Config{Upstream: client, Private: test.private, Readahead: true})
+			n, _ := newNode(t, node.Config{Source: client, Private: test.private, Readahead: true})
 			mod := fileOf(t, test.path, modVers, target.Mod)
 			if err := <-startPrefetch(t.Context(), n, mod); cacheapi.ReasonOf(err) != test.want || vcs.fetches != 0 {
 				t.Errorf("got %v after %d VCS fetches, want %v and no fetch", err, vcs.fetches, test.want)
@@ -171,7 +176,7 @@ func TestPrefetchRequiresReadaheadAndFreeOrReclaimableDiskSpace(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScripted(manyMods(1))
-			n, _ := newNode(t, node.Config{Upstream: s, Readahead: !test.off, Usage: func() store.Usage { return test.usage }})
+			n, _ := newNode(t, node.Config{Source: s, Readahead: !test.off, Usage: func() store.Usage { return test.usage }})
 			mod := target.MustParse("example.com/m0000/@v/v1.0.0.mod")
 			err := <-startPrefetch(t.Context(), n, mod)
 			if test.want && err != nil || !test.want && cacheapi.ReasonOf(err) != cacheapi.Busy || (s.count(mod.String()) > 0) != test.want {

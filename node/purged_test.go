@@ -75,7 +75,7 @@ func TestPurgedVersionIsRejectedInEveryRequestModeUntilThePurgeIsLifted(t *testi
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info, dir + "v1.1.0.info": infoOf("v1.1.0")})
 		p := fakePurges{Set: purge.NewSet()}
 		peers := newPeers(t, "self")
-		n, mem := newNode(t, node.Config{Upstream: up, Purges: p, Peers: peers})
+		n, mem := newNode(t, node.Config{Source: up, Purges: p, Peers: peers})
 		storetest.Put(t, mem, dir+"v1.0.0.info", info, "")
 		p.writeTombstone(t, "v1.0.0", false)
 		for _, mode := range []cacheapi.Mode{cacheapi.AllowFill, cacheapi.Coordinate, cacheapi.OnlyIfCached, cacheapi.Peek} {
@@ -111,7 +111,7 @@ func TestPurgedVersionIsUnlistedUntilThePurgeIsLifted(t *testing.T) {
 		up := newScripted(map[string]string{listName: "v1.0.0\nv1.1.0\n"})
 		up.etags[listName] = "same"
 		p := fakePurges{Set: purge.NewSet()}
-		n, mem := newNode(t, node.Config{Upstream: up, Purges: p})
+		n, mem := newNode(t, node.Config{Source: up, Purges: p})
 		want := func(want string) {
 			t.Helper()
 			if got, err := getBody(t, n, listName, cacheapi.AllowFill); err != nil || got != want {
@@ -164,7 +164,7 @@ func TestLatestSkipsPurgedVersions(t *testing.T) {
 					up.bodies[dir+version+".info"] = []byte(infoOf(version))
 				}
 				p := fakePurges{Set: purge.NewSet()}
-				n, _ := newNode(t, node.Config{Upstream: up, Purges: p})
+				n, _ := newNode(t, node.Config{Source: up, Purges: p})
 				for _, version := range test.purged {
 					p.writeTombstone(t, version, false)
 				}
@@ -195,7 +195,7 @@ func TestRequestingNodePicksTheNextBestVersionIfTheLatestIsPurged(t *testing.T) 
 		up, far := newScripted(files), newScripted(files)
 		p := fakePurges{Set: purge.NewSet()}
 		p.writeTombstone(t, "v1.1.0", false)
-		home, mem := newNode(t, node.Config{Upstream: up, Purges: p})
+		home, mem := newNode(t, node.Config{Source: up, Purges: p})
 		peers := newPeers(t, "far1")
 		peers.coordinate = func(ctx context.Context, _ string, req cacheapi.Request) (*cacheapi.Object, error) {
 			return home.Get(ctx, req)
@@ -207,7 +207,7 @@ func TestRequestingNodePicksTheNextBestVersionIfTheLatestIsPurged(t *testing.T) 
 			return storedObject([]byte(info), ""), nil
 		}
 		for _, purges := range []node.Purges{p, nil} { // the requesting node may not have received the purge yet
-			n, _ := newNode(t, node.Config{Upstream: far, Peers: peers, Purges: purges})
+			n, _ := newNode(t, node.Config{Source: far, Peers: peers, Purges: purges})
 			if got, err := getBody(t, n, latest, cacheapi.AllowFill); err != nil || got != info {
 				t.Errorf("got %q, %v, want v1.0.0", got, err)
 			}
@@ -230,8 +230,8 @@ func TestLatestSkipsAVersionWhosePurgeHasReachedOnlySomeNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := fakePurges{Set: purge.NewSet()}
 		p.writeTombstone(t, "v1.1.0", false)
-		ahead, _ := newNode(t, node.Config{Upstream: newScripted(files), Purges: p})
-		behind, _ := newNode(t, node.Config{Upstream: newScripted(files)})
+		ahead, _ := newNode(t, node.Config{Source: newScripted(files), Purges: p})
+		behind, _ := newNode(t, node.Config{Source: newScripted(files)})
 		peers := newPeers(t, "far1")
 		peers.coordinate = func(ctx context.Context, _ string, req cacheapi.Request) (*cacheapi.Object, error) {
 			if req.Target.Kind == target.List {
@@ -239,7 +239,7 @@ func TestLatestSkipsAVersionWhosePurgeHasReachedOnlySomeNodes(t *testing.T) {
 			}
 			return ahead.Get(ctx, req)
 		}
-		n, _ := newNode(t, node.Config{Upstream: newScripted(files), Peers: peers})
+		n, _ := newNode(t, node.Config{Source: newScripted(files), Peers: peers})
 		if got, err := getBody(t, n, latest, cacheapi.AllowFill); err != nil || got != info {
 			t.Errorf("got %q, %v, want v1.0.0", got, err)
 		}
@@ -252,7 +252,7 @@ func TestPurgeDuringAFillFailsWaitingRequestsAndDiscardsTheObject(t *testing.T) 
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info})
 		up.delay = time.Minute
 		p := fakePurges{Set: purge.NewSet()}
-		n, mem := newNode(t, node.Config{Upstream: up, Purges: p})
+		n, mem := newNode(t, node.Config{Source: up, Purges: p})
 		results := make(chan error, 2)
 		for range 2 {
 			go func() {
@@ -284,7 +284,7 @@ func TestObjectPurgedBeforeItsDelayedWriteIsNeitherServedNorStored(t *testing.T)
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info})
 		p := fakePurges{Set: purge.NewSet()}
-		n, mem := newNode(t, node.Config{Upstream: up, Purges: p})
+		n, mem := newNode(t, node.Config{Source: up, Purges: p})
 		mem.Refuse(p.Purged)
 		if _, err := getBody(t, n, dir+"v1.0.0.info", cacheapi.AllowFill); err != nil {
 			t.Fatal(err)
@@ -306,7 +306,7 @@ func TestRequestsWaitUntilPurgesAreLoaded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := fakePurges{Set: purge.NewSet(), ready: make(chan struct{})}
-		n, mem := newNode(t, node.Config{Upstream: newScripted(nil), Purges: p})
+		n, mem := newNode(t, node.Config{Source: newScripted(nil), Purges: p})
 		storetest.Put(t, mem, dir+"v1.0.0.info", info, "")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -330,7 +330,7 @@ func TestPurgeErrorFromACoordinatorIsReturnedWithoutFallback(t *testing.T) {
 			return nil, &cacheapi.Error{Reason: cacheapi.Purged, Text: "purged"}
 		}
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info, listName: "v1.0.0\n"})
-		n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
+		n, mem := newNode(t, node.Config{Source: up, Peers: peers})
 		storetest.Put(t, mem, dir+"v1.1.0.info", infoOf("v1.1.0"), "")
 		if err := mem.PutDocument(listName, store.Document{Body: []byte("v1.0.0\n"), Fetched: time.Now().Add(-time.Hour)}); err != nil {
 			t.Fatal(err)

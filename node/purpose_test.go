@@ -57,7 +57,7 @@ func observeNode(t *testing.T, template cacheapi.Request) (e nodeEffects) {
 	s := newScripted(map[string]string{
 		public: "module example.com/m\n", private: "module corp.example/m\n", "corp.example/m/@v/v1.0.0.info": info,
 	})
-	n, mem := newNode(t, node.Config{Upstream: s, Readahead: true, Private: "corp.example", Requested: func(string) { e.isDownload = true }})
+	n, mem := newNode(t, node.Config{Source: s, Readahead: true, Private: "corp.example", Requested: func(string) { e.isDownload = true }})
 	for _, name := range []string{public, private, late, "example.com/other/@v/v1.0.0.zip"} {
 		req := template
 		req.Target = target.MustParse(name)

@@ -43,7 +43,7 @@ func TestFillsWaitForAsLongAsTheQueueAdvances(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScripted(manyMods(100))
 		s.delay = time.Minute
-		n, _ := newNode(t, node.Config{Upstream: s, Fills: 1})
+		n, _ := newNode(t, node.Config{Source: s.behindClient(t, 1), Fills: 1})
 		if err := errors.Join(requestMods(t.Context(), n, 100)()...); err != nil {
 			t.Error(err)
 		}
@@ -56,9 +56,9 @@ func TestQueuedFillsAreDroppedWhenTheirClientLeaves(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newScripted(manyMods(20))
 			s.delay = 2 * time.Second
-			cfg := node.Config{Upstream: s, Fills: 2}
+			cfg := node.Config{Source: s.behindClient(t, 2), Fills: 2}
 			if forwarded {
-				cfg = node.Config{Upstream: newScripted(nil), Peers: remoteCoordinator(t, cfg)}
+				cfg = node.Config{Source: newScripted(nil), Peers: remoteCoordinator(t, cfg)}
 			}
 			n, _ := newNode(t, cfg)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -80,7 +80,7 @@ func TestQueuedRefreshDoesNotCauseAStaleList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, req := newScripted(manyMods(50)), cacheapi.Request{Target: target.MustParse(listName)}
 		s.delay, s.bodies[listName] = 2*time.Second, []byte("v1.0.0\n")
-		n, _ := newNode(t, node.Config{Upstream: s, Fills: 1})
+		n, _ := newNode(t, node.Config{Source: s.behindClient(t, 1), Fills: 1})
 		if _, _, err := read(t.Context(), n, req); err != nil {
 			t.Fatal(err)
 		}
@@ -99,7 +99,7 @@ func TestFullQueueRefusesOnlyTheClientWithTheMostRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScripted(manyMods(jobs.MaxQueued))
 		s.delay, s.bodies[listName] = time.Second, []byte("v1.0.0\n")
-		n, _ := newNode(t, node.Config{Upstream: s})
+		n, _ := newNode(t, node.Config{Source: s})
 		bot, stop := context.WithCancel(asClient(t.Context(), 1))
 		wait, start := requestMods(bot, n, jobs.MaxQueued), time.Now()
 		_, _, err := read(asClient(t.Context(), 2), n, cacheapi.Request{Target: target.MustParse(listName)})

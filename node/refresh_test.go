@@ -22,7 +22,7 @@ type refreshFixture struct {
 func newRefreshFixture(t *testing.T) *refreshFixture {
 	t.Helper()
 	o := &refreshFixture{t: t, script: newScripted(map[string]string{listName: "v1.0.0\n"}), orders: refresh.New()}
-	o.node, _ = newNode(t, node.Config{Upstream: o.script, Refreshes: o.orders})
+	o.node, _ = newNode(t, node.Config{Source: o.script, Refreshes: o.orders})
 	return o
 }
 
@@ -200,7 +200,7 @@ func TestFirstClientAfterAnOutageGetsTheNewList(t *testing.T) {
 	for _, failsAfter := range []time.Duration{100 * time.Millisecond, 5 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newScripted(map[string]string{listName: old})
-			n, _ := newNode(t, node.Config{Upstream: s})
+			n, _ := newNode(t, node.Config{Source: s})
 			check := func(want string) {
 				if body, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(listName)}); err != nil || string(body) != want {
 					t.Errorf("failure after %v: got %q, %v, want %q", failsAfter, body, err, want)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -51,7 +52,7 @@ type pacedUpstream struct {
 
 func (pacedUpstream) Offline() bool { return false }
 
-func (d pacedUpstream) Fetch(context.Context, target.Target, upstream.Validators) (*upstream.Response, error) {
+func (d pacedUpstream) Fetch(context.Context, target.Target, upstream.Validators, call.Options) (*upstream.Response, error) {
 	pieces := slices.Repeat([][]byte{bytes.Repeat([]byte{'x'}, 100<<10)}, d.pieces)
 	return &upstream.Response{Source: "up", Size: d.size, Body: &pacedBody{pieces, 10 * time.Second, d.err}}, nil
 }
@@ -65,7 +66,7 @@ func TestServiceReportsATruncatedOrInvalidZipAsAnUpstreamError(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				n, mem := newNode(t, node.Config{Upstream: up})
+				n, mem := newNode(t, node.Config{Source: up})
 				cc := serveCache(t, node.ServiceConfig{Cache: n})
 				zip := fileOf(t, modPath, modVers, target.Zip)
 				got, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: zip}, wire.Options{Node: "n1"})
@@ -88,7 +89,7 @@ func TestServiceStreamsAZipOfUnknownSize(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
 	fake.Fault(".zip", upstreamtest.Fault{Chunked: true})
-	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
+	n, _ := newNode(t, node.Config{Source: loopbackClient(t, fake.URL)})
 	cc := serveCache(t, node.ServiceConfig{Cache: n})
 	got, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{CRCOnly: true, Silence: longTimeout.Silence})
 	if want := fake.Zip(modPath, modVers); err != nil || !bytes.Equal(got, want) {
@@ -228,7 +229,7 @@ func TestServiceSendsHeartbeatsWhileTheDiskIsSlowButNotIfItHangs(t *testing.T) {
 				disk := slowDisk{store.NewMem(), tc.steps, tc.step}
 				file := fileOf(t, modPath, modVers, target.Zip)
 				storetest.Put(t, disk, file.String(), "a zip", "")
-				n := node.New(node.Config{Store: disk, Documents: disk, Upstream: newScripted(nil)})
+				n := node.New(node.Config{Store: disk, Documents: disk, Source: newScripted(nil)})
 				t.Cleanup(func() { stopNode(n) })
 				cc := serveCache(t, node.ServiceConfig{Cache: n})
 				defer time.Sleep(time.Minute) // wait for the blocked handler
@@ -247,7 +248,7 @@ func TestServiceRelaysResultsFromANodeWithASlowUpstream(t *testing.T) {
 		const body = "module example.com/m\n"
 		up := newScripted(map[string]string{modPath + "/@v/" + modVers + ".mod": body})
 		up.delay = 20 * time.Second
-		n, _ := newNode(t, node.Config{Upstream: up})
+		n, _ := newNode(t, node.Config{Source: up})
 		cc := serveCache(t, node.ServiceConfig{Cache: n})
 		mod := fileOf(t, modPath, modVers, target.Mod)
 		got, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: mod}, wire.Options{})

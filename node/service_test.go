@@ -81,7 +81,7 @@ func fetchWire(ctx context.Context, cc grpc.ClientConnInterface, req cacheapi.Re
 func TestServiceFillsAMissAndThenServesItFromDisk(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
-	n, mem := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
+	n, mem := newNode(t, node.Config{Source: loopbackClient(t, fake.URL)})
 	cc := serveCache(t, node.ServiceConfig{Cache: n, Holder: n})
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	want := fake.Zip(modPath, modVers)
@@ -198,7 +198,7 @@ func TestServiceRejectsInvalidRequests(t *testing.T) {
 
 func TestServiceResumesAtAnOffsetOnlyIfTheDigestMatches(t *testing.T) {
 	t.Parallel()
-	n, mem := newNode(t, node.Config{Upstream: newScripted(nil)})
+	n, mem := newNode(t, node.Config{Source: newScripted(nil)})
 	cc := serveCache(t, node.ServiceConfig{Cache: n})
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	data := bytes.Repeat([]byte("0123456789abcdef"), 40<<10)
@@ -255,7 +255,7 @@ func TestPanicInTheServiceIsLoggedAndReturnsAnInternalError(t *testing.T) {
 func TestStatDescribesCachedMissingAndPrivateObjects(t *testing.T) {
 	t.Parallel()
 	up := newScripted(map[string]string{modPath + "/@v/list": "v1.0.0\n"})
-	n, mem := newNode(t, node.Config{Upstream: up, Private: "corp.example"})
+	n, mem := newNode(t, node.Config{Source: up, Private: "corp.example"})
 	cc := serveCache(t, node.ServiceConfig{Cache: n, Holder: n})
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	private := fileOf(t, "corp.example/x", modVers, target.Zip)

@@ -21,7 +21,7 @@ import (
 func TestServiceReportsCallersWhoseViewDiffersFromItsOwn(t *testing.T) {
 	t.Parallel()
 	var seen []string
-	n, mem := newNode(t, node.Config{Upstream: newScripted(nil)})
+	n, mem := newNode(t, node.Config{Source: newScripted(nil)})
 	cc := serveCache(t, node.ServiceConfig{
 		Cache: n, Holder: n,
 		View: func() (digest, seq uint64) { return 7, 3 },
@@ -58,7 +58,7 @@ func TestServiceReportsCallersWhoseViewDiffersFromItsOwn(t *testing.T) {
 // busy node.
 func TestStoppedNodeServesHitsAndReturnsUnavailableForMisses(t *testing.T) {
 	t.Parallel()
-	n, mem := newNode(t, node.Config{Upstream: newScripted(nil)})
+	n, mem := newNode(t, node.Config{Source: newScripted(nil)})
 	cc := serveCache(t, node.ServiceConfig{Cache: n})
 	cached := fileOf(t, modPath, modVers, target.Zip)
 	storetest.Put(t, mem, cached.String(), "bytes", "")

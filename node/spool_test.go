@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
@@ -107,7 +108,7 @@ type pausingUpstream struct {
 
 func (g *pausingUpstream) Offline() bool { return false }
 
-func (g *pausingUpstream) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators) (*upstream.Response, error) {
+func (g *pausingUpstream) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
 	g.fetched.Add(1)
 	size := int64(len(g.zip))
 	if g.unknownSize {
@@ -132,10 +133,10 @@ type readerFunc func(p []byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-func newNodeWithBrokenDisk(t *testing.T, disk *brokenDisk, up node.Upstream, spool int64) *node.Node {
+func newNodeWithBrokenDisk(t *testing.T, disk *brokenDisk, up node.Source, spool int64) *node.Node {
 	t.Helper()
 	disk.Mem = store.NewMem()
-	n := node.New(node.Config{Store: disk, Documents: disk, Upstream: up, Spool: spool})
+	n := node.New(node.Config{Store: disk, Documents: disk, Source: up, Spool: spool})
 	t.Cleanup(func() {
 		stopNode(n)
 		if open := disk.open.Load(); open != 0 {
@@ -281,7 +282,7 @@ func TestHashOfAZipThatIsServedFromMemoryIsRecorded(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 1000)
 	disk, records := &brokenDisk{Mem: store.NewMem(), step: "create", err: store.ErrReadOnly}, make(recordedNames, 1)
-	n := node.New(node.Config{Store: disk, Documents: disk, Upstream: &pausingUpstream{zip: zip}, Records: records})
+	n := node.New(node.Config{Store: disk, Documents: disk, Source: &pausingUpstream{zip: zip}, Records: records})
 	t.Cleanup(func() { stopNode(n) })
 	if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName), Whole: true}); err != nil {
 		t.Fatal(err)
@@ -304,7 +305,7 @@ func TestImmediatelyEvictedZipIsStillServedToWaitingRequests(t *testing.T) {
 	disk := evictingStore{store.NewMem()}
 	up := newScripted(map[string]string{zipName: string(zip)})
 	up.delay = 50 * time.Millisecond
-	n := node.New(node.Config{Store: disk, Documents: disk, Upstream: up})
+	n := node.New(node.Config{Store: disk, Documents: disk, Source: up})
 	t.Cleanup(func() { stopNode(n) })
 	var callers sync.WaitGroup
 	for range 3 {

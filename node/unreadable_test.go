@@ -51,7 +51,7 @@ func TestUnreadableCopyCausesAnInternalErrorUnlessItCanBeRefetched(t *testing.T)
 			script := newScripted(map[string]string{name: info})
 			script.offline = test.offline
 			mem := store.NewMem()
-			cfg := node.Config{Store: unreadableStore{mem}, Documents: mem, Upstream: script}
+			cfg := node.Config{Store: unreadableStore{mem}, Documents: mem, Source: script}
 			if test.peers {
 				cfg.Peers = newPeers(t, "self")
 			}
@@ -89,7 +89,7 @@ func TestNodeWithADeadDiskFetchesOnlyIfNoPeerIsWritable(t *testing.T) {
 	for _, test := range tests {
 		for _, mode := range []cacheapi.Mode{cacheapi.AllowFill, cacheapi.Coordinate} {
 			script, mem := newScripted(map[string]string{name: info}), store.NewMem()
-			cfg := node.Config{Store: deadStore{mem}, Documents: mem, Upstream: script}
+			cfg := node.Config{Store: deadStore{mem}, Documents: mem, Source: script}
 			if test.peers != nil {
 				peers := newPeers(t)
 				peers.route = test.peers
@@ -111,7 +111,7 @@ func TestCanceledRequestIsNotLoggedAsADiskError(t *testing.T) {
 	var log bytes.Buffer
 	mem := store.NewMem()
 	n := node.New(node.Config{
-		Store: unreadableStore{mem}, Documents: mem, Upstream: newScripted(nil), Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		Store: unreadableStore{mem}, Documents: mem, Source: newScripted(nil), Logger: slog.New(slog.NewTextHandler(&log, nil)),
 	})
 	t.Cleanup(func() { stopNode(n) })
 	canceled, cancel := context.WithCancel(t.Context())
@@ -174,7 +174,7 @@ func TestMissesWaitAtMostASecondForHungDiskWrites(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			disk := &writeHangingStore{store.NewMem(), step, make(chan struct{})}
 			script := newScripted(names)
-			n := node.New(node.Config{Store: disk, Documents: disk, Upstream: script, Fills: 1})
+			n := node.New(node.Config{Store: disk, Documents: disk, Source: script, Fills: 1})
 			t.Cleanup(func() { stopNode(n) })
 			for range 2 {
 				for name, want := range names {
@@ -202,7 +202,7 @@ func TestAbandoningAFillBlockedOnTheDiskReleasesItsRequests(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.info"
 	disk := &openHangingStore{Mem: store.NewMem(), blocked: make(chan struct{}), recovered: make(chan struct{})}
-	n := node.New(node.Config{Store: disk, Documents: disk, Upstream: newScripted(map[string]string{name: `{"Version":"v1.0.0"}`})})
+	n := node.New(node.Config{Store: disk, Documents: disk, Source: newScripted(map[string]string{name: `{"Version":"v1.0.0"}`})})
 	t.Cleanup(func() { stopNode(n) })
 	t.Cleanup(func() { close(disk.recovered) })
 	results := make(chan error)

@@ -23,7 +23,7 @@ func TestVersionRemovedUpstreamStaysListedWhileANodeHasItsZip(t *testing.T) {
 			return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 		}
 		script := newScripted(nil)
-		n, _ := newNode(t, node.Config{Upstream: script, Peers: peers})
+		n, _ := newNode(t, node.Config{Source: script, Peers: peers})
 		for _, step := range []struct{ upstream, want string }{
 			{"v1.0.0\nv1.1.0\nv1.2.0\nv2.0.0+incompatible\n", "v1.0.0\nv1.1.0\nv1.2.0\nv2.0.0+incompatible\n"},
 			{"v1.2.0", "v1.2.0\nv1.1.0\n"},

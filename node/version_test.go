@@ -22,7 +22,7 @@ func TestUnverifiedZipIsRefusedOnlyIfUpstreamHasChangedItsMod(t *testing.T) {
 	for _, moved := range []bool{false, true} {
 		bodies := map[string]string{mod.String(): "module example.com/m // old\n", zip.String(): string(data)}
 		up := newScripted(bodies)
-		n, _ := newNode(t, node.Config{Upstream: up})
+		n, _ := newNode(t, node.Config{Source: up})
 		if _, _, err := read(t.Context(), n, cacheapi.Request{Target: mod}); err != nil {
 			t.Fatal(err)
 		}
@@ -41,7 +41,7 @@ func TestGoneVersionIsRequestedAgainAfterAMinute(t *testing.T) {
 		mod := fileOf(t, "example.com/m", "v1.0.0", target.Mod)
 		up := newScripted(map[string]string{mod.String(): "module example.com/m\n"})
 		up.fail = &cacheapi.Error{Reason: cacheapi.Gone}
-		n, _ := newNode(t, node.Config{Upstream: up})
+		n, _ := newNode(t, node.Config{Source: up})
 		_, _, early := read(t.Context(), n, cacheapi.Request{Target: mod})
 		up.set(func() { up.fail = nil })
 		time.Sleep(61 * time.Second)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/target"
@@ -66,7 +67,7 @@ func (s *recordingUpstream) list(t *testing.T, private, path string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if resp, err := client.Fetch(t.Context(), name, upstream.Validators{}); err == nil {
+	if resp, err := client.Fetch(t.Context(), name, upstream.Validators{}, call.Options{}); err == nil {
 		resp.Body.Close()
 	}
 }

@@ -22,8 +22,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"fmt"
-	"io/fs"
 	"log/slog"
 	"net/http"
 	"strings"
@@ -87,21 +85,6 @@ func New(cfg Config) (_ *List, err error) {
 	l.state.Store(&state{table: noFile, changed: time.Now()})
 	l.update(context.Background())
 	return l, nil
-}
-
-// Open reads a token file. A syntax error includes advice on how to fix the file.
-//
-// Deprecated: ringmod no longer uses it. It keeps working.
-func Open(file string, log *slog.Logger) (*List, error) {
-	return OpenWith(file, oidc.Config{Logger: log})
-}
-
-// OpenWith is like Open, but also configures how the keys of OIDC issuers are fetched and stored.
-func OpenWith(file string, cfg oidc.Config) (*List, error) {
-	if file == "" { // New would take it for no token file
-		return nil, fmt.Errorf("the token file has no name: %w", fs.ErrNotExist)
-	}
-	return New(Config{File: file, OIDC: cfg})
 }
 
 // Run keeps the keys of the file's OIDC issuers current until ctx is done. If Run is not called,

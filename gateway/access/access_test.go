@@ -44,11 +44,11 @@ func basic(token string) http.Header {
 
 func TestReadAccessIsTheUnionOfTokenAndAnonymousPatterns(t *testing.T) {
 	t.Parallel()
-	l, err := access.Open(write(t, `# tokens and modules
+	l, err := access.New(access.Config{File: write(t, `# tokens and modules
 payments `+hash(teamToken)+` git.example.com/payments,git.example.com/shared/*
 ci       `+ciToken+` *,!git.example.com/secret
 anyone   - *,!git.example.com
-`, 0o600), nil)
+`, 0o600)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +81,7 @@ anyone   - *,!git.example.com
 
 func TestTokenIsRequiredWithoutAnAnonymousEntry(t *testing.T) {
 	t.Parallel()
-	l, err := access.Open(write(t, "ci "+ciToken+" *\n", 0o600), nil)
+	l, err := access.New(access.Config{File: write(t, "ci "+ciToken+" *\n", 0o600)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func TestInvalidTokenFilesAreRejectedWithoutRevealingTokens(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			file := write(t, tt.text, tt.mode)
-			_, err := access.Open(file, nil)
+			_, err := access.New(access.Config{File: file})
 			switch {
 			case tt.want == "" && err != nil:
 				t.Error(err)
@@ -161,7 +161,7 @@ func TestEquivalentTokenFileSyntaxAndEncodingsGrantTheSameAccess(t *testing.T) {
 		"a byte-order mark before a comment": "\ufeff#x " + teamToken + " *\r\nci " + ciToken + " *,!github.com/acme\r\n",
 		"UTF-16":                             utf16(" ci " + ciToken + " *,!github.com/acme\r\n"),
 	} {
-		l, err := access.Open(write(t, text, 0o600), nil)
+		l, err := access.New(access.Config{File: write(t, text, 0o600)})
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
@@ -181,7 +181,7 @@ func TestEquivalentTokenFileSyntaxAndEncodingsGrantTheSameAccess(t *testing.T) {
 // suffix.
 func TestExclusionsIgnoreCaseAndTheGitSuffix(t *testing.T) {
 	t.Parallel()
-	l, err := access.Open(write(t, "ci "+ciToken+" *,!github.com/Acme/lib,!git.example.com/[a-z]*/secret,!git.example.com/open/*\n", 0o600), nil)
+	l, err := access.New(access.Config{File: write(t, "ci "+ciToken+" *,!github.com/Acme/lib,!git.example.com/[a-z]*/secret,!git.example.com/open/*\n", 0o600)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -206,7 +206,7 @@ func TestRemovedTokenIsRevokedWithinASecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		file := write(t, "ci "+ciToken+" *\n", 0o600)
-		l, err := access.Open(file, nil)
+		l, err := access.New(access.Config{File: file})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -225,7 +225,7 @@ func TestRemovedTokenIsRevokedWithinASecond(t *testing.T) {
 
 func TestPublishingRequiresAPublishGrant(t *testing.T) {
 	t.Parallel()
-	l, err := access.Open(write(t, "ci "+ciToken+" * publish=git.example.com,!git.example.com/secret # since May\npayments "+teamToken+" * # all\nanyone - *\n", 0o600), nil)
+	l, err := access.New(access.Config{File: write(t, "ci "+ciToken+" * publish=git.example.com,!git.example.com/secret # since May\npayments "+teamToken+" * # all\nanyone - *\n", 0o600)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -247,7 +247,7 @@ func TestPublishingRequiresAPublishGrant(t *testing.T) {
 		t.Errorf("without a token: got %+v", got)
 	}
 	for _, line := range []string{"anyone - * publish=*", "ci " + ciToken + " * publish=!example.com", "ci " + ciToken + " * publish=", "ci " + ciToken + " * publish"} {
-		if _, err := access.Open(write(t, line+"\n", 0o600), nil); err == nil {
+		if _, err := access.New(access.Config{File: write(t, line+"\n", 0o600)}); err == nil {
 			t.Errorf("%q was accepted", line)
 		}
 	}
@@ -267,7 +267,7 @@ func TestIncompleteOrContradictoryLineInvalidatesTheFile(t *testing.T) {
 		trustLine + " claim.sub=x domain=example.com",
 		signInLine + " web-secret=" + peopleLine + "group=go",
 	} {
-		if _, err := access.Open(write(t, line+"\n", 0o600), nil); err == nil {
+		if _, err := access.New(access.Config{File: write(t, line+"\n", 0o600)}); err == nil {
 			t.Errorf("%q is accepted", line)
 		}
 	}
@@ -275,7 +275,7 @@ func TestIncompleteOrContradictoryLineInvalidatesTheFile(t *testing.T) {
 
 func TestEmptyTokenIsAnonymousRatherThanUnknown(t *testing.T) {
 	t.Parallel()
-	l, err := access.Open(write(t, "anyone - a.test\n", 0o600), nil)
+	l, err := access.New(access.Config{File: write(t, "anyone - a.test\n", 0o600)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -288,7 +288,7 @@ func TestEmptyTokenIsAnonymousRatherThanUnknown(t *testing.T) {
 
 func TestTokenWithAnotherAuthenticationSchemeIsIgnored(t *testing.T) {
 	t.Parallel()
-	l, err := access.Open(write(t, "ci "+ciToken+" *\n", 0o600), nil)
+	l, err := access.New(access.Config{File: write(t, "ci "+ciToken+" *\n", 0o600)})
 	if err != nil {
 		t.Fatal(err)
 	}

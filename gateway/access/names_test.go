@@ -43,7 +43,7 @@ func TestOneNameAtTwoIssuersIsTwoReaders(t *testing.T) {
 	file := write(t, "ci oidc:https://a.test"+rest+"ci oidc:https://b.test"+rest, 0o644)
 	nameAt := func(url string) string {
 		issuer := oidctest.New(t, url)
-		l, err := access.OpenWith(file, oidc.Config{Transport: issuer})
+		l, err := access.New(access.Config{File: file, OIDC: oidc.Config{Transport: issuer}})
 		if err != nil {
 			t.Fatal(err)
 		}

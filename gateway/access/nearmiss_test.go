@@ -20,7 +20,7 @@ func nearMisses(s string) []string {
 
 func listOf(t *testing.T, issuer *oidctest.Issuer, text string) *access.List {
 	t.Helper()
-	l, err := access.OpenWith(write(t, text, 0o600), oidc.Config{Transport: issuer})
+	l, err := access.New(access.Config{File: write(t, text, 0o600), OIDC: oidc.Config{Transport: issuer}})
 	if err != nil {
 		t.Fatal(err)
 	}

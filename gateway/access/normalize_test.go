@@ -45,7 +45,7 @@ func TestIntersectKeepsCommonGrantsAndAllBlocks(t *testing.T) {
 			t.Errorf("%q: got %q", tt, got)
 		}
 	}
-	l, err := access.Open(write(t, nobody, 0o644), nil)
+	l, err := access.New(access.Config{File: write(t, nobody, 0o644)})
 	if err != nil || l.Judge(t.Context(), nil, "").Allowed {
 		t.Errorf("%q is open or invalid: %v", nobody, err)
 	}
@@ -105,7 +105,7 @@ func TestLikelyMistakesLoadWithAWarning(t *testing.T) {
 		"block email=someone@example.com *": 1, peopleLine + "group=a%3Bb claim.sub=auth0|1 publish=a.test;b.test": 0,
 	} {
 		var log bytes.Buffer
-		_, err := access.Open(write(t, developers+line, 0o600), slog.New(slog.NewTextHandler(&log, nil)))
+		_, err := access.New(access.Config{File: write(t, developers+line, 0o600), OIDC: oidc.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}})
 		if got := access.Warnings([]byte(developers + line)); err != nil || len(got) != want || strings.Count(log.String(), "WARN") != want {
 			t.Errorf("%q: got %q, %v, and the log %q", line, got, err, &log)
 		}

@@ -26,7 +26,7 @@ const trustLine = "ci oidc:https://issuer.test * audience=" + oidctest.Audience
 func startList(t *testing.T, text string) (*access.List, *oidctest.Issuer, string) {
 	t.Helper()
 	issuer, file := oidctest.New(t, "https://issuer.test"), write(t, text, 0o644)
-	l, err := access.OpenWith(file, oidc.Config{Transport: issuer})
+	l, err := access.New(access.Config{File: file, OIDC: oidc.Config{Transport: issuer}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +58,7 @@ func TestTokenFileRejectsUnsafeOrMalformedOIDCAndExpiryFields(t *testing.T) {
 		lines = append(lines, trustLine+" "+fields)
 	}
 	for _, line := range lines {
-		if _, err := access.Open(write(t, line+"\n", 0o600), nil); err == nil || strings.Contains(err.Error(), ciToken) {
+		if _, err := access.New(access.Config{File: write(t, line+"\n", 0o600)}); err == nil || strings.Contains(err.Error(), ciToken) {
 			t.Errorf("%s: got %v, want an error without the token", line, err)
 		}
 	}
@@ -68,7 +68,7 @@ func TestStaticTokensThatResembleAnIssuerOrJWTAreAccepted(t *testing.T) {
 	t.Parallel()
 	for _, token := range []string{"oidc:JX2wq5bTdcqHmS", "eyJhbGciOiJub25lIn0.e30."} {
 		l, _, _ := startList(t, "static "+hash(token)+" *\n"+trustLine+" claim.sub=x\n")
-		plain, err := access.Open(write(t, "static "+token+" *\n", 0o600), nil)
+		plain, err := access.New(access.Config{File: write(t, "static "+token+" *\n", 0o600)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -89,7 +89,7 @@ func TestOIDCTokenMustMeetEveryClaimCondition(t *testing.T) {
 		"claim.project_id=12345678901234567 claim.protected=true claim.groups=b": true,
 		"claim.repository_owner=acme claim.missing=*":                            false,
 	} {
-		l, err := access.OpenWith(write(t, trustLine+" "+conditions+"\n", 0o644), oidc.Config{Transport: issuer})
+		l, err := access.New(access.Config{File: write(t, trustLine+" "+conditions+"\n", 0o644), OIDC: oidc.Config{Transport: issuer}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -134,7 +134,7 @@ func TestEachProviderHasOwnerConditionsAndAStableReaderName(t *testing.T) {
 		maps.Copy(claims, tc.claims)
 		for want, conditions := range map[bool]string{true: tc.accepts, false: tc.refuses} {
 			for condition := range strings.FieldsSeq(conditions) {
-				l, err := access.OpenWith(write(t, trustLine+" claim."+condition+"\n", 0o644), oidc.Config{Transport: issuer})
+				l, err := access.New(access.Config{File: write(t, trustLine+" claim."+condition+"\n", 0o644), OIDC: oidc.Config{Transport: issuer}})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -248,7 +248,7 @@ func BenchmarkJudge(b *testing.B) {
 	if err := os.WriteFile(file, []byte(text.String()+issuer.Line("ci", "*")), 0o600); err != nil {
 		b.Fatal(err)
 	}
-	l, err := access.OpenWith(file, oidc.Config{Transport: issuer})
+	l, err := access.New(access.Config{File: file, OIDC: oidc.Config{Transport: issuer}})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -270,7 +270,7 @@ func TestLineAcceptsOnlyTheTokensOfItsOwnIssuer(t *testing.T) {
 	issuer := oidctest.New(t, "https://issuer.test")
 	other := strings.Replace(issuer.Line("other", "other.test"), issuer.URL, "https://other.test", 1)
 	text := other + issuer.Line("first", "a.test admin") + issuer.Line("second", "b.test")
-	l, err := access.OpenWith(write(t, text, 0o644), oidc.Config{Transport: issuer})
+	l, err := access.New(access.Config{File: write(t, text, 0o644), OIDC: oidc.Config{Transport: issuer}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -285,7 +285,7 @@ func TestIssuerOutageIsATemporaryError(t *testing.T) {
 	t.Parallel()
 	issuer := oidctest.New(t, "https://issuer.test")
 	issuer.SetDown(true)
-	l, err := access.OpenWith(write(t, issuer.Line("ci", "*"), 0o644), oidc.Config{Transport: issuer})
+	l, err := access.New(access.Config{File: write(t, issuer.Line("ci", "*"), 0o644), OIDC: oidc.Config{Transport: issuer}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -310,7 +310,7 @@ func TestTokenGetsOnlyTheGrantsOfLinesThatItMatchesInEveryRespect(t *testing.T) 
 		wide := "wide oidc:https://issuer.test b.test admin publish=b.test" + conditions + "\n"
 		for _, text := range []string{narrow + wide, wide + narrow} {
 			synctest.Test(t, func(t *testing.T) {
-				l, err := access.OpenWith(write(t, text, 0o644), oidc.Config{Transport: issuer})
+				l, err := access.New(access.Config{File: write(t, text, 0o644), OIDC: oidc.Config{Transport: issuer}})
 				if err != nil {
 					t.Fatal(err)
 				}

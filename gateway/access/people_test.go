@@ -37,7 +37,7 @@ func TestTokenFileRejectsUnsafeOrMalformedLinesForPeople(t *testing.T) {
 		if runtime.GOOS == "windows" && strings.Contains(text, "web-secret") {
 			continue
 		}
-		if _, err := access.Open(write(t, text+"\n", 0o644), nil); err == nil || strings.Contains(err.Error(), ciToken) {
+		if _, err := access.New(access.Config{File: write(t, text+"\n", 0o644)}); err == nil || strings.Contains(err.Error(), ciToken) {
 			t.Errorf("%q: got %v, want an error without the secret", text, err)
 		}
 	}
@@ -83,7 +83,7 @@ func TestPeopleGetAccessByGroupOrVerifiedDomain(t *testing.T) {
 		{google, "domain=example.com", nil, ""},
 	} {
 		text := strings.ReplaceAll(signInLine+" web-client=web"+peopleLine+row.fields, company.URL, row.issuer.URL)
-		l, err := access.OpenWith(write(t, text, 0o644), oidc.Config{Transport: row.issuer})
+		l, err := access.New(access.Config{File: write(t, text, 0o644), OIDC: oidc.Config{Transport: row.issuer}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -113,7 +113,7 @@ func TestDomainMustBeVerifiedAndMatchInASCII(t *testing.T) {
 	t.Parallel()
 	google := oidctest.New(t, oidc.Google)
 	text := strings.ReplaceAll(signInLine+peopleLine+"domain=kit.test", "https://issuer.test", google.URL)
-	l, err := access.OpenWith(write(t, text, 0o644), oidc.Config{Transport: google})
+	l, err := access.New(access.Config{File: write(t, text, 0o644), OIDC: oidc.Config{Transport: google}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +137,7 @@ func TestDomainMustBeVerifiedAndMatchInASCII(t *testing.T) {
 func TestWebSecretIsNeverPartOfThePublicClient(t *testing.T) {
 	t.Parallel()
 	for fields, want := range map[string]string{" web-secret=hidden": "cli", " web-client=web web-secret=hidden": "web"} {
-		l, err := access.Open(write(t, signInLine+fields+peopleLine+"group=go", 0o600), nil)
+		l, err := access.New(access.Config{File: write(t, signInLine+fields+peopleLine+"group=go", 0o600)})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -18,7 +18,7 @@ import (
 func TestBlankTokenNeverMatches(t *testing.T) {
 	t.Parallel()
 	for _, blank := range []string{"", "\n", "\r\n", " ", `""`, `" "`} {
-		l, err := access.Open(write(t, "ci "+hash(blank)+" * publish=*\n", 0o600), nil)
+		l, err := access.New(access.Config{File: write(t, "ci "+hash(blank)+" * publish=*\n", 0o600)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -38,7 +38,7 @@ func TestFileWithAPlaceholderLoadsWithAWarning(t *testing.T) {
 	} {
 		text := "ci " + ciToken + " *\n" + line
 		var log bytes.Buffer
-		l, err := access.Open(write(t, text, 0o600), slog.New(slog.NewTextHandler(&log, nil)))
+		l, err := access.New(access.Config{File: write(t, text, 0o600), OIDC: oidc.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}})
 		if err != nil || !l.Judge(t.Context(), basic(ciToken), "a.test/m").Allowed {
 			t.Fatalf("%q does not load: %v", line, err)
 		}

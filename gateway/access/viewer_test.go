@@ -19,7 +19,7 @@ func TestAdminGrantDoesNotWidenReadOrPublishAccess(t *testing.T) {
 		"admin TOKEN a.example":                       false,
 		"ops TOKEN a.example,admin*,b.example/admin":  false,
 	} {
-		l, err := access.Open(write(t, strings.Replace(line, "TOKEN", ciToken, 1)+"\nanyone - public.example\n", 0o600), nil)
+		l, err := access.New(access.Config{File: write(t, strings.Replace(line, "TOKEN", ciToken, 1)+"\nanyone - public.example\n", 0o600)})
 		if err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
@@ -44,7 +44,7 @@ func TestMalformedOrDuplicateAdminAndPublishGrantsAreRejected(t *testing.T) {
 		"anyone - * admin", "ops TOKEN admin", "ops TOKEN admin *", "ops TOKEN *,admin", "ops TOKEN * admin=false",
 		"ops TOKEN * admin admin", "ops TOKEN * publish=a.example publish=b.example",
 	} {
-		if _, err := access.Open(write(t, strings.Replace(line, "TOKEN", ciToken, 1), 0o600), nil); err == nil || strings.Contains(err.Error(), ciToken) {
+		if _, err := access.New(access.Config{File: write(t, strings.Replace(line, "TOKEN", ciToken, 1), 0o600)}); err == nil || strings.Contains(err.Error(), ciToken) {
 			t.Errorf("%s: got %v, want an error without the token", line, err)
 		}
 	}

@@ -41,7 +41,7 @@ func tokens(t *testing.T) *access.List {
 	if err := os.WriteFile(file, []byte("ci "+publisher+" * publish=example.com\nreader "+reader+" *\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	list, err := access.Open(file, nil)
+	list, err := access.New(access.Config{File: file})
 	if err != nil {
 		t.Fatal(err)
 	}

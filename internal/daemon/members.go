@@ -16,7 +16,6 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon/privateguard"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
-	"github.com/ringmod/ringmod/internal/rpc/watch"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/version"
 	"github.com/ringmod/ringmod/internal/work"
@@ -128,9 +127,9 @@ func (b *base) openState(ctx context.Context) {
 		Private: b.private, Shared: b.settings, Logger: b.log,
 	})
 	b.follower = &purge.Follower{Set: b.Purges, Region: b.Region, Told: b.drop, Self: b.ID, Logger: b.log}
-	handler := watch.Handler{OnTombstones: b.follower.Take, Refreshes: b.refreshes, Logger: b.log}
 	b.follower.OnMessage = func(ctx context.Context, msg *ringmodv1.WatchViewResponse) {
-		handler.Handle(ctx, msg)
+		b.follower.Take(ctx, msg.GetTombstones())
+		b.refreshes.Hear(ctx, b.log, msg.GetRefreshes())
 		b.state.Receive(msg, b.members.Members())
 		if b.Membership != nil {
 			b.Membership.NoticeRestart(msg.GetView())

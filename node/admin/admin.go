@@ -120,11 +120,6 @@ type Config struct {
 	// Verifies reports whether this node verifies a module against a checksum database. If it is nil,
 	// the purge of a version always includes its go.mod file.
 	Verifies func(path string) bool
-
-	// Purger is used if Purges is nil.
-	//
-	// Deprecated: ringmod no longer uses it. It keeps working.
-	Purger Purger
 }
 
 // Archive holds the methods of *archiver.Keeper that the service uses.
@@ -136,19 +131,8 @@ type Archive struct {
 // New returns AdminService. It does no I/O.
 func New(cfg Config) ringmodv1.AdminServiceServer {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	s := &service{cfg: cfg, lister: cfg.Purges, importing: new(work.KeyLock), health: &work.Memo[*ringmodv1.Health]{}}
+	s := &service{cfg: cfg, importing: new(work.KeyLock), health: &work.Memo[*ringmodv1.Health]{}}
 	s.namer, _ = cfg.Filler.(Namer)
-	if cfg.Purges == nil && cfg.Purger != nil {
-		s.lister, _ = cfg.Purger.(Lister)
-		s.cfg.Purges = plainPurger{cfg.Purger, s.lister}
-	}
-	return s
-}
-
-// Register registers the result of New on server and returns it for in-process callers.
-func Register(server grpc.ServiceRegistrar, cfg Config) ringmodv1.AdminServiceServer {
-	s := New(cfg)
-	ringmodv1.RegisterAdminServiceServer(server, s)
 	return s
 }
 
@@ -158,7 +142,6 @@ type service struct {
 	cfg Config
 
 	namer     Namer         // may be nil
-	lister    Lister        // may be nil
 	importing *work.KeyLock // by version
 	health    *work.Memo[*ringmodv1.Health]
 	gaps      *coverage.Gaps // set in the copy that serves a request with a coverage

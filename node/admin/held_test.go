@@ -150,7 +150,7 @@ func TestHeldRPCReportsFailingNodesAsUnknown(t *testing.T) {
 // noMatchPurger is a Purger whose purges match nothing.
 type noMatchPurger struct{ fakePurger }
 
-func (e *noMatchPurger) Purge(context.Context, []purge.Name, bool, string) (*ringmodv1.PurgeResponse, error) {
+func (e *noMatchPurger) Purge(context.Context, []purge.Name, bool, string, bool) (*ringmodv1.PurgeResponse, error) {
 	return &ringmodv1.PurgeResponse{Held: &ringmodv1.HeldResponse{}}, nil
 }
 

@@ -45,7 +45,7 @@ type cluster struct {
 	behaviors map[string]behavior
 	down      []string // members that gossip reports as down
 	conns     map[string]*grpc.ClientConn
-	purger    admin.Purger
+	purger    admin.Purges
 	orders    map[string]*refresh.Orders               // by member ID
 	holdings  map[string]map[string]*ringmodv1.Holding // by member ID, then target
 
@@ -78,7 +78,7 @@ func newCluster(t testing.TB, entries ...ring.Member) *cluster {
 func (c *cluster) serve(e ring.Member) {
 	listener := memconn.Listen(64 << 10)
 	server := grpc.NewServer(append(wire.ServerOptions(new(wire.Pool)), grpc.UnaryInterceptor(c.behaviorInterceptor(e.ID)))...)
-	admin.Register(server, c.config(e.ID))
+	ringmodv1.RegisterAdminServiceServer(server, admin.New(c.config(e.ID)))
 	if e.Role == ring.Node {
 		node.Register(server, node.ServiceConfig{Holder: fakeHolder{c, e.ID}})
 		node.RegisterPeer(server, node.PeerParts{Outdater: c.refreshes(e.ID)})
@@ -123,7 +123,7 @@ func (c *cluster) behaviorInterceptor(id string) grpc.UnaryServerInterceptor {
 
 func (c *cluster) config(id string) admin.Config {
 	cfg := admin.Config{
-		Purger: c.purger, Refreshes: c.refreshes(id),
+		Purges: c.purger, Refreshes: c.refreshes(id),
 		Self: id, Membership: c, Conns: fakeConns{c, id},
 		Reporter: &admin.Local{
 			Version: "v1-" + id, Started: time.Now(), View: c.View, Fills: func() int { return len(id) },

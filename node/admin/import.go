@@ -412,7 +412,7 @@ func (b *importedFile) compare(ctx context.Context, cached string) error {
 	defer body.Close()
 	var h1 string
 	if zip, ok := cacheapi.RandomAccess(body); ok && b.target.Kind == target.Zip {
-		h1, err = verify.New(1).ZipWith(ctx, b.target.Module(), zip, b.size, call.Options{})
+		h1, err = verify.New(1).Zip(ctx, b.target.Module(), zip, b.size, call.Options{})
 	} else {
 		var data []byte
 		if data, err = io.ReadAll(body); err == nil {

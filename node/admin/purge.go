@@ -21,17 +21,12 @@ import (
 
 // Purges removes objects from all nodes. *purge.Keeper implements it.
 type Purges interface {
-	Lister
-	// PurgeWith records or lifts purges and notifies all nodes. Errors are *cacheapi.Error.
-	PurgeWith(ctx context.Context, names []purge.Name, lift bool, text string, force bool) (*ringmodv1.PurgeResponse, error)
-	// Explain returns the tombstone that blocks the named target, or nil.
-	Explain(name string) *ringmodv1.Tombstone
-}
-
-// Lister lists purges.
-type Lister interface {
 	// List returns the purges, newest first.
 	List() []*ringmodv1.PurgeRecord
+	// Purge records or lifts purges and notifies all nodes. Errors are *cacheapi.Error.
+	Purge(ctx context.Context, names []purge.Name, lift bool, text string, force bool) (*ringmodv1.PurgeResponse, error)
+	// Explain returns the tombstone that blocks the named target, or nil.
+	Explain(name string) *ringmodv1.Tombstone
 }
 
 // relistTimeout is short, because a lift has already waited for any node that is down.
@@ -59,7 +54,7 @@ func (s *service) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (_ *ri
 	default:
 		plan = s.planPurge(ctx, names, module.Version{Path: m.GetPath(), Version: m.GetVersion()})
 	}
-	resp, err := s.cfg.Purges.PurgeWith(ctx, plan.names, req.GetLift(), req.GetText(), req.GetForce())
+	resp, err := s.cfg.Purges.Purge(ctx, plan.names, req.GetLift(), req.GetText(), req.GetForce())
 	if m := req.GetModule(); err == nil && req.GetLift() && m.GetVersion() != "" { // cached lists still omit the version
 		ctx, cancel := context.WithTimeout(ctx, relistTimeout)
 		defer cancel()
@@ -107,7 +102,7 @@ const purgesPerMessage = 256 // maximum records in a PurgesResponse; documented 
 
 func (s *service) Purges(_ *ringmodv1.PurgesRequest, stream grpc.ServerStreamingServer[ringmodv1.PurgesResponse]) (err error) {
 	defer s.finish(stream.Context(), "Purges", &err)
-	if s.lister == nil {
+	if s.cfg.Purges == nil {
 		return errNoPurges
 	}
 	var gaps []*ringmodv1.Gap
@@ -116,7 +111,7 @@ func (s *service) Purges(_ *ringmodv1.PurgesRequest, stream grpc.ServerStreaming
 			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id})
 		}
 	}
-	all := s.lister.List()
+	all := s.cfg.Purges.List()
 	for first := true; first || len(all) > 0; first = false {
 		n := min(purgesPerMessage, len(all))
 		if err := stream.Send(&ringmodv1.PurgesResponse{Purges: all[:n], Coverage: coverage.New(gaps...)}); err != nil {

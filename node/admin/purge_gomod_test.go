@@ -20,7 +20,7 @@ type localPurges struct {
 	set *purge.Set
 }
 
-func (p localPurges) PurgeWith(_ context.Context, names []purge.Name, lift bool, text string, _ bool) (*ringmodv1.PurgeResponse, error) {
+func (p localPurges) Purge(_ context.Context, names []purge.Name, lift bool, text string, _ bool) (*ringmodv1.PurgeResponse, error) {
 	_, err := p.set.Write(names, lift, text)
 	return &ringmodv1.PurgeResponse{Held: &ringmodv1.HeldResponse{}}, err
 }

@@ -25,7 +25,7 @@ type fakePurger struct {
 	list  []*ringmodv1.PurgeRecord
 }
 
-func (p *fakePurger) Purge(_ context.Context, names []purge.Name, lift bool, text string) (*ringmodv1.PurgeResponse, error) {
+func (p *fakePurger) Purge(_ context.Context, names []purge.Name, lift bool, text string, _ bool) (*ringmodv1.PurgeResponse, error) {
 	p.names, p.lift, p.text = names, lift, text
 	return &ringmodv1.PurgeResponse{Confirmed: []string{"n1"}}, nil
 }

@@ -84,7 +84,7 @@ func newScrubCluster(t *testing.T) *scrubCluster {
 func (c *scrubCluster) replaceMember(id string, cfg admin.Config) {
 	listener := memconn.Listen(64 << 10)
 	server := grpc.NewServer(wire.ServerOptions(new(wire.Pool))...)
-	admin.Register(server, cfg)
+	ringmodv1.RegisterAdminServiceServer(server, admin.New(cfg))
 	go func() { _ = server.Serve(listener) }()
 	conn, err := grpc.NewClient("passthrough:///"+id, append(wire.DialOptions(new(wire.Pool), wire.Near),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),

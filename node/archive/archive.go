@@ -168,35 +168,6 @@ func Read(ctx context.Context, s Store, name string, limit int64) ([]byte, error
 	return data, err
 }
 
-// Same reports whether the named file is identical to content.
-//
-// Deprecated: ringmod no longer uses it. It keeps working.
-func Same(ctx context.Context, s Store, name string, content *io.SectionReader) (bool, error) {
-	file, err := s.Open(ctx, name)
-	if err != nil {
-		return false, err
-	}
-	defer file.Body.Close()
-	if file.Size != content.Size() {
-		return false, nil
-	}
-	theirs, ours := make([]byte, 64<<10), make([]byte, 64<<10)
-	for off := int64(0); off < content.Size(); {
-		n := min(int64(len(ours)), content.Size()-off)
-		if _, err := content.ReadAt(ours[:n], off); err != nil && !errors.Is(err, io.EOF) {
-			return false, err
-		}
-		if _, err := io.ReadFull(file.Body, theirs[:n]); err != nil {
-			return false, err
-		}
-		if !bytes.Equal(theirs[:n], ours[:n]) {
-			return false, nil
-		}
-		off += n
-	}
-	return true, nil
-}
-
 func checkName(op, name string) error {
 	if !fs.ValidPath(name) || name == "." || strings.ContainsAny(name, "\x00\\") {
 		return &fs.PathError{Op: op, Path: name, Err: fs.ErrInvalid}

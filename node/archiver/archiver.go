@@ -155,7 +155,7 @@ func New(cfg Config) *Keeper {
 	return k
 }
 
-var _ route.FullArchive = (*Keeper)(nil)
+var _ route.Archive = (*Keeper)(nil)
 
 // Use sets the node and the function that returns a module's checksum database. They are not in
 // Config because the node is built from the result of k.Store. Use must be called before Run.

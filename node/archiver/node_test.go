@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/purge"
-	origin "github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -335,7 +335,9 @@ func TestImportSucceedsEvenIfItJoinsAFillThatFindsNothing(t *testing.T) {
 		var client sync.WaitGroup
 		client.Go(func() { s.wantAbsent(libZip) })
 		synctest.Wait()
-		obj, err := s.node.Get(origin.WithBundle(s.t.Context(), anyBundle{}), cacheapi.Request{Target: target.MustParse(libZip), Mode: cacheapi.Coordinate, Whole: true})
+		obj, err := s.node.Get(s.t.Context(), cacheapi.Request{
+			Target: target.MustParse(libZip), Purpose: purpose.Import, Mode: cacheapi.Coordinate, Whole: true, Import: &cacheapi.Import{Open: openAnyZip, HasProofs: true},
+		})
 		s.must(err)
 		s.must(obj.Body.Close())
 		client.Wait()
@@ -344,10 +346,8 @@ func TestImportSucceedsEvenIfItJoinsAFillThatFindsNothing(t *testing.T) {
 	})
 }
 
-// anyBundle has the zip of every version.
-type anyBundle struct{}
-
-func (anyBundle) Fetch(_ context.Context, t target.Target) (*origin.Response, error) {
+// openAnyZip is a bundle that has the zip of every version.
+func openAnyZip(_ context.Context, t target.Target) (io.ReadCloser, int64, error) {
 	data := zipOf(t.Module(), "imported")
-	return &origin.Response{Body: io.NopCloser(bytes.NewReader(data)), Size: int64(len(data))}, nil
+	return io.NopCloser(bytes.NewReader(data)), int64(len(data)), nil
 }

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/archive"
@@ -78,7 +79,7 @@ func (s *testNode) start() {
 		Peers: func(context.Context, string) []ringmodv1.ArchivePresence { return s.peers },
 	})
 	s.node = node.New(node.Config{
-		Store: s.keeper.Store(s.disk), Documents: s.disk, Upstream: s.upstream, Archive: s.keeper, Purges: readyPurges{s.purges}, Private: "corp.test",
+		Store: s.keeper.Store(s.disk), Documents: s.disk, Source: s.upstream, Archive: s.keeper, Purges: readyPurges{s.purges}, Private: "corp.test",
 	})
 	s.keeper.Use(s.node, func(string) Database { return Database{} })
 	s.publisher = publisher.New(publisher.Config{
@@ -109,7 +110,7 @@ type fakeUpstream struct {
 
 func (u *fakeUpstream) Offline() bool { return u.offline }
 
-func (u *fakeUpstream) Fetch(_ context.Context, t target.Target, _ origin.Validators) (*origin.Response, error) {
+func (u *fakeUpstream) Fetch(_ context.Context, t target.Target, _ origin.Validators, _ call.Options) (*origin.Response, error) {
 	text, ok := u.texts.Load(t.Path)
 	if !ok {
 		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "upstream"}

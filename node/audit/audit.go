@@ -77,12 +77,12 @@ type Findings interface {
 // Source queries the configured sources. It is implemented by *upstream.Client. Errors are of
 // type *cacheapi.Error.
 type Source interface {
-	// FetchListedWith fetches t from the upstream sources in order. If it reaches "direct" (version
+	// FetchListed fetches t from the upstream sources in order. If it reaches "direct" (version
 	// control), it stops and returns vcs = true with the error of the earlier sources, if any.
-	FetchListedWith(ctx context.Context, t target.Target, o call.Options) (resp *upstream.Response, vcs bool, err error)
-	// RefsWith maps each Git tag ref of the repository at url to its commit hash. path is a module
+	FetchListed(ctx context.Context, t target.Target, o call.Options) (resp *upstream.Response, vcs bool, err error)
+	// Refs maps each Git tag ref of the repository at url to its commit hash. path is a module
 	// whose cached .info names that repository.
-	RefsWith(ctx context.Context, path, url string, o call.Options) (map[string]string, error)
+	Refs(ctx context.Context, path, url string, o call.Options) (map[string]string, error)
 	Offline() bool
 }
 
@@ -99,10 +99,6 @@ type Config struct {
 	Metrics prometheus.Registerer // optional
 	Logger  *slog.Logger          // optional
 
-	// Upstream is used if Source is nil.
-	//
-	// Deprecated: ringmod no longer uses it. It keeps working.
-	Upstream Upstream
 }
 
 // Auditor audits one node's versions. It is safe for concurrent use.
@@ -121,9 +117,6 @@ type Auditor struct {
 func New(cfg Config) *Auditor {
 	cfg.Rest = cmp.Or(cfg.Rest, DefaultRest)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	if cfg.Source == nil {
-		cfg.Source = upstreamSource{cfg.Upstream}
-	}
 	times := checktimes.Of(cfg.Disk, checktimes.Audits, func(ctx context.Context, before time.Time, limit int) (store.Backlog, error) {
 		return cfg.Disk.Unaudited(ctx, before, limit, func(name string) bool { return strings.HasSuffix(name, ".info") })
 	})

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/audit"
 	"github.com/ringmod/ringmod/node/store"
@@ -75,7 +76,7 @@ func (w *fakeEnv) addVersion(version, commit string) {
 
 func (w *fakeEnv) auditor() *audit.Auditor {
 	a := audit.New(audit.Config{
-		Disk: w, Upstream: w, Mine: func(target.Target) bool { return !w.notMine },
+		Disk: w, Source: w, Mine: func(target.Target) bool { return !w.notMine },
 		Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(w, nil)),
 	})
 	return a
@@ -186,7 +187,7 @@ func (w *fakeEnv) DropFinding(name string) error {
 func (w *fakeEnv) ReadOnly() error { return nil }
 func (w *fakeEnv) Offline() bool   { return false }
 
-func (w *fakeEnv) FetchListed(_ context.Context, t target.Target) (*upstream.Response, bool, error) {
+func (w *fakeEnv) FetchListed(_ context.Context, t target.Target, _ call.Options) (*upstream.Response, bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.vcs {
@@ -203,7 +204,7 @@ func (w *fakeEnv) FetchListed(_ context.Context, t target.Target) (*upstream.Res
 	return &upstream.Response{Body: io.NopCloser(strings.NewReader(text)), Source: "proxy.test"}, false, nil
 }
 
-func (w *fakeEnv) Refs(_ context.Context, path, url string) (map[string]string, error) {
+func (w *fakeEnv) Refs(_ context.Context, path, url string, _ call.Options) (map[string]string, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.requests = append(w.requests, path+" "+url)

@@ -179,7 +179,7 @@ func readOrigin(from io.Reader) (origin, error) {
 }
 
 func (r *round) queryUpstream(ctx context.Context, t target.Target, cached origin) (upstreamReply, error) {
-	resp, vcs, err := r.cfg.Source.FetchListedWith(ctx, t, r.options)
+	resp, vcs, err := r.cfg.Source.FetchListed(ctx, t, r.options)
 	r.noRequest = vcs && err == nil
 	switch {
 	case vcs:
@@ -237,7 +237,7 @@ func (r *round) tagsOf(ctx context.Context, path, url string) refs {
 	if len(r.refs) >= refsCacheSize {
 		clear(r.refs)
 	}
-	known.commits, known.err = r.cfg.Source.RefsWith(ctx, path, url, r.options)
+	known.commits, known.err = r.cfg.Source.Refs(ctx, path, url, r.options)
 	known.at = time.Now()
 	if ctx.Err() == nil {
 		r.refs[key] = known

@@ -32,7 +32,7 @@ type fileSource struct {
 	requests, read int
 }
 
-func (s *fileSource) FetchWith(_ context.Context, t target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
+func (s *fileSource) Fetch(_ context.Context, t target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.requests++

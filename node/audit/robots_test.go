@@ -22,7 +22,7 @@ func newUpstream(t *testing.T, s *gitserver.Server) *upstream.Client {
 	hosts := polite.New(polite.Config{})
 	client, err := upstream.New(upstream.Config{
 		List: "direct", Hosts: hosts,
-		Direct: direct.New(direct.Config{Dir: t.TempDir(), Env: append(s.Env(), "PATH="+os.Getenv("PATH")), Hosts: hosts, LookupHost: noDNS}),
+		VCS: direct.New(direct.Config{Dir: t.TempDir(), Env: append(s.Env(), "PATH="+os.Getenv("PATH")), Hosts: hosts, LookupHost: noDNS}),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -50,7 +50,7 @@ func TestOnlyBackgroundAuditsObeyRobotsTxt(t *testing.T) {
 			w := newFakeEnv(t)
 			file := "git.example.com/m/@v/v1.0.0.info"
 			w.cached[file] = strings.ReplaceAll(info("v1.0.0", commit), "https://example.com/m", "https://git.example.com/m.git")
-			a := audit.New(audit.Config{Disk: w, Upstream: newUpstream(t, s), Mine: func(target.Target) bool { return true }, Rest: time.Nanosecond})
+			a := audit.New(audit.Config{Disk: w, Source: newUpstream(t, s), Mine: func(target.Target) bool { return true }, Rest: time.Nanosecond})
 			count := func() (robots, others int) {
 				for _, r := range s.Requests() {
 					if r.Path == "/robots.txt" {

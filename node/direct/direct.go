@@ -252,7 +252,7 @@ func (d *Direct) Run(ctx context.Context) error {
 // CloneBytes returns the total size of the clones. It does not block.
 func (d *Direct) CloneBytes() int64 { return d.clones.Size() }
 
-// request is one call of FetchWith or RefsWith.
+// request is one call of Fetch or Refs.
 type request struct {
 	*Direct
 	*access
@@ -289,8 +289,8 @@ func (r *request) oldest(lifetime time.Duration) time.Time {
 	return r.notBefore
 }
 
-// FetchWith fetches the module file t from version control. Errors are *cacheapi.Error values.
-func (d *Direct) FetchWith(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
+// Fetch fetches the module file t from version control. Errors are *cacheapi.Error values.
+func (d *Direct) Fetch(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
 	leave, err := d.admitPrefetch(ctx, t.Path, o)
 	if err != nil {
 		return nil, err

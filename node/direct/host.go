@@ -110,13 +110,13 @@ func (r *request) checkRobots(ctx context.Context, loc location) error {
 	if err != nil || r.entry.SSHKey != "" || !strings.HasPrefix(u.Scheme, "http") {
 		return err
 	}
-	return r.cfg.Hosts.Host(u.Hostname(), polite.Repository).CrawlWith(ctx, u.EscapedPath(), r.robots, r.options)
+	return r.cfg.Hosts.Host(u.Hostname(), polite.Repository).Crawl(ctx, u.EscapedPath(), r.robots, r.options)
 }
 
 // robots implements polite.GetRobots.
 func (r *request) robots(ctx context.Context, host string) (status int, body []byte, _ error) {
 	h := r.cfg.Hosts.Host(host, polite.Repository)
-	if err := h.TurnWith(ctx, time.Now().Add(r.cfg.Silence), call.Options{}); err != nil {
+	if err := h.Turn(ctx, time.Now().Add(r.cfg.Silence), call.Options{}); err != nil {
 		return 0, nil, err
 	}
 	defer h.Dropped()

@@ -151,12 +151,12 @@ func (r *request) listing(ctx context.Context, loc location, notBefore time.Time
 	return l, err
 }
 
-// RefsWith maps each tag ref of the git repository at url, such as "refs/tags/v1.0.0", to its commit
+// Refs maps each tag ref of the git repository at url, such as "refs/tags/v1.0.0", to its commit
 // hash, without fetching the commits. path is the module that url is claimed to contain.
 //
 // url is not trusted, because a module proxy could name a host on the internal network. It is only compared with
 // path's own URL. The error has the reason cacheapi.Broken if that is another repository, and NotFound or Gone if it is missing.
-func (d *Direct) RefsWith(ctx context.Context, path, url string, o call.Options) (map[string]string, error) {
+func (d *Direct) Refs(ctx context.Context, path, url string, o call.Options) (map[string]string, error) {
 	list, err := target.ForModule(path, target.List)
 	if err != nil {
 		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}

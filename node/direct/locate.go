@@ -134,7 +134,7 @@ func (r *request) tagOn(ctx context.Context, path string, notBefore time.Time) (
 		cached = other
 	}
 	site, rest, _ := strings.Cut(path, "/")
-	if err := r.cfg.Hosts.Host(site, polite.Repository).CrawlWith(ctx, "/"+rest+"?go-get=1", r.robots, r.options); err != nil {
+	if err := r.cfg.Hosts.Host(site, polite.Repository).Crawl(ctx, "/"+rest+"?go-get=1", r.robots, r.options); err != nil {
 		return location{}, err
 	}
 	p, seen, err := cached.Get(ctx, r.background, notBefore, func(ctx context.Context) (page, error) { return r.getPage(ctx, path) })

@@ -171,7 +171,7 @@ func TestRefsAreListedAtTheCurrentSpellingOfTheRepositoryURL(t *testing.T) {
 		"http://code.example.com/fork.git":        false,
 		"http://other.example.com/lib.git":        false,
 	} {
-		if tags, err := d.RefsWith(t.Context(), vanityLib, url, call.Options{}); (tags["refs/tags/v1.0.0"] != "") != same {
+		if tags, err := d.Refs(t.Context(), vanityLib, url, call.Options{}); (tags["refs/tags/v1.0.0"] != "") != same {
 			t.Errorf("%s: got %v, %v", url, tags, err)
 		}
 	}
@@ -190,7 +190,7 @@ func TestRefsAreListedAtTheNewURLIfTheRecordedOneFails(t *testing.T) {
 		}
 		next.ServeHTTP(w, r)
 	})
-	if tags, err := d.RefsWith(t.Context(), vanityLib, old, call.Options{}); tags["refs/tags/v1.0.0"] == "" {
+	if tags, err := d.Refs(t.Context(), vanityLib, old, call.Options{}); tags["refs/tags/v1.0.0"] == "" {
 		t.Errorf("got %v, %v", tags, err)
 	}
 }

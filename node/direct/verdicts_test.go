@@ -136,7 +136,7 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 						return 404, nil
 					}
 				})
-				_, err := d.FetchWith(t.Context(), target.MustParse("git.example.com/team/x/@v/v1.0.0.mod"), call.Options{SkipThrottled: true})
+				_, err := d.Fetch(t.Context(), target.MustParse("git.example.com/team/x/@v/v1.0.0.mod"), call.Options{SkipThrottled: true})
 				e, ok := errors.AsType[*cacheapi.Error](err)
 				if needsCA := strings.Contains(test.output, "certificate"); ok && needsCA != strings.Contains(e.Text, "SSL_CERT_FILE") {
 					t.Errorf("%q: got %v, want the variable only for a certificate error", test.output, err)

@@ -14,8 +14,6 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
-	"github.com/ringmod/ringmod/internal/cluster/refresh"
-	"github.com/ringmod/ringmod/internal/rpc/watch"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -42,15 +40,7 @@ type FollowerConfig struct {
 	Resolver Resolver
 	// Self is this process's optional ID, which the followed member lists in Membership.Watchers.
 	Self string
-	// OnTombstones, if set, receives the purge tombstones that the followed member sends.
-	OnTombstones func(ctx context.Context, tombstones []*ringmodv1.Tombstone)
-	// Refreshes, if set, receives the refresh orders that the followed member sends.
-	Refreshes *refresh.Orders
-	// OnPrivate, if set, is called repeatedly with the followed member's GOPRIVATE patterns.
-	OnPrivate func(patterns string)
-	// OnArchive, if set, repeatedly receives whether the followed member has an archive.
-	OnArchive func(exists bool)
-	// OnMessage, if set, receives each message, and the four fields above are then ignored.
+	// OnMessage, if set, receives each message.
 	OnMessage func(ctx context.Context, msg *ringmodv1.WatchViewResponse)
 	// NewView builds views. If nil, ring.NewView is used.
 	NewView func(ring.Spec, *ring.Members) (*ring.View, error)
@@ -83,9 +73,7 @@ func NewFollower(cfg FollowerConfig) (*Follower, error) {
 		cfg.NewView = ring.NewView
 	}
 	if cfg.OnMessage == nil {
-		cfg.OnMessage = watch.Handler{
-			OnPrivate: cfg.OnPrivate, OnArchive: cfg.OnArchive, OnTombstones: cfg.OnTombstones, Refreshes: cfg.Refreshes, Logger: cfg.Logger,
-		}.Handle
+		cfg.OnMessage = func(context.Context, *ringmodv1.WatchViewResponse) {}
 	}
 	switch {
 	case cfg.Cluster == "":

@@ -57,14 +57,11 @@ func TestFollowerReceivesEachTombstoneOnce(t *testing.T) {
 		received := map[string]int{}
 		private := ""
 		f := servers.follow(func(cfg *FollowerConfig) {
-			cfg.OnPrivate = func(patterns string) {
+			cfg.OnMessage = func(_ context.Context, msg *ringmodv1.WatchViewResponse) {
 				mu.Lock()
 				defer mu.Unlock()
-				private = patterns
-			}
-			cfg.OnTombstones = func(_ context.Context, batch []*ringmodv1.Tombstone) {
-				mu.Lock()
-				defer mu.Unlock()
+				private = msg.GetPrivate()
+				batch := msg.GetTombstones()
 				if len(batch) > maxBatch {
 					t.Errorf("%d tombstones in one message", len(batch))
 				}

@@ -15,6 +15,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/testing/memconn"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 
@@ -85,7 +86,7 @@ func (w *world) start(id string, view *ring.View, change func(*node.Config)) {
 	w.t.Helper()
 	region, _, _ := strings.Cut(id, "-")
 	mem := w.disk(id)
-	cfg := node.Config{Store: mem, Documents: mem, Upstream: w.up}
+	cfg := node.Config{Store: mem, Documents: mem, Source: w.up}
 	set := w.connect(id, view)
 	cfg.Peers = peer.New(peer.Config{Self: id, Region: region, View: func() *ring.View { return view }, Nodes: set})
 	pool := new(wire.Pool)
@@ -196,7 +197,7 @@ type origin struct {
 
 func (*origin) Offline() bool { return false }
 
-func (o *origin) Fetch(ctx context.Context, t target.Target, _ upstream.Validators) (*upstream.Response, error) {
+func (o *origin) Fetch(ctx context.Context, t target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
 	o.mu.Lock()
 	o.fetched[t.String()]++
 	o.mu.Unlock()

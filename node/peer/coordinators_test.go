@@ -71,7 +71,7 @@ func TestNodeTriesItsOwnUpstreamAfterANotFoundFromADifferentUpstream(t *testing.
 				homes := view.Next().Homes(ring.OfTarget(mod))
 				home, other := homes[0]+"-1", homes[1]+"-1"
 				w := newWorld(t, map[string][]byte{mod.String(): []byte("module example.com/m\n")})
-				w.start(home, view, func(cfg *node.Config) { cfg.Upstream = &origin{fetched: map[string]int{}} })
+				w.start(home, view, func(cfg *node.Config) { cfg.Source = &origin{fetched: map[string]int{}} })
 				w.start(other, view, func(cfg *node.Config) {
 					cfg.Peers = peer.New(peer.Config{
 						Self: other, Region: homes[1], View: func() *ring.View { return view }, Nodes: w.connect(other, view), Upstreams: []string{test.own},

@@ -259,7 +259,7 @@ func TestOfflineRegionFetchesThroughAnOnlineRegion(t *testing.T) {
 		for _, m := range all {
 			w.start(m.ID, view, func(cfg *node.Config) {
 				if m.Region == "a" {
-					cfg.Upstream = offline{w.up}
+					cfg.Source = offline{w.up}
 				}
 			})
 		}

@@ -23,13 +23,13 @@ func (p *Peers) Peek(ctx context.Context, t target.Target) (*cacheapi.Object, er
 
 func anyCopy(*cacheapi.Object) bool { return true }
 
-// PeekFormerHomesWith is like Peek, but searches the other regions that may have fetched t before this
+// PeekFormerHomes is like Peek, but searches the other regions that may have fetched t before this
 // node became the coordinator for t.
-func (p *Peers) PeekFormerHomesWith(ctx context.Context, t target.Target, o call.Options) (*cacheapi.Object, error) {
+func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target, o call.Options) (*cacheapi.Object, error) {
 	return p.peekAt(ctx, t, anyCopy, func() (near, far []string) { return nil, p.formerHomes(t, o.Searched) })
 }
 
-// formerHomes returns the nodes for PeekFormerHomesWith to query, omitting the region already searched.
+// formerHomes returns the nodes for PeekFormerHomes to query, omitting the region already searched.
 // A query costs a round trip, so only regions that are likely to have fetched t are included, such as those
 // that fetched for themselves while they were unreachable.
 func (p *Peers) formerHomes(t target.Target, searched string) []string {

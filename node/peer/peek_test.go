@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
@@ -39,7 +40,7 @@ func TestPeekInOtherRegionsIsRepeatedIfTheProcessWasSuspended(t *testing.T) {
 			SourceOf: func(target.Target) (source egress.Source) { return source },
 		})
 		p := peer.New(peer.Config{Self: self.ID, Region: "a", View: func() *ring.View { return view }, Nodes: nodes, Egress: newRegion})
-		obj, err := p.PeekFormerHomes(t.Context(), target.MustParse(zipName))
+		obj, err := p.PeekFormerHomes(t.Context(), target.MustParse(zipName), call.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}

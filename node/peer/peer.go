@@ -82,7 +82,7 @@ type pastView struct {
 	ended time.Time
 }
 
-var _ route.Cluster = (*Peers)(nil)
+var _ route.Peers = (*Peers)(nil)
 
 // New returns the Peers for a node.
 func New(cfg Config) *Peers {

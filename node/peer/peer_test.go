@@ -302,11 +302,11 @@ func TestOnlyTheFetchingCoordinatorQueriesARecoveredRegionFor30Minutes(t *testin
 			zip := target.MustParse(zipName)
 			nodes.queried = nil
 			_, _ = p.Peek(ctx, zip)
-			_, _ = p.PeekFormerHomesWith(ctx, zip, call.Options{Searched: "b"})
+			_, _ = p.PeekFormerHomes(ctx, zip, call.Options{Searched: "b"})
 			if !slices.Equal(nodes.queried, []string{"a-2"}) {
 				t.Errorf("%s: queried %v for a request from b, want only a-2", when, nodes.queried)
 			}
-			if _, err := p.PeekFormerHomesWith(ctx, zip, call.Options{}); cacheapi.ReasonOf(err) != cacheapi.NotCached {
+			if _, err := p.PeekFormerHomes(ctx, zip, call.Options{}); cacheapi.ReasonOf(err) != cacheapi.NotCached {
 				t.Errorf("%s: %v, want NotCached", when, err)
 			}
 			slices.Sort(nodes.queried)

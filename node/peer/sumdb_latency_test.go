@@ -67,7 +67,7 @@ func TestForwardedLookupTakesTwoRoundTripsToTheDatabase(t *testing.T) {
 			for _, name := range []string{"a", "b", "c", "d"} {
 				f := newForwardedLookup(view, "example.com/"+name)
 				start, tiles := time.Now(), d.count("tile/")
-				if _, err := clients[f.other].Lookup(t.Context(), f.module); err != nil {
+				if _, err := clients[f.other].Lookup(t.Context(), f.module, call.Options{}); err != nil {
 					t.Fatal(err)
 				}
 				if took, fetched := time.Since(start)/roundTrip, d.count("tile/")-tiles; took != 2 || fetched != 1 {
@@ -84,11 +84,11 @@ func TestForwardedLookupForAPrefetchHasLowPriorityUntilAClientNeedsIt(t *testing
 		d := newDatabase(t)
 		var mu sync.Mutex
 		ahead := map[string]bool{}
-		d.observe = func(ctx context.Context, rest string) {
+		d.observe = func(o call.Options, rest string) {
 			mu.Lock()
 			defer mu.Unlock()
 			kind, _, _ := strings.Cut(rest, "/")
-			ahead[kind] = call.FromContext(ctx).IsPrefetch()
+			ahead[kind] = o.IsPrefetch()
 		}
 		view := ringtest.View(t, members(3, "a")...)
 		clients := newWorld(t, nil).startWithDatabase(t, view, d)
@@ -96,7 +96,7 @@ func TestForwardedLookupForAPrefetchHasLowPriorityUntilAClientNeedsIt(t *testing
 		wanted, want := context.WithCancel(t.Context())
 		time.AfterFunc(roundTrip/2, want)
 		start := time.Now()
-		if _, err := clients[f.other].Lookup(call.NewContext(t.Context(), call.Options{Purpose: purpose.Prefetch, Demand: wanted}), f.module); err != nil {
+		if _, err := clients[f.other].Lookup(t.Context(), f.module, call.Options{Purpose: purpose.Prefetch, Demand: wanted}); err != nil {
 			t.Fatal(err)
 		}
 		mu.Lock()
@@ -120,7 +120,7 @@ func TestLowPriorityLookupRejectedByAnOlderNodeIsRetriedAtNormalPriority(t *test
 		t.Fatal(err)
 	}
 	peers := peer.New(peer.Config{Self: f.other, Region: "a", View: func() *ring.View { return view }, Nodes: olderNodes{}})
-	data, err := peers.Lookups().Fetch(call.NewContext(t.Context(), call.Options{Purpose: purpose.Prefetch, Demand: t.Context()}), lookup)
+	data, err := peers.FetchLookup(t.Context(), lookup, call.Options{Purpose: purpose.Prefetch, Demand: t.Context()})
 	if err != nil || string(data) != f.coordinator {
 		t.Errorf("Fetch = %q, %v, want the response of %s", data, err, f.coordinator)
 	}

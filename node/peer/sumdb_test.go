@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node"
@@ -30,7 +31,7 @@ const dbName = "sum.example.com"
 type database struct {
 	server  *xsumdb.Server
 	spec    sumdb.Spec
-	observe func(ctx context.Context, rest string) // if not nil, called for each request
+	observe func(o call.Options, rest string) // if not nil, called for each request
 
 	mu       sync.Mutex
 	requests map[string]int
@@ -52,13 +53,12 @@ func newDatabase(t *testing.T) *database {
 	return &database{server: xsumdb.NewServer(ops), spec: spec, requests: map[string]int{}}
 }
 
-// Fetch implements sumdb.Remote.
-func (d *database) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
+func (d *database) Fetch(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
 	d.mu.Lock()
 	d.requests[t.Rest]++
 	d.mu.Unlock()
 	if d.observe != nil {
-		d.observe(ctx, t.Rest)
+		d.observe(o, t.Rest)
 	}
 	if err := wait(ctx, roundTrip); err != nil {
 		return nil, &cacheapi.Error{Reason: cacheapi.Slow, Err: err}
@@ -89,7 +89,7 @@ func (d *database) client(t *testing.T) func(*node.Config) {
 		cfg.Writes = node.NewWriteBehind(cfg.Store, nil)
 		files := &node.ChecksumFiles{Store: cfg.Store, Documents: cfg.Documents, Writes: cfg.Writes}
 		peers := cfg.Peers.(*peer.Peers)
-		db, err := sumdb.New(sumdb.Config{Spec: d.spec, Remote: peers.Copies(d), Members: peers.Lookups(), Storage: files, Heads: files})
+		db, err := sumdb.New(sumdb.Config{Spec: d.spec, Fetch: peers.CopiesBefore(d.Fetch), FetchFromMembers: peers.FetchLookup, Files: files, Heads: files})
 		if err != nil {
 			t.Fatal(err)
 		}

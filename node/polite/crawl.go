@@ -37,14 +37,14 @@ type robotsState struct {
 	next    time.Time     // earliest time of the next background request
 }
 
-// CrawlWith waits until path may be requested. Client requests are always allowed immediately. A
+// Crawl waits until path may be requested. Client requests are always allowed immediately. A
 // background request needs a robots.txt that allows it or does not exist (4xx), and
 // waits for the Crawl-delay, which applies to the cluster as a whole.
 //
 // The error is ctx.Err() or a *cacheapi.Error. The latter has reason Denied and wraps ErrDisallowed if
 // the path is forbidden. It has reason Busy if robots.txt cannot be read (429, 5xx or no response),
 // or if the delay would outlast the deadline of ctx.
-func (h *Host) CrawlWith(ctx context.Context, path string, get GetRobots, o call.Options) error {
+func (h *Host) Crawl(ctx context.Context, path string, get GetRobots, o call.Options) error {
 	if o.May(purpose.IgnoreRobots) {
 		return nil
 	}

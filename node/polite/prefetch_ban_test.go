@@ -14,7 +14,7 @@ func TestThrottlingAfterAPrefetchStopsPrefetchesButNotClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host, prefetch := New(Config{}).Host("proxy.test", Proxy), call.Options{Purpose: purpose.Prefetch, Demand: t.Context()}
 		admits := func(o call.Options) bool {
-			leave, err := host.EnterWith(t.Context(), false, time.Now(), o)
+			leave, err := host.Enter(t.Context(), false, time.Now(), o)
 			if err == nil {
 				leave()
 			}

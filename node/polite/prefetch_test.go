@@ -28,11 +28,11 @@ func TestPrefetchIsRejectedWhileAHostIsThrottledOrDown(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := New(Config{}).Host("a", Proxy)
 				setup(h)
-				prefetch := call.NewContext(t.Context(), call.Options{Purpose: purpose.Prefetch, Demand: t.Context()})
-				if _, err := h.Enter(prefetch, false, soon()); cacheapi.ReasonOf(err) != cacheapi.Busy {
+				prefetch := call.Options{Purpose: purpose.Prefetch, Demand: t.Context()}
+				if _, err := h.Enter(t.Context(), false, soon(), prefetch); cacheapi.ReasonOf(err) != cacheapi.Busy {
 					t.Errorf("Enter returned %v, want %v", err, cacheapi.Busy)
 				}
-				if err := h.Turn(prefetch, soon()); cacheapi.ReasonOf(err) != cacheapi.Busy {
+				if err := h.Turn(t.Context(), soon(), prefetch); cacheapi.ReasonOf(err) != cacheapi.Busy {
 					t.Errorf("Turn returned %v, want %v", err, cacheapi.Busy)
 				}
 			})
@@ -47,10 +47,10 @@ func TestPrefetchLeavesHalfOfTheBurstForClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{Rate: 100}).Host("a", Proxy)
 		wanted, promote := context.WithCancel(t.Context())
-		prefetch := call.NewContext(t.Context(), call.Options{Purpose: purpose.Prefetch, Demand: wanted})
+		prefetch := call.Options{Purpose: purpose.Prefetch, Demand: wanted}
 		start := time.Now()
 		for range 50 {
-			if err := h.Turn(prefetch, soon()); err != nil {
+			if err := h.Turn(t.Context(), soon(), prefetch); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -59,12 +59,12 @@ func TestPrefetchLeavesHalfOfTheBurstForClients(t *testing.T) {
 		}
 		promoted := make(chan time.Duration)
 		go func() {
-			_ = h.Turn(prefetch, soon())
+			_ = h.Turn(t.Context(), soon(), prefetch)
 			promoted <- time.Since(start)
 		}()
 		synctest.Wait()
 		for range 49 {
-			_ = h.Turn(t.Context(), soon())
+			_ = h.Turn(t.Context(), soon(), call.Options{})
 		}
 		promote()
 		if took := <-promoted; took != 0 {

@@ -73,12 +73,12 @@ func requestAs(ctx context.Context, h *Host, client queuing.Client, send func())
 
 func requestWith(ctx context.Context, h *Host, client queuing.Client, o call.Options, send func()) error {
 	ctx, _ = queuing.Start(ctx, client, nil)
-	leave, err := h.EnterWith(ctx, false, time.Now(), o)
+	leave, err := h.Enter(ctx, false, time.Now(), o)
 	if err != nil {
 		return err
 	}
 	defer leave()
-	if err = h.TurnWith(ctx, time.Now(), o); err == nil {
+	if err = h.Turn(ctx, time.Now(), o); err == nil {
 		send()
 	}
 	return err

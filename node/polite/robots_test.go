@@ -110,11 +110,11 @@ func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := New(Config{})
 			h := s.Host("git.test", Repository)
-			if err := h.CrawlWith(t.Context(), "/a/b", test.site.get, call.Options{}); err != nil || test.site.fetches > 0 {
+			if err := h.Crawl(t.Context(), "/a/b", test.site.get, call.Options{}); err != nil || test.site.fetches > 0 {
 				t.Errorf("%s: client request: %v, robots.txt fetched %d times", name, err, test.site.fetches)
 			}
 			for range 3 {
-				err := h.CrawlWith(t.Context(), "/a/b", test.site.get, auditOptions)
+				err := h.Crawl(t.Context(), "/a/b", test.site.get, auditOptions)
 				if (err == nil) != test.ok || err != nil && cacheapi.ReasonOf(err) != test.reason {
 					t.Errorf("%s: got %v, want an error: %v", name, err, !test.ok)
 				}
@@ -123,7 +123,7 @@ func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 				t.Errorf("%s: robots.txt was fetched %d times, want once", name, test.site.fetches)
 			}
 			time.Sleep(robotsTTL + time.Second)
-			if _ = h.CrawlWith(t.Context(), "/a/b", test.site.get, auditOptions); test.site.fetches != 2 {
+			if _ = h.Crawl(t.Context(), "/a/b", test.site.get, auditOptions); test.site.fetches != 2 {
 				t.Errorf("%s: robots.txt was fetched %d times in a day, want 2", name, test.site.fetches)
 			}
 		})
@@ -138,19 +138,19 @@ func TestNodeWithHalfOfTheUpstreamLimitsWaitsTwiceTheCrawlDelay(t *testing.T) {
 		h, ctx := s.Host("git.test", Repository), t.Context()
 		start := time.Now()
 		for i := range 3 {
-			if err := h.CrawlWith(ctx, "/a", get, auditOptions); err != nil {
+			if err := h.Crawl(ctx, "/a", get, auditOptions); err != nil {
 				t.Fatal(err)
 			}
 			if got, want := time.Since(start), time.Duration(i)*20*time.Second; got != want {
 				t.Errorf("request %d after %v, want %v with a share of 0.5", i, got, want)
 			}
 			short, cancel := context.WithTimeout(ctx, 19*time.Second)
-			err := h.CrawlWith(short, "/b", get, auditOptions)
+			err := h.Crawl(short, "/b", get, auditOptions)
 			cancel()
 			if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.Busy || e.RetryAfter != 20*time.Second {
 				t.Fatalf("with a shorter deadline: %#v, want Busy with RetryAfter 20s", err)
 			}
-			if err := h.CrawlWith(ctx, "/b", get, call.Options{}); err != nil {
+			if err := h.Crawl(ctx, "/b", get, call.Options{}); err != nil {
 				t.Errorf("client request: %v", err)
 			}
 		}

@@ -67,7 +67,7 @@ func TestNamedDelayDoesNotStopReadahead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{}).Host("a", Proxy)
 		for _, module := range []string{"a.test/before", "a.test/after"} {
-			leave, err := h.EnterWith(t.Context(), false, time.Now(), call.Options{Group: module, Purpose: purpose.Prefetch, Demand: t.Context()})
+			leave, err := h.Enter(t.Context(), false, time.Now(), call.Options{Group: module, Purpose: purpose.Prefetch, Demand: t.Context()})
 			if err != nil {
 				t.Fatalf("prefetch of %s: %v", module, err)
 			}

@@ -33,26 +33,26 @@ func (h *Host) requestUntil(deadline time.Time, large bool, o call.Options) *Req
 	return &Request{host: h, large: large, options: o, deadline: deadline}
 }
 
-// EnterWith waits for a concurrency slot. Like TurnWith, it fails immediately if the host's backoff forbids
+// Enter waits for a concurrency slot. Like Turn, it fails immediately if the host's backoff forbids
 // the request; a prefetch fails during any backoff. It also fails if the host has stopped responding during
 // the wait. The caller must call leave when it has finished with the response body. Calling leave again has no effect.
-func (h *Host) EnterWith(ctx context.Context, large bool, deadline time.Time, o call.Options) (leave func(), err error) {
+func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time, o call.Options) (leave func(), err error) {
 	return h.requestUntil(deadline, large, o).enter(ctx)
 }
 
-// TurnWith waits until throttling and the rate limit allow a request, or until ctx is done. It returns
+// Turn waits until throttling and the rate limit allow a request, or until ctx is done. It returns
 // a Busy error if the wait would outlast deadline or a prefetch is refused. If the host is down and
 // no probe is due, it returns the last connection error. Both are *cacheapi.Error values.
 //
 // The requests of a node's or gateway's clients take turns for the rate limit, however long that takes.
 // For them, deadline limits only the wait for a host that is throttled.
-func (h *Host) TurnWith(ctx context.Context, deadline time.Time, o call.Options) error {
+func (h *Host) Turn(ctx context.Context, deadline time.Time, o call.Options) error {
 	return h.requestUntil(deadline, false, o).awaitTurn(ctx, false)
 }
 
-// PassWith is like TurnWith for a request that was already counted against another host's rate limit, such
+// Pass is like Turn for a request that was already counted against another host's rate limit, such
 // as a redirect from a module proxy to an object store. The caller need not report the outcome.
-func (h *Host) PassWith(ctx context.Context, deadline time.Time, o call.Options) error {
+func (h *Host) Pass(ctx context.Context, deadline time.Time, o call.Options) error {
 	for r := h.requestUntil(deadline, false, o); ; {
 		if err := r.awaitBackoff(ctx, h); err != nil || r.begin(ctx, false) {
 			return err
@@ -125,7 +125,7 @@ func (h *Host) stallError(queued time.Time) error {
 }
 
 // IsStalling reports whether requests are queued for a host that has not responded for a while. A probe
-// then keeps EnterWith from failing them, if the host is healthy and only some of its files hang.
+// then keeps Enter from failing them, if the host is healthy and only some of its files hang.
 func (h *Host) IsStalling() bool {
 	const suspicion = stalledAfter / 2
 	longestWait := h.queue.slots.Load().LongestWait

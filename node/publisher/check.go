@@ -60,7 +60,7 @@ func (p *Publisher) prepare(ctx context.Context, m module.Version, content io.Re
 		return nil, err
 	}
 	content, _, size = v.content.Outer() // unwrap the file, so that the verifier can read it by name instead of copying it
-	if v.h1, err = p.cfg.Verifier.ZipWith(ctx, m, content, size, call.Options{}); cacheapi.ReasonOf(err) == cacheapi.Broken {
+	if v.h1, err = p.cfg.Verifier.Zip(ctx, m, content, size, call.Options{}); cacheapi.ReasonOf(err) == cacheapi.Broken {
 		err = malformed("%v", err)
 	}
 	if err == nil {

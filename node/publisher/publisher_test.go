@@ -21,6 +21,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/archive"
@@ -52,7 +53,7 @@ func sampleZip(t *testing.T, m module.Version, text string) []byte {
 
 func hash(t *testing.T, m module.Version, content []byte) string {
 	t.Helper()
-	h1, err := verify.New(1).Zip(t.Context(), m, bytes.NewReader(content), int64(len(content)))
+	h1, err := verify.New(1).Zip(t.Context(), m, bytes.NewReader(content), int64(len(content)), call.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -59,9 +59,9 @@ func TestPurgeReportsTheVersionsThatWereCached(t *testing.T) {
 			if row.unreachable {
 				w.Split(1, "b")
 			}
-			resp, err := a.Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), false, "")
+			resp, err := a.Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), false, "", false)
 			if row.lift && err == nil {
-				resp, err = a.Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), true, "")
+				resp, err = a.Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), true, "", false)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -88,7 +88,7 @@ func TestNodeThatHangsWhileCountingVersionsDoesNotDelayAPurgeOnOtherNodes(t *tes
 		time.Sleep(3 * time.Second)
 		responses := make(chan *ringmodv1.PurgeResponse, 1)
 		go func() {
-			resp, err := a.Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), false, "")
+			resp, err := a.Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), false, "", false)
 			if err != nil {
 				t.Error(err)
 			}
@@ -127,7 +127,7 @@ func TestPurgeCountsArchivedVersionsBeforeDeletingThem(t *testing.T) {
 				nodes = append(nodes, w.start(id, d, withCounter(d), archived))
 			}
 			time.Sleep(3 * time.Second)
-			resp, err := nodes[0].Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), false, "")
+			resp, err := nodes[0].Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), false, "", false)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -32,10 +32,8 @@ func checksum(line []byte) string {
 // State is the purge state that a node persists.
 type State struct {
 	Tombstones []Tombstone
-	Epoch      uint64 // highest epoch ever seen
-	// Deprecated: Forgotten is neither saved nor loaded.
-	Forgotten time.Time
-	Heard     time.Time // time of the first sync with another node; zero if there has been none
+	Epoch      uint64    // highest epoch ever seen
+	Heard      time.Time // time of the first sync with another node; zero if there has been none
 	// DamagedLine is the number of the first corrupt line that File.Load has skipped, or 0.
 	DamagedLine int
 }

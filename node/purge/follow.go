@@ -4,11 +4,8 @@ import (
 	"context"
 	"log/slog"
 	"math/rand/v2"
-	"sync/atomic"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/refresh"
-	"github.com/ringmod/ringmod/internal/rpc/watch"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -27,26 +24,12 @@ type Follower struct {
 	Nodes   Nodes
 	// Told is called with a predicate that matches newly purged names; see Config.Told.
 	Told func(purged func(name string) bool)
-	// Self is this gateway's ID. Refreshes, if set, receives the nodes' refresh orders.
-	Self      string
-	Refreshes *refresh.Orders
-	// OnPrivate, if set, gets the node's GOPRIVATE patterns before the Heard method reports true.
-	OnPrivate func(patterns string)
-	// OnArchive, if set, is called with true if the node has an archive, and otherwise with false.
-	OnArchive func(exists bool)
-	// OnMessage, if set, receives each message in place of Refreshes, OnPrivate and OnArchive.
-	// It must pass the tombstones to Take.
+	Self string // this gateway's ID
+	// OnMessage receives each message. It must pass the tombstones to Take.
 	OnMessage func(ctx context.Context, msg *ringmodv1.WatchViewResponse)
 
 	Logger *slog.Logger
-
-	received atomic.Bool
 }
-
-// Heard reports whether tombstones, even an empty set, have been received from a node.
-//
-// Deprecated: ringmod no longer uses it. It keeps working.
-func (f *Follower) Heard() bool { return f.received.Load() }
 
 // Run streams purges from a node until ctx is done, choosing a node again whenever a stream ends.
 func (f *Follower) Run(ctx context.Context) error {
@@ -78,12 +61,8 @@ func (f *Follower) follow(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	handle := f.OnMessage
-	if handle == nil {
-		handle = watch.Handler{OnPrivate: f.OnPrivate, OnArchive: f.OnArchive, OnTombstones: f.Take, Refreshes: f.Refreshes, Logger: f.Logger}.Handle
-	}
 	return member.Watch(ctx, conn, f.Self, func(msg *ringmodv1.WatchViewResponse) error {
-		handle(ctx, msg)
+		f.OnMessage(ctx, msg)
 		return nil
 	})
 }
@@ -94,6 +73,5 @@ func (f *Follower) Take(ctx context.Context, tombstones []*ringmodv1.Tombstone) 
 	if err != nil {
 		f.Logger.ErrorContext(ctx, "failed to apply some purges", "err", err)
 	}
-	f.received.Store(true)
 	notifyPurged(f.Told, added)
 }

@@ -85,20 +85,20 @@ func TestFollowerAppliesTombstonesAndReconnects(t *testing.T) {
 		private := ""
 		f := &purge.Follower{
 			Set: purge.NewSet(), View: view, Changed: func() <-chan struct{} { return nil }, Region: "r", Nodes: w, Logger: slog.New(slog.DiscardHandler),
-			OnPrivate: func(patterns string) { private = patterns },
-			Told:      func(purged func(string) bool) { notified <- purged(bad) && !purged(good) },
+			Told: func(purged func(string) bool) { notified <- purged(bad) && !purged(good) },
+		}
+		f.OnMessage = func(ctx context.Context, msg *ringmodv1.WatchViewResponse) {
+			private = msg.GetPrivate()
+			f.Take(ctx, msg.GetTombstones())
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- f.Run(ctx) }()
 		<-w.watches
-		if f.Heard() {
-			t.Error("Heard is true before any message")
-		}
 		w.messages <- &ringmodv1.WatchViewResponse{Private: "corp.example.com"}
 		synctest.Wait()
-		if !f.Heard() || private != "corp.example.com" {
-			t.Errorf("the first message did not set Heard and the private patterns: %q", private)
+		if private != "corp.example.com" {
+			t.Errorf("the first message did not bring the private patterns: %q", private)
 		}
 		tombstone := &ringmodv1.Tombstone{Name: bad, Epoch: 2}
 		w.messages <- &ringmodv1.WatchViewResponse{Tombstones: []*ringmodv1.Tombstone{{}, tombstone}}

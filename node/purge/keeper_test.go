@@ -30,7 +30,7 @@ const (
 // of the nodes that did and did not confirm.
 func purgeVersion(t *testing.T, k *keeper, lift bool) (confirmed, unconfirmed string) {
 	t.Helper()
-	resp, err := k.Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), lift, "because")
+	resp, err := k.Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), lift, "because", false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestPurgeAndLiftReachAllNodes(t *testing.T) {
 		if all[0].set.Purged(bad) || all[0].Explain(bad) != nil {
 			t.Error("it is still purged")
 		}
-		_, err := all[0].Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), true, "")
+		_, err := all[0].Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), true, "", false)
 		if cacheapi.ReasonOf(err) != cacheapi.Malformed {
 			t.Errorf("lifting a version that is not purged: %v", err)
 		}
@@ -91,7 +91,7 @@ func TestPurgesFromBothSidesMergeAfterANetworkPartition(t *testing.T) {
 		if confirmed, unconfirmed := purgeVersion(t, a, false); confirmed != "a b" || unconfirmed != "c" || time.Since(start) > 6*time.Second {
 			t.Errorf("confirmed by %q, not by %q after %v", confirmed, unconfirmed, time.Since(start))
 		}
-		if _, err := c.Purge(t.Context(), names(t, "example.com/other", ""), false, ""); err != nil {
+		if _, err := c.Purge(t.Context(), names(t, "example.com/other", ""), false, "", false); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Hour)
@@ -248,7 +248,7 @@ func TestSlowDeletionIsUnconfirmedAndFinishesInTheBackground(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		a.disk.delay, b.disk.delay = 20*time.Second, 10*time.Second
 		start := time.Now()
-		resp, err := a.Purge(t.Context(), names(t, "example.com/m", ""), false, "")
+		resp, err := a.Purge(t.Context(), names(t, "example.com/m", ""), false, "", false)
 		if err != nil || len(resp.GetConfirmed()) != 0 || len(resp.GetUnconfirmed()) != 2 || time.Since(start) > 7*time.Second {
 			t.Errorf("got %v, %v after %v", resp, err, time.Since(start))
 		}
@@ -366,14 +366,14 @@ func TestInvalidTombstonesAndInvalidPurgeRequestsAreRejected(t *testing.T) {
 			t.Errorf("valid tombstone: %v, set has %d", err, a.set.Len())
 		}
 		for _, all := range [][]purge.Name{{{}}, {{Name: "sumdb/x/latest"}}, {{Name: "x", Prefix: true}}} {
-			if _, err := a.Purge(t.Context(), all, false, ""); cacheapi.ReasonOf(err) != cacheapi.Malformed {
+			if _, err := a.Purge(t.Context(), all, false, "", false); cacheapi.ReasonOf(err) != cacheapi.Malformed {
 				t.Errorf("Purge(%v): %v", all, err)
 			}
 		}
-		if _, err := a.Purge(t.Context(), []purge.Name{{Name: "a.b/", Prefix: true}}, false, ""); err != nil {
+		if _, err := a.Purge(t.Context(), []purge.Name{{Name: "a.b/", Prefix: true}}, false, "", false); err != nil {
 			t.Fatal(err)
 		}
-		_, err := a.Purge(t.Context(), names(t, "a.b/c", "v1.0.0"), true, "")
+		_, err := a.Purge(t.Context(), names(t, "a.b/c", "v1.0.0"), true, "", false)
 		if err == nil || !strings.Contains(err.Error(), `"a.b/"`) {
 			t.Errorf("lifting a version under a purged prefix: %v", err)
 		}

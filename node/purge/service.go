@@ -123,12 +123,12 @@ func union(a, b *ringmodv1.HeldVersions) *ringmodv1.HeldVersions {
 	return &ringmodv1.HeldVersions{Versions: versions, More: more || a.GetMore() || b.GetMore()}
 }
 
-// PurgeWith purges the given names, or lifts their purges, and sends the tombstones to all nodes in the
+// Purge purges the given names, or lifts their purges, and sends the tombstones to all nodes in the
 // view. It returns when each node has confirmed, failed or timed out. The operator's identity is
 // taken from ctx. If force is set, a purge is lifted even if the archive may still have its files.
 //
 // Errors are of type *cacheapi.Error, are worded for the operator, and mean that nothing was written.
-func (k *Keeper) PurgeWith(ctx context.Context, names []Name, lift bool, text string, force bool) (*ringmodv1.PurgeResponse, error) {
+func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string, force bool) (*ringmodv1.PurgeResponse, error) {
 	if err := k.check(names, lift); err != nil {
 		return nil, err
 	}

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/sumdb"
 )
@@ -94,7 +95,7 @@ type remote struct {
 	intercept func(rest string, data []byte, err error) ([]byte, error)
 }
 
-func (r *remote) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
+func (r *remote) Fetch(ctx context.Context, t target.Target, _ call.Options) ([]byte, error) {
 	r.mu.Lock()
 	r.counts[t.Rest]++
 	db, intercept := r.db, r.intercept
@@ -158,7 +159,7 @@ func (s *storage) ReadFile(_ context.Context, name string) ([]byte, error) {
 	return bytes.Clone(data), nil
 }
 
-func (s *storage) WriteFile(_ context.Context, name string, data []byte) error {
+func (s *storage) WriteFile(_ context.Context, name string, data []byte, _ call.Options) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if old, ok := s.files[name]; ok && !bytes.Equal(old, data) && !s.damaged[name] {
@@ -228,7 +229,7 @@ type rig struct {
 	remote  *remote
 	storage *storage
 	heads   *heads
-	members sumdb.Remote // passed as Config.Members by the next call to restart
+	members sumdb.FetchFunc // passed as Config.FetchFromMembers by the next call to restart
 }
 
 func newRig(t testing.TB) *rig {
@@ -252,7 +253,7 @@ func (r *rig) restart() {
 		r.t.Fatal(err)
 	}
 	r.DB, err = sumdb.New(sumdb.Config{
-		Spec: spec, Remote: r.remote, Members: r.members, Storage: r.storage, Heads: r.heads,
+		Spec: spec, Fetch: r.remote.Fetch, FetchFromMembers: r.members, Files: r.storage, Heads: r.heads,
 		Logger: slog.New(slog.NewTextHandler(r.t.Output(), &slog.HandlerOptions{Level: slog.LevelError})),
 	})
 	if err != nil {
@@ -262,7 +263,7 @@ func (r *rig) restart() {
 
 func (r *rig) lookup(i int) []byte {
 	r.t.Helper()
-	data, err := r.Lookup(r.t.Context(), mod(i))
+	data, err := r.Lookup(r.t.Context(), mod(i), call.Options{})
 	if err != nil {
 		r.t.Fatalf("Lookup(%v): %v", mod(i), err)
 	}
@@ -275,7 +276,7 @@ func (r *rig) tile(rest string) ([]byte, error) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return r.Tile(r.t.Context(), t)
+	return r.Tile(r.t.Context(), t, call.Options{})
 }
 
 // checkStored checks that every stored tile matches the database's.
@@ -306,9 +307,9 @@ func (c *client) ReadRemote(path string) ([]byte, error) {
 		return nil, err
 	}
 	if t.Kind == target.SumdbLookup {
-		return c.Lookup(c.t.Context(), t.Module())
+		return c.Lookup(c.t.Context(), t.Module(), call.Options{})
 	}
-	return c.Tile(c.t.Context(), t)
+	return c.Tile(c.t.Context(), t, call.Options{})
 }
 
 func (c *client) ReadConfig(file string) ([]byte, error) {

@@ -25,10 +25,10 @@ type head struct {
 	msg []byte // the signed note; nil for the initial empty tree
 }
 
-// LatestWith returns the newest known signed tree head, exactly as the database sent it. It queries the
+// Latest returns the newest known signed tree head, exactly as the database sent it. It queries the
 // database if the last response is over a minute old. If the query fails or is throttled, it falls back to the
 // stored head, unless there is none or the response failed verification.
-func (d *DB) LatestWith(ctx context.Context, o call.Options) ([]byte, error) {
+func (d *DB) Latest(ctx context.Context, o call.Options) ([]byte, error) {
 	isThrottled := func(ctx context.Context) bool {
 		stored := d.head.Load()
 		return queuing.From(ctx).ThrottledBy() != "" && stored != nil && stored.msg != nil
@@ -63,7 +63,7 @@ func (d *DB) Size(ctx context.Context) (int64, error) {
 // refresh fetches and verifies the database's latest head, and keeps it if it is newer. It makes no
 // request if the last one succeeded within maxAge or was made within minRefreshInterval.
 func (d *DB) refresh(ctx context.Context, maxAge time.Duration, o call.Options) error {
-	if d.readsImport(ctx, o) {
+	if readsImport(o) {
 		return d.importHead(ctx, o)
 	}
 	_, err := d.shared(ctx, "latest", o, func(ctx context.Context, o call.Options) ([]byte, error) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 )
 
 func TestLatestTreeHeadIsFetchedOnceAMinuteAndNeverRolledBack(t *testing.T) {
@@ -14,7 +15,7 @@ func TestLatestTreeHeadIsFetchedOnceAMinuteAndNeverRolledBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.remote.set(down)
-		_, err := r.Latest(t.Context())
+		_, err := r.Latest(t.Context(), call.Options{})
 		checkReason(t, "down from the start", err, cacheapi.Broken)
 		r.remote.set(nil)
 		time.Sleep(time.Second)
@@ -24,7 +25,7 @@ func TestLatestTreeHeadIsFetchedOnceAMinuteAndNeverRolledBack(t *testing.T) {
 			before := r.remote.requests("latest")
 			want, _ := r.db.get("latest")
 			for range 3 {
-				got, err := r.Latest(t.Context())
+				got, err := r.Latest(t.Context(), call.Options{})
 				if err != nil || !bytes.Equal(got, want) {
 					t.Errorf("minute %d: Latest = %q, %v, want %q", minute, got, err, want)
 				}
@@ -45,13 +46,13 @@ func TestLatestTreeHeadIsFetchedOnceAMinuteAndNeverRolledBack(t *testing.T) {
 			}
 			return data, err
 		})
-		if got, err := r.Latest(t.Context()); err != nil || !bytes.Equal(got, newest) {
+		if got, err := r.Latest(t.Context(), call.Options{}); err != nil || !bytes.Equal(got, newest) {
 			t.Errorf("older head at the remote: Latest = %q, %v, want the newest", got, err)
 		}
 		time.Sleep(time.Hour)
 		r.remote.set(down)
 		r.restart()
-		if got, err := r.Latest(t.Context()); err != nil || !bytes.Equal(got, newest) {
+		if got, err := r.Latest(t.Context(), call.Options{}); err != nil || !bytes.Equal(got, newest) {
 			t.Errorf("remote down: Latest = %q, %v, want the newest", got, err)
 		}
 	})
@@ -70,7 +71,7 @@ func TestTreeHeadSupersededByAConcurrentLookupIsNotReportedAsAProblem(t *testing
 		}
 		return data, err
 	})
-	if _, err := r.Latest(t.Context()); err != nil {
+	if _, err := r.Latest(t.Context(), call.Options{}); err != nil {
 		t.Fatal(err)
 	}
 	if records, problem := r.State(t.Context()); records != 11 || problem.Why != "" {

@@ -51,7 +51,7 @@ func (d *DB) beginAdoption() bool {
 // keepImported stores an imported tile under its own name, even though this node can derive it from a wider
 // one. Requests for it go to the replicas of that name, which may not know the wider tile.
 func (d *DB) keepImported(ctx context.Context, path string, data []byte, o call.Options) {
-	if d.readsImport(ctx, o) && d.load(ctx, path) == nil {
+	if readsImport(o) && d.load(ctx, path) == nil {
 		d.save(ctx, path, data, o)
 	}
 }

@@ -11,13 +11,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/sumdb"
 )
-
-// remoteFunc adapts a function to sumdb.Remote.
-type remoteFunc func(ctx context.Context, t target.Target) ([]byte, error)
-
-func (f remoteFunc) Fetch(ctx context.Context, t target.Target) ([]byte, error) { return f(ctx, t) }
 
 // Responses from members are verified like those from the database. A member's "not found" ends the
 // lookup; after the other failures tested here, Lookup falls back to the database.
@@ -44,9 +41,11 @@ func TestLookupTriesMembersBeforeTheDatabase(t *testing.T) {
 			t.Parallel()
 			r := newRig(t)
 			r.db.grow(t, 0, 3)
-			r.members = remoteFunc(func(_ context.Context, t target.Target) ([]byte, error) { return test.members(r.db, t.Rest) })
+			r.members = sumdb.FetchFunc(func(_ context.Context, t target.Target, _ call.Options) ([]byte, error) {
+				return test.members(r.db, t.Rest)
+			})
 			r.restart()
-			got, err := r.Lookup(t.Context(), mod(0))
+			got, err := r.Lookup(t.Context(), mod(0), call.Options{})
 			want, _ := r.db.get("lookup/example.com/m0@v1.0.0")
 			if test.reason != 0 {
 				if cacheapi.ReasonOf(err) != test.reason {
@@ -69,8 +68,12 @@ func TestMembersThatQueryEachOtherDoNotDeadlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newRig(t), newRig(t)
 		b.db = a.db
-		a.members = remoteFunc(func(ctx context.Context, _ target.Target) ([]byte, error) { return b.LookupDirect(ctx, mod(0)) })
-		b.members = remoteFunc(func(ctx context.Context, _ target.Target) ([]byte, error) { return a.LookupDirect(ctx, mod(0)) })
+		a.members = sumdb.FetchFunc(func(ctx context.Context, _ target.Target, _ call.Options) ([]byte, error) {
+			return b.LookupDirect(ctx, mod(0), call.Options{})
+		})
+		b.members = sumdb.FetchFunc(func(ctx context.Context, _ target.Target, _ call.Options) ([]byte, error) {
+			return a.LookupDirect(ctx, mod(0), call.Options{})
+		})
 		for _, r := range []*rig{a, b} {
 			r.db.grow(t, 0, 3)
 			r.remote.db = a.db
@@ -83,9 +86,9 @@ func TestMembersThatQueryEachOtherDoNotDeadlock(t *testing.T) {
 		start := time.Now()
 		var callers sync.WaitGroup
 		for range 4 {
-			for _, lookup := range []func(context.Context, module.Version) ([]byte, error){a.Lookup, b.Lookup, a.LookupDirect} {
+			for _, lookup := range []func(context.Context, module.Version, call.Options) ([]byte, error){a.Lookup, b.Lookup, a.LookupDirect} {
 				callers.Go(func() {
-					if _, err := lookup(t.Context(), mod(0)); err != nil {
+					if _, err := lookup(t.Context(), mod(0), call.Options{}); err != nil {
 						t.Error(err)
 					}
 				})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 )
 
 func TestDatabaseIsReportedUnreachableOnlyDuringAnOutage(t *testing.T) {
@@ -30,12 +31,12 @@ func TestDatabaseIsReportedUnreachableOnlyDuringAnOutage(t *testing.T) {
 			r := newRig(t)
 			go func() { _ = r.Run(ctx) }()
 			r.lookup(1)
-			if _, err := r.Latest(ctx); err != nil {
+			if _, err := r.Latest(ctx, call.Options{}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Minute)
 			r.remote.set(tt.intercept)
-			if _, err := r.Lookup(ctx, mod(2)); err == nil {
+			if _, err := r.Lookup(ctx, mod(2), call.Options{}); err == nil {
 				t.Fatal("the lookup succeeded")
 			}
 			synctest.Wait()

@@ -25,7 +25,7 @@ type record struct {
 	head *head
 }
 
-// LookupWith returns the record of m exactly as the database sent it: the ID, the go.sum lines, a blank
+// Lookup returns the record of m exactly as the database sent it: the ID, the go.sum lines, a blank
 // line and a signed tree head. A record that is not in storage is fetched, verified and stored.
 //
 // A stored record is verified against the newest head on first use, in case the head or tiles were
@@ -35,13 +35,13 @@ type record struct {
 // A missing record is first requested from Config.FetchFromMembers, whose response is verified like the
 // database's. Their "not found" and Busy errors are returned to the caller. After any other
 // failure, Lookup tries the database, and then Config.FetchFromMembers again if the database is unreachable.
-func (d *DB) LookupWith(ctx context.Context, m module.Version, o call.Options) ([]byte, error) {
+func (d *DB) Lookup(ctx context.Context, m module.Version, o call.Options) ([]byte, error) {
 	return d.lookupBy(ctx, m, d.cfg.FetchFromMembers, o)
 }
 
-// LookupDirectWith is like Lookup, but never uses Config.FetchFromMembers. It serves requests from other cluster
+// LookupDirect is like Lookup, but never uses Config.FetchFromMembers. It serves requests from other cluster
 // members; forwarding those could make two members wait for each other.
-func (d *DB) LookupDirectWith(ctx context.Context, m module.Version, o call.Options) ([]byte, error) {
+func (d *DB) LookupDirect(ctx context.Context, m module.Version, o call.Options) ([]byte, error) {
 	return d.lookupBy(ctx, m, nil, o)
 }
 
@@ -77,7 +77,7 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members FetchFunc, 
 			return data, err
 		}
 		d.log.DebugContext(ctx, "checksum lookup failed on all peers", "key", d.file(rest), "err", err)
-		data, err = d.LookupDirectWith(ctx, m, o)
+		data, err = d.LookupDirect(ctx, m, o)
 		if cacheapi.IsUnreachable(err) { // this node has just found the database unreachable, so a retry may be routed to a member that can reach it
 			if data, err := d.lookup(ctx, members, m, rest, forwarded); isFinal(err) {
 				return data, err
@@ -200,7 +200,7 @@ func (d *DB) recheckStored(ctx context.Context, rest string, rec record, o call.
 	d.mu.Lock()
 	wait := time.Until(d.recheckAfter) > 0
 	d.mu.Unlock()
-	if wait && !d.readsImport(ctx, o) {
+	if wait && !readsImport(o) {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, recheckTimeout)
@@ -224,13 +224,13 @@ func (d *DB) recheckStored(ctx context.Context, rest string, rec record, o call.
 // clients match on this text; newer ones read ErrorDetail.missing_proof.
 const IfPrivate = "; if the module is private, list it with --private"
 
-// CheckWith compares h1, the hash of m's zip or go.mod file as selected by kind, with the database's
+// Check compares h1, the hash of m's zip or go.mod file as selected by kind, with the database's
 // record. A different or missing hash is cacheapi.Mismatch. A .info file has no hash, so for that kind
 // Check only verifies that the record exists.
 //
 // A version without a record is cacheapi.Broken rather than "not found", because the content exists
 // but cannot be trusted. Other errors are those of Lookup.
-func (d *DB) CheckWith(ctx context.Context, m module.Version, kind target.Kind, h1 string, o call.Options) error {
+func (d *DB) Check(ctx context.Context, m module.Version, kind target.Kind, h1 string, o call.Options) error {
 	version := m.Version
 	switch kind {
 	case target.Zip, target.Info:
@@ -265,7 +265,7 @@ func (d *DB) CheckWith(ctx context.Context, m module.Version, kind target.Kind, 
 }
 
 func (d *DB) text(ctx context.Context, m module.Version, o call.Options) ([]byte, error) {
-	data, err := d.LookupWith(ctx, m, o)
+	data, err := d.Lookup(ctx, m, o)
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	xsumdb "golang.org/x/mod/sumdb"
 )
 
@@ -133,7 +134,7 @@ func TestPartialTilesAreStoredEvenIfTheHeadAdvancesDuringALookup(t *testing.T) {
 		if name == "sumdb/"+dbName+"/tile/8/1/000.p/1" {
 			once.Do(func() {
 				r.db.grow(t, 300, 1000)
-				if _, err := r.Latest(t.Context()); err != nil {
+				if _, err := r.Latest(t.Context(), call.Options{}); err != nil {
 					t.Error(err)
 				}
 			})

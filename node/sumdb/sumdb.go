@@ -68,8 +68,8 @@ type FetchFunc func(ctx context.Context, t target.Target, o call.Options) ([]byt
 type Files interface {
 	// ReadFile returns a stored file, or an error that matches fs.ErrNotExist.
 	ReadFile(ctx context.Context, name string) ([]byte, error)
-	// WriteFileWith stores data atomically. For an import, the file is durable when the call returns.
-	WriteFileWith(ctx context.Context, name string, data []byte, o call.Options) error
+	// WriteFile stores data atomically. For an import, the file is durable when the call returns.
+	WriteFile(ctx context.Context, name string, data []byte, o call.Options) error
 }
 
 // Heads persists the latest signed tree head of each database.
@@ -83,7 +83,7 @@ type Heads interface {
 type Config struct {
 	Spec             Spec      // required
 	Fetch            FetchFunc // required; fetches from the database, through an upstream proxy or directly
-	FetchFromMembers FetchFunc // optional; other cluster members, which DB.LookupWith tries first
+	FetchFromMembers FetchFunc // optional; other cluster members, which DB.Lookup tries first
 	// HeadFromMembers optionally returns the newest signed tree head of the other nodes, or nil. An offline node uses it.
 	HeadFromMembers func(ctx context.Context) []byte
 	Files           Files // required
@@ -95,24 +95,6 @@ type Config struct {
 	Advanced func(size int64)
 	Logger   *slog.Logger // optional
 
-	// Brought, if set, reports whether ctx belongs to a bundle import, in which Remote reads from
-	// the bundle instead of the database. Such calls are not coalesced with ordinary ones, and
-	// their verification failures are not attributed to the database.
-	//
-	// Deprecated: ringmod no longer uses it. It keeps working.
-	Brought func(ctx context.Context) bool
-	// Remote is used if Fetch is nil.
-	//
-	// Deprecated: ringmod no longer uses it. It keeps working.
-	Remote Remote
-	// Members is used if FetchFromMembers is nil.
-	//
-	// Deprecated: ringmod no longer uses it. It keeps working.
-	Members Remote
-	// Storage is used if Files is nil.
-	//
-	// Deprecated: ringmod no longer uses it. It keeps working.
-	Storage Storage
 }
 
 // DB is a client of one checksum database. It is safe for concurrent use. Returned slices are
@@ -163,7 +145,6 @@ func New(cfg Config) (*DB, error) {
 		return nil, fmt.Errorf("checksum database %s: the key belongs to %s", cfg.Spec.Name, verifier.Name())
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	cfg.applyDeprecated()
 	if cfg.Refused == nil {
 		cfg.Refused = func(string) {}
 	}
@@ -189,13 +170,9 @@ func (d *DB) Name() string { return d.name }
 // Key returns the verifier key for the database's signatures.
 func (d *DB) Key() string { return d.cfg.Spec.Key }
 
-// readsImport reports whether the files come from an import; see Config.Brought.
-func (d *DB) readsImport(ctx context.Context, o call.Options) bool {
-	if o.Import != nil && o.Import.HasProofs {
-		return true
-	}
-	return d.cfg.Brought != nil && d.cfg.Brought(ctx)
-}
+// readsImport reports whether the files come from an import instead of the database. Such calls are not
+// coalesced with ordinary ones, and their verification failures are not attributed to the database.
+func readsImport(o call.Options) bool { return o.Import != nil && o.Import.HasProofs }
 
 // shared calls the function do once for all concurrent callers with the same key, such as "latest".
 // Canceling ctx ends only the caller's wait; the function keeps running for up to workTimeout.
@@ -222,7 +199,7 @@ func (d *DB) sharedLimited(ctx context.Context, key string, o call.Options, do g
 }
 
 func (d *DB) coalesce(ctx context.Context, key string, o call.Options, do gate.SharedFunc) ([]byte, error) {
-	if d.readsImport(ctx, o) {
+	if readsImport(o) {
 		key = "brought " + key
 	}
 	return d.joint.Do(ctx, key, o, func(ctx context.Context, o call.Options) (data []byte, err error) {
@@ -233,7 +210,7 @@ func (d *DB) coalesce(ctx context.Context, key string, o call.Options, do gate.S
 		if _, known := errors.AsType[*cacheapi.Error](err); err != nil && !known && ctx.Err() != nil {
 			err = &cacheapi.Error{Reason: cacheapi.Slow, Source: d.name, Text: "no response within " + workTimeout.String(), Err: err}
 		}
-		if cacheapi.ReasonOf(err) == cacheapi.Mismatch && !d.readsImport(ctx, o) {
+		if cacheapi.ReasonOf(err) == cacheapi.Mismatch && !readsImport(o) {
 			d.recordMismatch(ctx, key, err)
 		}
 		return data, err
@@ -267,7 +244,7 @@ func (d *DB) load(ctx context.Context, rest string) []byte {
 // logged, because the response is still valid.
 func (d *DB) save(ctx context.Context, rest string, data []byte, o call.Options) {
 	_, err, _ := d.saves.Do(rest, func() (any, error) {
-		return nil, d.cfg.Files.WriteFileWith(ctx, d.file(rest), data, o)
+		return nil, d.cfg.Files.WriteFile(ctx, d.file(rest), data, o)
 	})
 	if err != nil {
 		d.log.WarnContext(ctx, "failed to store checksum database file", "key", d.file(rest), "err", err)

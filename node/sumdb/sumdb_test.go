@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -39,9 +40,10 @@ func TestRecordIsFetchedOnceAndServedFromStorageAfterARestart(t *testing.T) {
 		if got := r.lookup(5); !bytes.Equal(got, want) {
 			t.Errorf("Lookup = %q, want %q", got, want)
 		}
-		zipH1, modH1, err := r.Hashes(t.Context(), mod(5))
-		if zipH1 != "h1:zipexample.com/m5" || modH1 != "h1:modexample.com/m5" || err != nil {
-			t.Errorf("Hashes = %q, %q, %v", zipH1, modH1, err)
+		for kind, h1 := range map[target.Kind]string{target.Zip: "h1:zipexample.com/m5", target.Mod: "h1:modexample.com/m5"} {
+			if err := r.Check(t.Context(), mod(5), kind, h1, call.Options{}); err != nil {
+				t.Errorf("Check of %s: %v", h1, err)
+			}
 		}
 		r.restart()
 		r.db.grow(t, 700, 1400)
@@ -58,13 +60,13 @@ func TestLookupEscapesUppercaseLettersAndRejectsVersionQueries(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	m := module.Version{Path: "example.com/Azure", Version: "v2.0.0-RC1+incompatible"}
-	if _, err := r.Lookup(t.Context(), m); err != nil {
+	if _, err := r.Lookup(t.Context(), m, call.Options{}); err != nil {
 		t.Error(err)
 	}
 	if got := r.remote.requests("lookup/example.com/!azure@v2.0.0-!r!c1+incompatible"); got != 1 {
 		t.Errorf("requests: %v", r.remote.counts)
 	}
-	_, err := r.Lookup(t.Context(), module.Version{Path: "example.com/m", Version: "master"})
+	_, err := r.Lookup(t.Context(), module.Version{Path: "example.com/m", Version: "master"}, call.Options{})
 	checkReason(t, "query", err, cacheapi.Malformed)
 }
 
@@ -99,7 +101,7 @@ func TestCheckAcceptsOnlyRecordedVersionsAndHashes(t *testing.T) {
 		{"no hash of that kind", m, target.List, "h1:x", cacheapi.Internal, "list"},
 	}
 	for _, test := range tests {
-		err := r.Check(t.Context(), test.m, test.kind, test.h1)
+		err := r.Check(t.Context(), test.m, test.kind, test.h1, call.Options{})
 		if test.text == "" {
 			if err != nil {
 				t.Errorf("%s: %v", test.name, err)
@@ -165,7 +167,7 @@ func TestTamperedResponsesAreRejectedAndNotStored(t *testing.T) {
 				r.db.grow(t, 600, 900)
 				before, head := r.storage.snapshot(), r.heads.msgs[dbName]
 				r.remote.set(test.intercept)
-				_, err := r.Lookup(t.Context(), mod(777))
+				_, err := r.Lookup(t.Context(), mod(777), call.Options{})
 				checkReason(t, "Lookup", err, test.want)
 				for name := range r.storage.snapshot() {
 					if strings.Contains(name, "lookup") && before[name] == nil {
@@ -194,9 +196,9 @@ func TestForkedDatabaseIsRejectedWithoutChangingStorage(t *testing.T) {
 		fork := newDatabaseWithKey(r.db.skey, r.db.vkey, "h1:evil")
 		fork.grow(t, 0, size)
 		r.remote.set(func(rest string, _ []byte, _ error) ([]byte, error) { return fork.get(rest) })
-		_, err := r.Lookup(t.Context(), mod(200))
+		_, err := r.Lookup(t.Context(), mod(200), call.Options{})
 		checkReason(t, "Lookup", err, cacheapi.Mismatch)
-		_, err = r.Latest(t.Context())
+		_, err = r.Latest(t.Context(), call.Options{})
 		checkReason(t, "Latest", err, cacheapi.Mismatch)
 		if after := r.storage.snapshot(); len(after) != len(before) {
 			t.Errorf("fork of %d: %d files stored, want %d", size, len(after), len(before))
@@ -239,11 +241,11 @@ func TestRecordWithAnOlderTreeHeadIsAcceptedWithoutReplacingTheStoredHead(t *tes
 func TestLookupReturnsRemoteErrorsUnchangedAndDoesNotCacheThem(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	_, err := r.Lookup(t.Context(), module.Version{Path: "private.org/x", Version: "v1.0.0"})
+	_, err := r.Lookup(t.Context(), module.Version{Path: "private.org/x", Version: "v1.0.0"}, call.Options{})
 	checkReason(t, "unknown", err, cacheapi.NotFound)
 	r.lookup(1)
 	r.remote.set(down)
-	_, err = r.Lookup(t.Context(), mod(2))
+	_, err = r.Lookup(t.Context(), mod(2), call.Options{})
 	if err != errDown { //nolint:errorlint // the error must not be wrapped
 		t.Errorf("Lookup = %v, want the remote's own %v", err, errDown)
 	}
@@ -254,7 +256,7 @@ func TestLookupReturnsRemoteErrorsUnchangedAndDoesNotCacheThem(t *testing.T) {
 	r.heads.err = errors.New("disk gone")
 	r.restart()
 	r.lookup(1)
-	_, err = r.Lookup(t.Context(), mod(3))
+	_, err = r.Lookup(t.Context(), mod(3), call.Options{})
 	checkReason(t, "heads unreadable", err, cacheapi.Internal)
 }
 
@@ -312,14 +314,14 @@ func TestCancelingTheFirstCallerDoesNotFailASharedLookup(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var group sync.WaitGroup
 		group.Go(func() {
-			if _, err := r.Lookup(ctx, mod(1)); !errors.Is(err, context.Canceled) {
+			if _, err := r.Lookup(ctx, mod(1), call.Options{}); !errors.Is(err, context.Canceled) {
 				t.Errorf("first caller: %v, want %v", err, context.Canceled)
 			}
 		})
 		synctest.Wait()
 		for range 5 {
 			group.Go(func() {
-				if _, err := r.Lookup(t.Context(), mod(1)); err != nil {
+				if _, err := r.Lookup(t.Context(), mod(1), call.Options{}); err != nil {
 					t.Errorf("another caller: %v", err)
 				}
 			})
@@ -343,7 +345,7 @@ func TestConcurrentCallsFetchEachFileOnce(t *testing.T) {
 	for i := range 120 {
 		group.Go(func() {
 			r.lookup(i / 2 * 20)
-			if _, err := r.Latest(t.Context()); err != nil {
+			if _, err := r.Latest(t.Context(), call.Options{}); err != nil {
 				t.Error(err)
 			}
 			if _, err := r.tile(fmt.Sprintf("tile/8/0/00%d", i%3)); err != nil {
@@ -368,6 +370,6 @@ func TestCheckNeitherAcceptsNorCondemnsAHashWhileTheDatabaseIsDown(t *testing.T)
 	r := newRig(t)
 	r.remote.set(down)
 	for _, kind := range []target.Kind{target.Zip, target.Mod, target.Info} {
-		checkReason(t, kind.String(), r.Check(t.Context(), mod(3), kind, "h1:zipexample.com/m3"), cacheapi.Broken)
+		checkReason(t, kind.String(), r.Check(t.Context(), mod(3), kind, "h1:zipexample.com/m3", call.Options{}), cacheapi.Broken)
 	}
 }

@@ -38,13 +38,13 @@ func (p tilePos) width(size int64) int {
 	return int(min(max(size>>(tileHeight*max(p.level, 0))-p.n<<tileHeight, 0), fullWidth))
 }
 
-// TileWith returns a hash or data tile. If a tile of at least the requested width is stored, the result
+// Tile returns a hash or data tile. If a tile of at least the requested width is stored, the result
 // is a prefix of that tile. Otherwise the tile is fetched, verified and stored.
 //
 // If the tile extends beyond the newest head, the caller may have a newer head from another node,
 // so Tile refreshes the head up to twice, a second apart. If the tile is still outside the tree,
 // the error reason is Broken for a tile at the tree's edge and NotFound for one far beyond.
-func (d *DB) TileWith(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
+func (d *DB) Tile(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
 	data, err := d.tile(ctx, t, o)
 	if err == nil {
 		d.keepImported(ctx, t.Rest, data, o)
@@ -269,7 +269,7 @@ func (r *tileReader) keep(tile tlog.Tile) {
 // fetchTile fetches a hash tile without verifying it. Unless refetch is set, it may use a cache.
 func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool, o call.Options) ([]byte, error) {
 	size := tile.W * tlog.HashSize
-	fromBundle := d.readsImport(ctx, o)
+	fromBundle := readsImport(o)
 	if data, ok := d.pending.Get(tile); ok && !refetch && !fromBundle {
 		return data, nil
 	}

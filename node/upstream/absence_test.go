@@ -32,7 +32,7 @@ func TestImportUsesTheChecksumDatabaseOnlyForPublicRecordsThatItLacks(t *testing
 			"private and proxied": {List: s.URL, Private: "example.com/Big", Unproxied: func(string) bool { return false }},
 		} {
 			before := len(s.Requests())
-			resp, err := client(t, cfg).FetchSumdbWith(t.Context(), target.MustParse(lookup), db, o)
+			resp, err := client(t, cfg).FetchSumdb(t.Context(), target.MustParse(lookup), db, o)
 			if err == nil {
 				_ = resp.Body.Close()
 			}
@@ -53,7 +53,7 @@ func TestFileIsMissingOnlyIfBothTheProxyAndVersionControlLackIt(t *testing.T) {
 			cacheapi.NotFound: true, cacheapi.Gone: true,
 			cacheapi.Internal: false, cacheapi.Denied: false, cacheapi.Busy: false, cacheapi.Broken: false, cacheapi.Slow: false,
 		} {
-			c := client(t, upstream.Config{List: s.URL + "|direct", Direct: &fakeVCS{err: &cacheapi.Error{Reason: reason}}})
+			c := client(t, upstream.Config{List: s.URL + "|direct", VCS: &fakeVCS{err: &cacheapi.Error{Reason: reason}}})
 			want := lacks && (status == http.StatusNotFound || status == http.StatusGone)
 			if _, err := read(t, c, mod); err == nil || cacheapi.ReasonOf(err).Absent() != want {
 				t.Errorf("%d and %v: got %v", status, reason, err)

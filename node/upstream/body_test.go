@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -192,7 +193,7 @@ func TestCancellationFailsTheReadAndReleasesTheHostConcurrencySlot(t *testing.T)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	c := client(t, upstream.Config{List: s.URL, Timeouts: upstream.Timeouts{Stall: time.Minute}, PerHost: 1})
-	resp, err := c.Fetch(ctx, target.MustParse(zip), upstream.Validators{})
+	resp, err := c.Fetch(ctx, target.MustParse(zip), upstream.Validators{}, call.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -214,7 +215,7 @@ func TestReadingAClosedResponseBodyFails(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL})
-	resp, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{})
+	resp, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{}, call.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -232,7 +233,7 @@ func TestDownloadResumesAfterTwoInterruptions(t *testing.T) {
 	s := upstreamtest.New(t, mods...)
 	s.Fault(mod, upstreamtest.Fault{CutAfter: 5, Times: 1})
 	s.Fault(mod, upstreamtest.Fault{CutAfter: 9, NoRange: true, Times: 1})
-	resp, err := client(t, upstream.Config{List: s.URL}).Fetch(t.Context(), target.MustParse(mod), upstream.Validators{})
+	resp, err := client(t, upstream.Config{List: s.URL}).Fetch(t.Context(), target.MustParse(mod), upstream.Validators{}, call.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -186,7 +187,7 @@ func TestOnlyPrivateModulesAreFetchedFromThePrivateUpstream(t *testing.T) {
 		if test.fault != 0 {
 			own.Fault(mod, upstreamtest.Fault{Status: test.fault})
 		}
-		c := client(t, upstream.Config{List: public.URL, PrivateList: strings.ReplaceAll(test.private, "P", own.URL), Private: "example.com/a", Direct: v})
+		c := client(t, upstream.Config{List: public.URL, PrivateList: strings.ReplaceAll(test.private, "P", own.URL), Private: "example.com/a", VCS: v})
 		_, err := read(t, c, mod)
 		if e, _ := errors.AsType[*cacheapi.Error](err); (err != nil) != (test.reason != 0) || e != nil && e.Reason != test.reason {
 			t.Errorf("%+v: %v", test, err)
@@ -237,12 +238,12 @@ func TestFileURLUpstreamServesFilesAndClassifiesErrors(t *testing.T) {
 			t.Errorf("source %q", e.Source)
 		}
 	}
-	resp, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{})
+	resp, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{}, call.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	resp.Body.Close()
-	again, err := c.Fetch(t.Context(), target.MustParse(zip), resp.Validators)
+	again, err := c.Fetch(t.Context(), target.MustParse(zip), resp.Validators, call.Options{})
 	if err != nil || !again.NotModified {
 		t.Errorf("with its validators: %+v, %v", again, err)
 	}
@@ -259,7 +260,7 @@ func TestReadFailsIfALocalUpstreamFileIsTruncated(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := client(t, upstream.Config{List: "file://" + dir})
-	resp, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{})
+	resp, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{}, call.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -280,7 +281,7 @@ func TestFetchReportsNotModifiedIfTheValidatorsMatch(t *testing.T) {
 	t.Parallel()
 	a, b := upstreamtest.New(t, mods...), upstreamtest.New(t, mods...)
 	only := client(t, upstream.Config{List: a.URL})
-	first, err := only.Fetch(t.Context(), target.MustParse(list), upstream.Validators{})
+	first, err := only.Fetch(t.Context(), target.MustParse(list), upstream.Validators{}, call.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -301,7 +302,7 @@ func TestFetchReportsNotModifiedIfTheValidatorsMatch(t *testing.T) {
 	for _, test := range tests {
 		c := client(t, upstream.Config{List: test.list, PerHost: 1})
 		for range 3 { // with PerHost 1, a leaked slot would block the next request
-			resp, err := c.Fetch(t.Context(), target.MustParse(list), test.v)
+			resp, err := c.Fetch(t.Context(), target.MustParse(list), test.v, call.Options{})
 			if err != nil || resp.NotModified != test.want {
 				t.Fatalf("%s: %+v, %v, want NotModified %v", test.name, resp, err, test.want)
 			}
@@ -314,8 +315,8 @@ func TestFetchAndFetchSumdbRejectEachOthersTargets(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL})
-	_, err := c.Fetch(t.Context(), target.MustParse("sumdb/x.test/latest"), upstream.Validators{})
+	_, err := c.Fetch(t.Context(), target.MustParse("sumdb/x.test/latest"), upstream.Validators{}, call.Options{})
 	checkError(t, err, cacheapi.Malformed, "not a module file")
-	_, err = c.FetchSumdb(context.Background(), target.MustParse(mod), nil) //nolint:usetesting // no request is sent
+	_, err = c.FetchSumdb(context.Background(), target.MustParse(mod), nil, call.Options{}) //nolint:usetesting // no request is sent
 	checkError(t, err, cacheapi.Malformed, "not a checksum database request")
 }

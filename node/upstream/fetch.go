@@ -19,14 +19,14 @@ import (
 	"github.com/ringmod/ringmod/node/polite"
 )
 
-// FetchWith requests the module file t from the entries of the GOPROXY list, in order. v holds the
+// Fetch requests the module file t from the entries of the GOPROXY list, in order. v holds the
 // validators of an earlier response for t, or is zero.
 //
 // If every entry that was tried reports t as absent, the error's reason is NotFound, or Gone if any
 // returned 410. NotCached means that "off" was reached before any request was sent. Prefetches of immutable files
 // and requests with purpose.Probe may not use "direct". On reaching it, they
 // also fail with NotCached, except that a probe returns an earlier entry's error if there is one.
-func (c *Client) FetchWith(ctx context.Context, t target.Target, v Validators, o call.Options) (*Response, error) {
+func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators, o call.Options) (*Response, error) {
 	if t.Kind.Sumdb() || t.Path == "" {
 		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: "not a module file: " + t.String()}
 	}
@@ -59,9 +59,9 @@ func (c *Client) fetchOnce(ctx context.Context, t target.Target, v Validators, o
 	return w.resp, w.skipped, err
 }
 
-// FetchListedWith is like FetchWith, but stops at the "direct" entry. If it gets that far, vcs is true and
+// FetchListed is like Fetch, but stops at the "direct" entry. If it gets that far, vcs is true and
 // err is the error from the preceding entries, or nil if "direct" is the first entry.
-func (c *Client) FetchListedWith(ctx context.Context, t target.Target, o call.Options) (resp *Response, vcs bool, err error) {
+func (c *Client) FetchListed(ctx context.Context, t target.Target, o call.Options) (resp *Response, vcs bool, err error) {
 	if c.Offline() {
 		return nil, false, offError()
 	}

@@ -163,7 +163,7 @@ func (h *hopTransport) checkHosts(ctx context.Context, hp *hop, o call.Options) 
 
 // pass does not wait for a pause, because the request holds a slot and its timeout is running.
 func pass(ctx context.Context, host *polite.Host, o call.Options) error {
-	err := host.PassWith(ctx, time.Now(), o)
+	err := host.Pass(ctx, time.Now(), o)
 	if e, ok := errors.AsType[*cacheapi.Error](err); ok && e.Reason == cacheapi.Busy && !o.IsPrefetch() {
 		return &pausedError{host, e}
 	}

@@ -62,7 +62,7 @@ func TestPurposeDecidesTheEffectsOfARequestOnItsSources(t *testing.T) {
 
 func fetchWith(t *testing.T, c *upstream.Client, name string, o call.Options) error {
 	t.Helper()
-	resp, err := c.FetchWith(t.Context(), target.MustParse(name), upstream.Validators{}, o)
+	resp, err := c.Fetch(t.Context(), target.MustParse(name), upstream.Validators{}, o)
 	if err != nil {
 		return err
 	}

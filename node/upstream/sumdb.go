@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/node/internal/gate"
 )
 
-// decisionTTL is how long FetchSumdbWith caches its choice of source for a checksum database.
+// decisionTTL is how long FetchSumdb caches its choice of source for a checksum database.
 const decisionTTL = 10 * time.Minute
 
 // failedDecisionTTL replaces it once a request to that source has failed.
@@ -36,15 +36,15 @@ func (c *Client) databaseEntry(base *url.URL) entry {
 	return entry{kind: sumdbEntry, source: s, name: s.host.Name()}
 }
 
-// FetchSumdbWith fetches the checksum database file t. As in the go command (go/modfetch/sumdb.go,
+// FetchSumdb fetches the checksum database file t. As in the go command (go/modfetch/sumdb.go,
 // initBase), it uses the first GOPROXY entry that returns 200 for "supported". If all return 404 or
 // 410, it contacts the database at the URL in the direct parameter (default https://<t.DB>). This
 // choice is cached for 10 minutes, unless it fails. An entry that refuses the request is skipped
-// only in favor of a later one. If an entry fails in another way, FetchSumdbWith returns the error,
+// only in favor of a later one. If an entry fails in another way, FetchSumdb returns the error,
 // or tries the next entry if the separator is "|". In both cases the choice is not cached.
 //
-// If t.Kind is SumdbSupported, FetchSumdbWith only chooses the source, and the response is empty.
-func (c *Client) FetchSumdbWith(ctx context.Context, t target.Target, direct *url.URL, o call.Options) (*Response, error) {
+// If t.Kind is SumdbSupported, FetchSumdb only chooses the source, and the response is empty.
+func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.URL, o call.Options) (*Response, error) {
 	if direct == nil {
 		direct = &url.URL{Scheme: "https", Host: t.DB}
 	}
@@ -91,9 +91,9 @@ func (c *Client) fetchRouted(ctx context.Context, t target.Target, direct *url.U
 	return resp, err
 }
 
-// FetchSumdbFromWith fetches t directly from the checksum database at base, bypassing the upstream
+// FetchSumdbFrom fetches t directly from the checksum database at base, bypassing the upstream
 // proxies, as the go command does with GOSUMDB="KEY URL" (go/modfetch/sumdb.go, initBase).
-func (c *Client) FetchSumdbFromWith(ctx context.Context, t target.Target, base *url.URL, o call.Options) (*Response, error) {
+func (c *Client) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL, o call.Options) (*Response, error) {
 	return c.fetchSumdb(ctx, t, func() (entry, *cacheapi.Error) { return c.databaseEntry(base), nil }, o)
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -78,7 +79,7 @@ func TestSumdbSourceIsChosenAsInTheGoCommand(t *testing.T) {
 			}
 			c := client(t, upstream.Config{List: strings.NewReplacer(replace...).Replace(test.list)})
 			for range 2 {
-				resp, err := c.FetchSumdb(t.Context(), target.MustParse(lookup), direct)
+				resp, err := c.FetchSumdb(t.Context(), target.MustParse(lookup), direct, call.Options{})
 				if test.text != "" {
 					checkError(t, err, test.reason, test.text)
 					continue

@@ -104,10 +104,6 @@ type Config struct {
 	Prober *prober.Prober
 	// VCS fetches from version control. If nil, reaching the "direct" entry is an error.
 	VCS VCS
-	// Direct is used if VCS is nil.
-	//
-	// Deprecated: ringmod no longer uses it. It keeps working.
-	Direct Source
 	// Logger, if not nil, logs retries and resumed downloads at debug level.
 	Logger *slog.Logger
 }
@@ -119,12 +115,6 @@ var ErrNoHost = errors.New("the host of the module does not exist")
 // ErrRefused is wrapped by a not-found error from Config.VCS if a public name would need the node's
 // access. It says nothing about whether the module exists.
 var ErrRefused = errors.New("a public module may not use the node's access")
-
-// Source provides files from version control (*direct.Direct) or a bundle.
-type Source interface {
-	// Fetch returns the file t. Errors are *cacheapi.Error values.
-	Fetch(ctx context.Context, t target.Target) (*Response, error)
-}
 
 // Timeouts limits the phases of a request. Zero values select the defaults.
 type Timeouts struct {
@@ -165,9 +155,6 @@ func New(cfg Config) (*Client, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Hosts == nil {
 		cfg.Hosts = polite.New(polite.Config{AtOnce: cfg.PerHost, Logger: cfg.Logger})
-	}
-	if cfg.VCS == nil && cfg.Direct != nil {
-		cfg.VCS = sourceVCS{cfg.Direct}
 	}
 	if cfg.Observer == nil {
 		cfg.Observer = func(string, int, time.Duration) {}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -67,9 +68,9 @@ func readCtx(ctx context.Context, t testing.TB, c *upstream.Client, name string)
 	var resp *upstream.Response
 	var err error
 	if tt.Kind.Sumdb() {
-		resp, err = c.FetchSumdb(ctx, tt, nil)
+		resp, err = c.FetchSumdb(ctx, tt, nil, call.Options{})
 	} else {
-		resp, err = c.Fetch(ctx, tt, upstream.Validators{})
+		resp, err = c.Fetch(ctx, tt, upstream.Validators{}, call.Options{})
 	}
 	if err != nil {
 		return "", err

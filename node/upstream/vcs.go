@@ -15,21 +15,21 @@ import (
 
 // VCS fetches from version control. *direct.Direct implements it. Errors are *cacheapi.Error values.
 type VCS interface {
-	// FetchWith returns the module file t.
-	FetchWith(ctx context.Context, t target.Target, o call.Options) (*Response, error)
-	// RefsWith returns the commit of each tag in the repository at url, which has the module path.
-	RefsWith(ctx context.Context, path, url string, o call.Options) (map[string]string, error)
+	// Fetch returns the module file t.
+	Fetch(ctx context.Context, t target.Target, o call.Options) (*Response, error)
+	// Refs returns the commit of each tag in the repository at url, which has the module path.
+	Refs(ctx context.Context, path, url string, o call.Options) (map[string]string, error)
 }
 
-// RefsWith returns the commit of each tag in the repository at url. It delegates to Config.VCS.
-func (c *Client) RefsWith(ctx context.Context, path, url string, o call.Options) (map[string]string, error) {
+// Refs returns the commit of each tag in the repository at url. It delegates to Config.VCS.
+func (c *Client) Refs(ctx context.Context, path, url string, o call.Options) (map[string]string, error) {
 	switch {
 	case c.Offline():
 		return nil, offError()
 	case c.cfg.VCS == nil:
 		return nil, noRefsError()
 	}
-	return c.cfg.VCS.RefsWith(ctx, path, url, o)
+	return c.cfg.VCS.Refs(ctx, path, url, o)
 }
 
 func noRefsError() error {
@@ -42,7 +42,7 @@ func (c *Client) fromVCS(ctx context.Context, best *cacheapi.Error, t target.Tar
 		return nil, noDirectError(best, t)
 	}
 	o.ProxiesLack = best != nil && best.Reason.Absent() && c.SourceOf(t.Path) != egress.Repository(t.Path)
-	resp, err := c.cfg.VCS.FetchWith(ctx, t, o)
+	resp, err := c.cfg.VCS.Fetch(ctx, t, o)
 	switch {
 	case err == nil:
 		resp.Delivery = &outcomes.Delivery{Record: c.cfg.Hosts.Outcomes().Of(string(egress.Repository(t.Path))), File: t.String()}
@@ -81,21 +81,4 @@ func noDirectError(best *cacheapi.Error, t target.Target) *cacheapi.Error {
 	default:
 		return best
 	}
-}
-
-// sourceVCS implements VCS with the deprecated Config.Direct.
-type sourceVCS struct{ source Source }
-
-func (s sourceVCS) FetchWith(ctx context.Context, t target.Target, o call.Options) (*Response, error) {
-	return s.source.Fetch(call.NewContext(ctx, o), t)
-}
-
-func (s sourceVCS) RefsWith(ctx context.Context, path, url string, o call.Options) (map[string]string, error) {
-	lister, ok := s.source.(interface {
-		Refs(ctx context.Context, path, url string) (map[string]string, error)
-	})
-	if !ok {
-		return nil, noRefsError()
-	}
-	return lister.Refs(call.NewContext(ctx, o), path, url)
 }

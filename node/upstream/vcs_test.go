@@ -17,12 +17,14 @@ import (
 
 // fakeVCS fakes version control. It returns err or, if err is nil, a fixed file.
 type fakeVCS struct {
+	upstream.VCS
+
 	err      *cacheapi.Error
 	requests []string
 }
 
 // Fetch implements upstream.Source.
-func (v *fakeVCS) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
+func (v *fakeVCS) Fetch(_ context.Context, t target.Target, _ call.Options) (*upstream.Response, error) {
 	v.requests = append(v.requests, t.String())
 	if v.err != nil {
 		return nil, v.err
@@ -67,7 +69,7 @@ func TestVersionControlIsTriedOnlyWhenTheGoCommandWouldTryIt(t *testing.T) {
 			s.Fault(mod, test.fault)
 		}
 		v := &fakeVCS{err: test.vcs}
-		c := client(t, upstream.Config{List: strings.ReplaceAll(test.list, "P", s.URL), Private: test.private, Direct: v})
+		c := client(t, upstream.Config{List: strings.ReplaceAll(test.list, "P", s.URL), Private: test.private, VCS: v})
 		_, err := read(t, c, mod)
 		name := fmt.Sprintf("%s, private %q, %d, %v", test.list, test.private, test.fault.Status, test.vcs)
 		if (len(v.requests) > 0) != test.tried {
@@ -95,7 +97,7 @@ type optionsVCS struct {
 	got call.Options
 }
 
-func (v *optionsVCS) FetchWith(_ context.Context, _ target.Target, o call.Options) (*upstream.Response, error) {
+func (v *optionsVCS) Fetch(_ context.Context, _ target.Target, o call.Options) (*upstream.Response, error) {
 	v.got = o
 	return &upstream.Response{Body: http.NoBody}, nil
 }
@@ -113,7 +115,7 @@ func TestProxiesLackAFileOnlyIfTheyHaveReportedItsAbsence(t *testing.T) {
 		s, v := upstreamtest.New(t), &optionsVCS{}
 		s.Fault(mod, upstreamtest.Fault{Status: test.status})
 		c := client(t, upstream.Config{List: s.URL + "|direct", VCS: v})
-		_, err := c.FetchWith(t.Context(), target.MustParse(mod), upstream.Validators{}, call.Options{Delegated: test.delegated})
+		_, err := c.Fetch(t.Context(), target.MustParse(mod), upstream.Validators{}, call.Options{Delegated: test.delegated})
 		if err != nil || v.got.ProxiesLack != test.want {
 			t.Errorf("%+v: got %+v, %v", test, v.got, err)
 		}

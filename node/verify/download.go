@@ -31,7 +31,7 @@ type Download struct {
 	v       *Verifier
 	options call.Options
 	r       io.ReaderAt
-	ctx     context.Context //nolint:containedctx // derived from FollowWith's context; canceled by Close
+	ctx     context.Context //nolint:containedctx // derived from Follow's context; canceled by Close
 	cancel  context.CancelFunc
 
 	started    bool
@@ -57,9 +57,9 @@ type streamedEntry struct {
 	sum                  [sha256.Size]byte
 }
 
-// FollowWith returns a Download that hashes the zip being written to r. The caller reports progress
+// Follow returns a Download that hashes the zip being written to r. The caller reports progress
 // with Advance, and must close the Download before closing r.
-func (v *Verifier) FollowWith(ctx context.Context, r io.ReaderAt, o call.Options) *Download {
+func (v *Verifier) Follow(ctx context.Context, r io.ReaderAt, o call.Options) *Download {
 	ctx, cancel := context.WithCancel(ctx)
 	return &Download{v: v, options: o, r: r, ctx: ctx, cancel: cancel, wake: work.NewSignal(), done: make(chan struct{})}
 }

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/dirhash"
 )
@@ -40,7 +41,7 @@ func tempFile(t testing.TB, data []byte) *os.File {
 
 // verifyWithoutStreaming calls Zip on a Download that has not streamed any entries.
 func verifyWithoutStreaming(ctx context.Context, v *Verifier, f io.ReaderAt, size int64) (string, error) {
-	d := v.Follow(ctx, f)
+	d := v.Follow(ctx, f, call.Options{})
 	defer d.Close()
 	return d.Zip(downloadModule, size)
 }
@@ -48,7 +49,7 @@ func verifyWithoutStreaming(ctx context.Context, v *Verifier, f io.ReaderAt, siz
 // streamAll synchronously streams as many entries of a complete file as possible, and returns the
 // Download.
 func streamAll(ctx context.Context, v *Verifier, f io.ReaderAt, size int64) *Download {
-	d := v.Follow(ctx, f)
+	d := v.Follow(ctx, f, call.Options{})
 	d.started = true
 	d.available.Store(size)
 	d.complete.Store(true)
@@ -59,7 +60,7 @@ func streamAll(ctx context.Context, v *Verifier, f io.ReaderAt, size int64) *Dow
 // verifyInSteps simulates a download that arrives in steps. It returns the result of Zip and the
 // number of streamed entries.
 func verifyInSteps(ctx context.Context, v *Verifier, f io.ReaderAt, size int64, step func() int64) (h1 string, streamed int, err error) {
-	d := v.Follow(ctx, f)
+	d := v.Follow(ctx, f, call.Options{})
 	defer d.Close()
 	for at := int64(0); at < size; at = min(size, at+step()) {
 		d.Advance(at)
@@ -208,7 +209,7 @@ func TestStreamedHashOfRealZipsMatchesTheGoCommand(t *testing.T) {
 		}
 		defer f.Close()
 		size, _ := f.Seek(0, io.SeekEnd)
-		d := v.Follow(t.Context(), f)
+		d := v.Follow(t.Context(), f, call.Options{})
 		for at := int64(0); at < size; at += 16 << 10 {
 			d.Advance(at)
 		}
@@ -266,7 +267,7 @@ func TestStalledDownloadsDoNotHoldWorkerSlots(t *testing.T) {
 	var waiting []*Download
 	for i := range 64 {
 		w := &trackedFile{File: f}
-		d := v.Follow(ctx, w)
+		d := v.Follow(ctx, w, call.Options{})
 		defer d.Close()
 		available := wakeThreshold + int64(i)*1000
 		d.Advance(available)
@@ -282,7 +283,7 @@ func TestStalledDownloadsDoNotHoldWorkerSlots(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := v.Zip(t.Context(), downloadModule, f, int64(len(data))); got != want || err != nil {
+	if got, err := v.Zip(t.Context(), downloadModule, f, int64(len(data)), call.Options{}); got != want || err != nil {
 		t.Errorf("Zip during 64 stalled downloads = %q, %v, want %q", got, err, want)
 	}
 	waiting[0].Close()
@@ -337,7 +338,7 @@ func TestStreamingStopsAtTheEntryCountAndUncompressedSizeLimits(t *testing.T) {
 	if got := len(d.entries); got > maxStreamedEntries {
 		t.Errorf("%d entries kept, limit %d", got, maxStreamedEntries)
 	}
-	d = New(1).Follow(t.Context(), bytes.NewReader(nil))
+	d = New(1).Follow(t.Context(), bytes.NewReader(nil), call.Options{})
 	defer d.Close()
 	s := &streamReader{d: d, scratch: New(1).getScratch(), remaining: 1000}
 	if err := s.sum(strings.NewReader(text(100)), &streamedEntry{hasDescriptor: true}); !errors.Is(err, errTooLong) {
@@ -349,7 +350,7 @@ func TestPanicInTheStreamingGoroutineIsRethrownToTheCaller(t *testing.T) {
 	t.Parallel()
 	data := largeZip()
 	f := &panickingReader{ReaderAt: bytes.NewReader(data)}
-	d := New(1).Follow(t.Context(), f)
+	d := New(1).Follow(t.Context(), f, call.Options{})
 	defer d.Close()
 	f.armed = true
 	d.Advance(int64(len(data)) - 1)

@@ -76,7 +76,7 @@ func New(workers int) *Verifier {
 	return v
 }
 
-// ZipWith checks that the first size bytes of f are a valid zip for m by the rules of
+// Zip checks that the first size bytes of f are a valid zip for m by the rules of
 // golang.org/x/mod/zip, and verifies the size and CRC of every entry. It returns the same h1: hash
 // as golang.org/x/mod/sumdb/dirhash.HashZip.
 //
@@ -86,14 +86,14 @@ func New(workers int) *Verifier {
 //
 // The error is ctx.Err() or a *cacheapi.Error with reason Broken (the zip is invalid), Malformed (m is
 // not a valid module version) or Internal (f cannot be read or copied).
-func (v *Verifier) ZipWith(ctx context.Context, m module.Version, f io.ReaderAt, size int64, o call.Options) (h1 string, err error) {
-	d := v.FollowWith(ctx, f, o)
+func (v *Verifier) Zip(ctx context.Context, m module.Version, f io.ReaderAt, size int64, o call.Options) (h1 string, err error) {
+	d := v.Follow(ctx, f, o)
 	defer d.Close()
 	return d.Zip(m, size)
 }
 
-// Zip is like Verifier.ZipWith for the completed download of size bytes. It uses the context that was
-// passed to FollowWith, and must be called at most once.
+// Zip is like Verifier.Zip for the completed download of size bytes. It uses the context that was
+// passed to Follow, and must be called at most once.
 func (d *Download) Zip(m module.Version, size int64) (h1 string, err error) {
 	if err := module.Check(m.Path, m.Version); err != nil {
 		return "", &cacheapi.Error{Reason: cacheapi.Malformed, Text: textfmt.Line(err.Error(), maxText), Err: err}
@@ -190,7 +190,7 @@ func (s *source) directory() (*zip.Reader, error) {
 	return z, err
 }
 
-// classify converts err to one of the errors documented for Verifier.ZipWith.
+// classify converts err to one of the errors documented for Verifier.Zip.
 func (s *source) classify(ctx context.Context, m module.Version, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()

@@ -46,7 +46,7 @@ func NewStack(t testing.TB, dir string, cfg upstream.Config) *Stack {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := node.New(node.Config{Store: disk, Documents: disk, Upstream: client, Private: cfg.Private, Logger: log})
+	n := node.New(node.Config{Store: disk, Documents: disk, Source: client, Private: cfg.Private, Logger: log})
 	front, err := gateway.New(gateway.Config{Cache: n, IsLocal: forwarded.IsLocal, Via: "1.1 ringmod-test", Logger: log, Metrics: prometheus.NewRegistry()})
 	if err != nil {
 		t.Fatal(err)

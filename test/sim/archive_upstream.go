@@ -154,10 +154,10 @@ type ledgerSource struct {
 	bundles *upstream.Client // offline client that reads the files supplied by an import
 }
 
-// FetchWith implements node.Source.
-func (s ledgerSource) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+// Fetch implements node.Source.
+func (s ledgerSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	if o.Import != nil {
-		return s.bundles.FetchWith(ctx, t, v, o)
+		return s.bundles.Fetch(ctx, t, v, o)
 	}
 	if err := s.connect(ctx, moduleHost); err != nil {
 		return nil, err
@@ -169,19 +169,19 @@ func (s ledgerSource) FetchWith(ctx context.Context, t target.Target, v upstream
 	return &upstream.Response{Source: "upstream.test", Size: int64(len(data)), Body: io.NopCloser(bytes.NewReader(data))}, nil
 }
 
-// FetchSumdbWith implements daemon.Upstream.
-func (s ledgerSource) FetchSumdbWith(ctx context.Context, t target.Target, at *url.URL, o call.Options) (*upstream.Response, error) {
+// FetchSumdb implements daemon.Upstream.
+func (s ledgerSource) FetchSumdb(ctx context.Context, t target.Target, at *url.URL, o call.Options) (*upstream.Response, error) {
 	if o.Import != nil {
-		if resp, err := s.bundles.FetchSumdbFromWith(ctx, t, at, o); !errors.Is(err, upstream.ErrNotBrought) {
+		if resp, err := s.bundles.FetchSumdbFrom(ctx, t, at, o); !errors.Is(err, upstream.ErrNotBrought) {
 			return resp, err
 		}
 	}
-	return s.source.FetchSumdbWith(ctx, t, at, o)
+	return s.source.FetchSumdb(ctx, t, at, o)
 }
 
-// FetchSumdbFromWith implements daemon.Upstream.
-func (s ledgerSource) FetchSumdbFromWith(ctx context.Context, t target.Target, at *url.URL, o call.Options) (*upstream.Response, error) {
-	return s.FetchSumdbWith(ctx, t, at, o)
+// FetchSumdbFrom implements daemon.Upstream.
+func (s ledgerSource) FetchSumdbFrom(ctx context.Context, t target.Target, at *url.URL, o call.Options) (*upstream.Response, error) {
+	return s.FetchSumdb(ctx, t, at, o)
 }
 
 // fetch returns upstream's current response for t, and records a miss if upstream lacks t.

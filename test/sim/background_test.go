@@ -38,7 +38,7 @@ type backgroundSource struct {
 	log *backgroundLog
 }
 
-func (s backgroundSource) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s backgroundSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	if o.Purpose == purpose.Completion {
 		s.log.mu.Lock()
 		s.log.times[t] = append(s.log.times[t], time.Now())
@@ -47,7 +47,7 @@ func (s backgroundSource) FetchWith(ctx context.Context, t target.Target, v upst
 	if o.Purpose == purpose.Completion && s.log.refuse {
 		return nil, upstreamError(cacheapi.Broken, "answered 500")
 	}
-	return s.ledgerSource.FetchWith(ctx, t, v, o)
+	return s.ledgerSource.Fetch(ctx, t, v, o)
 }
 
 // runWithBackgroundLog is like withReplicas. r1-e is an edge, and both gateways have a minimum age that exempts private modules.

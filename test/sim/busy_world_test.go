@@ -233,8 +233,8 @@ type fakeGit struct {
 	hanging singleflight.Group
 }
 
-// FetchWith implements upstream.VCS.
-func (g *fakeGit) FetchWith(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
+// Fetch implements upstream.VCS.
+func (g *fakeGit) Fetch(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
 	if t.Path != workday.HangingModule {
 		return g.run(ctx, t, o)
 	}
@@ -246,8 +246,8 @@ func (g *fakeGit) FetchWith(ctx context.Context, t target.Target, o call.Options
 	}
 }
 
-// RefsWith implements upstream.VCS.
-func (g *fakeGit) RefsWith(context.Context, string, string, call.Options) (map[string]string, error) {
+// Refs implements upstream.VCS.
+func (g *fakeGit) Refs(context.Context, string, string, call.Options) (map[string]string, error) {
 	return nil, upstreamError(cacheapi.Broken, "is not audited")
 }
 

@@ -79,9 +79,9 @@ type gitSource struct {
 
 func (gitSource) IsDirect(path string) bool { return strings.HasPrefix(path, gitPrefix) }
 
-func (s gitSource) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s gitSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	if !s.IsDirect(t.Path) {
-		return s.ledgerSource.FetchWith(ctx, t, v, o)
+		return s.ledgerSource.Fetch(ctx, t, v, o)
 	}
 	resp, delay, err := s.host.respond(s.region, t, o.VCS)
 	if work.Sleep(ctx, delay) != nil {

@@ -210,16 +210,16 @@ type importSource struct {
 	tagged  *atomic.Int32 // the variant of private versions that upstream has; nil if it has none
 }
 
-func (s importSource) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s importSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	if o.Import != nil {
-		return s.bundles.FetchWith(ctx, t, v, o)
+		return s.bundles.Fetch(ctx, t, v, o)
 	}
 	if s.tagged != nil && strings.HasPrefix(t.Path, "corp.test/") {
 		if data := privateContent(t.Module(), int(s.tagged.Load()))[t.Kind]; data != nil {
 			return &upstream.Response{Body: io.NopCloser(bytes.NewReader(data)), Size: int64(len(data)), Source: "origin"}, nil
 		}
 	}
-	return s.Upstream.FetchWith(ctx, t, v, o)
+	return s.Upstream.Fetch(ctx, t, v, o)
 }
 
 func (w *statusWorld) allowImports(tagged *atomic.Int32) {

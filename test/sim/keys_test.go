@@ -45,11 +45,11 @@ func (offlineSource) Offline() bool { return true }
 // flight at all times.
 type delayedSource struct{ *source }
 
-func (s delayedSource) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s delayedSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	if err := s.pause(ctx, 1100*time.Millisecond); err != nil {
 		return nil, err
 	}
-	return s.source.FetchWith(ctx, t, v, o)
+	return s.source.Fetch(ctx, t, v, o)
 }
 
 // runKeyed creates keys, lets them age, and then runs a test on a new cluster.

@@ -42,15 +42,15 @@ type withdrawingSource struct {
 	withdrawn *sync.Map // the keys are of type module.Version
 }
 
-func (s withdrawingSource) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s withdrawingSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	if _, ok := s.withdrawn.Load(t.Module()); ok && o.Import == nil {
 		return nil, upstreamError(cacheapi.Gone, "410")
 	}
-	return s.Upstream.FetchWith(ctx, t, v, o)
+	return s.Upstream.Fetch(ctx, t, v, o)
 }
 
-func (s withdrawingSource) FetchListedWith(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, bool, error) {
-	resp, err := s.FetchWith(ctx, t, upstream.Validators{}, o)
+func (s withdrawingSource) FetchListed(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, bool, error) {
+	resp, err := s.Fetch(ctx, t, upstream.Validators{}, o)
 	return resp, false, err
 }
 

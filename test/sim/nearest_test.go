@@ -79,12 +79,12 @@ func (s observedSource) observe(ctx context.Context, t target.Target, fetch func
 	return resp, nil
 }
 
-func (s observedSource) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
-	return s.observe(ctx, t, func() (*upstream.Response, error) { return s.ledgerSource.FetchWith(ctx, t, v, o) })
+func (s observedSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+	return s.observe(ctx, t, func() (*upstream.Response, error) { return s.ledgerSource.Fetch(ctx, t, v, o) })
 }
 
-func (s observedSource) FetchSumdbWith(ctx context.Context, t target.Target, at *url.URL, o call.Options) (*upstream.Response, error) {
-	return s.observe(ctx, t, func() (*upstream.Response, error) { return s.ledgerSource.FetchSumdbWith(ctx, t, at, o) })
+func (s observedSource) FetchSumdb(ctx context.Context, t target.Target, at *url.URL, o call.Options) (*upstream.Response, error) {
+	return s.observe(ctx, t, func() (*upstream.Response, error) { return s.ledgerSource.FetchSumdb(ctx, t, at, o) })
 }
 
 // nearestSetup changes the defaults of a nearestWorld.

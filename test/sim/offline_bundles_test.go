@@ -35,7 +35,7 @@ const successiveBundles = 12
 // airGappedSource has only the checksum database files of imports.
 type airGappedSource struct{ daemon.Upstream }
 
-func (airGappedSource) FetchSumdbWith(ctx context.Context, t target.Target, _ *url.URL, o call.Options) (*upstream.Response, error) {
+func (airGappedSource) FetchSumdb(ctx context.Context, t target.Target, _ *url.URL, o call.Options) (*upstream.Response, error) {
 	if o.Import == nil {
 		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "offline"}
 	}

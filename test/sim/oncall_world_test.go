@@ -278,8 +278,8 @@ type teamGit struct {
 	prober *prober.Prober
 }
 
-// FetchWith implements upstream.VCS.
-func (g *teamGit) FetchWith(_ context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
+// Fetch implements upstream.VCS.
+func (g *teamGit) Fetch(_ context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
 	source, outcome := g.sourceOf(t.Path), g.list(t.Path)
 	if outcome != prober.Supplied {
 		if o.May(purpose.RaiseAlarm) && !o.SkipThrottled {
@@ -303,8 +303,8 @@ func (g *teamGit) FetchWith(_ context.Context, t target.Target, o call.Options) 
 	return &upstream.Response{Source: "direct", Size: int64(rec.Body.Len()), Body: io.NopCloser(rec.Body)}, nil
 }
 
-// RefsWith implements upstream.VCS.
-func (g *teamGit) RefsWith(context.Context, string, string, call.Options) (map[string]string, error) {
+// Refs implements upstream.VCS.
+func (g *teamGit) Refs(context.Context, string, string, call.Options) (map[string]string, error) {
 	return nil, upstreamError(cacheapi.Broken, "is not audited")
 }
 

@@ -81,7 +81,7 @@ func (w *World) purge(rec *purgeRecord) {
 	w.journal.recordPurge(rec)
 	names := slices.DeleteFunc(rec.names(), func(n purge.Name) bool { return rec.spares(target.MustParse(n.Name)) })
 	w.clients.running.Go(func() {
-		resp, err := p.NodeRole.Purger.PurgeWith(context.WithoutCancel(w.t.Context()), names, false, "sim", false)
+		resp, err := p.NodeRole.Purger.Purge(context.WithoutCancel(w.t.Context()), names, false, "sim", false)
 		w.journal.mu.Lock()
 		defer w.journal.mu.Unlock()
 		if err == nil {
@@ -104,7 +104,7 @@ func (w *World) lift(rec *purgeRecord) {
 	rec.liftBegan = time.Now()
 	w.journal.mu.Unlock()
 	w.clients.running.Go(func() {
-		_, err := p.NodeRole.Purger.PurgeWith(context.WithoutCancel(w.t.Context()), rec.names(), true, "sim", false)
+		_, err := p.NodeRole.Purger.Purge(context.WithoutCancel(w.t.Context()), rec.names(), true, "sim", false)
 		w.journal.mu.Lock()
 		defer w.journal.mu.Unlock()
 		if err == nil {

@@ -50,12 +50,12 @@ type drain struct {
 // ledger, and all others from the catalog.
 type regionSource struct{ ledgerSource }
 
-// FetchWith implements node.Source.
-func (s regionSource) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+// Fetch implements node.Source.
+func (s regionSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	if strings.HasPrefix(t.Path, publicHost+"/") {
-		return s.ledgerSource.FetchWith(ctx, t, v, o)
+		return s.ledgerSource.Fetch(ctx, t, v, o)
 	}
-	return s.source.FetchWith(ctx, t, v, o)
+	return s.source.Fetch(ctx, t, v, o)
 }
 
 func newRegionWorld(t *testing.T, p *regionPlan) *regionWorld {

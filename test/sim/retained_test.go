@@ -35,12 +35,12 @@ type disabledSource struct{ ledgerSource }
 
 func (disabledSource) Offline() bool { return true }
 
-// FetchWith refuses probes, as a client with "off" does. Other requests reach the ledger, which records them.
-func (s disabledSource) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+// Fetch refuses probes, as a client with "off" does. Other requests reach the ledger, which records them.
+func (s disabledSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	if o.Purpose == purpose.Probe {
 		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "upstream is off"}
 	}
-	return s.ledgerSource.FetchWith(ctx, t, v, o)
+	return s.ledgerSource.Fetch(ctx, t, v, o)
 }
 
 // runRetained is like runRegions, without an archive.

@@ -80,8 +80,8 @@ func hashOf(m module.Version, mod int, ext string) (string, error) {
 	return h1, err
 }
 
-// FetchSumdbWith implements daemon.Upstream. Only lookup requests are added to the fetch history.
-func (s *source) FetchSumdbWith(ctx context.Context, t target.Target, _ *url.URL, o call.Options) (*upstream.Response, error) {
+// FetchSumdb implements daemon.Upstream. Only lookup requests are added to the fetch history.
+func (s *source) FetchSumdb(ctx context.Context, t target.Target, _ *url.URL, o call.Options) (*upstream.Response, error) {
 	f := &fetch{by: s.id, boot: s.boot, region: regionOf(ctx), target: t}
 	if t.Kind == target.SumdbLookup {
 		s.origin.begin(f)
@@ -94,9 +94,9 @@ func (s *source) FetchSumdbWith(ctx context.Context, t target.Target, _ *url.URL
 	return &upstream.Response{Source: "upstream.test", Size: int64(len(data)), Body: io.NopCloser(bytes.NewReader(data))}, nil
 }
 
-// FetchSumdbFromWith implements daemon.Upstream.
-func (s *source) FetchSumdbFromWith(ctx context.Context, t target.Target, at *url.URL, o call.Options) (*upstream.Response, error) {
-	return s.FetchSumdbWith(ctx, t, at, o)
+// FetchSumdbFrom implements daemon.Upstream.
+func (s *source) FetchSumdbFrom(ctx context.Context, t target.Target, at *url.URL, o call.Options) (*upstream.Response, error) {
+	return s.FetchSumdb(ctx, t, at, o)
 }
 
 func (s *source) querySumdb(ctx context.Context, t target.Target) ([]byte, error) {

@@ -169,19 +169,19 @@ func (s *source) IsDirect(string) bool { return false }
 // Hosts implements daemon.Upstream.
 func (s *source) Hosts() []string { return nil }
 
-// FetchListedWith implements audit.Source. It always fails, because the simulation does not cover
+// FetchListed implements audit.Source. It always fails, because the simulation does not cover
 // audits.
-func (s *source) FetchListedWith(context.Context, target.Target, call.Options) (*upstream.Response, bool, error) {
+func (s *source) FetchListed(context.Context, target.Target, call.Options) (*upstream.Response, bool, error) {
 	return nil, false, upstreamError(cacheapi.Broken, "is not audited")
 }
 
-// RefsWith implements audit.Source.
-func (s *source) RefsWith(context.Context, string, string, call.Options) (map[string]string, error) {
+// Refs implements audit.Source.
+func (s *source) Refs(context.Context, string, string, call.Options) (map[string]string, error) {
 	return nil, upstreamError(cacheapi.Broken, "is not audited")
 }
 
-// FetchWith implements node.Source. It returns the same kinds of errors as node/upstream.
-func (s *source) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+// Fetch implements node.Source. It returns the same kinds of errors as node/upstream.
+func (s *source) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	mod, _ := indexOf(t)
 	state := s.origin.stateOf(mod)
 	f := &fetch{by: s.id, boot: s.boot, region: regionOf(ctx), target: t, corrupt: state == upstreamCorrupts, kept: o.Purpose == purpose.Completion}

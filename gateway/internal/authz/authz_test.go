@@ -50,7 +50,7 @@ func writeFile(t *testing.T, text string) string {
 
 func openTokens(t *testing.T, text string, issuer http.RoundTripper) *access.List {
 	t.Helper()
-	list, err := access.OpenWith(writeFile(t, text), oidc.Config{Transport: issuer})
+	list, err := access.New(access.Config{File: writeFile(t, text), OIDC: oidc.Config{Transport: issuer}})
 	if err != nil {
 		t.Fatal(err)
 	}

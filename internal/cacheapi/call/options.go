@@ -1,7 +1,7 @@
 // Package call passes a caller's decisions, such as "this is a prefetch", to the components that act on them.
 //
 // [Options] is always a parameter or a field of a request. An exported method that was released
-// without that parameter has a counterpart with it, such as LookupWith for Lookup.
+// without that parameter has a counterpart with it, such as Lookup for Lookup.
 package call
 
 import (

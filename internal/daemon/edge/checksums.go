@@ -37,9 +37,9 @@ func (c *Cache) getProven(ctx context.Context, db *sumdb.DB, req cacheapi.Reques
 	var data []byte
 	stored := c.read(ctx, req.Target.String())
 	if req.Target.Kind == target.SumdbLookup {
-		data, err = db.LookupWith(ctx, req.Target.Module(), call.Options{})
+		data, err = db.Lookup(ctx, req.Target.Module(), call.Options{})
 	} else {
-		data, err = db.TileWith(ctx, req.Target, call.Options{})
+		data, err = db.Tile(ctx, req.Target, call.Options{})
 	}
 	if err != nil && c.cfg.Connected() { // the nodes may lack a tile that only the edge's tree head needs
 		return c.cfg.Get(ctx, req)
@@ -69,7 +69,7 @@ func (p proofs) ReadFile(ctx context.Context, name string) ([]byte, error) {
 	return nil, fs.ErrNotExist
 }
 
-func (p proofs) WriteFileWith(_ context.Context, name string, data []byte, _ call.Options) error {
+func (p proofs) WriteFile(_ context.Context, name string, data []byte, _ call.Options) error {
 	p.queue(&write{state: p.stateFor(name), name: name, data: data})
 	return nil
 }
@@ -79,7 +79,7 @@ func (p proofs) Head(db string) ([]byte, error) {
 }
 
 func (p proofs) SetHead(db string, msg []byte) error {
-	return p.WriteFileWith(context.Background(), headName(db), msg, call.Options{})
+	return p.WriteFile(context.Background(), headName(db), msg, call.Options{})
 }
 
 func headName(db string) string { return "sumdb/" + db + "/latest" + headSuffix }

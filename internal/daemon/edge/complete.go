@@ -92,7 +92,7 @@ func (c *Cache) fetchMissing(ctx context.Context, _ completion.Item, t target.Ta
 		return err
 	}
 	if databases := *c.databases.Load(); obj.Verified && len(databases) > 0 {
-		_, err = databases[0].LookupWith(ctx, t.Module(), call.Options{})
+		_, err = databases[0].Lookup(ctx, t.Module(), call.Options{})
 	}
 	return err
 }

@@ -24,7 +24,7 @@ type fixedUpstream struct {
 	files map[string]string
 }
 
-func (u fixedUpstream) FetchWith(_ context.Context, t target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
+func (u fixedUpstream) Fetch(_ context.Context, t target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
 	data, ok := u.files[t.String()]
 	switch {
 	case !ok:
@@ -35,8 +35,8 @@ func (u fixedUpstream) FetchWith(_ context.Context, t target.Target, _ upstream.
 	return &upstream.Response{Size: int64(len(data)), Body: cacheapi.NewBytesBody([]byte(data))}, nil
 }
 
-func (u fixedUpstream) FetchSumdbWith(ctx context.Context, t target.Target, _ *url.URL, o call.Options) (*upstream.Response, error) {
-	return u.FetchWith(ctx, t, upstream.Validators{}, o)
+func (u fixedUpstream) FetchSumdb(ctx context.Context, t target.Target, _ *url.URL, o call.Options) (*upstream.Response, error) {
+	return u.Fetch(ctx, t, upstream.Validators{}, o)
 }
 
 func TestAbsenceUpstreamIsPassedOnOnlyIfNoNodeIsLikelyToHaveTheFile(t *testing.T) {

@@ -130,7 +130,7 @@ func (c *Cache) fetch(ctx context.Context, req cacheapi.Request) (*upstream.Resp
 		return nil, &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter, Text: "the module is private and no node is reachable"}
 	}
 	if !t.Kind.Sumdb() {
-		return c.Upstream.FetchWith(ctx, t, upstream.Validators{}, call.Options{})
+		return c.Upstream.Fetch(ctx, t, upstream.Validators{}, call.Options{})
 	}
 	spec, ok := c.Specs[t.DB]
 	if !ok {

@@ -45,9 +45,9 @@ type probeOnly struct {
 	t *testing.T
 }
 
-func (p probeOnly) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (p probeOnly) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	if o.Purpose != purpose.Probe {
 		p.t.Error("the request is not marked as a probe")
 	}
-	return p.Upstream.FetchWith(ctx, t, v, o)
+	return p.Upstream.Fetch(ctx, t, v, o)
 }

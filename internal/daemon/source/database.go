@@ -38,9 +38,9 @@ func (d Database) Read(ctx context.Context, t target.Target, o call.Options) ([]
 // Open requests a file. The caller must close the body.
 func (d Database) Open(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
 	if d.Spec.Direct {
-		return d.Upstream.FetchSumdbFromWith(ctx, t, d.Spec.URL, o)
+		return d.Upstream.FetchSumdbFrom(ctx, t, d.Spec.URL, o)
 	}
-	return d.Upstream.FetchSumdbWith(ctx, t, d.Spec.URL, o)
+	return d.Upstream.FetchSumdb(ctx, t, d.Spec.URL, o)
 }
 
 // WithArchive adds the archive, which may be nil, as a source of a checksum database's files.

@@ -25,9 +25,9 @@ type Upstream interface {
 	node.Source
 	audit.Source
 
-	// FetchSumdbWith tries the upstream proxies first. FetchSumdbFromWith goes directly to url.
-	FetchSumdbWith(ctx context.Context, t target.Target, url *url.URL, o call.Options) (*upstream.Response, error)
-	FetchSumdbFromWith(ctx context.Context, t target.Target, url *url.URL, o call.Options) (*upstream.Response, error)
+	// FetchSumdb tries the upstream proxies first. FetchSumdbFrom goes directly to url.
+	FetchSumdb(ctx context.Context, t target.Target, url *url.URL, o call.Options) (*upstream.Response, error)
+	FetchSumdbFrom(ctx context.Context, t target.Target, url *url.URL, o call.Options) (*upstream.Response, error)
 	Entries() []string // the entries of --upstream, without credentials or paths
 	Hosts() []string   // the hosts of all proxies, including private ones
 	// SourceOf returns the first network source that a fetch of the module would use.
@@ -82,43 +82,43 @@ func (g *Guarded) send(ctx context.Context, t target.Target, o call.Options, req
 	return resp, nil
 }
 
-// FetchWith implements Upstream.
-func (g *Guarded) FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
-	resp, err := g.send(ctx, t, o, func(ctx context.Context) (*upstream.Response, error) { return g.Upstream.FetchWith(ctx, t, v, o) })
+// Fetch implements Upstream.
+func (g *Guarded) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+	resp, err := g.send(ctx, t, o, func(ctx context.Context) (*upstream.Response, error) { return g.Upstream.Fetch(ctx, t, v, o) })
 	if g.Missing != nil && o.May(purpose.DiagnoseNotFound) && cacheapi.ReasonOf(err).Missing() {
 		err = g.Missing.examine(ctx, t, err)
 	}
 	return resp, err
 }
 
-// FetchSumdbWith implements Upstream.
-func (g *Guarded) FetchSumdbWith(ctx context.Context, t target.Target, base *url.URL, o call.Options) (*upstream.Response, error) {
+// FetchSumdb implements Upstream.
+func (g *Guarded) FetchSumdb(ctx context.Context, t target.Target, base *url.URL, o call.Options) (*upstream.Response, error) {
 	return g.send(ctx, t, o, func(ctx context.Context) (*upstream.Response, error) {
-		return g.Upstream.FetchSumdbWith(ctx, t, base, o)
+		return g.Upstream.FetchSumdb(ctx, t, base, o)
 	})
 }
 
-// FetchSumdbFromWith implements Upstream.
-func (g *Guarded) FetchSumdbFromWith(ctx context.Context, t target.Target, base *url.URL, o call.Options) (*upstream.Response, error) {
+// FetchSumdbFrom implements Upstream.
+func (g *Guarded) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL, o call.Options) (*upstream.Response, error) {
 	return g.send(ctx, t, o, func(ctx context.Context) (*upstream.Response, error) {
-		return g.Upstream.FetchSumdbFromWith(ctx, t, base, o)
+		return g.Upstream.FetchSumdbFrom(ctx, t, base, o)
 	})
 }
 
-// FetchListedWith implements Upstream.
-func (g *Guarded) FetchListedWith(ctx context.Context, t target.Target, o call.Options) (resp *upstream.Response, vcs bool, err error) {
+// FetchListed implements Upstream.
+func (g *Guarded) FetchListed(ctx context.Context, t target.Target, o call.Options) (resp *upstream.Response, vcs bool, err error) {
 	if err := g.check(ctx, t.Path); err != nil {
 		return nil, false, err
 	}
-	return g.Upstream.FetchListedWith(ctx, t, o)
+	return g.Upstream.FetchListed(ctx, t, o)
 }
 
-// RefsWith implements Upstream.
-func (g *Guarded) RefsWith(ctx context.Context, path, repository string, o call.Options) (map[string]string, error) {
+// Refs implements Upstream.
+func (g *Guarded) Refs(ctx context.Context, path, repository string, o call.Options) (map[string]string, error) {
 	if err := g.check(ctx, path); err != nil {
 		return nil, err
 	}
-	return g.Upstream.RefsWith(ctx, path, repository, o)
+	return g.Upstream.Refs(ctx, path, repository, o)
 }
 
 // RequestList requests the version list of a module, and discards it.
@@ -127,7 +127,7 @@ func RequestList(ctx context.Context, source Upstream, path string, o call.Optio
 	if err != nil {
 		return err
 	}
-	resp, err := source.FetchWith(ctx, list, upstream.Validators{}, o)
+	resp, err := source.Fetch(ctx, list, upstream.Validators{}, o)
 	if err != nil {
 		return err
 	}

@@ -41,24 +41,24 @@ func (u *fakeUpstream) respond() (*upstream.Response, error) {
 
 func (*fakeUpstream) Offline() bool { return false }
 
-func (u *fakeUpstream) FetchWith(context.Context, target.Target, upstream.Validators, call.Options) (*upstream.Response, error) {
+func (u *fakeUpstream) Fetch(context.Context, target.Target, upstream.Validators, call.Options) (*upstream.Response, error) {
 	return u.respond()
 }
 
-func (u *fakeUpstream) FetchSumdbWith(context.Context, target.Target, *url.URL, call.Options) (*upstream.Response, error) {
+func (u *fakeUpstream) FetchSumdb(context.Context, target.Target, *url.URL, call.Options) (*upstream.Response, error) {
 	return u.respond()
 }
 
-func (u *fakeUpstream) FetchSumdbFromWith(context.Context, target.Target, *url.URL, call.Options) (*upstream.Response, error) {
+func (u *fakeUpstream) FetchSumdbFrom(context.Context, target.Target, *url.URL, call.Options) (*upstream.Response, error) {
 	return u.respond()
 }
 
-func (u *fakeUpstream) FetchListedWith(context.Context, target.Target, call.Options) (*upstream.Response, bool, error) {
+func (u *fakeUpstream) FetchListed(context.Context, target.Target, call.Options) (*upstream.Response, bool, error) {
 	u.requests++
 	return nil, false, u.err
 }
 
-func (u *fakeUpstream) RefsWith(context.Context, string, string, call.Options) (map[string]string, error) {
+func (u *fakeUpstream) Refs(context.Context, string, string, call.Options) (map[string]string, error) {
 	u.requests++
 	return nil, u.err
 }
@@ -72,11 +72,11 @@ func TestModuleThatIsPrivateOnlyOnOtherNodesNeverReachesUpstream(t *testing.T) {
 		ctx, u := t.Context(), &fakeUpstream{}
 		g := &Guarded{Upstream: u, Guard: privateguard.Guard{Private: private}}
 		list, lookup := target.MustParse(path+"/@v/list"), target.MustParse("sumdb/sum.test/lookup/"+path+"@v1.0.0")
-		_, _ = g.FetchWith(ctx, list, upstream.Validators{}, call.Options{})
-		_, _ = g.FetchSumdbWith(ctx, lookup, nil, call.Options{Purpose: purpose.Import, Import: &cacheapi.Import{}})
-		_, _ = g.FetchSumdbFromWith(ctx, lookup, nil, call.Options{})
-		_, _, _ = g.FetchListedWith(ctx, list, call.Options{})
-		_, _ = g.RefsWith(ctx, path, "", call.Options{})
+		_, _ = g.Fetch(ctx, list, upstream.Validators{}, call.Options{})
+		_, _ = g.FetchSumdb(ctx, lookup, nil, call.Options{Purpose: purpose.Import, Import: &cacheapi.Import{}})
+		_, _ = g.FetchSumdbFrom(ctx, lookup, nil, call.Options{})
+		_, _, _ = g.FetchListed(ctx, list, call.Options{})
+		_, _ = g.Refs(ctx, path, "", call.Options{})
 		if u.requests != want {
 			t.Errorf("%s: got %d requests, want %d", path, u.requests, want)
 		}
@@ -176,7 +176,7 @@ func TestOnlyTheAbsenceOfARequestedFileIsExamined(t *testing.T) {
 			return false
 		}}
 		g := Guarded{Upstream: &fakeUpstream{err: &cacheapi.Error{Reason: tt.reason, Source: "proxy"}}, Guard: privateguard.Guard{Private: private}, Missing: m}
-		_, _ = g.FetchWith(t.Context(), target.MustParse("a.test/m/@v/list"), upstream.Validators{}, tt.options)
+		_, _ = g.Fetch(t.Context(), target.MustParse("a.test/m/@v/list"), upstream.Validators{}, tt.options)
 		if got != tt.want {
 			t.Errorf("%s: got %t, want %t", name, got, tt.want)
 		}

@@ -51,12 +51,12 @@ func NewVCS(d *direct.Direct, paths func() pkgpath.Paths, proxies func() Upstrea
 	return &VCS{Direct: d, paths: paths, orders: orders, log: log, proxies: proxies, proxied: lru.New[string, bool](maxProxied)}
 }
 
-// FetchWith implements upstream.VCS.
-func (v *VCS) FetchWith(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
+// Fetch implements upstream.VCS.
+func (v *VCS) Fetch(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
 	if o.ProxiesLack && pkgpath.Possible(t) {
 		return v.fetchAfterProxies(ctx, t, o)
 	}
-	resp, err := v.Direct.FetchWith(ctx, t, o)
+	resp, err := v.Direct.Fetch(ctx, t, o)
 	lookupUnreachable := errors.Is(err, egress.ErrUnreachable) && pkgpath.Possible(t)
 	if lookupUnreachable && !v.HasLocation(ctx, t.Path) && v.paths().IsAboveModule(t) {
 		e := cacheapi.Details(err) // a host that offers only SSH has no pages for these paths, so the route is not at fault
@@ -117,7 +117,7 @@ func (v *VCS) isProxied(ctx context.Context, path string) bool {
 	if err != nil {
 		return false
 	}
-	resp, _, err := v.proxies().FetchListedWith(ctx, list, call.Options{})
+	resp, _, err := v.proxies().FetchListed(ctx, list, call.Options{})
 	if resp != nil {
 		_ = resp.Body.Close()
 	}
@@ -155,7 +155,7 @@ func (v *VCS) start(waiting context.Context, t target.Target, o call.Options) <-
 	fetch := func() (r result) {
 		defer cancel() // the body is in memory
 		defer work.Recover(ctx, v.log, "fetching from version control", &r.err)
-		r.resp, r.err = v.Direct.FetchWith(ctx, t, o)
+		r.resp, r.err = v.Direct.Fetch(ctx, t, o)
 		return r
 	}
 	results := make(chan result)

@@ -71,7 +71,7 @@ func TestVersionControlIsAwaitedExceptForAPackageOfAProxiedModule(t *testing.T) 
 		synctest.Test(t, func(t *testing.T) {
 			v := slowVCS(t, fixedPaths{isModule: tt.isModule}, tt.delay, nil)
 			v.proxied.Add(repository, tt.proxied)
-			_, err := v.FetchWith(t.Context(), target.MustParse(repository+"/dir/@v/"+tt.file), call.Options{ProxiesLack: tt.proxiesLack})
+			_, err := v.Fetch(t.Context(), target.MustParse(repository+"/dir/@v/"+tt.file), call.Options{ProxiesLack: tt.proxiesLack})
 			if (err != nil) != tt.assumed || cacheapi.Details(err).Assumed != tt.assumed {
 				t.Errorf("%s: got %v", name, err)
 			}
@@ -87,7 +87,7 @@ func TestAssumedAbsenceEndsIfTheAbandonedFetchFindsAModule(t *testing.T) {
 			v, list := slowVCS(t, fixedPaths{isModule: absence.No}, time.Second, late), target.MustParse(repository+"/dir/@v/list")
 			v.proxied.Add(repository, true)
 			for _, assumed := range []bool{true, !found} {
-				_, err := v.FetchWith(t.Context(), list, call.Options{ProxiesLack: true})
+				_, err := v.Fetch(t.Context(), list, call.Options{ProxiesLack: true})
 				time.Sleep(2 * time.Second)
 				if refreshed := !v.orders.Latest(list.Path).Given.IsZero(); cacheapi.Details(err).Assumed != assumed || refreshed != found {
 					t.Errorf("late result %v: got %v, refreshed = %t", late, err, refreshed)

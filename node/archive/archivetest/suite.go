@@ -62,12 +62,6 @@ func testReadBack(t *testing.T, s archive.Store) {
 		if err != nil || string(got) != text || file.Size != int64(len(text)) || file.Name != module+name {
 			t.Errorf("%s: got %d bytes of %d, %v, want %d", name, len(got), file.Size, err, len(text))
 		}
-		for _, other := range []string{text, text + "x", strings.Repeat("x", len(text))} {
-			same, err := archive.Same(ctx, s, module+name, archive.Bytes([]byte(other)))
-			if err != nil || same != (other == text) {
-				t.Errorf("%s: Same is %v, %v", name, same, err)
-			}
-		}
 	}
 }
 

@@ -196,9 +196,9 @@ func (c fallbackCase) run(t *testing.T, d *Documents) fallbackResult {
 	switch cluster := (fallbackCluster{c: c}); c.cluster {
 	case "none":
 	case "no inventories":
-		d.Routes.Peers = route.AdaptPeers(emptyPeers{})
+		d.Routes.Peers = emptyPeers{}
 	default:
-		d.Routes.Peers, d.Regions, d.Inventories = route.AdaptPeers(emptyPeers{}), cluster, cluster.inventory
+		d.Routes.Peers, d.Regions, d.Inventories = emptyPeers{}, cluster, cluster.inventory
 	}
 	req := map[string]cacheapi.Request{
 		"fill": {Mode: cacheapi.AllowFill}, "coordinate": {Mode: cacheapi.Coordinate},
@@ -221,7 +221,6 @@ func (c fallbackCase) run(t *testing.T, d *Documents) fallbackResult {
 
 type fallbackArchive struct {
 	route.Archive
-	route.Authority
 
 	state string
 }

@@ -315,7 +315,7 @@ func TestModuleNeedsNoSourceOnlyIfItsLatestVersionWasPublished(t *testing.T) {
 	t.Parallel()
 	down := fallbackArchive{state: "down"}
 	for name, tt := range map[string]struct {
-		archive   route.FullArchive
+		archive   route.Archive
 		published string
 		want      bool
 	}{

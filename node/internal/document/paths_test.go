@@ -209,7 +209,7 @@ func (h parentHolders) Peek(ctx context.Context, node string, t target.Target) (
 }
 
 type peerWithZip struct {
-	route.Cluster
+	route.Peers
 
 	zip string
 }

@@ -190,7 +190,7 @@ func (d *Documents) fetchWithoutStoring(ctx context.Context, m module.Version, k
 	if err != nil {
 		return nil, err
 	}
-	resp, err := d.Routes.Upstream.FetchWith(ctx, t, upstream.Validators{}, call.Options{Purpose: purpose.Completion})
+	resp, err := d.Routes.Upstream.Fetch(ctx, t, upstream.Validators{}, call.Options{Purpose: purpose.Completion})
 	if err != nil {
 		return nil, err
 	}

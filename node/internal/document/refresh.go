@@ -241,7 +241,7 @@ func (d *Documents) readUpstream(ctx context.Context, t target.Target, old docum
 		validators = upstream.Validators{}
 	}
 	o.ReadFile = func(ctx context.Context, file target.Target) ([]byte, error) { return d.readFile(ctx, file, o) }
-	resp, err := d.Routes.Upstream.FetchWith(ctx, t, validators, o)
+	resp, err := d.Routes.Upstream.Fetch(ctx, t, validators, o)
 	if err != nil {
 		return document{}, err
 	}

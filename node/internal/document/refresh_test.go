@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/completion"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -30,7 +31,7 @@ type unreachableUpstream struct{}
 
 func (unreachableUpstream) Offline() bool { return false }
 
-func (unreachableUpstream) Fetch(context.Context, target.Target, upstream.Validators) (*upstream.Response, error) {
+func (unreachableUpstream) Fetch(context.Context, target.Target, upstream.Validators, call.Options) (*upstream.Response, error) {
 	return nil, &cacheapi.Error{Reason: cacheapi.Broken, Text: "connection refused"}
 }
 
@@ -39,12 +40,12 @@ type noPurges struct{ resolve.None }
 func (noPurges) Wait(context.Context) error { return nil }
 
 // newDocuments returns a Documents with an empty store.
-func newDocuments(up route.Upstream, archive route.Archive) *Documents {
+func newDocuments(up route.Source, archive route.Archive) *Documents {
 	mem, log := store.NewMem(), slog.New(slog.DiscardHandler)
 	running := jobs.New(1, refresh.New(), jobs.NewMetrics(nil), log)
 	return New(Config{
 		Store: mem, Files: &local.Files{Store: mem, Writes: local.NewWriteBehind(mem, log), Log: log}, Jobs: running,
-		Routes: &route.Routes{Upstream: route.AdaptUpstream(up), Archive: route.AdaptArchive(archive), Jobs: running, Log: log}, Purges: noPurges{}, Log: log,
+		Routes: &route.Routes{Upstream: up, Archive: archive, Jobs: running, Log: log}, Purges: noPurges{}, Log: log,
 		Pacer: &completion.Pacer{}, Listed: func(target.Target) {},
 	})
 }
@@ -71,7 +72,7 @@ func TestFailedFetchesOfUncachedListsLeaveNoBackoffEntries(t *testing.T) {
 // hangingUpstream never responds.
 type hangingUpstream struct{ unreachableUpstream }
 
-func (hangingUpstream) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators) (*upstream.Response, error) {
+func (hangingUpstream) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
 	<-ctx.Done()
 	return nil, &cacheapi.Error{Reason: cacheapi.Slow, Text: "no answer"}
 }
@@ -81,6 +82,14 @@ type busyArchive struct {
 	route.Archive
 
 	reads atomic.Int32
+}
+
+func (b *busyArchive) ReadText(ctx context.Context, t target.Target, since time.Time, _ bool) ([]byte, error) {
+	return b.Text(ctx, t, since), nil
+}
+
+func (*busyArchive) Files(context.Context, string, time.Time, bool) ([]string, error) {
+	return nil, nil
 }
 
 func (b *busyArchive) Text(_ context.Context, t target.Target, _ time.Time) []byte {
@@ -121,6 +130,12 @@ type textArchive struct {
 	texts map[target.Kind]string
 }
 
+func (a textArchive) ReadText(ctx context.Context, t target.Target, since time.Time, _ bool) ([]byte, error) {
+	return a.Text(ctx, t, since), nil
+}
+
+func (textArchive) Files(context.Context, string, time.Time, bool) ([]string, error) { return nil, nil }
+
 func (a textArchive) Text(_ context.Context, t target.Target, _ time.Time) []byte {
 	if text, ok := a.texts[t.Kind]; ok {
 		return []byte(text)
@@ -131,7 +146,7 @@ func (a textArchive) Text(_ context.Context, t target.Target, _ time.Time) []byt
 // emptyUpstream returns 404 for every request.
 type emptyUpstream struct{ unreachableUpstream }
 
-func (emptyUpstream) Fetch(context.Context, target.Target, upstream.Validators) (*upstream.Response, error) {
+func (emptyUpstream) Fetch(context.Context, target.Target, upstream.Validators, call.Options) (*upstream.Response, error) {
 	return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Text: "404"}
 }
 
@@ -162,9 +177,9 @@ type recoveringUpstream struct {
 	list string
 }
 
-func (r *recoveringUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
+func (r *recoveringUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	if r.list == "" {
-		return r.unreachableUpstream.Fetch(ctx, t, v)
+		return r.unreachableUpstream.Fetch(ctx, t, v, o)
 	}
 	return &upstream.Response{Body: io.NopCloser(strings.NewReader(r.list)), Size: int64(len(r.list))}, nil
 }
@@ -214,7 +229,7 @@ func (w *walkCounter) Walk(ctx context.Context, prefix string, visit func(store.
 
 func TestImportDoesNotListAModulesFilesForEachVersion(t *testing.T) {
 	t.Parallel()
-	for _, up := range []route.Upstream{emptyUpstream{}, unreachableUpstream{}} {
+	for _, up := range []route.Source{emptyUpstream{}, unreachableUpstream{}} {
 		synctest.Test(t, func(t *testing.T) {
 			const versions = 50
 			d := newDocuments(up, nil)

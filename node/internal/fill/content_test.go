@@ -65,7 +65,7 @@ func (f files) open(t target.Target) (*cacheapi.Object, error) {
 // world is a node's disk, one other node, the records, the archive and upstream. No checksum database covers the module.
 type world struct {
 	Cluster
-	route.FullArchive
+	route.Archive
 
 	own, other, recorded, archived, upstream files
 	filling, publishing                      target.Target
@@ -103,7 +103,7 @@ func (w world) Hashes(_ context.Context, t target.Target) ([]string, error) {
 	return nil, w.recordErr
 }
 
-func (w world) FetchWith(_ context.Context, t target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
+func (w world) Fetch(_ context.Context, t target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
 	obj, err := w.upstream.open(t)
 	if err != nil {
 		return nil, err
@@ -340,7 +340,7 @@ func TestHashInTheArchiveOverrulesTheRecordUnlessTheVersionWasPurged(t *testing.
 
 // fixedArchive has the same content and recorded hash for every file.
 type fixedArchive struct {
-	route.FullArchive
+	route.Archive
 
 	data []byte
 	h1   string

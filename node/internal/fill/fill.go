@@ -239,9 +239,9 @@ func (f *operation) fill(ctx context.Context, t target.Target, fl *flight, o *lo
 // startLookup queries the checksum database in the background, so that f.check need not wait.
 func (f *operation) startLookup(ctx context.Context, t target.Target) {
 	if db := f.database(t); db != nil && t.Kind != target.Info {
-		f.Jobs.GoSubtask(ctx, t, func(ctx context.Context) error { _, err := db.LookupWith(ctx, t.Module(), f.options); return err })
+		f.Jobs.GoSubtask(ctx, t, func(ctx context.Context) error { _, err := db.Lookup(ctx, t.Module(), f.options); return err })
 		// Also fetch the latest tree head: a client may request its tiles before the head itself.
-		f.Jobs.GoSubtask(ctx, t, func(ctx context.Context) error { _, err := db.LatestWith(ctx, f.options); return err })
+		f.Jobs.GoSubtask(ctx, t, func(ctx context.Context) error { _, err := db.Latest(ctx, f.options); return err })
 	}
 }
 
@@ -279,7 +279,7 @@ func (f *Fills) Vet(ctx context.Context, t target.Target, h1 string) (confirmed 
 	if db == nil || h1 == "" || !hasChecksum {
 		return false, nil
 	}
-	err = db.CheckWith(ctx, t.Module(), t.Kind, h1, call.Options{})
+	err = db.Check(ctx, t.Module(), t.Kind, h1, call.Options{})
 	return err == nil, err
 }
 

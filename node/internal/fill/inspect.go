@@ -67,7 +67,7 @@ func (i *Inspector) Inspect(name string, f *os.File) (store.Proof, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), i.lookupTimeout)
 	defer cancel()
-	err = public.db.CheckWith(ctx, t.Module(), t.Kind, h1, call.Options{})
+	err = public.db.Check(ctx, t.Module(), t.Kind, h1, call.Options{})
 	if cacheapi.ReasonOf(err) == cacheapi.Mismatch {
 		return store.Proof{}, err
 	}
@@ -80,7 +80,7 @@ func (i *Inspector) checkFormat(ctx context.Context, t target.Target, f *os.File
 		return "", err
 	}
 	if t.Kind == target.Zip {
-		return i.verifier.ZipWith(ctx, t.Module(), f, info.Size(), call.Options{})
+		return i.verifier.Zip(ctx, t.Module(), f, info.Size(), call.Options{})
 	}
 	data, err := io.ReadAll(f)
 	if err != nil {

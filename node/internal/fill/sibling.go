@@ -120,7 +120,7 @@ func (f *operation) servesBoth(ctx context.Context, s *route.Supply, sibling tar
 func (f *operation) fetchSibling(ctx context.Context, s *route.Supply, sibling target.Target) (io.ReadCloser, error) {
 	_ = s.Close()    // it holds one of the host's slots
 	f.slot.Release() // the requests that hold the others may be waiting for it
-	resp, err := f.Routes.Upstream.FetchWith(ctx, sibling, upstream.Validators{}, f.options)
+	resp, err := f.Routes.Upstream.Fetch(ctx, sibling, upstream.Validators{}, f.options)
 	if err != nil {
 		return nil, err
 	}
@@ -150,6 +150,6 @@ func (f *operation) siblingHash(ctx context.Context, c candidate, recorded []str
 	}
 	defer body.Close()
 	return modbody.WithZip(body, func(r io.ReaderAt, size int64) (string, error) {
-		return f.Verifier.ZipWith(ctx, c.target.Module(), r, size, f.options)
+		return f.Verifier.Zip(ctx, c.target.Module(), r, size, f.options)
 	})
 }

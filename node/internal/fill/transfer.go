@@ -52,14 +52,14 @@ func (f *operation) awaitLookupIfBusy(ctx context.Context, t target.Target) (don
 	case f.earlyZips.TryAcquire(1):
 		return func() { f.earlyZips.Release(1) }
 	default:
-		_, _ = db.LookupWith(ctx, t.Module(), f.options) // f.check reports a failure, unless upstream lacks the zip
+		_, _ = db.Lookup(ctx, t.Module(), f.options) // f.check reports a failure, unless upstream lacks the zip
 	}
 	return func() {}
 }
 
 // openUpstream requests t from upstream. The caller must close the body.
 func (f *operation) openUpstream(ctx context.Context, t target.Target) (*upstream.Response, error) {
-	resp, err := f.Routes.Upstream.FetchWith(ctx, t, upstream.Validators{}, f.options)
+	resp, err := f.Routes.Upstream.Fetch(ctx, t, upstream.Validators{}, f.options)
 	if err != nil || t.Kind != target.Zip {
 		return resp, err
 	}

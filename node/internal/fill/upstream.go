@@ -135,7 +135,7 @@ func (f *operation) checkDatabase(ctx context.Context, db *sumdb.DB, t target.Ta
 	gaveUp, _ := f.unrecorded.Get(m)
 	mayBeLate := s.IsFetched() && !f.options.IsPrefetch() && time.Since(gaveUp) > unrecordedFor
 	for n := 0; ; n++ {
-		err := db.CheckWith(ctx, m, t.Kind, h1, f.options)
+		err := db.Check(ctx, m, t.Kind, h1, f.options)
 		if !mayBeLate || cacheapi.Details(err).MissingProof.Part != cacheapi.ProofUnknownVersion {
 			return err
 		}

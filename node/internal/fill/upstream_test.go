@@ -25,10 +25,10 @@ import (
 // noStorage keeps none of a checksum database's files.
 type noStorage struct{}
 
-func (noStorage) ReadFile(context.Context, string) ([]byte, error)                  { return nil, fs.ErrNotExist }
-func (noStorage) WriteFileWith(context.Context, string, []byte, call.Options) error { return nil }
-func (noStorage) Head(string) ([]byte, error)                                       { return nil, nil }
-func (noStorage) SetHead(string, []byte) error                                      { return nil }
+func (noStorage) ReadFile(context.Context, string) ([]byte, error)              { return nil, fs.ErrNotExist }
+func (noStorage) WriteFile(context.Context, string, []byte, call.Options) error { return nil }
+func (noStorage) Head(string) ([]byte, error)                                   { return nil, nil }
+func (noStorage) SetHead(string, []byte) error                                  { return nil }
 
 // newDatabase returns a checksum database that has the files with our go.mod. Its requests return failure, if set, for the given time.
 func newDatabase(t *testing.T, failure error, lasting time.Duration) *sumdb.DB {

@@ -222,7 +222,7 @@ func (z *zipFill) mayBuffer(ctx context.Context, err error) bool {
 
 func (z *zipFill) startHashing(ctx context.Context) {
 	if z.download == nil {
-		z.download = z.fills.Verifier.FollowWith(ctx, z.file, z.fills.options)
+		z.download = z.fills.Verifier.Follow(ctx, z.file, z.fills.options)
 		z.download.Advance(z.written)
 	}
 }

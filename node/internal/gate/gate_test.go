@@ -18,11 +18,11 @@ type recordingGate struct {
 }
 
 // start queues a job that keeps its slot until the returned function is called.
-func (g *recordingGate) start(ctx context.Context, name string, large bool) (leave func()) {
+func (g *recordingGate) start(ctx context.Context, o call.Options, name string, large bool) (leave func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	stay := make(chan struct{})
 	go func() {
-		leave, err := g.Enter(ctx, large, call.FromContext(ctx))
+		leave, err := g.Enter(ctx, large, o)
 		if err != nil {
 			return
 		}
@@ -61,10 +61,10 @@ func TestPrefetchesLeaveSlotsFreeForClients(t *testing.T) {
 				g := &recordingGate{Gate: Fixed(Limits{Slots: test.limit})}
 				var leave []func()
 				for range 60 {
-					leave = append(leave, g.start(withPrefetch(t.Context(), t.Context()), "ahead", large))
+					leave = append(leave, g.start(t.Context(), prefetch(t.Context()), "ahead", large))
 				}
 				for range 60 {
-					leave = append(leave, g.start(t.Context(), "client", large))
+					leave = append(leave, g.start(t.Context(), call.Options{}, "client", large))
 				}
 				want := [2]int{test.small, test.smallClients}
 				if large {
@@ -90,19 +90,19 @@ func TestClientJobsAreAdmittedBeforePrefetches(t *testing.T) {
 		g := Fixed(Limits{Slots: 1, ShortJobs: true})
 		leave, _ := g.Enter(t.Context(), false, call.Options{})
 		var admitted []string
-		start := func(ctx context.Context, name string, large bool) {
+		start := func(o call.Options, name string, large bool) {
 			go func() {
-				leave, _ := g.Enter(ctx, large, call.FromContext(ctx))
+				leave, _ := g.Enter(t.Context(), large, o)
 				admitted = append(admitted, name)
 				leave()
 			}()
 			synctest.Wait()
 		}
 		demand, signalDemand := context.WithCancel(t.Context())
-		start(withPrefetch(t.Context(), t.Context()), "ahead", false)
-		start(withPrefetch(t.Context(), demand), "wanted", true)
-		start(t.Context(), "large", true)
-		start(t.Context(), "small", false)
+		start(prefetch(t.Context()), "ahead", false)
+		start(prefetch(demand), "wanted", true)
+		start(call.Options{}, "large", true)
+		start(call.Options{}, "small", false)
 		signalDemand()
 		synctest.Wait()
 		leave()
@@ -160,6 +160,6 @@ func TestSharedOperationStopsBeingAPrefetchOnceAClientWaitsForIt(t *testing.T) {
 	})
 }
 
-func withPrefetch(ctx, demand context.Context) context.Context {
-	return call.NewContext(ctx, call.Options{Purpose: purpose.Prefetch, Demand: demand})
+func prefetch(demand context.Context) call.Options {
+	return call.Options{Purpose: purpose.Prefetch, Demand: demand}
 }

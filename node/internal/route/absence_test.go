@@ -12,7 +12,7 @@ import (
 
 // coordinators is a cluster in which only the source "other mirror" is foreign to this region.
 type coordinators struct {
-	Cluster
+	Peers
 
 	list []Coordinator
 }

@@ -12,8 +12,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Archive is the cluster's permanent store. A fill tries it just before upstream. *archiver.Keeper
-// implements both Archive and Authority.
+// Archive is the cluster's permanent store. A fill tries it just before upstream. *archiver.Keeper implements it.
 type Archive interface {
 	// Open returns an unverified immutable object, with its recorded hash in H1 if it has one.
 	// fs.ErrNotExist confirms that the object is absent; any other error leaves that unknown. If
@@ -24,10 +23,6 @@ type Archive interface {
 	// Text returns a version list or @latest that was read from the archive at or after the given
 	// time, or nil if there is none or the archive does not respond quickly.
 	Text(ctx context.Context, t target.Target, since time.Time) []byte
-}
-
-// Authority extends Archive with reads that distinguish a missing file from a failure to read it.
-type Authority interface {
 	// ReadText is like Text, but reports errors as Open does.
 	ReadText(ctx context.Context, t target.Target, since time.Time, patient bool) ([]byte, error)
 	// Files returns the names of a module's archived files, listed at or after the given time.

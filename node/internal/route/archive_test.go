@@ -20,7 +20,7 @@ import (
 
 // fakeArchive has the given texts and files. Any other read fails with err.
 type fakeArchive struct {
-	FullArchive
+	Archive
 
 	texts    map[target.Kind]string
 	files    []string

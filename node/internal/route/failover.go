@@ -101,10 +101,10 @@ func isLocal(ctx context.Context, err error) bool {
 // Failover tries the coordinators of an object in order. If this node is not among them, it is
 // tried last.
 type Failover struct {
-	Peers     Cluster // nil without a cluster
-	NoSource  bool    // this node has neither an upstream nor an archive
-	Offline   bool    // this node has no upstream, so unresponsive nodes are tried a second time
-	OnFailure func()  // called when another node is skipped or fails; may be nil
+	Peers     Peers  // nil without a cluster
+	NoSource  bool   // this node has neither an upstream nor an archive
+	Offline   bool   // this node has no upstream, so unresponsive nodes are tried a second time
+	OnFailure func() // called when another node is skipped or fails; may be nil
 	// IsAwaited, if set, reports whether a client of this node waits for the result. Only then is an
 	// attempt abandoned for another region. It may be called concurrently.
 	IsAwaited func() bool

@@ -10,7 +10,7 @@ import (
 )
 
 // twoMirrors is a cluster whose home region has another mirror than this node's region.
-type twoMirrors struct{ Cluster }
+type twoMirrors struct{ Peers }
 
 func (twoMirrors) HasOtherMirror(string) bool { return true }
 func (twoMirrors) Regions() Regions           { return nil }
@@ -37,7 +37,7 @@ func TestAbsenceAtAnotherRegionsMirrorIsFinalOnlyIfTheOwnMirrorAgrees(t *testing
 }
 
 // oneRegion is a cluster of three nodes.
-type oneRegion struct{ Cluster }
+type oneRegion struct{ Peers }
 
 func (oneRegion) Usable(string) bool { return true }
 func (oneRegion) Regions() Regions   { return nil }

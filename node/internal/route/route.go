@@ -23,8 +23,8 @@ import (
 
 // Source fetches module files from outside the cluster. Errors are *cacheapi.Error.
 type Source interface {
-	// FetchWith opens a module file. The caller must close the body. A truncated body yields an error.
-	FetchWith(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error)
+	// Fetch opens a module file. The caller must close the body. A truncated body yields an error.
+	Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error)
 	// Offline reports whether there is no upstream.
 	Offline() bool
 }
@@ -42,6 +42,13 @@ type Peers interface {
 	Coordinate(ctx context.Context, id string, req cacheapi.Request) (*cacheapi.Object, error)
 	// Answers reports whether a node passes an immediate health check.
 	Answers(ctx context.Context, id string) bool
+	// PeekFormerHomes is like Peek, but searches the other regions that may have fetched t earlier.
+	PeekFormerHomes(ctx context.Context, t target.Target, o call.Options) (*cacheapi.Object, error)
+	// HasOtherMirror reports whether source is a proxy and this region uses different proxies.
+	HasOtherMirror(source string) bool
+	Usable(id string) bool
+	// Regions returns nil unless the cluster has other regions.
+	Regions() Regions
 }
 
 // Coordinator is a node that may fetch from upstream.
@@ -57,8 +64,8 @@ type Coordinator struct {
 // Routes holds the sources from which a node fetches objects.
 type Routes struct {
 	Upstream Source
-	Archive  FullArchive // may be nil
-	Peers    Cluster     // nil without a cluster
+	Archive  Archive // may be nil
+	Peers    Peers   // nil without a cluster
 	Jobs     *jobs.Jobs
 	Log      *slog.Logger
 }

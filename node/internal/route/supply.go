@@ -91,7 +91,7 @@ func (r *Routes) FormerHomes(ctx context.Context, t target.Target, o call.Option
 		return false, nil
 	}
 	peek := func(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
-		return r.Peers.PeekFormerHomesWith(ctx, t, o)
+		return r.Peers.PeekFormerHomes(ctx, t, o)
 	}
 	return r.copies(ctx, t, peek, use)
 }

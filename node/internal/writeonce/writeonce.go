@@ -153,7 +153,7 @@ func (f Files) hashZip(ctx context.Context, t target.Target, file *archive.Objec
 	if _, err := io.CopyN(temp, file.Body, file.Size); err != nil {
 		return "", fmt.Errorf("copying the archived zip: %w", err)
 	}
-	return f.Verifier.ZipWith(ctx, t.Module(), temp, file.Size, call.Options{})
+	return f.Verifier.Zip(ctx, t.Module(), temp, file.Size, call.Options{})
 }
 
 func hashText(t target.Target, file *archive.Object) (string, error) {
