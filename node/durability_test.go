@@ -17,7 +17,7 @@ import (
 // blockingCopier is a node.Copier whose Secure method blocks until c.release is closed.
 type blockingCopier struct {
 	t       *testing.T
-	mem     *store.Mem // must already contain the object when Secure is called
+	mem     *store.Disk // must already contain the object when Secure is called
 	release chan struct{}
 	err     error
 	calls   int

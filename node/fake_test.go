@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
@@ -112,10 +113,10 @@ func (s *scriptedUpstream) count(name string) int {
 	return s.fetched[name]
 }
 
-// newNode returns a node with an in-memory store. The node is stopped when the test ends.
-func newNode(t *testing.T, cfg node.Config) (*node.Node, *store.Mem) {
+// newNode returns a node with an empty store. The node is stopped when the test ends.
+func newNode(t *testing.T, cfg node.Config) (*node.Node, *store.Disk) {
 	t.Helper()
-	mem := store.NewMem()
+	mem := storetest.NewDisk(t)
 	cfg.Store, cfg.Documents = mem, mem
 	n := node.New(cfg)
 	t.Cleanup(func() { stopNode(n) })
@@ -160,7 +161,7 @@ func read(ctx context.Context, n *node.Node, req cacheapi.Request) ([]byte, *cac
 }
 
 // isStored reports whether name is in the store.
-func isStored(t *testing.T, mem *store.Mem, name string) bool {
+func isStored(t *testing.T, mem *store.Disk, name string) bool {
 	t.Helper()
 	obj, err := mem.Open(t.Context(), name)
 	if err != nil {

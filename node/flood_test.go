@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/jobs"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
@@ -25,8 +26,9 @@ func (f upstreamFunc) Fetch(ctx context.Context, _ target.Target, _ upstream.Val
 	return nil, f(ctx)
 }
 
-func nodeWithUpstream(f upstreamFunc) *Node {
-	mem := store.NewMem()
+func nodeWithUpstream(t *testing.T, f upstreamFunc) *Node {
+	t.Helper()
+	mem := storetest.NewDisk(t)
 	return New(Config{Store: mem, Documents: mem, Source: f})
 }
 
@@ -48,7 +50,7 @@ func listOfModule(t *testing.T, i int) cacheapi.Request {
 func TestListRequestFailsImmediatelyWhenTheDocumentFetchQueueIsFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := nodeWithUpstream(func(ctx context.Context) error {
+		n := nodeWithUpstream(t, func(ctx context.Context) error {
 			<-ctx.Done()
 			return &cacheapi.Error{Reason: cacheapi.Slow, Err: ctx.Err()}
 		})
@@ -68,7 +70,7 @@ func TestListRequestFailsImmediatelyWhenTheDocumentFetchQueueIsFull(t *testing.T
 
 func TestPanicInAListFetchBecomesAnInternalError(t *testing.T) {
 	t.Parallel()
-	n := nodeWithUpstream(func(context.Context) error { panic("a parser's") })
+	n := nodeWithUpstream(t, func(context.Context) error { panic("a parser's") })
 	defer shutDown(n)
 	if _, err := n.Get(t.Context(), listOfModule(t, 0)); cacheapi.ReasonOf(err) != cacheapi.Internal {
 		t.Errorf("got %v, want an internal error", err)
@@ -80,7 +82,7 @@ func TestPanicInAListFetchBecomesAnInternalError(t *testing.T) {
 func TestNodeStopsUnderLoadAndThenRejectsMissesAsBusy(t *testing.T) {
 	t.Parallel()
 	for range 200 {
-		n := nodeWithUpstream(func(context.Context) error { return &cacheapi.Error{Reason: cacheapi.NotFound} })
+		n := nodeWithUpstream(t, func(context.Context) error { return &cacheapi.Error{Reason: cacheapi.NotFound} })
 		stopped := make(chan struct{})
 		var callers sync.WaitGroup
 		for c := range 4 {
@@ -108,7 +110,7 @@ func TestNodeStopsUnderLoadAndThenRejectsMissesAsBusy(t *testing.T) {
 
 func TestWriteBehindRejectsWritesOnceItsWaitMethodHasBeenCalled(t *testing.T) {
 	t.Parallel()
-	mem := store.NewMem()
+	mem := storetest.NewDisk(t)
 	w := NewWriteBehind(mem, nil)
 	var late sync.WaitGroup
 	for c := range 4 {

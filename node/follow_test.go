@@ -9,11 +9,12 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 )
 
 // pausingStore pauses a failed fill after its file is removed and before its flight ends.
 type pausingStore struct {
-	*store.Mem
+	*store.Disk
 
 	aborted chan struct{} // closed when the file is gone
 	tried   chan struct{} // closed when a reader tries to open the removed file
@@ -29,7 +30,7 @@ type pausingPending struct {
 }
 
 func (s *pausingStore) Create(name string) (store.Pending, error) {
-	p, err := s.Mem.Create(name)
+	p, err := s.Disk.Create(name)
 	return &pausingPending{Pending: p, s: s}, err
 }
 
@@ -54,7 +55,7 @@ func (p *pausingPending) Open() (store.File, error) {
 // ends.
 func TestCallerJoiningAFailingFillGetsItsError(t *testing.T) {
 	t.Parallel()
-	mem := &pausingStore{store.NewMem(), make(chan struct{}), make(chan struct{}), make(chan struct{})}
+	mem := &pausingStore{storetest.NewDisk(t), make(chan struct{}), make(chan struct{}), make(chan struct{})}
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	n := node.New(node.Config{Store: mem, Documents: mem, Source: newScripted(map[string]string{zip.String(): strings.Repeat("no zip", 20_000)})})
 	t.Cleanup(func() { stopNode(n) })

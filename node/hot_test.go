@@ -9,14 +9,14 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	"github.com/ringmod/ringmod/node/sumdb"
 )
 
 func TestValidHotCopyIsServedButNotAddedToTheMainStore(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
-	records := store.NewMem()
+	records := storetest.NewDisk(t)
 	_, db := newFakeSumdb(t, records, node.NewWriteBehind(records, nil), zip)
 	for _, test := range []struct {
 		what, name, data string
@@ -31,7 +31,7 @@ func TestValidHotCopyIsServedButNotAddedToTheMainStore(t *testing.T) {
 	} {
 		t.Run(test.what, func(t *testing.T) {
 			t.Parallel()
-			area := store.NewMem()
+			area := storetest.NewDisk(t)
 			n, mem := newNode(t, node.Config{Peers: newPeers(t), Databases: []*sumdb.DB{db}, Hot: area})
 			name, body := target.MustParse(test.name), &closeCounter{Reader: bytes.NewReader([]byte(test.data))}
 			obj := &cacheapi.Object{Size: int64(len(test.data)), SHA256: sha256.Sum256([]byte(test.data)), Body: body}

@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/verify"
 )
@@ -18,7 +18,7 @@ import (
 // The name of a private module must not be sent even to other members.
 func TestInspectDoesNotLookUpPrivateModules(t *testing.T) {
 	t.Parallel()
-	mem := store.NewMem()
+	mem := storetest.NewDisk(t)
 	zip, _ := zipOf(t, 0)
 	records, _ := newFakeSumdb(t, mem, node.NewWriteBehind(mem, nil), zip)
 	lookups := 0

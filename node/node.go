@@ -143,7 +143,7 @@ type Config struct {
 type Node struct {
 	cfg        Config
 	files      *local.Files
-	tables     table.DB // of the store; may be nil
+	tables     table.DB // of the store
 	jobs       *jobs.Jobs
 	routes     *route.Routes
 	fills      *fill.Fills
@@ -158,7 +158,7 @@ type Node struct {
 func New(cfg Config) *Node {
 	cfg.setDefaults()
 	n := &Node{cfg: cfg, files: &local.Files{Store: cfg.Store, Hot: cfg.Hot, Writes: cfg.Writes, Private: cfg.Private, Log: cfg.Logger}}
-	n.tables = table.Of(cfg.Store)
+	n.tables = cfg.Store.Tables()
 	n.jobs = jobs.New(cfg.Fills, cfg.Refreshes, cfg.Metrics, cfg.Logger)
 	n.routes = &route.Routes{Upstream: cfg.Source, Peers: cfg.Peers, Archive: cfg.Archive, Jobs: n.jobs, Log: cfg.Logger}
 	n.documents = document.New(document.Config{

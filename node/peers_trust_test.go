@@ -23,6 +23,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
@@ -48,7 +49,7 @@ func (r *fakeSumdb) Fetch(_ context.Context, t target.Target, _ call.Options) ([
 
 // newFakeSumdb returns a checksum database that records the hash of zip for modPath@modVers, and a
 // client for it.
-func newFakeSumdb(t *testing.T, mem *store.Mem, writes *node.WriteBehind, zip []byte) (*fakeSumdb, *sumdb.DB) {
+func newFakeSumdb(t *testing.T, mem *store.Disk, writes *node.WriteBehind, zip []byte) (*fakeSumdb, *sumdb.DB) {
 	t.Helper()
 	zipH1, err := upstreamtest.HashZip(zip)
 	if err != nil {
@@ -131,7 +132,7 @@ func TestUnverifiedZipOrModFromAPeerIsCheckedAgainstSumdb(t *testing.T) {
 				if source == "region" {
 					peers.peek = func(target.Target) (*cacheapi.Object, error) { return obj(), nil }
 				}
-				mem := store.NewMem()
+				mem := storetest.NewDisk(t)
 				writes := node.NewWriteBehind(mem, nil)
 				records, db := newFakeSumdb(t, mem, writes, zip)
 				n := node.New(node.Config{Store: mem, Documents: mem, Source: up, Peers: peers, Writes: writes, Databases: []*sumdb.DB{db}})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -284,8 +285,10 @@ func TestObjectPurgedBeforeItsDelayedWriteIsNeitherServedNorStored(t *testing.T)
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info})
 		p := fakePurges{Set: purge.NewSet()}
-		n, mem := newNode(t, node.Config{Source: up, Purges: p})
-		mem.Refuse(p.Purged)
+		var isHidden atomic.Bool
+		isHidden.Store(true)
+		mem := storetest.OpenDisk(t, store.DiskConfig{Purged: func(name string) bool { return isHidden.Load() && p.Purged(name) }})
+		n := node.New(node.Config{Store: mem, Documents: mem, Source: up, Purges: p})
 		if _, err := getBody(t, n, dir+"v1.0.0.info", cacheapi.AllowFill); err != nil {
 			t.Fatal(err)
 		}
@@ -295,7 +298,7 @@ func TestObjectPurgedBeforeItsDelayedWriteIsNeitherServedNorStored(t *testing.T)
 		}
 		time.Sleep(time.Minute)
 		stopNode(n)
-		mem.Refuse(func(string) bool { return false }) // otherwise Stat hides a purged object
+		isHidden.Store(false) // otherwise Stat hides a purged object
 		if _, err := mem.Stat(dir + "v1.0.0.info"); err == nil {
 			t.Error("the purged object was stored")
 		}

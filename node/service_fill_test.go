@@ -199,7 +199,7 @@ func TestServiceSendsNoHeartbeatsWhileADiskReadHangs(t *testing.T) {
 
 // slowDisk is a store whose Open is slow: it repeatedly sleeps and then reports progress.
 type slowDisk struct {
-	*store.Mem
+	*store.Disk
 
 	steps int
 	step  time.Duration
@@ -210,7 +210,7 @@ func (d slowDisk) Open(ctx context.Context, name string) (*store.Object, error) 
 		time.Sleep(d.step)
 		store.Progress(ctx)()
 	}
-	return d.Mem.Open(ctx, name)
+	return d.Disk.Open(ctx, name)
 }
 
 func TestServiceSendsHeartbeatsWhileTheDiskIsSlowButNotIfItHangs(t *testing.T) {
@@ -226,7 +226,7 @@ func TestServiceSendsHeartbeatsWhileTheDiskIsSlowButNotIfItHangs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				disk := slowDisk{store.NewMem(), tc.steps, tc.step}
+				disk := slowDisk{storetest.NewDisk(t), tc.steps, tc.step}
 				file := fileOf(t, modPath, modVers, target.Zip)
 				storetest.Put(t, disk, file.String(), "a zip", "")
 				n := node.New(node.Config{Store: disk, Documents: disk, Source: newScripted(nil)})

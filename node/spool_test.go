@@ -21,13 +21,14 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
 // brokenDisk is a store that fails at one step of storing an object: "create", "reserve", "write"
 // or "commit". PutDocument always fails.
 type brokenDisk struct {
-	*store.Mem
+	*store.Disk
 
 	step string
 	// bytes that the "write" step accepts before it fails
@@ -47,7 +48,7 @@ func (d *brokenDisk) Create(name string) (store.Pending, error) {
 	if err := d.fails("create"); err != nil {
 		return nil, err
 	}
-	p, err := d.Mem.Create(name)
+	p, err := d.Disk.Create(name)
 	if err == nil {
 		d.open.Add(1)
 	}
@@ -135,7 +136,7 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 func newNodeWithBrokenDisk(t *testing.T, disk *brokenDisk, up node.Source, spool int64) *node.Node {
 	t.Helper()
-	disk.Mem = store.NewMem()
+	disk.Disk = storetest.NewDisk(t)
 	n := node.New(node.Config{Store: disk, Documents: disk, Source: up, Spool: spool})
 	t.Cleanup(func() {
 		stopNode(n)
@@ -281,7 +282,7 @@ func (r recordedNames) Record(t target.Target, _ string)                      { 
 func TestHashOfAZipThatIsServedFromMemoryIsRecorded(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 1000)
-	disk, records := &brokenDisk{Mem: store.NewMem(), step: "create", err: store.ErrReadOnly}, make(recordedNames, 1)
+	disk, records := &brokenDisk{Disk: storetest.NewDisk(t), step: "create", err: store.ErrReadOnly}, make(recordedNames, 1)
 	n := node.New(node.Config{Store: disk, Documents: disk, Source: &pausingUpstream{zip: zip}, Records: records})
 	t.Cleanup(func() { stopNode(n) })
 	if _, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(zipName), Whole: true}); err != nil {
@@ -293,7 +294,7 @@ func TestHashOfAZipThatIsServedFromMemoryIsRecorded(t *testing.T) {
 }
 
 // evictingStore behaves as if every object were evicted as soon as it is stored.
-type evictingStore struct{ *store.Mem }
+type evictingStore struct{ *store.Disk }
 
 func (evictingStore) Open(_ context.Context, name string) (*store.Object, error) {
 	return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
@@ -302,7 +303,7 @@ func (evictingStore) Open(_ context.Context, name string) (*store.Object, error)
 func TestImmediatelyEvictedZipIsStillServedToWaitingRequests(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 100_000)
-	disk := evictingStore{store.NewMem()}
+	disk := evictingStore{storetest.NewDisk(t)}
 	up := newScripted(map[string]string{zipName: string(zip)})
 	up.delay = 50 * time.Millisecond
 	n := node.New(node.Config{Store: disk, Documents: disk, Source: up})

@@ -11,7 +11,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/store/storetest"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -42,7 +41,7 @@ func TestCopyFromAPeerIsStoredOnlyIfValidAndNotAlreadyPresent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mem := store.NewMem()
+	mem := storetest.NewDisk(t)
 	_, db := newFakeSumdb(t, mem, node.NewWriteBehind(mem, nil), zip)
 	for _, test := range []struct {
 		what, name, data string

@@ -15,11 +15,12 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 )
 
 // unreadableStore cannot open any file, as if permissions were wrong or the process had run out of
 // file descriptors.
-type unreadableStore struct{ *store.Mem }
+type unreadableStore struct{ *store.Disk }
 
 func (unreadableStore) Open(ctx context.Context, _ string) (*store.Object, error) {
 	if err := ctx.Err(); err != nil {
@@ -50,7 +51,7 @@ func TestUnreadableCopyCausesAnInternalErrorUnlessItCanBeRefetched(t *testing.T)
 			t.Parallel()
 			script := newScripted(map[string]string{name: info})
 			script.offline = test.offline
-			mem := store.NewMem()
+			mem := storetest.NewDisk(t)
 			cfg := node.Config{Store: unreadableStore{mem}, Documents: mem, Source: script}
 			if test.peers {
 				cfg.Peers = newPeers(t, "self")
@@ -66,7 +67,7 @@ func TestUnreadableCopyCausesAnInternalErrorUnlessItCanBeRefetched(t *testing.T)
 }
 
 // deadStore is a store on an unreadable disk.
-type deadStore struct{ *store.Mem }
+type deadStore struct{ *store.Disk }
 
 func (deadStore) Open(context.Context, string) (*store.Object, error) { return nil, store.ErrDead }
 
@@ -88,7 +89,7 @@ func TestNodeWithADeadDiskFetchesOnlyIfNoPeerIsWritable(t *testing.T) {
 	}
 	for _, test := range tests {
 		for _, mode := range []cacheapi.Mode{cacheapi.AllowFill, cacheapi.Coordinate} {
-			script, mem := newScripted(map[string]string{name: info}), store.NewMem()
+			script, mem := newScripted(map[string]string{name: info}), storetest.NewDisk(t)
 			cfg := node.Config{Store: deadStore{mem}, Documents: mem, Source: script}
 			if test.peers != nil {
 				peers := newPeers(t)
@@ -109,7 +110,7 @@ func TestNodeWithADeadDiskFetchesOnlyIfNoPeerIsWritable(t *testing.T) {
 func TestCanceledRequestIsNotLoggedAsADiskError(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
-	mem := store.NewMem()
+	mem := storetest.NewDisk(t)
 	n := node.New(node.Config{
 		Store: unreadableStore{mem}, Documents: mem, Source: newScripted(nil), Logger: slog.New(slog.NewTextHandler(&log, nil)),
 	})
@@ -126,7 +127,7 @@ func TestCanceledRequestIsNotLoggedAsADiskError(t *testing.T) {
 
 // openHangingStore blocks the second call to Open until h.recovered is closed.
 type openHangingStore struct {
-	*store.Mem
+	*store.Disk
 
 	opens     atomic.Int32
 	blocked   chan struct{} // closed when that call blocks
@@ -138,12 +139,12 @@ func (h *openHangingStore) Open(ctx context.Context, name string) (*store.Object
 		close(h.blocked)
 		<-h.recovered
 	}
-	return h.Mem.Open(ctx, name)
+	return h.Disk.Open(ctx, name)
 }
 
 // writeHangingStore blocks Create or PutDocument, as h.step selects, until h.recovered is closed.
 type writeHangingStore struct {
-	*store.Mem
+	*store.Disk
 
 	step      string
 	recovered chan struct{}
@@ -157,12 +158,12 @@ func (h *writeHangingStore) blockAt(step string) {
 
 func (h *writeHangingStore) Create(name string) (store.Pending, error) {
 	h.blockAt("create")
-	return h.Mem.Create(name)
+	return h.Disk.Create(name)
 }
 
 func (h *writeHangingStore) PutDocument(name string, doc store.Document) error {
 	h.blockAt("document")
-	return h.Mem.PutDocument(name, doc)
+	return h.Disk.PutDocument(name, doc)
 }
 
 // The fetched files must be stored after the disk recovers.
@@ -172,7 +173,7 @@ func TestMissesWaitAtMostASecondForHungDiskWrites(t *testing.T) {
 	names := map[string]string{infoName: `{"Version":"v1.0.0"}`, modName: modBody, zipName: string(zip), "example.com/m/@v/list": "v1.0.0\n"}
 	for _, step := range []string{"create", "document"} {
 		synctest.Test(t, func(t *testing.T) {
-			disk := &writeHangingStore{store.NewMem(), step, make(chan struct{})}
+			disk := &writeHangingStore{storetest.NewDisk(t), step, make(chan struct{})}
 			script := newScripted(names)
 			n := node.New(node.Config{Store: disk, Documents: disk, Source: script, Fills: 1})
 			t.Cleanup(func() { stopNode(n) })
@@ -189,7 +190,7 @@ func TestMissesWaitAtMostASecondForHungDiskWrites(t *testing.T) {
 			time.Sleep(2 * time.Minute)
 			for name := range names {
 				_, docErr := disk.Document(name)
-				if got := script.count(name); docErr != nil && (got != 1 || !isStored(t, disk.Mem, name)) {
+				if got := script.count(name); docErr != nil && (got != 1 || !isStored(t, disk.Disk, name)) {
 					t.Errorf("after %s hung: %s: %d fetches, want 1 and a stored copy", step, name, got)
 				}
 			}
@@ -201,7 +202,7 @@ func TestMissesWaitAtMostASecondForHungDiskWrites(t *testing.T) {
 func TestAbandoningAFillBlockedOnTheDiskReleasesItsRequests(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.info"
-	disk := &openHangingStore{Mem: store.NewMem(), blocked: make(chan struct{}), recovered: make(chan struct{})}
+	disk := &openHangingStore{Disk: storetest.NewDisk(t), blocked: make(chan struct{}), recovered: make(chan struct{})}
 	n := node.New(node.Config{Store: disk, Documents: disk, Source: newScripted(map[string]string{name: `{"Version":"v1.0.0"}`})})
 	t.Cleanup(func() { stopNode(n) })
 	t.Cleanup(func() { close(disk.recovered) })

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 )
 
 func TestWriteBehindDelaysWritesDuringABurstUpToATimeLimit(t *testing.T) {
@@ -24,7 +25,7 @@ func TestWriteBehindDelaysWritesDuringABurstUpToATimeLimit(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				mem := store.NewMem()
+				mem := storetest.NewDisk(t)
 				w := node.NewWriteBehind(mem, nil)
 				start := time.Now()
 				if err := w.Put(t.Context(), name, []byte("module example.com/m\n"), store.Proof{}); err != nil {

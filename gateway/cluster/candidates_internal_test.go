@@ -388,3 +388,7 @@ func TestHedgesAndRetriesAreLimitedToAFractionOfRequests(t *testing.T) {
 		t.Error("a hedge or retry was allowed after failovers used up the budget")
 	}
 }
+
+func (statsPeers) TryLane(context.Context, string, cacheapi.Request, time.Duration) conns.LaneResult {
+	return conns.LaneResult{}
+}

@@ -51,6 +51,7 @@ type Peers interface {
 	// Usable reports whether a node is up according to gossip and its circuit breaker is not open.
 	Usable(id string) bool
 	Stats(id string) conns.Stats
+	TryLane(ctx context.Context, id string, req cacheapi.Request, limit time.Duration) conns.LaneResult
 	// Answers reports whether a node passes a quick health check.
 	Answers(ctx context.Context, id string) bool
 }
@@ -97,7 +98,6 @@ type Config struct {
 // Cluster is a gateway.Cache. It is safe for concurrent use.
 type Cluster struct {
 	cfg            Config
-	lanes          conns.Lanes // may be nil
 	started        time.Time
 	log            *slog.Logger
 	metrics        *metrics
@@ -124,8 +124,7 @@ func New(cfg Config) *Cluster {
 		cfg.IsPrivate = privacy.Patterns(cfg.Private).Match
 	}
 	c := &Cluster{
-		lanes: adaptLanes(cfg.Peers),
-		cfg:   cfg, started: time.Now(), log: cfg.Logger, budget: newBudget(),
+		cfg: cfg, started: time.Now(), log: cfg.Logger, budget: newBudget(),
 		selector:    selector{region: cfg.Region, zone: cfg.Zone, peers: cfg.Peers},
 		hotVersions: hotVersions{lru.New[module.Version, hotVersion](maxHotVersions)},
 		spools:      spool.New(cfg.SpoolDir, cfg.SpoolLimit, cfg.Logger),

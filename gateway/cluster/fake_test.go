@@ -337,3 +337,7 @@ func (f *fakeNodes) respond(ctx context.Context, id string, n *fakeNode, req cac
 	obj.Body = &fakeBody{f: f, done: ctx.Done(), err: ctx.Err, node: *n, data: data, offset: offset, sum: obj.SHA256}
 	return obj, nil
 }
+
+func (*fakeNodes) TryLane(context.Context, string, cacheapi.Request, time.Duration) conns.LaneResult {
+	return conns.LaneResult{}
+}

@@ -5,23 +5,16 @@ import (
 	"math/rand/v2"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/ring"
 )
-
-// adaptLanes returns nil for an outside Peers without lanes.
-func adaptLanes(p Peers) conns.Lanes {
-	lanes, _ := p.(conns.Lanes)
-	return lanes
-}
 
 // tryLane makes the first call of a search for a small object without the contexts, timers and
 // goroutines that failover and hedging need, which cost more than a hit itself. It returns either
 // the object, or the call for the search to continue, if it missed or is due to be hedged.
 func (c *Cluster) tryLane(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, firstCall) {
 	view := c.cfg.View.View()
-	if c.lanes == nil || view == nil || ctx.Err() != nil || !wire.CanUseLane(req, wire.Options{}) || c.hotVersions.get(req.Target) > 0 {
+	if view == nil || ctx.Err() != nil || !wire.CanUseLane(req, wire.Options{}) || c.hotVersions.get(req.Target) > 0 {
 		return nil, firstCall{}
 	}
 	own, _ := c.selector.group(view, c.cfg.Region, ring.OfTarget(req.Target))
@@ -29,7 +22,7 @@ func (c *Cluster) tryLane(ctx context.Context, req cacheapi.Request) (*cacheapi.
 		return nil, firstCall{}
 	}
 	n := own.readers(0, rand.IntN)[0]
-	r := c.lanes.TryLane(ctx, n.id, req, hedgeDelay(n))
+	r := c.cfg.Peers.TryLane(ctx, n.id, req, hedgeDelay(n))
 	if r.Object != nil {
 		c.budget.earn()
 		c.hotVersions.record(req.Target, r.Fanout)

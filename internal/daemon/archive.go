@@ -117,7 +117,7 @@ func (a nodeArchive) addTo(cfg *admin.Config, readOnly bool) {
 func (b *base) newPublisher(a nodeArchive, c nodeCache, verifier *verify.Verifier) *publisher.Publisher {
 	cfg := publisher.Config{Archive: a.store, Node: c.node, Purges: b.Purges, Verifier: verifier, ReadOnly: b.ArchiveReadOnly, Logger: b.log}
 	if a.keeper != nil {
-		cfg.Guarded, cfg.Secure = a.keeper.Archive(), a.keeper.Secure
+		cfg.Guarded, cfg.Secure = a.keeper.Guarded(), a.keeper.Secure
 		cfg.Copies = holdings.PublishingNode{Node: c.node, Cluster: b.holdings, Records: c.records, Archive: a.keeper}
 	}
 	p := publisher.New(cfg)

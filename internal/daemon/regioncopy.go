@@ -37,12 +37,12 @@ func (n *NodeRole) copyRegions(r replication) *regioncopy.Copier {
 	if rate == 0 {
 		return nil
 	}
-	copier := regioncopy.New(regioncopy.Config{Pull: r.copies.Pull, Fills: n.node.Fills, Rate: rate, Metrics: n.Metrics, Space: func() (taken, limit int64) {
+	copier := regioncopy.New(regioncopy.Config{Fills: n.node.Fills, Rate: rate, Metrics: n.Metrics, Space: func() (taken, limit int64) {
 		u := n.disk.Usage()
 		return u.Taken - u.Hot, u.Limit
 	}})
 	comparer := antientropy.New(antientropy.Config{
-		Self: n.ID, Region: n.Region, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Store: n.disk, Keeps: n.disk, Pulls: copier,
+		Self: n.ID, Region: n.Region, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Store: n.disk, Keeps: n.disk, Pulls: r.copies, Regions: copier,
 		Declines:   func(t target.Target, _ *ringmodv1.Copy) bool { return n.Purges.Purged(t.String()) },
 		OnConflict: n.Scrubber.Conflict, Period: regioncopy.Period, Logger: n.log,
 	})

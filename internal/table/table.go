@@ -63,15 +63,6 @@ func (d Damage) Encode() string {
 	return strconv.FormatInt(int64(d), 10)
 }
 
-// Of returns the tables of a store, or nil if it is an implementation from another module, which
-// cannot have any. Call it once, where the store comes in.
-func Of(store any) DB {
-	if s, ok := store.(interface{ Tables() DB }); ok {
-		return s.Tables()
-	}
-	return nil
-}
-
 // Stats is the state of an index.
 type Stats struct {
 	Objects int64

@@ -131,9 +131,7 @@ type Archive struct {
 // New returns AdminService. It does no I/O.
 func New(cfg Config) ringmodv1.AdminServiceServer {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	s := &service{cfg: cfg, importing: new(work.KeyLock), health: &work.Memo[*ringmodv1.Health]{}}
-	s.namer, _ = cfg.Filler.(Namer)
-	return s
+	return &service{cfg: cfg, importing: new(work.KeyLock), health: &work.Memo[*ringmodv1.Health]{}}
 }
 
 type service struct {
@@ -141,7 +139,6 @@ type service struct {
 
 	cfg Config
 
-	namer     Namer         // may be nil
 	importing *work.KeyLock // by version
 	health    *work.Memo[*ringmodv1.Health]
 	gaps      *coverage.Gaps // set in the copy that serves a request with a coverage

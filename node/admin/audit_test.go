@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/mod/module"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -188,3 +189,5 @@ func TestExplainIncludesTheDeprecationRetractionsAndAuditFindingsOfAModule(t *te
 		}
 	})
 }
+
+func (fakeFiller) Name(context.Context, module.Version) {}

@@ -43,11 +43,7 @@ const (
 // Filler returns objects, fetching and storing them on a miss. *node.Node implements it.
 type Filler interface {
 	Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error)
-}
-
-// Namer adds an imported version to its module's list, even if upstream no longer has it.
-// *node.Node implements it.
-type Namer interface {
+	// Name adds an imported version to its module's list, even if upstream no longer has it.
 	Name(ctx context.Context, m module.Version)
 }
 
@@ -303,10 +299,10 @@ func (i *importer) storeAndReport(ctx context.Context, t target.Target, store fu
 		defer work.Recover(ctx, i.cfg.Logger, "serving an admin request", &err, "about", t.String())
 		existed, err = store()
 	}()
-	if i.namer != nil && err == nil && t.Kind == target.Info { // even a stored version may lack a list
-		i.namer.Name(context.WithoutCancel(ctx), t.Module())
+	if err == nil && t.Kind == target.Info { // even a stored version may lack a list
+		i.cfg.Filler.Name(context.WithoutCancel(ctx), t.Module())
 	}
-	if i.namer != nil && err == nil && !existed && t.Kind == target.Info {
+	if err == nil && !existed && t.Kind == target.Info {
 		i.mu.Lock()
 		i.updated[t.Path] = true
 		i.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
+	"golang.org/x/mod/module"
 )
 
 // fullDisk is a Filler that can stream an object but fails requests that wait until it is stored.
@@ -27,3 +28,5 @@ func TestImportFailsIfTheFileCannotBeStored(t *testing.T) {
 		t.Errorf("got %v, %v, want false and a Busy error", existed, err)
 	}
 }
+
+func (fullDisk) Name(context.Context, module.Version) {}

@@ -12,7 +12,6 @@ import (
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/store/storetest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -20,13 +19,11 @@ import (
 func TestMemberReportIncludesDiskStreamAndReplicationStatistics(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, entry("a", "eu", ""))
-	mem := store.NewMem()
-	storetest.Put(t, mem, "example.com/m/@v/v1.0.0.mod", "12345", "")
 	streams := &admin.Streams{}
 	local := &admin.Local{
 		Version: "v1.2.3", Started: time.Now().Add(-time.Hour), View: c.View, Streams: streams,
 		Usage: func() store.Usage {
-			u := mem.Usage()
+			u := store.Usage{Objects: 1, Bytes: 5, Taken: 5}
 			u.Free, u.Quarantined, u.Limit, u.Configured = 1000, 3, 2000, 4000
 			u.LastEvicted, u.Unused = time.Now(), time.Hour
 			return u

@@ -68,6 +68,13 @@ type Store interface {
 	Stat(name string) (store.Entry, error)
 	Backdate(name string, used time.Time) error
 	HasRoom() bool
+	Tables() table.DB
+
+	// A drain also hands over documents, and counts corrupt objects.
+	DocumentNames(ctx context.Context) ([]string, error)
+	Document(name string) (store.Document, error)
+	Open(ctx context.Context, name string) (*store.Object, error)
+	Losses(from string, limit int) (all []store.Loss, next string, err error)
 }
 
 // Puller copies objects from other nodes. It is implemented by *copies.Keeper.
@@ -75,6 +82,8 @@ type Puller interface {
 	// Pull copies an object from holder and stores it. It returns false and no error if the object
 	// is already stored or is arriving by other means.
 	Pull(ctx context.Context, t target.Target, sha256 [32]byte, holder string) (pulled bool, err error)
+	// Receiving reports whether announced objects are still arriving.
+	Receiving() bool
 }
 
 // Hints tracks members whose announcement backlog overflowed. It is implemented by *copies.Keeper.
@@ -112,6 +121,9 @@ type Config struct {
 	// Documents, if set, indexes the documents of Store, which are then compared too.
 	Documents *docindex.Index
 
+	// Regions, if set, makes the Comparer copy the objects of all regions, within its limits.
+	Regions *regioncopy.Copier
+
 	// PullUnused also replicates the objects that were not used recently. Set it if they cannot be fetched again.
 	PullUnused bool
 	// HasSpareRoom, if set, reports whether the disk is far from evicting. While it is, unused objects are
@@ -146,11 +158,6 @@ type Comparer struct {
 	log     *slog.Logger
 	metrics *metrics
 	wake    work.Signal
-	regions *regioncopy.Copier // Config.Pulls, if this Comparer copies all regions; otherwise nil
-
-	disk      drainStore // nil for an outside Store that is not one
-	tables    table.DB
-	receiving func() bool // objects are still arriving
 
 	restarted atomic.Bool // the node started with objects
 	notified  sync.Map    // IDs of the peers that have been asked for a round since then
@@ -189,7 +196,6 @@ func New(cfg Config) *Comparer {
 	}
 	cfg.Orphans = cmp.Or(cfg.Orphans, new(Orphans))
 	c := &Comparer{cfg: cfg, log: cfg.Logger, wake: work.NewSignal(), mem: newMemory()}
-	c.adapt()
 	c.metrics = newMetrics(cfg.Metrics, c)
 	return c
 }
@@ -223,7 +229,7 @@ func (c *Comparer) Run(ctx context.Context) error {
 	c.mem.started = time.Now()
 	backoff, failures := work.Backoff{Min: minRetryDelay, Max: c.cfg.Period}, 0
 	name := "anti-entropy"
-	if c.regions != nil {
+	if c.cfg.Regions != nil {
 		name = "region-copy"
 	}
 	passes := task.Periodic(ctx, name)
@@ -239,7 +245,7 @@ func (c *Comparer) Run(ctx context.Context) error {
 			case leaving:
 				c.restAfter(ctx, time.Since(start))
 				pause = drainInterval
-			case c.regions.Report().GetFull():
+			case c.cfg.Regions.Report().GetFull():
 				pause = regioncopy.FullPeriod
 			case complete:
 				passes.Succeeded()
@@ -260,7 +266,7 @@ func (c *Comparer) waitForNextRound(ctx context.Context, view *ring.View, pause 
 	timeout := time.After(pause)
 	for woken := false; !woken; {
 		changed := c.cfg.Changed()
-		if c.cfg.View().Digest() != view.Digest() || c.partnerReturned() || len(c.mem.plan.restartedHeirs(c.cfg.View())) > 0 || c.regions.HasNewRoom() {
+		if c.cfg.View().Digest() != view.Digest() || c.partnerReturned() || len(c.mem.plan.restartedHeirs(c.cfg.View())) > 0 || c.cfg.Regions.HasNewRoom() {
 			break
 		}
 		select {

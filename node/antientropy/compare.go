@@ -19,7 +19,7 @@ func (r *round) compare(ctx context.Context, ch check) error {
 	var cold, missing int64
 	marks := map[string]*ringmodv1.KeepMark{}
 	isCold := func(unusedDays uint32) bool {
-		return unusedDays >= recentDays && r.regions == nil && !r.cfg.PullUnused
+		return unusedDays >= recentDays && r.cfg.Regions == nil && !r.cfg.PullUnused
 	}
 	err := r.merge(ctx, ch.key.peer, ch.key.partition, func(ours *store.Key, theirs *ringmodv1.Key) {
 		switch {

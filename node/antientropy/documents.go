@@ -24,13 +24,13 @@ import (
 
 // loadDocuments reports whether this node compares documents. If it cannot index them, it still compares objects.
 func (c *Comparer) loadDocuments(ctx context.Context) bool {
-	return c.cfg.Documents != nil && c.disk != nil && c.cfg.Documents.Load(ctx) == nil
+	return c.cfg.Documents != nil && c.cfg.Documents.Load(ctx) == nil
 }
 
 // documentCopy describes a stored document, or returns nil.
 func (c *Comparer) documentCopy(name string) *ringmodv1.Copy {
 	c.cfg.Documents.Update(name) // a purge may have changed it
-	doc, err := c.disk.Document(name)
+	doc, err := c.cfg.Store.Document(name)
 	if err != nil {
 		return nil
 	}

@@ -18,8 +18,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cluster/peersync/regioncopy"
-	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -41,26 +39,6 @@ const (
 	documentBatch = 32
 	maxAttached   = 1 << 20 // maximum bytes of documents attached to an announcement; the heir pulls those that do not fit
 )
-
-// drainStore is what a drain needs beyond Store, to hand over documents and to count corrupt objects.
-type drainStore interface {
-	DocumentNames(ctx context.Context) ([]string, error)
-	Document(name string) (store.Document, error)
-	Open(ctx context.Context, name string) (*store.Object, error)
-	Losses(from string, limit int) (all []store.Loss, next string, err error)
-}
-
-var _ drainStore = (*store.Disk)(nil)
-
-// adapt finds the methods that the exported interfaces lack.
-func (c *Comparer) adapt() {
-	c.disk, _ = c.cfg.Store.(drainStore)
-	c.tables, c.receiving = table.Of(c.cfg.Store), func() bool { return false }
-	if pulls, ok := c.cfg.Pulls.(interface{ Receiving() bool }); ok {
-		c.receiving = pulls.Receiving
-	}
-	c.regions, _ = c.cfg.Pulls.(*regioncopy.Copier)
-}
 
 // remainder counts the objects that heirs have not confirmed.
 type remainder struct {
@@ -132,7 +110,7 @@ func (c *Comparer) Left() (objects, bytes int64, known bool) {
 	}
 	// Check for arrivals before reading the sums, so that an object stored in between is not
 	// missed.
-	if c.receiving() || c.cfg.Unflushed != nil && c.cfg.Unflushed() {
+	if c.cfg.Pulls.Receiving() || c.cfg.Unflushed != nil && c.cfg.Unflushed() {
 		return 0, 0, false
 	}
 	sums, err := c.sums(context.Background())
@@ -183,18 +161,15 @@ func (r *round) heirFailed(id string, err error) {
 // inspect opens and closes an indexed object whose file is missing or has the wrong size. Opening
 // it makes the store record a truncated file as lost, which triggers a repair.
 func (r *round) inspect(ctx context.Context, name string) {
-	if s := r.disk; s != nil {
-		if obj, err := s.Open(store.Unused(ctx), name); err == nil {
-			obj.File.Close()
-		}
+	if obj, err := r.cfg.Store.Open(store.Unused(ctx), name); err == nil {
+		obj.File.Close()
 	}
 }
 
 func (r *round) countLost() (lost int64, err error) {
-	s, more := r.disk, r.disk != nil
-	for from := ""; more; more = err == nil && from != "" {
+	for from, more := "", true; more; more = err == nil && from != "" {
 		var page []store.Loss
-		page, from, err = s.Losses(from, lossPageSize)
+		page, from, err = r.cfg.Store.Losses(from, lossPageSize)
 		lost += int64(len(page))
 	}
 	return lost, err
@@ -293,10 +268,7 @@ type documentKey struct{ heir, name string }
 // handOverDocuments sends each document to the heirs that have not confirmed its content. Heirs
 // cannot rely on upstream, because a document can list imported or since-deleted versions.
 func (r *round) handOverDocuments(ctx context.Context) (remainder, error) {
-	if r.disk == nil {
-		return remainder{}, nil
-	}
-	names, err := r.disk.DocumentNames(ctx)
+	names, err := r.cfg.Store.DocumentNames(ctx)
 	if err != nil {
 		return remainder{}, err
 	}
@@ -330,7 +302,7 @@ func (r *round) documentRequest(id string, names []string) (*ringmodv1.AnnounceR
 	req := &ringmodv1.AnnounceRequest{Wait: true, Documents: map[string][]byte{}}
 	size := 0
 	for _, name := range names {
-		doc, err := r.disk.Document(name)
+		doc, err := r.cfg.Store.Document(name)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // purged meanwhile
 		}

@@ -269,8 +269,8 @@ func TestDrainWaitsBrieflyForRepairsAndCountsLostObjects(t *testing.T) {
 		if leaving.drainsWithin(10 * time.Second) {
 			t.Error("drained without waiting for the repair")
 		}
-		if done := leaving.drainsWithin(time.Minute); !done || leaving.Lost() != 1 {
-			t.Errorf("drained: %v with %d lost, want true and 1", done, leaving.Lost())
+		if done := leaving.drainsWithin(time.Minute); !done || leaving.Comparer.Lost() != 1 {
+			t.Errorf("drained: %v with %d lost, want true and 1", done, leaving.Comparer.Lost())
 		}
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -113,7 +114,7 @@ func (w *cluster) keysCalls() int {
 
 type node struct {
 	*antientropy.Comparer
-	*store.Mem
+	*store.Disk
 
 	w       *cluster
 	id      string
@@ -150,8 +151,7 @@ type peerServer interface {
 // add creates a node, replacing any with the same ID, but does not start it.
 func (w *cluster) add(id string) *node {
 	w.t.Helper()
-	n := &node{Mem: store.NewMem(), w: w, id: id, orphans: &antientropy.Orphans{}, evicted: map[string]time.Time{}, used: map[string]time.Time{}, announced: map[string]bool{}}
-	n.Place = antientropy.Place
+	n := &node{Disk: storetest.OpenDisk(w.t, store.DiskConfig{Place: antientropy.Place}), w: w, id: id, orphans: &antientropy.Orphans{}, evicted: map[string]time.Time{}, used: map[string]time.Time{}, announced: map[string]bool{}}
 	n.Comparer = antientropy.New(antientropy.Config{
 		Self: id, Region: id[:1], Period: w.period, View: w.currentView, Changed: w.changes, Nodes: w, Store: n, Pulls: n, Orphans: n.orphans, Declines: n.declines, Unflushed: n.unflushed.Load,
 		HasSpareRoom: n.spareRoom.Load,
@@ -235,7 +235,7 @@ func (n *node) takePulled() []string {
 
 // Keys implements antientropy.Store.
 func (n *node) Keys(ctx context.Context, p int, after store.Key, limit int) ([]store.Key, error) {
-	keys, err := n.Mem.Keys(ctx, p, after, limit)
+	keys, err := n.Disk.Keys(ctx, p, after, limit)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for i, k := range keys {

@@ -28,7 +28,7 @@ func (ch check) mayLackKept() bool { return ch.theirs.Kept != 0 && ch.theirs.Kep
 
 // hasRoomFor reports whether w may be pulled now.
 func (r *round) hasRoomFor(w *want) bool {
-	if w.kept && r.regions == nil { // copying all regions never causes an eviction
+	if w.kept && r.cfg.Regions == nil { // copying all regions never causes an eviction
 		return r.cfg.Keeps.HasRoomToKeep()
 	}
 	return r.cfg.Store.HasRoom()

@@ -103,7 +103,7 @@ func (c *Comparer) noteRestart(sums []store.Sum) {
 	for _, sum := range sums {
 		c.mem.unannounced = append(c.mem.unannounced, sum.Objects > 0)
 	}
-	c.restarted.Store(c.regions == nil && slices.ContainsFunc(sums, func(s store.Sum) bool { return s.Objects > 0 }))
+	c.restarted.Store(c.cfg.Regions == nil && slices.ContainsFunc(sums, func(s store.Sum) bool { return s.Objects > 0 }))
 }
 
 // noteUnannounced records whether reannounce has work left. The replicas cannot know of these objects, because they

@@ -47,11 +47,11 @@ func (p *plan) isRemote(id string) bool {
 
 // pull copies an object, within the limits for copying all regions if they apply.
 func (r *round) pull(ctx context.Context, t target.Target, sum [32]byte, w *want) (bool, error) {
-	if r.regions == nil {
+	if r.cfg.Regions == nil {
 		return r.cfg.Pulls.Pull(ctx, t, sum, w.holder)
 	}
 	remote := r.plan.isRemote(w.holder)
-	pulled, err := r.regions.Limit(ctx, w.size, remote, func() (bool, error) { return r.regions.Pull(ctx, t, sum, w.holder) })
+	pulled, err := r.cfg.Regions.Limit(ctx, w.size, remote, func() (bool, error) { return r.cfg.Pulls.Pull(ctx, t, sum, w.holder) })
 	if pulled && remote {
 		r.imported.Store(true)
 	}
@@ -61,7 +61,7 @@ func (r *round) pull(ctx context.Context, t target.Target, sum [32]byte, w *want
 // finishRegionsRound reports the result of a round, and has the region's other replicas pull the new objects.
 func (r *round) finishRegionsRound(ctx context.Context, covered bool) {
 	full := r.skippedForRoom.Load() && !r.imported.Load() || !r.cfg.Store.HasRoom() // reservations may have hidden some room
-	r.regions.EndRound(r.now, covered && !r.partnerSkipped && !r.trimmed && ctx.Err() == nil, full)
+	r.cfg.Regions.EndRound(r.now, covered && !r.partnerSkipped && !r.trimmed && ctx.Err() == nil, full)
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	for id := range r.plan.partners {
@@ -73,7 +73,7 @@ func (r *round) finishRegionsRound(ctx context.Context, covered bool) {
 
 // inFlight returns the number of concurrent calls, where local applies within a region.
 func (c *Comparer) inFlight(local int) int {
-	if c.regions != nil {
+	if c.cfg.Regions != nil {
 		return regioncopy.Concurrency
 	}
 	return local

@@ -82,7 +82,7 @@ type check struct {
 // retry, and whether this node is leaving.
 func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leaving bool) {
 	covered := false
-	if c.regions != nil {
+	if c.cfg.Regions != nil {
 		c.mem.plan, covered = c.regionsPlan(view)
 		c.mem.prune()
 	} else if c.mem.plan == nil || c.mem.plan.view != view {
@@ -93,9 +93,9 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leavin
 		c.mem.prune()
 	}
 	r := &round{
-		Comparer: c, plan: c.mem.plan, now: time.Now(), doubted: c.doubts.Load(), hasRoom: c.regions != nil || c.cfg.Store.HasRoom(),
+		Comparer: c, plan: c.mem.plan, now: time.Now(), doubted: c.doubts.Load(), hasRoom: c.cfg.Regions != nil || c.cfg.Store.HasRoom(),
 		wants: map[wantKey]*want{}, openWants: map[ring.Partition]int{}, coldBytes: map[ring.Partition]int64{}, excluded: map[string]bool{},
-		obstacles: map[string]string{}, mostMissing: map[ring.Partition]int64{}, isWhole: table.WatchObjects(c.tables),
+		obstacles: map[string]string{}, mostMissing: map[ring.Partition]int64{}, isWhole: table.WatchObjects(c.cfg.Store.Tables()),
 	}
 	r.optional = newOptionalWants(c.cfg.HasSpareRoom())
 	var err error
@@ -125,7 +125,7 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leavin
 	r.publish(ctx.Err() == nil && !r.partnerSkipped)
 	r.pullAll(ctx)
 	defer r.recordSettled()
-	if c.regions != nil {
+	if c.cfg.Regions != nil {
 		r.finishRegionsRound(ctx, covered)
 		return covered && !r.incomplete && !r.skippedForRoom.Load(), false
 	}
@@ -240,8 +240,8 @@ func (r *round) publish(compared bool) {
 	c.drainKnown, c.skipped = c.drainKnown && c.digest == digest, r.unusable
 	c.digest, c.leaving, c.progress, c.compared = digest, r.plan.leaving, p, compared
 	c.resolved = r.doubted
-	if c.regions != nil && (compared || p.Missing > 0) {
-		c.regions.SetMissing(p.Missing)
+	if c.cfg.Regions != nil && (compared || p.Missing > 0) {
+		c.cfg.Regions.SetMissing(p.Missing)
 	}
 }
 
@@ -250,8 +250,8 @@ func (c *Comparer) reduceMissing(n int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.progress.Missing = max(0, c.progress.Missing-n)
-	if c.regions != nil {
-		c.regions.SetMissing(c.progress.Missing)
+	if c.cfg.Regions != nil {
+		c.cfg.Regions.SetMissing(c.progress.Missing)
 	}
 	if c.progress.Missing == 0 {
 		c.progress.Partitions = 0

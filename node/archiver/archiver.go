@@ -68,6 +68,8 @@ type Disk interface {
 // Node fetches a version's missing files and proofs. *node.Node implements it.
 type Node interface {
 	Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error)
+	// Replace overwrites the node's cached copy of an object.
+	Replace(ctx context.Context, t target.Target, obj *cacheapi.Object) error
 }
 
 // Config configures a Keeper.
@@ -103,7 +105,6 @@ type Keeper struct {
 	cfg      Config
 	log      *slog.Logger
 	node     work.Late[Node]
-	replacer replacer // nil for an outside Node that is not one
 	database func(path string) Database
 	metrics  *metrics
 	store    *guard
@@ -161,11 +162,11 @@ var _ route.Archive = (*Keeper)(nil)
 // Config because the node is built from the result of k.Store. Use must be called before Run.
 func (k *Keeper) Use(n Node, database func(path string) Database) {
 	k.node.Set(n)
-	k.database, k.replacer = database, adaptReplacer(n)
+	k.database = database
 }
 
-// Archive returns the store through which other writers on this node must access the archive.
-func (k *Keeper) Archive() archive.Store { return k.store }
+// Guarded returns the store through which other writers on this node must access the archive.
+func (k *Keeper) Guarded() archive.Store { return k.store }
 
 // Run maintains the archive until ctx is done.
 func (k *Keeper) Run(ctx context.Context) error {

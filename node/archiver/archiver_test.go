@@ -347,3 +347,7 @@ func TestConcurrentFailingTileWritesHaveNoDataRace(t *testing.T) {
 		tiles.Wait()
 	})
 }
+
+func (stubNode) Replace(_ context.Context, _ target.Target, obj *cacheapi.Object) error {
+	return obj.Body.Close()
+}

@@ -83,7 +83,7 @@ func (s *testNode) start() {
 	})
 	s.keeper.Use(s.node, func(string) Database { return Database{} })
 	s.publisher = publisher.New(publisher.Config{
-		Archive: s.archive, Guarded: s.keeper.Archive(), Secure: s.keeper.Secure, ReadOnly: s.readOnly,
+		Archive: s.archive, Guarded: s.keeper.Guarded(), Secure: s.keeper.Secure, ReadOnly: s.readOnly,
 		Node: s.node, Purges: s.purges, Verifier: verify.New(1), Logger: slog.New(slog.DiscardHandler),
 	})
 	ctx, cancel := context.WithCancel(context.Background())

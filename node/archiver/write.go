@@ -186,24 +186,17 @@ func (k *Keeper) put(ctx context.Context, t target.Target, e store.Entry, conten
 	return nil
 }
 
-// replacer overwrites a node's cached copy of an object. It is implemented by *node.Node.
-type replacer interface {
-	Replace(ctx context.Context, t target.Target, obj *cacheapi.Object) error
-}
-
 // replaceCached tries to replace the node's copy of t with the archived one. Whether or not that
 // succeeds, it records and returns the given conflict error.
 func (k *Keeper) replaceCached(ctx context.Context, t target.Target, conflict error) error {
 	k.log.ErrorContext(ctx, "cached file differs from the archive, replacing the cached copy", "key", t.String(), "err", conflict)
-	if node := k.replacer; node != nil {
-		obj, err := k.Open(ctx, t, true)
-		if err == nil {
-			obj.H1 = "" // make the node compute the hash
-			err = node.Replace(ctx, t, obj)
-		}
-		if err != nil {
-			k.log.WarnContext(ctx, "cannot replace the cached copy", "key", t.String(), "err", err)
-		}
+	obj, err := k.Open(ctx, t, true)
+	if err == nil {
+		obj.H1 = "" // make the node compute the hash
+		err = k.node.Get().Replace(ctx, t, obj)
+	}
+	if err != nil {
+		k.log.WarnContext(ctx, "cannot replace the cached copy", "key", t.String(), "err", err)
 	}
 	k.problems.add(t.String(), conflict)
 	return conflict
@@ -360,9 +353,4 @@ func (k *Keeper) putFetched(ctx context.Context, t target.Target) error {
 	}
 	k.fetched.Add(e.Name, e.Size) // the node is about to cache the file, and need not archive it again
 	return nil
-}
-
-func adaptReplacer(n Node) replacer {
-	r, _ := n.(replacer)
-	return r
 }

@@ -61,8 +61,9 @@ type Disk interface {
 
 // Versions provides the cached versions and the times of their last checks.
 type Versions interface {
+	checktimes.Disk
+
 	Open(ctx context.Context, name string) (*store.Object, error)
-	Unaudited(ctx context.Context, before time.Time, limit int, wanted func(name string) bool) (store.Backlog, error)
 	Audited(at time.Time, names ...string) error
 }
 
@@ -117,9 +118,7 @@ type Auditor struct {
 func New(cfg Config) *Auditor {
 	cfg.Rest = cmp.Or(cfg.Rest, DefaultRest)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	times := checktimes.Of(cfg.Disk, checktimes.Audits, func(ctx context.Context, before time.Time, limit int) (store.Backlog, error) {
-		return cfg.Disk.Unaudited(ctx, before, limit, func(name string) bool { return strings.HasSuffix(name, ".info") })
-	})
+	times := checktimes.Source{Disk: cfg.Disk, Kind: checktimes.Audits}
 	return &Auditor{cfg: cfg, times: times, log: cfg.Logger, metrics: newMetrics(cfg.Metrics), busy: make(chan struct{}, 1)}
 }
 

@@ -19,6 +19,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/table/tabletest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/audit"
 	"github.com/ringmod/ringmod/node/store"
@@ -28,6 +30,8 @@ import (
 // fakeEnv implements both audit.Disk and audit.Upstream. The fake upstream acts as a proxy, or as
 // version control if vcs is set.
 type fakeEnv struct {
+	tables tabletest.DB
+
 	t *testing.T
 
 	mu       sync.Mutex
@@ -121,7 +125,9 @@ type file struct{ *strings.Reader }
 
 func (file) Close() error { return nil }
 
-func (w *fakeEnv) Unaudited(_ context.Context, before time.Time, limit int, wanted func(string) bool) (b store.Backlog, _ error) {
+func (w *fakeEnv) Tables() table.DB { return &w.tables }
+
+func (w *fakeEnv) CheckTimes(_, prefix, _ string, _ int) (page []store.Stale, next string, _ error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(w.cached)) {
@@ -129,11 +135,11 @@ func (w *fakeEnv) Unaudited(_ context.Context, before time.Time, limit int, want
 		if w.audited[name].After(at) {
 			at = w.audited[name]
 		}
-		if at.Before(before) && wanted(name) && len(b.Oldest) < limit {
-			b.Oldest = append(b.Oldest, store.Stale{Entry: store.Entry{Name: name}, Checked: at})
+		if strings.HasPrefix(name, prefix) {
+			page = append(page, store.Stale{Entry: store.Entry{Name: name}, Checked: at})
 		}
 	}
-	return b, nil
+	return page, "", nil
 }
 
 func (w *fakeEnv) Audited(at time.Time, names ...string) error {

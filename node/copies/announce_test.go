@@ -15,6 +15,7 @@ import (
 
 	"github.com/ringmod/ringmod/node/copies"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -289,7 +290,7 @@ func TestHintOverflowDropsTheHintsAndMarksThePeerUnsynced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		view := viewOf(t, "a1", "a2")
 		o := &fakePeers{t: t, down: true, outcome: func(string) ringmodv1.Outcome { return held }}
-		r := newRigOn(t, view, copies.Config{Dir: dir}, o, store.NewMem())
+		r := newRigOn(t, view, copies.Config{Dir: dir}, o, storetest.NewDisk(t))
 		time.Sleep(time.Second)
 		if got := r.Hints(); got != limit-1 {
 			t.Errorf("%d hints, want %d", got, limit-1)

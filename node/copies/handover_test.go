@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node/copies"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -66,7 +67,7 @@ func TestAnnounceWithVerifyFlagConfirmsOnlyIntactFiles(t *testing.T) {
 	defer disk.Close()
 	view := viewOf(t, "a1", "a2")
 	k := copies.New(copies.Config{Self: "a1", Region: "a", View: func() *ring.View { return view }, Store: disk, Documents: disk})
-	k.Use(&fakeNode{mem: store.NewMem()})
+	k.Use(&fakeNode{mem: storetest.NewDisk(t)})
 	for i, test := range []struct {
 		name   string
 		damage func(path string) error

@@ -23,6 +23,7 @@ import (
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node/copies"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -193,7 +194,7 @@ func (o *fakePeers) set(change func()) {
 
 // fakeNode is an in-memory copies.Node that stores objects without verifying them.
 type fakeNode struct {
-	mem    *store.Mem
+	mem    *store.Disk
 	keeper *copies.Keeper
 
 	mu    sync.Mutex
@@ -272,10 +273,10 @@ type rig struct {
 func newRig(t *testing.T, view *ring.View, cfg copies.Config) *rig {
 	t.Helper()
 	o := &fakePeers{t: t, objects: map[string][]byte{}, outcome: func(string) ringmodv1.Outcome { return ringmodv1.Outcome_OUTCOME_HELD }}
-	return newRigOn(t, view, cfg, o, store.NewMem())
+	return newRigOn(t, view, cfg, o, storetest.NewDisk(t))
 }
 
-func newRigOn(t *testing.T, view *ring.View, cfg copies.Config, o *fakePeers, mem *store.Mem) *rig {
+func newRigOn(t *testing.T, view *ring.View, cfg copies.Config, o *fakePeers, mem *store.Disk) *rig {
 	t.Helper()
 	cfg.Self, cfg.Region, cfg.Nodes = "a1", "a", o
 	if cfg.View == nil {

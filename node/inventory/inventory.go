@@ -39,19 +39,20 @@ type Disk interface {
 	Modules(ctx context.Context, visit func(path string) bool) error
 	// Used returns when the object's version was last requested, or the zero time if it never was.
 	Used(name string) (last time.Time, recent float64)
+	Tables() table.DB
 }
 
 // Inventory lists the versions on a Disk. It is safe for concurrent use.
 type Inventory struct {
 	disk    Disk
-	tables  table.DB // of disk; may be nil
+	tables  table.DB // of disk
 	pending func(prefix string) []string
 	reading chan struct{} // semaphore held while Near scans all modules
 }
 
 // New returns an Inventory of disk.
 func New(disk Disk) *Inventory {
-	return &Inventory{disk, table.Of(disk), func(string) []string { return nil }, make(chan struct{}, 1)}
+	return &Inventory{disk, disk.Tables(), func(string) []string { return nil }, make(chan struct{}, 1)}
 }
 
 // Use makes results include objects that are waiting to be written to disk. The pending function
@@ -186,7 +187,7 @@ const maxSearched = 10_000
 
 // modules visits the escaped paths of the modules that may be cached, until visit returns false.
 func (i *Inventory) modules(ctx context.Context, visit func(escaped string) bool) error {
-	if i.tables == nil || i.tables.Stats().Objects <= maxSearched {
+	if i.tables.Stats().Objects <= maxSearched {
 		return i.disk.Modules(ctx, visit)
 	}
 	for from := paths.All; strings.HasPrefix(from, paths.All); {

@@ -1,13 +1,10 @@
 package modindex_test
 
 import (
-	"cmp"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -18,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/node/internal/clustertest"
 	"github.com/ringmod/ringmod/node/modindex"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -57,51 +55,18 @@ func (w *cluster) start(id string, disk *disk, options ...func(*modindex.Config)
 	return k
 }
 
-// disk is an in-memory modindex.Objects that survives node restarts.
-type disk struct {
-	*store.Mem
+// disk is a store that survives node restarts.
+type disk struct{ *store.Disk }
 
-	mu     sync.Mutex
-	firsts map[string]int64
-}
-
-func newDisk() *disk { return &disk{Mem: store.NewMem(), firsts: map[string]int64{}} }
-
-func (d *disk) FirstTimes(versions ...string) (times []int64, err error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, v := range versions {
-		times = append(times, d.firsts[v])
-	}
-	return times, nil
-}
-
-func (d *disk) Firsts(from int64, limit int) (all []store.First, next int64, err error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for version, at := range d.firsts {
-		if at >= from {
-			all = append(all, store.First{Version: version, Time: at})
-		}
-	}
-	slices.SortFunc(all, func(a, b store.First) int {
-		return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.Version, b.Version))
-	})
-	if len(all) > limit {
-		return all[:limit], all[limit].Time, nil
-	}
-	return all, 0, nil
+func newDisk(t *testing.T) *disk {
+	t.Helper()
+	return &disk{storetest.NewDisk(t)}
 }
 
 // PutFirsts stores the entries after a random delay, so that nodes lag behind each other.
 func (d *disk) PutFirsts(all ...store.First) error {
 	time.Sleep(rand.N(300 * time.Millisecond))
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, f := range all {
-		d.firsts[f.Version] = f.Time
-	}
-	return nil
+	return d.Disk.PutFirsts(all...)
 }
 
 // fetch simulates a fill: it adds a version to the index and stores its zip.

@@ -38,6 +38,7 @@ type Disk interface {
 	FirstTimes(versions ...string) ([]int64, error)
 	Firsts(from int64, limit int) (all []store.First, next int64, err error)
 	PutFirsts(all ...store.First) error
+	Tables() table.DB
 }
 
 // span is the earliest and latest time of a group of entries. It is zero for an empty group.
@@ -53,7 +54,7 @@ func (s *span) add(t int64) {
 // index is one node's copy of the module index.
 type index struct {
 	disk      Disk
-	tables    table.DB // of disk; may be nil
+	tables    table.DB // of disk
 	lastPurge func(m module.Version) time.Time
 	changed   work.Broadcast
 	saves     work.Signal   // notified when there are entries to save
@@ -74,7 +75,7 @@ func newIndex(disk Disk, lastPurge func(m module.Version) time.Time) *index {
 	if lastPurge == nil {
 		lastPurge = func(module.Version) time.Time { return time.Time{} }
 	}
-	return &index{disk: disk, tables: table.Of(disk), lastPurge: lastPurge, saves: work.NewSignal(), writing: make(chan struct{}, 1), saving: make(chan struct{}, 1), unsaved: map[string]int64{}}
+	return &index{disk: disk, tables: disk.Tables(), lastPurge: lastPurge, saves: work.NewSignal(), writing: make(chan struct{}, 1), saving: make(chan struct{}, 1), unsaved: map[string]int64{}}
 }
 
 var errUnsaved = errors.New("too many module index entries are waiting to be saved")

@@ -32,7 +32,7 @@ func TestReaderSeesEachVersionOnceWhileNodesRestart(t *testing.T) {
 				w := newCluster(t, ids...)
 				disks, nodes := map[string]*disk{}, map[string]*keeper{}
 				for _, id := range ids {
-					disks[id] = newDisk()
+					disks[id] = newDisk(t)
 					nodes[id] = w.start(id, disks[id])
 				}
 				randomID := func() string { return ids[rnd.IntN(len(ids))] }
@@ -66,7 +66,7 @@ func TestIndexReadersSeeAllVersionsAfterANetworkPartitionHeals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a", "b", "c")
-		nodes := []*keeper{w.start("a", newDisk()), w.start("b", newDisk()), w.start("c", newDisk())}
+		nodes := []*keeper{w.start("a", newDisk(t)), w.start("b", newDisk(t)), w.start("c", newDisk(t))}
 		time.Sleep(time.Minute)
 		w.Split(1, "c")
 		left, right := reader{seen: map[string]int64{}}, reader{seen: map[string]int64{}}
@@ -95,13 +95,13 @@ func TestIndexReadersSeeAllVersionsAfterANetworkPartitionHeals(t *testing.T) {
 func TestInitialIndexUsesTheTimesAtWhichZipsWereStored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d, w := newDisk(), newCluster(t, "a")
+		d, w := newDisk(t), newCluster(t, "a")
 		var want []string
 		start := time.Now()
 		for i := range 30 {
 			v := fmt.Sprintf("example.com/m%d@v1.0.0", 30-i)
 			want = append(want, v)
-			storeZip(t, d.Mem, v) // stored before the node had an index
+			storeZip(t, d.Disk, v) // stored before the node had an index
 			time.Sleep(time.Hour)
 		}
 		k := w.start("a", d)
@@ -126,7 +126,7 @@ func TestVersionStoredAgainAfterAPurgeGetsANewIndexTimestamp(t *testing.T) {
 		var purged time.Time
 		withPurgeTime := func(c *modindex.Config) { c.Ordered = func(module.Version) time.Time { return purged } }
 		w := newCluster(t, "a", "b")
-		a, b := w.start("a", newDisk(), withPurgeTime), w.start("b", newDisk(), withPurgeTime)
+		a, b := w.start("a", newDisk(t), withPurgeTime), w.start("b", newDisk(t), withPurgeTime)
 		r := reader{seen: map[string]int64{}}
 		indexedTime := func() int64 {
 			time.Sleep(time.Minute)
@@ -157,7 +157,7 @@ func TestVersionStoredAgainAfterAPurgeGetsANewIndexTimestamp(t *testing.T) {
 func TestIndexOmitsPurgedVersionsAndByDefaultPrivateOnes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, d := newCluster(t, "a"), newDisk()
+		w, d := newCluster(t, "a"), newDisk(t)
 		k := w.start("a", d, func(c *modindex.Config) {
 			c.Private = "corp.example.com"
 			c.Purged = func(m module.Version) error {

@@ -33,10 +33,7 @@ func (x *index) load(ctx context.Context) error {
 		return err
 	}
 	first := x.hours == nil
-	totals, valid := indexorder.Totals{}, false
-	if x.tables != nil {
-		totals, valid = indexorder.LoadTotals(x.tables)
-	}
+	totals, valid := indexorder.LoadTotals(x.tables)
 	if !valid || !first && time.Since(totals.Counted).Abs() > recountInterval {
 		var err error
 		if totals, err = x.recount(ctx); err != nil {
@@ -67,7 +64,7 @@ func (x *index) recount(ctx context.Context) (indexorder.Totals, error) {
 		}
 		from = next
 	}
-	if x.tables != nil && x.changes().Reset() == nil {
+	if x.changes().Reset() == nil {
 		_ = indexorder.SaveTotals(x.tables, totals) // otherwise the next load counts again
 	}
 	return totals, nil
@@ -85,9 +82,6 @@ func firstOf(e store.Entry) (store.First, bool) {
 // if they are known.
 func (k *Keeper) reconcile(ctx context.Context) error {
 	all := func() error { return k.addStored(ctx, []string{""}) }
-	if k.index.tables == nil {
-		return all()
-	}
 	err := k.index.changes().CatchUp(ctx, func(names []string) error {
 		return k.addStored(ctx, slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".zip") }))
 	}, all)
@@ -100,10 +94,7 @@ func (k *Keeper) reconcile(ctx context.Context) error {
 // addStored durably indexes the zips whose names have one of the prefixes, in the order in which
 // they were stored.
 func (k *Keeper) addStored(ctx context.Context, prefixes []string) error {
-	limit := minWalkBatch
-	if k.index.tables != nil {
-		limit = max(limit, int(k.index.tables.Stats().Objects/objectsPerBatch))
-	}
+	limit := max(minWalkBatch, int(k.index.tables.Stats().Objects/objectsPerBatch))
 	var pacer work.Pacer
 	for after := (store.First{Time: math.MinInt64}); ; {
 		missing, err := k.oldestMissing(ctx, &pacer, prefixes, after, limit)

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/tabletest"
 	"github.com/ringmod/ringmod/node/internal/indexorder"
 	"github.com/ringmod/ringmod/node/store"
@@ -65,3 +66,5 @@ func TestStoredTotalsEqualARecountAfterEntriesAreAddedAndMoved(t *testing.T) {
 		t.Errorf("got %+v, %t, %v, want %+v", stored, valid, err, want)
 	}
 }
+
+func (d *manyZips) Tables() table.DB { return &d.DB }

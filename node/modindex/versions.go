@@ -10,7 +10,7 @@ import (
 // purged ones. The list is unordered and may have duplicates. Versions contacts no other node. ok
 // is false if the index cannot be read or has not caught up with the cluster yet.
 func (k *Keeper) Versions(path string) (versions []string, ok bool) {
-	if k.index.tables == nil || !k.ready.IsOpen() {
+	if !k.ready.IsOpen() {
 		return nil, false
 	}
 	k.index.mu.Lock() // read the unsaved entries before the disk, so that a concurrent save cannot hide one
@@ -32,7 +32,7 @@ func (k *Keeper) HasModuleBelow(path string) bool {
 		found = found || strings.HasPrefix(entry, prefix)
 	}
 	k.index.mu.Unlock()
-	return found || k.index.tables != nil && indexorder.HasModuleBelow(k.index.tables, path)
+	return found || indexorder.HasModuleBelow(k.index.tables, path)
 }
 
 // maxModulesBelow limits the cost of ModulesBelow.
@@ -48,8 +48,5 @@ func (k *Keeper) ModulesBelow(path string) (modules []string) {
 		}
 	}
 	k.index.mu.Unlock()
-	if k.index.tables == nil {
-		return modules
-	}
 	return append(modules, indexorder.ModulesBelow(k.index.tables, path, maxModulesBelow)...)
 }

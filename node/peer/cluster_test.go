@@ -27,6 +27,7 @@ import (
 	"github.com/ringmod/ringmod/node/copies"
 	"github.com/ringmod/ringmod/node/peer"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/ring"
@@ -42,7 +43,7 @@ type world struct {
 
 	mu    sync.Mutex
 	nodes map[string]*process
-	disks map[string]*store.Mem
+	disks map[string]*store.Disk
 }
 
 // process is one node of a simulated cluster.
@@ -52,14 +53,14 @@ type process struct {
 	keeper     *copies.Keeper
 	stopKeeper func()
 
-	mem      *store.Mem
+	mem      *store.Disk
 	listener *memconn.Listener
 	server   *grpc.Server
 }
 
 func newWorld(t testing.TB, files map[string][]byte) *world {
 	t.Helper()
-	return &world{t: t, up: &origin{files: files, fetched: map[string]int{}}, nodes: map[string]*process{}, disks: map[string]*store.Mem{}}
+	return &world{t: t, up: &origin{files: files, fetched: map[string]int{}}, nodes: map[string]*process{}, disks: map[string]*store.Disk{}}
 }
 
 // connect returns the connections from the member with ID self to the nodes in view.
@@ -126,9 +127,9 @@ func (w *world) start(id string, view *ring.View, change func(*node.Config)) {
 }
 
 // disk returns a node's store, which survives restarts.
-func (w *world) disk(id string) *store.Mem {
+func (w *world) disk(id string) *store.Disk {
 	if w.disks[id] == nil {
-		w.disks[id] = store.NewMem()
+		w.disks[id] = storetest.NewDisk(w.t)
 	}
 	return w.disks[id]
 }

@@ -220,7 +220,7 @@ func (a *attempt) goModOf(ctx context.Context, h1 string) []byte {
 // checkPurged fails if the version is purged, or if its purge was lifted during the attempt.
 func (a *attempt) checkPurged() error {
 	err := a.cfg.Purges.CheckVersion(a.Version)
-	if err == nil && !a.lastPurge(a.Version).Equal(a.purgedAt) {
+	if err == nil && !a.cfg.Purges.Ordered(a.Version).Equal(a.purgedAt) {
 		err = &cacheapi.Error{Reason: cacheapi.Purged, Text: "the version was purged while it was being published"}
 	}
 	return err

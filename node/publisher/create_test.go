@@ -94,9 +94,9 @@ func TestVersionIsRemovedEvenIfItsPurgeIsLiftedDuringThePublication(t *testing.T
 	t.Parallel()
 	w := newFixture(t)
 	p, counted := w.publisher()
-	p.lastPurge = func(module.Version) time.Time { // it changes when the zip is written
+	p.cfg.Purges = liftedPurges{w.purges, func() time.Time { // it changes when the zip is written
 		return time.Unix(int64(counted.Created()[files+"v1.0.0.zip"]), 0)
-	}
+	}}
 	if _, err := publish(t.Context(), p, lib, sampleZip(t, lib, "secret")); cacheapi.ReasonOf(err) != cacheapi.Purged {
 		t.Errorf("got %v, want Purged", err)
 	}
@@ -162,3 +162,12 @@ func TestPublicationIsAcknowledgedOnlyAfterEveryExistingFileIsArchived(t *testin
 		}
 	}
 }
+
+// liftedPurges reports a time for the last purge of every version.
+type liftedPurges struct {
+	Purges
+
+	ordered func() time.Time
+}
+
+func (p liftedPurges) Ordered(module.Version) time.Time { return p.ordered() }

@@ -30,7 +30,6 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/internal/writeonce"
-	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/verify"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -54,14 +53,9 @@ type Node interface {
 // Purges reports whether a version is purged. *purge.Set implements it.
 type Purges interface {
 	CheckVersion(m module.Version) error
-}
-
-// purgeHistory is an optional method of Purges.
-type purgeHistory interface {
+	// Ordered returns when m was last purged, or that purge was lifted.
 	Ordered(m module.Version) time.Time
 }
-
-var _ purgeHistory = (*purge.Set)(nil)
 
 // Copies compares a new version with the files that the nodes of all regions have cached but not yet archived.
 type Copies interface {
@@ -80,7 +74,7 @@ type Config struct {
 	Verifier *verify.Verifier
 	Logger   *slog.Logger
 
-	// Guarded, if set, wraps Archive for access to module files; see archiver.Keeper.Archive.
+	// Guarded, if set, wraps Archive for access to module files; see archiver.Keeper.Guarded.
 	Guarded archive.Store
 	// Secure archives a cached file immediately; see archiver.Keeper.Secure. If Secure is nil, the
 	// file is archived later.
@@ -90,10 +84,9 @@ type Config struct {
 
 // Publisher publishes versions on one node. Its methods are safe for concurrent use.
 type Publisher struct {
-	cfg       Config
-	files     writeonce.Files
-	lastPurge func(module.Version) time.Time // or when the purge was lifted
-	locks     work.KeyLock                   // by zip name, so that concurrent Publish calls for a version write only one zip
+	cfg   Config
+	files writeonce.Files
+	locks work.KeyLock // by zip name, so that concurrent Publish calls for a version write only one zip
 
 	prefetches chan target.Target // zips of published versions that are waiting to be cached
 
@@ -109,10 +102,6 @@ func New(cfg Config) *Publisher {
 	p := &Publisher{cfg: cfg, files: writeonce.Files{Store: cmp.Or(cfg.Guarded, cfg.Archive), Verifier: cfg.Verifier}, prefetches: make(chan target.Target, maxPrefetches)}
 	if cfg.ReadOnly {
 		p.verdict.Store(&verdict{&cacheapi.Error{Reason: cacheapi.Denied, Text: "publishing is disabled: the archive is read-only (--archive-read-only)"}})
-	}
-	p.lastPurge = func(module.Version) time.Time { return time.Time{} }
-	if purges, ok := cfg.Purges.(purgeHistory); ok {
-		p.lastPurge = purges.Ordered
 	}
 	return p
 }
@@ -211,7 +200,7 @@ func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.Reader
 }
 
 func (p *Publisher) createWithRetries(ctx context.Context, v *version) (*ringmodv1.PublishResponse, error) {
-	a := &attempt{Publisher: p, version: v, purgedAt: p.lastPurge(v.Version)}
+	a := &attempt{Publisher: p, version: v, purgedAt: p.cfg.Purges.Ordered(v.Version)}
 	for firstFailure := (time.Time{}); ; {
 		resp, err := runDetached(ctx, p, archive.Patience(v.content.Size()), a.run)
 		if _, final := errors.AsType[*cacheapi.Error](err); err == nil || final || ctx.Err() != nil {

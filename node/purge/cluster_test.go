@@ -16,6 +16,7 @@ import (
 	"github.com/ringmod/ringmod/node/internal/clustertest"
 	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 )
 
 // cluster is a set of Keepers for use in a synctest bubble.
@@ -66,7 +67,7 @@ func (w *cluster) start(id string, d *disk, options ...func(*purge.Config)) *kee
 // disk is a fake purge.Disk that survives node restarts. It checks that objects are blocked before
 // they are deleted, as the real store requires.
 type disk struct {
-	*store.Mem
+	*store.Disk
 
 	t *testing.T
 
@@ -79,7 +80,7 @@ type disk struct {
 
 func newDisk(t *testing.T, names ...string) *disk {
 	t.Helper()
-	return &disk{Mem: store.NewMem(), t: t, names: names}
+	return &disk{Disk: storetest.NewDisk(t), t: t, names: names}
 }
 
 func (d *disk) attach(set *purge.Set) {

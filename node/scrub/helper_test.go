@@ -8,11 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/table/tabletest"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -20,6 +23,8 @@ func name(i int) string { return fmt.Sprintf("example.com/m%03d/@v/v1.0.0.zip", 
 
 // fakeDisk is an in-memory scrub.Disk whose objects can be corrupted. Reading a MiB takes readTime.
 type fakeDisk struct {
+	tables tabletest.DB
+
 	t         *testing.T
 	lossFound chan struct{}
 
@@ -97,6 +102,13 @@ func (d *fakeDisk) timeSpentReading() time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.totalReadTime
+}
+
+func (d *fakeDisk) Tables() table.DB { return &d.tables }
+
+func (d *fakeDisk) CheckTimes(_, _, _ string, _ int) (page []store.Stale, next string, _ error) {
+	all, err := d.Unchecked(context.Background(), time.Now().AddDate(100, 0, 0), math.MaxInt)
+	return all.Oldest, "", err
 }
 
 func (d *fakeDisk) Unchecked(_ context.Context, before time.Time, limit int) (b store.Backlog, _ error) {

@@ -53,6 +53,8 @@ type Disk interface {
 
 // Checker verifies objects and tracks when they were last checked.
 type Checker interface {
+	checktimes.Disk
+
 	Unchecked(ctx context.Context, before time.Time, limit int) (store.Backlog, error)
 	Check(ctx context.Context, name string, pace func(n int, took time.Duration) error) error
 	Checked(at time.Time, names ...string) error
@@ -144,10 +146,8 @@ func New(cfg Config) *Scrubber {
 	}
 	return &Scrubber{
 		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics),
-		times: checktimes.Of(cfg.Disk, checktimes.Scrubs, func(ctx context.Context, before time.Time, limit int) (store.Backlog, error) {
-			return cfg.Disk.Unchecked(ctx, before, limit)
-		}),
-		busy: make(chan struct{}, 1), queue: make(chan *repair, maxRepairs), conflicts: make(chan conflict, maxConflicts),
+		times: checktimes.Source{Disk: cfg.Disk, Kind: checktimes.Scrubs},
+		busy:  make(chan struct{}, 1), queue: make(chan *repair, maxRepairs), conflicts: make(chan conflict, maxConflicts),
 		suspects: make(chan string, maxSuspects),
 		repairs:  map[string]*repair{}, retryAt: map[string]time.Time{}, lastQueued: lru.New[conflict, time.Time](maxConflicts),
 	}

@@ -228,34 +228,6 @@ func TestScrubNowFailsIfObjectsRemainUnchecked(t *testing.T) {
 	})
 }
 
-// largeDisk has intact objects that are all due until they are checked.
-type largeDisk struct {
-	*fakeDisk
-
-	due, scans int
-}
-
-func (d *largeDisk) Unchecked(_ context.Context, _ time.Time, limit int) (store.Backlog, error) {
-	d.scans++
-	return store.Backlog{Objects: int64(d.due), Oldest: make([]store.Stale, min(limit, d.due))}, nil
-}
-
-func (*largeDisk) Check(context.Context, string, func(int, time.Duration) error) error { return nil }
-
-func (d *largeDisk) Checked(_ time.Time, names ...string) error {
-	d.due -= len(names)
-	return nil
-}
-
-func TestScrubNowScansALargeIndexABoundedNumberOfTimes(t *testing.T) {
-	t.Parallel()
-	d := &largeDisk{fakeDisk: newTestEnv(t).disk, due: 300_000}
-	err := scrub.New(scrub.Config{Disk: d}).ScrubNow(t.Context(), 0, true, func(scrub.Progress) error { return nil })
-	if err != nil || d.due != 0 || d.scans > 33 {
-		t.Errorf("%v after %d scans, with %d objects left", err, d.scans, d.due)
-	}
-}
-
 func TestUnreadableObjectDoesNotCauseABusyRetryLoop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -1,16 +1,9 @@
 package store
 
 import (
-	"context"
 	"math"
 	"time"
 )
-
-// Unaudited is like Unchecked, but uses the time at which each object was last compared with
-// upstream, and considers only the objects whose names satisfy match.
-func (d *Disk) Unaudited(ctx context.Context, before time.Time, limit int, match func(name string) bool) (Backlog, error) {
-	return d.backlog(ctx, bucketAudits, before, limit, match)
-}
 
 // Audited records when objects were compared with upstream. It does nothing on a read-only disk.
 func (d *Disk) Audited(at time.Time, names ...string) error {

@@ -52,7 +52,7 @@ func TestAuditFindingsPersistUntilDroppedOrPurged(t *testing.T) {
 	}
 }
 
-func TestUnauditedReturnsOnlyMatchingObjectsDueForAnAudit(t *testing.T) {
+func TestAuditsAndChecksHaveSeparateTimes(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	for _, name := range []string{"a/@v/v1.0.0.info", "a/@v/v1.0.0.mod", "b/@v/v1.0.0.info"} {
@@ -62,12 +62,14 @@ func TestUnauditedReturnsOnlyMatchingObjectsDueForAnAudit(t *testing.T) {
 	}
 	later := time.Now().Add(time.Hour).Truncate(time.Second)
 	names := func() (got []string) {
-		b, err := d.Unaudited(t.Context(), later, 10, func(name string) bool { return strings.HasSuffix(name, ".info") })
+		page, _, err := d.CheckTimes(bucketAudits, "", "", 10)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, o := range b.Oldest {
-			got = append(got, o.Name)
+		for _, o := range page {
+			if strings.HasSuffix(o.Name, ".info") && o.Checked.Before(later) {
+				got = append(got, o.Name)
+			}
 		}
 		return got
 	}

@@ -21,7 +21,7 @@ type Stale struct {
 	Checked time.Time
 }
 
-// Backlog describes the objects that are due for a check or an audit.
+// Backlog describes the objects that are due for a check.
 type Backlog struct {
 	Oldest         []Stale // the most overdue objects, oldest first
 	Objects, Bytes int64   // totals for all due objects, not only those in Oldest
@@ -31,22 +31,17 @@ type Backlog struct {
 // given time. It lists up to limit of them, oldest first. It scans the whole index, and reports
 // its progress as WithProgress describes.
 func (d *Disk) Unchecked(ctx context.Context, before time.Time, limit int) (Backlog, error) {
-	return d.backlog(ctx, bucketChecks, before, limit, func(string) bool { return true })
-}
-
-// backlog implements Unchecked and Unaudited. bucket holds the timestamps.
-func (d *Disk) backlog(ctx context.Context, bucket string, before time.Time, limit int, match func(name string) bool) (Backlog, error) {
 	var b Backlog
 	trim := func() {
 		slices.SortStableFunc(b.Oldest, func(a, b Stale) int { return a.Checked.Compare(b.Checked) })
 		b.Oldest = b.Oldest[:min(limit, len(b.Oldest))]
 	}
-	for page, err := range scan(ctx, d.index, bucketObjects, "", readStale(bucket)) {
+	for page, err := range scan(ctx, d.index, bucketObjects, "", readStale(bucketChecks)) {
 		if err != nil {
-			return Backlog{}, fmt.Errorf("reading the timestamps of %s: %w", bucket, err)
+			return Backlog{}, fmt.Errorf("reading the times of the last checks: %w", err)
 		}
 		for _, s := range page {
-			if s.Checked.Before(before) && match(s.Name) {
+			if s.Checked.Before(before) {
 				b.Objects, b.Bytes = b.Objects+1, b.Bytes+s.Size
 				b.Oldest = append(b.Oldest, s)
 			}
@@ -73,11 +68,11 @@ func readStale(bucket string) rowDecoder[Stale] {
 
 // CheckTimes reads up to limit entries with a prefix, starting at from, with their times in
 // bucketChecks or bucketAudits. It serves package checktimes.
-func (t tables) CheckTimes(bucket, prefix, from string, limit int) (page []Stale, next string, err error) {
+func (d *Disk) CheckTimes(bucket, prefix, from string, limit int) (page []Stale, next string, err error) {
 	if bucket != bucketChecks && bucket != bucketAudits {
 		return nil, "", fs.ErrInvalid
 	}
-	return readPage(t.disk.index, bucketObjects, prefix, max(prefix, from), limit, readStale(bucket))
+	return readPage(d.index, bucketObjects, prefix, max(prefix, from), limit, readStale(bucket))
 }
 
 // Checked records when the named objects passed Check. It does nothing on a read-only disk.

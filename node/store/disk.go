@@ -61,6 +61,8 @@ type DiskConfig struct {
 	// before the read steps "open", "check" and "pulse" (the read probe). Its error is handled like
 	// one from the operating system.
 	Fault func(step string) error
+	// NoTimers turns off eviction and the periodic checks, for tests in which months of simulated time pass.
+	NoTimers bool
 	// Disposable, if set, returns the size of other files in Dir that give way to objects; see Usage.Unclaimed.
 	// It must not block.
 	Disposable func() int64
@@ -202,7 +204,11 @@ func OpenDisk(cfg DiskConfig) (*Disk, error) {
 	}
 	ctx, cancel := context.WithCancel(task.NewContext(context.Background(), cfg.Tasks))
 	d.cancel = cancel
-	for _, loop := range []func(context.Context){d.rebuildLoop, d.evictLoop, d.probeLoop, d.dropOrphans} {
+	loops := []func(context.Context){d.rebuildLoop}
+	if !cfg.NoTimers {
+		loops = append(loops, d.evictLoop, d.probeLoop, d.dropOrphans)
+	}
+	for _, loop := range loops {
 		d.running.Go(func() { task.Run(ctx, "store", loop) })
 	}
 	return d, nil

@@ -3,8 +3,6 @@ package store
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 )
 
 // DocumentNames returns the sorted names of the stored documents. Corrupt records are left out.
@@ -20,11 +18,4 @@ func (d *Disk) DocumentNames(ctx context.Context) ([]string, error) {
 		names = append(names, page...)
 	}
 	return names, nil
-}
-
-// DocumentNames returns the sorted names of the stored documents.
-func (m *Mem) DocumentNames(context.Context) ([]string, error) {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	return slices.Sorted(maps.Keys(m.documents)), nil
 }

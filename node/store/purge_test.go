@@ -113,26 +113,15 @@ func TestPurgeRejectsMalformedPrefixesAndPathTraversal(t *testing.T) {
 func TestPurgedNamesAreAbsentAndCannotBeStored(t *testing.T) {
 	t.Parallel()
 	var b purgeList
-	disk, mem := openWithPurgeList(t, t.TempDir(), &b), NewMem()
-	mem.Refuse(b.purged)
-	for _, d := range []purgeable{disk, mem} {
-		b.setPrefix("none")
-		testPurged(t, d, &b)
-	}
+	disk := openWithPurgeList(t, t.TempDir(), &b)
+	b.setPrefix("none")
+	testPurged(t, disk, &b)
 	if disk.ReadOnly() != nil {
 		t.Errorf("the disk became read-only: %v", disk.ReadOnly())
 	}
 }
 
-// purgeable is the set of methods that the purge tests need from Disk and Mem.
-type purgeable interface {
-	Store
-	Documents
-	PurgeObject(ctx context.Context, name string) (Purged, error)
-	Purge(ctx context.Context, prefix string, match func(string) bool) (Purged, error)
-}
-
-func testPurged(t *testing.T, d purgeable, b *purgeList) {
+func testPurged(t *testing.T, d *Disk, b *purgeList) {
 	t.Helper()
 	const name, list = "a.b/c/@v/v1.0.0.zip", "a.b/c/@v/list"
 	put := func() {

@@ -32,6 +32,7 @@ package store
 import (
 	"context"
 	"fmt"
+	"github.com/ringmod/ringmod/internal/table"
 	"io"
 	"io/fs"
 	"strings"
@@ -57,7 +58,7 @@ type progressKey struct{}
 
 // WithProgress returns a context in which Open calls notify repeatedly while it verifies an object
 // or waits for a commit, so that callers can distinguish a slow Open from a hung disk. Disk.Unchecked
-// and Disk.Unaudited do the same while they scan the index.
+// does the same while it scans the index.
 func WithProgress(ctx context.Context, notify func()) context.Context {
 	return context.WithValue(ctx, progressKey{}, notify)
 }
@@ -109,6 +110,8 @@ type Store interface {
 	// false. No lock is held while visit runs, so it may use the store. Concurrent changes may or
 	// may not be seen. The walk is incomplete while a Disk rebuilds its index.
 	Walk(ctx context.Context, prefix string, visit func(Entry) bool) error
+	// Tables returns the tables in the store's index.
+	Tables() table.DB
 }
 
 // Pending is an object being written. It has one writer and any number of concurrent readers.

@@ -21,13 +21,11 @@ const markerSuffix = ".whole"
 // must still commit or abort p.
 //
 // A type that wraps a Pending must have the method Unwrap() Pending. If the innermost Pending was
-// not created by a Disk or a Mem, the error wraps errors.ErrUnsupported.
+// not created by a Disk, the error wraps errors.ErrUnsupported.
 func Survive(p Pending, proof Proof) error {
 	switch p := unwrap(p).(type) {
 	case *pending:
 		return p.survive(proof)
-	case *memPending:
-		return nil
 	default:
 		return fmt.Errorf("%w: %T is not on a disk and has no Unwrap method", errors.ErrUnsupported, p)
 	}

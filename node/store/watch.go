@@ -1,7 +1,5 @@
 package store
 
-import "github.com/ringmod/ringmod/internal/table"
-
 // Watch wraps s and runs the callback for each object that is committed through the wrapper.
 func Watch(s Store, committed func(Entry)) Store { return &watched{s, committed} }
 
@@ -10,9 +8,6 @@ type watched struct {
 
 	committed func(Entry)
 }
-
-// Tables passes on the tables of the wrapped store; see table.Of.
-func (w *watched) Tables() table.DB { return table.Of(w.Store) }
 
 // Create implements Store.
 func (w *watched) Create(name string) (Pending, error) {

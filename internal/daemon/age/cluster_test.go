@@ -32,6 +32,7 @@ import (
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -129,7 +130,7 @@ func (c *cluster) currentView() (view *ring.View) {
 
 // start starts or restarts a node with an empty store.
 func (c *cluster) start(id string, skew time.Duration) *testNode {
-	n := &testNode{disk: &datedDisk{store.NewMem(), skew}}
+	n := &testNode{disk: &datedDisk{storetest.NewDisk(c.t), skew}}
 	c.tables[id] = cmp.Or(c.tables[id], &tabletest.DB{})
 	n.log = recordlog.New(recordlog.Config{
 		File: filepath.Join(c.dir, id), Database: c, Shipped: c.shipped, Disk: n.disk, Tables: c.tables[id],

@@ -72,8 +72,6 @@ type Conns struct {
 	Services grpc.ClientConnInterface
 }
 
-var _ conns.Lanes = Conns{}
-
 // Conn implements fanout.Conns.
 func (r Conns) Conn(id string) (grpc.ClientConnInterface, error) {
 	if id == r.Self {

@@ -19,7 +19,7 @@ import (
 	"github.com/ringmod/ringmod/node/archive/archivetest"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/purge"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -95,7 +95,7 @@ func TestUncachedZipMustBeValidAndUnlessPrivateMatchTheChecksumDatabase(t *testi
 	if err != nil {
 		t.Fatal(err)
 	}
-	mem := store.NewMem()
+	mem := storetest.NewDisk(t)
 	files := &node.ChecksumFiles{Store: mem, Documents: mem, Writes: node.NewWriteBehind(mem, nil)}
 	db, err := sumdb.New(sumdb.Config{Spec: spec, Fetch: Database{client, spec}.Read, Files: files, Heads: files})
 	if err != nil {

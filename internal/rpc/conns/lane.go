@@ -124,8 +124,3 @@ func (s *Set) spawn(work func()) bool {
 	}
 	return !s.closed
 }
-
-// Lanes is the part of a Set that its wrappers must keep for small objects to be fast.
-type Lanes interface {
-	TryLane(ctx context.Context, id string, req cacheapi.Request, limit time.Duration) LaneResult
-}

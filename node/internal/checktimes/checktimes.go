@@ -4,9 +4,7 @@ package checktimes
 import (
 	"cmp"
 	"context"
-	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
@@ -26,39 +24,21 @@ const (
 // PageSize is the number of entries that are examined together.
 const PageSize = 2048
 
-// index is what the tables of a *store.Disk provide.
-type index interface {
-	table.DB
+// Disk stores the times. It is implemented by *store.Disk.
+type Disk interface {
+	Tables() table.DB
 	CheckTimes(bucket, prefix, from string, limit int) (page []store.Stale, next string, err error)
 }
 
-// Backlog returns up to limit objects that were last checked before a time.
-type Backlog func(ctx context.Context, before time.Time, limit int) (store.Backlog, error)
-
 // Source reads the times of one kind of check.
 type Source struct {
-	kind    Kind
-	index   index // nil unless the disk is a *store.Disk
-	backlog Backlog
-}
-
-// Of returns the Source for a disk. Other implementations than *store.Disk cannot be read in
-// pages, so their whole backlog is one page.
-func Of(disk any, kind Kind, backlog Backlog) Source {
-	s := Source{kind: kind, backlog: backlog}
-	s.index, _ = table.Of(disk).(index)
-	return s
+	Disk Disk
+	Kind Kind
 }
 
 func (s Source) page(ctx context.Context, prefix, from string, before time.Time) (due []store.Stale, next string, err error) {
-	if s.index != nil {
-		due, next, err = s.index.CheckTimes(string(s.kind), prefix, from, PageSize)
-	} else {
-		var b store.Backlog
-		b, err = s.backlog(ctx, before, math.MaxInt32/2)
-		due = b.Oldest
-	}
-	due = slices.DeleteFunc(due, func(o store.Stale) bool { return !o.Checked.Before(before) || !strings.HasPrefix(o.Name, prefix) })
+	due, next, err = s.Disk.CheckTimes(string(s.Kind), prefix, from, PageSize)
+	due = slices.DeleteFunc(due, func(o store.Stale) bool { return !o.Checked.Before(before) })
 	return due, next, cmp.Or(err, context.Cause(ctx))
 }
 
@@ -67,7 +47,7 @@ var ErrRebuilding = &cacheapi.Error{Reason: cacheapi.Busy, Text: "the node is re
 
 // Each visits the objects with a prefix that were last checked before a time, in pages that may be empty.
 func (s Source) Each(ctx context.Context, prefix string, before time.Time, visit func([]store.Stale) error) error {
-	isWhole := table.WatchObjects(s.index)
+	isWhole := table.WatchObjects(s.Disk.Tables())
 	for from := ""; ; {
 		due, next, err := s.page(ctx, prefix, from, before)
 		if err == nil && !isWhole() {
@@ -85,10 +65,8 @@ func (s Source) Each(ctx context.Context, prefix string, before time.Time, visit
 // Next is like Each for the next of n slices of the index, which has at least one page. It continues
 // where the last call ended, even across restarts, and repeats a page for which visit failed.
 func (s Source) Next(ctx context.Context, n int64, before time.Time, visit func([]store.Stale) error) error {
-	if s.index == nil {
-		return s.Each(ctx, "", before, visit)
-	}
-	return table.Cursor{DB: s.index, Name: string(s.kind)}.Advance(1+s.index.Stats().Objects/n, func(from string) (int, string, error) {
+	db := s.Disk.Tables()
+	return table.Cursor{DB: db, Name: string(s.Kind)}.Advance(1+db.Stats().Objects/n, func(from string) (int, string, error) {
 		due, next, err := s.page(ctx, "", from, before)
 		if err == nil {
 			err = visit(due)

@@ -23,12 +23,12 @@ const archivedTimeout = 5 * time.Second
 // Neither a file's name nor its content reveals the module, so purges need not delete it.
 type Archived struct{ store archive.Store }
 
-// ArchivedIn returns the documents in an archive, or nil if it cannot keep any.
+// ArchivedIn returns the documents in an archive, or nil if a is nil.
 func ArchivedIn(a route.Archive) *Archived {
-	if keeper, ok := a.(interface{ Archive() archive.Store }); ok {
-		return &Archived{store: keeper.Archive()}
+	if a == nil {
+		return nil
 	}
-	return nil
+	return &Archived{store: a.Guarded()}
 }
 
 // archivedFile is the content of a file.

@@ -23,7 +23,7 @@ func TestCachedVersionsIncludeFilesThatAnIndexRebuildHasNotReached(t *testing.T)
 	}
 	defer disk.Close()
 	defer close(resume)
-	d := newDocuments(unreachableUpstream{}, nil)
+	d := newDocuments(t, unreachableUpstream{}, nil)
 	d.Files.Store = store.Watch(disk, func(store.Entry) {})
 	if cached := d.factsOf(t.Context(), "example.com/lib", nil).cached; len(cached) != 1 {
 		t.Errorf("got %v", cached)

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -73,7 +74,7 @@ func TestResponseWithoutUpstreamFollowsTheDecisionTable(t *testing.T) {
 	t.Parallel()
 	nodes := map[string]*Documents{}
 	for disk, files := range map[string][]string{"empty": nil, "go.mod": {".mod"}, "version": {".info", ".mod", ".zip"}} {
-		nodes[disk] = newDocuments(unreachableUpstream{}, nil)
+		nodes[disk] = newDocuments(t, unreachableUpstream{}, nil)
 		for _, ext := range files {
 			name := "example.com/m/@v/" + onDisk + ext
 			storetest.Put(t, nodes[disk].Files.Store, name, bodyWith(target.MustParse(name), onDisk), "")
@@ -190,7 +191,7 @@ func bodyWith(t target.Target, versions ...string) string {
 
 func (c fallbackCase) run(t *testing.T, d *Documents) fallbackResult {
 	t.Helper()
-	d.Store, d.Routes.Archive = store.NewMem(), fallbackArchive{state: c.archive}
+	d.Store, d.Routes.Archive = &documentMap{}, fallbackArchive{state: c.archive}
 	d.compared.Purge()
 	d.Routes.Peers, d.Regions, d.Inventories = nil, nil, nil
 	switch cluster := (fallbackCluster{c: c}); c.cluster {
@@ -294,4 +295,21 @@ func (f fallbackCluster) Read(_ context.Context, t target.Target) ([]byte, time.
 		return []byte(bodyWith(t, inOtherRegion, inRemoteDocument)), time.Hour, nil
 	}
 	return nil, 0, fs.ErrNotExist
+}
+
+// documentMap stores documents in memory, because the decision table has thousands of cases.
+type documentMap struct{ byName sync.Map }
+
+func (m *documentMap) Document(name string) (store.Document, error) {
+	value, _ := m.byName.Load(name)
+	doc, ok := value.(store.Document)
+	if !ok {
+		return doc, fs.ErrNotExist
+	}
+	return doc, nil
+}
+
+func (m *documentMap) PutDocument(name string, doc store.Document) error {
+	m.byName.Store(name, doc)
+	return nil
 }

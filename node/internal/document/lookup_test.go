@@ -83,7 +83,7 @@ var layouts = map[string]layout{
 
 func (l layout) documents(t *testing.T) *Documents {
 	t.Helper()
-	d := newDocuments(unreachableUpstream{}, nil)
+	d := newDocuments(t, unreachableUpstream{}, nil)
 	paths := sliceutil.Map(slices.Collect(maps.Keys(l.stored)), func(m string) string { return m[:strings.Index(m, "@")] })
 	d.ModulesBelow = func(parent string) []string {
 		return sliceutil.Filter(slices.Clone(paths), func(path string) bool { return strings.HasPrefix(path, parent+"/") })

@@ -20,7 +20,7 @@ import (
 
 func TestOnlyASourceFailureInAClientsPathLookupBecomesNotFound(t *testing.T) {
 	t.Parallel()
-	d := newDocuments(unreachableUpstream{}, nil)
+	d := newDocuments(t, unreachableUpstream{}, nil)
 	storetest.Put(t, d.Files.Store, parentZip, zipWithPackage(t), "")
 	info, broken := target.MustParse(packageInfo), cacheapi.Error{Reason: cacheapi.Broken}
 	lookup := cacheapi.Request{Target: info}
@@ -90,7 +90,7 @@ func TestSlowSourceIsAwaitedButAHangingOneOnlyIfTheClientNeedsIt(t *testing.T) {
 	} {
 		for hangs, want := range map[Hangs]string{nil: awaited, fakeHangs{}: awaited, fakeHangs{known: true}: whileHanging, fakeHangs{found: true}: whileHanging} {
 			synctest.Test(t, func(t *testing.T) {
-				d := newDocuments(unreachableUpstream{}, nil)
+				d := newDocuments(t, unreachableUpstream{}, nil)
 				d.Hangs, d.IndexedBelow = hangs, func(path string) bool { return path == "example.com" }
 				storetest.Put(t, d.Files.Store, parentZip, zipWithPackage(t), "")
 				storetest.Put(t, d.Files.Store, "example.com/@v/v0.1.0.zip", "", "")
@@ -139,7 +139,7 @@ func TestStoredVersionsAreListedDuringAnOutageOnlyIfTheSourceHadDroppedTheModule
 
 func documentsWithVersion(t *testing.T) *Documents {
 	t.Helper()
-	d := newDocuments(unreachableUpstream{}, nil)
+	d := newDocuments(t, unreachableUpstream{}, nil)
 	d.Object = failWith(fs.ErrNotExist)
 	for _, ext := range []string{".info", ".mod", ".zip"} {
 		name := "example.com/m/@v/" + onDisk + ext
@@ -299,7 +299,7 @@ func TestOnlyAPackageOfAPublishedModuleStopsWaitingForASlowSource(t *testing.T) 
 		{"git", packageInfo, 3 * time.Second, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			d := newDocuments(unreachableUpstream{}, originArchive{parentArchive{zip: zipWithPackage(t)}, tt.vcs})
+			d := newDocuments(t, unreachableUpstream{}, originArchive{parentArchive{zip: zipWithPackage(t)}, tt.vcs})
 			_, err := d.DespiteOutage(t.Context(), cacheapi.Request{Target: target.MustParse(tt.file)}, func(ctx context.Context, _ cacheapi.Request) (*cacheapi.Object, error) {
 				return objectOf(""), work.Sleep(ctx, tt.delay)
 			})

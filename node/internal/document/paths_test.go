@@ -73,7 +73,7 @@ func TestParentsAreFetchedOnlyIfASourceLacksThePathAndNoPrivateNameLeaks(t *test
 		"every source has failed":         {"", false, noPurges{}, false},
 		"purged parent":                   {"", true, allPurged{}, false},
 	} {
-		d, fetched := newDocuments(unreachableUpstream{}, nil), false
+		d, fetched := newDocuments(t, unreachableUpstream{}, nil), false
 		d.Files.Private, d.Purges = tt.private, tt.purges
 		d.Object = func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 			fetched = true
@@ -110,7 +110,7 @@ func TestDirectoryOfAStoredZipIsAPackageUnlessItMayBeAModule(t *testing.T) {
 			}
 		}, false},
 	} {
-		d, info := newDocuments(unreachableUpstream{}, nil), target.MustParse(packageInfo)
+		d, info := newDocuments(t, unreachableUpstream{}, nil), target.MustParse(packageInfo)
 		storetest.Put(t, d.Files.Store, parentZip, zipWithPackage(t), "")
 		tt.prepare(d)
 		if got := d.evidence(t.Context(), info, errHanging).Path.IsPackage(); got != tt.want {
@@ -131,7 +131,7 @@ func TestModuleWasListedOnlyIfItsSourceNamedAVersion(t *testing.T) {
 		age  time.Duration
 		want bool
 	}{{"v1.0.0\n", time.Hour, true}, {"", time.Hour, false}, {"v1.0.0\n", sourcelessAge, false}} {
-		d := newDocuments(unreachableUpstream{}, nil)
+		d := newDocuments(t, unreachableUpstream{}, nil)
 		putDocument(t, d, packageList, tt.list, tt.age)
 		if got := d.WasListed(t.Context(), "example.com/m/dir"); got != tt.want {
 			t.Errorf("%+v: got %t", tt, got)
@@ -168,7 +168,7 @@ func (a parentArchive) Open(context.Context, target.Target, bool) (*cacheapi.Obj
 
 func TestOnlyTheDirectoriesOfAnArchivedParentArePackages(t *testing.T) {
 	t.Parallel()
-	d := newDocuments(unreachableUpstream{}, parentArchive{zip: zipWithPackage(t)})
+	d := newDocuments(t, unreachableUpstream{}, parentArchive{zip: zipWithPackage(t)})
 	for file, want := range map[string]bool{packageList: true, "example.com/m/other/@v/list": false} {
 		if got := d.evidence(t.Context(), target.MustParse(file), errHanging).Path.IsPackage(); got != want {
 			t.Errorf("%s: got %t, want %t", file, got, want)
@@ -180,7 +180,7 @@ func TestCanceledSearchDoesNotShowThatAPathIsNoModule(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if got := newDocuments(unreachableUpstream{}, nil).isModule(ctx, target.MustParse(packageList)); got != absence.Unanswered {
+	if got := newDocuments(t, unreachableUpstream{}, nil).isModule(ctx, target.MustParse(packageList)); got != absence.Unanswered {
 		t.Errorf("got answer %d", got)
 	}
 }
@@ -224,7 +224,7 @@ func (p peerWithZip) Peek(context.Context, target.Target) (*cacheapi.Object, err
 func TestOneReadableCopyOfTheParentOnAnyNodeShowsAPackage(t *testing.T) {
 	t.Parallel()
 	for holder, want := range map[string]bool{"self": true, "peer": true, "far": true, "none": false} {
-		d, zips := newDocuments(unreachableUpstream{}, nil), map[string]string{holder: zipWithPackage(t)}
+		d, zips := newDocuments(t, unreachableUpstream{}, nil), map[string]string{holder: zipWithPackage(t)}
 		d.Routes.Peers, d.Regions = peerWithZip{zip: zips["peer"]}, parentHolders{copies: map[string]string{"far": zips["far"], "a": "", "b": ""}}
 		if holder == "self" {
 			storetest.Put(t, d.Files.Store, parentZip, zips[holder], "")

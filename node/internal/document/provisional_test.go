@@ -46,7 +46,7 @@ func TestProvisionalCopyStandsInOnlyForAFailingSourceAndIsNotStored(t *testing.T
 		"wrong content":    {reason: cacheapi.Mismatch},
 		"the zip is known": {reason: cacheapi.Broken, downloaded: true},
 	} {
-		d := newDocuments(unreachableUpstream{}, nil)
+		d := newDocuments(t, unreachableUpstream{}, nil)
 		d.Files.Private, d.Regions = "example.com", purgedAt{at: tt.purged}
 		copyName, _ := target.ForProvisional(mod.Module())
 		if err := d.saveProvisional(t.Context(), copyName, provisionalCopy{Version: mod.Version, Mod: []byte("module example.com/m\n")}, fetched); err != nil {
@@ -97,7 +97,7 @@ func TestSourceIsCheckedWhileAClientWaitsButNotWhileBackgroundWorkDoes(t *testin
 	}
 	for _, background := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			d, hangs := newDocuments(unreachableUpstream{}, nil), new(countedHangs)
+			d, hangs := newDocuments(t, unreachableUpstream{}, nil), new(countedHangs)
 			d.Files.Private, d.Hangs, d.Regions = "example.com", hangs, withOneVersion{}
 			req := cacheapi.Request{Target: target.MustParse("example.com/m/@v/v1.1.0.mod")}
 			if background {

@@ -23,6 +23,7 @@ import (
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
 )
@@ -40,8 +41,9 @@ type noPurges struct{ resolve.None }
 func (noPurges) Wait(context.Context) error { return nil }
 
 // newDocuments returns a Documents with an empty store.
-func newDocuments(up route.Source, archive route.Archive) *Documents {
-	mem, log := store.NewMem(), slog.New(slog.DiscardHandler)
+func newDocuments(t *testing.T, up route.Source, archive route.Archive) *Documents {
+	t.Helper()
+	mem, log := storetest.NewDisk(t), slog.New(slog.DiscardHandler)
 	running := jobs.New(1, refresh.New(), jobs.NewMetrics(nil), log)
 	return New(Config{
 		Store: mem, Files: &local.Files{Store: mem, Writes: local.NewWriteBehind(mem, log), Log: log}, Jobs: running,
@@ -52,7 +54,7 @@ func newDocuments(up route.Source, archive route.Archive) *Documents {
 
 func TestFailedFetchesOfUncachedListsLeaveNoBackoffEntries(t *testing.T) {
 	t.Parallel()
-	d := newDocuments(unreachableUpstream{}, nil)
+	d := newDocuments(t, unreachableUpstream{}, nil)
 	for i := range 100 {
 		list, err := target.Parse(fmt.Sprintf("example.com/m%d/@v/list", i))
 		if err != nil {
@@ -105,7 +107,7 @@ func (b *busyArchive) Text(_ context.Context, t target.Target, _ time.Time) []by
 func TestPublishedModuleIsServedDespiteAHungUpstreamAndABusyArchive(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDocuments(hangingUpstream{}, &busyArchive{})
+		d := newDocuments(t, hangingUpstream{}, &busyArchive{})
 		latest, err := target.ForModule("example.com/m", target.Latest)
 		if err != nil {
 			t.Fatal(err)
@@ -158,13 +160,13 @@ func TestListIsFoundIfTheArchiveHasOnlyPseudoVersions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := newDocuments(emptyUpstream{}, textArchive{texts: map[target.Kind]string{target.List: "", target.Latest: `{"Version":"v0.0.0-20260102030405-abcdefabcdef"}`}})
+	d := newDocuments(t, emptyUpstream{}, textArchive{texts: map[target.Kind]string{target.List: "", target.Latest: `{"Version":"v0.0.0-20260102030405-abcdefabcdef"}`}})
 	obj, err := d.Get(t.Context(), cacheapi.Request{Target: list})
 	if err != nil {
 		t.Fatal(err)
 	}
 	obj.Body.Close()
-	d = newDocuments(emptyUpstream{}, textArchive{texts: map[target.Kind]string{target.List: ""}}) // all versions have been purged
+	d = newDocuments(t, emptyUpstream{}, textArchive{texts: map[target.Kind]string{target.List: ""}}) // all versions have been purged
 	if _, err := d.Get(t.Context(), cacheapi.Request{Target: list}); cacheapi.ReasonOf(err) != cacheapi.NotFound {
 		t.Errorf("got %v, want NotFound", err)
 	}
@@ -188,10 +190,10 @@ func TestVersionsImportedDuringAnOutageAreListedAfterUpstreamRecovers(t *testing
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := &recoveringUpstream{}
-		d := newDocuments(up, nil)
+		d := newDocuments(t, up, nil)
 		for _, version := range []string{"v1.0.0", "v1.1.0"} {
 			m := module.Version{Path: "example.com/m", Version: version}
-			zip, err := d.Store.(*store.Mem).Create(target.MustParse("example.com/m/@v/" + version + ".zip").String())
+			zip, err := d.Store.(*store.Disk).Create(target.MustParse("example.com/m/@v/" + version + ".zip").String())
 			if err == nil {
 				_, err = zip.Commit(store.Proof{})
 			}
@@ -232,7 +234,7 @@ func TestImportDoesNotListAModulesFilesForEachVersion(t *testing.T) {
 	for _, up := range []route.Source{emptyUpstream{}, unreachableUpstream{}} {
 		synctest.Test(t, func(t *testing.T) {
 			const versions = 50
-			d := newDocuments(up, nil)
+			d := newDocuments(t, up, nil)
 			files := &walkCounter{Store: d.Files.Store}
 			d.Files.Store = files
 			for i := range versions {

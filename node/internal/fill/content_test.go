@@ -124,7 +124,7 @@ func (world) Offline() bool                       { return false }
 
 func (w world) operation(t *testing.T) *operation {
 	t.Helper()
-	mem, log := store.NewMem(), slog.New(slog.DiscardHandler)
+	mem, log := storetest.NewDisk(t), slog.New(slog.DiscardHandler)
 	for file, goMod := range w.own {
 		data, h1 := contentOf(file, goMod)
 		storetest.Put(t, mem, file.String(), string(data), h1)

@@ -56,7 +56,7 @@ type Node interface {
 type Config struct {
 	Node     Node
 	Store    store.Store
-	Tables   table.DB // of Store; if nil, failures are not retried
+	Tables   table.DB // of Store
 	Verifies bool     // the node has a checksum database
 	Archives bool
 	Used     func(name string) (last time.Time, recent float64)
@@ -124,14 +124,10 @@ func (k *Tracker) Backlog() int {
 func (k *Tracker) Run(ctx context.Context) {
 	q := completion.NewQueue(completion.Config{Holdings: k.cfg.Node.Holdings, Fetch: k.fetch, Source: k.cfg.Source, Done: k.done, Log: k.cfg.Log})
 	k.queue.Set(q)
-	if k.cfg.Tables != nil {
-		k.logTableError(ctx, errors.Join(k.deleteOldTable(), k.queueDue(nil)))
-	}
+	k.logTableError(ctx, errors.Join(k.deleteOldTable(), k.queueDue(nil)))
 	passes := task.Periodic(ctx, "version-completion")
 	for delay := firstPass; work.Sleep(ctx, work.Jitter(delay, 0.2)) == nil; delay = passInterval {
-		if k.cfg.Tables != nil {
-			k.logTableError(ctx, passes.Record(errors.Join(k.findIncomplete(ctx), k.queueDue(q))))
-		}
+		k.logTableError(ctx, passes.Record(errors.Join(k.findIncomplete(ctx), k.queueDue(q))))
 	}
 	k.save(ctx, sliceutil.Map(q.Stop(), func(item completion.Item) target.Target { return item.Target }))
 }
@@ -161,9 +157,7 @@ func (k *Tracker) save(ctx context.Context, items []target.Target) {
 	for _, t := range items {
 		rows = append(rows, table.Put(tableName, t.String(), retry{private: k.cfg.Node.IsPrivate(t)}.encode()))
 	}
-	if k.cfg.Tables != nil {
-		k.logTableError(ctx, table.ApplyInBatches(k.cfg.Tables, rows))
-	}
+	k.logTableError(ctx, table.ApplyInBatches(k.cfg.Tables, rows))
 }
 
 func (k *Tracker) logTableError(ctx context.Context, err error) {
@@ -176,9 +170,6 @@ func (k *Tracker) logTableError(ctx context.Context, err error) {
 func (k *Tracker) done(ctx context.Context, item completion.Item, failure error) {
 	if failure == nil && item.Kind == target.Zip {
 		k.cfg.Node.Archive(ctx, item.Path)
-	}
-	if k.cfg.Tables == nil {
-		return
 	}
 	values, err := k.cfg.Tables.Get(tableName, item.String())
 	hasRow := err == nil && values[0] != nil

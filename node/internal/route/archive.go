@@ -8,6 +8,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/internal/writeonce"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -34,6 +35,8 @@ type Archive interface {
 	Presence(ctx context.Context, t target.Target) ringmodv1.ArchivePresence
 	// Annotate adds the archive status of t, as recorded on this node, to h.
 	Annotate(t target.Target, h *ringmodv1.Holding)
+	// Guarded returns the underlying store.
+	Guarded() archive.Store
 }
 
 // ErrArchiveDown is the cause of a read that was skipped because the archive is known to be down.

@@ -11,15 +11,13 @@ import (
 // Index is the part of a store that Walk needs.
 type Index interface {
 	Walk(ctx context.Context, prefix string, visit func(store.Entry) bool) error
+	Tables() table.DB
 }
 
 // Walk is like index.Walk, but also visits the files that have no entry yet, of which it knows only
 // the names. During a rebuild, the order is unspecified and names can repeat.
 func Walk(ctx context.Context, index Index, prefix string, visit func(store.Entry) bool) error {
-	db := table.Of(index)
-	if db == nil {
-		return index.Walk(ctx, prefix, visit)
-	}
+	db := index.Tables()
 	for {
 		damage, more := db.Damage(table.Objects), true
 		each := func(e store.Entry) bool {

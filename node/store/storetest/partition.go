@@ -29,7 +29,7 @@ type partitionedStore interface {
 }
 
 // testSums applies random writes and removals, and checks that the partition sums and keys equal
-// those of a new Mem that is given only the resulting objects.
+// those of a new store that is given only the resulting objects.
 func testSums(t *testing.T, s store.Store) {
 	ps, ok := s.(partitionedStore)
 	if !ok {
@@ -59,8 +59,7 @@ func testSums(t *testing.T, s store.Store) {
 
 func wantSumsAndKeys(t *testing.T, s partitionedStore, model map[string]string) {
 	t.Helper()
-	reference := store.NewMem()
-	reference.Place = Place
+	reference := OpenDisk(t, store.DiskConfig{Place: Place})
 	for name, data := range model {
 		if _, fixed := Place(name); !fixed {
 			data = "other bytes"

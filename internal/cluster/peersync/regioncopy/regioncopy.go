@@ -13,7 +13,6 @@ import (
 	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -38,8 +37,6 @@ var ErrFull = errors.New("no room for the copy")
 
 // Config configures a Copier.
 type Config struct {
-	// Pull is antientropy.Puller.Pull.
-	Pull func(ctx context.Context, t target.Target, sha256 [32]byte, holder string) (pulled bool, err error)
 	// Space returns the bytes that count against the disk limit, and the limit, which is 0 if there is none.
 	Space   func() (taken, limit int64)
 	Fills   func() int // the number of running fills
@@ -47,7 +44,7 @@ type Config struct {
 	Metrics prometheus.Registerer
 }
 
-// Copier is the antientropy.Puller of a comparer that copies all regions. It is safe for concurrent use.
+// Copier limits a comparer that copies all regions. It is safe for concurrent use.
 type Copier struct {
 	cfg      Config
 	rate     *rate.Limiter
@@ -72,11 +69,6 @@ func New(cfg Config) *Copier {
 	to.Gauge("ringmod_copy_lag_seconds", "Time since a node with --copy all last had its share of all regions' files, or since it started.",
 		func() float64 { return c.Report().GetLag().AsDuration().Seconds() })
 	return c
-}
-
-// Pull copies an object without limits.
-func (c *Copier) Pull(ctx context.Context, t target.Target, sha256 [32]byte, holder string) (bool, error) {
-	return c.cfg.Pull(ctx, t, sha256, holder)
 }
 
 // Limit calls pull once the limits allow an object of the given size. remote is set if it comes from another region.

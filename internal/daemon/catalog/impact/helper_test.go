@@ -28,6 +28,7 @@ import (
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -64,7 +65,7 @@ func newCluster(t testing.TB, records ...vulndbtest.Record) *cluster {
 		c.db.Store(vulndbtest.Snapshot(t, time.Now(), records...))
 	}
 	for _, id := range []string{"n1", "n2", "n3"} {
-		c.nodes[id] = &testNode{objects: store.NewMem(), tables: &tabletest.DB{}}
+		c.nodes[id] = &testNode{objects: storetest.NewDisk(t), tables: &tabletest.DB{}}
 		c.start(id, true)
 	}
 	return c

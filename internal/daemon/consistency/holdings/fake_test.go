@@ -22,7 +22,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -132,7 +132,7 @@ func (p peers) cluster(t *testing.T, indexed ...string) *Cluster {
 func (p peers) quorum(t *testing.T, indexed ...string) Quorum {
 	t.Helper()
 	c := p.cluster(t, indexed...)
-	records := recordlog.New(recordlog.Config{File: filepath.Join(t.TempDir(), "records"), Tables: &tabletest.DB{}, Disk: store.NewMem(), Peers: c.Peers})
+	records := recordlog.New(recordlog.Config{File: filepath.Join(t.TempDir(), "records"), Tables: &tabletest.DB{}, Disk: storetest.NewDisk(t), Peers: c.Peers})
 	var running sync.WaitGroup
 	running.Go(func() { _ = records.Run(t.Context()) })
 	t.Cleanup(running.Wait)

@@ -12,7 +12,6 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/purge"
-	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/store/storetest"
 )
 
@@ -38,7 +37,7 @@ func TestPublicationMustMatchEveryCopyAndRecord(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mem := store.NewMem()
+	mem := storetest.NewDisk(t)
 	n := PublishingNode{Node: node.New(node.Config{Store: mem, Documents: mem, Source: offline{}}), Archive: archiver.New(archiver.Config{Archive: empty, Purges: purge.NewSet()})}
 	for name, tt := range map[string]struct {
 		other   peer
@@ -100,7 +99,7 @@ func TestCopyBlocksAPublicationUnlessThePublisherWillFindTheExistingZip(t *testi
 			if err != nil {
 				t.Fatal(err)
 			}
-			mem := store.NewMem()
+			mem := storetest.NewDisk(t)
 			for file, h1 := range tt.own {
 				storetest.Put(t, mem, file.String(), "content", h1)
 			}

@@ -23,6 +23,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -93,7 +94,7 @@ func (c *cluster) currentView() (view *ring.View) {
 
 // start starts or restarts a node with an empty store.
 func (c *cluster) start(id string) *testNode {
-	n := &testNode{disk: store.NewMem()}
+	n := &testNode{disk: storetest.NewDisk(c.t)}
 	c.tables[id] = cmp.Or(c.tables[id], &tabletest.DB{})
 	n.Log = New(Config{
 		Tables: c.tables[id], Offline: c.offline,

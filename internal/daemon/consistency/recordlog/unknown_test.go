@@ -8,6 +8,7 @@ import (
 	"github.com/ringmod/ringmod/internal/table/tabletest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/store/storetest"
 )
 
 func TestRecordsAreUnknownRatherThanEmptyUntilTheyAreLoaded(t *testing.T) {
@@ -26,7 +27,7 @@ func TestRecordsAreUnknownRatherThanEmptyUntilTheyAreLoaded(t *testing.T) {
 func TestUnreadableModFileMayRetractVersions(t *testing.T) {
 	t.Parallel()
 	files := []store.Entry{{Name: publicPath + "/@v/v1.0.0.mod", Proof: store.Proof{Verified: true}}}
-	if got := New(Config{Disk: store.NewMem()}).withoutPlainMods(t.Context(), files); len(got) != 1 {
+	if got := New(Config{Disk: storetest.NewDisk(t)}).withoutPlainMods(t.Context(), files); len(got) != 1 {
 		t.Errorf("got %v", got)
 	}
 }
