@@ -1,34 +1,15 @@
 package gateway
 
 import (
-	"errors"
 	"net/http"
 	"net/url"
-	"path"
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/config/setup"
 	"github.com/ringmod/ringmod/internal/target"
 )
-
-// ParsePublicURL parses the URL at which clients reach a gateway behind an ingress or reverse
-// proxy. The scheme defaults to https.
-func ParsePublicURL(text string) (*url.URL, error) {
-	if !strings.Contains(text, "://") {
-		text = "https://" + text
-	}
-	u, err := url.Parse(text)
-	switch {
-	case err != nil || u.Hostname() == "" || strings.Trim(u.Host, hostCharacters) != "" || (u.Scheme != "https" && u.Scheme != "http"):
-		return nil, errors.New("must be a URL such as https://tools.example.com/go")
-	case u.User != nil:
-		return nil, errors.New("must not contain a user name or password")
-	case u.RawQuery != "" || u.Fragment != "":
-		return nil, errors.New("must not contain a query (?) or fragment (#)")
-	}
-	return &url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.TrimSuffix(path.Clean("/"+u.Path), "/")}, nil
-}
 
 // pathOf returns the request's path without the prefix of the public URL, and without the extra
 // leading or trailing slashes that joining URLs can produce.
@@ -125,7 +106,7 @@ func displayAddress(public *url.URL, r *http.Request) setup.Address {
 	if scheme := firstValue(h, "X-Forwarded-Proto"); scheme == "http" || scheme == "https" {
 		a.Scheme = scheme
 	}
-	if host := firstValue(h, "X-Forwarded-Host"); host != "" && strings.Trim(host, hostCharacters) == "" {
+	if host := firstValue(h, "X-Forwarded-Host"); gatewayconfig.IsPlainHost(host) {
 		a.Host = host
 	}
 	if prefix := strings.Trim(firstValue(h, "X-Forwarded-Prefix"), "/"); prefix != "" && strings.Trim(prefix, prefixCharacters+"/.") == "" {
@@ -141,10 +122,8 @@ func firstValue(h http.Header, name string) string {
 
 // hostOf returns r.Host, or the placeholder "HOST" if it is missing or unsafe to display.
 func hostOf(r *http.Request) string {
-	if r.Host == "" || strings.Trim(r.Host, hostCharacters) != "" {
+	if !gatewayconfig.IsPlainHost(r.Host) {
 		return "HOST"
 	}
 	return r.Host
 }
-
-const hostCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:[]"

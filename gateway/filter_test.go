@@ -16,6 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
@@ -237,7 +238,7 @@ func TestGatewayServesThePreviousListOr503IfAgeFilteringFails(t *testing.T) {
 
 func TestAgePrefixRejectsRecentBranchHeadsButServesExactVersions(t *testing.T) {
 	t.Parallel()
-	public, err := gateway.ParsePublicURL("https://example.com/go")
+	public, err := gatewayconfig.ParsePublicURL("https://example.com/go")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -101,7 +101,7 @@ type Config struct {
 	ZipMemory int64
 	// ZipFiles limits the number of those zips, each of which needs a descriptor. Zero means 2048.
 	ZipFiles int
-	// PublicURL is the result of ParsePublicURL. If nil, the URL is derived from each request.
+	// PublicURL is the result of gatewayconfig.ParsePublicURL. If nil, the URL is derived from each request.
 	PublicURL *url.URL
 	// TrustedProxies are the networks of the reverse proxies whose X-Forwarded-For header gives the client's address.
 	TrustedProxies []netip.Prefix

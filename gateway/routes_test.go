@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/hook"
 	"github.com/ringmod/ringmod/gateway/publish"
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/query/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -100,7 +101,7 @@ func listVisible(w http.ResponseWriter, r *http.Request) {
 
 func TestMountedHandlerSeesThePathWithoutThePublicURLPrefix(t *testing.T) {
 	t.Parallel()
-	public, err := gateway.ParsePublicURL("https://example.com/go")
+	public, err := gatewayconfig.ParsePublicURL("https://example.com/go")
 	if err != nil {
 		t.Fatal(err)
 	}

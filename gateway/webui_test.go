@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/config/setup"
 )
 
@@ -44,7 +45,7 @@ func TestUIHandlersGetTheURLPrefixSeparatelyFromThePath(t *testing.T) {
 	handlers := withUI(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, setup.FromContext(r.Context()).Address.Path, " ", r.URL.Path)
 	})
-	public, err := gateway.ParsePublicURL("https://example.com/go")
+	public, err := gatewayconfig.ParsePublicURL("https://example.com/go")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/node/peer"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/sumdb"
+	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -132,7 +133,7 @@ func (b *base) probe(ctx context.Context, from egress.Source, path string, o cal
 		if i < 0 || err != nil {
 			return &cacheapi.Error{Reason: cacheapi.NotCached, Text: "checksum database " + name + " is not served by this proxy"}
 		}
-		_, err = source.Database{Upstream: b.upstream, Spec: specs[i]}.Read(ctx, latest, o)
+		_, err = sumdb.Remote{Upstream: b.upstream, Spec: specs[i]}.Read(ctx, latest, o)
 		return err
 	}
 	switch from {
@@ -141,5 +142,5 @@ func (b *base) probe(ctx context.Context, from egress.Source, path string, o cal
 	case egress.Private:
 		path = egress.PrivateProbe
 	}
-	return source.RequestList(ctx, b.upstream, path, o)
+	return upstream.RequestList(ctx, b.upstream, path, o)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/hook"
 	"github.com/ringmod/ringmod/gateway/publish"
+	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon/age"
 	"github.com/ringmod/ringmod/internal/daemon/catalog/api"
@@ -29,7 +30,6 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/internal/version"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/sumdb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -284,7 +284,7 @@ func pseudonymOf(id string) string { return "ringmod-" + id + "-" }
 // regions summarizes the cluster's regions for the gateway's web page.
 func (g *gatewayRole) regions() []gateway.Region {
 	var all []gateway.Region
-	for _, r := range admin.Regions(g.members.View(), g.members.Up) {
+	for _, r := range health.Regions(g.members.View(), g.members.Up) {
 		all = append(all, gateway.Region{
 			Name: r.GetRegion(), Nodes: int(r.GetNodes()), Up: int(r.GetNodesUp()), Short: r.GetPartitionsBelowReplicas() > 0,
 		})

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/daemon/catalog/listing"
-	"github.com/ringmod/ringmod/internal/daemon/source"
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/sys/systemd"
 	"github.com/ringmod/ringmod/node"
@@ -92,4 +91,4 @@ type Disk interface {
 }
 
 // Upstream is the source of modules and checksum database files.
-type Upstream = source.Upstream
+type Upstream = upstream.Source

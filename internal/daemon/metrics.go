@@ -18,7 +18,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
-	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -40,7 +39,7 @@ func (b *base) collectMetrics(emit promutil.Emit) {
 		emit("ringmod_certificate_expiring", "1 if a loaded certificate has too little of its lifetime left, otherwise 0, by use.",
 			promutil.Bool(health.ExpiresSoon(c, time.Now())), "use", c.GetUse())
 	}
-	for _, r := range admin.Regions(b.members.View(), b.members.Up) {
+	for _, r := range health.Regions(b.members.View(), b.members.Up) {
 		emit("ringmod_partitions_below_replicas",
 			"Partitions with fewer reachable replicas than the replication factor, by region.",
 			float64(r.GetPartitionsBelowReplicas()), "region", r.GetRegion())

@@ -11,6 +11,7 @@ import (
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/cluster/feature"
 	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
+	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/config/forwarded"
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/patterns"
@@ -142,7 +143,7 @@ func (o *Options) Resolve() error {
 	}
 	if o.PublicURL != "" {
 		var err error
-		if o.public, err = gateway.ParsePublicURL(o.PublicURL); err != nil {
+		if o.public, err = gatewayconfig.ParsePublicURL(o.PublicURL); err != nil {
 			return settings.Usagef("--public-url: %w", err)
 		}
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/replicaloss"
 	"github.com/ringmod/ringmod/internal/daemon/catalog"
 	"github.com/ringmod/ringmod/internal/daemon/catalog/usage"
-	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -60,7 +59,7 @@ func (n *NodeRole) trackPlacements(roster *catalog.Roster, newDisk bool) *replic
 // usableStatus is like the operator's status, but calls only usable nodes. Redialing the others would leave their connections
 // in backoff when they return.
 func (n *NodeRole) usableStatus(ctx context.Context) *ringmodv1.StatusResponse {
-	r := &ringmodv1.StatusResponse{View: n.Membership.Snapshot(), Regions: admin.Regions(n.members.View(), n.members.Up)}
+	r := &ringmodv1.StatusResponse{View: n.Membership.Snapshot(), Regions: health.Regions(n.members.View(), n.members.Up)}
 	reports := make(map[string]*ringmodv1.MemberReport)
 	for _, result := range fanout.All(ctx, append(n.peers.UsableIDs(), n.ID), fanout.Call[*ringmodv1.StatusResponse]{
 		Conns: n.allConns(), Timeout: 2 * time.Second, Logger: n.log,

@@ -30,7 +30,7 @@ import (
 func (b *base) openUpstream(ctx context.Context, vcs upstream.VCS) error {
 	b.upstream = &source.Guarded{Guard: privateguard.Guard{Private: b.private, Patterns: b.patterns, CheckNode: b.handover.Check}}
 	if b.machine.Upstream != nil {
-		b.upstream.Upstream = b.machine.Upstream
+		b.upstream.Source = b.machine.Upstream
 		return nil
 	}
 	warnIfNetrcMissing(b.log)
@@ -87,7 +87,7 @@ func (b *base) openUpstream(ctx context.Context, vcs upstream.VCS) error {
 		return settings.Usagef("--upstream: %w", err)
 	}
 	b.run("upstream-probe", client.Run)
-	b.upstream.Upstream = client
+	b.upstream.Source = client
 	return nil
 }
 
@@ -121,7 +121,7 @@ func (b *base) openDatabases(r sources, a nodeArchive, files *node.ChecksumFiles
 	for _, spec := range b.specs() {
 		db, err := sumdb.New(sumdb.Config{
 			Spec:             spec,
-			Fetch:            r.peers.CopiesBefore(source.WithArchive(source.Database{Upstream: r.upstream, Spec: spec}.Read, a.keeper)),
+			Fetch:            r.peers.CopiesBefore(source.WithArchive(sumdb.Remote{Upstream: r.upstream, Spec: spec}.Read, a.keeper)),
 			FetchFromMembers: r.peers.FetchLookup,
 			HeadFromMembers:  func(ctx context.Context) []byte { return treelink.NewestHead(ctx, b.peers, spec.Name) },
 			Files:            files,

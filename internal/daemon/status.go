@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/version"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -19,7 +20,6 @@ import (
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
-	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -29,7 +29,7 @@ func (p *Process) localStatus() *ringmodv1.StatusResponse {
 	view := p.members.View()
 	r := &ringmodv1.StatusResponse{
 		MemberId: p.ID,
-		Regions:  admin.Regions(view, p.isUp),
+		Regions:  health.Regions(view, p.isUp),
 		View: &ringmodv1.View{
 			Spec: &ringmodv1.RingSpec{Partitions: ring.Partitions, Replicas: uint32(view.Spec().Replicas)}, ViewDigest: view.Digest(), ViewSeq: view.Seq(),
 		},

@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
+	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -118,7 +119,7 @@ func (s *service) localHoldings(ctx context.Context, targets []target.Target) ([
 func explain(v *ring.View, up func(id string) bool, t target.Target, holding func(id string) *ringmodv1.Holding) *ringmodv1.Explanation {
 	p := ring.OfTarget(t)
 	x := &ringmodv1.Explanation{Target: t.String(), Partition: uint32(p)}
-	regions := regionsOf(v)
+	regions := health.RegionNames(v)
 	for _, region := range regions {
 		x.Ranks = append(x.Ranks, ranks(v, region, p, up, holding)...)
 		if i, ok := coordinator(v, region, p, up); ok && len(regions) > 1 && fetchmode.Of(v.Member(i)).FetchesOwnMisses() {

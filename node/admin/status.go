@@ -71,7 +71,7 @@ func (s *service) status(ctx context.Context, req *ringmodv1.StatusRequest) *rin
 	addGossipStatus(resp.GetMembers(), statuses)
 	if !req.GetLocal() {
 		resp.View = view
-		resp.Regions = Regions(s.cfg.Membership.View(), up)
+		resp.Regions = health.Regions(s.cfg.Membership.View(), up)
 	}
 	s.addReports(ctx, resp.GetMembers())
 	if !req.GetLocal() {
@@ -162,26 +162,6 @@ func remoteReport(ctx context.Context, conn grpc.ClientConnInterface, id string)
 		return nil, errMismatch
 	}
 	return resp.GetMembers()[0].GetReport(), nil
-}
-
-// Regions returns the status of each region in v, sorted by name.
-func Regions(v *ring.View, up func(id string) bool) []*ringmodv1.RegionStatus {
-	var all []*ringmodv1.RegionStatus
-	for _, name := range regionsOf(v) {
-		r := &ringmodv1.RegionStatus{Region: name, Nodes: uint32(v.Current().Size(name))}
-		r.NodesUp = uint32(sliceutil.Count(v.Members(), func(m ring.Member) bool { return m.Region == name && m.State != ring.Joining && up(m.ID) }))
-		belowReplicas, unavailable := v.Current().CountMissing(name, func(m ring.Member) bool { return up(m.ID) })
-		r.PartitionsBelowReplicas, r.PartitionsUnavailable = uint32(belowReplicas), uint32(unavailable)
-		all = append(all, r)
-	}
-	return all
-}
-
-// regionsOf returns the sorted names of the regions that have nodes in v.Current or v.Next.
-func regionsOf(v *ring.View) []string {
-	both := slices.Concat(v.Current().Regions(), v.Next().Regions())
-	slices.Sort(both)
-	return slices.Compact(both)
 }
 
 // Local builds the status report of this process. Only the View field is required.

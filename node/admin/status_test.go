@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/node/admin"
+	"github.com/ringmod/ringmod/internal/cluster/health"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -172,7 +172,7 @@ func TestExplainFailsBeforeTheMemberHasJoined(t *testing.T) {
 		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "not joined") {
 			t.Errorf("Explain: got %v, %v, want a 'not joined' error", resp, err)
 		}
-		if got := admin.Regions(nil, nil); got != nil {
+		if got := health.Regions(nil, nil); got != nil {
 			t.Errorf("Regions of no view: got %v", got)
 		}
 	})

@@ -90,7 +90,7 @@ func (m *month) day(paths []string) (codes []string, c *ringmodv1.Capacity) {
 	}
 	time.Sleep(2 * time.Minute)
 	m.records.Collect()
-	r := &ringmodv1.StatusResponse{Regions: admin.Regions(view, func(string) bool { return true })}
+	r := &ringmodv1.StatusResponse{Regions: health.Regions(view, func(string) bool { return true })}
 	for i, n := range view.Members() {
 		report := (&admin.Local{View: func() *ring.View { return view }, Usage: disks[i].Usage}).Report()
 		report.WorkingSet = m.records.WorkingSet()

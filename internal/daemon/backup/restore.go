@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"google.golang.org/grpc"
@@ -57,7 +56,7 @@ func (s *Service) Restore(ctx context.Context, req *ringmodv1.RestoreRequest) (_
 		return nil, wire.OperatorStatus(ctx, s.Logger, err)
 	}
 	ids, added := append(peersync.IDs(s.Peers.Others()), s.Peers.Self), s.Patterns.Unconfigured(part.GetPrivate())
-	results := SendTombstones(ctx, s.Conns, ids, tombstonesOf(part))
+	results := purge.Send(ctx, s.Conns, ids, tombstonesOf(part))
 	if added != "" || len(part.GetFindings()) > 0 || part.GetVanity() != nil {
 		share := &ringmodv1.BackupResponse{Time: part.GetTime(), Private: added, Findings: part.GetFindings(), Vanity: part.GetVanity()}
 		results = append(results, callAll(ctx, s.Conns, ids, func(ctx context.Context, conn grpc.ClientConnInterface) error {
@@ -152,20 +151,6 @@ func tombstonesOf(part *ringmodv1.BackupResponse) []*ringmodv1.Tombstone {
 		}
 	}
 	return part.GetTombstones()
-}
-
-// SendTombstones makes nodes merge tombstones as if they came from a peer.
-func SendTombstones(ctx context.Context, conns fanout.Conns, ids []string, tombstones []*ringmodv1.Tombstone) []fanout.Result[struct{}] {
-	if len(tombstones) == 0 {
-		return nil
-	}
-	return callAll(ctx, conns, ids, func(ctx context.Context, conn grpc.ClientConnInterface) error {
-		stream, err := ringmodv1.NewPeerServiceClient(conn).Tombstones(ctx, &ringmodv1.TombstonesRequest{Tombstones: tombstones, SinceEpoch: math.MaxUint64})
-		if err != nil {
-			return err
-		}
-		return work.Receive(stream.Recv, func(*ringmodv1.TombstonesResponse) error { return nil })
-	})
 }
 
 func callAll(ctx context.Context, conns fanout.Conns, ids []string, call func(context.Context, grpc.ClientConnInterface) error) []fanout.Result[struct{}] {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
-	"github.com/ringmod/ringmod/internal/daemon/source"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/sumdb"
@@ -19,7 +18,7 @@ import (
 
 // fixedUpstream has the given files, and fails for those whose content is "error".
 type fixedUpstream struct {
-	source.Upstream
+	upstream.Source
 
 	files map[string]string
 }

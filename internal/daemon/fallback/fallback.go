@@ -18,7 +18,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
-	"github.com/ringmod/ringmod/internal/daemon/source"
 	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -37,7 +36,7 @@ const mutableTTL = time.Minute
 // checks only the format of lists, .info and .mod files. Checksum verification is left to the go
 // command, which does it anyway.
 type Cache struct {
-	Upstream source.Upstream
+	Upstream upstream.Source
 	Specs    map[string]sumdb.Spec // the checksum databases that are served, by name
 	State    clusterState
 	Private  *privacy.Modules
@@ -136,7 +135,7 @@ func (c *Cache) fetch(ctx context.Context, req cacheapi.Request) (*upstream.Resp
 	if !ok {
 		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "checksum database " + t.DB + " is not served by this proxy"}
 	}
-	return source.Database{Upstream: c.Upstream, Spec: spec}.Open(ctx, t, call.Options{})
+	return sumdb.Remote{Upstream: c.Upstream, Spec: spec}.Open(ctx, t, call.Options{})
 }
 
 // Throttled inspects the nodes' errors to detect upstream hosts that are rate limiting, so
@@ -180,7 +179,7 @@ func (c *Cache) CanFetch(path string) bool {
 func (c *Cache) probe() error {
 	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
 	defer cancel()
-	err := source.RequestList(ctx, c.Upstream, egress.PublicProbe, call.Options{Purpose: purpose.Probe})
+	err := upstream.RequestList(ctx, c.Upstream, egress.PublicProbe, call.Options{Purpose: purpose.Probe})
 	switch {
 	case err == nil:
 		return nil

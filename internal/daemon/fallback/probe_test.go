@@ -9,7 +9,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/cluster/egress"
-	"github.com/ringmod/ringmod/internal/daemon/source"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 )
@@ -40,7 +39,7 @@ func TestUpstreamProbePassesOnlyOnSuccessOrNotFound(t *testing.T) {
 // probeOnly fails the test if a request is not marked as a probe. An unmarked request could fall
 // back to version control, where the probe module does not exist.
 type probeOnly struct {
-	source.Upstream
+	upstream.Source
 
 	t *testing.T
 }
@@ -49,5 +48,5 @@ func (p probeOnly) Fetch(ctx context.Context, t target.Target, v upstream.Valida
 	if o.Purpose != purpose.Probe {
 		p.t.Error("the request is not marked as a probe")
 	}
-	return p.Upstream.Fetch(ctx, t, v, o)
+	return p.Source.Fetch(ctx, t, v, o)
 }

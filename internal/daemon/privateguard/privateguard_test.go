@@ -29,14 +29,14 @@ func TestAnotherNodesPatternBlocksUpstreamRequestsUntilItIsRemoved(t *testing.T)
 	if err != nil {
 		t.Fatal(err)
 	}
-	guarded := &source.Guarded{Upstream: client, Guard: privateguard.Guard{Private: privacy.New("")}}
+	guarded := &source.Guarded{Source: client, Guard: privateguard.Guard{Private: privacy.New("")}}
 	guarded.Guard.Private.Learn("corp.example")
 	guarded.Guard.Private.SetReady()
-	if err := source.RequestList(t.Context(), guarded, "corp.example/m", call.Options{}); !errors.Is(err, privacy.ErrOtherNode) || server.Count("/list") > 0 {
+	if err := upstream.RequestList(t.Context(), guarded, "corp.example/m", call.Options{}); !errors.Is(err, privacy.ErrOtherNode) || server.Count("/list") > 0 {
 		t.Errorf("got %v and the requests %q", err, server.Requests())
 	}
 	guarded.Guard.Private.Learn("")
-	if err := source.RequestList(t.Context(), guarded, "corp.example/m", call.Options{}); err != nil {
+	if err := upstream.RequestList(t.Context(), guarded, "corp.example/m", call.Options{}); err != nil {
 		t.Errorf("after the removal: %v", err)
 	}
 }

@@ -3,7 +3,6 @@ package source
 import (
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"time"
 
@@ -16,32 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work/lru"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/sumdb"
-	"github.com/ringmod/ringmod/node/upstream"
 )
-
-// Database fetches a checksum database's files, directly or via the upstream proxies.
-type Database struct {
-	Upstream Upstream
-	Spec     sumdb.Spec
-}
-
-// Read is a sumdb.FetchFunc.
-func (d Database) Read(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
-	resp, err := d.Open(ctx, t, o)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	return io.ReadAll(resp.Body)
-}
-
-// Open requests a file. The caller must close the body.
-func (d Database) Open(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
-	if d.Spec.Direct {
-		return d.Upstream.FetchSumdbFrom(ctx, t, d.Spec.URL, o)
-	}
-	return d.Upstream.FetchSumdb(ctx, t, d.Spec.URL, o)
-}
 
 // WithArchive adds the archive, which may be nil, as a source of a checksum database's files.
 func WithArchive(remote sumdb.FetchFunc, archive *archiver.Keeper) sumdb.FetchFunc {

@@ -21,6 +21,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/hang"
 	"github.com/ringmod/ringmod/node/direct"
+	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -163,7 +164,7 @@ func (h *Hangs) hangsHere(ctx context.Context, path string) bool {
 	}
 	return h.proxies.Check(ctx, string(source), true, func(ctx context.Context) bool {
 		// In a list such as A|B, the timeout of A does not matter if B responds.
-		e := cacheapi.Details(RequestList(ctx, h.upstream, probePath, call.Options{Purpose: purpose.Probe}))
+		e := cacheapi.Details(upstream.RequestList(ctx, h.upstream, probePath, call.Options{Purpose: purpose.Probe}))
 		return e.Reason == cacheapi.Slow && !e.PartlyAbsent
 	})
 }

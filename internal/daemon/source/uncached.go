@@ -20,7 +20,7 @@ import (
 
 // Uncached downloads modules directly from upstream, bypassing the cache and the archive.
 type Uncached struct {
-	Upstream  Upstream
+	Upstream  upstream.Source
 	Databases []*sumdb.DB
 	Private   string
 }

@@ -15,30 +15,12 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/daemon/privateguard"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/audit"
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// Upstream is the source of modules and checksum database files. *upstream.Client implements it.
-type Upstream interface {
-	node.Source
-	audit.Source
-
-	// FetchSumdb tries the upstream proxies first. FetchSumdbFrom goes directly to url.
-	FetchSumdb(ctx context.Context, t target.Target, url *url.URL, o call.Options) (*upstream.Response, error)
-	FetchSumdbFrom(ctx context.Context, t target.Target, url *url.URL, o call.Options) (*upstream.Response, error)
-	Entries() []string // the entries of --upstream, without credentials or paths
-	Hosts() []string   // the hosts of all proxies, including private ones
-	// SourceOf returns the first network source that a fetch of the module would use.
-	SourceOf(path string) egress.Source
-	// IsDirect reports whether a fetch of the module begins with version control.
-	IsDirect(path string) bool
-}
-
-// Guarded is an Upstream that checks each module path first.
+// Guarded is an upstream.Source that checks each module path first.
 type Guarded struct {
-	Upstream
+	upstream.Source
 
 	Guard   privateguard.Guard
 	Monitor *egress.Monitor // if set, it observes the requests for files
@@ -82,54 +64,41 @@ func (g *Guarded) send(ctx context.Context, t target.Target, o call.Options, req
 	return resp, nil
 }
 
-// Fetch implements Upstream.
+// Fetch implements upstream.Source.
 func (g *Guarded) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
-	resp, err := g.send(ctx, t, o, func(ctx context.Context) (*upstream.Response, error) { return g.Upstream.Fetch(ctx, t, v, o) })
+	resp, err := g.send(ctx, t, o, func(ctx context.Context) (*upstream.Response, error) { return g.Source.Fetch(ctx, t, v, o) })
 	if g.Missing != nil && o.May(purpose.DiagnoseNotFound) && cacheapi.ReasonOf(err).Missing() {
 		err = g.Missing.examine(ctx, t, err)
 	}
 	return resp, err
 }
 
-// FetchSumdb implements Upstream.
+// FetchSumdb implements upstream.Source.
 func (g *Guarded) FetchSumdb(ctx context.Context, t target.Target, base *url.URL, o call.Options) (*upstream.Response, error) {
 	return g.send(ctx, t, o, func(ctx context.Context) (*upstream.Response, error) {
-		return g.Upstream.FetchSumdb(ctx, t, base, o)
+		return g.Source.FetchSumdb(ctx, t, base, o)
 	})
 }
 
-// FetchSumdbFrom implements Upstream.
+// FetchSumdbFrom implements upstream.Source.
 func (g *Guarded) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL, o call.Options) (*upstream.Response, error) {
 	return g.send(ctx, t, o, func(ctx context.Context) (*upstream.Response, error) {
-		return g.Upstream.FetchSumdbFrom(ctx, t, base, o)
+		return g.Source.FetchSumdbFrom(ctx, t, base, o)
 	})
 }
 
-// FetchListed implements Upstream.
+// FetchListed implements upstream.Source.
 func (g *Guarded) FetchListed(ctx context.Context, t target.Target, o call.Options) (resp *upstream.Response, vcs bool, err error) {
 	if err := g.check(ctx, t.Path); err != nil {
 		return nil, false, err
 	}
-	return g.Upstream.FetchListed(ctx, t, o)
+	return g.Source.FetchListed(ctx, t, o)
 }
 
-// Refs implements Upstream.
+// Refs implements upstream.Source.
 func (g *Guarded) Refs(ctx context.Context, path, repository string, o call.Options) (map[string]string, error) {
 	if err := g.check(ctx, path); err != nil {
 		return nil, err
 	}
-	return g.Upstream.Refs(ctx, path, repository, o)
-}
-
-// RequestList requests the version list of a module, and discards it.
-func RequestList(ctx context.Context, source Upstream, path string, o call.Options) error {
-	list, err := target.ForModule(path, target.List)
-	if err != nil {
-		return err
-	}
-	resp, err := source.Fetch(ctx, list, upstream.Validators{}, o)
-	if err != nil {
-		return err
-	}
-	return resp.Body.Close()
+	return g.Source.Refs(ctx, path, repository, o)
 }

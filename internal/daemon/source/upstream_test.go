@@ -27,7 +27,7 @@ import (
 
 // fakeUpstream counts requests, and responds to each with the same body or error.
 type fakeUpstream struct {
-	Upstream
+	upstream.Source
 
 	body     []byte
 	err      error
@@ -70,7 +70,7 @@ func TestModuleThatIsPrivateOnlyOnOtherNodesNeverReachesUpstream(t *testing.T) {
 	private.SetReady()
 	for path, want := range map[string]int{"corp.test/m": 0, "public.test/m": 5} {
 		ctx, u := t.Context(), &fakeUpstream{}
-		g := &Guarded{Upstream: u, Guard: privateguard.Guard{Private: private}}
+		g := &Guarded{Source: u, Guard: privateguard.Guard{Private: private}}
 		list, lookup := target.MustParse(path+"/@v/list"), target.MustParse("sumdb/sum.test/lookup/"+path+"@v1.0.0")
 		_, _ = g.Fetch(ctx, list, upstream.Validators{}, call.Options{})
 		_, _ = g.FetchSumdb(ctx, lookup, nil, call.Options{Purpose: purpose.Import, Import: &cacheapi.Import{}})
@@ -97,7 +97,7 @@ func TestUncachedZipMustBeValidAndUnlessPrivateMatchTheChecksumDatabase(t *testi
 	}
 	mem := storetest.NewDisk(t)
 	files := &node.ChecksumFiles{Store: mem, Documents: mem, Writes: node.NewWriteBehind(mem, nil)}
-	db, err := sumdb.New(sumdb.Config{Spec: spec, Fetch: Database{client, spec}.Read, Files: files, Heads: files})
+	db, err := sumdb.New(sumdb.Config{Spec: spec, Fetch: sumdb.Remote{Upstream: client, Spec: spec}.Read, Files: files, Heads: files})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +127,7 @@ func TestUncachedZipMustBeValidAndUnlessPrivateMatchTheChecksumDatabase(t *testi
 func TestOnlyNotFoundShowsThatTheProxiesLackAModule(t *testing.T) {
 	t.Parallel()
 	for reason, want := range map[cacheapi.Reason]bool{cacheapi.NotFound: true, cacheapi.Gone: true, cacheapi.Broken: false, cacheapi.Slow: false, cacheapi.Denied: false, cacheapi.NotCached: false} {
-		v := NewVCS(nil, nil, func() Upstream { return &fakeUpstream{err: &cacheapi.Error{Reason: reason}} }, nil, nil)
+		v := NewVCS(nil, nil, func() upstream.Source { return &fakeUpstream{err: &cacheapi.Error{Reason: reason}} }, nil, nil)
 		for range 2 {
 			if proxied := v.isProxied(t.Context(), "a.test/m"); proxied || v.isOnlyInRepository("a.test/m") != want {
 				t.Errorf("after %v: proxied = %t, only in its repository = %t", reason, proxied, v.isOnlyInRepository("a.test/m"))
@@ -146,7 +146,7 @@ func TestChecksumFileIsAbsentOfflineOnlyIfTheArchiveLacksIt(t *testing.T) {
 			}
 			faulty := &archivetest.Moody{Store: empty}
 			faulty.Is(func(string, string) error { return archiveErr })
-			offline := Database{Upstream: &fakeUpstream{err: &cacheapi.Error{Reason: cacheapi.NotCached}}}
+			offline := sumdb.Remote{Upstream: &fakeUpstream{err: &cacheapi.Error{Reason: cacheapi.NotCached}}}
 			fetch := WithArchive(offline.Read, archiver.New(archiver.Config{Archive: faulty, Purges: purge.NewSet()}))
 			_, err = fetch(t.Context(), target.MustParse("sumdb/sum.test/lookup/a.test/m@v1.0.0"), call.Options{})
 			if err == nil || cacheapi.ReasonOf(err).Absent() != absent {
@@ -175,7 +175,7 @@ func TestOnlyTheAbsenceOfARequestedFileIsExamined(t *testing.T) {
 			got = true
 			return false
 		}}
-		g := Guarded{Upstream: &fakeUpstream{err: &cacheapi.Error{Reason: tt.reason, Source: "proxy"}}, Guard: privateguard.Guard{Private: private}, Missing: m}
+		g := Guarded{Source: &fakeUpstream{err: &cacheapi.Error{Reason: tt.reason, Source: "proxy"}}, Guard: privateguard.Guard{Private: private}, Missing: m}
 		_, _ = g.Fetch(t.Context(), target.MustParse("a.test/m/@v/list"), upstream.Validators{}, tt.options)
 		if got != tt.want {
 			t.Errorf("%s: got %t, want %t", name, got, tt.want)

@@ -39,7 +39,7 @@ type VCS struct {
 	*direct.Direct
 
 	paths     func() pkgpath.Paths
-	proxies   func() Upstream
+	proxies   func() upstream.Source
 	orders    *refresh.Orders
 	log       *slog.Logger
 	proxied   lru.Cache[string, bool] // by module: whether a proxy has it, or only version control
@@ -47,7 +47,7 @@ type VCS struct {
 }
 
 // NewVCS returns a VCS. It gives a refresh order for a module that it finds after it has assumed its absence.
-func NewVCS(d *direct.Direct, paths func() pkgpath.Paths, proxies func() Upstream, orders *refresh.Orders, log *slog.Logger) *VCS {
+func NewVCS(d *direct.Direct, paths func() pkgpath.Paths, proxies func() upstream.Source, orders *refresh.Orders, log *slog.Logger) *VCS {
 	return &VCS{Direct: d, paths: paths, orders: orders, log: log, proxies: proxies, proxied: lru.New[string, bool](maxProxied)}
 }
 

@@ -47,7 +47,7 @@ func slowVCS(t *testing.T, paths fixedPaths, delay time.Duration, err error) *VC
 		t.Fatal("a fetch would request a go-import page")
 	}
 	proxies := &fakeUpstream{err: &cacheapi.Error{Reason: cacheapi.Broken}}
-	return NewVCS(d, func() pkgpath.Paths { return paths }, func() Upstream { return proxies }, refresh.New(), slog.New(slog.DiscardHandler))
+	return NewVCS(d, func() pkgpath.Paths { return paths }, func() upstream.Source { return proxies }, refresh.New(), slog.New(slog.DiscardHandler))
 }
 
 func TestVersionControlIsAwaitedExceptForAPackageOfAProxiedModule(t *testing.T) {

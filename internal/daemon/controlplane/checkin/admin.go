@@ -12,7 +12,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
-	"github.com/ringmod/ringmod/internal/daemon/backup"
 	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -89,7 +88,7 @@ func (a Admin) liftExtra(ctx context.Context, req *ringmodv1.PurgeRequest) *ring
 	if len(resp.GetTombstones()) == 0 || !req.GetLift() {
 		return nil
 	}
-	for _, r := range backup.SendTombstones(ctx, cfg.Conns, append(peersync.IDs(cfg.Peers.Others()), cfg.Peers.Self), resp.GetTombstones()) {
+	for _, r := range purge.Send(ctx, cfg.Conns, append(peersync.IDs(cfg.Peers.Others()), cfg.Peers.Self), resp.GetTombstones()) {
 		if r.Err == nil {
 			resp.Confirmed = append(resp.Confirmed, r.ID)
 		} else {

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -55,7 +55,7 @@ func Normalize(req *ringmodv1.ApplySettingsRequest) error {
 		return fmt.Errorf("--gateways has more than %d URLs: name the load balancers", maxURLs)
 	}
 	for i, text := range urls {
-		u, err := gateway.ParsePublicURL(text)
+		u, err := gatewayconfig.ParsePublicURL(text)
 		if err != nil || u == nil || len(text) > maxText || !oidc.IsSecure(u) { // do not quote it, as it may have a password
 			return fmt.Errorf("--gateways: URL %d must start with https:// and have no credentials or query, like https://go.example.com", i+1)
 		}

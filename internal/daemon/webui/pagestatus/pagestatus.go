@@ -10,7 +10,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/daemon/webui/clusterpage"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -95,7 +94,7 @@ func (s *Source) fetch(ctx context.Context, req *ringmodv1.StatusRequest) cluste
 }
 
 func markNodesDown(r *ringmodv1.StatusResponse, view *ring.View) {
-	r.Regions = admin.Regions(view, func(string) bool { return false })
+	r.Regions = health.Regions(view, func(string) bool { return false })
 	for _, m := range r.GetMembers() {
 		if m.GetUp() && m.GetMember().GetRole() == ringmodv1.Role_ROLE_NODE {
 			m.Up, m.Since = false, nil
