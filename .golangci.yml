@@ -60,44 +60,21 @@ linters:
     # another, or depguard misses imports.
     depguard:
       rules:
-        wiring:
-          files: ["${config-path}/internal/daemon/**.go"]
-          deny:
-            - pkg: github.com/ringmod/ringmod/cmd
-              desc: the command is the top layer
-        features:
-          files: ["${config-path}/internal/daemon/*/**.go"]
-          deny:
-            - pkg: github.com/ringmod/ringmod/internal/daemon$
-              desc: the wiring layer is above the features
-        roles:
-          files: ["${config-path}/{gateway,node}/**.go"]
-          deny:
-            - pkg: github.com/ringmod/ringmod/cmd
-              desc: the command is the top layer
-            - pkg: github.com/ringmod/ringmod/internal/daemon
-              desc: features and wiring are above the roles
         gateway:
-          files: ["${config-path}/gateway/**.go"]
+          files: ["${config-path}/{gateway,internal}/**.go", "!$test"]
           deny:
             - pkg: github.com/ringmod/ringmod/node
-              desc: the gateway reaches nodes through its Cache interface
+              desc: code that both roles run belongs in internal
         node:
-          files: ["${config-path}/node/**.go"]
+          files: ["${config-path}/{node,internal}/**.go", "!$test"]
           deny:
             - pkg: github.com/ringmod/ringmod/gateway
-              desc: nodes do not depend on gateways
-        cluster:
-          files: ["${config-path}/internal/{cluster,oidc,policy,rpc,telemetry,testing,vulndb}/**.go"]
+              desc: code that both roles run belongs in internal
+        command:
+          files: ["${config-path}/{gateway,node,internal}/**.go"]
           deny:
             - pkg: github.com/ringmod/ringmod/cmd
               desc: the command is the top layer
-            - pkg: github.com/ringmod/ringmod/internal/daemon
-              desc: features and wiring are above the cluster layer
-            - pkg: github.com/ringmod/ringmod/gateway
-              desc: the cluster layer is shared by both roles
-            - pkg: github.com/ringmod/ringmod/node
-              desc: the cluster layer is shared by both roles
         placement:
           list-mode: original # a denied package stays denied although $gostd allows it
           files: ["${config-path}/ring/**.go", "!$test"]
@@ -119,25 +96,6 @@ linters:
               desc: ring compares epochs and reads no clock
             - pkg: math/rand
               desc: placement must be the same on every member
-        foundation:
-          list-mode: lax
-          files: ["${config-path}/internal/{cacheapi,config,modules,query,sliceutil,sys,table,target,textfmt,version,work}/**.go"]
-          allow:
-            - github.com/ringmod/ringmod/internal/cacheapi
-            - github.com/ringmod/ringmod/internal/config
-            - github.com/ringmod/ringmod/internal/modules
-            - github.com/ringmod/ringmod/internal/query
-            - github.com/ringmod/ringmod/internal/sliceutil
-            - github.com/ringmod/ringmod/internal/sys
-            - github.com/ringmod/ringmod/internal/table
-            - github.com/ringmod/ringmod/internal/target
-            - github.com/ringmod/ringmod/internal/textfmt
-            - github.com/ringmod/ringmod/internal/version
-            - github.com/ringmod/ringmod/internal/work
-            - github.com/ringmod/ringmod/proto
-          deny:
-            - pkg: github.com/ringmod/ringmod
-              desc: the foundation layer imports only itself and proto
         protocol:
           files: ["${config-path}/proto/**.go", "!$test"]
           deny:
@@ -150,11 +108,11 @@ linters:
               desc: the product does not import its tests
         member:
           files:
-            - "!${config-path}/node/member/**.go"
+            - "!${config-path}/internal/cluster/member/**.go"
             - "!${config-path}/test/sim/traffic_test.go" # wraps member.Transport, whose methods use memberlist's types
           deny:
             - pkg: github.com/hashicorp/memberlist
-              desc: only node/member uses memberlist
+              desc: only internal/cluster/member uses memberlist
         lru:
           files: ["!${config-path}/internal/work/lru/**.go"]
           deny:
@@ -182,7 +140,7 @@ linters:
         - (io.ReadCloser).Close
         - (net.Conn).Close
         - (net.Listener).Close
-        - (github.com/ringmod/ringmod/node/store.File).Close
+        - (github.com/ringmod/ringmod/internal/store.File).Close
         # Printing is for people and hashes; what must reach a disk is not
         # printed.
         - fmt.Fprint
@@ -249,7 +207,7 @@ linters:
     generated: strict
     rules:
       # The wiring is mostly long literals, which are readable only with one field on each line.
-      - path-except: ^internal/daemon/[^/]*$
+      - path-except: ^cmd/ringmod/daemon/[^/]*$
         linters: [lll]
       - path: _test\.go
         linters: [lll]
@@ -274,10 +232,6 @@ linters:
       - path: _test\.go
         linters: [forbidigo]
         text: http\.Default
-      # What an alias stands for is described where it is declared.
-      - path: node/aliases\.go
-        linters: [revive]
-        text: "exported: comment on exported type"
       # The rows of the suite are tests, which fail where they are, not where the
       # suite runs them.
       - path: /(store|archive)test/

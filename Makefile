@@ -135,7 +135,7 @@ race: ## run the short tests with the race detector, except the system tests
 	$(call race,$(OTHERS))
 
 # The packages in which goroutines share the bytes of a download, so that a data race could corrupt them.
-DATA_PATH := ./gateway/cluster ./gateway/internal/... ./internal/rpc/wire ./internal/sys/crcfile ./node ./node/internal/... ./node/verify
+DATA_PATH := ./gateway/cluster $(addprefix ./gateway/,authz hotzip imports reply spool) ./internal/rpc/wire ./internal/store/crcfile ./node $(addprefix ./node/,document fill incomplete jobs local route serve writeonce) ./internal/work/gate ./internal/modules/verify
 .PHONY: race-short
 race-short: ## like race, but only for whole simulated clusters and the packages that carry downloads
 	$(call race,$(DATA_PATH))
@@ -204,7 +204,7 @@ screenshot: ## regenerate docs/images/cluster.png, the screenshot in the README
 
 # Packages whose behavior differs on Windows, mainly in file and directory handling.
 WINDOWS ?= ./ring ./internal/sys/sysfile ./internal/rpc/autokey ./cmd/ringmod/internal/bundle ./internal/config/reload ./cmd/ringmod/internal/winsvc \
-	./node/store ./node/upstream ./gateway ./gateway/publish ./cmd/ringmod/internal/download ./cmd/ringmod/internal/modcache ./cmd/ringmod/internal/proxyclient
+	./internal/store ./internal/source/upstream ./gateway ./gateway/publish ./cmd/ringmod/internal/download ./cmd/ringmod/internal/modcache ./cmd/ringmod/internal/proxyclient
 # These tests are platform-independent, and their I/O takes minutes under Wine.
 WINE_SLOW = ^(TestUsageReportsIdleTimeOfTheLastEvictedVersion|TestStoreSurvivesBitFlipsInTheIndex)$$
 # Wine reports volume 0 for an open file that has been renamed, so os.SameFile does not recognize it.
@@ -237,7 +237,7 @@ bench: ## run the ring benchmarks, then compare ringmod with nginx
 
 .PHONY: observe
 observe: ## append the checksum database's current tree head to the shipped observations; needs the network
-	go test -count=1 ./internal/daemon/age/observed -run TestEachPairHasASignedHead -record "$$(go env GOPROXY)"
+	go test -count=1 ./internal/consistency/age/observed -run TestEachPairHasASignedHead -record "$$(go env GOPROXY)"
 
 .PHONY: check
 check: $(BIN)/buf ## check formatting, proto files and go.mod; compiles nothing
@@ -371,7 +371,7 @@ $(eval $(call tool,protoc-gen-go,google.golang.org/protobuf/cmd/protoc-gen-go,v1
 $(eval $(call tool,protoc-gen-go-grpc,google.golang.org/grpc/cmd/protoc-gen-go-grpc,v1.6.2,))
 
 tools: $(BIN)/azurite-blob
-$(BIN)/azurite-blob: $(addprefix node/archive/archivetest/azurite/,package.json package-lock.json)
+$(BIN)/azurite-blob: $(addprefix internal/archive/archivetest/azurite/,package.json package-lock.json)
 	$(call npm-install,.tmp/azurite)
 	@mkdir -p $(BIN)
 	ln -sf ../azurite/node_modules/.bin/azurite-blob $@

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
-	"github.com/ringmod/ringmod/internal/config/setup"
+	"github.com/ringmod/ringmod/gateway/setup"
+	"github.com/ringmod/ringmod/internal/controlplane/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/target"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
+	"github.com/ringmod/ringmod/internal/controlplane/gatewayconfig"
 )
 
 func publicURL(t *testing.T, text string) *url.URL {

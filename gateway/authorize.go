@@ -4,9 +4,9 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/ringmod/ringmod/gateway/internal/authz"
+	"github.com/ringmod/ringmod/gateway/authz"
+	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/query/viewer"
 )
 
 const noGrant = "private modules need a grant, and this proxy has no token file: ask its operator for a token in --auth-file, " +

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/ringmod/ringmod/gateway/internal/authz"
+	"github.com/ringmod/ringmod/gateway/authz"
 	"github.com/ringmod/ringmod/gateway/readahead"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )

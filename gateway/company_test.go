@@ -14,11 +14,11 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/publish"
+	"github.com/ringmod/ringmod/internal/auth/access"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
+	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/oidc"
-	"github.com/ringmod/ringmod/internal/oidc/oidctest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

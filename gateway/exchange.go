@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/policy/engine"
+	"github.com/ringmod/ringmod/gateway/engine"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )

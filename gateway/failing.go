@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/outcomes"
+	"github.com/ringmod/ringmod/internal/source/outcomes"
 )
 
 const (

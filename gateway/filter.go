@@ -11,11 +11,11 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/gateway/engine"
+	"github.com/ringmod/ringmod/gateway/selection"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/policy"
-	"github.com/ringmod/ringmod/internal/policy/engine"
-	"github.com/ringmod/ringmod/internal/policy/selection"
 	"github.com/ringmod/ringmod/internal/target"
 )
 

@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/gateway/engine"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
+	"github.com/ringmod/ringmod/internal/controlplane/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/policy"
-	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
 )
 

@@ -7,9 +7,9 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/ringmod/ringmod/gateway/internal/hotzip"
+	"github.com/ringmod/ringmod/gateway/hotzip"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/sys/crcfile"
+	"github.com/ringmod/ringmod/internal/store/crcfile"
 	"github.com/ringmod/ringmod/internal/target"
 )
 

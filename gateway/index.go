@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/gateway/internal/authz"
+	"github.com/ringmod/ringmod/gateway/authz"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/auth/access"
 )
 
 func TestTokenThatCannotBeVerifiedNeverGetsTheAnonymousView(t *testing.T) {

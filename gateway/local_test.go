@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/oidc/oidctest"
 )
 
 func isAlwaysLocal(*http.Request) bool { return true }

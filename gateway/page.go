@@ -10,8 +10,8 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/config/setup"
-	"github.com/ringmod/ringmod/internal/query/viewer"
+	"github.com/ringmod/ringmod/gateway/setup"
+	"github.com/ringmod/ringmod/internal/auth/viewer"
 )
 
 //go:embed page.html

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ringmod/ringmod/gateway/internal/authz"
+	"github.com/ringmod/ringmod/gateway/authz"
 	"github.com/ringmod/ringmod/gateway/readahead"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"

@@ -6,7 +6,7 @@ import (
 	"io"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/sys/crcfile"
+	"github.com/ringmod/ringmod/internal/store/crcfile"
 )
 
 // get calls Cache.Get. It wraps a body from the store so that reads can recover from corruption.

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/gateway/internal/reply"
 	"github.com/ringmod/ringmod/gateway/publish"
+	"github.com/ringmod/ringmod/gateway/reply"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
+	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/oidc"
-	"github.com/ringmod/ringmod/internal/query/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/auth/access"
 )
 
 func TestRouterRejectsARouteThatWouldSkipAuthorization(t *testing.T) {

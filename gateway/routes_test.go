@@ -15,13 +15,13 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/hook"
 	"github.com/ringmod/ringmod/gateway/publish"
+	"github.com/ringmod/ringmod/internal/auth/access"
+	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
-	"github.com/ringmod/ringmod/internal/query/viewer"
+	"github.com/ringmod/ringmod/internal/controlplane/gatewayconfig"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -3,9 +3,9 @@ package gateway
 import (
 	"net/http"
 
-	"github.com/ringmod/ringmod/gateway/internal/authz"
+	"github.com/ringmod/ringmod/gateway/authz"
+	"github.com/ringmod/ringmod/gateway/engine"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
 )
 

@@ -16,10 +16,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/gateway/engine"
+	"github.com/ringmod/ringmod/internal/auth/access"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/policy"
-	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ringmod/ringmod/gateway/internal/hotzip"
+	"github.com/ringmod/ringmod/gateway/hotzip"
 	"github.com/ringmod/ringmod/gateway/readahead"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"

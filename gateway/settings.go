@@ -5,9 +5,9 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/ringmod/ringmod/gateway/internal/authz"
+	"github.com/ringmod/ringmod/gateway/authz"
+	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/config/patterns"
-	"github.com/ringmod/ringmod/internal/query/viewer"
 )
 
 // pageSettingsWait is short because load balancers probe "/".

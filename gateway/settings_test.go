@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/auth/access"
+	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/oidc/oidctest"
 )
 
 func TestNoModuleIsServedBeforeTheSettingsAreKnown(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/gateway/cookies"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/oidc"
-	"github.com/ringmod/ringmod/internal/oidc/cookies"
 )
 
 const (

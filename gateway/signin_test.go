@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/gateway/access"
-	"github.com/ringmod/ringmod/internal/oidc"
-	"github.com/ringmod/ringmod/internal/oidc/oidctest"
-	"github.com/ringmod/ringmod/internal/query/viewer"
+	"github.com/ringmod/ringmod/internal/auth/access"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
+	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
+	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/auth/access"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 

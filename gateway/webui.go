@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/config/setup"
+	"github.com/ringmod/ringmod/gateway/setup"
 	"github.com/ringmod/ringmod/internal/work"
 )
 

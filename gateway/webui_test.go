@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
-	"github.com/ringmod/ringmod/internal/config/setup"
+	"github.com/ringmod/ringmod/gateway/setup"
+	"github.com/ringmod/ringmod/internal/controlplane/gatewayconfig"
 )
 
 func withUI(h http.HandlerFunc) map[string]http.Handler {

@@ -6,11 +6,11 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/completion"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/internal/fault"
-	"github.com/ringmod/ringmod/node/internal/route"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/fault"
+	"github.com/ringmod/ringmod/node/route"
 )
 
 // This file serves the requests that must not make a private version permanent, and completes the node's own modules with them. See package completion.

@@ -10,12 +10,12 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/source/sumdb"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/fault"
-	"github.com/ringmod/ringmod/node/internal/local"
-	"github.com/ringmod/ringmod/node/internal/route"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/sumdb"
+	"github.com/ringmod/ringmod/node/fault"
+	"github.com/ringmod/ringmod/node/local"
+	"github.com/ringmod/ringmod/node/route"
 )
 
 // headTTL is how long callers may cache a checksum database's latest tree head.
@@ -111,7 +111,7 @@ func (n *Node) database(name string) *sumdb.DB {
 type ChecksumFiles struct {
 	Store     store.Store
 	Documents store.Documents
-	Writes    *WriteBehind
+	Writes    *local.WriteBehind
 }
 
 // ReadFile returns a stored lookup or tile, or fs.ErrNotExist.

@@ -15,10 +15,11 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/node/serve"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -30,7 +31,7 @@ func TestReadErrorReturnsDataLossAndReportsTheDamagedObject(t *testing.T) {
 		body := io.MultiReader(bytes.NewReader(make([]byte, size/2)), iotest.ErrReader(errors.New("input/output error")))
 		return &cacheapi.Object{Size: size, SHA256: [32]byte{1}, Source: cacheapi.Disk, Body: io.NopCloser(body)}, nil
 	})
-	cc := serveCache(t, node.ServiceConfig{Cache: failing, OnDamaged: func(name string) { damaged <- name }})
+	cc := serveCache(t, serve.Config{Cache: failing, OnDamaged: func(name string) { damaged <- name }})
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	_, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: zip}, longTimeout)
 	if peerErr, ok := errors.AsType[*wire.PeerError](err); !ok || peerErr.Code != codes.DataLoss {
@@ -48,7 +49,7 @@ func TestServiceReturnsUnavailableForADeadDisk(t *testing.T) {
 	dead := cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 		return nil, &cacheapi.Error{Reason: cacheapi.Internal, Err: fmt.Errorf("%w: no answer", store.ErrDead)}
 	})
-	cc := serveCache(t, node.ServiceConfig{Cache: dead})
+	cc := serveCache(t, serve.Config{Cache: dead})
 	stream, err := ringmodv1.NewCacheServiceClient(cc).Get(t.Context(), &ringmodv1.GetRequest{Target: fileOf(t, modPath, modVers, target.Zip).String()})
 	if err == nil {
 		_, err = stream.Recv()

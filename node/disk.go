@@ -8,8 +8,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 // ClassOf returns a function that assigns objects to eviction classes. Modules that match private,

@@ -6,8 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 func TestFilesOfPrivateModulesGetThePrivateEvictionClass(t *testing.T) {

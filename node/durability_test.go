@@ -9,12 +9,12 @@ import (
 	"testing/synctest"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
 )
 
-// blockingCopier is a node.Copier whose Secure method blocks until c.release is closed.
+// blockingCopier is a fill.Copier whose Secure method blocks until c.release is closed.
 type blockingCopier struct {
 	t       *testing.T
 	mem     *store.Disk // must already contain the object when Secure is called

@@ -10,11 +10,12 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/jobs"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/store/storetest"
-	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/node/jobs"
+	"github.com/ringmod/ringmod/node/local"
 )
 
 // upstreamFunc is an upstream whose every fetch returns the function's error.
@@ -111,7 +112,7 @@ func TestNodeStopsUnderLoadAndThenRejectsMissesAsBusy(t *testing.T) {
 func TestWriteBehindRejectsWritesOnceItsWaitMethodHasBeenCalled(t *testing.T) {
 	t.Parallel()
 	mem := storetest.NewDisk(t)
-	w := NewWriteBehind(mem, nil)
+	w := local.NewWriteBehind(mem, nil)
 	var late sync.WaitGroup
 	for c := range 4 {
 		late.Go(func() { // simulates writes by checksum database lookups, which can outlive the node

@@ -14,9 +14,10 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/serve"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -66,7 +67,7 @@ func TestGetSmallServesOnlySmallImmutableCachedObjects(t *testing.T) {
 		"example.com/large/@v/v1.0.0.mod":    make([]byte, wire.MaxInline+1),
 		"sumdb/sum.example.com/tile/8/0/000": mod,
 	}
-	cc := serveCache(t, node.ServiceConfig{Cache: fakeCache(t, objects), View: func() (digest, seq uint64) { return 7, 8 }})
+	cc := serveCache(t, serve.Config{Cache: fakeCache(t, objects), View: func() (digest, seq uint64) { return 7, 8 }})
 	stream := openGetSmall(t, cc)
 	requests := []struct {
 		get    *ringmodv1.GetRequest
@@ -115,7 +116,7 @@ func TestGetSmallStillServesARequestAfterSendingItsShutdownNotice(t *testing.T) 
 	t.Parallel()
 	ending := make(chan struct{})
 	mod := []byte("module example.com/m\n")
-	cc := serveCache(t, node.ServiceConfig{Cache: fakeCache(t, map[string][]byte{"example.com/m/@v/v1.0.0.mod": mod}), Ending: ending})
+	cc := serveCache(t, serve.Config{Cache: fakeCache(t, map[string][]byte{"example.com/m/@v/v1.0.0.mod": mod}), Ending: ending})
 	stream := openGetSmall(t, cc)
 	close(ending)
 	if resp, err := stream.Recv(); err != nil || resp.GetId() != 0 {
@@ -157,7 +158,7 @@ func TestGetSmallUpdatesTheLastUsedTimeButPeekModeDoesNot(t *testing.T) {
 	}
 	n := node.New(node.Config{Store: disk, Documents: disk, Source: &scriptedUpstream{}})
 	t.Cleanup(func() { stopNode(n) })
-	cc := serveCache(t, node.ServiceConfig{Cache: n})
+	cc := serveCache(t, serve.Config{Cache: n})
 	used := func() time.Time {
 		keys, err := disk.Keys(t.Context(), 1, store.Key{}, 2)
 		if err != nil || len(keys) != 1 {

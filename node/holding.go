@@ -9,11 +9,11 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/document"
-	"github.com/ringmod/ringmod/node/internal/fault"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/document"
+	"github.com/ringmod/ringmod/node/fault"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -7,17 +7,18 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/source/sumdb"
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store/storetest"
-	"github.com/ringmod/ringmod/node/sumdb"
+	"github.com/ringmod/ringmod/node/local"
 )
 
 func TestValidHotCopyIsServedButNotAddedToTheMainStore(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
 	records := storetest.NewDisk(t)
-	_, db := newFakeSumdb(t, records, node.NewWriteBehind(records, nil), zip)
+	_, db := newFakeSumdb(t, records, local.NewWriteBehind(records, nil), zip)
 	for _, test := range []struct {
 		what, name, data string
 		ok               bool

@@ -8,11 +8,13 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/modules/verify"
+	"github.com/ringmod/ringmod/internal/source/sumdb"
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store/storetest"
-	"github.com/ringmod/ringmod/node/sumdb"
-	"github.com/ringmod/ringmod/node/verify"
+	"github.com/ringmod/ringmod/node/fill"
+	"github.com/ringmod/ringmod/node/local"
 )
 
 // The name of a private module must not be sent even to other members.
@@ -20,9 +22,9 @@ func TestInspectDoesNotLookUpPrivateModules(t *testing.T) {
 	t.Parallel()
 	mem := storetest.NewDisk(t)
 	zip, _ := zipOf(t, 0)
-	records, _ := newFakeSumdb(t, mem, node.NewWriteBehind(mem, nil), zip)
+	records, _ := newFakeSumdb(t, mem, local.NewWriteBehind(mem, nil), zip)
 	lookups := 0
-	files := &node.ChecksumFiles{Store: mem, Documents: mem, Writes: node.NewWriteBehind(mem, nil)}
+	files := &node.ChecksumFiles{Store: mem, Documents: mem, Writes: local.NewWriteBehind(mem, nil)}
 	fromMembers := func(context.Context, target.Target, call.Options) ([]byte, error) {
 		lookups++
 		return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
@@ -40,7 +42,7 @@ func TestInspectDoesNotLookUpPrivateModules(t *testing.T) {
 		lookups  int
 		verified bool
 	}{{"example.com/*", 0, false}, {"corp.example", 1, true}} {
-		i := node.NewInspector(verify.New(1))
+		i := fill.NewInspector(verify.New(1))
 		i.Use([]*sumdb.DB{db}, test.private)
 		f, err := os.Open(file)
 		if err != nil {

@@ -4,16 +4,16 @@
 // modules for later eviction. Package daemon connects a node to replication, the archive and the other
 // packages in this directory.
 //
-// A node is built from these packages. None imports one that is listed above it:
-//   - internal/serve exposes a node over gRPC.
-//   - internal/document serves mutable data: version lists, @latest and queries.
-//   - internal/fill fetches, verifies and stores immutable objects, once for all concurrent
+// A request passes through these packages. None imports one that is listed above it:
+//   - serve exposes a node over gRPC.
+//   - document serves mutable data: version lists, @latest and queries.
+//   - fill fetches, verifies and stores immutable objects, once for all concurrent
 //     requests.
-//   - internal/incomplete queues the stored zips that lack a .mod file, .info file or list.
-//   - internal/route selects the nodes to try before upstream.
-//   - internal/jobs runs fills and document fetches and caches their failures.
-//   - internal/local reads and writes local objects, including pending writes.
-//   - internal/fault defines a node's errors.
+//   - incomplete queues the stored zips that lack a .mod file, .info file or list.
+//   - route selects the nodes to try before upstream.
+//   - jobs runs fills and document fetches and caches their failures.
+//   - local reads and writes local objects, including pending writes.
+//   - fault defines a node's errors.
 //
 // # Guarantees
 //   - A caller never receives all of an unverified object. The last 64 KiB of a zip are withheld
@@ -54,26 +54,26 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
-	"github.com/ringmod/ringmod/internal/cluster/docindex"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/completion"
 	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
-	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/modules/verify"
+	"github.com/ringmod/ringmod/internal/source/sumdb"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/internal/document"
-	"github.com/ringmod/ringmod/node/internal/fault"
-	"github.com/ringmod/ringmod/node/internal/fill"
-	"github.com/ringmod/ringmod/node/internal/incomplete"
-	"github.com/ringmod/ringmod/node/internal/jobs"
-	"github.com/ringmod/ringmod/node/internal/local"
-	"github.com/ringmod/ringmod/node/internal/route"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/sumdb"
-	"github.com/ringmod/ringmod/node/upstream"
-	"github.com/ringmod/ringmod/node/verify"
+	"github.com/ringmod/ringmod/node/docindex"
+	"github.com/ringmod/ringmod/node/document"
+	"github.com/ringmod/ringmod/node/fault"
+	"github.com/ringmod/ringmod/node/fill"
+	"github.com/ringmod/ringmod/node/incomplete"
+	"github.com/ringmod/ringmod/node/jobs"
+	"github.com/ringmod/ringmod/node/local"
+	"github.com/ringmod/ringmod/node/route"
 )
 
 // DefaultFills is the default maximum number of concurrent fills.
@@ -83,10 +83,10 @@ const DefaultFills = 64
 type Config struct {
 	Store     store.Store
 	Documents store.Documents
-	Source    Source  // upstream, which limits its own concurrency
-	Archive   Archive // the cluster's permanent store; optional
-	Peers     Peers   // the other nodes; nil without a cluster
-	Purges    Purges  // if nil, nothing is purged
+	Source    route.Source    // upstream, which limits its own concurrency
+	Archive   route.Archive   // the cluster's permanent store; optional
+	Peers     route.Peers     // the other nodes; nil without a cluster
+	Purges    document.Purges // if nil, nothing is purged
 	// Inventories lists a module's files on other nodes. If it is nil, an offline node with Peers
 	// serves the version list that it stored last, instead of building one from cached files.
 	Inventories document.Inventories
@@ -117,10 +117,10 @@ type Config struct {
 	// Databases are the checksum databases that the node proxies. The first one also verifies
 	// fills. If there is none, only the format and length of objects are checked.
 	Databases []*sumdb.DB
-	Copier    Copier                 // if set, a fill completes only after it has tried to copy the object to a second node
+	Copier    fill.Copier            // if set, a fill completes only after it has tried to copy the object to a second node
 	Verified  func(m module.Version) // optional; called after a fetched or pulled zip is verified and before any caller has received all of it; must not block
-	Hot       Area                   // stores hot copies; optional
-	Writes    *WriteBehind           // asynchronous writer of small objects, shared with Databases; if nil, the node creates its own
+	Hot       local.Area             // stores hot copies; optional
+	Writes    *local.WriteBehind     // asynchronous writer of small objects, shared with Databases; if nil, the node creates its own
 	Verifier  *verify.Verifier
 	// Used, if set, reports when and how often an object's version was read; see store.Disk.Used.
 	Used func(name string) (last time.Time, recent float64)
@@ -134,7 +134,7 @@ type Config struct {
 	Private   string             // GOPRIVATE patterns
 	Fills     int                // maximum concurrent fills, apart from those that wait for Source or a coordinator; if zero, DefaultFills
 	Spool     int64              // maximum bytes of memory for zips that cannot be written to disk; if zero, DefaultSpool
-	Metrics   *Metrics           // optional
+	Metrics   *jobs.Metrics      // optional
 	Logger    *slog.Logger       // if nil, nothing is logged
 
 }
@@ -186,7 +186,7 @@ func New(cfg Config) *Node {
 
 func (cfg *Config) setDefaults() {
 	cfg.Fills = cmp.Or(cfg.Fills, DefaultFills)
-	cfg.Spool = cmp.Or(cfg.Spool, DefaultSpool)
+	cfg.Spool = cmp.Or(cfg.Spool, fill.DefaultSpool)
 	if cfg.Purges == nil {
 		cfg.Purges = noPurges{}
 	}
@@ -205,14 +205,14 @@ func (cfg *Config) setDefaults() {
 		cfg.Usage = func() store.Usage { return store.Usage{} }
 	}
 	if cfg.Metrics == nil {
-		cfg.Metrics = NewMetrics(nil)
+		cfg.Metrics = jobs.NewMetrics(nil)
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Verifier == nil {
 		cfg.Verifier = verify.New(0)
 	}
 	if cfg.Writes == nil {
-		cfg.Writes = NewWriteBehind(cfg.Store, cfg.Logger)
+		cfg.Writes = local.NewWriteBehind(cfg.Store, cfg.Logger)
 	}
 }
 

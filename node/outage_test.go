@@ -9,12 +9,12 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/upstream"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
 // hangsAfter reports every source as hanging from a time on.
@@ -50,7 +50,7 @@ func TestRequestsThatACommandCanDoWithoutDoNotOutwaitAHangingSource(t *testing.T
 	})
 }
 
-// throttledUpstream makes each request wait in a queue for the pause, as package polite does.
+// throttledUpstream makes each request wait in a queue for the pause, as package hostlimit does.
 type throttledUpstream struct {
 	*scriptedUpstream
 

@@ -16,18 +16,17 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/internal/fault"
-	"github.com/ringmod/ringmod/node/internal/route"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/node/fault"
+	"github.com/ringmod/ringmod/node/route"
 )
 
-// fakePeers implements node.Peers with functions that the test supplies. It fails the test if a
+// fakePeers implements route.Peers with functions that the test supplies. It fails the test if a
 // Coordinate call has an invalid mode, hop count or destination, or if a body is not closed.
 type fakePeers struct {
 	t          *testing.T
-	route      []node.Coordinator
+	route      []route.Coordinator
 	peek       func(t target.Target) (*cacheapi.Object, error)
 	coordinate func(ctx context.Context, id string, req cacheapi.Request) (*cacheapi.Object, error)
 
@@ -43,7 +42,7 @@ func newPeers(t *testing.T, ids ...string) *fakePeers {
 	t.Helper()
 	p := &fakePeers{t: t}
 	for _, id := range ids {
-		p.route = append(p.route, node.Coordinator{ID: id, Self: id == "self", Far: id[0] == 'f'})
+		p.route = append(p.route, route.Coordinator{ID: id, Self: id == "self", Far: id[0] == 'f'})
 	}
 	t.Cleanup(func() {
 		p.mu.Lock()
@@ -55,7 +54,7 @@ func newPeers(t *testing.T, ids ...string) *fakePeers {
 	return p
 }
 
-func (p *fakePeers) Coordinators(target.Target) []node.Coordinator { return p.route }
+func (p *fakePeers) Coordinators(target.Target) []route.Coordinator { return p.route }
 
 func (*fakePeers) HasOtherMirror(string) bool { return false }
 func (*fakePeers) Regions() route.Regions     { return nil }

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 // listObject returns a list of the given age, as another node would send it.

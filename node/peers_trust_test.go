@@ -20,12 +20,14 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/source/sumdb"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/store/storetest"
-	"github.com/ringmod/ringmod/node/sumdb"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/node/jobs"
+	"github.com/ringmod/ringmod/node/local"
 )
 
 // fakeSumdb is an in-memory checksum database that counts lookups.
@@ -49,7 +51,7 @@ func (r *fakeSumdb) Fetch(_ context.Context, t target.Target, _ call.Options) ([
 
 // newFakeSumdb returns a checksum database that records the hash of zip for modPath@modVers, and a
 // client for it.
-func newFakeSumdb(t *testing.T, mem *store.Disk, writes *node.WriteBehind, zip []byte) (*fakeSumdb, *sumdb.DB) {
+func newFakeSumdb(t *testing.T, mem *store.Disk, writes *local.WriteBehind, zip []byte) (*fakeSumdb, *sumdb.DB) {
 	t.Helper()
 	zipH1, err := upstreamtest.HashZip(zip)
 	if err != nil {
@@ -133,7 +135,7 @@ func TestUnverifiedZipOrModFromAPeerIsCheckedAgainstSumdb(t *testing.T) {
 					peers.peek = func(target.Target) (*cacheapi.Object, error) { return obj(), nil }
 				}
 				mem := storetest.NewDisk(t)
-				writes := node.NewWriteBehind(mem, nil)
+				writes := local.NewWriteBehind(mem, nil)
 				records, db := newFakeSumdb(t, mem, writes, zip)
 				n := node.New(node.Config{Store: mem, Documents: mem, Source: up, Peers: peers, Writes: writes, Databases: []*sumdb.DB{db}})
 				got, _, err := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(test.target), Whole: true})
@@ -184,7 +186,7 @@ func TestFirstCopyIsKeptWhenTwoFillsFetchTheSameObject(t *testing.T) {
 				time.Sleep(20 * time.Second)
 				return streamingObject(test.second, -1, io.EOF, h1), nil
 			}
-			n, mem := newNode(t, node.Config{Source: up, Peers: peers, Metrics: node.NewMetrics(reg)})
+			n, mem := newNode(t, node.Config{Source: up, Peers: peers, Metrics: jobs.NewMetrics(reg)})
 			late := make(chan []byte)
 			go func() {
 				got, _, _ := read(t.Context(), n, cacheapi.Request{Target: target.MustParse(test.name)})

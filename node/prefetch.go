@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/fault"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/fault"
 )
 
 // prefetchZipSize is the free space required to prefetch a zip, whose size is not known in advance.

@@ -10,9 +10,10 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/node/serve"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -22,7 +23,7 @@ func TestResponseToAZipPrefetchHasAHeaderButNoBody(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			fake := upstreamtest.New(t, oneModule(pad))
 			n, _ := newNode(t, node.Config{Source: loopbackClient(t, fake.URL), Readahead: true})
-			cc := serveCache(t, node.ServiceConfig{Cache: n})
+			cc := serveCache(t, serve.Config{Cache: n})
 			zip := fileOf(t, modPath, modVers, target.Zip)
 			stream, err := ringmodv1.NewCacheServiceClient(cc).Get(t.Context(), &ringmodv1.GetRequest{
 				Target: zip.String(), Mode: ringmodv1.Mode_MODE_ALLOW_FILL, Ahead: true, MaxInline: wire.MaxInline,
@@ -56,7 +57,7 @@ func TestResponseToAZipPrefetchHasAHeaderButNoBody(t *testing.T) {
 func remoteCoordinator(t *testing.T, cfg node.Config) *fakePeers {
 	t.Helper()
 	home, _ := newNode(t, cfg)
-	cc := serveCache(t, node.ServiceConfig{Cache: home})
+	cc := serveCache(t, serve.Config{Cache: home})
 	peers := newPeers(t, "far")
 	peers.coordinate = func(ctx context.Context, _ string, req cacheapi.Request) (*cacheapi.Object, error) {
 		return wire.Get(ctx, cc, req, longTimeout)

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/polite"
-	"github.com/ringmod/ringmod/node/upstream"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
 func TestPrefetchOfAListNeverDelaysANewTag(t *testing.T) {
@@ -103,13 +103,13 @@ func TestUnclaimedPrefetchDoesNotHideANewModule(t *testing.T) {
 func TestRefusedPrefetchDoesNotFallThroughAPipe(t *testing.T) {
 	t.Parallel()
 	first, second := upstreamtest.New(t), upstreamtest.New(t)
-	hosts := polite.New(polite.Config{})
+	hosts := hostlimit.New(hostlimit.Config{})
 	client, err := upstream.New(upstream.Config{List: first.URL + "|" + second.URL, Hosts: hosts, Dial: upstreamtest.Dial})
 	if err != nil {
 		t.Fatal(err)
 	}
 	n, _ := newNode(t, node.Config{Source: client, Readahead: true})
-	hosts.Host(strings.TrimPrefix(first.URL, "http://"), polite.Proxy).Refused(time.Hour, true, "429")
+	hosts.Host(strings.TrimPrefix(first.URL, "http://"), hostlimit.Proxy).Refused(time.Hour, true, "429")
 	if err := <-startPrefetch(t.Context(), n, target.MustParse(listName)); cacheapi.ReasonOf(err) != cacheapi.Busy || len(second.Requests()) > 0 {
 		t.Errorf("got %v, and the second upstream got %q", err, second.Requests())
 	}

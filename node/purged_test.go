@@ -13,14 +13,15 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/purge"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/store/storetest"
+	"github.com/ringmod/ringmod/node/document"
 )
 
-// fakePurges implements node.Purges. If p.ready is not nil, Wait blocks until that channel is
+// fakePurges implements document.Purges. If p.ready is not nil, Wait blocks until that channel is
 // closed.
 type fakePurges struct {
 	*purge.Set
@@ -207,7 +208,7 @@ func TestRequestingNodePicksTheNextBestVersionIfTheLatestIsPurged(t *testing.T) 
 			}
 			return storedObject([]byte(info), ""), nil
 		}
-		for _, purges := range []node.Purges{p, nil} { // the requesting node may not have received the purge yet
+		for _, purges := range []document.Purges{p, nil} { // the requesting node may not have received the purge yet
 			n, _ := newNode(t, node.Config{Source: far, Peers: peers, Purges: purges})
 			if got, err := getBody(t, n, latest, cacheapi.AllowFill); err != nil || got != info {
 				t.Errorf("got %q, %v, want v1.0.0", got, err)

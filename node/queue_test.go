@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/internal/jobs"
+	"github.com/ringmod/ringmod/node/jobs"
 )
 
 func asClient(ctx context.Context, client queuing.Client) context.Context {

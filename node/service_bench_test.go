@@ -24,7 +24,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/serve"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -76,7 +76,7 @@ func TestBenchNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	ours := grpc.NewServer(wire.ServerOptions(new(wire.Pool))...)
-	node.Register(ours, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+	serve.Register(ours, serve.Config{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 		f, err := os.Open(path)
 		return &cacheapi.Object{Size: benchSize, SHA256: [32]byte(sum), Source: cacheapi.Disk, Body: f}, err
 	})})

@@ -15,12 +15,13 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/store/storetest"
-	"github.com/ringmod/ringmod/node/upstream"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/node/serve"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -67,7 +68,7 @@ func TestServiceReportsATruncatedOrInvalidZipAsAnUpstreamError(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				n, mem := newNode(t, node.Config{Source: up})
-				cc := serveCache(t, node.ServiceConfig{Cache: n})
+				cc := serveCache(t, serve.Config{Cache: n})
 				zip := fileOf(t, modPath, modVers, target.Zip)
 				got, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: zip}, wire.Options{Node: "n1"})
 				e, ok := errors.AsType[*cacheapi.Error](err)
@@ -90,7 +91,7 @@ func TestServiceStreamsAZipOfUnknownSize(t *testing.T) {
 	fake := upstreamtest.New(t, oneModule(1<<20))
 	fake.Fault(".zip", upstreamtest.Fault{Chunked: true})
 	n, _ := newNode(t, node.Config{Source: loopbackClient(t, fake.URL)})
-	cc := serveCache(t, node.ServiceConfig{Cache: n})
+	cc := serveCache(t, serve.Config{Cache: n})
 	got, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{CRCOnly: true, Silence: longTimeout.Silence})
 	if want := fake.Zip(modPath, modVers); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("got %d bytes, %v, want %d", len(got), err, len(want))
@@ -119,7 +120,7 @@ func TestServiceStreamDoesNotTimeOutDuringASlowFill(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				piece := bytes.Repeat([]byte{'x'}, 100)
-				cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+				cc := serveCache(t, serve.Config{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 					time.Sleep(time.Minute)
 					return &cacheapi.Object{Size: test.size, Source: cacheapi.Upstream, Body: &pacedBody{[][]byte{piece, piece, piece}, time.Minute, test.err}}, nil
 				})})
@@ -139,7 +140,7 @@ func TestServiceStreamDoesNotTimeOutDuringASlowFill(t *testing.T) {
 func TestServiceHeartbeatsReportFillProgress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+		cc := serveCache(t, serve.Config{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 			time.Sleep(2500 * time.Millisecond)
 			return &cacheapi.Object{Size: 5, Source: cacheapi.Inflight, Body: &pacedBody{[][]byte{[]byte("abc"), []byte("de")}, 1500 * time.Millisecond, io.EOF}}, nil
 		})})
@@ -186,7 +187,7 @@ func TestServiceHeartbeatsReportFillProgress(t *testing.T) {
 func TestServiceSendsNoHeartbeatsWhileADiskReadHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+		cc := serveCache(t, serve.Config{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 			return &cacheapi.Object{Size: 1 << 20, SHA256: [32]byte{1}, Source: cacheapi.Disk, Body: &pacedBody{pause: time.Minute, err: io.EOF}}, nil
 		})})
 		defer time.Sleep(time.Minute) // wait for the blocked handler
@@ -231,7 +232,7 @@ func TestServiceSendsHeartbeatsWhileTheDiskIsSlowButNotIfItHangs(t *testing.T) {
 				storetest.Put(t, disk, file.String(), "a zip", "")
 				n := node.New(node.Config{Store: disk, Documents: disk, Source: newScripted(nil)})
 				t.Cleanup(func() { stopNode(n) })
-				cc := serveCache(t, node.ServiceConfig{Cache: n})
+				cc := serveCache(t, serve.Config{Cache: n})
 				defer time.Sleep(time.Minute) // wait for the blocked handler
 				_, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: file}, wire.Options{})
 				if !errors.Is(err, tc.want) {
@@ -249,7 +250,7 @@ func TestServiceRelaysResultsFromANodeWithASlowUpstream(t *testing.T) {
 		up := newScripted(map[string]string{modPath + "/@v/" + modVers + ".mod": body})
 		up.delay = 20 * time.Second
 		n, _ := newNode(t, node.Config{Source: up})
-		cc := serveCache(t, node.ServiceConfig{Cache: n})
+		cc := serveCache(t, serve.Config{Cache: n})
 		mod := fileOf(t, modPath, modVers, target.Mod)
 		got, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: mod}, wire.Options{})
 		if err != nil || string(got) != body {
@@ -272,7 +273,7 @@ func TestServiceSendsNoHeartbeatAfterTheTrailer(t *testing.T) {
 	for range 50 {
 		synctest.Test(t, func(t *testing.T) {
 			piece := bytes.Repeat([]byte{'x'}, 100)
-			cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+			cc := serveCache(t, serve.Config{Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 				return &cacheapi.Object{Size: -1, Source: cacheapi.Upstream, Body: &pacedBody{[][]byte{piece}, wire.Heartbeat, io.EOF}}, nil
 			})})
 			got, _, err := fetchWire(t.Context(), cc, cacheapi.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{})

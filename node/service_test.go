@@ -19,25 +19,25 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/testing/memconn"
-
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/testing/memconn"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store/storetest"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/node/serve"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // serveCache runs a CacheService with cfg over in-memory gRPC and returns a connection to it.
-func serveCache(t testing.TB, cfg node.ServiceConfig) *grpc.ClientConn {
+func serveCache(t testing.TB, cfg serve.Config) *grpc.ClientConn {
 	t.Helper()
 	pool := new(wire.Pool)
 	listener := memconn.Listen(1 << 20)
 	server := grpc.NewServer(wire.ServerOptions(pool)...)
 	cfg.Pool = pool
-	node.Register(server, cfg)
+	serve.Register(server, cfg)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -57,7 +57,7 @@ func serveCache(t testing.TB, cfg node.ServiceConfig) *grpc.ClientConn {
 	return cc
 }
 
-// cacheFunc adapts a function to node.Cache.
+// cacheFunc adapts a function to serve.Cache.
 type cacheFunc func(context.Context, cacheapi.Request) (*cacheapi.Object, error)
 
 func (f cacheFunc) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
@@ -82,7 +82,7 @@ func TestServiceFillsAMissAndThenServesItFromDisk(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
 	n, mem := newNode(t, node.Config{Source: loopbackClient(t, fake.URL)})
-	cc := serveCache(t, node.ServiceConfig{Cache: n, Holder: n})
+	cc := serveCache(t, serve.Config{Cache: n, Holder: n})
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	want := fake.Zip(modPath, modVers)
 
@@ -129,7 +129,7 @@ func TestServiceKeepsKnownRequestModesAndTreatsOthersAsOnlyIfCached(t *testing.T
 	t.Parallel()
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	seen := make(chan cacheapi.Request, 1)
-	cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	cc := serveCache(t, serve.Config{Cache: cacheFunc(func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 		seen <- req
 		return nil, &cacheapi.Error{Reason: cacheapi.Gone, Source: "up", Text: "410"}
 	})})
@@ -157,7 +157,7 @@ func TestServiceRejectsInvalidRequests(t *testing.T) {
 	t.Parallel()
 	zip := fileOf(t, modPath, modVers, target.Zip).String()
 	n, _ := newNode(t, node.Config{})
-	cc := serveCache(t, node.ServiceConfig{Holder: n, Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
+	cc := serveCache(t, serve.Config{Holder: n, Cache: cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) {
 		t.Error("an invalid request reached the cache")
 		return nil, errors.New("no")
 	})})
@@ -199,7 +199,7 @@ func TestServiceRejectsInvalidRequests(t *testing.T) {
 func TestServiceResumesAtAnOffsetOnlyIfTheDigestMatches(t *testing.T) {
 	t.Parallel()
 	n, mem := newNode(t, node.Config{Source: newScripted(nil)})
-	cc := serveCache(t, node.ServiceConfig{Cache: n})
+	cc := serveCache(t, serve.Config{Cache: n})
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	data := bytes.Repeat([]byte("0123456789abcdef"), 40<<10)
 	entry := storetest.Put(t, mem, zip.String(), string(data), "")
@@ -237,7 +237,7 @@ func TestServiceResumesAtAnOffsetOnlyIfTheDigestMatches(t *testing.T) {
 func TestPanicInTheServiceIsLoggedAndReturnsAnInternalError(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
-	cc := serveCache(t, node.ServiceConfig{
+	cc := serveCache(t, serve.Config{
 		Logger: slog.New(slog.NewTextHandler(&log, nil)),
 		Cache:  cacheFunc(func(context.Context, cacheapi.Request) (*cacheapi.Object, error) { panic("oops") }),
 	})
@@ -256,7 +256,7 @@ func TestStatDescribesCachedMissingAndPrivateObjects(t *testing.T) {
 	t.Parallel()
 	up := newScripted(map[string]string{modPath + "/@v/list": "v1.0.0\n"})
 	n, mem := newNode(t, node.Config{Source: up, Private: "corp.example"})
-	cc := serveCache(t, node.ServiceConfig{Cache: n, Holder: n})
+	cc := serveCache(t, serve.Config{Cache: n, Holder: n})
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	private := fileOf(t, "corp.example/x", modVers, target.Zip)
 	entry := storetest.Put(t, mem, zip.String(), "bytes", "h1:x")
@@ -298,7 +298,7 @@ func FuzzServiceGet(f *testing.F) {
 	data := []byte(strings.Repeat("x", 3000))
 	sum := sha256.Sum256(data)
 	f.Add("example.com/m/@v/v1.0.0.zip", int32(4), uint64(2999), sum[:], uint32(0), uint32(0), "")
-	cc := serveCache(f, node.ServiceConfig{Cache: cacheFunc(func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	cc := serveCache(f, serve.Config{Cache: cacheFunc(func(_ context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
 		if _, err := target.Parse(req.Target.String()); err != nil {
 			panic(fmt.Sprintf("invalid target %q reached the cache", req.Target))
 		}

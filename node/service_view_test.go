@@ -11,9 +11,10 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store/storetest"
+	"github.com/ringmod/ringmod/node/serve"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -22,7 +23,7 @@ func TestServiceReportsCallersWhoseViewDiffersFromItsOwn(t *testing.T) {
 	t.Parallel()
 	var seen []string
 	n, mem := newNode(t, node.Config{Source: newScripted(nil)})
-	cc := serveCache(t, node.ServiceConfig{
+	cc := serveCache(t, serve.Config{
 		Cache: n, Holder: n,
 		View: func() (digest, seq uint64) { return 7, 3 },
 		OnView: func(caller string, digest, seq uint64) {
@@ -59,7 +60,7 @@ func TestServiceReportsCallersWhoseViewDiffersFromItsOwn(t *testing.T) {
 func TestStoppedNodeServesHitsAndReturnsUnavailableForMisses(t *testing.T) {
 	t.Parallel()
 	n, mem := newNode(t, node.Config{Source: newScripted(nil)})
-	cc := serveCache(t, node.ServiceConfig{Cache: n})
+	cc := serveCache(t, serve.Config{Cache: n})
 	cached := fileOf(t, modPath, modVers, target.Zip)
 	storetest.Put(t, mem, cached.String(), "bytes", "")
 	stopNode(n)

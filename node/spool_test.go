@@ -18,11 +18,12 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/store/storetest"
-	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/node/route"
 )
 
 // brokenDisk is a store that fails at one step of storing an object: "create", "reserve", "write"
@@ -134,7 +135,7 @@ type readerFunc func(p []byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-func newNodeWithBrokenDisk(t *testing.T, disk *brokenDisk, up node.Source, spool int64) *node.Node {
+func newNodeWithBrokenDisk(t *testing.T, disk *brokenDisk, up route.Source, spool int64) *node.Node {
 	t.Helper()
 	disk.Disk = storetest.NewDisk(t)
 	n := node.New(node.Config{Store: disk, Documents: disk, Source: up, Spool: spool})

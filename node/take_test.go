@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/source/sumdb"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store/storetest"
-	"github.com/ringmod/ringmod/node/sumdb"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/node/local"
 )
 
 const (
@@ -42,7 +43,7 @@ func TestCopyFromAPeerIsStoredOnlyIfValidAndNotAlreadyPresent(t *testing.T) {
 		t.Fatal(err)
 	}
 	mem := storetest.NewDisk(t)
-	_, db := newFakeSumdb(t, mem, node.NewWriteBehind(mem, nil), zip)
+	_, db := newFakeSumdb(t, mem, local.NewWriteBehind(mem, nil), zip)
 	for _, test := range []struct {
 		what, name, data string
 		h1               string

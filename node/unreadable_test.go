@@ -12,10 +12,11 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/store/storetest"
+	"github.com/ringmod/ringmod/node/route"
 )
 
 // unreadableStore cannot open any file, as if permissions were wrong or the process had run out of
@@ -78,14 +79,14 @@ func TestNodeWithADeadDiskFetchesOnlyIfNoPeerIsWritable(t *testing.T) {
 	const name, info = "example.com/m/@v/v1.0.0.info", `{"Version":"v1.0.0"}`
 	tests := []struct {
 		name  string
-		peers []node.Coordinator // nil without a cluster
+		peers []route.Coordinator // nil without a cluster
 		fills bool
 	}{
 		{"alone", nil, true},
-		{"without others", []node.Coordinator{{ID: "self", Self: true}}, true},
-		{"with another", []node.Coordinator{{ID: "self", Self: true}, {ID: "n2"}}, false},
-		{"with another in another region", []node.Coordinator{{ID: "self", Self: true}, {ID: "f1", Far: true}}, false},
-		{"with another that is read-only", []node.Coordinator{{ID: "self", Self: true}, {ID: "n2", Full: true}}, true},
+		{"without others", []route.Coordinator{{ID: "self", Self: true}}, true},
+		{"with another", []route.Coordinator{{ID: "self", Self: true}, {ID: "n2"}}, false},
+		{"with another in another region", []route.Coordinator{{ID: "self", Self: true}, {ID: "f1", Far: true}}, false},
+		{"with another that is read-only", []route.Coordinator{{ID: "self", Self: true}, {ID: "n2", Full: true}}, true},
 	}
 	for _, test := range tests {
 		for _, mode := range []cacheapi.Mode{cacheapi.AllowFill, cacheapi.Coordinate} {

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
 func TestUnverifiedZipIsRefusedOnlyIfUpstreamHasChangedItsMod(t *testing.T) {

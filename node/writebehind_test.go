@@ -5,9 +5,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/store/storetest"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/storetest"
+	"github.com/ringmod/ringmod/node/local"
 )
 
 func TestWriteBehindDelaysWritesDuringABurstUpToATimeLimit(t *testing.T) {
@@ -26,7 +26,7 @@ func TestWriteBehindDelaysWritesDuringABurstUpToATimeLimit(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				mem := storetest.NewDisk(t)
-				w := node.NewWriteBehind(mem, nil)
+				w := local.NewWriteBehind(mem, nil)
 				start := time.Now()
 				if err := w.Put(t.Context(), name, []byte("module example.com/m\n"), store.Proof{}); err != nil {
 					t.Fatal(err)

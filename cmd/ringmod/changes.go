@@ -8,7 +8,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/daemon/controlplane/changelog"
+	"github.com/ringmod/ringmod/internal/controlplane/changelog"
 )
 
 func changesCommand() *cobra.Command {

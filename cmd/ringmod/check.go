@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/daemon"
 )
 
 var serverRoles = map[string]daemon.Roles{"serve": {Node: true, Gateway: true}, "node": {Node: true}, "gateway": {Gateway: true}}

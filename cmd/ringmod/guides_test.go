@@ -14,14 +14,14 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/daemon/webui/render"
+	"github.com/ringmod/ringmod/gateway/webui/render"
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/testing/confighome"
 	"github.com/ringmod/ringmod/internal/testing/crash"
 	"github.com/ringmod/ringmod/internal/testing/manual"
 	"github.com/ringmod/ringmod/internal/testing/suite"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
-	"github.com/ringmod/ringmod/internal/daemon"
 )
 
 func mustRun(t *testing.T, args ...string) {

@@ -3,10 +3,10 @@ package main
 import (
 	"github.com/spf13/pflag"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/internal/sys/systemd"
-	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -148,7 +148,7 @@ func (o *options) bindSources(flags *pflag.FlagSet) {
 	flags.StringVar(&o.Contact, "contact", "", "URL or email `address` to include in the User-Agent header of upstream requests")
 	o.Readahead = true
 	flags.Var(settings.Switch(&o.Readahead), "readahead", "prefetch the files and version lists that clients are likely to request next; `mode` is on or off")
-	flags.Float64Var(&o.HostRate, "host-rate", polite.DefaultRate, "cluster-wide limit on requests per second to each upstream host; with --fetch nearest, each region has the default for itself; code hosts get at most 20 without --host-limits; set the same value on all members")
+	flags.Float64Var(&o.HostRate, "host-rate", hostlimit.DefaultRate, "cluster-wide limit on requests per second to each upstream host; with --fetch nearest, each region has the default for itself; code hosts get at most 20 without --host-limits; set the same value on all members")
 	flags.IntVar(&o.HostRequests, "host-requests", 0, "cluster-wide limit on concurrent requests to each upstream host; only --host-limits raises that of a code host; set the same value on all members (default: 48, for each region with --fetch nearest, but at least 16 per node)")
 	flags.Var(settings.Words(&o.HostLimits), "host-limits", "cluster-wide `limits` of single proxies or code hosts, such as git.example.com=32 for concurrent requests and git.example.com=50/s for the rate (repeatable); set the same value on all members")
 }

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 )
 
 // A graceful shutdown would wait an hour for the hung fill. Canceling the context stands in for the

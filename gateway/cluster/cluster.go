@@ -28,7 +28,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/gateway/internal/spool"
+	"github.com/ringmod/ringmod/gateway/spool"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"

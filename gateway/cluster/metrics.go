@@ -3,7 +3,7 @@ package cluster
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/gateway/internal/spool"
+	"github.com/ringmod/ringmod/gateway/spool"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )

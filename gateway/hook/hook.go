@@ -29,7 +29,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
 
-	"github.com/ringmod/ringmod/gateway/internal/reply"
+	"github.com/ringmod/ringmod/gateway/reply"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/work"

@@ -25,9 +25,9 @@ import (
 	modzip "golang.org/x/mod/zip"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/ringmod/ringmod/gateway/access"
-	"github.com/ringmod/ringmod/gateway/internal/authz"
-	"github.com/ringmod/ringmod/gateway/internal/reply"
+	"github.com/ringmod/ringmod/gateway/authz"
+	"github.com/ringmod/ringmod/gateway/reply"
+	"github.com/ringmod/ringmod/internal/auth/access"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/modules/modpack"

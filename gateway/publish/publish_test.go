@@ -21,8 +21,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/publish"
+	"github.com/ringmod/ringmod/internal/auth/access"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/testing/memconn"

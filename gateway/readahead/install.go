@@ -11,7 +11,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/gateway/internal/imports"
+	"github.com/ringmod/ringmod/gateway/imports"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"

@@ -1,6 +1,3 @@
-// Package cluster groups the mechanisms that members use to work together: calling nodes, scheduling
-// exchanges, invalidating lists, and assessing sources, routes to upstream and the cluster's health.
-//
-// These packages are below the gateway and node roles, and import neither. The features that build on the
-// roles are in internal/daemon. Membership is in node/member.
+// Package cluster groups the mechanisms that members use to work together: membership, calling nodes,
+// scheduling exchanges, purging modules, invalidating lists, and assessing the cluster's health.
 package cluster

@@ -19,7 +19,7 @@
 // evict private or recently used modules, and package holdings decides whether enough nodes have confirmed
 // them.
 //
-// Package admincmd is the client. Package life carries out a drain, and package health assesses the status.
+// Package admincmd is the client. Package lifecycle carries out a drain, and package health assesses the status.
 package admin
 
 import (
@@ -33,14 +33,14 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
+	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/modules/modname"
-	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/life"
-	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/node/lifecycle"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -72,13 +72,13 @@ type Holder interface {
 	Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding, error)
 }
 
-// Leaver drains this node. *life.Life implements it.
+// Leaver drains this node. *lifecycle.Life implements it.
 type Leaver interface {
 	// Drain starts the drain and returns immediately. Once all data is handed over, running streams
 	// get streamTimeout to finish.
 	Drain(ctx context.Context, streamTimeout time.Duration) error
 	// Handover returns the drain's progress, or an error if the drain will not complete.
-	Handover() (life.Handover, error)
+	Handover() (lifecycle.Handover, error)
 }
 
 // Config holds the dependencies of AdminService.

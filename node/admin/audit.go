@@ -17,9 +17,9 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/audit"
-	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

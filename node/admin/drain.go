@@ -10,10 +10,10 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/life"
-	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/node/lifecycle"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -54,7 +54,7 @@ func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 	ctx := stream.Context()
 	err := s.cfg.Leaver.Drain(context.WithoutCancel(ctx), req.GetStreamTimeout().AsDuration())
 	switch {
-	case errors.Is(err, life.ErrLast):
+	case errors.Is(err, lifecycle.ErrLast):
 		return status.Errorf(codes.FailedPrecondition, "%s cannot leave: %v; start another node first, or stop this one without draining", s.cfg.Self, err)
 	case err != nil:
 		return status.Errorf(codes.Internal, "%s cannot leave: %v", s.cfg.Self, err)
@@ -79,7 +79,7 @@ func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 	}
 }
 
-func drainProgress(h life.Handover) *ringmodv1.DrainResponse {
+func drainProgress(h lifecycle.Handover) *ringmodv1.DrainResponse {
 	r := &ringmodv1.DrainResponse{
 		State: ringmodv1.MemberState_MEMBER_STATE_LEAVING, Counted: h.Known,
 		ObjectsLeft: uint64(max(0, h.Objects)), BytesLeft: uint64(max(0, h.Bytes)), StreamsLeft: uint32(max(0, h.Streams)),
@@ -98,7 +98,7 @@ func (s *service) forwardDrain(req *ringmodv1.DrainRequest, stream grpc.ServerSt
 	case !known:
 		return status.Errorf(codes.NotFound, "unknown member %q", id)
 	case m.Entry.State == ring.Left:
-		return stream.Send(drainProgress(life.Handover{Known: true, Gone: true}))
+		return stream.Send(drainProgress(lifecycle.Handover{Known: true, Gone: true}))
 	case m.Entry.State == ring.Forgotten:
 		return status.Errorf(codes.FailedPrecondition, "%s has been forgotten and owns no data", id)
 	case m.Entry.Role != ring.Node:
@@ -122,7 +122,7 @@ func (s *service) forwardDrain(req *ringmodv1.DrainRequest, stream grpc.ServerSt
 		}
 	}
 	if m, _ := s.member(id); m.Entry.State == ring.Left && ctx.Err() == nil { // the node exited before its final message arrived
-		return stream.Send(drainProgress(life.Handover{Known: true, Gone: true}))
+		return stream.Send(drainProgress(lifecycle.Handover{Known: true, Gone: true}))
 	}
 	if started && status.Code(err) == codes.Unavailable {
 		return status.Errorf(codes.Aborted, "lost the connection to %s before it left; if it has stopped, restart it to resume the drain", id)

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/node/life"
+	"github.com/ringmod/ringmod/node/lifecycle"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -42,15 +42,15 @@ func (l *fakeLeaver) Drain(_ context.Context, streamTimeout time.Duration) error
 	return l.drainErr
 }
 
-func (l *fakeLeaver) Handover() (life.Handover, error) {
+func (l *fakeLeaver) Handover() (lifecycle.Handover, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	took := time.Since(l.started)
 	if l.stopsAfter > 0 && took >= l.stopsAfter {
-		return life.Handover{}, life.ErrEnded
+		return lifecycle.Handover{}, lifecycle.ErrEnded
 	}
 	left := int64((drainDuration - took) / time.Second)
-	return life.Handover{
+	return lifecycle.Handover{
 		Known: true, Objects: max(0, left), Bytes: 10 * max(0, left), Streams: 1, Gone: took >= drainDuration, Declined: l.declined, Lost: l.lost, Waiting: l.waiting,
 	}, nil
 }
@@ -141,7 +141,7 @@ func TestDrainFailsWithAReasonIfTheMemberCannotBeDrained(t *testing.T) {
 		{"n2", func(c *scrubCluster) { c.down = []string{"n2"} }, nil, codes.FailedPrecondition, "is down"},
 		{"n2", state("n2", ring.Forgotten), nil, codes.FailedPrecondition, "forgotten"},
 		{"n2", state("n2", ring.Left), nil, codes.OK, ""},
-		{"n2", nil, func(l *fakeLeaver) { l.drainErr = life.ErrLast }, codes.FailedPrecondition, "no other active node"},
+		{"n2", nil, func(l *fakeLeaver) { l.drainErr = lifecycle.ErrLast }, codes.FailedPrecondition, "no other active node"},
 		{"n2", nil, func(l *fakeLeaver) { l.drainErr = errors.New("disk") }, codes.Internal, "disk"},
 		{"n2", nil, func(l *fakeLeaver) { l.stopsAfter = time.Second }, codes.Aborted, "drain resumes"},
 	} {

@@ -8,7 +8,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/sliceutil"
-	"github.com/ringmod/ringmod/node/inventory"
+	"github.com/ringmod/ringmod/internal/store/inventory"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

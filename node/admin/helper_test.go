@@ -14,14 +14,14 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/memconn"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
-	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
-	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/node/serve"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -80,8 +80,8 @@ func (c *cluster) serve(e ring.Member) {
 	server := grpc.NewServer(append(wire.ServerOptions(new(wire.Pool)), grpc.UnaryInterceptor(c.behaviorInterceptor(e.ID)))...)
 	ringmodv1.RegisterAdminServiceServer(server, admin.New(c.config(e.ID)))
 	if e.Role == ring.Node {
-		node.Register(server, node.ServiceConfig{Holder: fakeHolder{c, e.ID}})
-		node.RegisterPeer(server, node.PeerParts{Outdater: c.refreshes(e.ID)})
+		serve.Register(server, serve.Config{Holder: fakeHolder{c, e.ID}})
+		serve.RegisterPeer(server, serve.PeerParts{Outdater: c.refreshes(e.ID)})
 	}
 	go func() { _ = server.Serve(listener) }()
 	conn, err := grpc.NewClient("passthrough:///"+e.ID, append(wire.DialOptions(new(wire.Pool), wire.Near),

@@ -6,9 +6,10 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/mod/module"
+
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
-	"golang.org/x/mod/module"
 )
 
 // fullDisk is a Filler that can stream an object but fails requests that wait until it is stored.

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/node/admin"
-	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/ring"
 )
 

@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/modules/modname"
-	"github.com/ringmod/ringmod/internal/query/coverage"
-	"github.com/ringmod/ringmod/node/inventory"
-	"github.com/ringmod/ringmod/node/purge"
+	"github.com/ringmod/ringmod/internal/store/inventory"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

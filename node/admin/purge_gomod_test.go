@@ -6,10 +6,10 @@ import (
 	"testing/synctest"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/query/coverage"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/admin"
-	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

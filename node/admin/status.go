@@ -15,14 +15,14 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/capacity"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
+	"github.com/ringmod/ringmod/internal/source/sumdb"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/antientropy"
-	"github.com/ringmod/ringmod/node/member"
-	"github.com/ringmod/ringmod/node/polite"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/sumdb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -179,7 +179,7 @@ type Local struct {
 	}
 	// Moved returns the progress of the data transfer while the node joins or leaves.
 	Moved     func() (perMille int, ok bool)
-	Hosts     *polite.Hosts
+	Hosts     *hostlimit.Hosts
 	Routes    func() []*ringmodv1.UpstreamRoute // network paths to upstream
 	Upstreams []string                          // names of the hosts in --upstream
 	// Databases are the checksum databases that this node serves.
@@ -288,16 +288,16 @@ func (l *Local) Report() *ringmodv1.MemberReport {
 const maxHosts = 64
 
 // hostReports describes the hosts that have been requested, and the upstreams that have not.
-func hostReports(h *polite.Hosts, upstreams []string) []*ringmodv1.HostReport {
+func hostReports(h *hostlimit.Hosts, upstreams []string) []*ringmodv1.HostReport {
 	var all []*ringmodv1.HostReport
 	reports := h.Reports(maxHosts)
 	for _, name := range upstreams {
-		if len(reports) < maxHosts && !slices.ContainsFunc(reports, func(r polite.Report) bool { return r.Host == name }) {
-			reports = append(reports, polite.Report{Host: name, State: polite.OK})
+		if len(reports) < maxHosts && !slices.ContainsFunc(reports, func(r hostlimit.Report) bool { return r.Host == name }) {
+			reports = append(reports, hostlimit.Report{Host: name, State: hostlimit.OK})
 		}
 	}
 	for _, r := range reports {
-		p := &ringmodv1.HostReport{Host: wire.Line(r.Host), State: polite.WireState(r.State), Requests: r.Requests, Rate: r.Rate, LastError: wire.Line(r.Trouble)}
+		p := &ringmodv1.HostReport{Host: wire.Line(r.Host), State: hostlimit.WireState(r.State), Requests: r.Requests, Rate: r.Rate, LastError: wire.Line(r.Trouble)}
 		p.Upstream, p.NoResponse = slices.Contains(upstreams, r.Host), !r.Responded
 		p.Queue, p.WaitExceeded = queueReport(r.Queue), r.WaitExceeded
 		p.RefusedModules = sliceutil.Map(r.RefusedModules, wire.Line)
@@ -315,7 +315,7 @@ func hostReports(h *polite.Hosts, upstreams []string) []*ringmodv1.HostReport {
 	return all
 }
 
-func queueReport(q polite.QueueReport) *ringmodv1.HostQueue {
+func queueReport(q hostlimit.QueueReport) *ringmodv1.HostQueue {
 	if q.Queued == 0 {
 		return nil
 	}

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/ring"
 )
 

@@ -13,12 +13,12 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/antientropy"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/store/storetest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )

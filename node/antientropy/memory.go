@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/ring"
 )
 

@@ -7,8 +7,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/peersync/regioncopy"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/regioncopy"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )

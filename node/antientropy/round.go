@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/sliceutil"
-	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/ring"
 )
 

@@ -31,18 +31,18 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
+	"github.com/ringmod/ringmod/internal/modules/verify"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/lru"
 	"github.com/ringmod/ringmod/internal/work/task"
-	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/internal/route"
-	"github.com/ringmod/ringmod/node/internal/writeonce"
-	"github.com/ringmod/ringmod/node/purge"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/verify"
+	"github.com/ringmod/ringmod/node/route"
+	"github.com/ringmod/ringmod/node/writeonce"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -15,15 +15,15 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/archive"
+	"github.com/ringmod/ringmod/internal/archive/archivetest"
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/modules/modname"
-	"github.com/ringmod/ringmod/internal/query/coverage"
-	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/archive/archivetest"
-	"github.com/ringmod/ringmod/node/purge"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 // fixture is a running Keeper with a real disk and a directory archive.

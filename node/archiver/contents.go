@@ -19,13 +19,13 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
-	"github.com/ringmod/ringmod/internal/table"
-	"github.com/ringmod/ringmod/internal/table/paths"
+	"github.com/ringmod/ringmod/internal/store/table"
+	"github.com/ringmod/ringmod/internal/store/table/paths"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/internal/writeonce"
+	"github.com/ringmod/ringmod/node/writeonce"
 )
 
 // ContentsTable has a row for each archived version, keyed by the escaped form of MODULE/@v/VERSION.

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/table/tabletest"
+	"github.com/ringmod/ringmod/internal/store/table/tabletest"
 )
 
 func TestDamagedTableOfVersionsIsIncompleteUntilTheArchiveIsListedAgain(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/internal/route"
-	"github.com/ringmod/ringmod/node/internal/writeonce"
+	"github.com/ringmod/ringmod/node/route"
+	"github.com/ringmod/ringmod/node/writeonce"
 )
 
 const (

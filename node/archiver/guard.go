@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/internal/archive"
 )
 
 // marker names a file whose presence shows that a directory archive is mounted. The file contains a

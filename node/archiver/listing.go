@@ -5,9 +5,9 @@ import (
 	"path"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/lru"
-	"github.com/ringmod/ringmod/node/archive"
 )
 
 // The cache of directory listings can be small and short-lived, because Keeper.sweep queues files

@@ -10,9 +10,9 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 // sightings has the names that the running listing has returned, and those that were marked as

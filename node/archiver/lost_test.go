@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/internal/archive"
+	"github.com/ringmod/ringmod/internal/store"
 )
 
 // cacheAndLose caches and archives privateLib, and deletes the named files from the archive.

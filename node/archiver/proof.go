@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/mod/sumdb"
 
+	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/archive"
 )
 
 // Database identifies the checksum database that covers a module, or none if it is zero.

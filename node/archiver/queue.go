@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 // maxJobs limits the queued jobs. A later scan of the disk index queues files that did not fit.

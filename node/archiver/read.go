@@ -9,13 +9,13 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
-	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/internal/route"
-	"github.com/ringmod/ringmod/node/internal/writeonce"
+	"github.com/ringmod/ringmod/node/route"
+	"github.com/ringmod/ringmod/node/writeonce"
 )
 
 // Time limits for archive reads. The first two include retries.

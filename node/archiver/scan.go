@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
-	"github.com/ringmod/ringmod/node/archive"
 )
 
 // The interval between complete listings of the archive grows with its number of files, within

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/table"
-	"github.com/ringmod/ringmod/internal/table/changes"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/table"
+	"github.com/ringmod/ringmod/internal/store/table/changes"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 // unarchivedTable has an empty row for each file that was found unarchived, by its name. It gains

@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 func TestTableOfUnarchivedFilesFollowsCommitsRemovalsAndExpiredMarks(t *testing.T) {

@@ -16,17 +16,17 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/archive"
+	"github.com/ringmod/ringmod/internal/archive/archivetest"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
+	"github.com/ringmod/ringmod/internal/modules/verify"
+	origin "github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/archive/archivetest"
 	"github.com/ringmod/ringmod/node/publisher"
-	"github.com/ringmod/ringmod/node/purge"
-	"github.com/ringmod/ringmod/node/store"
-	origin "github.com/ringmod/ringmod/node/upstream"
-	"github.com/ringmod/ringmod/node/verify"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

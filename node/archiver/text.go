@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/lru"
-	"github.com/ringmod/ringmod/node/archive"
 )
 
 // Lists and @latest are cached briefly. So is their absence, because the go command tries every

@@ -13,11 +13,11 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
-	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/internal/writeonce"
+	"github.com/ringmod/ringmod/node/writeonce"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -10,13 +10,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/internal/writeonce"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/writeonce"
 )
 
 const (

@@ -4,7 +4,7 @@
 // Each version is checked once per Period, in the order of the index, by the node that
 // Config.Mine selects. Checks use the sources and rate limits of a fill, so private names are not
 // sent to a public proxy. An upstream failure never counts as a change. Background audits obey
-// robots.txt (see package polite); audits started by an operator do not.
+// robots.txt (see package hostlimit); audits started by an operator do not.
 //
 // A deleted or changed version is kept from eviction, like an imported one, until a [Releaser] finds it at a source.
 package audit
@@ -25,13 +25,13 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
-	"github.com/ringmod/ringmod/node/internal/checktimes"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/node/checktimes"
 )
 
 const (

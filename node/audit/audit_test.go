@@ -19,12 +19,12 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
-	"github.com/ringmod/ringmod/internal/table"
-	"github.com/ringmod/ringmod/internal/table/tabletest"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/table"
+	"github.com/ringmod/ringmod/internal/store/table/tabletest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/audit"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/upstream"
 )
 
 // fakeEnv implements both audit.Disk and audit.Upstream. The fake upstream acts as a proxy, or as

@@ -13,12 +13,12 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/modules/verify"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/polite"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/upstream"
-	"github.com/ringmod/ringmod/node/verify"
 )
 
 const (
@@ -209,7 +209,7 @@ func (r *round) queryRepository(ctx context.Context, t target.Target, cached ori
 		return upstreamReply{}, nil
 	case isAbsent(tags.err):
 		return absentReply(tags.err), nil
-	case errors.Is(tags.err, polite.ErrDisallowed): // robots.txt forbids the request, so an early retry is pointless
+	case errors.Is(tags.err, hostlimit.ErrDisallowed): // robots.txt forbids the request, so an early retry is pointless
 		return upstreamReply{}, nil
 	case tags.err != nil:
 		return upstreamReply{}, tags.err

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 const pageSize = 256

@@ -10,8 +10,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 const reportInterval = time.Second

@@ -15,12 +15,12 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/modules/verify"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/upstream"
-	"github.com/ringmod/ringmod/node/verify"
 )
 
 const (

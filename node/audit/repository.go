@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/upstream"
 )
 
 // Leads records a finding that a module path prefix (root) resolves to a different repository. The

@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
+	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/audit"
 	"github.com/ringmod/ringmod/node/direct"
-	"github.com/ringmod/ringmod/node/polite"
-	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
 
@@ -19,7 +19,7 @@ import (
 func newUpstream(t *testing.T, s *gitserver.Server) *upstream.Client {
 	t.Helper()
 	noDNS := func(context.Context, string) ([]string, error) { return nil, context.DeadlineExceeded }
-	hosts := polite.New(polite.Config{})
+	hosts := hostlimit.New(hostlimit.Config{})
 	client, err := upstream.New(upstream.Config{
 		List: "direct", Hosts: hosts,
 		VCS: direct.New(direct.Config{Dir: t.TempDir(), Env: append(s.Env(), "PATH="+os.Getenv("PATH")), Hosts: hosts, LookupHost: noDNS}),

@@ -14,9 +14,9 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/ring"
 )
 

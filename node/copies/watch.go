@@ -1,6 +1,6 @@
 package copies
 
-import "github.com/ringmod/ringmod/node/store"
+import "github.com/ringmod/ringmod/internal/store"
 
 // Store returns a wrapper of Config.Store that announces committed objects, except pulled ones.
 func (k *Keeper) Store() store.Store {

@@ -39,7 +39,7 @@
 //     such a login gets its own HOME, or git would send the user's netrc logins over plain HTTP and to any port.
 //   - Data fetched with a --credentials entry, including clones, serves only the modules that match
 //     the entry's pattern. Otherwise any module's go-import tag could name a private repository and expose it.
-//   - Requests obey the per-host limits of package polite; see docs/operate/upstream.md.
+//   - Requests obey the per-host limits of package hostlimit; see docs/operate/upstream.md.
 //   - The go-import tag for each path is stored, shared with other nodes and reused while its host
 //     is down.
 //   - A public name never uses the node's access (access.go). It gets no login and no SSH, and has its own
@@ -72,19 +72,19 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
-	"github.com/ringmod/ringmod/internal/cluster/outcomes"
-	"github.com/ringmod/ringmod/internal/cluster/prober"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
+	"github.com/ringmod/ringmod/internal/source/outcomes"
+	"github.com/ringmod/ringmod/internal/source/prober"
+	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/internal/work/gate"
 	"github.com/ringmod/ringmod/internal/work/lru"
 	"github.com/ringmod/ringmod/internal/work/task"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/direct/internal/clone"
 	"github.com/ringmod/ringmod/node/direct/internal/shared"
-	"github.com/ringmod/ringmod/node/internal/gate"
-	"github.com/ringmod/ringmod/node/polite"
-	"github.com/ringmod/ringmod/node/upstream"
 )
 
 const (
@@ -137,7 +137,7 @@ type Config struct {
 	// Silence is half of the timeout for a go-import page. If zero, DefaultSilence.
 	Silence time.Duration
 	// Hosts enforces per-host limits and backoff. If nil, the Direct creates its own.
-	Hosts *polite.Hosts
+	Hosts *hostlimit.Hosts
 	// Prober, if not nil, tests the hosts after requests to them have failed.
 	Prober *prober.Prober
 	// Agent, if set, is the User-Agent of git and of go-import requests.
@@ -210,7 +210,7 @@ func New(cfg Config) *Direct {
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Hosts == nil {
-		cfg.Hosts = polite.New(polite.Config{Logger: cfg.Logger})
+		cfg.Hosts = hostlimit.New(hostlimit.Config{Logger: cfg.Logger})
 	}
 	d := &Direct{cfg: cfg, log: cfg.Logger, background: shared.NewGroup(cfg.Logger), records: goimport.Store(cfg.Dir)}
 	d.slots, d.readers = gate.Fixed(gate.Limits{Slots: cfg.AtOnce}), gate.Fixed(gate.Limits{Slots: readersPerSlot * cfg.AtOnce})

@@ -10,16 +10,16 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/egress"
-	"github.com/ringmod/ringmod/internal/cluster/prober"
 	"github.com/ringmod/ringmod/internal/config/pemfile"
 	"github.com/ringmod/ringmod/internal/config/secret"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
+	"github.com/ringmod/ringmod/internal/source/egress"
+	"github.com/ringmod/ringmod/internal/source/prober"
+	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/direct/internal/layout"
 	"github.com/ringmod/ringmod/node/direct/internal/shared"
-	"github.com/ringmod/ringmod/node/upstream"
 )
 
 var errDiscovery = errors.New("go-import discovery failed")

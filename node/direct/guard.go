@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/sys/redial"
+	"github.com/ringmod/ringmod/internal/source/redial"
 	"github.com/ringmod/ringmod/internal/work/lru"
 )
 

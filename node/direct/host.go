@@ -14,17 +14,17 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
-	"github.com/ringmod/ringmod/internal/cluster/outcomes"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
+	"github.com/ringmod/ringmod/internal/source/outcomes"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/credentials"
-	"github.com/ringmod/ringmod/node/polite"
 )
 
 // withHost waits until the limits of a host allow a request, calls send, and records the outcome for the host's backoff.
 // It calls send again after a transient failure or a rate limit. resource names the repository or page.
 func (r *request) withHost(ctx context.Context, name, resource string, large bool, send func() error) error {
-	host, record := r.cfg.Hosts.Host(name, polite.Repository), r.cfg.Hosts.Outcomes().Of(name)
+	host, record := r.cfg.Hosts.Host(name, hostlimit.Repository), r.cfg.Hosts.Outcomes().Of(name)
 	queue := host.NewRequest(large, queueOptions(r.options, r.entry, resource))
 	defer queue.Leave()
 	for failures := 0; ; {
@@ -73,7 +73,7 @@ func queueOptions(o call.Options, entry credentials.Entry, resource string) call
 }
 
 // recordOutcome updates the backoff of a host.
-func (r *request) recordOutcome(ctx context.Context, host *polite.Host, queue *polite.Request, resource string, began time.Time, err error) {
+func (r *request) recordOutcome(ctx context.Context, host *hostlimit.Host, queue *hostlimit.Request, resource string, began time.Time, err error) {
 	// The host repeats these errors for other modules, so they have only the phrase that was recognized.
 	e, ok := errors.AsType[*hostError](err)
 	timedOut := errors.Is(err, command.ErrStalled) || (ok && e.reason == cacheapi.Slow && !e.unreachable)
@@ -110,12 +110,12 @@ func (r *request) checkRobots(ctx context.Context, loc location) error {
 	if err != nil || r.entry.SSHKey != "" || !strings.HasPrefix(u.Scheme, "http") {
 		return err
 	}
-	return r.cfg.Hosts.Host(u.Hostname(), polite.Repository).Crawl(ctx, u.EscapedPath(), r.robots, r.options)
+	return r.cfg.Hosts.Host(u.Hostname(), hostlimit.Repository).Crawl(ctx, u.EscapedPath(), r.robots, r.options)
 }
 
-// robots implements polite.GetRobots.
+// robots implements hostlimit.GetRobots.
 func (r *request) robots(ctx context.Context, host string) (status int, body []byte, _ error) {
-	h := r.cfg.Hosts.Host(host, polite.Repository)
+	h := r.cfg.Hosts.Host(host, hostlimit.Repository)
 	if err := h.Turn(ctx, time.Now().Add(r.cfg.Silence), call.Options{}); err != nil {
 		return 0, nil, err
 	}
@@ -128,6 +128,6 @@ func (r *request) robots(ctx context.Context, host string) (status int, body []b
 		return 0, nil, err
 	}
 	defer resp.Body.Close()
-	body, err = io.ReadAll(io.LimitReader(resp.Body, polite.MaxRobots))
+	body, err = io.ReadAll(io.LimitReader(resp.Body, hostlimit.MaxRobots))
 	return resp.StatusCode, body, err
 }

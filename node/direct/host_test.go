@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/node/direct"
-	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
 
@@ -27,7 +27,7 @@ func TestBackoffAfterFailedGoImportDiscoveryDoesNotBlockPathsEndingInDotGit(t *t
 	for i := range 5 { // enough failures to start a backoff, as when go get tries each parent of a path
 		wantUnavailable(t, d, fmt.Sprintf("git.example.com/team%d/@v/list", i))
 	}
-	if _, err := fetch(t, d, "git.example.com/other/@v/list"); !errors.Is(err, polite.ErrLeftAlone) || strings.Contains(err.Error(), "team") {
+	if _, err := fetch(t, d, "git.example.com/other/@v/list"); !errors.Is(err, hostlimit.ErrLeftAlone) || strings.Contains(err.Error(), "team") {
 		t.Errorf("got %v, want a backoff from the HTTPS server that names no other module", err)
 	}
 	mustFetch(t, d, "git.example.com/team/x.git/@v/v1.0.0.info")
@@ -53,7 +53,7 @@ func TestHostThatRespondsOnlyOverSSHIsNotMarkedDown(t *testing.T) {
 				t.Errorf("got %v, want %q", err, test.want)
 			}
 		}
-		if backoff, down := errors.Is(err, polite.ErrLeftAlone), strings.Contains(test.sshOutput, "refused"); backoff != down {
+		if backoff, down := errors.Is(err, hostlimit.ErrLeftAlone), strings.Contains(test.sshOutput, "refused"); backoff != down {
 			t.Errorf("%s: backing off from the host: %v", test.sshOutput, backoff)
 		}
 	}

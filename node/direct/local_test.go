@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/source/egress"
 	"github.com/ringmod/ringmod/node/direct"
 )
 

@@ -11,9 +11,9 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
+	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/node/direct/internal/shared"
-	"github.com/ringmod/ringmod/node/polite"
-	"github.com/ringmod/ringmod/node/upstream"
 )
 
 // How long a go-import tag is reused. A stored version is permanent, so it needs a more recent one.
@@ -134,7 +134,7 @@ func (r *request) tagOn(ctx context.Context, path string, notBefore time.Time) (
 		cached = other
 	}
 	site, rest, _ := strings.Cut(path, "/")
-	if err := r.cfg.Hosts.Host(site, polite.Repository).Crawl(ctx, "/"+rest+"?go-get=1", r.robots, r.options); err != nil {
+	if err := r.cfg.Hosts.Host(site, hostlimit.Repository).Crawl(ctx, "/"+rest+"?go-get=1", r.robots, r.options); err != nil {
 		return location{}, err
 	}
 	p, seen, err := cached.Get(ctx, r.background, notBefore, func(ctx context.Context) (page, error) { return r.getPage(ctx, path) })

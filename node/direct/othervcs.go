@@ -9,11 +9,11 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/direct/internal/clone"
-	"github.com/ringmod/ringmod/node/upstream"
 )
 
 // goFetch is a request that the go command serves on its own, in a module cache for one repository.

@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
-	"github.com/ringmod/ringmod/internal/sys/redial"
+	"github.com/ringmod/ringmod/internal/source/redial"
 	"github.com/ringmod/ringmod/node/credentials"
 )
 

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/sys/redial"
-	"github.com/ringmod/ringmod/internal/sys/redial/redialtest"
+	"github.com/ringmod/ringmod/internal/source/redial"
+	"github.com/ringmod/ringmod/internal/source/redial/redialtest"
 )
 
 func TestPageRequestSkipsTheOtherDeadConnections(t *testing.T) {

@@ -13,12 +13,12 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
+	"github.com/ringmod/ringmod/internal/source/hang"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/internal/work/hang"
 	"github.com/ringmod/ringmod/internal/work/queuing"
-	"github.com/ringmod/ringmod/node/polite"
 )
 
 // webPingWait is how long a ping waits for a repository's web server before it also tries git.
@@ -99,7 +99,7 @@ func (r *request) siteHangs(ctx context.Context) bool {
 }
 
 func (d *Direct) isThrottled(host string) bool {
-	return d.cfg.Hosts.Host(host, polite.Repository).IsPaused()
+	return d.cfg.Hosts.Host(host, hostlimit.Repository).IsPaused()
 }
 
 // pingWeb fails unless an HTTPS server sends any response.

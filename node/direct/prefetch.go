@@ -6,8 +6,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/internal/work/queuing"
-	"github.com/ringmod/ringmod/node/polite"
 )
 
 // maxPrefetches is three quarters of the concurrent requests that a code host gets.
@@ -33,7 +33,7 @@ func (d *Direct) admitPrefetch(ctx context.Context, path string, o call.Options)
 	case slots <- struct{}{}:
 	}
 	if r, loc := d.knownLocation(ctx, path); loc.URL != "" && !r.isRefused(ctx, loc) { // the host must have room for a prefetch too
-		leaveHost, err := d.cfg.Hosts.Host(loc.hostname(), polite.Repository).Enter(ctx, false, time.Now(), queueOptions(o, r.entry, loc.URL))
+		leaveHost, err := d.cfg.Hosts.Host(loc.hostname(), hostlimit.Repository).Enter(ctx, false, time.Now(), queueOptions(o, r.entry, loc.URL))
 		if err != nil {
 			<-slots
 			return nil, &cacheapi.Error{Reason: cacheapi.Busy, Source: source, Text: "the host accepts no prefetches", Err: err}

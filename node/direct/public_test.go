@@ -15,8 +15,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/node/direct"
-	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
 

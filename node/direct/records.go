@@ -9,8 +9,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
+	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/upstream"
 )
 
 // maxImports limits the stored go-import records. Beyond it, records are added only for paths that

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
-	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/internal/source/upstream"
 )
 
 // refusal is the reason why a public name is not fetched. It says nothing about the repository or its host's state.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
-	"github.com/ringmod/ringmod/internal/cluster/outcomes"
+	"github.com/ringmod/ringmod/internal/source/outcomes"
 	"github.com/ringmod/ringmod/internal/work"
 )
 

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/prober"
 	"github.com/ringmod/ringmod/internal/sliceutil"
-	"github.com/ringmod/ringmod/internal/table/tabletest"
+	"github.com/ringmod/ringmod/internal/source/prober"
+	"github.com/ringmod/ringmod/internal/store/table/tabletest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/direct"

@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/internal/gate"
+	"github.com/ringmod/ringmod/internal/work/gate"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/work/retryafter"
+	"github.com/ringmod/ringmod/internal/source/retryafter"
 )
 
 // httpTraceEnv makes git write the headers of its HTTP exchanges to a file, because its errors omit Retry-After.

@@ -18,11 +18,11 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/gitobj"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/direct/internal/layout"
 	"github.com/ringmod/ringmod/node/direct/internal/refs"
-	"github.com/ringmod/ringmod/node/upstream"
 )
 
 const (

@@ -11,11 +11,11 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/internal/clustertest"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/storetest"
+	"github.com/ringmod/ringmod/node/clustertest"
 	"github.com/ringmod/ringmod/node/modindex"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/store/storetest"
+	"github.com/ringmod/ringmod/node/serve"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -50,7 +50,7 @@ func (w *cluster) start(id string, disk *disk, options ...func(*modindex.Config)
 	}
 	k := &keeper{Keeper: modindex.New(cfg), disk: disk}
 	server := grpc.NewServer()
-	node.RegisterPeer(server, node.PeerParts{Index: k.Keeper})
+	serve.RegisterPeer(server, serve.PeerParts{Index: k.Keeper})
 	k.stop = w.Start(id, server, k.Run)
 	return k
 }

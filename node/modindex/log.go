@@ -10,10 +10,10 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/indexorder"
+	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/internal/indexorder"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 // Readers see an entry only after a delay, so that earlier entries from other nodes can arrive

@@ -18,10 +18,10 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
-	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/ring"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/internal/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/table/changes"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/indexorder"
+	"github.com/ringmod/ringmod/internal/store/table/changes"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/internal/indexorder"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 const (

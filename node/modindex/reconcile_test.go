@@ -9,10 +9,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/table"
-	"github.com/ringmod/ringmod/internal/table/tabletest"
-	"github.com/ringmod/ringmod/node/internal/indexorder"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/indexorder"
+	"github.com/ringmod/ringmod/internal/store/table"
+	"github.com/ringmod/ringmod/internal/store/table/tabletest"
 )
 
 // manyZips is a store whose zips are in another order by name than by time.

@@ -3,7 +3,7 @@ package modindex
 import (
 	"strings"
 
-	"github.com/ringmod/ringmod/node/internal/indexorder"
+	"github.com/ringmod/ringmod/internal/store/indexorder"
 )
 
 // Versions returns the versions of a module for which the cluster has ever stored a zip, even

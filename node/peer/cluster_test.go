@@ -15,21 +15,21 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
-	"github.com/ringmod/ringmod/internal/testing/memconn"
-	"github.com/ringmod/ringmod/internal/testing/ringtest"
-
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/testing/memconn"
+	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/copies"
 	"github.com/ringmod/ringmod/node/peer"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/store/storetest"
-	"github.com/ringmod/ringmod/node/upstream"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/node/serve"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -107,10 +107,10 @@ func (w *world) start(id string, view *ring.View, change func(*node.Config)) {
 	m.Node = node.New(cfg)
 	if m.keeper != nil {
 		m.keeper.Use(m.Node)
-		node.RegisterPeer(m.server, node.PeerParts{Announcer: m.keeper})
+		serve.RegisterPeer(m.server, serve.PeerParts{Announcer: m.keeper})
 		m.stopKeeper = w.background(m.keeper.Run)
 	}
-	node.Register(m.server, node.ServiceConfig{Cache: m, Holder: m, Pool: pool})
+	serve.Register(m.server, serve.Config{Cache: m, Holder: m, Pool: pool})
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

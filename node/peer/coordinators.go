@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/source/egress"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/node/route"
 	"github.com/ringmod/ringmod/ring"
 )
 

@@ -13,11 +13,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/copies"
-	"github.com/ringmod/ringmod/node/store/storetest"
 	"github.com/ringmod/ringmod/ring"
 )
 

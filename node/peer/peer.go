@@ -23,11 +23,11 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/source/egress"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
-	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/node/route"
 	"github.com/ringmod/ringmod/ring"
 )
 

@@ -19,8 +19,8 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
-	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/peer"
+	"github.com/ringmod/ringmod/node/route"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -135,7 +135,7 @@ func wait(ctx context.Context, d time.Duration) error {
 func TestReadOnlyNodesComeLastAmongCoordinators(t *testing.T) {
 	t.Parallel()
 	name := target.MustParse(zipName)
-	order := func(full int) (ranks []string, got []node.Coordinator) {
+	order := func(full int) (ranks []string, got []route.Coordinator) {
 		var members []ring.Member
 		for i := range 4 {
 			m := member([]string{"a-1", "a-2", "a-3", "a-4"}[i], ring.Active)
@@ -176,17 +176,17 @@ func TestCoordinatorsAreUpToTwoUsableNodesPerRegionWithTheHomeRegionFirst(t *tes
 			}
 		}
 	}
-	coordinators := func(self string, down ...string) []node.Coordinator {
+	coordinators := func(self string, down ...string) []route.Coordinator {
 		nodes.down = down
 		region, _, _ := strings.Cut(self, "-")
 		p := peer.New(peer.Config{Self: self, Region: region, View: func() *ring.View { return view }, Nodes: nodes})
 		return p.Coordinators(name)
 	}
 	for self := range slices.Values([]string{"a-1", "b-2", "c-1", "c-2", "c-3", "x-1"}) {
-		var want []node.Coordinator
+		var want []route.Coordinator
 		for _, region := range homes {
 			for _, id := range ranks[region][:min(2, len(ranks[region]))] {
-				c := node.Coordinator{ID: id, Self: id == self}
+				c := route.Coordinator{ID: id, Self: id == self}
 				if region != self[:1] {
 					c.Far, c.Region = true, region
 				}

@@ -8,7 +8,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/feature"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/node/route"
 	"github.com/ringmod/ringmod/ring"
 )
 

@@ -7,10 +7,10 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
+	"github.com/ringmod/ringmod/internal/source/sumdb"
+	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/internal/route"
-	"github.com/ringmod/ringmod/node/sumdb"
-	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/node/route"
 	"github.com/ringmod/ringmod/ring"
 )
 

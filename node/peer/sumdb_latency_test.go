@@ -15,12 +15,12 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/internal/fault"
+	"github.com/ringmod/ringmod/node/fault"
 	"github.com/ringmod/ringmod/node/peer"
-	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/ring"
 )
 

@@ -17,11 +17,12 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/local"
 	"github.com/ringmod/ringmod/node/peer"
-	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -86,7 +87,7 @@ func (d *database) count(prefix string) (n int) {
 func (d *database) client(t *testing.T) func(*node.Config) {
 	t.Helper()
 	return func(cfg *node.Config) {
-		cfg.Writes = node.NewWriteBehind(cfg.Store, nil)
+		cfg.Writes = local.NewWriteBehind(cfg.Store, nil)
 		files := &node.ChecksumFiles{Store: cfg.Store, Documents: cfg.Documents, Writes: cfg.Writes}
 		peers := cfg.Peers.(*peer.Peers)
 		db, err := sumdb.New(sumdb.Config{Spec: d.spec, Fetch: peers.CopiesBefore(d.Fetch), FetchFromMembers: peers.FetchLookup, Files: files, Heads: files})

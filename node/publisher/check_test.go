@@ -11,10 +11,10 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/archive"
+	"github.com/ringmod/ringmod/internal/archive/archivetest"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/archive/archivetest"
-	"github.com/ringmod/ringmod/node/verify"
+	"github.com/ringmod/ringmod/internal/modules/verify"
 )
 
 const goModOfLib = "module example.com/lib\n"

@@ -10,14 +10,14 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
+	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/internal/writeonce"
-	"github.com/ringmod/ringmod/node/verify"
+	"github.com/ringmod/ringmod/node/writeonce"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

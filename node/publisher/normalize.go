@@ -8,8 +8,8 @@ import (
 	"io/fs"
 
 	"github.com/ringmod/ringmod/internal/modules/modpack"
+	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
-	"github.com/ringmod/ringmod/node/verify"
 )
 
 // maxReport limits the total size in bytes of the file names and reasons in a PublishResponse.

@@ -20,14 +20,14 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/archive"
+	"github.com/ringmod/ringmod/internal/archive/archivetest"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
+	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/archive/archivetest"
-	"github.com/ringmod/ringmod/node/purge"
-	"github.com/ringmod/ringmod/node/verify"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

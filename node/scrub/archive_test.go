@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 // fakeArchive is the content of every archived file, or one of the states below.

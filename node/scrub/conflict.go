@@ -11,10 +11,10 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/internal/modbody"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/modbody"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -17,9 +17,9 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/scrub"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 // testEnv fakes a scrubber's dependencies: its disk and node, the peers, upstream and the checksum

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/table"
-	"github.com/ringmod/ringmod/internal/table/tabletest"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/table"
+	"github.com/ringmod/ringmod/internal/store/table/tabletest"
 )
 
 func name(i int) string { return fmt.Sprintf("example.com/m%03d/@v/v1.0.0.zip", i) }

@@ -33,12 +33,12 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/lru"
-	"github.com/ringmod/ringmod/node/internal/checktimes"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/checktimes"
 )
 
 // Disk is the store to scrub. *store.Disk implements it.

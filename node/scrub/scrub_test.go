@@ -13,8 +13,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/node/scrub"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 const day = 24 * time.Hour

@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ringmod/ringmod/node/internal/checktimes"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/node/checktimes"
 	"github.com/ringmod/ringmod/node/scrub"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 // scanCounter counts the backlogs of a real disk, and cannot open one of its objects.

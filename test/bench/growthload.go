@@ -11,12 +11,12 @@ import (
 	"golang.org/x/mod/sumdb/dirhash"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ringmod/ringmod/internal/daemon/catalog/licenses"
-	recording "github.com/ringmod/ringmod/internal/daemon/catalog/usage"
+	"github.com/ringmod/ringmod/internal/catalog/licenses"
+	recording "github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
-	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/store"
+	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/node/antientropy"
-	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
+	"github.com/ringmod/ringmod/internal/source/egress"
 	"github.com/ringmod/ringmod/internal/target"
 )
 

@@ -6,11 +6,11 @@ import (
 	"net/http/httptest"
 	"testing"
 
+	"github.com/ringmod/ringmod/gateway/webui/clusterpage"
+	"github.com/ringmod/ringmod/gateway/webui/history"
+	"github.com/ringmod/ringmod/gateway/webui/page"
+	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
-	"github.com/ringmod/ringmod/internal/daemon/webui/clusterpage"
-	"github.com/ringmod/ringmod/internal/daemon/webui/history"
-	"github.com/ringmod/ringmod/internal/daemon/webui/page"
-	"github.com/ringmod/ringmod/internal/query/viewer"
 	"github.com/ringmod/ringmod/ring"
 )
 

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/daemon/catalog/api"
+	"github.com/ringmod/ringmod/gateway/api"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/harness/reserve"
 	"github.com/ringmod/ringmod/test/internal/systest"

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/node/archive/archivetest"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/archive/archivetest"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/testing/crash"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/harness/reserve"
 	"github.com/ringmod/ringmod/test/internal/systest"

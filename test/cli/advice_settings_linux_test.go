@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/oidc/oidctest"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness/reserve"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )

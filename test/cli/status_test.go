@@ -14,7 +14,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/pemfile"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"

@@ -12,9 +12,9 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/suite"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
@@ -31,7 +31,7 @@ type fetchFunc func(random *rand.Rand, name string, want [32]byte) error
 // through gateways without a spool.
 func TestLoadOfAPopularModuleIsSpreadBeyondItsReplicas(t *testing.T) { //nolint:paralleltest // needs a steady share of the CPU
 	if suite.Short() {
-		t.Skip("keeps the machine busy for most of a minute; tests in node/hot and gateway/cluster cover this in virtual time; run by make test-long")
+		t.Skip("keeps the machine busy for most of a minute; tests in node/hotcopy and gateway/cluster cover this in virtual time; run by make test-long")
 	}
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 6, 0)

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/daemon/catalog/usage"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )

@@ -12,7 +12,7 @@ import (
 	"testing/fstest"
 	"time"
 
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 	"github.com/ringmod/ringmod/test/internal/systest"

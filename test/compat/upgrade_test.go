@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/test/harness"
 )
 

@@ -18,7 +18,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/ringmod/ringmod/node/archive/archivetest"
+	"github.com/ringmod/ringmod/internal/archive/archivetest"
 )
 
 // The test starts the pods of each manifest with the Secrets that docs/deploy/kubernetes.md creates.

@@ -15,11 +15,11 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
 	"github.com/ringmod/ringmod/internal/cluster/health"
-	"github.com/ringmod/ringmod/internal/oidc/oidctest"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/testing/manual"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/harness/gitserver"

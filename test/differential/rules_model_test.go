@@ -10,7 +10,7 @@ import (
 	gomodule "golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 )
 
 // This file generates modules for the rules test and predicts what the go command selects. It must

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/sliceutil"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/seeds"
 	"github.com/ringmod/ringmod/test/internal/systest"

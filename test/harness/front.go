@@ -10,8 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
+	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
-	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/test/internal/poll"
 )
 

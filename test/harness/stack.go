@@ -11,12 +11,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/gateway"
-	"github.com/ringmod/ringmod/internal/config/forwarded"
+	"github.com/ringmod/ringmod/gateway/forwarded"
+	"github.com/ringmod/ringmod/internal/modules/verify"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/store"
-	"github.com/ringmod/ringmod/node/upstream"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
-	"github.com/ringmod/ringmod/node/verify"
+	"github.com/ringmod/ringmod/node/fill"
 )
 
 // Stack is a gateway and a node that run in the test process, for tests that need the race
@@ -42,7 +43,7 @@ func NewStack(t testing.TB, dir string, cfg upstream.Config) *Stack {
 		t.Fatal(err)
 	}
 	log := slog.New(slog.DiscardHandler)
-	disk, err := store.OpenDisk(store.DiskConfig{Dir: dir, Inspect: node.NewInspector(verify.New(0)).Inspect, Logger: log})
+	disk, err := store.OpenDisk(store.DiskConfig{Dir: dir, Inspect: fill.NewInspector(verify.New(0)).Inspect, Logger: log})
 	if err != nil {
 		t.Fatal(err)
 	}

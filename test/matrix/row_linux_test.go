@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/node/archive/archivetest"
+	"github.com/ringmod/ringmod/internal/archive/archivetest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 	"github.com/ringmod/ringmod/test/wan"

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 	"github.com/ringmod/ringmod/test/internal/systest"
 	"github.com/ringmod/ringmod/test/wan"

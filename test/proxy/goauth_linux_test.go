@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/oidc/oidctest"
+	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )

@@ -12,8 +12,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 )
 

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/testing/suite"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"github.com/ringmod/ringmod/internal/oidc/oidctest"
+	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )

@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ringmod/ringmod/internal/cluster/egress"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/source/egress"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 	"github.com/ringmod/ringmod/test/internal/systest"

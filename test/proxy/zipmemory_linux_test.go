@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/testing/suite"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
@@ -202,7 +202,7 @@ func TestBuildSucceedsFromMemoryWithoutNodesAndNewPrivatePatternsStillApply(t *t
 // A node evicts and lists zips by their last use, so it must learn of downloads from a gateway's memory.
 func TestNodeSeesTheUseOfAZipInMemory(t *testing.T) {
 	if suite.Short() {
-		t.Skip("waits for a minute; gateway/internal/hotzip covers this in virtual time; run by make test-long")
+		t.Skip("waits for a minute; gateway/hotzip covers this in virtual time; run by make test-long")
 	}
 	t.Parallel()
 	x := newPopularTest(t, true)

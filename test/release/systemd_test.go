@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 )
 
 // upgradeScript upgrades the package while a client opens a

@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/daemon/webui/render"
+	"github.com/ringmod/ringmod/gateway/webui/render"
 	"github.com/ringmod/ringmod/internal/testing/suite"
 )
 

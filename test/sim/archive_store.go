@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/internal/archive"
 )
 
 // faultKind is a way in which the archive fails.

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/suite"
-	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/test/internal/workday"
 )
 
@@ -127,10 +127,10 @@ type hostLimits struct {
 func (l hostLimits) zipSlots() int { return max(l.slots*3/4, 1) }
 
 func (c busyCluster) limits() []hostLimits {
-	rate := cmp.Or(c.hostRate, polite.DefaultRate)
+	rate := cmp.Or(c.hostRate, hostlimit.DefaultRate)
 	proxy := hostLimits{host: busyProxy, rate: rate, total: max(48, 16*c.nodes)}
 	if c.fetch == fetchmode.Nearest { // each region has the defaults for itself
-		proxy.rate = cmp.Or(c.hostRate, float64(c.regions)*polite.DefaultRate)
+		proxy.rate = cmp.Or(c.hostRate, float64(c.regions)*hostlimit.DefaultRate)
 		proxy.total = max(48*c.regions, 16*c.nodes)
 	}
 	code := hostLimits{host: workday.PrivateHost, rate: min(rate, 20), total: max(16, 4*c.nodes)}

@@ -19,15 +19,15 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
+	"github.com/ringmod/ringmod/internal/source/retryafter"
+	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/work/retryafter"
-	"github.com/ringmod/ringmod/node/member/membertest"
-	"github.com/ringmod/ringmod/node/polite"
-	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/ring"
 	"github.com/ringmod/ringmod/test/internal/workday"
 )
@@ -51,8 +51,8 @@ type busyCluster struct {
 	quotas         map[string]*quota // by host
 }
 
-// busyWorld runs a workday.Day. Unlike in the other worlds, members fetch with node/upstream, so that
-// the limits of node/polite apply.
+// busyWorld runs a workday.Day. Unlike in the other worlds, members fetch with internal/source/upstream, so that
+// the limits of internal/source/hostlimit apply.
 type busyWorld struct {
 	*scenario
 
@@ -138,7 +138,7 @@ func (w *busyWorld) dial(ctx context.Context, from *membertest.Transport, host n
 
 func (w *busyWorld) configureMember(p *process, o *daemon.Options, m *daemon.Machine) {
 	o.Upstream, o.Private, o.Sumdbs = "http://"+busyProxy, workday.PrivateHost, []string{w.source.SumdbKey}
-	o.HostRequests, o.HostRate = w.cluster.hostRequests, cmp.Or(w.cluster.hostRate, polite.DefaultRate)
+	o.HostRequests, o.HostRate = w.cluster.hostRequests, cmp.Or(w.cluster.hostRate, hostlimit.DefaultRate)
 	o.Readahead, o.Fetch = true, w.cluster.fetch
 	m.Upstream, m.ConnectUpstream = nil, func(cfg *upstream.Config) { w.connect(p, cfg) }
 }
@@ -229,7 +229,7 @@ type fakeGit struct {
 	world   *busyWorld
 	member  string
 	region  string
-	hosts   *polite.Hosts
+	hosts   *hostlimit.Hosts
 	hanging singleflight.Group
 }
 
@@ -253,7 +253,7 @@ func (g *fakeGit) Refs(context.Context, string, string, call.Options) (map[strin
 
 // run mirrors withHost in node/direct.
 func (g *fakeGit) run(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
-	host := g.hosts.Host(workday.PrivateHost, polite.Repository)
+	host := g.hosts.Host(workday.PrivateHost, hostlimit.Repository)
 	o.Group = t.Path
 	queue := host.NewRequest(t.Kind == target.Zip, o)
 	defer queue.Leave()
@@ -276,7 +276,7 @@ func (g *fakeGit) run(ctx context.Context, t target.Target, o call.Options) (*up
 	}
 }
 
-func (g *fakeGit) send(ctx context.Context, host *polite.Host, t target.Target) (*upstream.Response, error) {
+func (g *fakeGit) send(ctx context.Context, host *hostlimit.Host, t target.Target) (*upstream.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, gitSilence)
 	defer cancel()
 	rec := httptest.NewRecorder()

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
 // zipSizes are the zip sizes of the modules in bytes, most popular module first. They lie on both

@@ -15,8 +15,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/member/membertest"
 )
 
 // requestTimeout is how long a client waits for a complete response.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/testing/suite"
 	"github.com/ringmod/ringmod/ring"
 )

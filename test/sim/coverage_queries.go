@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/daemon/catalog/api"
-	"github.com/ringmod/ringmod/internal/query/coverage"
+	"github.com/ringmod/ringmod/gateway/api"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

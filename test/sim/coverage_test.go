@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/ringmod/ringmod/node/member/membertest"
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 )
 
 // The test checks the invariants C1 to C5 of the package documentation.

@@ -10,10 +10,10 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cluster/capacity"
 	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
-	"github.com/ringmod/ringmod/internal/daemon"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/internal/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )

@@ -12,10 +12,10 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	downloads "github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/cluster/health"
-	downloads "github.com/ringmod/ringmod/internal/daemon/catalog/usage"
-	"github.com/ringmod/ringmod/internal/query/coverage"
-	"github.com/ringmod/ringmod/internal/table/paths"
+	"github.com/ringmod/ringmod/internal/store/table/paths"
 	"github.com/ringmod/ringmod/node/scrub"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )

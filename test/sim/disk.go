@@ -16,8 +16,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ringmod/ringmod/node/member"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/internal/cluster/member"
+	"github.com/ringmod/ringmod/internal/store"
 )
 
 // disk is a node's data directory and its injected faults. It outlives the node's processes.

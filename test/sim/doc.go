@@ -1,8 +1,8 @@
 // Package sim simulates a multi-region cluster in virtual time and checks its invariants.
 //
 // Nodes and gateways use real membership, gRPC and HTTP over an in-memory network
-// (node/member/membertest), with real disks, a checksum database and an unreliable upstream, all in
-// one testing/synctest bubble. Each node runs the components that internal/daemon wires together:
+// (internal/cluster/member/membertest), with real disks, a checksum database and an unreliable upstream, all in
+// one testing/synctest bubble. Each node runs the components that cmd/ringmod/daemon wires together:
 // fills, replication, anti-entropy, scrubs, purges, hot keys and the lifecycle from joining to
 // leaving. Minutes of cluster time take about a second.
 //
@@ -24,7 +24,7 @@
 //   - kill: like SIGKILL. Connections are reset, peers are not notified, unsaved state is lost and
 //     the disk is kept. The process restarts with a new boot ID, usually on the same address.
 //   - crash: like kill, but connections are not reset.
-//   - stop: like SIGTERM, with the shutdown order of internal/daemon.
+//   - stop: like SIGTERM, with the shutdown order of cmd/ringmod/daemon.
 //   - freeze: like SIGSTOP. The process has no visible effects, and data sent to it is not lost.
 //   - cut: a partition of packets, streams or both, in one or both directions, between any two
 //     groups of members or toward upstream. An affected stream never recovers.
@@ -41,7 +41,7 @@
 //   - purge and lift: an operator sends the command to a reachable node.
 //   - hot object: each gateway receives 66 requests per second for the same zip, for 3 s.
 //
-// A killed process still closes its disk cleanly; node/store tests the effects of power loss. Hints
+// A killed process still closes its disk cleanly; internal/store tests the effects of power loss. Hints
 // that the process had not yet written are lost.
 //
 // # Invariants

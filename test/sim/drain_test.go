@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	downloads "github.com/ringmod/ringmod/internal/daemon/catalog/usage"
-	"github.com/ringmod/ringmod/node/store"
+	downloads "github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/store"
 )
 
 func TestDrainedRegionHandsOverItsDataToTheRemainingRegion(t *testing.T) {

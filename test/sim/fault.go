@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/node/member/membertest"
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 )
 
 // cut is a network partition that blocks traffic from one group of machines to another.

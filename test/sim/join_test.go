@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/node/member/membertest"
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/sys/sysmem"
 	"github.com/ringmod/ringmod/internal/testing/rerun"
 	"github.com/ringmod/ringmod/internal/testing/suite"

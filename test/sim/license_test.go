@@ -15,7 +15,7 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/sys/worker"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 )
 
 // buildOldVersions tags two versions of each module, and downloads only the zip of the older one.

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cluster/health"
-	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"

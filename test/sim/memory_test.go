@@ -11,11 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
-	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/internal/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )

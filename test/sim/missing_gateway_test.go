@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/member/membertest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )

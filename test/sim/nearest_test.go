@@ -15,15 +15,15 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
-	"github.com/ringmod/ringmod/node/upstream"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
 // regionTrip is the round trip between the regions of a nearestWorld.

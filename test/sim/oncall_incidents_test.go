@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/prober"
-	"github.com/ringmod/ringmod/internal/daemon"
-	"github.com/ringmod/ringmod/node/member/membertest"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
+	"github.com/ringmod/ringmod/internal/source/prober"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )

@@ -19,15 +19,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
-	"github.com/ringmod/ringmod/internal/cluster/egress"
-	"github.com/ringmod/ringmod/internal/cluster/prober"
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/source/egress"
+	"github.com/ringmod/ringmod/internal/source/prober"
+	"github.com/ringmod/ringmod/internal/source/upstream"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/upstream"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -61,7 +61,7 @@ type onCallSetup struct {
 	diskLimit int64
 }
 
-// onCallWorld is a cluster that someone is on call for. Its nodes use node/upstream for a mirror, and
+// onCallWorld is a cluster that someone is on call for. Its nodes use internal/source/upstream for a mirror, and
 // a model of node/direct for a code host, on which each of two teams has its own token.
 type onCallWorld struct {
 	*statusWorld

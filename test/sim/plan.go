@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/node/member/membertest"
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/ring"
 )
 

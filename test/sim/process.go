@@ -14,18 +14,18 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	grpcpeer "google.golang.org/grpc/peer"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node/copies"
-	"github.com/ringmod/ringmod/node/member/membertest"
-	"github.com/ringmod/ringmod/node/polite"
-	"github.com/ringmod/ringmod/node/store"
 )
 
 // process is one run of a member, from start to exit. It consists of the components of
-// internal/daemon, on an in-memory network and a disk that can fail.
+// cmd/ringmod/daemon, on an in-memory network and a disk that can fail.
 type process struct {
 	*daemon.Process
 
@@ -58,7 +58,7 @@ func (w *World) boot(m *machine) (*process, error) {
 	options := &daemon.Options{
 		Roles: daemon.Roles{Node: m.isNode(), Gateway: !m.isNode()}, Cluster: "sim", NodeID: m.id, Region: m.region, Zone: m.zone, Weight: 1,
 		Replicas: w.spec.Replicas, Durability: 1, DataDir: m.disk.dir, Join: w.seeds(m), Sumdbs: []string{w.sumdb.key},
-		HostRate: polite.DefaultRate, HostRequests: polite.DefaultAtOnce, Fetch: w.modes[m.region],
+		HostRate: hostlimit.DefaultRate, HostRequests: hostlimit.DefaultAtOnce, Fetch: w.modes[m.region],
 	}
 	parts := daemon.Machine{
 		Listeners: listeners, Dial: p.outbound.Dial, OpenDisk: p.openDisk, Upstream: p.source, NewView: ringtest.SharedView, Caller: w.caller,

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/ring"
 )
 

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
-	"github.com/ringmod/ringmod/node/member/membertest"
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/ring"
 )
 

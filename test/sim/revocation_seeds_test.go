@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/sliceutil"
-	"github.com/ringmod/ringmod/node/member/membertest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )

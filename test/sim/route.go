@@ -43,7 +43,7 @@ func (h upstreamHosts) String() string {
 	return [...]string{moduleHost: "modules", sumdbHost: "checksums", bothHosts: "modules and checksums"}[h]
 }
 
-// These mirror the default timeouts of node/upstream, which apply when a route drops packets.
+// These mirror the default timeouts of internal/source/upstream, which apply when a route drops packets.
 const (
 	connectTimeout = 10 * time.Second // total for two connection attempts
 	headerTimeout  = 70 * time.Second // wait for response headers on an established connection
@@ -139,7 +139,7 @@ func (w *World) restoreRoute(f *routeFault) {
 }
 
 // connect simulates the wait for a host's response headers. It returns the same kinds of errors as
-// node/upstream.
+// internal/source/upstream.
 func (s *source) connect(ctx context.Context, host upstreamHosts) error {
 	latency := 20 * time.Millisecond
 	if host == sumdbHost {

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/golden"
-	"github.com/ringmod/ringmod/node/member/membertest"
 	"github.com/ringmod/ringmod/ring"
 )
 

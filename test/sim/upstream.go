@@ -13,10 +13,10 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
-	"github.com/ringmod/ringmod/internal/cluster/egress"
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
+	"github.com/ringmod/ringmod/internal/source/egress"
+	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/member/membertest"
-	"github.com/ringmod/ringmod/node/upstream"
 )
 
 // upstreamState is how upstream responds to the requests for a module.
@@ -180,7 +180,7 @@ func (s *source) Refs(context.Context, string, string, call.Options) (map[string
 	return nil, upstreamError(cacheapi.Broken, "is not audited")
 }
 
-// Fetch implements node.Source. It returns the same kinds of errors as node/upstream.
+// Fetch implements node.Source. It returns the same kinds of errors as internal/source/upstream.
 func (s *source) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
 	mod, _ := indexOf(t)
 	state := s.origin.stateOf(mod)

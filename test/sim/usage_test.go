@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	downloads "github.com/ringmod/ringmod/internal/daemon/catalog/usage"
+	downloads "github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/ring"
 )
 

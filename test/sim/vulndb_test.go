@@ -19,10 +19,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/internal/vulndb/vulnsync"
-	"github.com/ringmod/ringmod/node/member/membertest"
 	"github.com/ringmod/ringmod/ring"
 )
 

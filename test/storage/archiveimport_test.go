@@ -10,8 +10,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/ringmod/ringmod/node/archive/archivetest"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/archive/archivetest"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )

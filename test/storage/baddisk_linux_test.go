@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/testing/suite"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/baddisk"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
@@ -53,7 +53,7 @@ func TestReadsFailOverWhenADiskFailsOrHangs(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if suite.Short() && name == "hangs" {
-				t.Skip("takes most of a minute; node/store tests a hung disk in virtual time; run by make test-long")
+				t.Skip("takes most of a minute; internal/store tests a hung disk in virtual time; run by make test-long")
 			}
 			t.Parallel()
 			d := baddisk.New(t)

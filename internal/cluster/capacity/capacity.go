@@ -28,7 +28,7 @@ const (
 const (
 	week = 7 * 24 * time.Hour
 
-	usable        = 0.85 // the part of a disk limit that an eviction pass leaves (lowWatermark in node/store)
+	usable        = 0.85 // the part of a disk limit that an eviction pass leaves (lowWatermark in internal/store)
 	warningMargin = 1.1  // covers errors of sampling, and growth that is not known yet
 	warningWeeks  = 2
 	forecastWeeks = 52

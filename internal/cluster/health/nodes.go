@@ -12,7 +12,7 @@ import (
 
 const (
 	forgetAfter       = 10 * time.Minute // how long a member is down before it is removed from the cluster (member.Config.OutAfter)
-	maxJoinTime       = 15 * time.Minute // the longest that a node stays in the joining state (node/life)
+	maxJoinTime       = 15 * time.Minute // the longest that a node stays in the joining state (node/lifecycle)
 	maxReplicationLag = 25 * time.Second // a node is reported if its new objects wait this long for replication, which usually takes about two seconds
 )
 

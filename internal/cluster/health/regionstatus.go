@@ -1,10 +1,11 @@
 package health
 
 import (
+	"slices"
+
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
-	"slices"
 )
 
 // Regions returns the status of each region in v, sorted by name.

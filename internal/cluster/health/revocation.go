@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/gatewayconfig"
+	"github.com/ringmod/ringmod/internal/controlplane/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"

@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/work/retryafter"
+	"github.com/ringmod/ringmod/internal/source/retryafter"
 )
 
 const (

@@ -17,10 +17,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/gateway/vulnhttp"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/internal/vulndb/vulnfeed"
-	"github.com/ringmod/ringmod/internal/vulndb/vulnhttp"
 )
 
 func day(n int) time.Time { return time.Date(2025, 1, n, 0, 0, 0, 0, time.UTC) }

@@ -9,7 +9,7 @@ type failure struct {
 // generator makes the same sequence of random choices, so new choices must be added at the end.
 var failed = map[string][]failure{
 	"TestSeedsSatisfyTheCoreInvariants": {
-		{4, "a write to a broken stream failed before the reader saw the error, and grpc-go spun (node/member/membertest)"},
+		{4, "a write to a broken stream failed before the reader saw the error, and grpc-go spun (internal/cluster/member/membertest)"},
 		{18, "a returning coordinator fetched a checksum record that a node in its region had (node/peer)"},
 		{27, "a returning coordinator fetched a checksum record that a node in its region had (node/peer)"},
 		{33, "the count of a machine's boots had a data race (test/sim)"},
@@ -26,7 +26,7 @@ var failed = map[string][]failure{
 		{1448, "a gateway fetched from upstream because gossip reported the only responsive node as dead (gateway/cluster)"},
 		{1487, "the age of a list was counted from the end of a slow body (node)"},
 		{1769, "two nodes that had lost the same copies each fetched them from upstream (node/scrub)"},
-		{1936, "a node that was killed and moved in its first minute had saved only its seeds, which were gone (node/member)"},
+		{1936, "a node that was killed and moved in its first minute had saved only its seeds, which were gone (internal/cluster/member)"},
 		{1970, "a node fetched a lost copy from upstream although another region had it (node/scrub)"},
 		{2077, "a checksum lookup went to another region's coordinator before the local one (node/peer)"},
 		{2327, "a corrupt zip was aborted after too much was sent to resume from a copy (test/sim)"},

@@ -5,8 +5,8 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
 // VulnDBModule returns the vulnerability database as a module. With a fake upstream, that is the only

@@ -15,10 +15,10 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb"
 
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/sumdbtest"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
 const (

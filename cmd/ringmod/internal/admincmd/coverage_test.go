@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
-	"github.com/ringmod/ringmod/internal/query/coverage"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

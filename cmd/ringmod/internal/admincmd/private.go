@@ -5,10 +5,10 @@ import (
 	"sync"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/egress"
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/source/egress"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modfolder"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
+	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -26,15 +26,15 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/member"
-	"github.com/ringmod/ringmod/node/sumdb"
 )
 
 // Warmer prefetches modules into a cluster.

@@ -14,9 +14,9 @@ import (
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/sumdb"
 )
 
 // connectGateway is like join, but for --gateway. The default checksum database is the go command's, if the gateway serves it.

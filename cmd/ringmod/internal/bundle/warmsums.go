@@ -12,8 +12,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	ownsumdb "github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/target"
-	ownsumdb "github.com/ringmod/ringmod/node/sumdb"
 )
 
 // The tiles that the go command needs to verify a checksum database lookup depend on the tree sizes

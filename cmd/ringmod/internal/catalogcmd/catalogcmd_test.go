@@ -20,8 +20,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
-	"github.com/ringmod/ringmod/internal/query/coverage"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )

@@ -1,6 +1,6 @@
 // Package catalogcmd implements the list, vuln and uses commands. It chooses between a gateway and a node,
 // prints tables, CSV and JSON, and decides whether vuln fails, which includes applying --max-db-age and the
-// exceptions in --rules. The packages under internal/daemon/catalog compute the results.
+// exceptions in --rules. The packages under internal/catalog compute the results.
 package catalogcmd
 
 import (
@@ -18,7 +18,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
-	"github.com/ringmod/ringmod/internal/query/coverage"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
-	"github.com/ringmod/ringmod/internal/query/coverage"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/daemon/catalog"
-	"github.com/ringmod/ringmod/internal/query/coverage"
+	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

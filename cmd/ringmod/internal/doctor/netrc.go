@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/goauth"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
 	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/config/textfile"
-	"github.com/ringmod/ringmod/internal/oidc"
 )
 
 // reportAuthFailure diagnoses a 401 or 403 response.

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/ringmod/ringmod/internal/config/goenv"
-	"github.com/ringmod/ringmod/internal/daemon/consistency/treelink"
-	"github.com/ringmod/ringmod/node/sumdb"
+	"github.com/ringmod/ringmod/internal/consistency/treelink"
+	"github.com/ringmod/ringmod/internal/source/sumdb"
 )
 
 var errNoTile = errors.New("the gateway lacks a tile")

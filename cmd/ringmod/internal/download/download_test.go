@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modcache"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 )
 
 // fixture is a project whose go.sum lists every module of its proxy.

@@ -17,8 +17,8 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
 	"github.com/ringmod/ringmod/internal/config/goenv"
+	ownsumdb "github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/textfmt"
-	ownsumdb "github.com/ringmod/ringmod/node/sumdb"
 )
 
 // ErrForkedSumdb means that the checksum database has signed two trees that contradict each other.

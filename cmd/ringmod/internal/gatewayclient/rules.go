@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"net/url"
 
+	"github.com/ringmod/ringmod/gateway/api"
 	"github.com/ringmod/ringmod/internal/config/goenv"
-	"github.com/ringmod/ringmod/internal/daemon/catalog/api"
 )
 
 // RulesRoute is the request, relative to a gateway's URL, whose response [ParseRules] reads.

@@ -14,8 +14,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/auth/oidc"
 	"github.com/ringmod/ringmod/internal/config/privatefile"
-	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/work"
 )

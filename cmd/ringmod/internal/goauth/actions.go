@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
 	"github.com/ringmod/ringmod/internal/config/privatefile"
-	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/work"
 )
 

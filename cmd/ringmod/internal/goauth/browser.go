@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/oidc"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
 	"github.com/ringmod/ringmod/internal/work"
 )
 

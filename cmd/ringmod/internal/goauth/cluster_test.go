@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/oidc"
-	"github.com/ringmod/ringmod/internal/oidc/oidctest"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
+	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
 )
 
 // startGateway starts a gateway that issues tokens of the form CLUSTER/SUBJECT, and accepts those of its cluster.

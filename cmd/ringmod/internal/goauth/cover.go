@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/oidc"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
 

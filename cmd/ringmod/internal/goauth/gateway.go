@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
-	"github.com/ringmod/ringmod/internal/oidc"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
 

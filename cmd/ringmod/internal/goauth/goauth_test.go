@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
-	"github.com/ringmod/ringmod/internal/oidc"
-	"github.com/ringmod/ringmod/internal/oidc/oidctest"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
+	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
 )
 
 const gateway = "https://go.example.com/proxy"

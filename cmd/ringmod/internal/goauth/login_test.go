@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/oidc"
-	"github.com/ringmod/ringmod/internal/oidc/oidctest"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
+	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
 )
 
 // workstation has a browser in which each sign-in succeeds immediately. Its gateway

@@ -8,7 +8,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/oidc"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
 

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/oidc"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
 )
 
 const (

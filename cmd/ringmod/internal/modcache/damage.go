@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/mod/sumdb/dirhash"
 
-	"github.com/ringmod/ringmod/node/verify"
+	"github.com/ringmod/ringmod/internal/modules/verify"
 )
 
 // ErrDamagedZip means that only the cached zip is damaged. Builds do not read the zip.

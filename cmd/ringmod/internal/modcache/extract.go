@@ -23,9 +23,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ringmod/ringmod/internal/modules/modhash"
+	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
-	"github.com/ringmod/ringmod/node/verify"
 )
 
 // A batch of entries is one worker's task. It ends at either limit, so that a large module uses all CPUs.

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/mod/sumdb/dirhash"
 	modzip "golang.org/x/mod/zip"
 
-	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 )
 
 var lib = module.Version{Path: "example.com/Lib", Version: "v1.0.0-RC1"}

@@ -16,8 +16,8 @@ import (
 	"testing/iotest"
 	"testing/synctest"
 
+	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/archive"
 )
 
 // fakeStore is an ObjectStore in memory.

@@ -9,8 +9,8 @@ import (
 	"iter"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/archive"
 )
 
 // ObjectStore is the part of [archive.Store] that only reads.

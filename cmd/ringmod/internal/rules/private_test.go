@@ -13,13 +13,13 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/rules"
+	"github.com/ringmod/ringmod/gateway/api"
+	"github.com/ringmod/ringmod/gateway/engine"
+	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/daemon/catalog/api"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
-	"github.com/ringmod/ringmod/internal/policy/engine"
-	"github.com/ringmod/ringmod/internal/query/coverage"
-	"github.com/ringmod/ringmod/internal/query/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

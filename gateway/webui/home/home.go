@@ -1,0 +1,103 @@
+// Package home serves the web UI's home page, sign-in and module search.
+package home
+
+import (
+	"context"
+	"embed"
+	"html/template"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/gateway/setup"
+	"github.com/ringmod/ringmod/gateway/webui/page"
+	"github.com/ringmod/ringmod/internal/auth/viewer"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+//go:embed *.html *.css
+var files embed.FS
+
+const (
+	refreshInterval = 5 * time.Second
+	previewSize     = 8
+	previewTimeout  = 1500 * time.Millisecond
+)
+
+// Inventory lists the modules that the context's viewer may see. Its errors are gRPC status errors
+// that the viewer may see.
+type Inventory interface {
+	ListModules(context.Context, *ringmodv1.ListModulesRequest) (coverage.Result[*ringmodv1.ListModulesResponse], error)
+}
+
+// Config configures the handlers.
+type Config struct {
+	Site      *page.Site
+	Inventory Inventory
+	// VulnDB reports whether the setup instructions include the govulncheck command.
+	VulnDB func() bool
+}
+
+type handler struct {
+	cfg      Config
+	template *page.Template
+}
+
+// New returns the handler for "/". It describes the gateway in [setup.FromContext].
+func New(cfg Config) http.Handler {
+	return &handler{cfg, cfg.Site.Template(files, "home", template.FuncMap{"markup": setup.Markup}, "modules.html")}
+}
+
+// homeData is the input of home.html.
+type homeData struct {
+	setup.Info
+
+	Optional []setup.Step
+	// Result is the start of the module list. It is nil if it was not requested, or if Failed.
+	Result      *ringmodv1.ListModulesResponse
+	Failed      bool
+	OnlyPrivate bool
+}
+
+func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	info := setup.FromContext(r.Context())
+	if query := r.URL.Query(); query.Has(page.SignInParameter) {
+		h.signIn(w, r, info, query.Get(page.SignInParameter))
+		return
+	}
+	data := homeData{Info: info, Optional: info.OptionalSteps()}
+	if h.cfg.VulnDB() {
+		data.Optional = append([]setup.Step{{
+			Text:    "To check a project against this proxy's vulnerability database:",
+			Command: "govulncheck -db " + setup.Quote(info.Address.URL()+"/-/vulndb") + " ./...",
+		}}, data.Optional...)
+	}
+	// Only a browser that opens the page asks for HTML. Probes and live updates do not query the inventory.
+	if r.Method == http.MethodGet && strings.Contains(r.Header.Get("Accept"), "text/html") {
+		h.preview(r.Context(), &data)
+	}
+	h.template.Render(w, r, page.Page{Title: "Go module proxy", Section: "home", Refresh: refreshInterval, Data: data})
+}
+
+// preview lists the viewer's first private modules, or any modules if there are none.
+func (h *handler) preview(ctx context.Context, data *homeData) {
+	if len(viewer.FromContext(ctx).Read) == 0 {
+		data.Result = &ringmodv1.ListModulesResponse{}
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, previewTimeout)
+	defer cancel()
+	for _, private := range []bool{true, false} {
+		result, err := h.cfg.Inventory.ListModules(ctx, &ringmodv1.ListModulesRequest{Private: private, PageSize: previewSize})
+		if err != nil {
+			data.Result, data.Failed = nil, true
+			return
+		}
+		data.Result, _ = result.Partial() // the template shows its coverage
+		if len(data.Result.GetModules()) > 0 {
+			data.OnlyPrivate = private
+			return
+		}
+	}
+}

@@ -1,0 +1,57 @@
+// Package seeds handles --join addresses that lead to no member: it warns of obsolete ones, and lets 'ringmod forget' remove
+// those that never joined.
+//
+// Package member joins the seeds, and decides whether a node may start a cluster without them.
+package seeds
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/cluster/member"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const callTimeout = 3 * time.Second
+
+// Service wraps a node's admin service.
+type Service struct {
+	ringmodv1.AdminServiceServer
+	ringmodv1.UnimplementedSeedServiceServer
+
+	Membership *member.Membership
+	Peers      peersync.Cluster
+	Conns      fanout.Conns // to all nodes, including this one
+	Logger     *slog.Logger
+}
+
+// SetState treats an unknown ID as a seed. It calls all nodes, because each has its own --join.
+func (s Service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (*ringmodv1.SetStateResponse, error) {
+	resp, err := s.AdminServiceServer.SetState(ctx, req)
+	if status.Code(err) != codes.NotFound {
+		return resp, err
+	}
+	seed := req.GetMemberId()
+	results := fanout.All(ctx, append(s.Peers.UsableIDs(), s.Peers.Self), fanout.Call[*ringmodv1.ForgetSeedResponse]{
+		Conns: s.Conns, Timeout: callTimeout, Logger: s.Logger,
+		Remote: fanout.Unary(ringmodv1.NewSeedServiceClient, ringmodv1.SeedServiceClient.ForgetSeed, &ringmodv1.ForgetSeedRequest{Seed: seed}),
+	})
+	if !slices.ContainsFunc(results, func(r fanout.Result[*ringmodv1.ForgetSeedResponse]) bool { return r.Value.GetFound() }) {
+		return nil, err
+	}
+	identity.LogOf(s.Logger, identity.OperatorOf(ctx)).WarnContext(ctx, "seed forgotten by operator", "seed", seed)
+	return &ringmodv1.SetStateResponse{Member: &ringmodv1.Member{Id: seed, State: req.GetState()}, Seed: true}, nil
+}
+
+// ForgetSeed implements ringmodv1.SeedServiceServer.
+func (s Service) ForgetSeed(ctx context.Context, req *ringmodv1.ForgetSeedRequest) (*ringmodv1.ForgetSeedResponse, error) {
+	return &ringmodv1.ForgetSeedResponse{Found: s.Membership.ForgetSeed(ctx, req.GetSeed())}, nil
+}

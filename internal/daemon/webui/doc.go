@@ -1,3 +1,0 @@
-// Package webui groups the pages of a gateway's web UI and the code that renders them. Package gateway routes
-// and limits their requests, and the packages under internal/daemon/catalog run their queries.
-package webui

@@ -1,0 +1,202 @@
+package upstream
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"sync/atomic"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/source/prober"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work/gate"
+)
+
+// decisionTTL is how long FetchSumdb caches its choice of source for a checksum database.
+const decisionTTL = 10 * time.Minute
+
+// failedDecisionTTL replaces it once a request to that source has failed.
+const failedDecisionTTL = 10 * time.Second
+
+type sumdbSource struct {
+	lock    *gate.Gate // guards the other fields: one caller finds the route while the others are queued
+	via     entry      // the GOPROXY entry that serves the database's files, or the database itself
+	expires time.Time
+	failed  atomic.Bool // a request through via has failed; needs no lock
+}
+
+func (c *Client) databaseEntry(base *url.URL) entry {
+	s := c.newSource(base)
+	return entry{kind: sumdbEntry, source: s, name: s.host.Name()}
+}
+
+// FetchSumdb fetches the checksum database file t. As in the go command (go/modfetch/sumdb.go,
+// initBase), it uses the first GOPROXY entry that returns 200 for "supported". If all return 404 or
+// 410, it contacts the database at the URL in the direct parameter (default https://<t.DB>). This
+// choice is cached for 10 minutes, unless it fails. An entry that refuses the request is skipped
+// only in favor of a later one. If an entry fails in another way, FetchSumdb returns the error,
+// or tries the next entry if the separator is "|". In both cases the choice is not cached.
+//
+// If t.Kind is SumdbSupported, FetchSumdb only chooses the source, and the response is empty.
+func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.URL, o call.Options) (*Response, error) {
+	if direct == nil {
+		direct = &url.URL{Scheme: "https", Host: t.DB}
+	}
+	if !c.hasAlternatives() {
+		return c.fetchRouted(ctx, t, direct, o)
+	}
+	// A throttled source fails the first attempt. The second finds another, and the last waits if there is none.
+	impatient := o
+	impatient.SkipThrottled = true
+	for range 2 {
+		resp, err := c.fetchRouted(ctx, t, direct, impatient)
+		if cacheapi.ReasonOf(err) != cacheapi.Busy || !o.May(purpose.WaitForThrottled) {
+			return resp, err
+		}
+	}
+	return c.fetchRouted(ctx, t, direct, o)
+}
+
+// hasAlternatives reports whether Config.List has a "|" before another source.
+func (c *Client) hasAlternatives() bool {
+	for i := range c.entries {
+		if hasAlternative(c.entries, i) {
+			return true
+		}
+	}
+	return false
+}
+
+// fetchRouted fetches t from the source that routeTo chooses, and notes if that has failed.
+func (c *Client) fetchRouted(ctx context.Context, t target.Target, direct *url.URL, o call.Options) (*Response, error) {
+	routed := false
+	resp, err := c.fetchSumdb(ctx, t, func() (entry, *cacheapi.Error) {
+		route, err := c.routeTo(ctx, t.DB, direct, o)
+		routed = err == nil
+		return route, err
+	}, o)
+	canceled := ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded)
+	failed := err != nil && !cacheapi.ReasonOf(err).Absent()
+	if routed && failed && !canceled {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.dbs[t.DB].failed.Store(true)
+	}
+	return resp, err
+}
+
+// FetchSumdbFrom fetches t directly from the checksum database at base, bypassing the upstream
+// proxies, as the go command does with GOSUMDB="KEY URL" (go/modfetch/sumdb.go, initBase).
+func (c *Client) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL, o call.Options) (*Response, error) {
+	return c.fetchSumdb(ctx, t, func() (entry, *cacheapi.Error) { return c.databaseEntry(base), nil }, o)
+}
+
+func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (entry, *cacheapi.Error), o call.Options) (*Response, error) {
+	if b := o.Import; b != nil {
+		if resp, err := fetchImported(ctx, b, t); c.Offline() || !errors.Is(err, ErrNotBrought) {
+			return resp, err
+		}
+	}
+	switch {
+	case !t.Kind.Sumdb():
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: "not a checksum database request: " + t.String()}
+	case c.Offline():
+		return nil, offError()
+	case t.Path != "" && privacy.Patterns(c.cfg.Private).Match(t.Path):
+		return nil, &cacheapi.Error{Reason: cacheapi.Denied, Text: t.Path + " is private, so it is not looked up in a checksum database"}
+	}
+	var resp *Response
+	route, err := find()
+	if err == nil && t.Kind == target.SumdbSupported {
+		return &Response{Body: http.NoBody, Source: route.name}, nil
+	}
+	if err == nil {
+		resp, err = c.fetchChecksumFile(ctx, route, t, o)
+	}
+	if err != nil { // name the database, because the error's source is often a proxy
+		e := *err
+		e.Text = "checksum database " + t.DB + ": " + e.Text
+		return nil, &e
+	}
+	return resp, nil
+}
+
+// fetchChecksumFile has a proxy tested if it fails, so that its outage is not taken for one of the database.
+func (c *Client) fetchChecksumFile(ctx context.Context, e entry, t target.Target, o call.Options) (*Response, *cacheapi.Error) {
+	resp, err := c.fetchEntry(ctx, e, t, Validators{}, o)
+	if err != nil && e.kind == proxyEntry && o.May(purpose.RaiseAlarm) && outcomeOf(err) == prober.Unavailable {
+		c.noteFailure(e, t, err)
+	}
+	return resp, err
+}
+
+func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o call.Options) (route entry, routeErr *cacheapi.Error) {
+	c.mu.Lock()
+	d := c.dbs[db]
+	if d == nil {
+		d = &sumdbSource{lock: gate.Fixed(gate.Limits{Slots: 1})}
+		c.dbs[db] = d
+	}
+	c.mu.Unlock()
+	leave, err := d.lock.Enter(ctx, false, call.Options{})
+	if err != nil {
+		return route, contextError(ctx, db)
+	}
+	defer leave()
+	isThrottled := o.SkipThrottled && d.via.source != nil && d.via.source.host.IsPaused()
+	if isThrottled || (d.failed.Load() && time.Until(d.expires) < decisionTTL-failedDecisionTTL) {
+		d.expires = time.Time{}
+	}
+	if time.Now().Before(d.expires) {
+		return d.via, nil
+	}
+	o = o.Promoted() // clients may be waiting for the lock
+	route, cacheable, routeErr := c.findRoute(ctx, db, direct, o)
+	if cacheable {
+		d.failed.Store(false)
+		d.via, d.expires = route, time.Now().Add(decisionTTL)
+	}
+	return route, routeErr
+}
+
+// findRoute chooses the source of db's files. cacheable is false if any entry failed.
+func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL, o call.Options) (route entry, cacheable bool, routeErr *cacheapi.Error) {
+	supported, err := target.ForSumdb(db, "supported")
+	if err != nil {
+		return route, false, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
+	}
+	var refusal *cacheapi.Error
+	for _, e := range c.entries {
+		if e.kind == directEntry {
+			return c.databaseEntry(direct), routeErr == nil, nil
+		}
+		if e.kind == offEntry {
+			break
+		}
+		resp, err := c.fetchChecksumFile(ctx, e, supported, o)
+		if err == nil {
+			_ = resp.Body.Close()
+			return e, routeErr == nil, nil
+		}
+		if err.Reason == cacheapi.Denied { // as from a repository manager that does not proxy the database
+			refusal = new(*err)
+			refusal.Text += "; if this proxy does not serve the database, set --sumdb '" + db + " " + direct.Redacted() + "' to use it directly, keeping any +KEY after its name"
+		} else if !err.Reason.Absent() {
+			routeErr = err
+			fallsThrough := e.onError || isNotFoundStatus(err)
+			if !fallsThrough || ctx.Err() != nil {
+				return route, false, err
+			}
+		}
+	}
+	if routeErr = cmp.Or(routeErr, refusal); routeErr != nil { // without "direct", no name may bypass a proxy that refuses
+		return route, false, routeErr
+	}
+	return c.databaseEntry(direct), true, nil
+}
