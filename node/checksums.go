@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
@@ -48,7 +47,7 @@ func (n *Node) getSumdb(ctx context.Context, req cacheapi.Request) (*cacheapi.Ob
 	if err := n.paceLookup(ctx, req); err != nil {
 		return nil, err
 	}
-	options := call.Options{Purpose: req.Purpose, Import: req.Import}
+	options := cacheapi.Options{Purpose: req.Purpose, Import: req.Import}
 	if req.IsPrefetch() { // the prefetch has low priority until a client waits for the same lookup
 		options.Demand = context.WithoutCancel(ctx)
 	}
@@ -71,7 +70,7 @@ func (n *Node) getSumdb(ctx context.Context, req cacheapi.Request) (*cacheapi.Ob
 
 // readSumdb is like fetchSumdb, but gives a client another region's copy if the database is unavailable. This node
 // could not always verify that copy, because the proof may need tiles that no node has. The sender has verified it.
-func (n *Node) readSumdb(ctx context.Context, db *sumdb.DB, req cacheapi.Request, o call.Options) ([]byte, error) {
+func (n *Node) readSumdb(ctx context.Context, db *sumdb.DB, req cacheapi.Request, o cacheapi.Options) ([]byte, error) {
 	read := func(ctx context.Context) ([]byte, error) { return fetchSumdb(ctx, db, req, o) }
 	mayCopy := route.MayForward(req) && req.Purpose.May(purpose.UseSubstitute)
 	if !mayCopy || !req.Target.Kind.Immutable() {
@@ -82,7 +81,7 @@ func (n *Node) readSumdb(ctx context.Context, db *sumdb.DB, req cacheapi.Request
 	return failover.ReadOrCopy(ctx, req.Target, read)
 }
 
-func fetchSumdb(ctx context.Context, db *sumdb.DB, req cacheapi.Request, o call.Options) ([]byte, error) {
+func fetchSumdb(ctx context.Context, db *sumdb.DB, req cacheapi.Request, o cacheapi.Options) ([]byte, error) {
 	switch t, mode := req.Target, req.Mode; {
 	case t.Kind == target.SumdbLookup && mode == cacheapi.Coordinate:
 		return db.LookupDirect(ctx, t.Module(), o)
@@ -128,7 +127,7 @@ func (c *ChecksumFiles) ReadFile(ctx context.Context, name string) ([]byte, erro
 
 // WriteFile stores a verified lookup or tile. The write is asynchronous, except during an import,
 // because the import must report whether the file was stored.
-func (c *ChecksumFiles) WriteFile(ctx context.Context, name string, data []byte, o call.Options) error {
+func (c *ChecksumFiles) WriteFile(ctx context.Context, name string, data []byte, o cacheapi.Options) error {
 	if o.Import != nil {
 		return local.Put(c.Store, name, local.Small{Data: data})
 	}

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/store"
@@ -46,7 +45,7 @@ func newScripted(bodies map[string]string) *scriptedUpstream {
 
 func (s *scriptedUpstream) Offline() bool { return s.offline }
 
-func (s *scriptedUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators, _ call.Options) (*upstream.Response, error) {
+func (s *scriptedUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators, _ cacheapi.Options) (*upstream.Response, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.fetched[t.String()]++
@@ -83,7 +82,7 @@ func (s *scriptedUpstream) behindClient(t *testing.T, slots int) *upstream.Clien
 	t.Helper()
 	listener := bufconn.Listen(1 << 16)
 	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		resp, err := s.Fetch(r.Context(), target.MustParse(r.URL.Path[1:]), upstream.Validators{}, call.Options{})
+		resp, err := s.Fetch(r.Context(), target.MustParse(r.URL.Path[1:]), upstream.Validators{}, cacheapi.Options{})
 		if err != nil {
 			http.NotFound(w, r)
 			return

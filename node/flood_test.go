@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/store/storetest"
@@ -23,7 +22,7 @@ type upstreamFunc func(ctx context.Context) error
 
 func (upstreamFunc) Offline() bool { return false }
 
-func (f upstreamFunc) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
+func (f upstreamFunc) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators, _ cacheapi.Options) (*upstream.Response, error) {
 	return nil, f(ctx)
 }
 

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/store/storetest"
@@ -25,7 +24,7 @@ func TestInspectDoesNotLookUpPrivateModules(t *testing.T) {
 	records, _ := newFakeSumdb(t, mem, local.NewWriteBehind(mem, nil), zip)
 	lookups := 0
 	files := &node.ChecksumFiles{Store: mem, Documents: mem, Writes: local.NewWriteBehind(mem, nil)}
-	fromMembers := func(context.Context, target.Target, call.Options) ([]byte, error) {
+	fromMembers := func(context.Context, target.Target, cacheapi.Options) ([]byte, error) {
 		lookups++
 		return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 	}

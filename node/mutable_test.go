@@ -10,7 +10,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
@@ -158,7 +157,7 @@ type slowBodies struct {
 	pause time.Duration
 }
 
-func (s slowBodies) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s slowBodies) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error) {
 	resp, err := s.scriptedUpstream.Fetch(ctx, t, v, o)
 	if err == nil {
 		resp.Body = slowBody{resp.Body, s.pause}

@@ -52,7 +52,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/completion"
@@ -294,7 +293,7 @@ func (n *Node) Get(ctx context.Context, req cacheapi.Request) (*cacheapi.Object,
 func (n *Node) restoreProof(ctx context.Context, req cacheapi.Request, obj *cacheapi.Object) {
 	verifiedEarlier := obj.Verified && obj.Source != cacheapi.Upstream
 	if db := n.fills.Database; verifiedEarlier && db != nil && n.cfg.Source.Offline() {
-		_, _ = db.LookupDirect(ctx, req.Target.Module(), call.Options{Purpose: req.Purpose, Import: req.Import})
+		_, _ = db.LookupDirect(ctx, req.Target.Module(), cacheapi.Options{Purpose: req.Purpose, Import: req.Import})
 	}
 }
 
@@ -366,7 +365,7 @@ func (n *Node) mayRefetch(ctx context.Context, req cacheapi.Request, readErr err
 
 // getFromRepository serves a coordinator that leaves version control to this node.
 func (n *Node) getFromRepository(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
-	options := call.Options{Purpose: req.Purpose, Delegated: true, Revalidate: req.Revalidate, VCS: req.VCS}
+	options := cacheapi.Options{Purpose: req.Purpose, Delegated: true, Revalidate: req.Revalidate, VCS: req.VCS}
 	resp, err := n.cfg.Source.Fetch(ctx, req.Target, upstream.Validators{}, options)
 	if err != nil {
 		return nil, err

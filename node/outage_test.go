@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
@@ -57,7 +56,7 @@ type throttledUpstream struct {
 	pause atomic.Int64
 }
 
-func (u *throttledUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (u *throttledUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error) {
 	if pause, op := time.Duration(u.pause.Load()), queuing.From(ctx); pause > 0 {
 		op.MarkThrottled("proxy.test")
 		op.BeginWait()

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
@@ -60,7 +59,7 @@ func (*fakePeers) HasOtherMirror(string) bool { return false }
 func (*fakePeers) Regions() route.Regions     { return nil }
 func (*fakePeers) Usable(string) bool         { return true }
 
-func (*fakePeers) PeekFormerHomes(_ context.Context, t target.Target, _ call.Options) (*cacheapi.Object, error) {
+func (*fakePeers) PeekFormerHomes(_ context.Context, t target.Target, _ cacheapi.Options) (*cacheapi.Object, error) {
 	return nil, fault.NotCached(t)
 }
 

@@ -19,7 +19,6 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/store"
@@ -37,7 +36,7 @@ type fakeSumdb struct {
 	lookups atomic.Int64
 }
 
-func (r *fakeSumdb) Fetch(_ context.Context, t target.Target, _ call.Options) ([]byte, error) {
+func (r *fakeSumdb) Fetch(_ context.Context, t target.Target, _ cacheapi.Options) ([]byte, error) {
 	if t.Kind == target.SumdbLookup {
 		r.lookups.Add(1)
 	}

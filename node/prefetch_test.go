@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
@@ -117,7 +116,7 @@ type countingVCS struct {
 	fetches int
 }
 
-func (v *countingVCS) Fetch(_ context.Context, t target.Target, _ call.Options) (*upstream.Response, error) {
+func (v *countingVCS) Fetch(_ context.Context, t target.Target, _ cacheapi.Options) (*upstream.Response, error) {
 	v.fetches++
 	return &upstream.Response{Size: -1, Body: io.NopCloser(strings.NewReader("module " + t.Path + "\n"))}, nil
 }

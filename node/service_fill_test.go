@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
@@ -53,7 +52,7 @@ type pacedUpstream struct {
 
 func (pacedUpstream) Offline() bool { return false }
 
-func (d pacedUpstream) Fetch(context.Context, target.Target, upstream.Validators, call.Options) (*upstream.Response, error) {
+func (d pacedUpstream) Fetch(context.Context, target.Target, upstream.Validators, cacheapi.Options) (*upstream.Response, error) {
 	pieces := slices.Repeat([][]byte{bytes.Repeat([]byte{'x'}, 100<<10)}, d.pieces)
 	return &upstream.Response{Source: "up", Size: d.size, Body: &pacedBody{pieces, 10 * time.Second, d.err}}, nil
 }

@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/store/storetest"
@@ -110,7 +109,7 @@ type pausingUpstream struct {
 
 func (g *pausingUpstream) Offline() bool { return false }
 
-func (g *pausingUpstream) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
+func (g *pausingUpstream) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators, _ cacheapi.Options) (*upstream.Response, error) {
 	g.fetched.Add(1)
 	size := int64(len(g.zip))
 	if g.unknownSize {

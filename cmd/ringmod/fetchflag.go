@@ -3,17 +3,17 @@ package main
 import (
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/sliceutil"
+	"github.com/ringmod/ringmod/ring"
 )
 
-type fetchFlag struct{ *fetchmode.Mode }
+type fetchFlag struct{ *ring.FetchMode }
 
 func (f fetchFlag) Set(s string) error { return f.UnmarshalText([]byte(s)) }
 func (fetchFlag) Type() string         { return "string" }
 
 // fetchListFlag is the --fetch flag of 'ringmod dev': one mode per region, or one for all.
-type fetchListFlag []fetchmode.Mode
+type fetchListFlag []ring.FetchMode
 
 func (f *fetchListFlag) Set(s string) error {
 	names := strings.Split(s, ",")
@@ -27,7 +27,7 @@ func (f *fetchListFlag) Set(s string) error {
 }
 
 func (f *fetchListFlag) String() string {
-	return strings.Join(sliceutil.Map(*f, fetchmode.Mode.String), ",")
+	return strings.Join(sliceutil.Map(*f, ring.FetchMode.String), ",")
 }
 
 func (*fetchListFlag) Type() string { return "string" }

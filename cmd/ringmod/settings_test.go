@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
@@ -67,7 +67,7 @@ func (s *recordingUpstream) list(t *testing.T, private, path string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if resp, err := client.Fetch(t.Context(), name, upstream.Validators{}, call.Options{}); err == nil {
+	if resp, err := client.Fetch(t.Context(), name, upstream.Validators{}, cacheapi.Options{}); err == nil {
 		resp.Body.Close()
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"io/fs"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -37,9 +36,9 @@ func (c *Cache) getProven(ctx context.Context, db *sumdb.DB, req cacheapi.Reques
 	var data []byte
 	stored := c.read(ctx, req.Target.String())
 	if req.Target.Kind == target.SumdbLookup {
-		data, err = db.Lookup(ctx, req.Target.Module(), call.Options{})
+		data, err = db.Lookup(ctx, req.Target.Module(), cacheapi.Options{})
 	} else {
-		data, err = db.Tile(ctx, req.Target, call.Options{})
+		data, err = db.Tile(ctx, req.Target, cacheapi.Options{})
 	}
 	if err != nil && c.cfg.Connected() { // the nodes may lack a tile that only the edge's tree head needs
 		return c.cfg.Get(ctx, req)
@@ -57,7 +56,7 @@ func (c *Cache) getProven(ctx context.Context, db *sumdb.DB, req cacheapi.Reques
 // proofs fetches checksum database files from the nodes, and implements sumdb.Files and sumdb.Heads.
 type proofs struct{ *Cache }
 
-func (p proofs) fetch(ctx context.Context, t target.Target, _ call.Options) ([]byte, error) {
+func (p proofs) fetch(ctx context.Context, t target.Target, _ cacheapi.Options) ([]byte, error) {
 	got, err := p.getBuffered(ctx, cacheapi.Request{Target: t})
 	return got.data, err
 }
@@ -69,7 +68,7 @@ func (p proofs) ReadFile(ctx context.Context, name string) ([]byte, error) {
 	return nil, fs.ErrNotExist
 }
 
-func (p proofs) WriteFile(_ context.Context, name string, data []byte, _ call.Options) error {
+func (p proofs) WriteFile(_ context.Context, name string, data []byte, _ cacheapi.Options) error {
 	p.queue(&write{state: p.stateFor(name), name: name, data: data})
 	return nil
 }
@@ -79,7 +78,7 @@ func (p proofs) Head(db string) ([]byte, error) {
 }
 
 func (p proofs) SetHead(db string, msg []byte) error {
-	return p.WriteFile(context.Background(), headName(db), msg, call.Options{})
+	return p.WriteFile(context.Background(), headName(db), msg, cacheapi.Options{})
 }
 
 func headName(db string) string { return "sumdb/" + db + "/latest" + headSuffix }

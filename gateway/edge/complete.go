@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/completion"
 	"github.com/ringmod/ringmod/internal/store"
@@ -92,7 +91,7 @@ func (c *Cache) fetchMissing(ctx context.Context, _ completion.Item, t target.Ta
 		return err
 	}
 	if databases := *c.databases.Load(); obj.Verified && len(databases) > 0 {
-		_, err = databases[0].Lookup(ctx, t.Module(), call.Options{})
+		_, err = databases[0].Lookup(ctx, t.Module(), cacheapi.Options{})
 	}
 	return err
 }

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -23,7 +22,7 @@ type fixedUpstream struct {
 	files map[string]string
 }
 
-func (u fixedUpstream) Fetch(_ context.Context, t target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
+func (u fixedUpstream) Fetch(_ context.Context, t target.Target, _ upstream.Validators, _ cacheapi.Options) (*upstream.Response, error) {
 	data, ok := u.files[t.String()]
 	switch {
 	case !ok:
@@ -34,7 +33,7 @@ func (u fixedUpstream) Fetch(_ context.Context, t target.Target, _ upstream.Vali
 	return &upstream.Response{Size: int64(len(data)), Body: cacheapi.NewBytesBody([]byte(data))}, nil
 }
 
-func (u fixedUpstream) FetchSumdb(ctx context.Context, t target.Target, _ *url.URL, o call.Options) (*upstream.Response, error) {
+func (u fixedUpstream) FetchSumdb(ctx context.Context, t target.Target, _ *url.URL, o cacheapi.Options) (*upstream.Response, error) {
 	return u.Fetch(ctx, t, upstream.Validators{}, o)
 }
 

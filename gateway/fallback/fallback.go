@@ -15,7 +15,6 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
@@ -129,13 +128,13 @@ func (c *Cache) fetch(ctx context.Context, req cacheapi.Request) (*upstream.Resp
 		return nil, &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: cacheapi.NoNodeRetryAfter, Text: "the module is private and no node is reachable"}
 	}
 	if !t.Kind.Sumdb() {
-		return c.Upstream.Fetch(ctx, t, upstream.Validators{}, call.Options{})
+		return c.Upstream.Fetch(ctx, t, upstream.Validators{}, cacheapi.Options{})
 	}
 	spec, ok := c.Specs[t.DB]
 	if !ok {
 		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "checksum database " + t.DB + " is not served by this proxy"}
 	}
-	return sumdb.Remote{Upstream: c.Upstream, Spec: spec}.Open(ctx, t, call.Options{})
+	return sumdb.Remote{Upstream: c.Upstream, Spec: spec}.Open(ctx, t, cacheapi.Options{})
 }
 
 // Throttled inspects the nodes' errors to detect upstream hosts that are rate limiting, so
@@ -179,7 +178,7 @@ func (c *Cache) CanFetch(path string) bool {
 func (c *Cache) probe() error {
 	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
 	defer cancel()
-	err := upstream.RequestList(ctx, c.Upstream, egress.PublicProbe, call.Options{Purpose: purpose.Probe})
+	err := upstream.RequestList(ctx, c.Upstream, egress.PublicProbe, cacheapi.Options{Purpose: purpose.Probe})
 	switch {
 	case err == nil:
 		return nil

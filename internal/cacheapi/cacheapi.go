@@ -62,7 +62,7 @@ type Request struct {
 	// Unless a client has done so, the response is a provisional copy of the .info or .mod.
 	Provisional bool
 	// FromRepository makes a node read the object from version control, and neither verify nor store it.
-	// Revalidate and VCS are then as in call.Options.
+	// Revalidate and VCS are then as in Options.
 	FromRepository, Revalidate bool
 	VCS                        VCSOptions
 	// Private makes a node refuse the request unless it knows that the module is private.

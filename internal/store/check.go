@@ -66,13 +66,9 @@ func readStale(bucket string) rowDecoder[Stale] {
 	}
 }
 
-// CheckTimes reads up to limit entries with a prefix, starting at from, with their times in
-// bucketChecks or bucketAudits. It serves package checktimes.
-func (d *Disk) CheckTimes(bucket, prefix, from string, limit int) (page []Stale, next string, err error) {
-	if bucket != bucketChecks && bucket != bucketAudits {
-		return nil, "", fs.ErrInvalid
-	}
-	return readPage(d.index, bucketObjects, prefix, max(prefix, from), limit, readStale(bucket))
+// CheckTimes reads up to limit entries with a prefix, starting at from, with the times of their last check of a kind.
+func (d *Disk) CheckTimes(kind CheckKind, prefix, from string, limit int) (page []Stale, next string, err error) {
+	return readPage(d.index, bucketObjects, prefix, max(prefix, from), limit, readStale(string(kind)))
 }
 
 // Checked records when the named objects passed Check. It does nothing on a read-only disk.

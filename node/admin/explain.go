@@ -13,7 +13,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/modules/modname"
@@ -122,12 +121,12 @@ func explain(v *ring.View, up func(id string) bool, t target.Target, holding fun
 	regions := health.RegionNames(v)
 	for _, region := range regions {
 		x.Ranks = append(x.Ranks, ranks(v, region, p, up, holding)...)
-		if i, ok := coordinator(v, region, p, up); ok && len(regions) > 1 && fetchmode.Of(v.Member(i)).FetchesOwnMisses() {
+		if i, ok := coordinator(v, region, p, up); ok && len(regions) > 1 && v.Member(i).Fetch().FetchesOwnMisses() {
 			x.SelfFetchingRegions = append(x.SelfFetchingRegions, region)
 		}
 	}
 	for _, region := range v.Next().Homes(p) {
-		if i, ok := coordinator(v, region, p, up); ok && v.Member(i).Fetch() == ring.FetchShared {
+		if i, ok := coordinator(v, region, p, up); ok && v.Member(i).Fetch().FetchesForAll() {
 			x.HomeRegion = region
 			break
 		}

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/admin"
@@ -108,7 +107,7 @@ func fiveNodes(t *testing.T) *cluster {
 func TestExplainNamesTheRegionsThatFetchForThemselves(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, fetchmode.Nearest.Apply(entry("a", "eu", "")), fetchmode.Shared.Apply(entry("b", "us", "")), fetchmode.Local.Apply(entry("c", "ap", "")))
+		c := newCluster(t, entry("a", "eu", "").WithFetch(ring.FetchNearest), entry("b", "us", "").WithFetch(ring.FetchShared), entry("c", "ap", "").WithFetch(ring.FetchLocal))
 		if got, want := explainOne(t, c, "b", zip).GetSelfFetchingRegions(), []string{"ap", "eu"}; !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}

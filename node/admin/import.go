@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -408,7 +407,7 @@ func (b *importedFile) compare(ctx context.Context, cached string) error {
 	defer body.Close()
 	var h1 string
 	if zip, ok := cacheapi.RandomAccess(body); ok && b.target.Kind == target.Zip {
-		h1, err = verify.New(1).Zip(ctx, b.target.Module(), zip, b.size, call.Options{})
+		h1, err = verify.New(1).Zip(ctx, b.target.Module(), zip, b.size, cacheapi.Options{})
 	} else {
 		var data []byte
 		if data, err = io.ReadAll(body); err == nil {

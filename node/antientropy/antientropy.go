@@ -18,7 +18,7 @@
 // Comparing with a faulty peer costs at most 5 minutes per round and about 20 MiB of memory. Names
 // from peers must match the requested partition and hash, and content is verified when stored.
 //
-// With --copy all, it also pulls the objects of other regions, within the limits of package regioncopy. It
+// With --copy all, it also pulls the objects of other regions, within the limits of a Copier. It
 // reports conflicting copies to package scrub.
 package antientropy
 
@@ -40,7 +40,6 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
 	"github.com/ringmod/ringmod/node/docindex"
-	"github.com/ringmod/ringmod/node/regioncopy"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -122,7 +121,7 @@ type Config struct {
 	Documents *docindex.Index
 
 	// Regions, if set, makes the Comparer copy the objects of all regions, within its limits.
-	Regions *regioncopy.Copier
+	Regions *Copier
 
 	// PullUnused also replicates the objects that were not used recently. Set it if they cannot be fetched again.
 	PullUnused bool
@@ -246,7 +245,7 @@ func (c *Comparer) Run(ctx context.Context) error {
 				c.restAfter(ctx, time.Since(start))
 				pause = drainInterval
 			case c.cfg.Regions.Report().GetFull():
-				pause = regioncopy.FullPeriod
+				pause = fullCopyPeriod
 			case complete:
 				passes.Succeeded()
 				failures = 0

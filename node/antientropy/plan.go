@@ -54,7 +54,7 @@ func (p *plan) heirsOf(part ring.Partition) []ring.Index {
 	var best []ring.Index
 	for _, region := range next.RegionOrder(part) {
 		replicas := next.Replicas(region, part)
-		if best == nil || next.Member(replicas[0]).Fetch() < next.Member(best[0]).Fetch() {
+		if best == nil || next.Member(replicas[0]).Fetch().ForOthers() < next.Member(best[0]).Fetch().ForOthers() {
 			best = replicas
 		}
 	}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/regioncopy"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -105,7 +104,7 @@ func (r *round) pullOne(ctx context.Context, w *want, theirs *ringmodv1.Copy) {
 		return
 	}
 	pulled, err := r.pull(ctx, t, sum, w)
-	if errors.Is(err, regioncopy.ErrFull) {
+	if errors.Is(err, errNoRoom) {
 		r.skippedForRoom.Store(true)
 		return
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/regioncopy"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -74,7 +73,7 @@ func (r *round) finishRegionsRound(ctx context.Context, covered bool) {
 // inFlight returns the number of concurrent calls, where local applies within a region.
 func (c *Comparer) inFlight(local int) int {
 	if c.cfg.Regions != nil {
-		return regioncopy.Concurrency
+		return copyConcurrency
 	}
 	return local
 }

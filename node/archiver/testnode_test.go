@@ -19,7 +19,6 @@ import (
 	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/archive/archivetest"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/modules/verify"
 	origin "github.com/ringmod/ringmod/internal/source/upstream"
@@ -110,7 +109,7 @@ type fakeUpstream struct {
 
 func (u *fakeUpstream) Offline() bool { return u.offline }
 
-func (u *fakeUpstream) Fetch(_ context.Context, t target.Target, _ origin.Validators, _ call.Options) (*origin.Response, error) {
+func (u *fakeUpstream) Fetch(_ context.Context, t target.Target, _ origin.Validators, _ cacheapi.Options) (*origin.Response, error) {
 	text, ok := u.texts.Load(t.Path)
 	if !ok {
 		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Source: "upstream"}

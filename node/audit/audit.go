@@ -22,7 +22,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -31,7 +31,6 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
-	"github.com/ringmod/ringmod/node/checktimes"
 )
 
 const (
@@ -61,7 +60,7 @@ type Disk interface {
 
 // Versions provides the cached versions and the times of their last checks.
 type Versions interface {
-	checktimes.Disk
+	store.CheckTimer
 
 	Open(ctx context.Context, name string) (*store.Object, error)
 	Audited(at time.Time, names ...string) error
@@ -80,10 +79,10 @@ type Findings interface {
 type Source interface {
 	// FetchListed fetches t from the upstream sources in order. If it reaches "direct" (version
 	// control), it stops and returns vcs = true with the error of the earlier sources, if any.
-	FetchListed(ctx context.Context, t target.Target, o call.Options) (resp *upstream.Response, vcs bool, err error)
+	FetchListed(ctx context.Context, t target.Target, o cacheapi.Options) (resp *upstream.Response, vcs bool, err error)
 	// Refs maps each Git tag ref of the repository at url to its commit hash. path is a module
 	// whose cached .info names that repository.
-	Refs(ctx context.Context, path, url string, o call.Options) (map[string]string, error)
+	Refs(ctx context.Context, path, url string, o cacheapi.Options) (map[string]string, error)
 	Offline() bool
 }
 
@@ -107,7 +106,7 @@ type Auditor struct {
 	cfg     Config
 	log     *slog.Logger
 	metrics *metrics
-	times   checktimes.Source
+	times   store.DueChecks
 	busy    chan struct{} // semaphore held while AuditNow runs
 
 	mu          sync.Mutex // guards numFindings and serializes changes to findings
@@ -118,7 +117,7 @@ type Auditor struct {
 func New(cfg Config) *Auditor {
 	cfg.Rest = cmp.Or(cfg.Rest, DefaultRest)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	times := checktimes.Source{Disk: cfg.Disk, Kind: checktimes.Audits}
+	times := store.DueChecks{Disk: cfg.Disk, Kind: store.Audits}
 	return &Auditor{cfg: cfg, times: times, log: cfg.Logger, metrics: newMetrics(cfg.Metrics), busy: make(chan struct{}, 1)}
 }
 
@@ -147,7 +146,7 @@ var errInterrupted = errors.New("the round was interrupted")
 // auditDue checks the due versions in the next slice of the index, and the open findings. It returns
 // how many it attempted, and whether those were all.
 func (a *Auditor) auditDue(ctx context.Context, now time.Time) (done int, complete bool) {
-	r := a.newRound(a.cfg.Rest, call.Options{Purpose: purpose.Audit})
+	r := a.newRound(a.cfg.Rest, cacheapi.Options{Purpose: purpose.Audit})
 	failures := 0
 	var (
 		pacer  work.Pacer

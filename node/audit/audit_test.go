@@ -18,7 +18,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/store/table"
@@ -127,7 +126,7 @@ func (file) Close() error { return nil }
 
 func (w *fakeEnv) Tables() table.DB { return &w.tables }
 
-func (w *fakeEnv) CheckTimes(_, prefix, _ string, _ int) (page []store.Stale, next string, _ error) {
+func (w *fakeEnv) CheckTimes(_ store.CheckKind, prefix, _ string, _ int) (page []store.Stale, next string, _ error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(w.cached)) {
@@ -193,7 +192,7 @@ func (w *fakeEnv) DropFinding(name string) error {
 func (w *fakeEnv) ReadOnly() error { return nil }
 func (w *fakeEnv) Offline() bool   { return false }
 
-func (w *fakeEnv) FetchListed(_ context.Context, t target.Target, _ call.Options) (*upstream.Response, bool, error) {
+func (w *fakeEnv) FetchListed(_ context.Context, t target.Target, _ cacheapi.Options) (*upstream.Response, bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.vcs {
@@ -210,7 +209,7 @@ func (w *fakeEnv) FetchListed(_ context.Context, t target.Target, _ call.Options
 	return &upstream.Response{Body: io.NopCloser(strings.NewReader(text)), Source: "proxy.test"}, false, nil
 }
 
-func (w *fakeEnv) Refs(_ context.Context, path, url string, _ call.Options) (map[string]string, error) {
+func (w *fakeEnv) Refs(_ context.Context, path, url string, _ cacheapi.Options) (map[string]string, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.requests = append(w.requests, path+" "+url)

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -54,7 +53,7 @@ type upstreamReply struct {
 type round struct {
 	*Auditor
 
-	options   call.Options
+	options   cacheapi.Options
 	pause     time.Duration
 	noRequest bool // the last check made no upstream request
 	refs      map[repository]refs
@@ -66,7 +65,7 @@ type refs struct {
 	at      time.Time
 }
 
-func (a *Auditor) newRound(pause time.Duration, o call.Options) *round {
+func (a *Auditor) newRound(pause time.Duration, o cacheapi.Options) *round {
 	return &round{Auditor: a, options: o, pause: pause, refs: map[repository]refs{}}
 }
 
@@ -118,7 +117,7 @@ func (a *Auditor) CheckTag(ctx context.Context, info target.Target, data []byte)
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	_, err = a.newRound(0, call.Options{}).compareOrigin(ctx, info, cached)
+	_, err = a.newRound(0, cacheapi.Options{}).compareOrigin(ctx, info, cached)
 	return err
 }
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/work"
@@ -42,7 +42,7 @@ func (a *Auditor) AuditNow(ctx context.Context, modules []string, report func(Pr
 		return ErrOffline
 	}
 	now := time.Now()
-	r, p, reported := a.newRound(manualDelay, call.Options{}), Progress{}, now
+	r, p, reported := a.newRound(manualDelay, cacheapi.Options{}), Progress{}, now
 	maybeReport := func() error {
 		if time.Since(reported) < reportInterval {
 			return nil

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/modules/verify"
@@ -46,7 +45,7 @@ type KeptVersions interface {
 
 // Fetcher requests files from the configured sources, as a fill would. It is implemented by *upstream.Client.
 type Fetcher interface {
-	Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error)
+	Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error)
 }
 
 // Releaser makes kept versions evictable again once a source serves all their files. An imported version
@@ -149,7 +148,7 @@ func (r *Releaser) checkFile(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	theirs, err := r.Source.Fetch(ctx, t, upstream.Validators{}, call.Options{Purpose: purpose.Sample})
+	theirs, err := r.Source.Fetch(ctx, t, upstream.Validators{}, cacheapi.Options{Purpose: purpose.Sample})
 	if err != nil {
 		return err
 	}
@@ -205,6 +204,6 @@ func (r *Releaser) isSameZip(ctx context.Context, t target.Target, ours *store.O
 		return false, err
 	}
 	defer file.Close()
-	h1, err := r.Verifier.Zip(ctx, t.Module(), file, size, call.Options{Purpose: purpose.Sample})
+	h1, err := r.Verifier.Zip(ctx, t.Module(), file, size, cacheapi.Options{Purpose: purpose.Sample})
 	return h1 == ours.H1, err
 }

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
@@ -32,7 +31,7 @@ type fileSource struct {
 	requests, read int
 }
 
-func (s *fileSource) Fetch(_ context.Context, t target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
+func (s *fileSource) Fetch(_ context.Context, t target.Target, _ upstream.Validators, _ cacheapi.Options) (*upstream.Response, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.requests++

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/gitobj"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/target"
@@ -97,7 +96,7 @@ func (a *attempt) close() {
 
 // acquireReader waits until few enough requests are reading clones.
 func (a *attempt) acquireReader(ctx context.Context) (err error) {
-	a.leaveReader, err = a.readers.Enter(ctx, a.target.Kind == target.Zip, call.Options{Group: a.loc.URL})
+	a.leaveReader, err = a.readers.Enter(ctx, a.target.Kind == target.Zip, cacheapi.Options{Group: a.loc.URL})
 	return err
 }
 

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/direct"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -165,7 +165,7 @@ func TestFetchContinuesAfterItsClientHasLeft(t *testing.T) {
 		<-left
 		serve(w)
 	})
-	if _, err := h.direct.Fetch(ctx, target.MustParse(team+"/@v/v1.0.0.zip"), call.Options{}); !errors.Is(err, context.Canceled) {
+	if _, err := h.direct.Fetch(ctx, target.MustParse(team+"/@v/v1.0.0.zip"), cacheapi.Options{}); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want a cancellation", err)
 	}
 	close(left)

@@ -71,7 +71,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/internal/source/outcomes"
@@ -128,7 +127,7 @@ type Config struct {
 	// module. Earlier listings and go-import tags are not reused for it. If nil, none are reused.
 	Invalidated func(path string) time.Time
 	// Delegate, if set, requests t from the node that clones the repository at url. If handled is false, this node fetches t.
-	Delegate func(ctx context.Context, url string, t target.Target, o call.Options) (_ *upstream.Response, handled bool, _ error)
+	Delegate func(ctx context.Context, url string, t target.Target, o cacheapi.Options) (_ *upstream.Response, handled bool, _ error)
 	// LookupHost resolves host names. If nil, net.DefaultResolver is used.
 	LookupHost func(ctx context.Context, host string) ([]string, error)
 	// Status returns the status code of an unauthenticated GET request for an https URL. If nil,
@@ -258,14 +257,14 @@ type request struct {
 	*access
 
 	target  target.Target
-	options call.Options
+	options cacheapi.Options
 	entry   credentials.Entry // zero if no pattern matches
 
 	began     time.Time
 	notBefore time.Time // a host's earlier responses must not be reused
 }
 
-func (d *Direct) newRequest(ctx context.Context, t target.Target, o call.Options) (*request, error) {
+func (d *Direct) newRequest(ctx context.Context, t target.Target, o cacheapi.Options) (*request, error) {
 	if err := checkTarget(t); err != nil {
 		return nil, err
 	}
@@ -290,7 +289,7 @@ func (r *request) oldest(lifetime time.Duration) time.Time {
 }
 
 // Fetch fetches the module file t from version control. Errors are *cacheapi.Error values.
-func (d *Direct) Fetch(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
+func (d *Direct) Fetch(ctx context.Context, t target.Target, o cacheapi.Options) (*upstream.Response, error) {
 	leave, err := d.admitPrefetch(ctx, t.Path, o)
 	if err != nil {
 		return nil, err

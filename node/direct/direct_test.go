@@ -20,7 +20,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/direct"
@@ -110,7 +109,7 @@ func newDirect(t *testing.T, r *repository, change func(*direct.Config)) (d *dir
 
 func fetch(t *testing.T, d *direct.Direct, name string) ([]byte, error) {
 	t.Helper()
-	resp, err := d.Fetch(t.Context(), target.MustParse(name), call.Options{})
+	resp, err := d.Fetch(t.Context(), target.MustParse(name), cacheapi.Options{})
 	if err != nil {
 		return nil, err
 	}
@@ -324,7 +323,7 @@ func TestCancellationKillsTheCommandAndItsChildren(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() {
-		_, err := d.Fetch(ctx, target.MustParse(hgRepo+"/@latest"), call.Options{})
+		_, err := d.Fetch(ctx, target.MustParse(hgRepo+"/@latest"), cacheapi.Options{})
 		done <- err
 	}()
 	var child []byte

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/internal/source/outcomes"
@@ -61,7 +60,7 @@ func (r *request) withHost(ctx context.Context, name, resource string, large boo
 
 // queueOptions returns o with the account and group of a request for a repository's URL or a page's import path.
 // The group has the form of an import path, so that the refusals of a repository and of its pages are related.
-func queueOptions(o call.Options, entry credentials.Entry, resource string) call.Options {
+func queueOptions(o cacheapi.Options, entry credentials.Entry, resource string) cacheapi.Options {
 	o.Group = resource
 	if u, err := url.Parse(resource); err == nil && u.Host != "" {
 		o.Group = u.Hostname() + strings.TrimSuffix(u.Path, ".git")
@@ -116,7 +115,7 @@ func (r *request) checkRobots(ctx context.Context, loc location) error {
 // robots implements hostlimit.GetRobots.
 func (r *request) robots(ctx context.Context, host string) (status int, body []byte, _ error) {
 	h := r.cfg.Hosts.Host(host, hostlimit.Repository)
-	if err := h.Turn(ctx, time.Now().Add(r.cfg.Silence), call.Options{}); err != nil {
+	if err := h.Turn(ctx, time.Now().Add(r.cfg.Silence), cacheapi.Options{}); err != nil {
 		return 0, nil, err
 	}
 	defer h.Dropped()

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/direct"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
@@ -59,7 +58,7 @@ func (h *host) limitAnonymous(form string) {
 // wantBusy checks that a listing is throttled, without waiting for the host.
 func (h *host) wantBusy(t *testing.T) {
 	t.Helper()
-	_, err := h.direct.Fetch(t.Context(), target.MustParse(team+"/@v/list"), call.Options{SkipThrottled: true})
+	_, err := h.direct.Fetch(t.Context(), target.MustParse(team+"/@v/list"), cacheapi.Options{SkipThrottled: true})
 	if cacheapi.ReasonOf(err) != cacheapi.Busy {
 		t.Errorf("got %v (%v), want Busy", err, cacheapi.ReasonOf(err))
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -156,7 +155,7 @@ func (r *request) listing(ctx context.Context, loc location, notBefore time.Time
 //
 // url is not trusted, because a module proxy could name a host on the internal network. It is only compared with
 // path's own URL. The error has the reason cacheapi.Broken if that is another repository, and NotFound or Gone if it is missing.
-func (d *Direct) Refs(ctx context.Context, path, url string, o call.Options) (map[string]string, error) {
+func (d *Direct) Refs(ctx context.Context, path, url string, o cacheapi.Options) (map[string]string, error) {
 	list, err := target.ForModule(path, target.List)
 	if err != nil {
 		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/direct"
@@ -23,7 +22,7 @@ func TestFilesOfAVersionComeFromOneCommitUntilItIsInvalidated(t *testing.T) {
 	before := mustFetch(t, h.direct, name)
 	for cause, invalidate := range map[string]func(){
 		"a purge or refresh": func() { invalidated = time.Now() },
-		"an audit":           func() { _, _ = h.direct.Fetch(t.Context(), target.MustParse(name), call.Options{Revalidate: true}) },
+		"an audit":           func() { _, _ = h.direct.Fetch(t.Context(), target.MustParse(name), cacheapi.Options{Revalidate: true}) },
 	} {
 		h.repo.Git("tag", "-f", "v1.0.0", h.repo.Commit(filesOf(cause)))
 		if got := mustFetch(t, h.direct, name); got != before {
@@ -41,11 +40,11 @@ func TestFileThatNoClientRequestedDoesNotChooseTheCommitOfItsVersion(t *testing.
 	t.Parallel()
 	h := newHost(t)
 	const name = team + "/@v/v1.0.0.mod"
-	if _, err := h.direct.Fetch(t.Context(), target.MustParse(name), call.Options{Purpose: purpose.Completion}); err != nil {
+	if _, err := h.direct.Fetch(t.Context(), target.MustParse(name), cacheapi.Options{Purpose: purpose.Completion}); err != nil {
 		t.Fatal(err)
 	}
 	h.repo.Git("tag", "-f", "v1.0.0", h.repo.Commit(filesOf("moved")))
-	if _, err := h.direct.Fetch(t.Context(), target.MustParse(team+"/@v/list"), call.Options{Revalidate: true}); err != nil {
+	if _, err := h.direct.Fetch(t.Context(), target.MustParse(team+"/@v/list"), cacheapi.Options{Revalidate: true}); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := mustFetch(t, h.direct, name), filesOf("moved")["go.mod"]; got != want {
@@ -120,7 +119,7 @@ func TestMaintenancePageIsAFailureAndNotAnEmptyRepository(t *testing.T) {
 // fetchVCS returns a small file and the response's TagMoved.
 func fetchVCS(t *testing.T, d *direct.Direct, name string, o cacheapi.VCSOptions) (text string, tagMoved bool) {
 	t.Helper()
-	resp, err := d.Fetch(t.Context(), target.MustParse(name), call.Options{VCS: o})
+	resp, err := d.Fetch(t.Context(), target.MustParse(name), cacheapi.Options{VCS: o})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +157,7 @@ func TestOnlyClonedContactsNoHostWithoutAClone(t *testing.T) {
 	t.Parallel()
 	h := newHost(t)
 	const name = team + "/@v/v1.0.0.mod"
-	_, err := h.direct.Fetch(t.Context(), target.MustParse(name), call.Options{VCS: cacheapi.VCSOptions{OnlyCloned: true}})
+	_, err := h.direct.Fetch(t.Context(), target.MustParse(name), cacheapi.Options{VCS: cacheapi.VCSOptions{OnlyCloned: true}})
 	if cacheapi.ReasonOf(err) != cacheapi.NotCached || len(h.Requests()) > 0 {
 		t.Errorf("got %v after the requests %q", err, h.Requests())
 	}

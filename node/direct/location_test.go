@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/node/direct"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
@@ -171,7 +170,7 @@ func TestRefsAreListedAtTheCurrentSpellingOfTheRepositoryURL(t *testing.T) {
 		"http://code.example.com/fork.git":        false,
 		"http://other.example.com/lib.git":        false,
 	} {
-		if tags, err := d.Refs(t.Context(), vanityLib, url, call.Options{}); (tags["refs/tags/v1.0.0"] != "") != same {
+		if tags, err := d.Refs(t.Context(), vanityLib, url, cacheapi.Options{}); (tags["refs/tags/v1.0.0"] != "") != same {
 			t.Errorf("%s: got %v, %v", url, tags, err)
 		}
 	}
@@ -190,7 +189,7 @@ func TestRefsAreListedAtTheNewURLIfTheRecordedOneFails(t *testing.T) {
 		}
 		next.ServeHTTP(w, r)
 	})
-	if tags, err := d.Refs(t.Context(), vanityLib, old, call.Options{}); tags["refs/tags/v1.0.0"] == "" {
+	if tags, err := d.Refs(t.Context(), vanityLib, old, cacheapi.Options{}); tags["refs/tags/v1.0.0"] == "" {
 		t.Errorf("got %v, %v", tags, err)
 	}
 }

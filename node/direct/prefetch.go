@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )
@@ -16,7 +15,7 @@ const maxPrefetches = 12
 // admitPrefetch waits until few prefetches are running, or until a client needs the result. The request then has normal
 // priority, because clients may share its listing or clone. Private modules have their own slots, so that they do not
 // queue behind path lookups for public packages.
-func (d *Direct) admitPrefetch(ctx context.Context, path string, o call.Options) (leave func(), err error) {
+func (d *Direct) admitPrefetch(ctx context.Context, path string, o cacheapi.Options) (leave func(), err error) {
 	if !o.IsPrefetch() {
 		return func() {}, nil
 	}

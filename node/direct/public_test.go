@@ -14,7 +14,6 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/node/direct"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
@@ -68,7 +67,7 @@ func TestPublicNameOfAPrivateRepositoryIsRefused(t *testing.T) {
 	h.wantRefused(t, "git.example.com/!team/x.git")
 
 	h.pointAlias("git", "https://"+team+".git")
-	if tags, err := h.direct.Refs(t.Context(), alias, "https://"+team+".git", call.Options{}); !errors.Is(err, upstream.ErrRefused) {
+	if tags, err := h.direct.Refs(t.Context(), alias, "https://"+team+".git", cacheapi.Options{}); !errors.Is(err, upstream.ErrRefused) {
 		t.Errorf("an audit: got %v, %v, want a refusal", tags, err)
 	}
 	h.Down("go.example.com")

@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/config/pemfile"
 	"github.com/ringmod/ringmod/internal/config/secret"
@@ -110,7 +109,7 @@ var errNoTag = &hostError{verdict: verdict{reason: cacheapi.NotFound}, discovery
 // requestSample does what any request for t must do first: it reads the go-import page and lists the
 // branches. It fetches no objects, and does not use or change what earlier requests have found.
 func (d *Direct) requestSample(ctx context.Context, source prober.Source, t target.Target) prober.Result {
-	r, err := d.newRequest(ctx, t, call.Options{Purpose: purpose.Sample, SkipThrottled: true, Revalidate: true})
+	r, err := d.newRequest(ctx, t, cacheapi.Options{Purpose: purpose.Sample, SkipThrottled: true, Revalidate: true})
 	if err != nil {
 		return prober.Result{}
 	}

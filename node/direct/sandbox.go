@@ -19,7 +19,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 	"golang.org/x/mod/semver"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 )
@@ -139,7 +139,7 @@ func (d *Direct) run(ctx context.Context, c command.Command) error {
 
 // acquireSlot waits until fewer than Config.AtOnce go commands and zip builders are running.
 func (d *Direct) acquireSlot(ctx context.Context) (release func(), err error) {
-	return d.slots.Enter(ctx, false, call.Options{})
+	return d.slots.Enter(ctx, false, cacheapi.Options{})
 }
 
 // minGit is the first release that honors GIT_CONFIG_GLOBAL, through which git gets its credentials.

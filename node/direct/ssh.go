@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sys/command"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/gate"
@@ -40,7 +40,7 @@ func (d *Direct) admitLogin(ctx context.Context, server string, trace *os.File) 
 	if other, ok, _ := d.sshLogins.PeekOrAdd(server, logins); ok {
 		logins = other
 	}
-	leave, err := logins.Enter(ctx, false, call.Options{})
+	leave, err := logins.Enter(ctx, false, cacheapi.Options{})
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,7 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -17,7 +17,7 @@ func TestGitAndTheGoCommandAreTracedAsChildSpans(t *testing.T) {
 	d, _ := newDirect(t, r, nil)
 	seen := tracetest.NewSpanRecorder()
 	ctx, request := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(seen)).Tracer("test").Start(t.Context(), "request")
-	resp, err := d.Fetch(ctx, target.MustParse(repo+"/@v/main.info"), call.Options{})
+	resp, err := d.Fetch(ctx, target.MustParse(repo+"/@v/main.info"), cacheapi.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

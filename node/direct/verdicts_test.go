@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/credentials"
@@ -136,7 +135,7 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 						return 404, nil
 					}
 				})
-				_, err := d.Fetch(t.Context(), target.MustParse("git.example.com/team/x/@v/v1.0.0.mod"), call.Options{SkipThrottled: true})
+				_, err := d.Fetch(t.Context(), target.MustParse("git.example.com/team/x/@v/v1.0.0.mod"), cacheapi.Options{SkipThrottled: true})
 				e, ok := errors.AsType[*cacheapi.Error](err)
 				if needsCA := strings.Contains(test.output, "certificate"); ok && needsCA != strings.Contains(e.Text, "SSL_CERT_FILE") {
 					t.Errorf("%q: got %v, want the variable only for a certificate error", test.output, err)

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -161,9 +160,9 @@ func (d *Documents) fetchEarly(ctx context.Context, t target.Target, c route.Coo
 	old := d.stored(ctx, t)
 	var doc document
 	if c.Self {
-		doc, err = d.readUpstream(ctx, t, old, call.Options{Purpose: purpose.Prefetch, Demand: context.Background(), VCS: cacheapi.VCSOptions{IsEarly: true}})
+		doc, err = d.readUpstream(ctx, t, old, cacheapi.Options{Purpose: purpose.Prefetch, Demand: context.Background(), VCS: cacheapi.VCSOptions{IsEarly: true}})
 	} else {
-		err = d.Routes.Forward(ctx, t, c, call.Options{}, func(s *route.Supply) (err error) {
+		err = d.Routes.Forward(ctx, t, c, cacheapi.Options{}, func(s *route.Supply) (err error) {
 			doc, err = read(t, s)
 			return err
 		})

@@ -11,7 +11,6 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/store"
-	"github.com/ringmod/ringmod/internal/store/stored"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/route"
 )
@@ -42,7 +41,7 @@ func (d *Documents) factsOf(ctx context.Context, path string, list []byte) *fact
 	for _, name := range d.Files.Writes.Names(escaped + "/@v/") { // read pending writes before the store, so that a concurrent commit is not missed
 		f.cached.Add(name)
 	}
-	err = stored.Walk(ctx, d.Files.Store, escaped+"/@v/", func(e store.Entry) bool {
+	err = store.WalkAll(ctx, d.Files.Store, escaped+"/@v/", func(e store.Entry) bool {
 		f.cached.Add(e.Name)
 		return true
 	})

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/completion"
 	"github.com/ringmod/ringmod/internal/target"
@@ -164,7 +163,7 @@ func (d *Documents) awaitRefresh(ctx context.Context, t target.Target) {
 // request that no client has made must not hide a new tag.
 func (d *Documents) fetchToKeep(ctx context.Context, t target.Target) error {
 	old := d.stored(ctx, t)
-	doc, err := d.readUpstream(ctx, t, old, call.Options{Purpose: purpose.Completion})
+	doc, err := d.readUpstream(ctx, t, old, cacheapi.Options{Purpose: purpose.Completion})
 	switch {
 	case isDropped(t, err):
 		d.save(ctx, t, newSourceless(nil))

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/fault"
 	"github.com/ringmod/ringmod/node/route"
@@ -137,7 +136,7 @@ func (d *Documents) claimRemotely(ctx context.Context, t target.Target, c route.
 	_ = d.Jobs.Go(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), claimTime)
 		defer cancel()
-		_ = d.Routes.Forward(ctx, t, c, call.Options{}, func(*route.Supply) error { return nil })
+		_ = d.Routes.Forward(ctx, t, c, cacheapi.Options{}, func(*route.Supply) error { return nil })
 	})
 }
 
@@ -158,7 +157,7 @@ func (r *flight) setPriority(req cacheapi.Request) {
 		return
 	}
 	demand, signal := context.WithCancel(context.Background())
-	r.options = call.Options{Purpose: req.Purpose, Demand: demand}
+	r.options = cacheapi.Options{Purpose: req.Purpose, Demand: demand}
 	r.demand = sync.OnceFunc(func() {
 		r.waited = r.op.Stopwatch()
 		signal()

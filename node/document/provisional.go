@@ -15,7 +15,6 @@ import (
 	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -190,7 +189,7 @@ func (d *Documents) fetchWithoutStoring(ctx context.Context, m module.Version, k
 	if err != nil {
 		return nil, err
 	}
-	resp, err := d.Routes.Upstream.Fetch(ctx, t, upstream.Validators{}, call.Options{Purpose: purpose.Completion})
+	resp, err := d.Routes.Upstream.Fetch(ctx, t, upstream.Validators{}, cacheapi.Options{Purpose: purpose.Completion})
 	if err != nil {
 		return nil, err
 	}

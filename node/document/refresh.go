@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -58,7 +57,7 @@ type flight struct {
 	// wait only long enough to see a recovery.
 	followsSlowFailure bool
 	// options makes the flight a prefetch until demand is called.
-	options   call.Options
+	options   cacheapi.Options
 	demand    func() // notes that a client is waiting; idempotent
 	op        *queuing.Op
 	waited    queuing.Stopwatch // since the first client began to wait; valid after demand
@@ -199,7 +198,7 @@ func (d *Documents) fetch(ctx context.Context, t target.Target, old document, r 
 		if err := d.prefetchRemotely(ctx, t, c, r); r.options.IsPrefetch() || r.prefetched != nil {
 			return err
 		}
-		return d.Routes.Forward(ctx, t, c, call.Options{}, func(s *route.Supply) error { return d.receive(ctx, t, s, r) })
+		return d.Routes.Forward(ctx, t, c, cacheapi.Options{}, func(s *route.Supply) error { return d.receive(ctx, t, s, r) })
 	})
 	if err == nil || cacheapi.ReasonOf(err).Missing() {
 		return err
@@ -230,7 +229,7 @@ func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old docu
 }
 
 // readUpstream returns upstream's current document, without storing it on this node.
-func (d *Documents) readUpstream(ctx context.Context, t target.Target, old document, o call.Options) (document, error) {
+func (d *Documents) readUpstream(ctx context.Context, t target.Target, old document, o cacheapi.Options) (document, error) {
 	if d.Routes.Upstream.Offline() {
 		return document{}, fault.Offline(t)
 	}
@@ -270,7 +269,7 @@ func (d *Documents) readUpstream(ctx context.Context, t target.Target, old docum
 }
 
 // readFile returns a .info or .mod from the cluster. A fill has the priority of the operation that o describes.
-func (d *Documents) readFile(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
+func (d *Documents) readFile(ctx context.Context, t target.Target, o cacheapi.Options) ([]byte, error) {
 	req := cacheapi.Request{Target: t, Purpose: o.Current(), Mode: cacheapi.AllowFill, Whole: true}
 	attempt, cancel := o.UntilClientWaits(ctx)
 	defer cancel()

@@ -14,7 +14,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/completion"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -32,7 +31,7 @@ type unreachableUpstream struct{}
 
 func (unreachableUpstream) Offline() bool { return false }
 
-func (unreachableUpstream) Fetch(context.Context, target.Target, upstream.Validators, call.Options) (*upstream.Response, error) {
+func (unreachableUpstream) Fetch(context.Context, target.Target, upstream.Validators, cacheapi.Options) (*upstream.Response, error) {
 	return nil, &cacheapi.Error{Reason: cacheapi.Broken, Text: "connection refused"}
 }
 
@@ -74,7 +73,7 @@ func TestFailedFetchesOfUncachedListsLeaveNoBackoffEntries(t *testing.T) {
 // hangingUpstream never responds.
 type hangingUpstream struct{ unreachableUpstream }
 
-func (hangingUpstream) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
+func (hangingUpstream) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators, _ cacheapi.Options) (*upstream.Response, error) {
 	<-ctx.Done()
 	return nil, &cacheapi.Error{Reason: cacheapi.Slow, Text: "no answer"}
 }
@@ -148,7 +147,7 @@ func (a textArchive) Text(_ context.Context, t target.Target, _ time.Time) []byt
 // emptyUpstream returns 404 for every request.
 type emptyUpstream struct{ unreachableUpstream }
 
-func (emptyUpstream) Fetch(context.Context, target.Target, upstream.Validators, call.Options) (*upstream.Response, error) {
+func (emptyUpstream) Fetch(context.Context, target.Target, upstream.Validators, cacheapi.Options) (*upstream.Response, error) {
 	return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Text: "404"}
 }
 
@@ -179,7 +178,7 @@ type recoveringUpstream struct {
 	list string
 }
 
-func (r *recoveringUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (r *recoveringUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error) {
 	if r.list == "" {
 		return r.unreachableUpstream.Fetch(ctx, t, v, o)
 	}

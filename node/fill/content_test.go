@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/modules/verify"
@@ -103,7 +102,7 @@ func (w world) Hashes(_ context.Context, t target.Target) ([]string, error) {
 	return nil, w.recordErr
 }
 
-func (w world) Fetch(_ context.Context, t target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
+func (w world) Fetch(_ context.Context, t target.Target, _ upstream.Validators, _ cacheapi.Options) (*upstream.Response, error) {
 	obj, err := w.upstream.open(t)
 	if err != nil {
 		return nil, err
@@ -142,7 +141,7 @@ func (w world) operation(t *testing.T) *operation {
 	if w.archived != nil || w.archiveErr != nil {
 		f.Routes.Archive = w
 	}
-	return f.newOperation(call.Options{})
+	return f.newOperation(cacheapi.Options{})
 }
 
 const accepted, busy, broken, mismatch = "accepted", "busy", "upstream_broken", "checksum_mismatch"

@@ -20,7 +20,6 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/modules/verify"
@@ -101,7 +100,7 @@ func New(cfg Config) *Fills {
 type operation struct {
 	*Fills
 
-	options  call.Options
+	options  cacheapi.Options
 	slot     *jobs.Slot
 	claim    *claim
 	began    time.Time
@@ -114,7 +113,7 @@ type operation struct {
 	isFirstZip  bool     // see isFirstUnverifiedZip
 }
 
-func (f *Fills) newOperation(o call.Options) *operation {
+func (f *Fills) newOperation(o cacheapi.Options) *operation {
 	return &operation{Fills: f, options: o, slot: f.Jobs.NewSlot(), claim: new(claim), began: time.Now()}
 }
 
@@ -171,7 +170,7 @@ func (f *Fills) join(ctx context.Context, req cacheapi.Request) (running *flight
 	}
 	running, started, err = f.flights.start(ctx, req, f.Routes.First(req))
 	if started {
-		options := call.Options{
+		options := cacheapi.Options{
 			Purpose: req.Purpose, Demand: running.demand, Import: req.Import, Searched: req.Searched, Revalidate: f.Cluster != nil && f.Cluster.WasPurged(t),
 		}
 		if err := f.Jobs.Go(func() { f.newOperation(options).run(t, running) }); err != nil { //nolint:contextcheck // the fill has its own context
@@ -279,7 +278,7 @@ func (f *Fills) Vet(ctx context.Context, t target.Target, h1 string) (confirmed 
 	if db == nil || h1 == "" || !hasChecksum {
 		return false, nil
 	}
-	err = db.Check(ctx, t.Module(), t.Kind, h1, call.Options{})
+	err = db.Check(ctx, t.Module(), t.Kind, h1, cacheapi.Options{})
 	return err == nil, err
 }
 

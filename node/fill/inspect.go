@@ -12,7 +12,6 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
@@ -67,7 +66,7 @@ func (i *Inspector) Inspect(name string, f *os.File) (store.Proof, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), i.lookupTimeout)
 	defer cancel()
-	err = public.db.Check(ctx, t.Module(), t.Kind, h1, call.Options{})
+	err = public.db.Check(ctx, t.Module(), t.Kind, h1, cacheapi.Options{})
 	if cacheapi.ReasonOf(err) == cacheapi.Mismatch {
 		return store.Proof{}, err
 	}
@@ -80,7 +79,7 @@ func (i *Inspector) checkFormat(ctx context.Context, t target.Target, f *os.File
 		return "", err
 	}
 	if t.Kind == target.Zip {
-		return i.verifier.Zip(ctx, t.Module(), f, info.Size(), call.Options{})
+		return i.verifier.Zip(ctx, t.Module(), f, info.Size(), cacheapi.Options{})
 	}
 	data, err := io.ReadAll(f)
 	if err != nil {

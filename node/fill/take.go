@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/fault"
@@ -40,7 +39,7 @@ func (f *Fills) TakeHot(ctx context.Context, t target.Target, obj *cacheapi.Obje
 	case target.Zip:
 		return f.takeZip(ctx, t, obj, f.Files.Hot, false)
 	case target.Info, target.Mod:
-		o, err := f.newOperation(call.Options{}).readSmall(ctx, t, route.NodeSupply(obj))
+		o, err := f.newOperation(cacheapi.Options{}).readSmall(ctx, t, route.NodeSupply(obj))
 		if err != nil {
 			return err
 		}
@@ -52,7 +51,7 @@ func (f *Fills) TakeHot(ctx context.Context, t target.Target, obj *cacheapi.Obje
 
 // takeZip verifies and stores another node's zip, using a flight that no request can join.
 func (f *Fills) takeZip(ctx context.Context, t target.Target, obj *cacheapi.Object, to local.Area, replace bool) error {
-	z := &zipFill{fills: f.newOperation(call.Options{}), target: t, flight: newFlight(t.String()), area: to, size: -1, replica: true, replace: replace}
+	z := &zipFill{fills: f.newOperation(cacheapi.Options{}), target: t, flight: newFlight(t.String()), area: to, size: -1, replica: true, replace: replace}
 	defer z.cleanup()
 	if err := z.fillFrom(ctx, route.NodeSupply(obj)); err != nil {
 		return err
@@ -69,7 +68,7 @@ func (f *Fills) takeZip(ctx context.Context, t target.Target, obj *cacheapi.Obje
 func (f *Fills) readSmallCopy(ctx context.Context, t target.Target, obj *cacheapi.Object) (local.Small, error) {
 	s := route.NodeSupply(obj)
 	if !t.Kind.Sumdb() {
-		return f.newOperation(call.Options{}).readSmall(ctx, t, s)
+		return f.newOperation(cacheapi.Options{}).readSmall(ctx, t, s)
 	}
 	data, err := s.ReadAll(t)
 	if err == nil {

@@ -3,7 +3,7 @@ package fill
 import (
 	"context"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
@@ -32,7 +32,7 @@ func (f *operation) forward(ctx context.Context, t target.Target, c route.Coordi
 		if isLarge {
 			_ = obj.Body.Close()
 		}
-		if err := f.slot.Acquire(ctx, jobs.Forward, false, call.Options{}); err != nil {
+		if err := f.slot.Acquire(ctx, jobs.Forward, false, cacheapi.Options{}); err != nil {
 			_ = obj.Body.Close()
 			return err
 		}
@@ -65,7 +65,7 @@ func (f *operation) openUpstream(ctx context.Context, t target.Target) (*upstrea
 	}
 	queuing.From(ctx).Keep()
 	// Even a prefetch has normal priority here, because it holds one of the host's slots.
-	if err := f.slot.Acquire(ctx, jobs.Upstream, false, call.Options{Group: resp.Source}); err != nil {
+	if err := f.slot.Acquire(ctx, jobs.Upstream, false, cacheapi.Options{Group: resp.Source}); err != nil {
 		_ = resp.Body.Close()
 		return nil, err
 	}

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
@@ -25,10 +24,10 @@ import (
 // noStorage keeps none of a checksum database's files.
 type noStorage struct{}
 
-func (noStorage) ReadFile(context.Context, string) ([]byte, error)              { return nil, fs.ErrNotExist }
-func (noStorage) WriteFile(context.Context, string, []byte, call.Options) error { return nil }
-func (noStorage) Head(string) ([]byte, error)                                   { return nil, nil }
-func (noStorage) SetHead(string, []byte) error                                  { return nil }
+func (noStorage) ReadFile(context.Context, string) ([]byte, error)                  { return nil, fs.ErrNotExist }
+func (noStorage) WriteFile(context.Context, string, []byte, cacheapi.Options) error { return nil }
+func (noStorage) Head(string) ([]byte, error)                                       { return nil, nil }
+func (noStorage) SetHead(string, []byte) error                                      { return nil }
 
 // newDatabase returns a checksum database that has the files with our go.mod. Its requests return failure, if set, for the given time.
 func newDatabase(t *testing.T, failure error, lasting time.Duration) *sumdb.DB {
@@ -39,7 +38,7 @@ func newDatabase(t *testing.T, failure error, lasting time.Duration) *sumdb.DB {
 		t.Fatal(err)
 	}
 	start := time.Now()
-	fetch := func(ctx context.Context, file target.Target, _ call.Options) ([]byte, error) {
+	fetch := func(ctx context.Context, file target.Target, _ cacheapi.Options) ([]byte, error) {
 		if failure != nil && time.Since(start) < lasting {
 			return nil, failure
 		}

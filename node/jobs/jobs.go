@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
@@ -109,7 +108,7 @@ func (j *Jobs) GoSubtask(ctx context.Context, t target.Target, subtask func(cont
 // Do runs the callback with a context that ends after timeout, not counting the time in queues, or when the node
 // stops. ctx must come from queuing.Share. Failures are logged and recorded, but those of a prefetch only if they
 // are a 404 or 410. The error is queuing.ErrDropped if the job was dropped.
-func (j *Jobs) Do(ctx context.Context, t target.Target, o call.Options, timeout time.Duration, do func(context.Context) error) error {
+func (j *Jobs) Do(ctx context.Context, t target.Target, o cacheapi.Options, timeout time.Duration, do func(context.Context) error) error {
 	op := queuing.From(ctx)
 	defer j.backlog.Add(op)()
 	ctx, cancel := queuing.WithTimeout(ctx, timeout)
@@ -166,7 +165,7 @@ func (j *Jobs) DoOptional(ctx context.Context, t target.Target, timeout time.Dur
 // logResult logs one line per job. It uses the debug level for missing objects, which are normal,
 // and for upstream backoff and import errors, which are reported elsewhere. A refusal is usually a
 // client's mistake; otherwise the prober warns about its source.
-func (j *Jobs) logResult(ctx context.Context, t target.Target, o call.Options, err error, took time.Duration) {
+func (j *Jobs) logResult(ctx context.Context, t target.Target, o cacheapi.Options, err error, took time.Duration) {
 	if err == nil {
 		j.log.DebugContext(ctx, "filled", "key", t.String(), "duration_ms", float64(took.Microseconds())/1000)
 		return

@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/work/gate"
 )
 
@@ -32,7 +31,7 @@ type Slot struct {
 func (j *Jobs) NewSlot() *Slot { return &Slot{jobs: j} }
 
 // Acquire releases s, and waits for a slot in the given pool. See gate.Gate.Enter for the other parameters.
-func (s *Slot) Acquire(ctx context.Context, pool Pool, large bool, o call.Options) (err error) {
+func (s *Slot) Acquire(ctx context.Context, pool Pool, large bool, o cacheapi.Options) (err error) {
 	s.Release()
 	s.leave, err = s.jobs.pools[pool].Enter(ctx, large, o)
 	if errors.Is(err, gate.ErrNoPrefetchSlots) {
@@ -44,7 +43,7 @@ func (s *Slot) Acquire(ctx context.Context, pool Pool, large bool, o call.Option
 // TryAcquire takes a slot in the given pool if s is not held and one is free. It reports whether s is held.
 func (s *Slot) TryAcquire(ctx context.Context, pool Pool) bool {
 	if s.leave == nil {
-		s.leave = s.jobs.pools[pool].TryEnter(ctx, false, call.Options{})
+		s.leave = s.jobs.pools[pool].TryEnter(ctx, false, cacheapi.Options{})
 	}
 	return s.leave != nil
 }

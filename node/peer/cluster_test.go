@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -198,7 +197,7 @@ type origin struct {
 
 func (*origin) Offline() bool { return false }
 
-func (o *origin) Fetch(ctx context.Context, t target.Target, _ upstream.Validators, _ call.Options) (*upstream.Response, error) {
+func (o *origin) Fetch(ctx context.Context, t target.Target, _ upstream.Validators, _ cacheapi.Options) (*upstream.Response, error) {
 	o.mu.Lock()
 	o.fetched[t.String()]++
 	o.mu.Unlock()

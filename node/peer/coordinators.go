@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/source/egress"
 	"github.com/ringmod/ringmod/internal/target"
@@ -86,7 +85,7 @@ func (p *Peers) Coordinators(t target.Target) []route.Coordinator {
 // first, unless it cannot store the result and would have to fetch it for every request.
 func (p *Peers) regionOrder(view *ring.View, partition ring.Partition) []string {
 	regions := view.Next().Homes(partition)
-	if len(regions) < 2 || p.mode(view) != fetchmode.Nearest {
+	if len(regions) < 2 || p.mode(view) != ring.FetchNearest {
 		return regions
 	}
 	if own := p.ranked(view, p.cfg.Region, partition); len(own) > 0 && own[0].ReadOnly {
@@ -95,9 +94,9 @@ func (p *Peers) regionOrder(view *ring.View, partition ring.Partition) []string 
 	return slices.SortedStableFunc(slices.Values(regions), func(a, b string) int { return sliceutil.TrueFirst(a == p.cfg.Region, b == p.cfg.Region) })
 }
 
-func (p *Peers) mode(view *ring.View) fetchmode.Mode {
+func (p *Peers) mode(view *ring.View) ring.FetchMode {
 	self, _ := p.self(view)
-	return fetchmode.Of(self)
+	return self.Fetch()
 }
 
 // HasOtherMirror reports whether Config.Upstreams is not empty and lacks source, the host that

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node"
@@ -35,9 +34,9 @@ func TestCoordinatorOrderDependsOnFetchMode(t *testing.T) {
 
 func TestNearestRegionComesFirstOnlyForItselfAndWhileItCanStore(t *testing.T) {
 	t.Parallel()
-	full := fetchmode.Nearest.Apply(ringtest.Node("full", "full"))
+	full := ringtest.Node("full", "full").WithFetch(ring.FetchNearest)
 	full.ReadOnly = true
-	view := ringtest.View(t, fetchmode.Nearest.Apply(ringtest.Node("near", "near")), full, fetchmode.Shared.Apply(ringtest.Node("shared", "shared")))
+	view := ringtest.View(t, ringtest.Node("near", "near").WithFetch(ring.FetchNearest), full, ringtest.Node("shared", "shared").WithFetch(ring.FetchShared))
 	for _, self := range []string{"near", "full", "shared"} {
 		peers := peer.New(peer.Config{Self: self, Region: self, View: func() *ring.View { return view }, Nodes: newNodes(t)})
 		for i := range 20 { // use several modules to vary the home region

@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/source/egress"
@@ -25,7 +23,7 @@ func anyCopy(*cacheapi.Object) bool { return true }
 
 // PeekFormerHomes is like Peek, but searches the other regions that may have fetched t before this
 // node became the coordinator for t.
-func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target, o call.Options) (*cacheapi.Object, error) {
+func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target, o cacheapi.Options) (*cacheapi.Object, error) {
 	return p.peekAt(ctx, t, anyCopy, func() (near, far []string) { return nil, p.formerHomes(t, o.Searched) })
 }
 
@@ -35,7 +33,7 @@ func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target, o call.Opt
 func (p *Peers) formerHomes(t target.Target, searched string) []string {
 	view, partition := p.cfg.View(), ring.OfTarget(t)
 	self, ok := p.self(view)
-	if !ok || fetchmode.Of(self).FetchesOwnMisses() {
+	if !ok || self.Fetch().FetchesOwnMisses() {
 		return nil
 	}
 	var ids []string
@@ -46,7 +44,7 @@ func (p *Peers) formerHomes(t target.Target, searched string) []string {
 			continue
 		}
 		for _, node := range p.regionCoordinators(view, region, partition) {
-			state, shares := p.cfg.Egress.State(node, t), node.Fetch() == ring.FetchShared
+			state, shares := p.cfg.Egress.State(node, t), node.Fetch().FetchesForAll()
 			replaced := precedes && (state == egress.Failing || state == egress.Slow)
 			rerouted := shares && (replaced || bypassed)
 			if p.cfg.Egress.IsFormerHome(region) || p.wasUnreachable(region) || rerouted {
@@ -62,7 +60,7 @@ func (p *Peers) PeekSame(ctx context.Context, t target.Target, sum [32]byte) (*c
 	return p.peek(ctx, t, target.Target{}, func(obj *cacheapi.Object) bool { return obj.SHA256 == sum })
 }
 
-// peek queries the nodes that may have t. lookup is as in call.Options.
+// peek queries the nodes that may have t. lookup is as in cacheapi.Options.
 func (p *Peers) peek(ctx context.Context, t, lookup target.Target, accept func(*cacheapi.Object) bool) (*cacheapi.Object, error) {
 	return p.peekAt(ctx, t, accept, func() (near, far []string) {
 		if p.searchesAllRegions(t) {
@@ -194,7 +192,7 @@ func (p *Peers) holders(t, lookup target.Target) []string {
 func (p *Peers) searchesAllRegions(t target.Target) bool {
 	self, _ := p.self(p.cfg.View())
 	copiesAll := t.Kind.Immutable() && p.cfg.Egress.SearchesAllRegions()
-	return self.ReadOnly || (copiesAll && fetchmode.Of(self) != fetchmode.Nearest)
+	return self.ReadOnly || (copiesAll && self.Fetch() != ring.FetchNearest)
 }
 
 // remoteHolders returns t's coordinators in the other regions.

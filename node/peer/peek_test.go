@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/egress"
 	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/target"
@@ -40,7 +39,7 @@ func TestPeekInOtherRegionsIsRepeatedIfTheProcessWasSuspended(t *testing.T) {
 			SourceOf: func(target.Target) (source egress.Source) { return source },
 		})
 		p := peer.New(peer.Config{Self: self.ID, Region: "a", View: func() *ring.View { return view }, Nodes: nodes, Egress: newRegion})
-		obj, err := p.PeekFormerHomes(t.Context(), target.MustParse(zipName), call.Options{})
+		obj, err := p.PeekFormerHomes(t.Context(), target.MustParse(zipName), cacheapi.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -302,11 +301,11 @@ func TestOnlyTheFetchingCoordinatorQueriesARecoveredRegionFor30Minutes(t *testin
 			zip := target.MustParse(zipName)
 			nodes.queried = nil
 			_, _ = p.Peek(ctx, zip)
-			_, _ = p.PeekFormerHomes(ctx, zip, call.Options{Searched: "b"})
+			_, _ = p.PeekFormerHomes(ctx, zip, cacheapi.Options{Searched: "b"})
 			if !slices.Equal(nodes.queried, []string{"a-2"}) {
 				t.Errorf("%s: queried %v for a request from b, want only a-2", when, nodes.queried)
 			}
-			if _, err := p.PeekFormerHomes(ctx, zip, call.Options{}); cacheapi.ReasonOf(err) != cacheapi.NotCached {
+			if _, err := p.PeekFormerHomes(ctx, zip, cacheapi.Options{}); cacheapi.ReasonOf(err) != cacheapi.NotCached {
 				t.Errorf("%s: %v, want NotCached", when, err)
 			}
 			slices.Sort(nodes.queried)

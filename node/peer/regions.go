@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/feature"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/route"
 	"github.com/ringmod/ringmod/ring"
@@ -45,7 +44,7 @@ func (r regions) Compare(id string, t target.Target) int {
 }
 
 func (r regions) AllFixCommits() bool {
-	return !slices.ContainsFunc(r.peers.cfg.View().Members(), func(m ring.Member) bool { return feature.Set(m.Features)&feature.FixesCommits == 0 })
+	return !slices.ContainsFunc(r.peers.cfg.View().Members(), func(m ring.Member) bool { return !m.Has(ring.FixesCommits) })
 }
 
 func (r regions) Proxies(c route.Coordinator) []string {

@@ -6,7 +6,6 @@ import (
 	"io"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/egress"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
@@ -30,7 +29,7 @@ func (p *Peers) repositoryOwners(url string, t target.Target) (ids []string) {
 
 // FromRepository requests t from the node that clones the repository at url, so that a region needs only one
 // clone. handled is false if this node should fetch t itself. refresh is as in cacheapi.Request.
-func (p *Peers) FromRepository(ctx context.Context, url string, t target.Target, refresh uint64, o call.Options) (_ *upstream.Response, handled bool, _ error) {
+func (p *Peers) FromRepository(ctx context.Context, url string, t target.Target, refresh uint64, o cacheapi.Options) (_ *upstream.Response, handled bool, _ error) {
 	req := cacheapi.Request{
 		Target: t, Purpose: o.Promoted().Purpose, Mode: cacheapi.Peek, Hops: 1, Refresh: refresh, FromRepository: true, Revalidate: o.Revalidate, VCS: o.VCS,
 	}

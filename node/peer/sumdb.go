@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -17,7 +16,7 @@ import (
 func (p *Peers) failover() route.Failover { return route.Failover{Peers: p, Log: p.cfg.Logger} }
 
 // failoverFor is like failover, for an operation that may leave a throttled proxy if a client waits for it.
-func (p *Peers) failoverFor(o call.Options) route.Failover {
+func (p *Peers) failoverFor(o cacheapi.Options) route.Failover {
 	f := p.failover()
 	f.IsAwaited = func() bool { return o.May(purpose.LeaveThrottled) }
 	return f
@@ -29,7 +28,7 @@ var errOwnTurn = errors.New("this node is the next coordinator")
 // FetchLookup is a sumdb.FetchFunc for checksum database lookups. It uses the
 // coordinators, which search their regions, so that the cluster normally sends each lookup upstream once. It returns
 // NotCached when this node should query the database itself.
-func (p *Peers) FetchLookup(ctx context.Context, t target.Target, o call.Options) (data []byte, err error) {
+func (p *Peers) FetchLookup(ctx context.Context, t target.Target, o cacheapi.Options) (data []byte, err error) {
 	first := p.failover().First(t)
 	searched := first.Far || (!first.Self && p.searchesFirst(t, o)) // a coordinator does not search other regions
 	var found bool
@@ -63,7 +62,7 @@ func (p *Peers) FetchLookup(ctx context.Context, t target.Target, o call.Options
 
 // searchesFirst reports whether to search the region for a checksum database's file before its source is asked.
 // Otherwise the search follows a failure, because it rarely finds a new file and costs more than fetching one.
-func (p *Peers) searchesFirst(t target.Target, o call.Options) bool {
+func (p *Peers) searchesFirst(t target.Target, o cacheapi.Options) bool {
 	self, ok := p.self(p.cfg.View())
 	hasPoorRoute := !ok || p.preference(self, t) > shared || (p.cfg.AvoidsUpstream != nil && p.cfg.AvoidsUpstream())
 	return hasPoorRoute || o.Import != nil || o.Relay
@@ -71,7 +70,7 @@ func (p *Peers) searchesFirst(t target.Target, o call.Options) bool {
 
 // forward sends a lookup to a coordinator with the priority in o. If a client starts to wait for
 // a prefetched lookup, forward resends the lookup so that the coordinator raises its priority.
-func (p *Peers) forward(ctx context.Context, id string, t target.Target, o call.Options) ([]byte, error) {
+func (p *Peers) forward(ctx context.Context, id string, t target.Target, o cacheapi.Options) ([]byte, error) {
 	send := func(ctx context.Context, why purpose.Purpose) ([]byte, error) {
 		obj, err := p.Coordinate(ctx, id, cacheapi.Request{Target: t, Purpose: why, Mode: cacheapi.Coordinate, Hops: 1})
 		return cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind))
@@ -102,14 +101,14 @@ type copies struct {
 }
 
 // fetchOrCopy is like fetch, but uses another region's copy if the database is unavailable.
-func (r copies) fetchOrCopy(ctx context.Context, t target.Target, o call.Options) (data []byte, err error) {
+func (r copies) fetchOrCopy(ctx context.Context, t target.Target, o cacheapi.Options) (data []byte, err error) {
 	if !t.Kind.Immutable() || o.Relay || o.Import != nil {
 		return r.fetch(ctx, t, o)
 	}
 	return r.peers.failoverFor(o).ReadOrCopy(ctx, t, func(ctx context.Context) ([]byte, error) { return r.fetch(ctx, t, o) })
 }
 
-func (r copies) fetch(ctx context.Context, t target.Target, o call.Options) (data []byte, err error) {
+func (r copies) fetch(ctx context.Context, t target.Target, o cacheapi.Options) (data []byte, err error) {
 	searchesLater, search := t.Kind == target.SumdbTile && !r.peers.searchesFirst(t, o), r.peers.copyOf
 	if searchesLater {
 		search = r.peers.likelyCopyOf
@@ -151,14 +150,14 @@ func (r copies) fetch(ctx context.Context, t target.Target, o call.Options) (dat
 	return data, err
 }
 
-func (p *Peers) copyOf(ctx context.Context, t target.Target, o call.Options) ([]byte, bool) {
+func (p *Peers) copyOf(ctx context.Context, t target.Target, o cacheapi.Options) ([]byte, bool) {
 	obj, err := p.peek(ctx, t, o.Lookup, anyCopy)
 	data, err := cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 	return data, err == nil
 }
 
 // likelyCopyOf asks one node of the region for t: the coordinator of o.Lookup, which has just used its tiles, or else the first replica.
-func (p *Peers) likelyCopyOf(ctx context.Context, t target.Target, o call.Options) ([]byte, bool) {
+func (p *Peers) likelyCopyOf(ctx context.Context, t target.Target, o cacheapi.Options) ([]byte, bool) {
 	placed := t
 	if o.Lookup.Kind == target.SumdbLookup && !p.failover().First(o.Lookup).Far {
 		placed = o.Lookup

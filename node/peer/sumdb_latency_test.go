@@ -12,7 +12,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
@@ -67,7 +66,7 @@ func TestForwardedLookupTakesTwoRoundTripsToTheDatabase(t *testing.T) {
 			for _, name := range []string{"a", "b", "c", "d"} {
 				f := newForwardedLookup(view, "example.com/"+name)
 				start, tiles := time.Now(), d.count("tile/")
-				if _, err := clients[f.other].Lookup(t.Context(), f.module, call.Options{}); err != nil {
+				if _, err := clients[f.other].Lookup(t.Context(), f.module, cacheapi.Options{}); err != nil {
 					t.Fatal(err)
 				}
 				if took, fetched := time.Since(start)/roundTrip, d.count("tile/")-tiles; took != 2 || fetched != 1 {
@@ -84,7 +83,7 @@ func TestForwardedLookupForAPrefetchHasLowPriorityUntilAClientNeedsIt(t *testing
 		d := newDatabase(t)
 		var mu sync.Mutex
 		ahead := map[string]bool{}
-		d.observe = func(o call.Options, rest string) {
+		d.observe = func(o cacheapi.Options, rest string) {
 			mu.Lock()
 			defer mu.Unlock()
 			kind, _, _ := strings.Cut(rest, "/")
@@ -96,7 +95,7 @@ func TestForwardedLookupForAPrefetchHasLowPriorityUntilAClientNeedsIt(t *testing
 		wanted, want := context.WithCancel(t.Context())
 		time.AfterFunc(roundTrip/2, want)
 		start := time.Now()
-		if _, err := clients[f.other].Lookup(t.Context(), f.module, call.Options{Purpose: purpose.Prefetch, Demand: wanted}); err != nil {
+		if _, err := clients[f.other].Lookup(t.Context(), f.module, cacheapi.Options{Purpose: purpose.Prefetch, Demand: wanted}); err != nil {
 			t.Fatal(err)
 		}
 		mu.Lock()
@@ -120,7 +119,7 @@ func TestLowPriorityLookupRejectedByAnOlderNodeIsRetriedAtNormalPriority(t *test
 		t.Fatal(err)
 	}
 	peers := peer.New(peer.Config{Self: f.other, Region: "a", View: func() *ring.View { return view }, Nodes: olderNodes{}})
-	data, err := peers.FetchLookup(t.Context(), lookup, call.Options{Purpose: purpose.Prefetch, Demand: t.Context()})
+	data, err := peers.FetchLookup(t.Context(), lookup, cacheapi.Options{Purpose: purpose.Prefetch, Demand: t.Context()})
 	if err != nil || string(data) != f.coordinator {
 		t.Errorf("Fetch = %q, %v, want the response of %s", data, err, f.coordinator)
 	}

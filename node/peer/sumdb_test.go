@@ -16,7 +16,6 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -32,7 +31,7 @@ const dbName = "sum.example.com"
 type database struct {
 	server  *xsumdb.Server
 	spec    sumdb.Spec
-	observe func(o call.Options, rest string) // if not nil, called for each request
+	observe func(o cacheapi.Options, rest string) // if not nil, called for each request
 
 	mu       sync.Mutex
 	requests map[string]int
@@ -54,7 +53,7 @@ func newDatabase(t *testing.T) *database {
 	return &database{server: xsumdb.NewServer(ops), spec: spec, requests: map[string]int{}}
 }
 
-func (d *database) Fetch(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
+func (d *database) Fetch(ctx context.Context, t target.Target, o cacheapi.Options) ([]byte, error) {
 	d.mu.Lock()
 	d.requests[t.Rest]++
 	d.mu.Unlock()

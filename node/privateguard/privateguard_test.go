@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -32,11 +32,11 @@ func TestAnotherNodesPatternBlocksUpstreamRequestsUntilItIsRemoved(t *testing.T)
 	guarded := &sourcecheck.Guarded{Source: client, Guard: privateguard.Guard{Private: privacy.New("")}}
 	guarded.Guard.Private.Learn("corp.example")
 	guarded.Guard.Private.SetReady()
-	if err := upstream.RequestList(t.Context(), guarded, "corp.example/m", call.Options{}); !errors.Is(err, privacy.ErrOtherNode) || server.Count("/list") > 0 {
+	if err := upstream.RequestList(t.Context(), guarded, "corp.example/m", cacheapi.Options{}); !errors.Is(err, privacy.ErrOtherNode) || server.Count("/list") > 0 {
 		t.Errorf("got %v and the requests %q", err, server.Requests())
 	}
 	guarded.Guard.Private.Learn("")
-	if err := upstream.RequestList(t.Context(), guarded, "corp.example/m", call.Options{}); err != nil {
+	if err := upstream.RequestList(t.Context(), guarded, "corp.example/m", cacheapi.Options{}); err != nil {
 		t.Errorf("after the removal: %v", err)
 	}
 }

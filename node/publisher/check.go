@@ -9,7 +9,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -60,7 +59,7 @@ func (p *Publisher) prepare(ctx context.Context, m module.Version, content io.Re
 		return nil, err
 	}
 	content, _, size = v.content.Outer() // unwrap the file, so that the verifier can read it by name instead of copying it
-	if v.h1, err = p.cfg.Verifier.Zip(ctx, m, content, size, call.Options{}); cacheapi.ReasonOf(err) == cacheapi.Broken {
+	if v.h1, err = p.cfg.Verifier.Zip(ctx, m, content, size, cacheapi.Options{}); cacheapi.ReasonOf(err) == cacheapi.Broken {
 		err = malformed("%v", err)
 	}
 	if err == nil {

@@ -23,7 +23,6 @@ import (
 	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/archive/archivetest"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/modules/verify"
@@ -53,7 +52,7 @@ func sampleZip(t *testing.T, m module.Version, text string) []byte {
 
 func hash(t *testing.T, m module.Version, content []byte) string {
 	t.Helper()
-	h1, err := verify.New(1).Zip(t.Context(), m, bytes.NewReader(content), int64(len(content)), call.Options{})
+	h1, err := verify.New(1).Zip(t.Context(), m, bytes.NewReader(content), int64(len(content)), cacheapi.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,7 +15,6 @@ import (
 	"slices"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/jobs"
@@ -24,7 +23,7 @@ import (
 // Source fetches module files from outside the cluster. Errors are *cacheapi.Error.
 type Source interface {
 	// Fetch opens a module file. The caller must close the body. A truncated body yields an error.
-	Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error)
+	Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error)
 	// Offline reports whether there is no upstream.
 	Offline() bool
 }
@@ -43,7 +42,7 @@ type Peers interface {
 	// Answers reports whether a node passes an immediate health check.
 	Answers(ctx context.Context, id string) bool
 	// PeekFormerHomes is like Peek, but searches the other regions that may have fetched t earlier.
-	PeekFormerHomes(ctx context.Context, t target.Target, o call.Options) (*cacheapi.Object, error)
+	PeekFormerHomes(ctx context.Context, t target.Target, o cacheapi.Options) (*cacheapi.Object, error)
 	// HasOtherMirror reports whether source is a proxy and this region uses different proxies.
 	HasOtherMirror(source string) bool
 	Usable(id string) bool

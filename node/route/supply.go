@@ -7,7 +7,6 @@ import (
 	"io"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
@@ -86,7 +85,7 @@ func (r *Routes) Region(ctx context.Context, t target.Target, use func(*Supply) 
 }
 
 // FormerHomes is like Region, but searches the other regions that may have fetched t earlier.
-func (r *Routes) FormerHomes(ctx context.Context, t target.Target, o call.Options, use func(*Supply) error) (done bool, err error) {
+func (r *Routes) FormerHomes(ctx context.Context, t target.Target, o cacheapi.Options, use func(*Supply) error) (done bool, err error) {
 	if r.Peers == nil {
 		return false, nil
 	}
@@ -126,7 +125,7 @@ func (r *Routes) UseCopy(t target.Target, obj *cacheapi.Object, use func(*Supply
 
 // Forward requests t from c, which is another node, and passes the response to the use callback.
 // After an error, the callback may have consumed part of the response.
-func (r *Routes) Forward(ctx context.Context, t target.Target, c Coordinator, o call.Options, use func(*Supply) error) error {
+func (r *Routes) Forward(ctx context.Context, t target.Target, c Coordinator, o cacheapi.Options, use func(*Supply) error) error {
 	obj, err := r.Request(ctx, t, c, o)
 	if err != nil {
 		return err
@@ -135,7 +134,7 @@ func (r *Routes) Forward(ctx context.Context, t target.Target, c Coordinator, o 
 }
 
 // Request is the first half of Forward. The caller must close the object or pass it to UseResponse.
-func (r *Routes) Request(ctx context.Context, t target.Target, c Coordinator, o call.Options) (*cacheapi.Object, error) {
+func (r *Routes) Request(ctx context.Context, t target.Target, c Coordinator, o cacheapi.Options) (*cacheapi.Object, error) {
 	req := cacheapi.Request{Target: t, Purpose: o.Forwarded(), Mode: cacheapi.Coordinate, Hops: 1, Refresh: r.Jobs.Orders.Latest(t.Path).Number}
 	if req.IsPrefetch() && t.Kind.Immutable() { // Routes.Prefetch has already made c fetch t, so only read its copy
 		req.Mode, req.Purpose = cacheapi.Peek, purpose.Client

@@ -106,7 +106,7 @@ func (d *fakeDisk) timeSpentReading() time.Duration {
 
 func (d *fakeDisk) Tables() table.DB { return &d.tables }
 
-func (d *fakeDisk) CheckTimes(_, _, _ string, _ int) (page []store.Stale, next string, _ error) {
+func (d *fakeDisk) CheckTimes(_ store.CheckKind, _, _ string, _ int) (page []store.Stale, next string, _ error) {
 	all, err := d.Unchecked(context.Background(), time.Now().AddDate(100, 0, 0), math.MaxInt)
 	return all.Oldest, "", err
 }

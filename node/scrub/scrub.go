@@ -38,7 +38,6 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/lru"
-	"github.com/ringmod/ringmod/node/checktimes"
 )
 
 // Disk is the store to scrub. *store.Disk implements it.
@@ -53,7 +52,7 @@ type Disk interface {
 
 // Checker verifies objects and tracks when they were last checked.
 type Checker interface {
-	checktimes.Disk
+	store.CheckTimer
 
 	Unchecked(ctx context.Context, before time.Time, limit int) (store.Backlog, error)
 	Check(ctx context.Context, name string, pace func(n int, took time.Duration) error) error
@@ -124,7 +123,7 @@ type Scrubber struct {
 	cfg     Config
 	log     *slog.Logger
 	metrics *metrics
-	times   checktimes.Source
+	times   store.DueChecks
 
 	busy      chan struct{} // holds a value while ScrubNow runs
 	queue     chan *repair
@@ -146,7 +145,7 @@ func New(cfg Config) *Scrubber {
 	}
 	return &Scrubber{
 		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics),
-		times: checktimes.Source{Disk: cfg.Disk, Kind: checktimes.Scrubs},
+		times: store.DueChecks{Disk: cfg.Disk, Kind: store.Scrubs},
 		busy:  make(chan struct{}, 1), queue: make(chan *repair, maxRepairs), conflicts: make(chan conflict, maxConflicts),
 		suspects: make(chan string, maxSuspects),
 		repairs:  map[string]*repair{}, retryAt: map[string]time.Time{}, lastQueued: lru.New[conflict, time.Time](maxConflicts),

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ringmod/ringmod/internal/store"
-	"github.com/ringmod/ringmod/node/checktimes"
 	"github.com/ringmod/ringmod/node/scrub"
 )
 
@@ -68,7 +67,7 @@ func TestScrubNowWalksADiskOnceAndResumesWithTheUncheckedObjects(t *testing.T) {
 func TestBackgroundScrubOfSeveralPagesKeepsItsPeriodDespiteHourlyRestarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		dir := dirWith(t, checktimes.PageSize+100)
+		dir := dirWith(t, store.CheckPageSize+100)
 		time.Sleep(25 * day)
 		disk, err := store.OpenDisk(store.DiskConfig{Dir: dir})
 		if err != nil {

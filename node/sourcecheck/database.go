@@ -9,7 +9,6 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/target"
@@ -36,7 +35,7 @@ type archivedDatabase struct {
 	requested lru.Cache[string, bool]
 }
 
-func (a archivedDatabase) fetch(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
+func (a archivedDatabase) fetch(ctx context.Context, t target.Target, o cacheapi.Options) ([]byte, error) {
 	repeated, _ := a.requested.ContainsOrAdd(t.String(), true)
 	first := !repeated && t.Kind.Immutable()
 	if first {

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
@@ -164,7 +163,7 @@ func (h *Hangs) hangsHere(ctx context.Context, path string) bool {
 	}
 	return h.proxies.Check(ctx, string(source), true, func(ctx context.Context) bool {
 		// In a list such as A|B, the timeout of A does not matter if B responds.
-		e := cacheapi.Details(upstream.RequestList(ctx, h.upstream, probePath, call.Options{Purpose: purpose.Probe}))
+		e := cacheapi.Details(upstream.RequestList(ctx, h.upstream, probePath, cacheapi.Options{Purpose: purpose.Probe}))
 		return e.Reason == cacheapi.Slow && !e.PartlyAbsent
 	})
 }

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
@@ -35,7 +35,7 @@ func (u Uncached) Latest(ctx context.Context, path string) (string, time.Time, e
 	if err != nil {
 		return "", time.Time{}, err
 	}
-	resp, err := u.Upstream.Fetch(ctx, t, upstream.Validators{}, call.Options{})
+	resp, err := u.Upstream.Fetch(ctx, t, upstream.Validators{}, cacheapi.Options{})
 	if err != nil {
 		return "", time.Time{}, err
 	}
@@ -57,7 +57,7 @@ func (u Uncached) Zip(ctx context.Context, path, version string, read func(zip i
 	if err != nil {
 		return err
 	}
-	resp, err := u.Upstream.Fetch(ctx, t, upstream.Validators{}, call.Options{})
+	resp, err := u.Upstream.Fetch(ctx, t, upstream.Validators{}, cacheapi.Options{})
 	if err != nil {
 		return err
 	}
@@ -67,13 +67,13 @@ func (u Uncached) Zip(ctx context.Context, path, version string, read func(zip i
 		return fmt.Errorf("downloading %s: %w", m, err)
 	}
 	defer func() { _ = file.Close() }()
-	h1, err := verify.New(1).Zip(ctx, m, file, size, call.Options{})
+	h1, err := verify.New(1).Zip(ctx, m, file, size, cacheapi.Options{})
 	if err != nil {
 		return err
 	}
 	// The path of a private module must not reach the checksum database.
 	if len(u.Databases) > 0 && !privacy.Patterns(u.Private).Match(path) {
-		if err := u.Databases[0].Check(ctx, m, target.Zip, h1, call.Options{}); err != nil {
+		if err := u.Databases[0].Check(ctx, m, target.Zip, h1, cacheapi.Options{}); err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"net/url"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/egress"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -37,7 +36,7 @@ func (g *Guarded) check(ctx context.Context, path string) error {
 
 type request func(context.Context) (*upstream.Response, error)
 
-func (g *Guarded) send(ctx context.Context, t target.Target, o call.Options, req request) (resp *upstream.Response, err error) {
+func (g *Guarded) send(ctx context.Context, t target.Target, o cacheapi.Options, req request) (resp *upstream.Response, err error) {
 	path := t.Path
 	if o.Import != nil && !t.Kind.Sumdb() { // only a lookup can fall back to the network
 		path = ""
@@ -65,7 +64,7 @@ func (g *Guarded) send(ctx context.Context, t target.Target, o call.Options, req
 }
 
 // Fetch implements upstream.Source.
-func (g *Guarded) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (g *Guarded) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error) {
 	resp, err := g.send(ctx, t, o, func(ctx context.Context) (*upstream.Response, error) { return g.Source.Fetch(ctx, t, v, o) })
 	if g.Missing != nil && o.May(purpose.DiagnoseNotFound) && cacheapi.ReasonOf(err).Missing() {
 		err = g.Missing.examine(ctx, t, err)
@@ -74,21 +73,21 @@ func (g *Guarded) Fetch(ctx context.Context, t target.Target, v upstream.Validat
 }
 
 // FetchSumdb implements upstream.Source.
-func (g *Guarded) FetchSumdb(ctx context.Context, t target.Target, base *url.URL, o call.Options) (*upstream.Response, error) {
+func (g *Guarded) FetchSumdb(ctx context.Context, t target.Target, base *url.URL, o cacheapi.Options) (*upstream.Response, error) {
 	return g.send(ctx, t, o, func(ctx context.Context) (*upstream.Response, error) {
 		return g.Source.FetchSumdb(ctx, t, base, o)
 	})
 }
 
 // FetchSumdbFrom implements upstream.Source.
-func (g *Guarded) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL, o call.Options) (*upstream.Response, error) {
+func (g *Guarded) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL, o cacheapi.Options) (*upstream.Response, error) {
 	return g.send(ctx, t, o, func(ctx context.Context) (*upstream.Response, error) {
 		return g.Source.FetchSumdbFrom(ctx, t, base, o)
 	})
 }
 
 // FetchListed implements upstream.Source.
-func (g *Guarded) FetchListed(ctx context.Context, t target.Target, o call.Options) (resp *upstream.Response, vcs bool, err error) {
+func (g *Guarded) FetchListed(ctx context.Context, t target.Target, o cacheapi.Options) (resp *upstream.Response, vcs bool, err error) {
 	if err := g.check(ctx, t.Path); err != nil {
 		return nil, false, err
 	}
@@ -96,7 +95,7 @@ func (g *Guarded) FetchListed(ctx context.Context, t target.Target, o call.Optio
 }
 
 // Refs implements upstream.Source.
-func (g *Guarded) Refs(ctx context.Context, path, repository string, o call.Options) (map[string]string, error) {
+func (g *Guarded) Refs(ctx context.Context, path, repository string, o cacheapi.Options) (map[string]string, error) {
 	if err := g.check(ctx, path); err != nil {
 		return nil, err
 	}

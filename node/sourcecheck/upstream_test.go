@@ -11,7 +11,6 @@ import (
 	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/archive/archivetest"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -42,24 +41,24 @@ func (u *fakeUpstream) respond() (*upstream.Response, error) {
 
 func (*fakeUpstream) Offline() bool { return false }
 
-func (u *fakeUpstream) Fetch(context.Context, target.Target, upstream.Validators, call.Options) (*upstream.Response, error) {
+func (u *fakeUpstream) Fetch(context.Context, target.Target, upstream.Validators, cacheapi.Options) (*upstream.Response, error) {
 	return u.respond()
 }
 
-func (u *fakeUpstream) FetchSumdb(context.Context, target.Target, *url.URL, call.Options) (*upstream.Response, error) {
+func (u *fakeUpstream) FetchSumdb(context.Context, target.Target, *url.URL, cacheapi.Options) (*upstream.Response, error) {
 	return u.respond()
 }
 
-func (u *fakeUpstream) FetchSumdbFrom(context.Context, target.Target, *url.URL, call.Options) (*upstream.Response, error) {
+func (u *fakeUpstream) FetchSumdbFrom(context.Context, target.Target, *url.URL, cacheapi.Options) (*upstream.Response, error) {
 	return u.respond()
 }
 
-func (u *fakeUpstream) FetchListed(context.Context, target.Target, call.Options) (*upstream.Response, bool, error) {
+func (u *fakeUpstream) FetchListed(context.Context, target.Target, cacheapi.Options) (*upstream.Response, bool, error) {
 	u.requests++
 	return nil, false, u.err
 }
 
-func (u *fakeUpstream) Refs(context.Context, string, string, call.Options) (map[string]string, error) {
+func (u *fakeUpstream) Refs(context.Context, string, string, cacheapi.Options) (map[string]string, error) {
 	u.requests++
 	return nil, u.err
 }
@@ -73,11 +72,11 @@ func TestModuleThatIsPrivateOnlyOnOtherNodesNeverReachesUpstream(t *testing.T) {
 		ctx, u := t.Context(), &fakeUpstream{}
 		g := &Guarded{Source: u, Guard: privateguard.Guard{Private: private}}
 		list, lookup := target.MustParse(path+"/@v/list"), target.MustParse("sumdb/sum.test/lookup/"+path+"@v1.0.0")
-		_, _ = g.Fetch(ctx, list, upstream.Validators{}, call.Options{})
-		_, _ = g.FetchSumdb(ctx, lookup, nil, call.Options{Purpose: purpose.Import, Import: &cacheapi.Import{}})
-		_, _ = g.FetchSumdbFrom(ctx, lookup, nil, call.Options{})
-		_, _, _ = g.FetchListed(ctx, list, call.Options{})
-		_, _ = g.Refs(ctx, path, "", call.Options{})
+		_, _ = g.Fetch(ctx, list, upstream.Validators{}, cacheapi.Options{})
+		_, _ = g.FetchSumdb(ctx, lookup, nil, cacheapi.Options{Purpose: purpose.Import, Import: &cacheapi.Import{}})
+		_, _ = g.FetchSumdbFrom(ctx, lookup, nil, cacheapi.Options{})
+		_, _, _ = g.FetchListed(ctx, list, cacheapi.Options{})
+		_, _ = g.Refs(ctx, path, "", cacheapi.Options{})
 		if u.requests != want {
 			t.Errorf("%s: got %d requests, want %d", path, u.requests, want)
 		}
@@ -149,7 +148,7 @@ func TestChecksumFileIsAbsentOfflineOnlyIfTheArchiveLacksIt(t *testing.T) {
 			faulty.Is(func(string, string) error { return archiveErr })
 			offline := sumdb.Remote{Upstream: &fakeUpstream{err: &cacheapi.Error{Reason: cacheapi.NotCached}}}
 			fetch := WithArchive(offline.Read, archiver.New(archiver.Config{Archive: faulty, Purges: purge.NewSet()}))
-			_, err = fetch(t.Context(), target.MustParse("sumdb/sum.test/lookup/a.test/m@v1.0.0"), call.Options{})
+			_, err = fetch(t.Context(), target.MustParse("sumdb/sum.test/lookup/a.test/m@v1.0.0"), cacheapi.Options{})
 			if err == nil || cacheapi.ReasonOf(err).Absent() != absent {
 				t.Errorf("archive error %v: got %v", archiveErr, err)
 			}
@@ -162,14 +161,14 @@ func TestOnlyTheAbsenceOfARequestedFileIsExamined(t *testing.T) {
 	private := privacy.New("")
 	private.SetReady()
 	for name, tt := range map[string]struct {
-		options call.Options
+		options cacheapi.Options
 		reason  cacheapi.Reason
 		want    bool
 	}{
-		"requested":  {call.Options{}, cacheapi.NotFound, true},
-		"failure":    {call.Options{}, cacheapi.Broken, false},
-		"import":     {call.Options{Purpose: purpose.Import, Import: &cacheapi.Import{}}, cacheapi.NotFound, false},
-		"completion": {call.Options{Purpose: purpose.Completion}, cacheapi.NotFound, false},
+		"requested":  {cacheapi.Options{}, cacheapi.NotFound, true},
+		"failure":    {cacheapi.Options{}, cacheapi.Broken, false},
+		"import":     {cacheapi.Options{Purpose: purpose.Import, Import: &cacheapi.Import{}}, cacheapi.NotFound, false},
+		"completion": {cacheapi.Options{Purpose: purpose.Completion}, cacheapi.NotFound, false},
 	} {
 		got := false
 		m := &Missing{SeemsEmpty: func(string) bool {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
@@ -52,7 +51,7 @@ func NewVCS(d *direct.Direct, paths func() pkgpath.Paths, proxies func() upstrea
 }
 
 // Fetch implements upstream.VCS.
-func (v *VCS) Fetch(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
+func (v *VCS) Fetch(ctx context.Context, t target.Target, o cacheapi.Options) (*upstream.Response, error) {
 	if o.ProxiesLack && pkgpath.Possible(t) {
 		return v.fetchAfterProxies(ctx, t, o)
 	}
@@ -73,7 +72,7 @@ type result struct {
 	err  error
 }
 
-func (v *VCS) fetchAfterProxies(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
+func (v *VCS) fetchAfterProxies(ctx context.Context, t target.Target, o cacheapi.Options) (*upstream.Response, error) {
 	if v.KnownToHang(ctx, t.Path) {
 		return nil, errNoResponse
 	}
@@ -117,7 +116,7 @@ func (v *VCS) isProxied(ctx context.Context, path string) bool {
 	if err != nil {
 		return false
 	}
-	resp, _, err := v.proxies().FetchListed(ctx, list, call.Options{})
+	resp, _, err := v.proxies().FetchListed(ctx, list, cacheapi.Options{})
 	if resp != nil {
 		_ = resp.Body.Close()
 	}
@@ -143,7 +142,7 @@ func (v *VCS) isBlocked(ctx context.Context, t target.Target, start time.Time) b
 
 // start fetches t, and delivers the result unless waiting has ended. The fetch then goes on for a while,
 // so that the next request finds a new module.
-func (v *VCS) start(waiting context.Context, t target.Target, o call.Options) <-chan result {
+func (v *VCS) start(waiting context.Context, t target.Target, o cacheapi.Options) <-chan result {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(waiting))
 	context.AfterFunc(waiting, func() {
 		defer cancel()

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
@@ -40,7 +39,7 @@ func (p fixedPaths) Examine(ctx context.Context, _ target.Target, accept func(co
 func slowVCS(t *testing.T, paths fixedPaths, delay time.Duration, err error) *VCS {
 	t.Helper()
 	noDNS := func(context.Context, string) ([]string, error) { return nil, context.DeadlineExceeded }
-	d := direct.New(direct.Config{Dir: t.TempDir(), LookupHost: noDNS, Delegate: func(ctx context.Context, _ string, _ target.Target, _ call.Options) (*upstream.Response, bool, error) {
+	d := direct.New(direct.Config{Dir: t.TempDir(), LookupHost: noDNS, Delegate: func(ctx context.Context, _ string, _ target.Target, _ cacheapi.Options) (*upstream.Response, bool, error) {
 		return &upstream.Response{}, true, cmp.Or(work.Sleep(ctx, delay), err)
 	}})
 	if !d.HasLocation(t.Context(), repository+"/dir") {
@@ -71,7 +70,7 @@ func TestVersionControlIsAwaitedExceptForAPackageOfAProxiedModule(t *testing.T) 
 		synctest.Test(t, func(t *testing.T) {
 			v := slowVCS(t, fixedPaths{isModule: tt.isModule}, tt.delay, nil)
 			v.proxied.Add(repository, tt.proxied)
-			_, err := v.Fetch(t.Context(), target.MustParse(repository+"/dir/@v/"+tt.file), call.Options{ProxiesLack: tt.proxiesLack})
+			_, err := v.Fetch(t.Context(), target.MustParse(repository+"/dir/@v/"+tt.file), cacheapi.Options{ProxiesLack: tt.proxiesLack})
 			if (err != nil) != tt.assumed || cacheapi.Details(err).Assumed != tt.assumed {
 				t.Errorf("%s: got %v", name, err)
 			}
@@ -87,7 +86,7 @@ func TestAssumedAbsenceEndsIfTheAbandonedFetchFindsAModule(t *testing.T) {
 			v, list := slowVCS(t, fixedPaths{isModule: absence.No}, time.Second, late), target.MustParse(repository+"/dir/@v/list")
 			v.proxied.Add(repository, true)
 			for _, assumed := range []bool{true, !found} {
-				_, err := v.Fetch(t.Context(), list, call.Options{ProxiesLack: true})
+				_, err := v.Fetch(t.Context(), list, cacheapi.Options{ProxiesLack: true})
 				time.Sleep(2 * time.Second)
 				if refreshed := !v.orders.Latest(list.Path).Given.IsZero(); cacheapi.Details(err).Assumed != assumed || refreshed != found {
 					t.Errorf("late result %v: got %v, refreshed = %t", late, err, refreshed)

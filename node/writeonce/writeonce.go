@@ -22,7 +22,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
@@ -153,7 +152,7 @@ func (f Files) hashZip(ctx context.Context, t target.Target, file *archive.Objec
 	if _, err := io.CopyN(temp, file.Body, file.Size); err != nil {
 		return "", fmt.Errorf("copying the archived zip: %w", err)
 	}
-	return f.Verifier.Zip(ctx, t.Module(), temp, file.Size, call.Options{})
+	return f.Verifier.Zip(ctx, t.Module(), temp, file.Size, cacheapi.Options{})
 }
 
 func hashText(t target.Target, file *archive.Object) (string, error) {

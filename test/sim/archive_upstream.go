@@ -15,7 +15,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
@@ -155,7 +154,7 @@ type ledgerSource struct {
 }
 
 // Fetch implements node.Source.
-func (s ledgerSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s ledgerSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error) {
 	if o.Import != nil {
 		return s.bundles.Fetch(ctx, t, v, o)
 	}
@@ -170,7 +169,7 @@ func (s ledgerSource) Fetch(ctx context.Context, t target.Target, v upstream.Val
 }
 
 // FetchSumdb implements daemon.Upstream.
-func (s ledgerSource) FetchSumdb(ctx context.Context, t target.Target, at *url.URL, o call.Options) (*upstream.Response, error) {
+func (s ledgerSource) FetchSumdb(ctx context.Context, t target.Target, at *url.URL, o cacheapi.Options) (*upstream.Response, error) {
 	if o.Import != nil {
 		if resp, err := s.bundles.FetchSumdbFrom(ctx, t, at, o); !errors.Is(err, upstream.ErrNotBrought) {
 			return resp, err
@@ -180,7 +179,7 @@ func (s ledgerSource) FetchSumdb(ctx context.Context, t target.Target, at *url.U
 }
 
 // FetchSumdbFrom implements daemon.Upstream.
-func (s ledgerSource) FetchSumdbFrom(ctx context.Context, t target.Target, at *url.URL, o call.Options) (*upstream.Response, error) {
+func (s ledgerSource) FetchSumdbFrom(ctx context.Context, t target.Target, at *url.URL, o cacheapi.Options) (*upstream.Response, error) {
 	return s.FetchSumdb(ctx, t, at, o)
 }
 

@@ -18,7 +18,6 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
@@ -38,7 +37,7 @@ type backgroundSource struct {
 	log *backgroundLog
 }
 
-func (s backgroundSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s backgroundSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error) {
 	if o.Purpose == purpose.Completion {
 		s.log.mu.Lock()
 		s.log.times[t] = append(s.log.times[t], time.Now())

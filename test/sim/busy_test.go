@@ -11,10 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/suite"
+	"github.com/ringmod/ringmod/ring"
 	"github.com/ringmod/ringmod/test/internal/workday"
 )
 
@@ -47,8 +47,8 @@ func TestBusyDayFailsNoRequestAndKeepsTheLimits(t *testing.T) { //nolint:paralle
 		{name: "3-restart", day: time.Thursday, cluster: busyCluster{nodes: 3, regions: 1}, restart: true, short: true},
 		{name: "6-steady", day: time.Monday, cluster: busyCluster{nodes: 6, regions: 2}, maxInBurst: 3},
 		{name: "6-restart", day: time.Tuesday, cluster: busyCluster{nodes: 6, regions: 2}, restart: true},
-		{name: "6-shared", day: time.Thursday, cluster: busyCluster{nodes: 6, regions: 2, fetch: fetchmode.Shared}},
-		{name: "6-shared-restart", day: time.Friday, cluster: busyCluster{nodes: 6, regions: 2, fetch: fetchmode.Shared}, restart: true},
+		{name: "6-shared", day: time.Thursday, cluster: busyCluster{nodes: 6, regions: 2, fetch: ring.FetchShared}},
+		{name: "6-shared-restart", day: time.Friday, cluster: busyCluster{nodes: 6, regions: 2, fetch: ring.FetchShared}, restart: true},
 		{name: "6-limited", day: time.Wednesday, cluster: busyCluster{nodes: 6, regions: 2, hostRequests: 24, hostRate: 30}, short: true},
 		{name: "30-steady", day: time.Saturday, cluster: busyCluster{nodes: 30, regions: 1}},
 		{name: "30-restart", day: time.Sunday, cluster: busyCluster{nodes: 30, regions: 1}, restart: true},
@@ -129,7 +129,7 @@ func (l hostLimits) zipSlots() int { return max(l.slots*3/4, 1) }
 func (c busyCluster) limits() []hostLimits {
 	rate := cmp.Or(c.hostRate, hostlimit.DefaultRate)
 	proxy := hostLimits{host: busyProxy, rate: rate, total: max(48, 16*c.nodes)}
-	if c.fetch == fetchmode.Nearest { // each region has the defaults for itself
+	if c.fetch == ring.FetchNearest { // each region has the defaults for itself
 		proxy.rate = cmp.Or(c.hostRate, float64(c.regions)*hostlimit.DefaultRate)
 		proxy.total = max(48*c.regions, 16*c.nodes)
 	}
@@ -177,7 +177,7 @@ func (w *busyWorld) wantFetchedOnce(requests []hostRequest) {
 			name := r.target.String()
 			_, outlastedTurn := w.fetchedSlowly.Load(r.target.Module())
 			isPerRegion := r.host == busyProxy || outlastedTurn
-			if w.cluster.fetch == fetchmode.Nearest && isPerRegion {
+			if w.cluster.fetch == ring.FetchNearest && isPerRegion {
 				name += " in " + w.machines[r.by].region
 			}
 			fetchers[name] = append(fetchers[name], r.by)

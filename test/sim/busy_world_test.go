@@ -21,8 +21,6 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/internal/source/retryafter"
@@ -45,7 +43,7 @@ const (
 // busyCluster describes a cluster with one gateway in each of its equal regions.
 type busyCluster struct {
 	nodes, regions int
-	fetch          fetchmode.Mode
+	fetch          ring.FetchMode
 	hostRequests   int               // 0 means the default
 	hostRate       float64           // 0 means the default
 	quotas         map[string]*quota // by host
@@ -234,7 +232,7 @@ type fakeGit struct {
 }
 
 // Fetch implements upstream.VCS.
-func (g *fakeGit) Fetch(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
+func (g *fakeGit) Fetch(ctx context.Context, t target.Target, o cacheapi.Options) (*upstream.Response, error) {
 	if t.Path != workday.HangingModule {
 		return g.run(ctx, t, o)
 	}
@@ -247,12 +245,12 @@ func (g *fakeGit) Fetch(ctx context.Context, t target.Target, o call.Options) (*
 }
 
 // Refs implements upstream.VCS.
-func (g *fakeGit) Refs(context.Context, string, string, call.Options) (map[string]string, error) {
+func (g *fakeGit) Refs(context.Context, string, string, cacheapi.Options) (map[string]string, error) {
 	return nil, upstreamError(cacheapi.Broken, "is not audited")
 }
 
 // run mirrors withHost in node/direct.
-func (g *fakeGit) run(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
+func (g *fakeGit) run(ctx context.Context, t target.Target, o cacheapi.Options) (*upstream.Response, error) {
 	host := g.hosts.Host(workday.PrivateHost, hostlimit.Repository)
 	o.Group = t.Path
 	queue := host.NewRequest(t.Kind == target.Zip, o)

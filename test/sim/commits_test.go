@@ -16,7 +16,6 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
@@ -79,7 +78,7 @@ type gitSource struct {
 
 func (gitSource) IsDirect(path string) bool { return strings.HasPrefix(path, gitPrefix) }
 
-func (s gitSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s gitSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error) {
 	if !s.IsDirect(t.Path) {
 		return s.ledgerSource.Fetch(ctx, t, v, o)
 	}

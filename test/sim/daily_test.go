@@ -12,7 +12,6 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cluster/capacity"
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -33,7 +32,7 @@ func runDailyWorld(t *testing.T, seed uint64, test func(*dailyWorld)) {
 		w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
 			w.configureMember(p, o, m)
 			o.Sumdbs, o.Readahead = nil, false
-			o.Fetch = fetchmode.Shared // so that there is traffic between the regions
+			o.Fetch = ring.FetchShared // so that there is traffic between the regions
 			m.ServerOptions = append(m.ServerOptions, grpc.ChainUnaryInterceptor(w.countCall))
 		}
 		time.Sleep(24*time.Hour - beforeMidnight)
@@ -164,7 +163,7 @@ func TestIdleNodesSendDailyRecordsAtMostOnceToEachPeer(t *testing.T) {
 func TestUseCountsForTheGatewaysRegionAndTheHomeRegion(t *testing.T) {
 	t.Parallel()
 	runStatusWorld(t, 1, func(w *statusWorld) {
-		w.options = func(_ *machine, o *daemon.Options) { o.Sumdbs, o.Readahead, o.Fetch = nil, false, fetchmode.Shared }
+		w.options = func(_ *machine, o *daemon.Options) { o.Sumdbs, o.Readahead, o.Fetch = nil, false, ring.FetchShared }
 		time.Sleep(24*time.Hour - beforeMidnight)
 		w.startCluster(1, 1, 1)
 		mod, n1 := file(0, 0, ".mod"), w.machines["n1"]

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -45,7 +45,7 @@ func (offlineSource) Offline() bool { return true }
 // flight at all times.
 type delayedSource struct{ *source }
 
-func (s delayedSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s delayedSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error) {
 	if err := s.pause(ctx, 1100*time.Millisecond); err != nil {
 		return nil, err
 	}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
@@ -42,14 +41,14 @@ type withdrawingSource struct {
 	withdrawn *sync.Map // the keys are of type module.Version
 }
 
-func (s withdrawingSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s withdrawingSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error) {
 	if _, ok := s.withdrawn.Load(t.Module()); ok && o.Import == nil {
 		return nil, upstreamError(cacheapi.Gone, "410")
 	}
 	return s.Upstream.Fetch(ctx, t, v, o)
 }
 
-func (s withdrawingSource) FetchListed(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, bool, error) {
+func (s withdrawingSource) FetchListed(ctx context.Context, t target.Target, o cacheapi.Options) (*upstream.Response, bool, error) {
 	resp, err := s.Fetch(ctx, t, upstream.Validators{}, o)
 	return resp, false, err
 }

@@ -17,13 +17,12 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // regionTrip is the round trip between the regions of a nearestWorld.
@@ -79,17 +78,17 @@ func (s observedSource) observe(ctx context.Context, t target.Target, fetch func
 	return resp, nil
 }
 
-func (s observedSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s observedSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error) {
 	return s.observe(ctx, t, func() (*upstream.Response, error) { return s.ledgerSource.Fetch(ctx, t, v, o) })
 }
 
-func (s observedSource) FetchSumdb(ctx context.Context, t target.Target, at *url.URL, o call.Options) (*upstream.Response, error) {
+func (s observedSource) FetchSumdb(ctx context.Context, t target.Target, at *url.URL, o cacheapi.Options) (*upstream.Response, error) {
 	return s.observe(ctx, t, func() (*upstream.Response, error) { return s.ledgerSource.FetchSumdb(ctx, t, at, o) })
 }
 
 // nearestSetup changes the defaults of a nearestWorld.
 type nearestSetup struct {
-	mode       fetchmode.Mode
+	mode       ring.FetchMode
 	ownProxies bool // each region has its own, named after it
 	noSumdb    bool
 	onlyOnline string // if set, the other regions have no upstream
@@ -300,7 +299,7 @@ func TestClientThatJoinsAnotherRegionsHangingRequestGetsACopy(t *testing.T) {
 func TestThrottledProxyFailsOverOnlyToARegionWithAnother(t *testing.T) {
 	t.Parallel()
 	const delay = 40 * time.Second
-	for _, setup := range []nearestSetup{{ownProxies: true}, {ownProxies: true, mode: fetchmode.Shared}, {}, {mode: fetchmode.Shared}} {
+	for _, setup := range []nearestSetup{{ownProxies: true}, {ownProxies: true, mode: ring.FetchShared}, {}, {mode: ring.FetchShared}} {
 		t.Run(fmt.Sprint(setup.mode, " ", setup.ownProxies), func(t *testing.T) {
 			t.Parallel()
 			runNearest(t, setup, func(w *nearestWorld) {

@@ -19,7 +19,6 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/consistency/treelink"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
@@ -35,7 +34,7 @@ const successiveBundles = 12
 // airGappedSource has only the checksum database files of imports.
 type airGappedSource struct{ daemon.Upstream }
 
-func (airGappedSource) FetchSumdb(ctx context.Context, t target.Target, _ *url.URL, o call.Options) (*upstream.Response, error) {
+func (airGappedSource) FetchSumdb(ctx context.Context, t target.Target, _ *url.URL, o cacheapi.Options) (*upstream.Response, error) {
 	if o.Import == nil {
 		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "offline"}
 	}

@@ -21,7 +21,6 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/egress"
 	"github.com/ringmod/ringmod/internal/source/prober"
@@ -279,7 +278,7 @@ type teamGit struct {
 }
 
 // Fetch implements upstream.VCS.
-func (g *teamGit) Fetch(_ context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
+func (g *teamGit) Fetch(_ context.Context, t target.Target, o cacheapi.Options) (*upstream.Response, error) {
 	source, outcome := g.sourceOf(t.Path), g.list(t.Path)
 	if outcome != prober.Supplied {
 		if o.May(purpose.RaiseAlarm) && !o.SkipThrottled {
@@ -304,7 +303,7 @@ func (g *teamGit) Fetch(_ context.Context, t target.Target, o call.Options) (*up
 }
 
 // Refs implements upstream.VCS.
-func (g *teamGit) Refs(context.Context, string, string, call.Options) (map[string]string, error) {
+func (g *teamGit) Refs(context.Context, string, string, cacheapi.Options) (map[string]string, error) {
 	return nil, upstreamError(cacheapi.Broken, "is not audited")
 }
 

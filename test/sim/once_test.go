@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/suite"
@@ -93,7 +92,7 @@ func TestMemberFailuresCauseAtMostOneExtraFetch(t *testing.T) {
 func newFetchScenario(t *testing.T, ext string) (w *fetchScenario, name string) {
 	t.Helper()
 	w = &fetchScenario{scenario: &scenario{World: newWorld(t, 1, ring.DefaultSpec())}}
-	w.modes["r1"], w.modes["r2"] = fetchmode.Shared, fetchmode.Shared
+	w.modes["r1"], w.modes["r2"] = ring.FetchShared, ring.FetchShared
 	w.memory = 1 // disables the gateways' memory caches
 	w.setDelays(500*time.Microsecond, 20*time.Millisecond)
 	w.addMembers("r1", 4, 2)

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -123,7 +122,7 @@ func throttled(r response, fetches []fetch) bool {
 func isLimited(f fetch) bool { return f.err != nil && cacheapi.ReasonOf(f.err) == cacheapi.Busy }
 
 func (w *regionWorld) fetchesForAll(region string) bool {
-	return w.modes[region] == fetchmode.Nearest || w.modes[region] == fetchmode.Shared
+	return w.modes[region] == ring.FetchNearest || w.modes[region] == ring.FetchShared
 }
 
 // fetcherFor returns a node that could have fetched r's target, or "". From the given time until r
@@ -207,7 +206,7 @@ func (w *regionWorld) checkDelay(r response) {
 func (w *regionWorld) checkSlowRoute(f fetch) {
 	const samples = 10 // requests after which a node must have measured the route's latency
 	j, by := w.journal, w.machines[f.by]
-	if f.region == "" || f.region == by.region || w.modes[f.region] == fetchmode.Remote || !j.membershipStable(f.start, f.start) || !j.upstreamConnected(f.start, f.start) {
+	if f.region == "" || f.region == by.region || w.modes[f.region] == ring.FetchRemote || !j.membershipStable(f.start, f.start) || !j.upstreamConnected(f.start, f.start) {
 		return
 	}
 	fault := worstFault(j.during(f.start, f.start)[0].faults, by.id, by.region, moduleHost)
@@ -259,7 +258,7 @@ func (w *regionWorld) requestsDuring(t target.Target, from, to time.Time) (n int
 func (w *regionWorld) hasAlternative(r response) bool {
 	j, region := w.journal, w.machines[r.gateway].region
 	return slices.ContainsFunc(w.nodes(""), func(m *machine) bool {
-		return (m.region == region || w.modes[m.region] != fetchmode.Local) && !j.mayBeReportedDead(m.id, r.start) &&
+		return (m.region == region || w.modes[m.region] != ring.FetchLocal) && !j.mayBeReportedDead(m.id, r.start) &&
 			j.always(r.start.Add(-gracePeriod), r.end, func(e epoch) bool {
 				return e.fullyConnected(r.gateway, m.id) && slices.Contains(e.ranks(m.region, r.target), m.id)
 			})
@@ -273,7 +272,7 @@ func (w *regionWorld) checkMode(f fetch) {
 		return
 	}
 	switch w.modes[by.region] {
-	case fetchmode.Local:
+	case ring.FetchLocal:
 		// A checksum lookup can be caused by a request for any file of its version.
 		if !w.completesModule(f) && !slices.ContainsFunc(j.responses, func(r response) bool {
 			region := w.machines[r.gateway].region
@@ -283,7 +282,7 @@ func (w *regionWorld) checkMode(f fetch) {
 		}) {
 			w.violate("R8", "%s %s for region %s, although %s is local", j.at(f.start), &f, f.region, by.region)
 		}
-	case fetchmode.Remote:
+	case ring.FetchRemote:
 		for _, m := range w.nodes("") {
 			if w.fetchesForAll(m.region) && !j.mayBeReportedDead(m.id, f.start) && j.always(f.start.Add(-gracePeriod), f.start, func(e epoch) bool {
 				return e.fullyConnected(by.id, m.id) && e.reachesUpstream[m.id] && slices.Contains(e.ranks(m.region, f.target), m.id)
@@ -298,7 +297,7 @@ func (w *regionWorld) checkMode(f fetch) {
 // checkNearest checks invariant R9: no other region fetches for a healthy region with --fetch nearest.
 func (w *regionWorld) checkNearest(f fetch) {
 	j, by := w.journal, w.machines[f.by]
-	if f.region == "" || f.region == by.region || w.modes[f.region] != fetchmode.Nearest {
+	if f.region == "" || f.region == by.region || w.modes[f.region] != ring.FetchNearest {
 		return
 	}
 	hasNode := j.always(f.start.Add(-gracePeriod), f.start, func(e epoch) bool {

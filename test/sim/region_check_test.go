@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -26,7 +25,7 @@ func newRegionHistory(t *testing.T) *regionHistory {
 	began := h.journal.epochs[0].at
 	h.journal.resetEpochs()
 	h.journal.epochs[0].at = began
-	h.modes = map[string]fetchmode.Mode{"r1": fetchmode.Shared, "r2": fetchmode.Shared}
+	h.modes = map[string]ring.FetchMode{"r1": ring.FetchShared, "r2": ring.FetchShared}
 	return &regionHistory{h, &regionWorld{World: h.World}}
 }
 
@@ -67,7 +66,7 @@ func TestRegionChecksDetectViolations(t *testing.T) {
 			h.responded(testZip, -899, failed)
 		}, "R1"},
 		"failure while the other region is local": {func(h *regionHistory) {
-			h.modes["r2"] = fetchmode.Local
+			h.modes["r2"] = ring.FetchLocal
 			h.broken("r1", routeRefused, -900)
 			h.responded(testZip, -899, failed)
 		}, ""},
@@ -98,14 +97,14 @@ func TestRegionChecksDetectViolations(t *testing.T) {
 			h.fetched("n1", testZip, -800, -799, nil)
 		}, "R4"},
 		"each region fetches for itself": {func(h *regionHistory) {
-			h.modes["r1"] = fetchmode.Nearest
+			h.modes["r1"] = ring.FetchNearest
 			h.fetched("n1", testZip, -900, -899, nil)
-			h.modes["r2"] = fetchmode.Nearest
+			h.modes["r2"] = ring.FetchNearest
 			h.fetched("n4", testZip, -800, -799, nil)
 			h.origin.fetches[1].region = "r2"
 		}, ""},
 		"another region fetches for a healthy one": {func(h *regionHistory) {
-			h.modes["r1"] = fetchmode.Nearest
+			h.modes["r1"] = ring.FetchNearest
 			h.fetched("n4", testZip, -800, -799, nil)
 		}, "R9"},
 		"429 retried from another region": {func(h *regionHistory) {
@@ -118,15 +117,15 @@ func TestRegionChecksDetectViolations(t *testing.T) {
 		"retired region leaves two copies": {func(h *regionHistory) { h.drained("n4", "n1", "n2") }, ""},
 		"retired region leaves no copy":    {func(h *regionHistory) { h.drained("n4") }, "R6"},
 		"local region fetches for another": {func(h *regionHistory) {
-			h.modes["r2"] = fetchmode.Local
+			h.modes["r2"] = ring.FetchLocal
 			h.fetched("n4", testZip, -800, -799, nil)
 		}, "R8"},
 		"remote region fetches": {func(h *regionHistory) {
-			h.modes["r1"] = fetchmode.Remote
+			h.modes["r1"] = ring.FetchRemote
 			h.fetched("n1", testZip, -800, -799, nil)
 		}, "R8"},
 		"remote region fetches as the last resort": {func(h *regionHistory) {
-			h.modes["r1"] = fetchmode.Remote
+			h.modes["r1"] = ring.FetchRemote
 			h.broken("r2", routeRefused, -900)
 			h.fetched("n1", testZip, -800, -799, nil)
 		}, ""},

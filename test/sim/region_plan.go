@@ -8,7 +8,6 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -17,7 +16,7 @@ import (
 type regionPlan struct {
 	*plan
 
-	modes map[string]fetchmode.Mode
+	modes map[string]ring.FetchMode
 	world *regionWorld // set when the plan runs
 }
 
@@ -36,7 +35,7 @@ type regionGenerator struct {
 // generateRegionPlan returns the region plan for a seed.
 func generateRegionPlan(seed uint64) *regionPlan {
 	r := rand.New(rand.NewPCG(seed, 0x726567696f6e))
-	p := &regionPlan{modes: map[string]fetchmode.Mode{}, plan: &plan{
+	p := &regionPlan{modes: map[string]ring.FetchMode{}, plan: &plan{
 		seed: seed, replicas: 1 + (1+r.IntN(4))/2,
 		near: time.Duration(1+r.IntN(10)) * 100 * time.Microsecond, far: time.Duration(10+r.IntN(70)) * time.Millisecond,
 		memory: []int64{64 << 20, 96 << 10}[r.IntN(2)], cachedShare: float64(r.IntN(2)) / 3, pullRate: []int64{0, 512 << 10}[r.IntN(2)],
@@ -57,7 +56,7 @@ func generateRegionPlan(seed uint64) *regionPlan {
 		mode := sharingMode(seed, i)
 		p.modes[region] = mode
 		if hasSpecialRegions && region != g.anchor {
-			p.modes[region] = pick(g.generator, []fetchmode.Mode{mode, fetchmode.Local, fetchmode.Remote})
+			p.modes[region] = pick(g.generator, []ring.FetchMode{mode, ring.FetchLocal, ring.FetchRemote})
 		}
 	}
 	for at := time.Duration(0); at < p.length; at += g.randomDuration(2, 10) {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -51,7 +51,7 @@ type drain struct {
 type regionSource struct{ ledgerSource }
 
 // Fetch implements node.Source.
-func (s regionSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s regionSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error) {
 	if strings.HasPrefix(t.Path, publicHost+"/") {
 		return s.ledgerSource.Fetch(ctx, t, v, o)
 	}

@@ -14,7 +14,6 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -36,7 +35,7 @@ type disabledSource struct{ ledgerSource }
 func (disabledSource) Offline() bool { return true }
 
 // Fetch refuses probes, as a client with "off" does. Other requests reach the ledger, which records them.
-func (s disabledSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s disabledSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error) {
 	if o.Purpose == purpose.Probe {
 		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "upstream is off"}
 	}

@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/golden"
@@ -307,7 +306,7 @@ func (s *scenario) sameDigest(digest uint64) bool {
 func TestIsolatedRegionKeepsServingAndFetching(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "region_cut", func(s *scenario) {
-		s.modes = map[string]fetchmode.Mode{"r1": fetchmode.Shared, "r2": fetchmode.Shared, "r3": fetchmode.Shared}
+		s.modes = map[string]ring.FetchMode{"r1": ring.FetchShared, "r2": ring.FetchShared, "r3": ring.FetchShared}
 		s.addMembers("r1", 2, 1)
 		s.addMembers("r2", 2, 1)
 		s.addMembers("r3", 2, 1)

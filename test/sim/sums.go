@@ -18,7 +18,6 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
@@ -81,7 +80,7 @@ func hashOf(m module.Version, mod int, ext string) (string, error) {
 }
 
 // FetchSumdb implements daemon.Upstream. Only lookup requests are added to the fetch history.
-func (s *source) FetchSumdb(ctx context.Context, t target.Target, _ *url.URL, o call.Options) (*upstream.Response, error) {
+func (s *source) FetchSumdb(ctx context.Context, t target.Target, _ *url.URL, o cacheapi.Options) (*upstream.Response, error) {
 	f := &fetch{by: s.id, boot: s.boot, region: regionOf(ctx), target: t}
 	if t.Kind == target.SumdbLookup {
 		s.origin.begin(f)
@@ -95,7 +94,7 @@ func (s *source) FetchSumdb(ctx context.Context, t target.Target, _ *url.URL, o 
 }
 
 // FetchSumdbFrom implements daemon.Upstream.
-func (s *source) FetchSumdbFrom(ctx context.Context, t target.Target, at *url.URL, o call.Options) (*upstream.Response, error) {
+func (s *source) FetchSumdbFrom(ctx context.Context, t target.Target, at *url.URL, o cacheapi.Options) (*upstream.Response, error) {
 	return s.FetchSumdb(ctx, t, at, o)
 }
 

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/source/egress"
@@ -171,17 +170,17 @@ func (s *source) Hosts() []string { return nil }
 
 // FetchListed implements audit.Source. It always fails, because the simulation does not cover
 // audits.
-func (s *source) FetchListed(context.Context, target.Target, call.Options) (*upstream.Response, bool, error) {
+func (s *source) FetchListed(context.Context, target.Target, cacheapi.Options) (*upstream.Response, bool, error) {
 	return nil, false, upstreamError(cacheapi.Broken, "is not audited")
 }
 
 // Refs implements audit.Source.
-func (s *source) Refs(context.Context, string, string, call.Options) (map[string]string, error) {
+func (s *source) Refs(context.Context, string, string, cacheapi.Options) (map[string]string, error) {
 	return nil, upstreamError(cacheapi.Broken, "is not audited")
 }
 
 // Fetch implements node.Source. It returns the same kinds of errors as internal/source/upstream.
-func (s *source) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o call.Options) (*upstream.Response, error) {
+func (s *source) Fetch(ctx context.Context, t target.Target, v upstream.Validators, o cacheapi.Options) (*upstream.Response, error) {
 	mod, _ := indexOf(t)
 	state := s.origin.stateOf(mod)
 	f := &fetch{by: s.id, boot: s.boot, region: regionOf(ctx), target: t, corrupt: state == upstreamCorrupts, kept: o.Purpose == purpose.Completion}

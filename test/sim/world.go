@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/testing/crash"
 	"github.com/ringmod/ringmod/ring"
@@ -73,7 +72,7 @@ type World struct {
 	// unchecked stops the journal from recording epochs, whose size is quadratic in the members.
 	unchecked bool
 
-	modes     map[string]fetchmode.Mode // by region; set before the first process starts
+	modes     map[string]ring.FetchMode // by region; set before the first process starts
 	operator  *membertest.Transport     // endpoint for admin commands; see openOperatorPort
 	machines  map[string]*machine
 	order     []string // machine IDs in the order they were added
@@ -104,7 +103,7 @@ func newWorld(t *testing.T, seed uint64, spec ring.Spec) *World {
 		t: t, net: net, origin: newFakeUpstream(net, netip.AddrFrom4([4]byte{10, 9, 9, 9})), sumdb: sumdb,
 		spec: spec, start: time.Now(), dir: dir, machines: make(map[string]*machine),
 	}
-	w.modes = make(map[string]fetchmode.Mode)
+	w.modes = make(map[string]ring.FetchMode)
 	for n := range maxRegions {
 		w.modes[fmt.Sprint("r", n+1)] = sharingMode(seed, n)
 	}
@@ -124,11 +123,11 @@ const maxRegions = 5
 
 // sharingMode returns the mode of the nth region, if that fetches for others. Half of the seeds have only nearest, a
 // quarter only shared, and the rest both.
-func sharingMode(seed uint64, n int) fetchmode.Mode {
+func sharingMode(seed uint64, n int) ring.FetchMode {
 	if seed%4 == 2 || (seed%4 == 3 && n%2 == 0) {
-		return fetchmode.Shared
+		return ring.FetchShared
 	}
-	return fetchmode.Nearest
+	return ring.FetchNearest
 }
 
 // setDelays sets the one-way latency within a region (near) and between regions (far).

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/source/egress"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -61,7 +61,7 @@ func (b *base) openDirect(disk Disk, later *lateComponents) (*direct.Direct, err
 		Invalidated: func(path string) time.Time {
 			return slices.MaxFunc([]time.Time{b.refreshes.Latest(path).Given, *lastPurge.Load()}, time.Time.Compare)
 		},
-		Delegate: func(ctx context.Context, url string, t target.Target, o call.Options) (*upstream.Response, bool, error) {
+		Delegate: func(ctx context.Context, url string, t target.Target, o cacheapi.Options) (*upstream.Response, bool, error) {
 			return later.peers.Get().FromRepository(ctx, url, t, b.refreshes.Latest(t.Path).Number, o)
 		},
 	})

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/source/egress"
@@ -125,7 +124,7 @@ func (b *base) sourceOf(t target.Target) egress.Source {
 	return b.upstream.SourceOf(t.Path)
 }
 
-func (b *base) probe(ctx context.Context, from egress.Source, path string, o call.Options) error {
+func (b *base) probe(ctx context.Context, from egress.Source, path string, o cacheapi.Options) error {
 	if name, ok := from.Database(); ok {
 		specs := b.specs()
 		i := slices.IndexFunc(specs, func(s sumdb.Spec) bool { return s.Name == name })

@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/ring"
@@ -92,7 +91,7 @@ func (o *Options) explicitHostRate() float64 {
 
 // proxyLimitScale returns the factor for the default limits of a proxy, which a region with --fetch nearest has for itself.
 func (b *base) proxyLimitScale() float64 {
-	if b.Fetch != fetchmode.Nearest {
+	if b.Fetch != ring.FetchNearest {
 		return 1
 	}
 	return regionScale(b.members.View(), b.ID)

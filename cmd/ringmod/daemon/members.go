@@ -8,7 +8,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
-	"github.com/ringmod/ringmod/internal/cluster/feature"
 	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
@@ -193,7 +192,7 @@ func (b *base) newMembership(hooks memberHooks) (*member.Membership, error) {
 	}
 	cfg.Entry = b.member(b.ID, addr)
 	if hooks.newDisk {
-		cfg.Entry.Features |= uint64(feature.NewDisk)
+		cfg.Entry = cfg.Entry.With(ring.NewDisk)
 	}
 	return member.New(cfg)
 }

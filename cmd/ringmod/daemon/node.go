@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
+	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/audit"
 	"github.com/ringmod/ringmod/node/direct"
@@ -28,7 +29,6 @@ import (
 	"github.com/ringmod/ringmod/node/local"
 	"github.com/ringmod/ringmod/node/modindex"
 	"github.com/ringmod/ringmod/node/peer"
-	"github.com/ringmod/ringmod/node/regioncopy"
 	"github.com/ringmod/ringmod/node/replicaloss"
 	"github.com/ringmod/ringmod/node/scrub"
 	"github.com/ringmod/ringmod/node/sourcecheck"
@@ -62,7 +62,7 @@ type NodeRole struct {
 	registry   *checkin.Registry
 	revisions  *revisions.Node
 	placements *replicaloss.Tracker
-	regions    *regioncopy.Copier // nil without --copy all
+	regions    *antientropy.Copier // nil without --copy all
 }
 
 // lateComponents holds components that are built after the components that call them.

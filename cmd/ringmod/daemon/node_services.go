@@ -37,7 +37,6 @@ import (
 	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/audit"
 	"github.com/ringmod/ringmod/node/backup"
-	"github.com/ringmod/ringmod/node/estimate"
 	"github.com/ringmod/ringmod/node/lifecycle"
 	"github.com/ringmod/ringmod/node/modindex"
 	"github.com/ringmod/ringmod/node/peer"
@@ -183,7 +182,7 @@ func (n *NodeRole) newReporter(replicas replication, r sources, a nodeArchive, d
 			return n.Membership.Entry().Replicas.Count, n.Membership.IgnoredReplicas()
 		},
 	}
-	reporter := &estimate.Reporter{Inner: n.withStoredState(local.Report), Moved: n.Life.Moved, Changed: n.Membership.Changed}
+	reporter := &admin.Estimator{Inner: n.withStoredState(local.Report), Moved: n.Life.Moved, Changed: n.Membership.Changed}
 	n.run("move-estimate", reporter.Run)
 	return reporter
 }

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/store"
@@ -23,6 +22,7 @@ import (
 	"github.com/ringmod/ringmod/node/peer"
 	"github.com/ringmod/ringmod/node/scrub"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // storage is a node's open data directory.
@@ -96,7 +96,7 @@ func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, 
 // hasNoSource reports whether a node cannot fetch an unarchived object again. The store does not
 // know what a read-only archive has, so such a node relies on the marks of its imports.
 func (o *Options) hasNoSource() bool {
-	return o.Upstream == "off" && o.Fetch != fetchmode.Remote && (o.Archive == "" || !o.ArchiveReadOnly)
+	return o.Upstream == "off" && o.Fetch != ring.FetchRemote && (o.Archive == "" || !o.ArchiveReadOnly)
 }
 
 func (b *base) newPurger(s storage, later *lateComponents) *purge.Keeper {
@@ -231,7 +231,7 @@ func (b *base) newAuditor(s storage, others *peer.Peers, copier *copies.Keeper) 
 	}
 	auditor := audit.New(audit.Config{Disk: s.disk, Source: b.upstream, Private: b.private, Mine: coordinates(others), Keep: keep, Metrics: b.Metrics, Logger: b.log})
 	b.run("audit", auditor.Run)
-	mayFetch := !b.upstream.Offline() && b.Fetch != fetchmode.Remote
+	mayFetch := !b.upstream.Offline() && b.Fetch != ring.FetchRemote
 	if mayFetch && b.writableArchive() == "" { // archived versions are evictable anyway
 		releaser := &audit.Releaser{Disk: s.disk, Source: b.upstream, Private: b.private, Verifier: s.verifier, Logger: b.log}
 		b.run("release", releaser.Run)

@@ -11,8 +11,6 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon/godefaults"
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/forwarded"
-	"github.com/ringmod/ringmod/internal/cluster/feature"
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/pemfile"
@@ -73,7 +71,7 @@ type Options struct {
 	GitConfig         string
 	Sumdbs            []string
 	Offline           bool
-	Fetch             fetchmode.Mode
+	Fetch             ring.FetchMode
 	Contact           string
 	HostRate          float64
 	IsHostRateSet     bool // the operator has set HostRate, possibly to its default
@@ -250,10 +248,10 @@ func (o *Options) member(id, addr string) ring.Member {
 	m := ring.Member{ID: id, Epoch: 1, State: ring.Active, Role: ring.Gateway, Region: o.Region, Zone: o.Zone, Weight: 1}
 	if o.Node {
 		m.Role, m.Weight, m.Addr = ring.Node, o.Weight, addr
-		m.Features |= uint64(feature.WholeModules | feature.FixesCommits)
+		m = m.With(ring.WholeModules | ring.FixesCommits)
 		hasSource := o.Upstream != "off" || o.Archive != ""
-		if hasSource || o.Fetch != fetchmode.Nearest { // a node without a source has no use for coming first
-			m = o.Fetch.Apply(m)
+		if hasSource || o.Fetch != ring.FetchNearest { // a node without a source has no use for coming first
+			m = m.WithFetch(o.Fetch)
 		}
 		if !o.Bootstrap {
 			m.State = ring.Joining // a state saved by an earlier run takes precedence

@@ -12,7 +12,6 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/engine"
 	"github.com/ringmod/ringmod/gateway/vulnhttp"
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/vulndb"
@@ -52,7 +51,7 @@ func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vul
 		Cluster:   b.vulnDBCluster(),
 		Self:      b.ID,
 		File:      filepath.Join(b.DataDir, vulnDBFile),
-		Reluctant: b.Fetch == fetchmode.Remote,
+		Reluctant: b.Fetch == ring.FetchRemote,
 		Interval:  b.machine.VulnDBInterval,
 		Disabled:  b.vulnSources.Off(),
 		Eager:     b.EagerVulnDB,

@@ -31,7 +31,7 @@ const (
 	// Probe finds out at once whether a proxy responds.
 	Probe
 	// QueuedProbe finds that out within a host's limits. It is for code hosts, and for proxies that are down.
-	// It is sent with call.Options.SkipThrottled, which overrides what it may do at a throttled host, and raises no alarm for a code host.
+	// It is sent with cacheapi.Options.SkipThrottled, which overrides what it may do at a throttled host, and raises no alarm for a code host.
 	QueuedProbe
 	// Sample tests whether a source has a file that is already stored; see packages prober and audit.
 	Sample

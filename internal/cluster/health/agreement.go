@@ -162,7 +162,7 @@ func regionOfOne(c *cluster) (found []finding) {
 		if len(all) != 1 || !isUp(all[0]) || hasNodeIn(forgotten) || hasNodeIn(leaving) { // only single running nodes count; a region that is losing nodes is reported under other codes
 			continue
 		}
-		if featuresOf(all[0]).Fetch() != ring.FetchShared || copiesAll(all[0]) { // these settings mark a branch office or a standby site, where a single node is deliberate
+		if !featuresOf(all[0]).Fetch().FetchesForAll() || copiesAll(all[0]) { // these settings mark a branch office or a standby site, where a single node is deliberate
 			continue
 		}
 		f := finding{who: c.group(ids(all)...), region: name, values: placeholders{"region": name, "regions": strings.Join(names, ", ")}}

@@ -5,14 +5,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/prometheus/client_golang/prometheus"
-
-	"google.golang.org/protobuf/proto"
-
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -196,14 +193,14 @@ func TestFetchModesDifferOnlyIfTheNodesAnnounceDifferentOnes(t *testing.T) {
 		first   ring.Member
 		differs bool
 	}{
-		"same":          {fetchmode.Nearest.Apply(ring.Member{}), false},
+		"same":          {ring.Member{}.WithFetch(ring.FetchNearest), false},
 		"older release": {ring.Member{}, false},
-		"shared":        {fetchmode.Shared.Apply(ring.Member{}), true},
-		"local":         {fetchmode.Local.Apply(ring.Member{}), true},
+		"shared":        {ring.Member{}.WithFetch(ring.FetchShared), true},
+		"local":         {ring.Member{}.WithFetch(ring.FetchLocal), true},
 	} {
 		r := healthtest.Healthy()
 		for _, m := range r.GetMembers() {
-			m.Member.Features = fetchmode.Nearest.Apply(ring.Member{}).Features
+			m.Member.Features = ring.Member{}.WithFetch(ring.FetchNearest).Features
 		}
 		r.Members[0].Member.Features = tt.first.Features
 		reasons := health.Judge(r, healthtest.Now).GetReasons()
@@ -217,7 +214,7 @@ func TestSingleNodeRegionWithFetchRemoteIsHealthyWithoutUpstream(t *testing.T) {
 	t.Parallel()
 	r := healthtest.Healthy()
 	office := proto.CloneOf(r.GetMembers()[0])
-	office.Member.Id, office.Member.Region, office.Member.Features = "office-1", "office", uint64(ring.FetchRemote)
+	office.Member.Id, office.Member.Region, office.Member.Features = "office-1", "office", ring.Member{}.WithFetch(ring.FetchRemote).Features
 	office.Report.Routes = []*ringmodv1.UpstreamRoute{{Source: "public", State: ringmodv1.RouteState_ROUTE_STATE_FAILING}}
 	office.Report.Hosts[0].State = ringmodv1.HostState_HOST_STATE_DOWN
 	r.Members[0].Report.Routes = []*ringmodv1.UpstreamRoute{{Source: "public", State: ringmodv1.RouteState_ROUTE_STATE_OK}}

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -17,16 +16,16 @@ const (
 )
 
 // FetchMode returns a node's fetch mode.
-func FetchMode(m *ringmodv1.MemberStatus) fetchmode.Mode { return fetchmode.Of(featuresOf(m)) }
+func FetchMode(m *ringmodv1.MemberStatus) ring.FetchMode { return featuresOf(m).Fetch() }
 
-// AnnouncesFetchMode is fetchmode.IsAnnounced for a node's status.
-func AnnouncesFetchMode(m *ringmodv1.MemberStatus) bool { return fetchmode.IsAnnounced(featuresOf(m)) }
+// AnnouncesFetchMode is ring.Member.AnnouncesFetch for a node's status.
+func AnnouncesFetchMode(m *ringmodv1.MemberStatus) bool { return featuresOf(m).AnnouncesFetch() }
 
 func featuresOf(m *ringmodv1.MemberStatus) ring.Member {
 	return ring.Member{Features: m.GetMember().GetFeatures()}
 }
 
-func isRemote(m *ringmodv1.MemberStatus) bool { return FetchMode(m) == fetchmode.Remote }
+func isRemote(m *ringmodv1.MemberStatus) bool { return FetchMode(m) == ring.FetchRemote }
 
 func routesIn(m *ringmodv1.MemberStatus, state ringmodv1.RouteState) []*ringmodv1.UpstreamRoute {
 	return slices.DeleteFunc(slices.Clone(m.GetReport().GetRoutes()), func(r *ringmodv1.UpstreamRoute) bool { return r.GetState() != state })
@@ -41,7 +40,7 @@ func (c *cluster) isCovered(m *ringmodv1.MemberStatus) bool {
 // hasSubstitute reports whether a node that may fetch on behalf of m has a working route to source.
 func (c *cluster) hasSubstitute(m *ringmodv1.MemberStatus, source string) bool {
 	return slices.ContainsFunc(c.members(isNode, isUp), func(other *ringmodv1.MemberStatus) bool {
-		eligible := FetchMode(other) != fetchmode.Local || other.GetMember().GetRegion() == m.GetMember().GetRegion()
+		eligible := FetchMode(other) != ring.FetchLocal || other.GetMember().GetRegion() == m.GetMember().GetRegion()
 		if len(other.GetReport().GetRoutes()) == 0 { // an older release reports no routes, so use its host reports
 			return eligible && slices.ContainsFunc(other.GetReport().GetHosts(), func(h *ringmodv1.HostReport) bool {
 				return isProvenUpstream(h) && h.GetState() == ringmodv1.HostState_HOST_STATE_OK && h.GetLastError() == ""
@@ -140,10 +139,10 @@ func fetchDiffers(c *cluster) (found []finding) {
 		var announced, effective, values []string
 		for _, m := range c.members(isNode, isUp, inRegion(region)) {
 			mode := FetchMode(m).String()
-			if AnnouncesFetchMode(m) { // during an upgrade, the older nodes follow the former default
+			if AnnouncesFetchMode(m) {
 				announced = append(announced, mode)
 			}
-			effective = append(effective, featuresOf(m).Fetch().String())
+			effective = append(effective, featuresOf(m).Fetch().ForOthers().String())
 			values = append(values, mode+" on "+m.GetMember().GetId())
 		}
 		if len(unique(announced)) > 1 || len(unique(effective)) > 1 {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/ringmod/ringmod/internal/cluster/feature"
 	"github.com/ringmod/ringmod/internal/controlplane/changelog"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -139,7 +138,7 @@ func (s *Service) isWitness() bool {
 
 // transition returns the change that leads from one entry of a node to the next, or nil.
 func transition(before, after ring.Member) *change {
-	hasNewDisk := after.Boot != before.Boot && feature.Set(after.Features)&feature.NewDisk != 0
+	hasNewDisk := after.Boot != before.Boot && after.Has(ring.NewDisk)
 	hadData := before.State == ring.Active || before.State == ring.Forgotten
 	switch {
 	case after.State == ring.Active && hasNewDisk && hadData:

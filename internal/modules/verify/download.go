@@ -10,7 +10,7 @@ import (
 
 	modzip "golang.org/x/mod/zip"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -29,7 +29,7 @@ const (
 // Advance, Zip and Close must be called from a single goroutine.
 type Download struct {
 	v       *Verifier
-	options call.Options
+	options cacheapi.Options
 	r       io.ReaderAt
 	ctx     context.Context //nolint:containedctx // derived from Follow's context; canceled by Close
 	cancel  context.CancelFunc
@@ -59,7 +59,7 @@ type streamedEntry struct {
 
 // Follow returns a Download that hashes the zip being written to r. The caller reports progress
 // with Advance, and must close the Download before closing r.
-func (v *Verifier) Follow(ctx context.Context, r io.ReaderAt, o call.Options) *Download {
+func (v *Verifier) Follow(ctx context.Context, r io.ReaderAt, o cacheapi.Options) *Download {
 	ctx, cancel := context.WithCancel(ctx)
 	return &Download{v: v, options: o, r: r, ctx: ctx, cancel: cancel, wake: work.NewSignal(), done: make(chan struct{})}
 }

@@ -21,7 +21,7 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/dirhash"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 var downloadModule = module.Version{Path: "example.com/m", Version: "v1.2.3"}
@@ -42,7 +42,7 @@ func tempFile(t testing.TB, data []byte) *os.File {
 
 // verifyWithoutStreaming calls Zip on a Download that has not streamed any entries.
 func verifyWithoutStreaming(ctx context.Context, v *Verifier, f io.ReaderAt, size int64) (string, error) {
-	d := v.Follow(ctx, f, call.Options{})
+	d := v.Follow(ctx, f, cacheapi.Options{})
 	defer d.Close()
 	return d.Zip(downloadModule, size)
 }
@@ -50,7 +50,7 @@ func verifyWithoutStreaming(ctx context.Context, v *Verifier, f io.ReaderAt, siz
 // streamAll synchronously streams as many entries of a complete file as possible, and returns the
 // Download.
 func streamAll(ctx context.Context, v *Verifier, f io.ReaderAt, size int64) *Download {
-	d := v.Follow(ctx, f, call.Options{})
+	d := v.Follow(ctx, f, cacheapi.Options{})
 	d.started = true
 	d.available.Store(size)
 	d.complete.Store(true)
@@ -61,7 +61,7 @@ func streamAll(ctx context.Context, v *Verifier, f io.ReaderAt, size int64) *Dow
 // verifyInSteps simulates a download that arrives in steps. It returns the result of Zip and the
 // number of streamed entries.
 func verifyInSteps(ctx context.Context, v *Verifier, f io.ReaderAt, size int64, step func() int64) (h1 string, streamed int, err error) {
-	d := v.Follow(ctx, f, call.Options{})
+	d := v.Follow(ctx, f, cacheapi.Options{})
 	defer d.Close()
 	for at := int64(0); at < size; at = min(size, at+step()) {
 		d.Advance(at)
@@ -210,7 +210,7 @@ func TestStreamedHashOfRealZipsMatchesTheGoCommand(t *testing.T) {
 		}
 		defer f.Close()
 		size, _ := f.Seek(0, io.SeekEnd)
-		d := v.Follow(t.Context(), f, call.Options{})
+		d := v.Follow(t.Context(), f, cacheapi.Options{})
 		for at := int64(0); at < size; at += 16 << 10 {
 			d.Advance(at)
 		}
@@ -268,7 +268,7 @@ func TestStalledDownloadsDoNotHoldWorkerSlots(t *testing.T) {
 	var waiting []*Download
 	for i := range 64 {
 		w := &trackedFile{File: f}
-		d := v.Follow(ctx, w, call.Options{})
+		d := v.Follow(ctx, w, cacheapi.Options{})
 		defer d.Close()
 		available := wakeThreshold + int64(i)*1000
 		d.Advance(available)
@@ -284,7 +284,7 @@ func TestStalledDownloadsDoNotHoldWorkerSlots(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := v.Zip(t.Context(), downloadModule, f, int64(len(data)), call.Options{}); got != want || err != nil {
+	if got, err := v.Zip(t.Context(), downloadModule, f, int64(len(data)), cacheapi.Options{}); got != want || err != nil {
 		t.Errorf("Zip during 64 stalled downloads = %q, %v, want %q", got, err, want)
 	}
 	waiting[0].Close()
@@ -339,7 +339,7 @@ func TestStreamingStopsAtTheEntryCountAndUncompressedSizeLimits(t *testing.T) {
 	if got := len(d.entries); got > maxStreamedEntries {
 		t.Errorf("%d entries kept, limit %d", got, maxStreamedEntries)
 	}
-	d = New(1).Follow(t.Context(), bytes.NewReader(nil), call.Options{})
+	d = New(1).Follow(t.Context(), bytes.NewReader(nil), cacheapi.Options{})
 	defer d.Close()
 	s := &streamReader{d: d, scratch: New(1).getScratch(), remaining: 1000}
 	if err := s.sum(strings.NewReader(text(100)), &streamedEntry{hasDescriptor: true}); !errors.Is(err, errTooLong) {
@@ -351,7 +351,7 @@ func TestPanicInTheStreamingGoroutineIsRethrownToTheCaller(t *testing.T) {
 	t.Parallel()
 	data := largeZip()
 	f := &panickingReader{ReaderAt: bytes.NewReader(data)}
-	d := New(1).Follow(t.Context(), f, call.Options{})
+	d := New(1).Follow(t.Context(), f, cacheapi.Options{})
 	defer d.Close()
 	f.armed = true
 	d.Advance(int64(len(data)) - 1)

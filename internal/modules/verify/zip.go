@@ -20,7 +20,6 @@ import (
 	modzip "golang.org/x/mod/zip"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/sys/syscpu"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -86,7 +85,7 @@ func New(workers int) *Verifier {
 //
 // The error is ctx.Err() or a *cacheapi.Error with reason Broken (the zip is invalid), Malformed (m is
 // not a valid module version) or Internal (f cannot be read or copied).
-func (v *Verifier) Zip(ctx context.Context, m module.Version, f io.ReaderAt, size int64, o call.Options) (h1 string, err error) {
+func (v *Verifier) Zip(ctx context.Context, m module.Version, f io.ReaderAt, size int64, o cacheapi.Options) (h1 string, err error) {
 	d := v.Follow(ctx, f, o)
 	defer d.Close()
 	return d.Zip(m, size)

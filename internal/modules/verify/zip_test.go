@@ -20,7 +20,6 @@ import (
 	modzip "golang.org/x/mod/zip"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/verify"
 )
 
@@ -88,7 +87,7 @@ func TestZipHashMatchesTheGoCommandAcrossReadersAndWorkerCounts(t *testing.T) {
 		for name, r := range map[string]io.ReaderAt{
 			"file": f, "memory": bytes.NewReader(data), "unlinked": unlinked, "head of a longer file": longer,
 		} {
-			got, err := v.Zip(t.Context(), testModule, r, int64(len(data)), call.Options{})
+			got, err := v.Zip(t.Context(), testModule, r, int64(len(data)), cacheapi.Options{})
 			if got != want || err != nil {
 				t.Errorf("%s, %d workers: Zip = %q, %v, want %q", name, workers, got, err, want)
 			}
@@ -134,13 +133,13 @@ func TestInvalidModuleZipsAreRejected(t *testing.T) {
 	v := verify.New(2)
 	for _, test := range tests {
 		for _, r := range []io.ReaderAt{writeFile(t, test.data), bytes.NewReader(test.data)} {
-			_, err := v.Zip(t.Context(), testModule, r, int64(len(test.data)), call.Options{})
+			_, err := v.Zip(t.Context(), testModule, r, int64(len(test.data)), cacheapi.Options{})
 			checkBroken(t, test.name, err, test.want)
 		}
 	}
-	_, err := v.Zip(t.Context(), testModule, bytes.NewReader(nil), modzip.MaxZipFile+1, call.Options{})
+	_, err := v.Zip(t.Context(), testModule, bytes.NewReader(nil), modzip.MaxZipFile+1, cacheapi.Options{})
 	checkBroken(t, "large", err, "limit 524288000")
-	_, err = v.Zip(t.Context(), module.Version{Path: "example.com/m", Version: "v2.0.0"}, bytes.NewReader(good), int64(len(good)), call.Options{})
+	_, err = v.Zip(t.Context(), module.Version{Path: "example.com/m", Version: "v2.0.0"}, bytes.NewReader(good), int64(len(good)), cacheapi.Options{})
 	if got := cacheapi.ReasonOf(err); got != cacheapi.Malformed {
 		t.Errorf("version that does not fit: %v, want %v", err, cacheapi.Malformed)
 	}
@@ -164,7 +163,7 @@ func TestZipWithAnOversizedCentralDirectoryIsRejected(t *testing.T) {
 	data := b.Bytes()
 	binary.LittleEndian.PutUint16(data[len(data)-14:], 1) // entry count for this disk, in the end-of-directory record
 	binary.LittleEndian.PutUint16(data[len(data)-12:], 1) // total entry count
-	_, err := verify.New(1).Zip(t.Context(), testModule, bytes.NewReader(data), int64(len(data)), call.Options{})
+	_, err := verify.New(1).Zip(t.Context(), testModule, bytes.NewReader(data), int64(len(data)), cacheapi.Options{})
 	checkBroken(t, "directory of 36 MB", err, "directory is larger than 33554432 bytes")
 }
 
@@ -174,7 +173,7 @@ func (failingReader) ReadAt([]byte, int64) (int, error) { return 0, errors.New("
 
 func TestZipVerificationReportsReadFailuresAsInternalErrors(t *testing.T) {
 	t.Parallel()
-	_, err := verify.New(1).Zip(t.Context(), testModule, failingReader{}, 1000, call.Options{})
+	_, err := verify.New(1).Zip(t.Context(), testModule, failingReader{}, 1000, cacheapi.Options{})
 	if got := cacheapi.ReasonOf(err); err == nil || got != cacheapi.Internal {
 		t.Errorf("Zip = %v (%v), want %v", err, got, cacheapi.Internal)
 	}
@@ -187,12 +186,12 @@ func TestCanceledZipVerificationFailsWithoutLeakingAWorkerSlot(t *testing.T) {
 	data := manyFiles(t, 10)
 	v := verify.New(1)
 	for range 3 { // a leaked slot would block the call after this loop
-		_, err := v.Zip(ctx, testModule, writeFile(t, data), int64(len(data)), call.Options{})
+		_, err := v.Zip(ctx, testModule, writeFile(t, data), int64(len(data)), cacheapi.Options{})
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("Zip = %v, want %v", err, context.Canceled)
 		}
 	}
-	if _, err := v.Zip(t.Context(), testModule, writeFile(t, data), int64(len(data)), call.Options{}); err != nil {
+	if _, err := v.Zip(t.Context(), testModule, writeFile(t, data), int64(len(data)), cacheapi.Options{}); err != nil {
 		t.Error(err)
 	}
 }
@@ -209,7 +208,7 @@ func TestConcurrentZipCallsComputeTheCorrectHash(t *testing.T) {
 	var group sync.WaitGroup
 	for range 16 {
 		group.Go(func() {
-			got, err := v.Zip(t.Context(), testModule, f, int64(len(data)), call.Options{})
+			got, err := v.Zip(t.Context(), testModule, f, int64(len(data)), cacheapi.Options{})
 			if got != want || err != nil {
 				t.Errorf("Zip = %q, %v, want %q", got, err, want)
 			}
@@ -227,7 +226,7 @@ func FuzzZip(f *testing.F) {
 	v := verify.New(1)
 	name := filepath.Join(f.TempDir(), "m.zip")
 	f.Fuzz(func(t *testing.T, data []byte) {
-		got, err := v.Zip(t.Context(), testModule, bytes.NewReader(data), int64(len(data)), call.Options{})
+		got, err := v.Zip(t.Context(), testModule, bytes.NewReader(data), int64(len(data)), cacheapi.Options{})
 		if err != nil {
 			checkBroken(t, "zip", err, " ")
 			return
@@ -249,7 +248,7 @@ func BenchmarkZip(b *testing.B) {
 	b.SetBytes(int64(len(data)))
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := v.Zip(b.Context(), testModule, f, int64(len(data)), call.Options{}); err != nil {
+		if _, err := v.Zip(b.Context(), testModule, f, int64(len(data)), cacheapi.Options{}); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/source/egress"
 	"github.com/ringmod/ringmod/internal/store/table"
@@ -122,7 +121,7 @@ func (c *cluster) start(id string, mode ring.FetchMode) {
 			}
 			return egress.Public
 		},
-		Probe: func(ctx context.Context, _ egress.Source, _ string, _ call.Options) error {
+		Probe: func(ctx context.Context, _ egress.Source, _ string, _ cacheapi.Options) error {
 			c.mu.Lock()
 			n.probes++
 			l := n.link

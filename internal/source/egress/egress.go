@@ -37,7 +37,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/source/outcomes"
@@ -105,7 +104,7 @@ type Config struct {
 	SourceOf func(target.Target) Source
 	// Probe requests a small file from a source, and returns a *cacheapi.Error if that fails. For a
 	// repository host, module is one that could not be fetched.
-	Probe func(ctx context.Context, source Source, module string, o call.Options) error
+	Probe func(ctx context.Context, source Source, module string, o cacheapi.Options) error
 
 	// IsPaused, if set, reports whether a host of a source is rate limiting requests.
 	IsPaused func(Source) bool

@@ -152,7 +152,7 @@ func (m *Monitor) receive(from string, report *ringmodv1.EgressReport) error {
 func (m *Monitor) lacksBaseline(source Source, theirs summary) bool {
 	r := m.routes[source]
 	isUntried := r == nil || (r.responded().IsZero() && r.probeEnd.IsZero() && !r.probing)
-	return isUntried && theirs.latency > comparedLatency && m.cfg.Self.Fetch() == ring.FetchShared
+	return isUntried && theirs.latency > comparedLatency && m.cfg.Self.Fetch().FetchesForAll()
 }
 
 // checkOwnRoute responds to a peer's trouble with a source. This node may share that trouble, and

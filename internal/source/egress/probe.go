@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/outcomes"
 	"github.com/ringmod/ringmod/internal/work"
@@ -19,7 +18,7 @@ import (
 // The first probe that times out is repeated in the background, with a long timeout. If that is answered, the source is slow rather
 // than unreachable, and later probes get more time.
 func (m *Monitor) sendProbe(ctx context.Context, tasks *sync.WaitGroup, r *route, module string, timeout time.Duration) (timedOut bool, err error) {
-	o := call.Options{Purpose: purpose.Probe, SkipThrottled: true}
+	o := cacheapi.Options{Purpose: purpose.Probe, SkipThrottled: true}
 	if r.source.isRepository() {
 		o.Purpose = purpose.QueuedProbe
 	}

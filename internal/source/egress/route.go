@@ -143,7 +143,7 @@ type baseline struct {
 func (m *Monitor) baseline(source Source) (best baseline) {
 	for _, node := range m.cfg.Peers.Usable() {
 		s := m.reportOf(node).routes[source]
-		if node.Region == m.cfg.Self.Region || node.Fetch() != ring.FetchShared || s.state != OK {
+		if node.Region == m.cfg.Self.Region || !node.Fetch().FetchesForAll() || s.state != OK {
 			continue
 		}
 		if s.latency > 0 && (best.latency == 0 || s.latency < best.latency) {
@@ -180,7 +180,7 @@ func (m *Monitor) assess(r *route, best baseline) (State, string) {
 		return Failing, failure.Error()
 	case r.stuck != "":
 		return Slow, r.stuck
-	case m.cfg.Self.Fetch() != ring.FetchShared: // the operator has decided
+	case !m.cfg.Self.Fetch().FetchesForAll(): // the operator has decided
 		return OK, ""
 	case r.probed && best.latency > 0 && latency > limit:
 		return Slow, fmt.Sprintf("responses take %v, and %v in the fastest region", latency.Round(time.Millisecond), best.latency.Round(time.Millisecond))
@@ -314,7 +314,7 @@ func (m *Monitor) hasAlternative(req *request) bool {
 		isUntried := s.state <= OK && s.responded.IsZero()
 		works := s.state == OK && !isUntried
 		mayWork := works || (isUntried && req.beganHealthy)
-		return node.Region != m.cfg.Self.Region && node.Fetch() == ring.FetchShared && mayWork
+		return node.Region != m.cfg.Self.Region && node.Fetch().FetchesForAll() && mayWork
 	})
 }
 

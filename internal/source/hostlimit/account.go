@@ -19,7 +19,7 @@ const resumeRate = 4
 // account is the part of a host's requests that one quota may cover: those with one --credentials entry, or all
 // without one. Host.mu guards it.
 type account struct {
-	name string // see call.Options.Account
+	name string // see cacheapi.Options.Account
 
 	cause        *cacheapi.Error // set from a pause until a normal response after it
 	began, until time.Time       // of the last pause

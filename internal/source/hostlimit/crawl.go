@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -44,7 +43,7 @@ type robotsState struct {
 // The error is ctx.Err() or a *cacheapi.Error. The latter has reason Denied and wraps ErrDisallowed if
 // the path is forbidden. It has reason Busy if robots.txt cannot be read (429, 5xx or no response),
 // or if the delay would outlast the deadline of ctx.
-func (h *Host) Crawl(ctx context.Context, path string, get GetRobots, o call.Options) error {
+func (h *Host) Crawl(ctx context.Context, path string, get GetRobots, o cacheapi.Options) error {
 	if o.May(purpose.IgnoreRobots) {
 		return nil
 	}

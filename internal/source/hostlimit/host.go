@@ -11,7 +11,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/outcomes"
 	"github.com/ringmod/ringmod/internal/source/retryafter"
 )
@@ -93,10 +92,10 @@ func (h *Host) IsPaused() bool { return h.current().State == Held }
 func (h *Host) IsDown() bool { return h.reach().Down != nil }
 
 // Answered records that the host sent a response that does not signal rate limiting.
-func (h *Host) Answered() { h.accept(call.Options{}, time.Now()) }
+func (h *Host) Answered() { h.accept(cacheapi.Options{}, time.Now()) }
 
 // accept records such a response to a request with the given options.
-func (h *Host) accept(o call.Options, sent time.Time) {
+func (h *Host) accept(o cacheapi.Options, sent time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	wasDown := h.IsDown()

@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -157,7 +156,7 @@ func TestReportThatAHostIsDownSpreadsOnlyWithinTheRegion(t *testing.T) {
 		if got, want := v.states(), "a1 down 1s; a2 down 1s; a3 ok 0s; b1 ok 0s; "; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
-		if err := v.nodes["a2"].hosts.Host("x", Proxy).Turn(t.Context(), soon(), call.Options{}); cacheapi.ReasonOf(err) != cacheapi.Slow {
+		if err := v.nodes["a2"].hosts.Host("x", Proxy).Turn(t.Context(), soon(), cacheapi.Options{}); cacheapi.ReasonOf(err) != cacheapi.Slow {
 			t.Errorf("Turn on a2 returned %v, want the error that a1 reported", err)
 		}
 		x.Answered()

@@ -3,7 +3,7 @@ package hostlimit_test
 import (
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
 )
 
@@ -23,7 +23,7 @@ func TestDefaultScaleRaisesOnlyTheDefaultLimitsOfAProxy(t *testing.T) {
 		tt.cfg.Share = func() float64 { return 0.5 }
 		tt.cfg.DefaultScale = func() float64 { return 2 }
 		hosts := hostlimit.New(tt.cfg)
-		request := hosts.Host("host", tt.kind).NewRequest(false, call.Options{})
+		request := hosts.Host("host", tt.kind).NewRequest(false, cacheapi.Options{})
 		if err := request.Turn(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/outcomes"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/ring"
@@ -26,7 +25,7 @@ func soon() time.Time { return time.Now().Add(10 * time.Second) }
 func wantTurn(t *testing.T, h *Host) {
 	t.Helper()
 	start := time.Now()
-	if err := h.Turn(t.Context(), soon(), call.Options{}); err != nil || time.Since(start) > 0 {
+	if err := h.Turn(t.Context(), soon(), cacheapi.Options{}); err != nil || time.Since(start) > 0 {
 		t.Fatalf("Turn returned after %v with %v, want immediate success", time.Since(start), err)
 	}
 }
@@ -36,7 +35,7 @@ func wantTurn(t *testing.T, h *Host) {
 func wantRefusal(t *testing.T, h *Host, reason cacheapi.Reason, text string, left time.Duration) {
 	t.Helper()
 	start := time.Now()
-	err := h.Turn(t.Context(), soon(), call.Options{})
+	err := h.Turn(t.Context(), soon(), cacheapi.Options{})
 	e, ok := errors.AsType[*cacheapi.Error](err)
 	if !ok || e.Reason != reason || e.Source != h.Name() || !strings.Contains(e.Text, text) || e.RetryAfter != left || time.Since(start) > 0 {
 		t.Fatalf("got %#v after %v, want an immediate %v with %q and RetryAfter %v", err, time.Since(start), reason, text, left)
@@ -55,14 +54,14 @@ func TestRequestsPauseWhileThrottledAndResumeWithoutABurst(t *testing.T) {
 		}
 		h.Answered() // a response to a request that was already in flight
 		wantRefusal(t, h, cacheapi.Busy, "429 Too Many Requests", 30*time.Second)
-		if _, err := h.Enter(t.Context(), false, soon(), call.Options{}); cacheapi.ReasonOf(err) != cacheapi.Busy {
+		if _, err := h.Enter(t.Context(), false, soon(), cacheapi.Options{}); cacheapi.ReasonOf(err) != cacheapi.Busy {
 			t.Errorf("Enter on a throttled host returned %v", err)
 		}
 		time.Sleep(25 * time.Second)
 		start := time.Now()
 		var perSecond [5]int // the last 5 s of throttling end before the deadline, so Turn waits
 		for {
-			if err := h.Turn(t.Context(), soon(), call.Options{}); err != nil {
+			if err := h.Turn(t.Context(), soon(), cacheapi.Options{}); err != nil {
 				t.Fatal(err)
 			}
 			second := int(time.Since(start)/time.Second) - 5
@@ -103,7 +102,7 @@ func TestThrottlingWithoutRetryAfterBacksOffExponentially(t *testing.T) {
 		h := New(Config{}).Host("a", Proxy)
 		for _, seconds := range []int{1, 2, 4, 8, 15, 15} {
 			want := time.Duration(seconds) * time.Second
-			if err := h.Turn(t.Context(), soon(), call.Options{}); err != nil {
+			if err := h.Turn(t.Context(), soon(), cacheapi.Options{}); err != nil {
 				t.Fatal(err)
 			}
 			if got := h.Refused(0, false, "429"); got != want {
@@ -168,21 +167,21 @@ func TestHostPassSkipsTheRateLimitButNotTheBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{Rate: 1}).Host("store", Repository)
 		for range 100 {
-			if err := h.Pass(t.Context(), soon(), call.Options{}); err != nil {
+			if err := h.Pass(t.Context(), soon(), cacheapi.Options{}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		markDown(h, &cacheapi.Error{Reason: cacheapi.Broken, Source: "store", Text: "connection refused"})
-		if err := h.Pass(t.Context(), soon(), call.Options{}); cacheapi.ReasonOf(err) != cacheapi.Broken {
+		if err := h.Pass(t.Context(), soon(), cacheapi.Options{}); cacheapi.ReasonOf(err) != cacheapi.Broken {
 			t.Errorf("Pass on a host that is down returned %v", err)
 		}
 		time.Sleep(outcomes.MinBackoff)
 		for range 3 { // Pass never starts a probe, which would block other requests until its outcome is reported
-			if err := h.Pass(t.Context(), soon(), call.Options{}); err != nil {
+			if err := h.Pass(t.Context(), soon(), cacheapi.Options{}); err != nil {
 				t.Error(err)
 			}
 		}
-		if h.Refused(time.Minute, true, "503 Slow Down"); cacheapi.ReasonOf(h.Pass(t.Context(), soon(), call.Options{})) != cacheapi.Busy {
+		if h.Refused(time.Minute, true, "503 Slow Down"); cacheapi.ReasonOf(h.Pass(t.Context(), soon(), cacheapi.Options{})) != cacheapi.Busy {
 			t.Error("Pass on a throttled host did not return Busy")
 		}
 	})
@@ -250,7 +249,7 @@ func TestRequestRateDependsOnTheHostKindAndTheNodesShareOfTheLimit(t *testing.T)
 			end := time.Now().Add(10 * time.Second)
 			for range 20 {
 				group.Go(func() {
-					for h.Turn(t.Context(), end, call.Options{}) == nil {
+					for h.Turn(t.Context(), end, cacheapi.Options{}) == nil {
 						mu.Lock()
 						got++
 						mu.Unlock()
@@ -274,7 +273,7 @@ func TestConcurrencyLimitReservesSlotsForSmallRequests(t *testing.T) {
 		var mu sync.Mutex
 		active := map[bool]int{}
 		enter := func(large bool) {
-			leave, err := h.Enter(t.Context(), large, soon(), call.Options{})
+			leave, err := h.Enter(t.Context(), large, soon(), cacheapi.Options{})
 			if err != nil {
 				return
 			}
@@ -321,13 +320,13 @@ func TestEnterStopsWaitingForASlotWhenItsContextExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{AtOnce: 1}).Host("a", Proxy)
-		leave, err := h.Enter(t.Context(), false, soon(), call.Options{})
+		leave, err := h.Enter(t.Context(), false, soon(), cacheapi.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := h.Enter(ctx, false, soon(), call.Options{}); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := h.Enter(ctx, false, soon(), cacheapi.Options{}); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("waiting ended with %v", err)
 		}
 		leave()

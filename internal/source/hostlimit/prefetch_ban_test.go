@@ -5,15 +5,15 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 )
 
 func TestThrottlingAfterAPrefetchStopsPrefetchesButNotClients(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		host, prefetch := New(Config{}).Host("proxy.test", Proxy), call.Options{Purpose: purpose.Prefetch, Demand: t.Context()}
-		admits := func(o call.Options) bool {
+		host, prefetch := New(Config{}).Host("proxy.test", Proxy), cacheapi.Options{Purpose: purpose.Prefetch, Demand: t.Context()}
+		admits := func(o cacheapi.Options) bool {
 			leave, err := host.Enter(t.Context(), false, time.Now(), o)
 			if err == nil {
 				leave()
@@ -26,7 +26,7 @@ func TestThrottlingAfterAPrefetchStopsPrefetchesButNotClients(t *testing.T) {
 			}
 			host.Refused(0, false, "429")
 			time.Sleep(time.Second)
-			if !admits(call.Options{}) {
+			if !admits(cacheapi.Options{}) {
 				t.Error("a client is refused")
 			}
 			host.Answered()

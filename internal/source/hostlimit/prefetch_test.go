@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/outcomes"
 )
@@ -28,7 +27,7 @@ func TestPrefetchIsRejectedWhileAHostIsThrottledOrDown(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := New(Config{}).Host("a", Proxy)
 				setup(h)
-				prefetch := call.Options{Purpose: purpose.Prefetch, Demand: t.Context()}
+				prefetch := cacheapi.Options{Purpose: purpose.Prefetch, Demand: t.Context()}
 				if _, err := h.Enter(t.Context(), false, soon(), prefetch); cacheapi.ReasonOf(err) != cacheapi.Busy {
 					t.Errorf("Enter returned %v, want %v", err, cacheapi.Busy)
 				}
@@ -47,7 +46,7 @@ func TestPrefetchLeavesHalfOfTheBurstForClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{Rate: 100}).Host("a", Proxy)
 		wanted, promote := context.WithCancel(t.Context())
-		prefetch := call.Options{Purpose: purpose.Prefetch, Demand: wanted}
+		prefetch := cacheapi.Options{Purpose: purpose.Prefetch, Demand: wanted}
 		start := time.Now()
 		for range 50 {
 			if err := h.Turn(t.Context(), soon(), prefetch); err != nil {
@@ -64,7 +63,7 @@ func TestPrefetchLeavesHalfOfTheBurstForClients(t *testing.T) {
 		}()
 		synctest.Wait()
 		for range 49 {
-			_ = h.Turn(t.Context(), soon(), call.Options{})
+			_ = h.Turn(t.Context(), soon(), cacheapi.Options{})
 		}
 		promote()
 		if took := <-promoted; took != 0 {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
@@ -68,10 +67,10 @@ func TestOnlyDefaultLimitsHaveAMinimumPerNode(t *testing.T) {
 
 // requestAs waits for a slot and a turn like a client's fill, and then calls send.
 func requestAs(ctx context.Context, h *Host, client queuing.Client, send func()) error {
-	return requestWith(ctx, h, client, call.Options{}, send)
+	return requestWith(ctx, h, client, cacheapi.Options{}, send)
 }
 
-func requestWith(ctx context.Context, h *Host, client queuing.Client, o call.Options, send func()) error {
+func requestWith(ctx context.Context, h *Host, client queuing.Client, o cacheapi.Options, send func()) error {
 	ctx, _ = queuing.Start(ctx, client, nil)
 	leave, err := h.Enter(ctx, false, time.Now(), o)
 	if err != nil {
@@ -199,7 +198,7 @@ func TestWaitForOneRepositoryIsReportedOnlyIfTheRateCausesIt(t *testing.T) {
 			h := New(Config{Rate: 1}).Host("a.test", Repository)
 			for range 50 {
 				go func() {
-					_ = requestWith(t.Context(), h, 1, call.Options{Group: "repository"}, func() { _ = work.Sleep(t.Context(), duration) })
+					_ = requestWith(t.Context(), h, 1, cacheapi.Options{Group: "repository"}, func() { _ = work.Sleep(t.Context(), duration) })
 				}()
 			}
 			<-time.After(20 * time.Second)

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
@@ -18,7 +18,7 @@ import (
 type Request struct {
 	host     *Host
 	large    bool
-	options  call.Options
+	options  cacheapi.Options
 	deadline time.Time // of waits for a pause; if zero, see account.isHopeless
 
 	leave        func() // nil while it has no slot
@@ -29,7 +29,7 @@ type Request struct {
 }
 
 // NewRequest returns a request to h that has no slot yet. Zips and git fetches are large.
-func (h *Host) NewRequest(large bool, o call.Options) *Request {
+func (h *Host) NewRequest(large bool, o cacheapi.Options) *Request {
 	return &Request{host: h, large: large, options: o}
 }
 

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )
 
@@ -18,10 +17,10 @@ var errGaveUp = errors.New("the request was not queued again")
 
 // request sends one request for a repository. The host responds after 10 ms, and names the delay if it refuses.
 func request(ctx context.Context, h *Host, repository string, refuses func() (delay time.Duration, refused bool)) error {
-	return sendWith(ctx, h, call.Options{Group: repository}, refuses)
+	return sendWith(ctx, h, cacheapi.Options{Group: repository}, refuses)
 }
 
-func sendWith(ctx context.Context, h *Host, o call.Options, refuses func() (delay time.Duration, refused bool)) error {
+func sendWith(ctx context.Context, h *Host, o cacheapi.Options, refuses func() (delay time.Duration, refused bool)) error {
 	r := h.NewRequest(false, o)
 	defer r.Leave()
 	for {
@@ -71,7 +70,7 @@ func TestRequestWaitsOutALimitUnlessItLastsTooLong(t *testing.T) {
 				t.Errorf("%s: marked as throttled: %v, want %v", name, isMarked, isLong)
 			}
 			if tt.fails && tt.named > 0 { // a named delay concerns the host only once another module is refused too
-				_ = sendWith(ctx, h, call.Options{Group: "y", SkipThrottled: true}, func() (time.Duration, bool) { return 6 * time.Minute, true })
+				_ = sendWith(ctx, h, cacheapi.Options{Group: "y", SkipThrottled: true}, func() (time.Duration, bool) { return 6 * time.Minute, true })
 			}
 			if got := h.report().WaitExceeded; got != tt.fails {
 				t.Errorf("%s: WaitExceeded is %v", name, got)
@@ -86,7 +85,7 @@ func TestRefusalsOfOneBurstCountOnce(t *testing.T) {
 		h := New(Config{}).Host("a", Proxy)
 		var burst []*Request
 		for _, group := range []string{"x", "y", "z"} {
-			r := h.NewRequest(false, call.Options{Group: group})
+			r := h.NewRequest(false, cacheapi.Options{Group: group})
 			if err := r.Turn(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -159,7 +158,7 @@ func TestQueueIsReleasedOnceSeveralRepositoriesOfAHostHang(t *testing.T) {
 	for _, hanging := range [][]string{{"x", "x", "y"}, {"x", "y", "z"}} {
 		synctest.Test(t, func(t *testing.T) {
 			h, began := New(Config{AtOnce: 1}).Host("a", Repository), time.Now()
-			first := h.NewRequest(false, call.Options{})
+			first := h.NewRequest(false, cacheapi.Options{})
 			if err := first.Turn(t.Context()); err != nil {
 				t.Fatal(err)
 			}

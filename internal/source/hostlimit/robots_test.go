@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 )
 
@@ -90,7 +89,7 @@ func (s *site) get(context.Context, string) (int, []byte, error) {
 	return s.status, []byte(s.body), s.err
 }
 
-var auditOptions = call.Options{Purpose: purpose.Audit}
+var auditOptions = cacheapi.Options{Purpose: purpose.Audit}
 
 func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 	t.Parallel()
@@ -110,7 +109,7 @@ func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := New(Config{})
 			h := s.Host("git.test", Repository)
-			if err := h.Crawl(t.Context(), "/a/b", test.site.get, call.Options{}); err != nil || test.site.fetches > 0 {
+			if err := h.Crawl(t.Context(), "/a/b", test.site.get, cacheapi.Options{}); err != nil || test.site.fetches > 0 {
 				t.Errorf("%s: client request: %v, robots.txt fetched %d times", name, err, test.site.fetches)
 			}
 			for range 3 {
@@ -150,7 +149,7 @@ func TestNodeWithHalfOfTheUpstreamLimitsWaitsTwiceTheCrawlDelay(t *testing.T) {
 			if e, ok := errors.AsType[*cacheapi.Error](err); !ok || e.Reason != cacheapi.Busy || e.RetryAfter != 20*time.Second {
 				t.Fatalf("with a shorter deadline: %#v, want Busy with RetryAfter 20s", err)
 			}
-			if err := h.Crawl(ctx, "/b", get, call.Options{}); err != nil {
+			if err := h.Crawl(ctx, "/b", get, cacheapi.Options{}); err != nil {
 				t.Errorf("client request: %v", err)
 			}
 		}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )
@@ -20,7 +19,7 @@ import (
 // refuseOnce sends one request that the host refuses with the given delay.
 func refuseOnce(t *testing.T, h *Host, account, module string, delay time.Duration) {
 	t.Helper()
-	o := call.Options{Account: account, Group: module, SkipThrottled: true}
+	o := cacheapi.Options{Account: account, Group: module, SkipThrottled: true}
 	if err := sendWith(t.Context(), h, o, func() (time.Duration, bool) { return delay, true }); !errors.Is(err, errGaveUp) {
 		t.Fatalf("%s: got %v, want a refusal by the host", module, err)
 	}
@@ -30,7 +29,7 @@ func refuseOnce(t *testing.T, h *Host, account, module string, delay time.Durati
 func waitOf(t *testing.T, h *Host, account, module string) time.Duration {
 	t.Helper()
 	start, sent := time.Now(), time.Time{}
-	err := sendWith(t.Context(), h, call.Options{Account: account, Group: module}, func() (time.Duration, bool) {
+	err := sendWith(t.Context(), h, cacheapi.Options{Account: account, Group: module}, func() (time.Duration, bool) {
 		sent = time.Now()
 		return accepts()
 	})
@@ -67,7 +66,7 @@ func TestNamedDelayDoesNotStopReadahead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{}).Host("a", Proxy)
 		for _, module := range []string{"a.test/before", "a.test/after"} {
-			leave, err := h.Enter(t.Context(), false, time.Now(), call.Options{Group: module, Purpose: purpose.Prefetch, Demand: t.Context()})
+			leave, err := h.Enter(t.Context(), false, time.Now(), cacheapi.Options{Group: module, Purpose: purpose.Prefetch, Demand: t.Context()})
 			if err != nil {
 				t.Fatalf("prefetch of %s: %v", module, err)
 			}
@@ -112,7 +111,7 @@ func TestErrorOfAPauseNamesNoModule(t *testing.T) {
 		h := New(Config{}).Host("a", Proxy)
 		refuseOnce(t, h, "", "a.test/secret1", time.Hour)
 		refuseOnce(t, h, "", "a.test/secret2", time.Hour)
-		err := sendWith(t.Context(), h, call.Options{Group: "a.test/y", SkipThrottled: true}, accepts)
+		err := sendWith(t.Context(), h, cacheapi.Options{Group: "a.test/y", SkipThrottled: true}, accepts)
 		if e := cacheapi.Details(err); e.Reason != cacheapi.Busy || e.ModuleOnly || strings.Contains(e.Error(), "secret") {
 			t.Errorf("got %#v, want the host's pause without a module", e)
 		}
@@ -135,7 +134,7 @@ func TestPauseOfACodeHostStopsOnlyOneAccount(t *testing.T) {
 				if wait := waitOf(t, h, "a.test/team2", "a.test/team2/z"); wait != 0 {
 					t.Errorf("account %q: another account waited %v", paused, wait)
 				}
-				err := sendWith(t.Context(), h, call.Options{Account: paused, Group: "a.test/team1/z", SkipThrottled: true}, accepts)
+				err := sendWith(t.Context(), h, cacheapi.Options{Account: paused, Group: "a.test/team1/z", SkipThrottled: true}, accepts)
 				if !errors.Is(err, ErrLeftAlone) {
 					t.Errorf("account %q: got %v, want its pause", paused, err)
 				}
@@ -151,16 +150,16 @@ func TestOnlyARequestForWhichAClientWaitsIsRepeated(t *testing.T) {
 		return op.Join(ctx)
 	}
 	for name, tt := range map[string]struct {
-		options call.Options
+		options cacheapi.Options
 		prepare func(*queuing.Op)
 		want    int
 	}{
-		"client":            {call.Options{}, func(op *queuing.Op) { join(op, 1) }, 2},
-		"client left":       {call.Options{}, func(op *queuing.Op) { join(op, 1)() }, 1},
-		"client leaves":     {call.Options{}, func(op *queuing.Op) { time.AfterFunc(time.Second, join(op, 1)) }, 1},
-		"background":        {call.Options{Purpose: purpose.Completion}, func(op *queuing.Op) { join(op, 0) }, 1},
-		"joined background": {call.Options{Purpose: purpose.Completion}, func(op *queuing.Op) { join(op, 0); join(op, 1) }, 2},
-		"prefetch":          {call.Options{}, func(op *queuing.Op) { join(op, 1); op.MarkPrefetch(func() bool { return true }) }, 1},
+		"client":            {cacheapi.Options{}, func(op *queuing.Op) { join(op, 1) }, 2},
+		"client left":       {cacheapi.Options{}, func(op *queuing.Op) { join(op, 1)() }, 1},
+		"client leaves":     {cacheapi.Options{}, func(op *queuing.Op) { time.AfterFunc(time.Second, join(op, 1)) }, 1},
+		"background":        {cacheapi.Options{Purpose: purpose.Completion}, func(op *queuing.Op) { join(op, 0) }, 1},
+		"joined background": {cacheapi.Options{Purpose: purpose.Completion}, func(op *queuing.Op) { join(op, 0); join(op, 1) }, 2},
+		"prefetch":          {cacheapi.Options{}, func(op *queuing.Op) { join(op, 1); op.MarkPrefetch(func() bool { return true }) }, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, op := queuing.Share(t.Context(), nil)
@@ -248,7 +247,7 @@ func TestClientsTakeTurnsWhileRequestsResume(t *testing.T) {
 		for i, client := range slices.Concat(slices.Repeat([]queuing.Client{heavy}, 24), slices.Repeat([]queuing.Client{light}, 4)) {
 			requests.Go(func() {
 				ctx, _ := queuing.Start(t.Context(), client, nil)
-				err := sendWith(ctx, h, call.Options{Group: fmt.Sprint("a.test/m", i)}, func() (time.Duration, bool) {
+				err := sendWith(ctx, h, cacheapi.Options{Group: fmt.Sprint("a.test/m", i)}, func() (time.Duration, bool) {
 					mu.Lock()
 					defer mu.Unlock()
 					order = append(order, client)

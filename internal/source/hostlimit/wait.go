@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/outcomes"
 	"github.com/ringmod/ringmod/internal/work"
@@ -26,7 +25,7 @@ const (
 )
 
 // requestUntil returns a Request that waits for no pause that outlasts the deadline.
-func (h *Host) requestUntil(deadline time.Time, large bool, o call.Options) *Request {
+func (h *Host) requestUntil(deadline time.Time, large bool, o cacheapi.Options) *Request {
 	if deadline.IsZero() {
 		deadline = time.Now()
 	}
@@ -36,7 +35,7 @@ func (h *Host) requestUntil(deadline time.Time, large bool, o call.Options) *Req
 // Enter waits for a concurrency slot. Like Turn, it fails immediately if the host's backoff forbids
 // the request; a prefetch fails during any backoff. It also fails if the host has stopped responding during
 // the wait. The caller must call leave when it has finished with the response body. Calling leave again has no effect.
-func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time, o call.Options) (leave func(), err error) {
+func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time, o cacheapi.Options) (leave func(), err error) {
 	return h.requestUntil(deadline, large, o).enter(ctx)
 }
 
@@ -46,13 +45,13 @@ func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time, o call
 //
 // The requests of a node's or gateway's clients take turns for the rate limit, however long that takes.
 // For them, deadline limits only the wait for a host that is throttled.
-func (h *Host) Turn(ctx context.Context, deadline time.Time, o call.Options) error {
+func (h *Host) Turn(ctx context.Context, deadline time.Time, o cacheapi.Options) error {
 	return h.requestUntil(deadline, false, o).awaitTurn(ctx, false)
 }
 
 // Pass is like Turn for a request that was already counted against another host's rate limit, such
 // as a redirect from a module proxy to an object store. The caller need not report the outcome.
-func (h *Host) Pass(ctx context.Context, deadline time.Time, o call.Options) error {
+func (h *Host) Pass(ctx context.Context, deadline time.Time, o cacheapi.Options) error {
 	for r := h.requestUntil(deadline, false, o); ; {
 		if err := r.awaitBackoff(ctx, h); err != nil || r.begin(ctx, false) {
 			return err
@@ -94,12 +93,12 @@ func (r *Request) enter(ctx context.Context) (leave func(), err error) {
 	return sync.OnceFunc(leave), nil
 }
 
-func (h *Host) acquireSlot(ctx context.Context, large bool, o call.Options) (leave func(), err error) {
+func (h *Host) acquireSlot(ctx context.Context, large bool, o cacheapi.Options) (leave func(), err error) {
 	leaveHost, err := h.queue.slots.Enter(ctx, large, o)
 	if err != nil || h.queue.kind() == Proxy {
 		return leaveHost, err
 	}
-	leaveProcess, err := h.set.repositories.Enter(ctx, false, call.Options{Group: h.name})
+	leaveProcess, err := h.set.repositories.Enter(ctx, false, cacheapi.Options{Group: h.name})
 	if err != nil {
 		leaveHost()
 		return nil, err
@@ -176,7 +175,7 @@ func (r *Request) awaitResumption(ctx context.Context) error {
 	if !isResuming || !r.options.May(purpose.Queue) {
 		return nil
 	}
-	leave, err := a.resuming.Enter(ctx, false, call.Options{})
+	leave, err := a.resuming.Enter(ctx, false, cacheapi.Options{})
 	if err != nil {
 		return context.Cause(ctx)
 	}
@@ -278,7 +277,7 @@ func (r *Request) awaitToken(ctx context.Context) error {
 		takesTurns := op != nil && !prefetch && o.May(purpose.Queue)
 		if takesTurns && leave == nil {
 			var err error
-			if leave, err = h.queue.tokens.Enter(ctx, false, call.Options{}); err != nil {
+			if leave, err = h.queue.tokens.Enter(ctx, false, cacheapi.Options{}); err != nil {
 				return context.Cause(ctx)
 			}
 		}
@@ -324,7 +323,7 @@ func (r *Request) tokenDeadline() time.Time {
 // mustWait reports whether a backoff forbids sending r now. The mutex of its host must be held.
 func (r *Request) mustWait(ctx context.Context) bool {
 	now := time.Now()
-	immediate := Request{deadline: now, options: call.Options{Account: r.options.Account, Group: r.options.Group}}
+	immediate := Request{deadline: now, options: cacheapi.Options{Account: r.options.Account, Group: r.options.Group}}
 	return immediate.backoffError(ctx, r.host, now) != nil
 }
 

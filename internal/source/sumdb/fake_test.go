@@ -19,7 +19,6 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -95,7 +94,7 @@ type remote struct {
 	intercept func(rest string, data []byte, err error) ([]byte, error)
 }
 
-func (r *remote) Fetch(ctx context.Context, t target.Target, _ call.Options) ([]byte, error) {
+func (r *remote) Fetch(ctx context.Context, t target.Target, _ cacheapi.Options) ([]byte, error) {
 	r.mu.Lock()
 	r.counts[t.Rest]++
 	db, intercept := r.db, r.intercept
@@ -159,7 +158,7 @@ func (s *storage) ReadFile(_ context.Context, name string) ([]byte, error) {
 	return bytes.Clone(data), nil
 }
 
-func (s *storage) WriteFile(_ context.Context, name string, data []byte, _ call.Options) error {
+func (s *storage) WriteFile(_ context.Context, name string, data []byte, _ cacheapi.Options) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if old, ok := s.files[name]; ok && !bytes.Equal(old, data) && !s.damaged[name] {
@@ -263,7 +262,7 @@ func (r *rig) restart() {
 
 func (r *rig) lookup(i int) []byte {
 	r.t.Helper()
-	data, err := r.Lookup(r.t.Context(), mod(i), call.Options{})
+	data, err := r.Lookup(r.t.Context(), mod(i), cacheapi.Options{})
 	if err != nil {
 		r.t.Fatalf("Lookup(%v): %v", mod(i), err)
 	}
@@ -276,7 +275,7 @@ func (r *rig) tile(rest string) ([]byte, error) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return r.Tile(r.t.Context(), t, call.Options{})
+	return r.Tile(r.t.Context(), t, cacheapi.Options{})
 }
 
 // checkStored checks that every stored tile matches the database's.
@@ -307,9 +306,9 @@ func (c *client) ReadRemote(path string) ([]byte, error) {
 		return nil, err
 	}
 	if t.Kind == target.SumdbLookup {
-		return c.Lookup(c.t.Context(), t.Module(), call.Options{})
+		return c.Lookup(c.t.Context(), t.Module(), cacheapi.Options{})
 	}
-	return c.Tile(c.t.Context(), t, call.Options{})
+	return c.Tile(c.t.Context(), t, cacheapi.Options{})
 }
 
 func (c *client) ReadConfig(file string) ([]byte, error) {

@@ -10,14 +10,13 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 )
 
 func TestPanicInLookupIsReturnedAsAnInternalError(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.remote.set(func(string, []byte, error) ([]byte, error) { panic("parser bug") })
-	if _, err := r.Lookup(t.Context(), mod(1), call.Options{}); err == nil || cacheapi.ReasonOf(err) != cacheapi.Internal {
+	if _, err := r.Lookup(t.Context(), mod(1), cacheapi.Options{}); err == nil || cacheapi.ReasonOf(err) != cacheapi.Internal {
 		t.Errorf("got %v, want an internal error", err)
 	}
 }
@@ -33,17 +32,17 @@ func TestLookupFailsWithBusyWhileTooManyAbandonedLookupsAreRunning(t *testing.T)
 		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
 		for i := range limit {
-			_, _ = r.Lookup(canceled, module.Version{Path: fmt.Sprintf("example.com/flood%d", i), Version: "v1.0.0"}, call.Options{})
+			_, _ = r.Lookup(canceled, module.Version{Path: fmt.Sprintf("example.com/flood%d", i), Version: "v1.0.0"}, cacheapi.Options{})
 		}
 		synctest.Wait()
 		start := time.Now()
-		_, err := r.Lookup(t.Context(), mod(1), call.Options{})
+		_, err := r.Lookup(t.Context(), mod(1), cacheapi.Options{})
 		if took := time.Since(start); cacheapi.ReasonOf(err) != cacheapi.Busy || took > 0 {
 			t.Errorf("got %v after %v, want %v immediately while %d others wait", err, took, cacheapi.Busy, limit)
 		}
 		close(gate)
 		synctest.Wait()
-		if _, err := r.Lookup(t.Context(), mod(1), call.Options{}); err != nil {
+		if _, err := r.Lookup(t.Context(), mod(1), cacheapi.Options{}); err != nil {
 			t.Errorf("got %v when the flood is over, want the record", err)
 		}
 	})

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/hang"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )
@@ -28,7 +27,7 @@ type head struct {
 // Latest returns the newest known signed tree head, exactly as the database sent it. It queries the
 // database if the last response is over a minute old. If the query fails or is throttled, it falls back to the
 // stored head, unless there is none or the response failed verification.
-func (d *DB) Latest(ctx context.Context, o call.Options) ([]byte, error) {
+func (d *DB) Latest(ctx context.Context, o cacheapi.Options) ([]byte, error) {
 	isThrottled := func(ctx context.Context) bool {
 		stored := d.head.Load()
 		return queuing.From(ctx).ThrottledBy() != "" && stored != nil && stored.msg != nil
@@ -54,7 +53,7 @@ func (d *DB) Latest(ctx context.Context, o call.Options) ([]byte, error) {
 
 // Size returns the size of the newest tree. Unlike Latest, it fails if fetching the head fails.
 func (d *DB) Size(ctx context.Context) (int64, error) {
-	if err := d.refresh(ctx, latestMaxAge, call.Options{}); err != nil {
+	if err := d.refresh(ctx, latestMaxAge, cacheapi.Options{}); err != nil {
 		return 0, err
 	}
 	return d.head.Load().N, nil
@@ -62,11 +61,11 @@ func (d *DB) Size(ctx context.Context) (int64, error) {
 
 // refresh fetches and verifies the database's latest head, and keeps it if it is newer. It makes no
 // request if the last one succeeded within maxAge or was made within minRefreshInterval.
-func (d *DB) refresh(ctx context.Context, maxAge time.Duration, o call.Options) error {
+func (d *DB) refresh(ctx context.Context, maxAge time.Duration, o cacheapi.Options) error {
 	if readsImport(o) {
 		return d.importHead(ctx, o)
 	}
-	_, err := d.shared(ctx, "latest", o, func(ctx context.Context, o call.Options) ([]byte, error) {
+	_, err := d.shared(ctx, "latest", o, func(ctx context.Context, o cacheapi.Options) ([]byte, error) {
 		if ok, err := d.beginRefresh(maxAge); !ok {
 			return nil, err
 		}
@@ -164,7 +163,7 @@ func (d *DB) current(ctx context.Context) (*head, error) {
 }
 
 // merge verifies that h is consistent with the newest head, and makes h the newest if it is larger.
-func (d *DB) merge(ctx context.Context, h *head, o call.Options) error {
+func (d *DB) merge(ctx context.Context, h *head, o cacheapi.Options) error {
 	for {
 		newest, err := d.current(ctx)
 		if err != nil {
@@ -203,7 +202,7 @@ func (d *DB) advance(ctx context.Context, from, to *head) bool {
 // checkContains proves that the older tree is a prefix of the newer one. As a side effect, it
 // stores the older tree's partial tiles at the width that they have in the newer tree, which is
 // needed to serve earlier lookups offline.
-func (d *DB) checkContains(ctx context.Context, newer, older *head, o call.Options) error {
+func (d *DB) checkContains(ctx context.Context, newer, older *head, o cacheapi.Options) error {
 	if newer.Tree == older.Tree {
 		return nil
 	}

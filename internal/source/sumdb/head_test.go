@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 )
 
 func TestLatestTreeHeadIsFetchedOnceAMinuteAndNeverRolledBack(t *testing.T) {
@@ -15,7 +14,7 @@ func TestLatestTreeHeadIsFetchedOnceAMinuteAndNeverRolledBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.remote.set(down)
-		_, err := r.Latest(t.Context(), call.Options{})
+		_, err := r.Latest(t.Context(), cacheapi.Options{})
 		checkReason(t, "down from the start", err, cacheapi.Broken)
 		r.remote.set(nil)
 		time.Sleep(time.Second)
@@ -25,7 +24,7 @@ func TestLatestTreeHeadIsFetchedOnceAMinuteAndNeverRolledBack(t *testing.T) {
 			before := r.remote.requests("latest")
 			want, _ := r.db.get("latest")
 			for range 3 {
-				got, err := r.Latest(t.Context(), call.Options{})
+				got, err := r.Latest(t.Context(), cacheapi.Options{})
 				if err != nil || !bytes.Equal(got, want) {
 					t.Errorf("minute %d: Latest = %q, %v, want %q", minute, got, err, want)
 				}
@@ -46,13 +45,13 @@ func TestLatestTreeHeadIsFetchedOnceAMinuteAndNeverRolledBack(t *testing.T) {
 			}
 			return data, err
 		})
-		if got, err := r.Latest(t.Context(), call.Options{}); err != nil || !bytes.Equal(got, newest) {
+		if got, err := r.Latest(t.Context(), cacheapi.Options{}); err != nil || !bytes.Equal(got, newest) {
 			t.Errorf("older head at the remote: Latest = %q, %v, want the newest", got, err)
 		}
 		time.Sleep(time.Hour)
 		r.remote.set(down)
 		r.restart()
-		if got, err := r.Latest(t.Context(), call.Options{}); err != nil || !bytes.Equal(got, newest) {
+		if got, err := r.Latest(t.Context(), cacheapi.Options{}); err != nil || !bytes.Equal(got, newest) {
 			t.Errorf("remote down: Latest = %q, %v, want the newest", got, err)
 		}
 	})
@@ -71,7 +70,7 @@ func TestTreeHeadSupersededByAConcurrentLookupIsNotReportedAsAProblem(t *testing
 		}
 		return data, err
 	})
-	if _, err := r.Latest(t.Context(), call.Options{}); err != nil {
+	if _, err := r.Latest(t.Context(), cacheapi.Options{}); err != nil {
 		t.Fatal(err)
 	}
 	if records, problem := r.State(t.Context()); records != 11 || problem.Why != "" {

@@ -4,12 +4,12 @@ import (
 	"context"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // importHead verifies the head that an import supplies, and keeps it if it is newer. Unlike refresh, it
 // is not rate limited, and its result is not attributed to the database.
-func (d *DB) importHead(ctx context.Context, o call.Options) error {
+func (d *DB) importHead(ctx context.Context, o cacheapi.Options) error {
 	msg, err := d.fetch(ctx, d.cfg.Fetch, "latest", o)
 	if err != nil {
 		return err
@@ -22,8 +22,8 @@ func (d *DB) importHead(ctx context.Context, o call.Options) error {
 }
 
 // adoptImportedHead tries to advance to the newest head of the other nodes, because an import gives its head to only one.
-func (d *DB) adoptImportedHead(ctx context.Context, o call.Options) {
-	_, _ = d.shared(ctx, "adopt", o, func(ctx context.Context, o call.Options) ([]byte, error) { // after a failure, the current head stays
+func (d *DB) adoptImportedHead(ctx context.Context, o cacheapi.Options) {
+	_, _ = d.shared(ctx, "adopt", o, func(ctx context.Context, o cacheapi.Options) ([]byte, error) { // after a failure, the current head stays
 		if d.cfg.HeadFromMembers == nil || !d.beginAdoption() {
 			return nil, nil
 		}
@@ -50,7 +50,7 @@ func (d *DB) beginAdoption() bool {
 
 // keepImported stores an imported tile under its own name, even though this node can derive it from a wider
 // one. Requests for it go to the replicas of that name, which may not know the wider tile.
-func (d *DB) keepImported(ctx context.Context, path string, data []byte, o call.Options) {
+func (d *DB) keepImported(ctx context.Context, path string, data []byte, o cacheapi.Options) {
 	if readsImport(o) && d.load(ctx, path) == nil {
 		d.save(ctx, path, data, o)
 	}

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -41,11 +40,11 @@ func TestLookupTriesMembersBeforeTheDatabase(t *testing.T) {
 			t.Parallel()
 			r := newRig(t)
 			r.db.grow(t, 0, 3)
-			r.members = sumdb.FetchFunc(func(_ context.Context, t target.Target, _ call.Options) ([]byte, error) {
+			r.members = sumdb.FetchFunc(func(_ context.Context, t target.Target, _ cacheapi.Options) ([]byte, error) {
 				return test.members(r.db, t.Rest)
 			})
 			r.restart()
-			got, err := r.Lookup(t.Context(), mod(0), call.Options{})
+			got, err := r.Lookup(t.Context(), mod(0), cacheapi.Options{})
 			want, _ := r.db.get("lookup/example.com/m0@v1.0.0")
 			if test.reason != 0 {
 				if cacheapi.ReasonOf(err) != test.reason {
@@ -68,11 +67,11 @@ func TestMembersThatQueryEachOtherDoNotDeadlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newRig(t), newRig(t)
 		b.db = a.db
-		a.members = sumdb.FetchFunc(func(ctx context.Context, _ target.Target, _ call.Options) ([]byte, error) {
-			return b.LookupDirect(ctx, mod(0), call.Options{})
+		a.members = sumdb.FetchFunc(func(ctx context.Context, _ target.Target, _ cacheapi.Options) ([]byte, error) {
+			return b.LookupDirect(ctx, mod(0), cacheapi.Options{})
 		})
-		b.members = sumdb.FetchFunc(func(ctx context.Context, _ target.Target, _ call.Options) ([]byte, error) {
-			return a.LookupDirect(ctx, mod(0), call.Options{})
+		b.members = sumdb.FetchFunc(func(ctx context.Context, _ target.Target, _ cacheapi.Options) ([]byte, error) {
+			return a.LookupDirect(ctx, mod(0), cacheapi.Options{})
 		})
 		for _, r := range []*rig{a, b} {
 			r.db.grow(t, 0, 3)
@@ -86,9 +85,9 @@ func TestMembersThatQueryEachOtherDoNotDeadlock(t *testing.T) {
 		start := time.Now()
 		var callers sync.WaitGroup
 		for range 4 {
-			for _, lookup := range []func(context.Context, module.Version, call.Options) ([]byte, error){a.Lookup, b.Lookup, a.LookupDirect} {
+			for _, lookup := range []func(context.Context, module.Version, cacheapi.Options) ([]byte, error){a.Lookup, b.Lookup, a.LookupDirect} {
 				callers.Go(func() {
-					if _, err := lookup(t.Context(), mod(0), call.Options{}); err != nil {
+					if _, err := lookup(t.Context(), mod(0), cacheapi.Options{}); err != nil {
 						t.Error(err)
 					}
 				})

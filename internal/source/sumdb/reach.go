@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/work/task"
 )
 
@@ -46,7 +45,7 @@ func (d *DB) Run(ctx context.Context) error {
 				continue
 			}
 		}
-		_ = passes.Record(d.refresh(ctx, 0, call.Options{})) // refresh records the result
+		_ = passes.Record(d.refresh(ctx, 0, cacheapi.Options{})) // refresh records the result
 	}
 }
 

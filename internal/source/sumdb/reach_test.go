@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 )
 
 func TestDatabaseIsReportedUnreachableOnlyDuringAnOutage(t *testing.T) {
@@ -31,12 +30,12 @@ func TestDatabaseIsReportedUnreachableOnlyDuringAnOutage(t *testing.T) {
 			r := newRig(t)
 			go func() { _ = r.Run(ctx) }()
 			r.lookup(1)
-			if _, err := r.Latest(ctx, call.Options{}); err != nil {
+			if _, err := r.Latest(ctx, cacheapi.Options{}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Minute)
 			r.remote.set(tt.intercept)
-			if _, err := r.Lookup(ctx, mod(2), call.Options{}); err == nil {
+			if _, err := r.Lookup(ctx, mod(2), cacheapi.Options{}); err == nil {
 				t.Fatal("the lookup succeeded")
 			}
 			synctest.Wait()

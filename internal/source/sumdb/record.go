@@ -13,7 +13,6 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
@@ -35,17 +34,17 @@ type record struct {
 // A missing record is first requested from Config.FetchFromMembers, whose response is verified like the
 // database's. Their "not found" and Busy errors are returned to the caller. After any other
 // failure, Lookup tries the database, and then Config.FetchFromMembers again if the database is unreachable.
-func (d *DB) Lookup(ctx context.Context, m module.Version, o call.Options) ([]byte, error) {
+func (d *DB) Lookup(ctx context.Context, m module.Version, o cacheapi.Options) ([]byte, error) {
 	return d.lookupBy(ctx, m, d.cfg.FetchFromMembers, o)
 }
 
 // LookupDirect is like Lookup, but never uses Config.FetchFromMembers. It serves requests from other cluster
 // members; forwarding those could make two members wait for each other.
-func (d *DB) LookupDirect(ctx context.Context, m module.Version, o call.Options) ([]byte, error) {
+func (d *DB) LookupDirect(ctx context.Context, m module.Version, o cacheapi.Options) ([]byte, error) {
 	return d.lookupBy(ctx, m, nil, o)
 }
 
-func (d *DB) lookupBy(ctx context.Context, m module.Version, members FetchFunc, o call.Options) ([]byte, error) {
+func (d *DB) lookupBy(ctx context.Context, m module.Version, members FetchFunc, o cacheapi.Options) ([]byte, error) {
 	t, err := target.ForLookup(d.name, m)
 	if err != nil {
 		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
@@ -60,7 +59,7 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members FetchFunc, 
 	if members != nil {
 		key = "members " + rest
 	}
-	return d.sharedLimited(ctx, key, o, func(ctx context.Context, o call.Options) ([]byte, error) {
+	return d.sharedLimited(ctx, key, o, func(ctx context.Context, o cacheapi.Options) ([]byte, error) {
 		if data, rec, ok := d.storedRecord(ctx, m, rest); ok && d.recheckStored(ctx, rest, rec, o) {
 			return data, nil
 		}
@@ -90,7 +89,7 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members FetchFunc, 
 // Relay fetches a tile or the tree head from Config.Fetch for another node, which verifies it. The
 // fetch is not coalesced with this node's own requests, which may be waiting for that node.
 func (d *DB) Relay(ctx context.Context, t target.Target) ([]byte, error) {
-	return d.cfg.Fetch(ctx, t, call.Options{Relay: true})
+	return d.cfg.Fetch(ctx, t, cacheapi.Options{Relay: true})
 }
 
 func (d *DB) storedRecord(ctx context.Context, m module.Version, rest string) ([]byte, record, bool) {
@@ -105,7 +104,7 @@ func (d *DB) storedRecord(ctx context.Context, m module.Version, rest string) ([
 	return data, rec, err == nil
 }
 
-func (d *DB) lookup(ctx context.Context, from FetchFunc, m module.Version, rest string, o call.Options) ([]byte, error) {
+func (d *DB) lookup(ctx context.Context, from FetchFunc, m module.Version, rest string, o cacheapi.Options) ([]byte, error) {
 	data, err := d.fetch(ctx, from, rest, o)
 	if err != nil {
 		d.triggerProbe(err)
@@ -156,7 +155,7 @@ func (d *DB) Position(m module.Version, lookup []byte) (id, size int64, zipH1 st
 
 // verify proves that rec is in the tree and that its head is consistent with the newest one. The
 // two proofs run concurrently, so that fetching their tiles takes only one round trip.
-func (d *DB) verify(ctx context.Context, rec record, o call.Options) error {
+func (d *DB) verify(ctx context.Context, rec record, o cacheapi.Options) error {
 	newest, err := d.current(ctx)
 	if err != nil {
 		return err
@@ -193,7 +192,7 @@ func (d *DB) verify(ctx context.Context, rec record, o call.Options) error {
 
 // recheckStored verifies a stored record and returns false only on a mismatch. After any other
 // failure, stored records are served without verification for the next recheckBackoff.
-func (d *DB) recheckStored(ctx context.Context, rest string, rec record, o call.Options) bool {
+func (d *DB) recheckStored(ctx context.Context, rest string, rec record, o cacheapi.Options) bool {
 	if _, ok := d.verified.Get(rest); ok {
 		return true
 	}
@@ -230,7 +229,7 @@ const IfPrivate = "; if the module is private, list it with --private"
 //
 // A version without a record is cacheapi.Broken rather than "not found", because the content exists
 // but cannot be trusted. Other errors are those of Lookup.
-func (d *DB) Check(ctx context.Context, m module.Version, kind target.Kind, h1 string, o call.Options) error {
+func (d *DB) Check(ctx context.Context, m module.Version, kind target.Kind, h1 string, o cacheapi.Options) error {
 	version := m.Version
 	switch kind {
 	case target.Zip, target.Info:
@@ -264,7 +263,7 @@ func (d *DB) Check(ctx context.Context, m module.Version, kind target.Kind, h1 s
 	return d.mismatch(fmt.Sprintf("%s@%s: downloaded content has hash %s, but the checksum database %s", m.Path, version, h1, detail), cacheapi.ErrWrongHash)
 }
 
-func (d *DB) text(ctx context.Context, m module.Version, o call.Options) ([]byte, error) {
+func (d *DB) text(ctx context.Context, m module.Version, o cacheapi.Options) ([]byte, error) {
 	data, err := d.Lookup(ctx, m, o)
 	if err != nil {
 		return nil, err

@@ -4,7 +4,7 @@ import (
 	"context"
 	"io"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -16,7 +16,7 @@ type Remote struct {
 }
 
 // Read is a FetchFunc.
-func (d Remote) Read(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
+func (d Remote) Read(ctx context.Context, t target.Target, o cacheapi.Options) ([]byte, error) {
 	resp, err := d.Open(ctx, t, o)
 	if err != nil {
 		return nil, err
@@ -26,7 +26,7 @@ func (d Remote) Read(ctx context.Context, t target.Target, o call.Options) ([]by
 }
 
 // Open requests a file. The caller must close the body.
-func (d Remote) Open(ctx context.Context, t target.Target, o call.Options) (*upstream.Response, error) {
+func (d Remote) Open(ctx context.Context, t target.Target, o cacheapi.Options) (*upstream.Response, error) {
 	if d.Spec.Direct {
 		return d.Upstream.FetchSumdbFrom(ctx, t, d.Spec.URL, o)
 	}

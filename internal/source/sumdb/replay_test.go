@@ -8,7 +8,7 @@ import (
 
 	xsumdb "golang.org/x/mod/sumdb"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 )
 
 // The test first stores lookups while the database grows. The go command's checksum client must
@@ -135,7 +135,7 @@ func TestPartialTilesAreStoredEvenIfTheHeadAdvancesDuringALookup(t *testing.T) {
 		if name == "sumdb/"+dbName+"/tile/8/1/000.p/1" {
 			once.Do(func() {
 				r.db.grow(t, 300, 1000)
-				if _, err := r.Latest(t.Context(), call.Options{}); err != nil {
+				if _, err := r.Latest(t.Context(), cacheapi.Options{}); err != nil {
 					t.Error(err)
 				}
 			})

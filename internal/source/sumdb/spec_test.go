@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -109,7 +109,7 @@ func FuzzLookup(f *testing.F) {
 			}
 			return data, err
 		})
-		got, err := r.Lookup(t.Context(), mod(7), call.Options{})
+		got, err := r.Lookup(t.Context(), mod(7), cacheapi.Options{})
 		if record, _, _ := bytes.Cut(got, []byte("\n\n")); err == nil && !bytes.Equal(record, want) {
 			t.Errorf("Lookup accepts %q", got)
 		}

@@ -36,7 +36,6 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/gate"
@@ -60,7 +59,7 @@ const (
 
 // FetchFunc returns the body of t, which is a checksum database target. It must limit the size and
 // duration of the response. Errors are of type *cacheapi.Error.
-type FetchFunc func(ctx context.Context, t target.Target, o call.Options) ([]byte, error)
+type FetchFunc func(ctx context.Context, t target.Target, o cacheapi.Options) ([]byte, error)
 
 // Files stores verified responses under their target names, such as
 // "sumdb/sum.golang.org/tile/8/0/001". A file is overwritten with different content only if it was
@@ -69,7 +68,7 @@ type Files interface {
 	// ReadFile returns a stored file, or an error that matches fs.ErrNotExist.
 	ReadFile(ctx context.Context, name string) ([]byte, error)
 	// WriteFile stores data atomically. For an import, the file is durable when the call returns.
-	WriteFile(ctx context.Context, name string, data []byte, o call.Options) error
+	WriteFile(ctx context.Context, name string, data []byte, o cacheapi.Options) error
 }
 
 // Heads persists the latest signed tree head of each database.
@@ -172,12 +171,12 @@ func (d *DB) Key() string { return d.cfg.Spec.Key }
 
 // readsImport reports whether the files come from an import instead of the database. Such calls are not
 // coalesced with ordinary ones, and their verification failures are not attributed to the database.
-func readsImport(o call.Options) bool { return o.Import != nil && o.Import.HasProofs }
+func readsImport(o cacheapi.Options) bool { return o.Import != nil && o.Import.HasProofs }
 
 // shared calls the function do once for all concurrent callers with the same key, such as "latest".
 // Canceling ctx ends only the caller's wait; the function keeps running for up to workTimeout.
-func (d *DB) shared(ctx context.Context, key string, o call.Options, do gate.SharedFunc) ([]byte, error) {
-	return d.coalesce(ctx, key, o, func(ctx context.Context, o call.Options) ([]byte, error) {
+func (d *DB) shared(ctx context.Context, key string, o cacheapi.Options, do gate.SharedFunc) ([]byte, error) {
+	return d.coalesce(ctx, key, o, func(ctx context.Context, o cacheapi.Options) ([]byte, error) {
 		queuing.From(ctx).Keep()
 		return do(ctx, o)
 	})
@@ -185,8 +184,8 @@ func (d *DB) shared(ctx context.Context, key string, o call.Options, do gate.Sha
 
 // sharedLimited is like d.shared for the keys that clients choose, whose operations must not pile up. A queued
 // operation ends when its last caller leaves, and those beyond maxWork fail with cacheapi.Busy.
-func (d *DB) sharedLimited(ctx context.Context, key string, o call.Options, do gate.SharedFunc) ([]byte, error) {
-	return d.coalesce(ctx, key, o, func(ctx context.Context, o call.Options) (data []byte, err error) {
+func (d *DB) sharedLimited(ctx context.Context, key string, o cacheapi.Options, do gate.SharedFunc) ([]byte, error) {
+	return d.coalesce(ctx, key, o, func(ctx context.Context, o cacheapi.Options) (data []byte, err error) {
 		defer d.backlog.Add(queuing.From(ctx))()
 		if err = ctx.Err(); err == nil {
 			data, err = do(ctx, o)
@@ -198,11 +197,11 @@ func (d *DB) sharedLimited(ctx context.Context, key string, o call.Options, do g
 	})
 }
 
-func (d *DB) coalesce(ctx context.Context, key string, o call.Options, do gate.SharedFunc) ([]byte, error) {
+func (d *DB) coalesce(ctx context.Context, key string, o cacheapi.Options, do gate.SharedFunc) ([]byte, error) {
 	if readsImport(o) {
 		key = "brought " + key
 	}
-	return d.joint.Do(ctx, key, o, func(ctx context.Context, o call.Options) (data []byte, err error) {
+	return d.joint.Do(ctx, key, o, func(ctx context.Context, o cacheapi.Options) (data []byte, err error) {
 		ctx, cancel := queuing.WithTimeout(ctx, workTimeout)
 		defer cancel()
 		defer work.Recover(ctx, d.log, "asking "+d.name, &err, "work", key)
@@ -218,7 +217,7 @@ func (d *DB) coalesce(ctx context.Context, key string, o call.Options, do gate.S
 }
 
 // fetch requests a file from r. rest is the file's path within the database, such as "latest".
-func (d *DB) fetch(ctx context.Context, r FetchFunc, rest string, o call.Options) ([]byte, error) {
+func (d *DB) fetch(ctx context.Context, r FetchFunc, rest string, o cacheapi.Options) ([]byte, error) {
 	t, err := target.ForSumdb(d.name, rest)
 	if err != nil {
 		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
@@ -242,7 +241,7 @@ func (d *DB) load(ctx context.Context, rest string) []byte {
 
 // save stores a verified file, coalescing concurrent writes of the same name. A failure is only
 // logged, because the response is still valid.
-func (d *DB) save(ctx context.Context, rest string, data []byte, o call.Options) {
+func (d *DB) save(ctx context.Context, rest string, data []byte, o cacheapi.Options) {
 	_, err, _ := d.saves.Do(rest, func() (any, error) {
 		return nil, d.cfg.Files.WriteFile(ctx, d.file(rest), data, o)
 	})

@@ -14,7 +14,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -41,7 +40,7 @@ func TestRecordIsFetchedOnceAndServedFromStorageAfterARestart(t *testing.T) {
 			t.Errorf("Lookup = %q, want %q", got, want)
 		}
 		for kind, h1 := range map[target.Kind]string{target.Zip: "h1:zipexample.com/m5", target.Mod: "h1:modexample.com/m5"} {
-			if err := r.Check(t.Context(), mod(5), kind, h1, call.Options{}); err != nil {
+			if err := r.Check(t.Context(), mod(5), kind, h1, cacheapi.Options{}); err != nil {
 				t.Errorf("Check of %s: %v", h1, err)
 			}
 		}
@@ -60,13 +59,13 @@ func TestLookupEscapesUppercaseLettersAndRejectsVersionQueries(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	m := module.Version{Path: "example.com/Azure", Version: "v2.0.0-RC1+incompatible"}
-	if _, err := r.Lookup(t.Context(), m, call.Options{}); err != nil {
+	if _, err := r.Lookup(t.Context(), m, cacheapi.Options{}); err != nil {
 		t.Error(err)
 	}
 	if got := r.remote.requests("lookup/example.com/!azure@v2.0.0-!r!c1+incompatible"); got != 1 {
 		t.Errorf("requests: %v", r.remote.counts)
 	}
-	_, err := r.Lookup(t.Context(), module.Version{Path: "example.com/m", Version: "master"}, call.Options{})
+	_, err := r.Lookup(t.Context(), module.Version{Path: "example.com/m", Version: "master"}, cacheapi.Options{})
 	checkReason(t, "query", err, cacheapi.Malformed)
 }
 
@@ -101,7 +100,7 @@ func TestCheckAcceptsOnlyRecordedVersionsAndHashes(t *testing.T) {
 		{"no hash of that kind", m, target.List, "h1:x", cacheapi.Internal, "list"},
 	}
 	for _, test := range tests {
-		err := r.Check(t.Context(), test.m, test.kind, test.h1, call.Options{})
+		err := r.Check(t.Context(), test.m, test.kind, test.h1, cacheapi.Options{})
 		if test.text == "" {
 			if err != nil {
 				t.Errorf("%s: %v", test.name, err)
@@ -167,7 +166,7 @@ func TestTamperedResponsesAreRejectedAndNotStored(t *testing.T) {
 				r.db.grow(t, 600, 900)
 				before, head := r.storage.snapshot(), r.heads.msgs[dbName]
 				r.remote.set(test.intercept)
-				_, err := r.Lookup(t.Context(), mod(777), call.Options{})
+				_, err := r.Lookup(t.Context(), mod(777), cacheapi.Options{})
 				checkReason(t, "Lookup", err, test.want)
 				for name := range r.storage.snapshot() {
 					if strings.Contains(name, "lookup") && before[name] == nil {
@@ -196,9 +195,9 @@ func TestForkedDatabaseIsRejectedWithoutChangingStorage(t *testing.T) {
 		fork := newDatabaseWithKey(r.db.skey, r.db.vkey, "h1:evil")
 		fork.grow(t, 0, size)
 		r.remote.set(func(rest string, _ []byte, _ error) ([]byte, error) { return fork.get(rest) })
-		_, err := r.Lookup(t.Context(), mod(200), call.Options{})
+		_, err := r.Lookup(t.Context(), mod(200), cacheapi.Options{})
 		checkReason(t, "Lookup", err, cacheapi.Mismatch)
-		_, err = r.Latest(t.Context(), call.Options{})
+		_, err = r.Latest(t.Context(), cacheapi.Options{})
 		checkReason(t, "Latest", err, cacheapi.Mismatch)
 		if after := r.storage.snapshot(); len(after) != len(before) {
 			t.Errorf("fork of %d: %d files stored, want %d", size, len(after), len(before))
@@ -241,11 +240,11 @@ func TestRecordWithAnOlderTreeHeadIsAcceptedWithoutReplacingTheStoredHead(t *tes
 func TestLookupReturnsRemoteErrorsUnchangedAndDoesNotCacheThem(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	_, err := r.Lookup(t.Context(), module.Version{Path: "private.org/x", Version: "v1.0.0"}, call.Options{})
+	_, err := r.Lookup(t.Context(), module.Version{Path: "private.org/x", Version: "v1.0.0"}, cacheapi.Options{})
 	checkReason(t, "unknown", err, cacheapi.NotFound)
 	r.lookup(1)
 	r.remote.set(down)
-	_, err = r.Lookup(t.Context(), mod(2), call.Options{})
+	_, err = r.Lookup(t.Context(), mod(2), cacheapi.Options{})
 	if err != errDown { //nolint:errorlint // the error must not be wrapped
 		t.Errorf("Lookup = %v, want the remote's own %v", err, errDown)
 	}
@@ -256,7 +255,7 @@ func TestLookupReturnsRemoteErrorsUnchangedAndDoesNotCacheThem(t *testing.T) {
 	r.heads.err = errors.New("disk gone")
 	r.restart()
 	r.lookup(1)
-	_, err = r.Lookup(t.Context(), mod(3), call.Options{})
+	_, err = r.Lookup(t.Context(), mod(3), cacheapi.Options{})
 	checkReason(t, "heads unreadable", err, cacheapi.Internal)
 }
 
@@ -314,14 +313,14 @@ func TestCancelingTheFirstCallerDoesNotFailASharedLookup(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var group sync.WaitGroup
 		group.Go(func() {
-			if _, err := r.Lookup(ctx, mod(1), call.Options{}); !errors.Is(err, context.Canceled) {
+			if _, err := r.Lookup(ctx, mod(1), cacheapi.Options{}); !errors.Is(err, context.Canceled) {
 				t.Errorf("first caller: %v, want %v", err, context.Canceled)
 			}
 		})
 		synctest.Wait()
 		for range 5 {
 			group.Go(func() {
-				if _, err := r.Lookup(t.Context(), mod(1), call.Options{}); err != nil {
+				if _, err := r.Lookup(t.Context(), mod(1), cacheapi.Options{}); err != nil {
 					t.Errorf("another caller: %v", err)
 				}
 			})
@@ -345,7 +344,7 @@ func TestConcurrentCallsFetchEachFileOnce(t *testing.T) {
 	for i := range 120 {
 		group.Go(func() {
 			r.lookup(i / 2 * 20)
-			if _, err := r.Latest(t.Context(), call.Options{}); err != nil {
+			if _, err := r.Latest(t.Context(), cacheapi.Options{}); err != nil {
 				t.Error(err)
 			}
 			if _, err := r.tile(fmt.Sprintf("tile/8/0/00%d", i%3)); err != nil {
@@ -370,6 +369,6 @@ func TestCheckNeitherAcceptsNorCondemnsAHashWhileTheDatabaseIsDown(t *testing.T)
 	r := newRig(t)
 	r.remote.set(down)
 	for _, kind := range []target.Kind{target.Zip, target.Mod, target.Info} {
-		checkReason(t, kind.String(), r.Check(t.Context(), mod(3), kind, "h1:zipexample.com/m3", call.Options{}), cacheapi.Broken)
+		checkReason(t, kind.String(), r.Check(t.Context(), mod(3), kind, "h1:zipexample.com/m3", cacheapi.Options{}), cacheapi.Broken)
 	}
 }

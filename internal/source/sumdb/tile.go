@@ -10,7 +10,6 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -44,7 +43,7 @@ func (p tilePos) width(size int64) int {
 // If the tile extends beyond the newest head, the caller may have a newer head from another node,
 // so Tile refreshes the head up to twice, a second apart. If the tile is still outside the tree,
 // the error reason is Broken for a tile at the tree's edge and NotFound for one far beyond.
-func (d *DB) Tile(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
+func (d *DB) Tile(ctx context.Context, t target.Target, o cacheapi.Options) ([]byte, error) {
 	data, err := d.tile(ctx, t, o)
 	if err == nil {
 		d.keepImported(ctx, t.Rest, data, o)
@@ -62,7 +61,7 @@ func (d *DB) Tile(ctx context.Context, t target.Target, o call.Options) ([]byte,
 const otherTreeAdvice = "; if this proxy is offline, the go command may remember a checksum tree from outside: " +
 	"delete $GOPATH/pkg/sumdb and $GOMODCACHE/cache/download/sumdb, or run 'ringmod doctor'"
 
-func (d *DB) tile(ctx context.Context, t target.Target, o call.Options) ([]byte, error) {
+func (d *DB) tile(ctx context.Context, t target.Target, o cacheapi.Options) ([]byte, error) {
 	tile, err := tlog.ParseTilePath(t.Rest)
 	if err != nil || t.Kind != target.SumdbTile || t.DB != d.name {
 		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: t.Describe() + " is not a tile of " + d.name}
@@ -77,7 +76,7 @@ func (d *DB) tile(ctx context.Context, t target.Target, o call.Options) ([]byte,
 	if data := stored(ctx, tile); data != nil {
 		return data, nil
 	}
-	return d.sharedLimited(ctx, "prove "+t.Rest, o, func(ctx context.Context, o call.Options) ([]byte, error) {
+	return d.sharedLimited(ctx, "prove "+t.Rest, o, func(ctx context.Context, o cacheapi.Options) ([]byte, error) {
 		if data := stored(ctx, tile); data != nil { // it may have been stored since the first check
 			return data, nil
 		}
@@ -86,7 +85,7 @@ func (d *DB) tile(ctx context.Context, t target.Target, o call.Options) ([]byte,
 }
 
 // proven fetches a hash tile if necessary, verifies it against the newest head and returns it.
-func (d *DB) proven(ctx context.Context, tile tlog.Tile, o call.Options) ([]byte, error) {
+func (d *DB) proven(ctx context.Context, tile tlog.Tile, o cacheapi.Options) ([]byte, error) {
 	tree, err := d.covering(ctx, tile, o)
 	if err != nil {
 		return nil, err
@@ -105,7 +104,7 @@ func (d *DB) proven(ctx context.Context, tile tlog.Tile, o call.Options) ([]byte
 
 // covering returns the newest tree, which must contain the whole tile. If the tree is too small,
 // covering refreshes the head up to twice before returning an error.
-func (d *DB) covering(ctx context.Context, tile tlog.Tile, o call.Options) (_ tlog.Tree, err error) {
+func (d *DB) covering(ctx context.Context, tile tlog.Tile, o cacheapi.Options) (_ tlog.Tree, err error) {
 	for try := range 3 {
 		if try == 2 {
 			err = work.Sleep(ctx, minRefreshInterval)
@@ -169,7 +168,7 @@ func (d *DB) widths(ctx context.Context, tile tlog.Tile) []int {
 // prove calls the read function with a HashReader that verifies hashes against tree. If stored
 // tiles are corrupt, it retries with fetched ones. On success, the caller must call finish on the
 // result.
-func (d *DB) prove(ctx context.Context, tree tlog.Tree, o call.Options, read func(tlog.HashReader) error) (*tileReader, error) {
+func (d *DB) prove(ctx context.Context, tree tlog.Tree, o cacheapi.Options, read func(tlog.HashReader) error) (*tileReader, error) {
 	r := &tileReader{ctx: ctx, db: d, options: o}
 	err := read(tlog.TileHashReader(tree, r))
 	if err != nil && r.err == nil && r.fromStore {
@@ -192,7 +191,7 @@ func (d *DB) prove(ctx context.Context, tree tlog.Tree, o call.Options, read fun
 type tileReader struct {
 	ctx     context.Context //nolint:containedctx // tlog.TileReader's methods take no context
 	db      *DB
-	options call.Options
+	options cacheapi.Options
 	refetch bool // ignore stored and cached tiles
 	proven  map[tilePos][]byte
 
@@ -225,7 +224,7 @@ func (r *tileReader) readTile(tile tlog.Tile) []byte {
 			return data
 		}
 	}
-	data, err := r.db.shared(r.ctx, "fetch "+tile.Path(), r.options, func(ctx context.Context, o call.Options) ([]byte, error) {
+	data, err := r.db.shared(r.ctx, "fetch "+tile.Path(), r.options, func(ctx context.Context, o cacheapi.Options) ([]byte, error) {
 		return r.db.fetchTile(ctx, tile, r.refetch, o)
 	})
 	r.mu.Lock()
@@ -267,7 +266,7 @@ func (r *tileReader) keep(tile tlog.Tile) {
 }
 
 // fetchTile fetches a hash tile without verifying it. Unless refetch is set, it may use a cache.
-func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool, o call.Options) ([]byte, error) {
+func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool, o cacheapi.Options) ([]byte, error) {
 	size := tile.W * tlog.HashSize
 	fromBundle := readsImport(o)
 	if data, ok := d.pending.Get(tile); ok && !refetch && !fromBundle {
@@ -290,7 +289,7 @@ func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool, o call
 }
 
 // fetchWide fetches a tile, or the full tile if a partial one is no longer served.
-func (d *DB) fetchWide(ctx context.Context, tile tlog.Tile, o call.Options) ([]byte, tlog.Tile, error) {
+func (d *DB) fetchWide(ctx context.Context, tile tlog.Tile, o cacheapi.Options) ([]byte, tlog.Tile, error) {
 	data, err := d.fetch(ctx, d.cfg.Fetch, tile.Path(), o)
 	full := posOf(tile).at(fullWidth)
 	reason := cacheapi.ReasonOf(err)
@@ -314,7 +313,7 @@ func (d *DB) storedRecords(ctx context.Context, tile tlog.Tile) []byte {
 }
 
 // provenRecords fetches a data tile, checks it against the verified hash tile and stores it.
-func (d *DB) provenRecords(ctx context.Context, tile tlog.Tile, o call.Options) ([]byte, error) {
+func (d *DB) provenRecords(ctx context.Context, tile tlog.Tile, o cacheapi.Options) ([]byte, error) {
 	hashes, err := d.proven(ctx, tilePos{0, tile.N}.at(tile.W), o)
 	if err != nil {
 		return nil, err
@@ -364,7 +363,7 @@ func hashRecords(data []byte) (hashes []byte) {
 // keepEdge stores the partial tiles of h's tree at their exact width in that tree. DB.Tile can
 // derive them from wider ones, but a go command that reads the files directly (GOPROXY=file://)
 // needs these exact names.
-func (d *DB) keepEdge(ctx context.Context, h *head, o call.Options) {
+func (d *DB) keepEdge(ctx context.Context, h *head, o cacheapi.Options) {
 	if _, ok := d.edges.Get(h.N); ok {
 		return
 	}

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -137,7 +136,7 @@ func TestRequestsForTilesBeyondTheTreeFetchTheTreeHeadAtMostOncePerSecond(t *tes
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = r.Tile(t.Context(), other, call.Options{})
+		_, err = r.Tile(t.Context(), other, cacheapi.Options{})
 		checkReason(t, "another database", err, cacheapi.Malformed)
 		time.Sleep(time.Minute)
 		r.remote.set(down)

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
@@ -24,7 +23,7 @@ func TestImportUsesTheChecksumDatabaseOnlyForPublicRecordsThatItLacks(t *testing
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := call.Options{Purpose: purpose.Import, Import: &cacheapi.Import{Open: func(context.Context, target.Target) (io.ReadCloser, int64, error) { return http.NoBody, 0, bundleErr }}}
+		o := cacheapi.Options{Purpose: purpose.Import, Import: &cacheapi.Import{Open: func(context.Context, target.Target) (io.ReadCloser, int64, error) { return http.NoBody, 0, bundleErr }}}
 		for name, cfg := range map[string]upstream.Config{
 			"public":              {List: s.URL},
 			"offline":             {List: "off"},

@@ -17,7 +17,6 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/config/authcmd"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -86,7 +85,7 @@ func (c *Client) initTransport() {
 }
 
 // httpClient returns a client for one request. All clients share their connections.
-func (c *Client) httpClient(o call.Options) *http.Client {
+func (c *Client) httpClient(o cacheapi.Options) *http.Client {
 	return &http.Client{CheckRedirect: checkRedirect, Transport: requestTransport{c.transport, o}}
 }
 
@@ -106,7 +105,7 @@ type request struct {
 	src     *source
 	kind    target.Kind
 	name    string // relative to src.base
-	options call.Options
+	options cacheapi.Options
 	queue   *hostlimit.Request // set by Client.get
 }
 

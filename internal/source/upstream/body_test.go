@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
@@ -193,7 +192,7 @@ func TestCancellationFailsTheReadAndReleasesTheHostConcurrencySlot(t *testing.T)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	c := client(t, upstream.Config{List: s.URL, Timeouts: upstream.Timeouts{Stall: time.Minute}, PerHost: 1})
-	resp, err := c.Fetch(ctx, target.MustParse(zip), upstream.Validators{}, call.Options{})
+	resp, err := c.Fetch(ctx, target.MustParse(zip), upstream.Validators{}, cacheapi.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -215,7 +214,7 @@ func TestReadingAClosedResponseBodyFails(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL})
-	resp, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{}, call.Options{})
+	resp, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{}, cacheapi.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -233,7 +232,7 @@ func TestDownloadResumesAfterTwoInterruptions(t *testing.T) {
 	s := upstreamtest.New(t, mods...)
 	s.Fault(mod, upstreamtest.Fault{CutAfter: 5, Times: 1})
 	s.Fault(mod, upstreamtest.Fault{CutAfter: 9, NoRange: true, Times: 1})
-	resp, err := client(t, upstream.Config{List: s.URL}).Fetch(t.Context(), target.MustParse(mod), upstream.Validators{}, call.Options{})
+	resp, err := client(t, upstream.Config{List: s.URL}).Fetch(t.Context(), target.MustParse(mod), upstream.Validators{}, cacheapi.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
@@ -238,12 +237,12 @@ func TestFileURLUpstreamServesFilesAndClassifiesErrors(t *testing.T) {
 			t.Errorf("source %q", e.Source)
 		}
 	}
-	resp, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{}, call.Options{})
+	resp, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{}, cacheapi.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	resp.Body.Close()
-	again, err := c.Fetch(t.Context(), target.MustParse(zip), resp.Validators, call.Options{})
+	again, err := c.Fetch(t.Context(), target.MustParse(zip), resp.Validators, cacheapi.Options{})
 	if err != nil || !again.NotModified {
 		t.Errorf("with its validators: %+v, %v", again, err)
 	}
@@ -260,7 +259,7 @@ func TestReadFailsIfALocalUpstreamFileIsTruncated(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := client(t, upstream.Config{List: "file://" + dir})
-	resp, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{}, call.Options{})
+	resp, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{}, cacheapi.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -281,7 +280,7 @@ func TestFetchReportsNotModifiedIfTheValidatorsMatch(t *testing.T) {
 	t.Parallel()
 	a, b := upstreamtest.New(t, mods...), upstreamtest.New(t, mods...)
 	only := client(t, upstream.Config{List: a.URL})
-	first, err := only.Fetch(t.Context(), target.MustParse(list), upstream.Validators{}, call.Options{})
+	first, err := only.Fetch(t.Context(), target.MustParse(list), upstream.Validators{}, cacheapi.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -302,7 +301,7 @@ func TestFetchReportsNotModifiedIfTheValidatorsMatch(t *testing.T) {
 	for _, test := range tests {
 		c := client(t, upstream.Config{List: test.list, PerHost: 1})
 		for range 3 { // with PerHost 1, a leaked slot would block the next request
-			resp, err := c.Fetch(t.Context(), target.MustParse(list), test.v, call.Options{})
+			resp, err := c.Fetch(t.Context(), target.MustParse(list), test.v, cacheapi.Options{})
 			if err != nil || resp.NotModified != test.want {
 				t.Fatalf("%s: %+v, %v, want NotModified %v", test.name, resp, err, test.want)
 			}
@@ -315,8 +314,8 @@ func TestFetchAndFetchSumdbRejectEachOthersTargets(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL})
-	_, err := c.Fetch(t.Context(), target.MustParse("sumdb/x.test/latest"), upstream.Validators{}, call.Options{})
+	_, err := c.Fetch(t.Context(), target.MustParse("sumdb/x.test/latest"), upstream.Validators{}, cacheapi.Options{})
 	checkError(t, err, cacheapi.Malformed, "not a module file")
-	_, err = c.FetchSumdb(context.Background(), target.MustParse(mod), nil, call.Options{}) //nolint:usetesting // no request is sent
+	_, err = c.FetchSumdb(context.Background(), target.MustParse(mod), nil, cacheapi.Options{}) //nolint:usetesting // no request is sent
 	checkError(t, err, cacheapi.Malformed, "not a checksum database request")
 }

@@ -16,7 +16,6 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/target"
@@ -180,7 +179,7 @@ func encodingError(source string, err error) *cacheapi.Error {
 // latestFromList derives @latest from the version list, as the go command would, because proxies
 // need not support @latest. If no version can be selected, it returns fetchErr, the error from the
 // request for @latest.
-func (c *Client) latestFromList(ctx context.Context, e entry, path string, fetchErr *cacheapi.Error, o call.Options) (*Response, *cacheapi.Error) {
+func (c *Client) latestFromList(ctx context.Context, e entry, path string, fetchErr *cacheapi.Error, o cacheapi.Options) (*Response, *cacheapi.Error) {
 	list, ok := c.readFile(ctx, e, path, "", target.List, o)
 	if !ok {
 		return nil, fetchErr
@@ -204,7 +203,7 @@ func (c *Client) latestFromList(ctx context.Context, e entry, path string, fetch
 }
 
 // readFile reads one file of a module. The version is empty for the version list.
-func (c *Client) readFile(ctx context.Context, e entry, path, version string, kind target.Kind, o call.Options) ([]byte, bool) {
+func (c *Client) readFile(ctx context.Context, e entry, path, version string, kind target.Kind, o cacheapi.Options) ([]byte, bool) {
 	t, err := target.ForModule(path, kind)
 	if version != "" {
 		t, err = target.ForVersion(module.Version{Path: path, Version: version}, kind)
@@ -223,7 +222,7 @@ func (c *Client) readFile(ctx context.Context, e entry, path, version string, ki
 
 // fetchThroughCluster prefers o.ReadFile for an immutable file. A file that the cluster refuses, such as a purged one,
 // is still read from e, because it determines e's latest version.
-func (c *Client) fetchThroughCluster(ctx context.Context, e entry, t target.Target, o call.Options) (*Response, *cacheapi.Error) {
+func (c *Client) fetchThroughCluster(ctx context.Context, e entry, t target.Target, o cacheapi.Options) (*Response, *cacheapi.Error) {
 	if o.ReadFile != nil && t.Kind.Immutable() {
 		if data, err := o.ReadFile(ctx, t); err == nil {
 			return &Response{Body: io.NopCloser(bytes.NewReader(data)), Size: int64(len(data)), Source: e.sourceName()}, nil

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -26,7 +25,7 @@ import (
 // returned 410. NotCached means that "off" was reached before any request was sent. Prefetches of immutable files
 // and requests with purpose.Probe may not use "direct". On reaching it, they
 // also fail with NotCached, except that a probe returns an earlier entry's error if there is one.
-func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators, o call.Options) (*Response, error) {
+func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators, o cacheapi.Options) (*Response, error) {
 	if t.Kind.Sumdb() || t.Path == "" {
 		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: "not a module file: " + t.String()}
 	}
@@ -44,7 +43,7 @@ func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators, o cal
 }
 
 // fetchOnce tries the entries of the list, including "direct". See walk for maySkip and skipped.
-func (c *Client) fetchOnce(ctx context.Context, t target.Target, v Validators, o call.Options, maySkip bool) (_ *Response, skipped bool, err error) {
+func (c *Client) fetchOnce(ctx context.Context, t target.Target, v Validators, o cacheapi.Options, maySkip bool) (_ *Response, skipped bool, err error) {
 	w := c.walk(ctx, t, v, o, maySkip)
 	switch {
 	case w.vcs && !o.May(purpose.UseRepository):
@@ -61,7 +60,7 @@ func (c *Client) fetchOnce(ctx context.Context, t target.Target, v Validators, o
 
 // FetchListed is like Fetch, but stops at the "direct" entry. If it gets that far, vcs is true and
 // err is the error from the preceding entries, or nil if "direct" is the first entry.
-func (c *Client) FetchListed(ctx context.Context, t target.Target, o call.Options) (resp *Response, vcs bool, err error) {
+func (c *Client) FetchListed(ctx context.Context, t target.Target, o cacheapi.Options) (resp *Response, vcs bool, err error) {
 	if c.Offline() {
 		return nil, false, offError()
 	}
@@ -124,7 +123,7 @@ type walked struct {
 
 // walk tries the GOPROXY entries in order until one returns the file or ends the search. If maySkip
 // is set, it does not wait for a throttled entry that is followed by "|".
-func (c *Client) walk(ctx context.Context, t target.Target, v Validators, o call.Options, maySkip bool) (w walked) {
+func (c *Client) walk(ctx context.Context, t target.Target, v Validators, o cacheapi.Options, maySkip bool) (w walked) {
 	entries := c.listFor(t.Path)
 	hasOtherEntry := len(entries) > 1 && entries[1].kind != directEntry
 	if v.ETag != "" || hasOtherEntry {
@@ -173,7 +172,7 @@ func isNotFoundStatus(err *cacheapi.Error) bool {
 }
 
 // fetchEntry fetches t from e. Unless e is a sumdbEntry, it rejects implausible content.
-func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Validators, o call.Options) (*Response, *cacheapi.Error) {
+func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Validators, o cacheapi.Options) (*Response, *cacheapi.Error) {
 	var resp *Response
 	var err *cacheapi.Error
 	o.Group, o.Urgent = cmp.Or(t.Path, t.String()), t.Kind.Sumdb() && t.Kind != target.SumdbLookup

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
 )
 
@@ -53,14 +52,14 @@ func (e *hopError) Unwrap() error { return e.err }
 // requestTransport is the http.RoundTripper for one request and its redirects.
 type requestTransport struct {
 	hops    *hopTransport
-	options call.Options
+	options cacheapi.Options
 }
 
 func (t requestTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return t.hops.roundTrip(req, t.options)
 }
 
-func (h *hopTransport) roundTrip(req *http.Request, o call.Options) (*http.Response, error) {
+func (h *hopTransport) roundTrip(req *http.Request, o cacheapi.Options) (*http.Response, error) {
 	hp, err := h.hop(req)
 	if err == nil {
 		err = h.checkHosts(req.Context(), hp, o)
@@ -148,7 +147,7 @@ type pausedError struct {
 func (e *pausedError) Error() string { return e.cause.Error() }
 
 // checkHosts fails during a backoff of the redirect target or the forward proxy.
-func (h *hopTransport) checkHosts(ctx context.Context, hp *hop, o call.Options) error {
+func (h *hopTransport) checkHosts(ctx context.Context, hp *hop, o cacheapi.Options) error {
 	if hp.from != "" {
 		h.hosts.Host(hp.from, hostlimit.Repository).Answered()
 		if err := pass(ctx, hp.host, o); err != nil {
@@ -162,7 +161,7 @@ func (h *hopTransport) checkHosts(ctx context.Context, hp *hop, o call.Options) 
 }
 
 // pass does not wait for a pause, because the request holds a slot and its timeout is running.
-func pass(ctx context.Context, host *hostlimit.Host, o call.Options) error {
+func pass(ctx context.Context, host *hostlimit.Host, o cacheapi.Options) error {
 	err := host.Pass(ctx, time.Now(), o)
 	if e, ok := errors.AsType[*cacheapi.Error](err); ok && e.Reason == cacheapi.Busy && !o.IsPrefetch() {
 		return &pausedError{host, e}

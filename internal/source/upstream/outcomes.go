@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/source/egress"
@@ -42,7 +41,7 @@ func (c *Client) recordOf(e entry) *outcomes.Record {
 
 // fetchRecorded is like fetchEntry, but records the outcome. If hasNext is set, it does not repeat
 // a request that has just produced wrong content.
-func (c *Client) fetchRecorded(ctx context.Context, e entry, hasNext bool, t target.Target, v Validators, o call.Options) (*Response, *cacheapi.Error) {
+func (c *Client) fetchRecorded(ctx context.Context, e entry, hasNext bool, t target.Target, v Validators, o cacheapi.Options) (*Response, *cacheapi.Error) {
 	delivery := &outcomes.Delivery{Record: c.recordOf(e), File: e.id + " " + t.String(), HasAlternative: hasNext}
 	if err := delivery.Skip(); err != nil {
 		return nil, err
@@ -64,7 +63,7 @@ func (c *Client) fetchRecorded(ctx context.Context, e entry, hasNext bool, t tar
 }
 
 // record notes the result of a request to the proxy e. A route probe is for a module that does not exist.
-func (c *Client) record(e entry, t target.Target, resp *Response, err *cacheapi.Error, o call.Options) {
+func (c *Client) record(e entry, t target.Target, resp *Response, err *cacheapi.Error, o cacheapi.Options) {
 	r := c.recordOf(e)
 	if err == nil || err.Reason.Missing() {
 		r.Clear(outcomes.Errors, "")

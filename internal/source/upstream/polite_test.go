@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
@@ -195,7 +194,7 @@ func TestContextDeadlineEndsTheWaitForAHostConcurrencySlot(t *testing.T) {
 	s := upstreamtest.New(t, mods...)
 	s.Fault(zip, upstreamtest.Fault{StallAfter: 100})
 	c := client(t, upstream.Config{List: s.URL, PerHost: 1, Timeouts: upstream.Timeouts{Stall: time.Minute}})
-	holder, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{}, call.Options{})
+	holder, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{}, cacheapi.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -293,7 +292,7 @@ func TestThrottlingResponseBodyIsNotRepeatedForOtherModules(t *testing.T) {
 		_, err := read(t, c, private+"/@v/list")
 		_ = checkError(t, err, cacheapi.Busy, private)
 		_, _ = read(t, c, "corp.example/second/@v/list") // pauses the host
-		_, err = c.Fetch(t.Context(), target.MustParse(mod), upstream.Validators{}, call.Options{Purpose: purpose.Probe})
+		_, err = c.Fetch(t.Context(), target.MustParse(mod), upstream.Validators{}, cacheapi.Options{Purpose: purpose.Probe})
 		if e := checkError(t, err, cacheapi.Busy, http.StatusText(status)); strings.Contains(e.Error(), private) {
 			t.Errorf("the error names another module: %v", e)
 		}

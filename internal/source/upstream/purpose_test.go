@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
@@ -32,15 +32,15 @@ func TestPurposeDecidesTheEffectsOfARequestOnItsSources(t *testing.T) {
 	awaited, cancel := context.WithCancel(never)
 	cancel()
 	for name, test := range map[string]struct {
-		options call.Options
+		options cacheapi.Options
 		want    sourceEffects
 	}{
-		"client":           {call.Options{}, all},
-		"awaited prefetch": {call.Options{Purpose: purpose.Prefetch, Demand: awaited}, all},
-		"prefetch":         {call.Options{Purpose: purpose.Prefetch, Demand: never}, sourceEffects{retries: true, listsRepository: true, marksHostDown: true}},
-		"completion":       {call.Options{Purpose: purpose.Completion}, sourceEffects{retries: true, listsRepository: true, readsRepository: true}},
-		"probe":            {call.Options{Purpose: purpose.Probe}, sourceEffects{marksHostDown: true}},
-		"audit":            {call.Options{Purpose: purpose.Audit}, sourceEffects{retries: true, listsRepository: true, readsRepository: true, marksHostDown: true}},
+		"client":           {cacheapi.Options{}, all},
+		"awaited prefetch": {cacheapi.Options{Purpose: purpose.Prefetch, Demand: awaited}, all},
+		"prefetch":         {cacheapi.Options{Purpose: purpose.Prefetch, Demand: never}, sourceEffects{retries: true, listsRepository: true, marksHostDown: true}},
+		"completion":       {cacheapi.Options{Purpose: purpose.Completion}, sourceEffects{retries: true, listsRepository: true, readsRepository: true}},
+		"probe":            {cacheapi.Options{Purpose: purpose.Probe}, sourceEffects{marksHostDown: true}},
+		"audit":            {cacheapi.Options{Purpose: purpose.Audit}, sourceEffects{retries: true, listsRepository: true, readsRepository: true, marksHostDown: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestPurposeDecidesTheEffectsOfARequestOnItsSources(t *testing.T) {
 	}
 }
 
-func fetchWith(t *testing.T, c *upstream.Client, name string, o call.Options) error {
+func fetchWith(t *testing.T, c *upstream.Client, name string, o cacheapi.Options) error {
 	t.Helper()
 	resp, err := c.Fetch(t.Context(), target.MustParse(name), upstream.Validators{}, o)
 	if err != nil {
@@ -70,14 +70,14 @@ func fetchWith(t *testing.T, c *upstream.Client, name string, o call.Options) er
 }
 
 // succeedsAfter reports whether a fetch succeeds if the proxy before "direct" first responds with status.
-func succeedsAfter(t *testing.T, status int, name string, o call.Options) bool {
+func succeedsAfter(t *testing.T, status int, name string, o cacheapi.Options) bool {
 	t.Helper()
 	s, dial := inMemory(t)
 	s.Fault(name, upstreamtest.Fault{Status: status, Times: 1})
 	return fetchWith(t, client(t, upstream.Config{List: s.URL + ",direct", Dial: dial, VCS: &optionsVCS{}}), name, o) == nil
 }
 
-func marksHostDown(t *testing.T, o call.Options) bool {
+func marksHostDown(t *testing.T, o cacheapi.Options) bool {
 	t.Helper()
 	dialed := make(chan struct{}, 100)
 	c := client(t, upstream.Config{List: "http://127.0.0.1:2", Dial: func(_ context.Context, network, _ string) (net.Conn, error) {
@@ -88,6 +88,6 @@ func marksHostDown(t *testing.T, o call.Options) bool {
 		_ = fetchWith(t, c, fmt.Sprintf("example.com/m%d/@v/v1.0.0.mod", i), o)
 	}
 	before := len(dialed)
-	_ = fetchWith(t, c, mod, call.Options{})
+	_ = fetchWith(t, c, mod, cacheapi.Options{})
 	return len(dialed) == before
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/config/authcmd"
 	"github.com/ringmod/ringmod/internal/source/prober"
@@ -68,7 +67,7 @@ func (c *Client) requestSample(ctx context.Context, e entry, t target.Target) pr
 	if !slices.ContainsFunc(c.listFor(t.Path), func(other entry) bool { return other.source == e.source }) {
 		return prober.Result{Outcome: prober.Obsolete}
 	}
-	resp, err := c.fetchEntry(ctx, e, t, Validators{}, call.Options{Purpose: purpose.Sample, SkipThrottled: true})
+	resp, err := c.fetchEntry(ctx, e, t, Validators{}, cacheapi.Options{Purpose: purpose.Sample, SkipThrottled: true})
 	if err != nil {
 		return prober.Result{Outcome: outcomeOf(err), Detail: err.Text}
 	}

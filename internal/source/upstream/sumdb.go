@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/source/prober"
@@ -44,7 +43,7 @@ func (c *Client) databaseEntry(base *url.URL) entry {
 // or tries the next entry if the separator is "|". In both cases the choice is not cached.
 //
 // If t.Kind is SumdbSupported, FetchSumdb only chooses the source, and the response is empty.
-func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.URL, o call.Options) (*Response, error) {
+func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.URL, o cacheapi.Options) (*Response, error) {
 	if direct == nil {
 		direct = &url.URL{Scheme: "https", Host: t.DB}
 	}
@@ -74,7 +73,7 @@ func (c *Client) hasAlternatives() bool {
 }
 
 // fetchRouted fetches t from the source that routeTo chooses, and notes if that has failed.
-func (c *Client) fetchRouted(ctx context.Context, t target.Target, direct *url.URL, o call.Options) (*Response, error) {
+func (c *Client) fetchRouted(ctx context.Context, t target.Target, direct *url.URL, o cacheapi.Options) (*Response, error) {
 	routed := false
 	resp, err := c.fetchSumdb(ctx, t, func() (entry, *cacheapi.Error) {
 		route, err := c.routeTo(ctx, t.DB, direct, o)
@@ -93,11 +92,11 @@ func (c *Client) fetchRouted(ctx context.Context, t target.Target, direct *url.U
 
 // FetchSumdbFrom fetches t directly from the checksum database at base, bypassing the upstream
 // proxies, as the go command does with GOSUMDB="KEY URL" (go/modfetch/sumdb.go, initBase).
-func (c *Client) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL, o call.Options) (*Response, error) {
+func (c *Client) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL, o cacheapi.Options) (*Response, error) {
 	return c.fetchSumdb(ctx, t, func() (entry, *cacheapi.Error) { return c.databaseEntry(base), nil }, o)
 }
 
-func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (entry, *cacheapi.Error), o call.Options) (*Response, error) {
+func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (entry, *cacheapi.Error), o cacheapi.Options) (*Response, error) {
 	if b := o.Import; b != nil {
 		if resp, err := fetchImported(ctx, b, t); c.Offline() || !errors.Is(err, ErrNotBrought) {
 			return resp, err
@@ -128,7 +127,7 @@ func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (e
 }
 
 // fetchChecksumFile has a proxy tested if it fails, so that its outage is not taken for one of the database.
-func (c *Client) fetchChecksumFile(ctx context.Context, e entry, t target.Target, o call.Options) (*Response, *cacheapi.Error) {
+func (c *Client) fetchChecksumFile(ctx context.Context, e entry, t target.Target, o cacheapi.Options) (*Response, *cacheapi.Error) {
 	resp, err := c.fetchEntry(ctx, e, t, Validators{}, o)
 	if err != nil && e.kind == proxyEntry && o.May(purpose.RaiseAlarm) && outcomeOf(err) == prober.Unavailable {
 		c.noteFailure(e, t, err)
@@ -136,7 +135,7 @@ func (c *Client) fetchChecksumFile(ctx context.Context, e entry, t target.Target
 	return resp, err
 }
 
-func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o call.Options) (route entry, routeErr *cacheapi.Error) {
+func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o cacheapi.Options) (route entry, routeErr *cacheapi.Error) {
 	c.mu.Lock()
 	d := c.dbs[db]
 	if d == nil {
@@ -144,7 +143,7 @@ func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o call
 		c.dbs[db] = d
 	}
 	c.mu.Unlock()
-	leave, err := d.lock.Enter(ctx, false, call.Options{})
+	leave, err := d.lock.Enter(ctx, false, cacheapi.Options{})
 	if err != nil {
 		return route, contextError(ctx, db)
 	}
@@ -166,7 +165,7 @@ func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o call
 }
 
 // findRoute chooses the source of db's files. cacheable is false if any entry failed.
-func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL, o call.Options) (route entry, cacheable bool, routeErr *cacheapi.Error) {
+func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL, o cacheapi.Options) (route entry, cacheable bool, routeErr *cacheapi.Error) {
 	supported, err := target.ForSumdb(db, "supported")
 	if err != nil {
 		return route, false, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
@@ -79,7 +78,7 @@ func TestSumdbSourceIsChosenAsInTheGoCommand(t *testing.T) {
 			}
 			c := client(t, upstream.Config{List: strings.NewReplacer(replace...).Replace(test.list)})
 			for range 2 {
-				resp, err := c.FetchSumdb(t.Context(), target.MustParse(lookup), direct, call.Options{})
+				resp, err := c.FetchSumdb(t.Context(), target.MustParse(lookup), direct, cacheapi.Options{})
 				if test.text != "" {
 					checkError(t, err, test.reason, test.text)
 					continue

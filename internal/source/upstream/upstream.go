@@ -39,7 +39,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/config/authcmd"
 	"github.com/ringmod/ringmod/internal/config/netrc"
@@ -269,10 +269,10 @@ func (c *Client) Run(ctx context.Context) error {
 			switch {
 			case e.kind != proxyEntry:
 			case e.source.host.IsDown():
-				c.probe(ctx, e.source, call.Options{Purpose: purpose.QueuedProbe, SkipThrottled: true})
+				c.probe(ctx, e.source, cacheapi.Options{Purpose: purpose.QueuedProbe, SkipThrottled: true})
 			case e.source.host.IsStalling():
 				limited, cancel := context.WithTimeout(ctx, stallProbeTimeout)
-				c.probe(limited, e.source, call.Options{Purpose: purpose.Probe})
+				c.probe(limited, e.source, cacheapi.Options{Purpose: purpose.Probe})
 				cancel()
 			}
 		}
@@ -282,7 +282,7 @@ func (c *Client) Run(ctx context.Context) error {
 }
 
 // probe sends a request only for its effect on the state of the host.
-func (c *Client) probe(ctx context.Context, s *source, o call.Options) {
+func (c *Client) probe(ctx context.Context, s *source, o cacheapi.Options) {
 	t := target.MustParse("sumdb/sum.golang.org/supported") // small, and any proxy can respond to it
 	if resp, err := c.get(ctx, request{src: s, kind: t.Kind, name: t.String(), options: o}, Validators{}); err == nil {
 		_ = resp.Body.Close()

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
@@ -68,9 +67,9 @@ func readCtx(ctx context.Context, t testing.TB, c *upstream.Client, name string)
 	var resp *upstream.Response
 	var err error
 	if tt.Kind.Sumdb() {
-		resp, err = c.FetchSumdb(ctx, tt, nil, call.Options{})
+		resp, err = c.FetchSumdb(ctx, tt, nil, cacheapi.Options{})
 	} else {
-		resp, err = c.Fetch(ctx, tt, upstream.Validators{}, call.Options{})
+		resp, err = c.Fetch(ctx, tt, upstream.Validators{}, cacheapi.Options{})
 	}
 	if err != nil {
 		return "", err

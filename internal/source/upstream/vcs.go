@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/source/egress"
 	"github.com/ringmod/ringmod/internal/source/outcomes"
@@ -16,13 +15,13 @@ import (
 // VCS fetches from version control. *direct.Direct implements it. Errors are *cacheapi.Error values.
 type VCS interface {
 	// Fetch returns the module file t.
-	Fetch(ctx context.Context, t target.Target, o call.Options) (*Response, error)
+	Fetch(ctx context.Context, t target.Target, o cacheapi.Options) (*Response, error)
 	// Refs returns the commit of each tag in the repository at url, which has the module path.
-	Refs(ctx context.Context, path, url string, o call.Options) (map[string]string, error)
+	Refs(ctx context.Context, path, url string, o cacheapi.Options) (map[string]string, error)
 }
 
 // Refs returns the commit of each tag in the repository at url. It delegates to Config.VCS.
-func (c *Client) Refs(ctx context.Context, path, url string, o call.Options) (map[string]string, error) {
+func (c *Client) Refs(ctx context.Context, path, url string, o cacheapi.Options) (map[string]string, error) {
 	switch {
 	case c.Offline():
 		return nil, offError()
@@ -37,7 +36,7 @@ func noRefsError() error {
 }
 
 // fromVCS fetches t from version control. best is the error from the preceding entries, or nil.
-func (c *Client) fromVCS(ctx context.Context, best *cacheapi.Error, t target.Target, o call.Options) (*Response, error) {
+func (c *Client) fromVCS(ctx context.Context, best *cacheapi.Error, t target.Target, o cacheapi.Options) (*Response, error) {
 	if c.cfg.VCS == nil {
 		return nil, noDirectError(best, t)
 	}
@@ -64,7 +63,7 @@ func (c *Client) fromVCS(ctx context.Context, best *cacheapi.Error, t target.Tar
 
 // namesUnknownHost reports whether t looks for a module on a host that only clients have named. A node
 // that has never fetched anything may instead be unable to reach any host.
-func (c *Client) namesUnknownHost(t target.Target, o call.Options) bool {
+func (c *Client) namesUnknownHost(t target.Target, o cacheapi.Options) bool {
 	host, _, _ := strings.Cut(t.Path, "/")
 	return pkgpath.Possible(t) && c.cfg.Prober.IsUnknown(host) && (o.ProxiesLack || c.cfg.Prober.HasSamples())
 }

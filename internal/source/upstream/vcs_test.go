@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
@@ -24,7 +23,7 @@ type fakeVCS struct {
 }
 
 // Fetch implements upstream.Source.
-func (v *fakeVCS) Fetch(_ context.Context, t target.Target, _ call.Options) (*upstream.Response, error) {
+func (v *fakeVCS) Fetch(_ context.Context, t target.Target, _ cacheapi.Options) (*upstream.Response, error) {
 	v.requests = append(v.requests, t.String())
 	if v.err != nil {
 		return nil, v.err
@@ -94,10 +93,10 @@ func TestVersionControlIsTriedOnlyWhenTheGoCommandWouldTryIt(t *testing.T) {
 type optionsVCS struct {
 	upstream.VCS
 
-	got call.Options
+	got cacheapi.Options
 }
 
-func (v *optionsVCS) Fetch(_ context.Context, _ target.Target, o call.Options) (*upstream.Response, error) {
+func (v *optionsVCS) Fetch(_ context.Context, _ target.Target, o cacheapi.Options) (*upstream.Response, error) {
 	v.got = o
 	return &upstream.Response{Body: http.NoBody}, nil
 }
@@ -115,7 +114,7 @@ func TestProxiesLackAFileOnlyIfTheyHaveReportedItsAbsence(t *testing.T) {
 		s, v := upstreamtest.New(t), &optionsVCS{}
 		s.Fault(mod, upstreamtest.Fault{Status: test.status})
 		c := client(t, upstream.Config{List: s.URL + "|direct", VCS: v})
-		_, err := c.Fetch(t.Context(), target.MustParse(mod), upstream.Validators{}, call.Options{Delegated: test.delegated})
+		_, err := c.Fetch(t.Context(), target.MustParse(mod), upstream.Validators{}, cacheapi.Options{Delegated: test.delegated})
 		if err != nil || v.got.ProxiesLack != test.want {
 			t.Errorf("%+v: got %+v, %v", test, v.got, err)
 		}

@@ -19,7 +19,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/store"
-	"github.com/ringmod/ringmod/internal/store/stored"
 	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/store/table/paths"
 	"github.com/ringmod/ringmod/internal/target"
@@ -83,7 +82,7 @@ func (i *Inventory) versions(ctx context.Context, prefix string, wanted func(tar
 		}
 	}
 	last := module.Version{}
-	err = stored.Walk(ctx, i.disk, prefix, func(e store.Entry) bool {
+	err = store.WalkAll(ctx, i.disk, prefix, func(e store.Entry) bool {
 		t, err := target.Parse(e.Name)
 		if err != nil || t.Kind.Sumdb() || t.Module() == last || !wanted(t) {
 			return true
@@ -129,7 +128,7 @@ func (i *Inventory) Describe(ctx context.Context, path string) (map[string]Versi
 	for _, name := range i.pending(prefix) {
 		add(name, 0)
 	}
-	err := stored.Walk(ctx, i.disk, prefix, func(e store.Entry) bool {
+	err := store.WalkAll(ctx, i.disk, prefix, func(e store.Entry) bool {
 		add(e.Name, e.Size)
 		return true
 	})

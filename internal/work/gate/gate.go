@@ -24,7 +24,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )
@@ -52,7 +52,7 @@ type waiter struct {
 	admitted chan struct{} // closed when the job has a slot
 }
 
-func newJob(ctx context.Context, large bool, o call.Options) *job {
+func newJob(ctx context.Context, large bool, o cacheapi.Options) *job {
 	return &job{
 		flowKey: flowKey{queuing.From(ctx).Client(), large, o.IsPrefetch()}, group: o.Group, urgent: o.Urgent,
 		waiter: waiter{time.Now(), make(chan struct{})},
@@ -61,7 +61,7 @@ func newJob(ctx context.Context, large bool, o call.Options) *job {
 
 // Enter waits for a slot; call leave exactly once. Meanwhile, the operation of ctx counts as queued,
 // unless the jobs are short. The error is ctx.Err() or ErrNoPrefetchSlots.
-func (g *Gate) Enter(ctx context.Context, large bool, o call.Options) (leave func(), err error) {
+func (g *Gate) Enter(ctx context.Context, large bool, o cacheapi.Options) (leave func(), err error) {
 	j := newJob(ctx, large, o)
 	var clientWaiting <-chan struct{}
 	if j.prefetch {
@@ -93,7 +93,7 @@ func (g *Gate) Enter(ctx context.Context, large bool, o call.Options) (leave fun
 }
 
 // TryEnter is like Enter, but returns nil instead of waiting.
-func (g *Gate) TryEnter(ctx context.Context, large bool, o call.Options) (leave func()) {
+func (g *Gate) TryEnter(ctx context.Context, large bool, o cacheapi.Options) (leave func()) {
 	j := newJob(ctx, large, o)
 	if leave = g.add(j); !work.IsClosed(j.admitted) {
 		leave()

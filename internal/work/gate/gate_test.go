@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 )
 
@@ -18,7 +18,7 @@ type recordingGate struct {
 }
 
 // start queues a job that keeps its slot until the returned function is called.
-func (g *recordingGate) start(ctx context.Context, o call.Options, name string, large bool) (leave func()) {
+func (g *recordingGate) start(ctx context.Context, o cacheapi.Options, name string, large bool) (leave func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	stay := make(chan struct{})
 	go func() {
@@ -64,7 +64,7 @@ func TestPrefetchesLeaveSlotsFreeForClients(t *testing.T) {
 					leave = append(leave, g.start(t.Context(), prefetch(t.Context()), "ahead", large))
 				}
 				for range 60 {
-					leave = append(leave, g.start(t.Context(), call.Options{}, "client", large))
+					leave = append(leave, g.start(t.Context(), cacheapi.Options{}, "client", large))
 				}
 				want := [2]int{test.small, test.smallClients}
 				if large {
@@ -88,9 +88,9 @@ func TestClientJobsAreAdmittedBeforePrefetches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := Fixed(Limits{Slots: 1, ShortJobs: true})
-		leave, _ := g.Enter(t.Context(), false, call.Options{})
+		leave, _ := g.Enter(t.Context(), false, cacheapi.Options{})
 		var admitted []string
-		start := func(o call.Options, name string, large bool) {
+		start := func(o cacheapi.Options, name string, large bool) {
 			go func() {
 				leave, _ := g.Enter(t.Context(), large, o)
 				admitted = append(admitted, name)
@@ -101,8 +101,8 @@ func TestClientJobsAreAdmittedBeforePrefetches(t *testing.T) {
 		demand, signalDemand := context.WithCancel(t.Context())
 		start(prefetch(t.Context()), "ahead", false)
 		start(prefetch(demand), "wanted", true)
-		start(call.Options{}, "large", true)
-		start(call.Options{}, "small", false)
+		start(cacheapi.Options{}, "large", true)
+		start(cacheapi.Options{}, "small", false)
 		signalDemand()
 		synctest.Wait()
 		leave()
@@ -116,7 +116,7 @@ func TestClientJobsAreAdmittedBeforePrefetches(t *testing.T) {
 func TestPrefetchIsRejectedIfTheGateHasOnlyOneSlot(t *testing.T) {
 	t.Parallel()
 	g := Fixed(Limits{Slots: 1})
-	if _, err := g.Enter(t.Context(), false, call.Options{Purpose: purpose.Prefetch, Demand: t.Context()}); !errors.Is(err, ErrNoPrefetchSlots) {
+	if _, err := g.Enter(t.Context(), false, cacheapi.Options{Purpose: purpose.Prefetch, Demand: t.Context()}); !errors.Is(err, ErrNoPrefetchSlots) {
 		t.Errorf("got %v, want %v", err, ErrNoPrefetchSlots)
 	}
 }
@@ -125,10 +125,10 @@ func TestSharedOperationStopsBeingAPrefetchOnceAClientWaitsForIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var shared SharedWork
-		options, finish := map[string]call.Options{}, make(chan struct{})
-		join := func(o call.Options, name string) call.Options {
+		options, finish := map[string]cacheapi.Options{}, make(chan struct{})
+		join := func(o cacheapi.Options, name string) cacheapi.Options {
 			go func() {
-				_, _ = shared.Do(t.Context(), name, o, func(_ context.Context, o call.Options) ([]byte, error) {
+				_, _ = shared.Do(t.Context(), name, o, func(_ context.Context, o cacheapi.Options) ([]byte, error) {
 					options[name] = o
 					<-finish
 					return nil, nil
@@ -137,9 +137,9 @@ func TestSharedOperationStopsBeingAPrefetchOnceAClientWaitsForIt(t *testing.T) {
 			synctest.Wait()
 			return options[name]
 		}
-		work := join(call.Options{Purpose: purpose.Prefetch, Demand: t.Context()}, "a")
+		work := join(cacheapi.Options{Purpose: purpose.Prefetch, Demand: t.Context()}, "a")
 		later, signalDemand := context.WithCancel(t.Context())
-		join(call.Options{Purpose: purpose.Prefetch, Demand: later}, "a")
+		join(cacheapi.Options{Purpose: purpose.Prefetch, Demand: later}, "a")
 		if !work.IsPrefetch() {
 			t.Error("not a prefetch, although no client is waiting")
 		}
@@ -148,7 +148,7 @@ func TestSharedOperationStopsBeingAPrefetchOnceAClientWaitsForIt(t *testing.T) {
 		if work.IsPrefetch() {
 			t.Error("still a prefetch, although a client waits for one caller")
 		}
-		other := join(call.Options{}, "b")
+		other := join(cacheapi.Options{}, "b")
 		if other.IsPrefetch() {
 			t.Error("a client's own work is a prefetch")
 		}
@@ -160,6 +160,6 @@ func TestSharedOperationStopsBeingAPrefetchOnceAClientWaitsForIt(t *testing.T) {
 	})
 }
 
-func prefetch(demand context.Context) call.Options {
-	return call.Options{Purpose: purpose.Prefetch, Demand: demand}
+func prefetch(demand context.Context) cacheapi.Options {
+	return cacheapi.Options{Purpose: purpose.Prefetch, Demand: demand}
 }

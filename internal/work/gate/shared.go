@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/ringmod/ringmod/internal/cacheapi/call"
+	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )
@@ -17,7 +17,7 @@ type SharedWork struct {
 }
 
 // SharedFunc is an operation of SharedWork. It must not panic.
-type SharedFunc func(context.Context, call.Options) ([]byte, error)
+type SharedFunc func(context.Context, cacheapi.Options) ([]byte, error)
 
 type operation struct {
 	*queuing.Op
@@ -30,7 +30,7 @@ type operation struct {
 
 // Do waits for the named operation, which it starts with do unless it is running. Canceling ctx ends the
 // wait. The operation then continues, unless it is queued and has no other caller.
-func (s *SharedWork) Do(ctx context.Context, name string, o call.Options, do SharedFunc) ([]byte, error) {
+func (s *SharedWork) Do(ctx context.Context, name string, o cacheapi.Options, do SharedFunc) ([]byte, error) {
 	for {
 		w := s.start(ctx, name, o, do)
 		if !w.wait(ctx, o) {
@@ -42,7 +42,7 @@ func (s *SharedWork) Do(ctx context.Context, name string, o call.Options, do Sha
 	}
 }
 
-func (s *SharedWork) start(ctx context.Context, name string, o call.Options, do SharedFunc) *operation {
+func (s *SharedWork) start(ctx context.Context, name string, o cacheapi.Options, do SharedFunc) *operation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if w := s.work[name]; w != nil {
@@ -69,7 +69,7 @@ func (s *SharedWork) start(ctx context.Context, name string, o call.Options, do 
 }
 
 // wait reports whether w has finished before ctx has ended.
-func (w *operation) wait(ctx context.Context, o call.Options) bool {
+func (w *operation) wait(ctx context.Context, o cacheapi.Options) bool {
 	defer w.Join(ctx)()
 	if o.IsPrefetch() {
 		defer context.AfterFunc(o.Demand, w.signalDemand)() //nolint:contextcheck // the caller's priority is independent of ctx

@@ -11,10 +11,10 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // membersTable returns a table of the members and of the gateways that use --view-from.
@@ -38,7 +38,7 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 		if e.GetReadOnly() || m.GetReport().GetDiskReadOnly() {
 			state += ", read-only"
 		}
-		if mode := health.FetchMode(m); mode != fetchmode.Nearest && health.AnnouncesFetchMode(m) {
+		if mode := health.FetchMode(m); mode != ring.FetchNearest && health.AnnouncesFetchMode(m) {
 			state += ", fetch " + mode.String()
 		}
 		if m.GetReport().GetCopyAll() != nil {

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/fetchmode"
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -226,6 +225,6 @@ func replicaAdvice(r *ringmodv1.StatusResponse) (sentences []string) {
 // fetchesRemotely reports whether a member in region uses --fetch remote.
 func fetchesRemotely(r *ringmodv1.StatusResponse, region string) bool {
 	return slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool {
-		return m.GetMember().GetRegion() == region && health.FetchMode(m) == fetchmode.Remote
+		return m.GetMember().GetRegion() == region && health.FetchMode(m) == ring.FetchRemote
 	})
 }

@@ -1,13 +1,8 @@
-// Package call passes a caller's decisions, such as "this is a prefetch", to the components that act on them.
-//
-// [Options] is always a parameter or a field of a request. An exported method that was released
-// without that parameter has a counterpart with it, such as Lookup for Lookup.
-package call
+package cacheapi
 
 import (
 	"context"
 
-	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -16,19 +11,19 @@ import (
 type Options struct {
 	Purpose purpose.Purpose // as it was at the start; see Current
 	// Demand is canceled when a client starts waiting for a prefetch. It is set if and only if Purpose is Prefetch.
-	Demand context.Context  //nolint:containedctx // only its cancellation is used
-	Import *cacheapi.Import // supplies the files instead of upstream
+	Demand context.Context //nolint:containedctx // only its cancellation is used
+	Import *Import         // supplies the files instead of upstream
 
 	Relay       bool // another node has requested this checksum database file, so do not forward it again
 	Revalidate  bool // do not reuse a repository's earlier refs
 	Delegated   bool // another node has tried the module proxies, and leaves version control to this one
 	ProxiesLack bool // the module proxies before "direct" have reported the file missing
-	VCS         cacheapi.VCSOptions
+	VCS         VCSOptions
 	// SkipThrottled fails the request instead of waiting for a throttled host, because another source may answer.
 	SkipThrottled bool
 	// Lookup is the forwarded lookup that is being verified. Its coordinator has the tiles of the proof.
 	Lookup   target.Target
-	Searched string // see cacheapi.Request.Searched
+	Searched string // see Request.Searched
 	Group    string // the repository or module, whose requests may hold only a part of a host's slots
 	Account  string // the pattern of the --credentials entry, whose quota the request uses; "" without one
 	Urgent   bool   // queue ahead of the client's other requests, because other clients may depend on the result

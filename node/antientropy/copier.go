@@ -1,5 +1,4 @@
-// Package regioncopy has the limits and the progress of a node with --copy all. See docs/design/replication.md.
-package regioncopy
+package antientropy
 
 import (
 	"context"
@@ -19,12 +18,12 @@ import (
 )
 
 const (
-	// Period is the interval between rounds.
-	Period = time.Minute
-	// FullPeriod replaces it while the node has no room.
-	FullPeriod = 15 * time.Minute
-	// Concurrency is the number of calls in flight, which hides the round trips between regions.
-	Concurrency = 32
+	// CopyPeriod is the interval between the rounds of a Comparer with a Copier.
+	CopyPeriod = time.Minute
+	// fullCopyPeriod replaces it while the node has no room.
+	fullCopyPeriod = 15 * time.Minute
+	// copyConcurrency is the number of calls in flight, which hides the round trips between regions.
+	copyConcurrency = 32
 
 	maxInFlight  = 16 << 20 // bytes
 	maxYield     = time.Second
@@ -32,11 +31,11 @@ const (
 	fileOverhead = 8 << 10 // bytes that the store may charge in addition to an object's size
 )
 
-// ErrFull means that an object does not fit without evicting another.
-var ErrFull = errors.New("no room for the copy")
+// errNoRoom means that an object does not fit without evicting another.
+var errNoRoom = errors.New("no room for the copy")
 
-// Config configures a Copier.
-type Config struct {
+// CopierConfig configures a Copier.
+type CopierConfig struct {
 	// Space returns the bytes that count against the disk limit, and the limit, which is 0 if there is none.
 	Space   func() (taken, limit int64)
 	Fills   func() int // the number of running fills
@@ -46,7 +45,7 @@ type Config struct {
 
 // Copier limits a comparer that copies all regions. It is safe for concurrent use.
 type Copier struct {
-	cfg      Config
+	cfg      CopierConfig
 	rate     *rate.Limiter
 	inFlight *semaphore.Weighted
 	reserved atomic.Int64 // disk space for admitted objects
@@ -60,8 +59,8 @@ type Copier struct {
 	room     int64 // unused part of the disk limit after the last round
 }
 
-// New returns a Copier.
-func New(cfg Config) *Copier {
+// NewCopier returns a Copier.
+func NewCopier(cfg CopierConfig) *Copier {
 	c := &Copier{cfg: cfg, rate: rate.NewLimiter(rate.Limit(cfg.Rate), 1<<20), inFlight: semaphore.NewWeighted(maxInFlight), complete: time.Now()}
 	to := promutil.To(cfg.Metrics)
 	c.bytes = to.Counter("ringmod_copy_bytes_total", "Bytes that --copy all has pulled from other regions.")
@@ -79,7 +78,7 @@ func (c *Copier) Limit(ctx context.Context, size int64, remote bool, pull func()
 	defer c.inFlight.Release(min(size, maxInFlight))
 	defer c.reserved.Add(-size - fileOverhead)
 	if !c.fits(c.reserved.Add(size + fileOverhead)) {
-		return false, ErrFull
+		return false, errNoRoom
 	}
 	// Waiting before the transfer keeps a low rate from causing timeouts.
 	for left, burst := size, int64(c.rate.Burst()); remote && left > 0 && err == nil; left -= burst {

@@ -1,5 +1,4 @@
-// Package estimate adds the remaining time of a join or drain to a node's status report.
-package estimate
+package admin
 
 import (
 	"context"
@@ -25,8 +24,8 @@ type sample struct {
 	perMille int
 }
 
-// Reporter wraps the reports of a node.
-type Reporter struct {
+// Estimator wraps the reports of a node.
+type Estimator struct {
 	Inner func() *ringmodv1.MemberReport
 	// Moved returns the progress in thousandths, and whether the node is joining or leaving.
 	Moved func() (perMille int, moving bool)
@@ -38,7 +37,7 @@ type Reporter struct {
 }
 
 // Run samples the progress until ctx ends.
-func (r *Reporter) Run(ctx context.Context) error {
+func (r *Estimator) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		changed := r.Changed()
 		if r.sample() {
@@ -50,7 +49,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 	return nil
 }
 
-func (r *Reporter) sample() (moving bool) {
+func (r *Estimator) sample() (moving bool) {
 	perMille, moving := r.Moved()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -66,7 +65,7 @@ func (r *Reporter) sample() (moving bool) {
 }
 
 // Report returns the node's report with the estimate, if there is one.
-func (r *Reporter) Report() *ringmodv1.MemberReport {
+func (r *Estimator) Report() *ringmodv1.MemberReport {
 	report := r.Inner()
 	r.mu.Lock()
 	defer r.mu.Unlock()

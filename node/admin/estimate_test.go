@@ -1,4 +1,4 @@
-package estimate
+package admin
 
 import (
 	"sync/atomic"
@@ -13,7 +13,7 @@ func TestEstimateFollowsTheRecentRateAndEndsWithTheProgress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var moved atomic.Uint32
-		r := &Reporter{
+		r := &Estimator{
 			Inner:   func() *ringmodv1.MemberReport { return &ringmodv1.MemberReport{MovedPerMille: new(moved.Load())} },
 			Moved:   func() (int, bool) { return int(moved.Load()), true },
 			Changed: func() <-chan struct{} { return nil },
