@@ -242,8 +242,8 @@ func TestInvalidSettingIsExplainedInOneLine(t *testing.T) {
 		{file: "region=eu\n", want: "line 1: expected KEY: VALUE"},
 		{file: "region:eu\n", want: "line 1: expected KEY: VALUE"},
 		{file: "region: eu\nupstream:https://a.test\n", want: "expected KEY: VALUE"},
-		{file: "join:\n\t- a:1\n", want: "line 2 starts with a tab"},
-		{file: "region: eu # f\xfcr alle\n", want: "line 1 is not UTF-8"},
+		{file: "join:\n\t- a:1\n", want: "line 2: "},
+		{file: "region: eu # f\xfcr alle\n", want: "UTF-8 octet"},
 		{file: "region: eu\n---\noffline: true\n", want: "second YAML document"},
 		{file: "- region\n", want: "expected KEY: VALUE"},
 	} {

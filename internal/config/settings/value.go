@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 	"unicode"
 
 	"github.com/spf13/pflag"
@@ -99,17 +98,11 @@ func normalizeFloat(text string) (string, error) {
 	return text, nil
 }
 
-// longUnits matches spelled-out time units, which time.ParseDuration rejects.
-var longUnits = regexp.MustCompile(`(\d)(?:(s)(?:econds?|ecs?)|(m)(?:inutes?|ins?)|(h)(?:ours?|rs?))`)
-
-// normalizeDuration accepts Go's syntax, that of duration.Parse, and a bare number of seconds.
+// normalizeDuration is duration.Parse for a flag, whose unit may be M for minutes, or omitted for seconds.
 func normalizeDuration(text string) (string, error) {
-	text = longUnits.ReplaceAllString(strings.ToLower(strings.ReplaceAll(text, " ", "")), "$1$2$3$4")
+	text = strings.ToLower(strings.ReplaceAll(text, " ", ""))
 	if _, err := strconv.ParseFloat(text, 64); err == nil {
 		text += "s"
-	}
-	if _, err := time.ParseDuration(text); err == nil {
-		return text, nil
 	}
 	d, err := duration.Parse(text)
 	if err != nil && !errors.Is(err, duration.ErrTooLong) {

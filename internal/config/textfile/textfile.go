@@ -10,18 +10,13 @@ import (
 	"strings"
 
 	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-// Decode converts data to UTF-8 with \n line endings and no byte order mark. It detects UTF-16 by
-// its byte order mark or by a zero byte in the first character. Invalid UTF-8 is left unchanged,
-// because it may be in a comment.
+// Decode converts data to UTF-8 with \n line endings and no byte order mark. UTF-16 needs such a mark.
+// Invalid UTF-8 is left unchanged, because it may be in a comment.
 func Decode(data []byte) []byte {
-	if order, ok := utf16Order(data); ok {
-		if text, err := unicode.UTF16(order, unicode.UseBOM).NewDecoder().Bytes(data); err == nil {
-			data = text
-		}
-	}
-	data = bytes.TrimPrefix(data, []byte("\ufeff"))
+	data, _, _ = transform.Bytes(unicode.BOMOverride(transform.Nop), data) // invalid UTF-16 is replaced, and is no error
 	if bytes.IndexByte(data, '\r') < 0 {
 		return data
 	}
@@ -41,21 +36,6 @@ func Unquote(text string) string {
 		}
 	}
 	return text
-}
-
-// utf16Order reports whether data looks like UTF-16, and returns its byte order.
-func utf16Order(data []byte) (order unicode.Endianness, ok bool) {
-	if len(data) < 2 {
-		return order, false
-	}
-	switch first, second := data[0], data[1]; {
-	case first == 0xff && second == 0xfe, first != 0 && second == 0:
-		return unicode.LittleEndian, true
-	case first == 0xfe && second == 0xff, first == 0 && second != 0:
-		return unicode.BigEndian, true
-	default:
-		return order, false
-	}
 }
 
 var (

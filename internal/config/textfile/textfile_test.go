@@ -25,16 +25,14 @@ func TestDecodeNormalizesEncodingsAndLineEndings(t *testing.T) {
 	t.Parallel()
 	const want = "# für alle\nci  s3cret\n\n"
 	for name, saved := range map[string]string{
-		"plain UTF-8":                    want,
-		"UTF-8 with a byte order mark":   "\ufeff" + want,
-		"Windows line ends":              "# für alle\r\nci  s3cret\r\n\r\n",
-		"old Mac line ends":              "# für alle\rci  s3cret\r\r",
-		"two kinds of line ends":         "# für alle\r\nci  s3cret\n\r\n",
-		"UTF-16, little endian":          encodeUTF16("\ufeff"+want, false),
-		"UTF-16, big endian":             encodeUTF16("\ufeff"+want, true),
-		"UTF-16, little endian, no mark": encodeUTF16(want, false),
-		"UTF-16, big endian, no mark":    encodeUTF16(want, true),
-		"UTF-16 with Windows line ends":  encodeUTF16("\ufeff# für alle\r\nci  s3cret\r\n\r\n", false),
+		"plain UTF-8":                   want,
+		"UTF-8 with a byte order mark":  "\ufeff" + want,
+		"Windows line ends":             "# für alle\r\nci  s3cret\r\n\r\n",
+		"old Mac line ends":             "# für alle\rci  s3cret\r\r",
+		"two kinds of line ends":        "# für alle\r\nci  s3cret\n\r\n",
+		"UTF-16, little endian":         encodeUTF16("\ufeff"+want, false),
+		"UTF-16, big endian":            encodeUTF16("\ufeff"+want, true),
+		"UTF-16 with Windows line ends": encodeUTF16("\ufeff# für alle\r\nci  s3cret\r\n\r\n", false),
 	} {
 		if got := string(textfile.Decode([]byte(saved))); got != want {
 			t.Errorf("%s: got %q, want %q", name, got, want)

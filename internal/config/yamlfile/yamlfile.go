@@ -9,8 +9,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
-	"unicode"
-	"unicode/utf8"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 
@@ -20,19 +19,18 @@ import (
 // Keys returns the top-level mapping of a document as alternating key and value nodes. It returns
 // nil if the document is empty or has only comments.
 func Keys(data []byte) ([]*yaml.Node, error) {
-	data = textfile.Decode(data)
-	docs := yaml.NewDecoder(bytes.NewReader(bytes.ReplaceAll(data, []byte("\u00a0"), []byte(" "))))
+	docs := yaml.NewDecoder(bytes.NewReader(bytes.ReplaceAll(textfile.Decode(data), []byte("\u00a0"), []byte(" "))))
 	var doc, second yaml.Node
 	switch err := docs.Decode(&doc); {
 	case errors.Is(err, io.EOF):
 		return nil, nil
 	case err != nil:
-		return nil, syntaxError(data, err)
+		return nil, syntaxError(err)
 	}
 	root := doc.Content[0]
 	switch err := docs.Decode(&second); {
 	case err != nil && !errors.Is(err, io.EOF):
-		return nil, syntaxError(data, err)
+		return nil, syntaxError(err)
 	case err == nil && !isNull(second.Content[0]): // a file may end with ---
 		return nil, fmt.Errorf("line %d: --- starts a second YAML document: merge them into one", second.Line)
 	case isNull(root):
@@ -73,71 +71,14 @@ var (
 	errForm      = errors.New("expected KEY: VALUE, with a space after the colon; quote values that start with *, &, !, @, % or `")
 	errBackslash = errors.New(`\ is an escape character in double quotes: use single quotes, as in 'C:\DIR'`)
 
-	lineNumber = regexp.MustCompile(`line \d+`)
-	tab        = regexp.MustCompile(`^ *\t\s*[^\s#]`)
-	key        = regexp.MustCompile(`^( *(?:- +)?)[A-Za-z][\w-]*:(?:\s+([^\s#&|>]?)|$)`)
-	// quotedWindowsPath matches a Windows path in double quotes. mangledWindowsPath matches such a
-	// path after YAML has interpreted its escapes, as when the \t in "C:\temp" becomes a tab.
-	quotedWindowsPath  = regexp.MustCompile(`^[^#]*"(?:[^"]*[A-Za-z]:|\\)\\[^\\]`)
+	// mangledWindowsPath matches a Windows path whose escapes YAML has interpreted, as when the \t in "C:\temp" becomes a tab.
 	mangledWindowsPath = regexp.MustCompile(`^(?:file:/*)?[A-Za-z]:[\pC\p{Zl}\p{Zp}]`)
-	equals             = regexp.MustCompile(`^\s*[A-Za-z][\w-]*(=|:\S)`)
-	// unquoted matches a value such as * or >=v1, which YAML reads as an alias or a block scalar.
-	unquoted = regexp.MustCompile(`^ *(?:- +|(?:- +)?[A-Za-z][\w-]*: +)(?:(?:\[(?:[^"'#]*,)? *)?\*(?:\W|$)|(?:\[(?:[^"'#]*,)? *)?> *(?:=|v\d|go\d|\d+\.))`)
+	// anchorName matches the only part of a parser error that quotes the file.
+	anchorName = regexp.MustCompile(`anchor '.*'`)
 )
 
-// syntaxError replaces a YAML parser error with one that gives the likely line and cause.
-func syntaxError(data []byte, err error) error {
-	n := 0
-	for line := range bytes.Lines(data) {
-		n++
-		switch {
-		case !utf8.Valid(line):
-			return fmt.Errorf("line %d is not UTF-8: save the file in that encoding", n)
-		case bytes.ContainsFunc(bytes.TrimSuffix(line, []byte("\n")), func(r rune) bool { return unicode.IsControl(r) && r != '\t' }):
-			return fmt.Errorf("line %d has a control character", n)
-		case tab.Match(line):
-			return fmt.Errorf("line %d starts with a tab: indent YAML with spaces", n)
-		case bytes.HasPrefix(line, []byte("```")):
-			return fmt.Errorf("line %d is Markdown, not YAML: remove it", n)
-		case quotedWindowsPath.Match(line):
-			return fmt.Errorf("line %d: %w", n, errBackslash)
-		case unquoted.Match(line):
-			return fmt.Errorf(`line %d: YAML reserves * and > at the start of a value: quote the value, as in "*"`, n)
-		case equals.Match(line):
-			return fmt.Errorf("line %d: %w", n, errForm)
-		}
-	}
-	if n := misindentedLine(data); n > 0 {
-		return fmt.Errorf("line %d: wrong indentation: align it with the previous keys", n)
-	}
-	if at := lineNumber.FindString(err.Error()); at != "" {
-		return fmt.Errorf("%s: %w", at, errForm)
-	}
-	return errForm
-}
-
-// misindentedLine returns the number of the first line whose key is indented more than the previous
-// "key: value" line or less than the first key, or 0 if there is none. Such a line typically
-// results from removing a # but not the space after it.
-func misindentedLine(data []byte) int {
-	n, first, above := 0, -1, -1 // first is the column of the first key; above is that of the previous key, or -1 if it has no value
-	for line := range bytes.Lines(data) {
-		n++
-		m := key.FindSubmatch(line)
-		if m == nil {
-			continue
-		}
-		column := len(m[1])
-		if item := bytes.Contains(m[1], []byte("-")); !item && above >= 0 && column > above || column < first {
-			return n
-		}
-		above = -1
-		if len(m[2]) > 0 {
-			above = column
-		}
-		if first < 0 {
-			first = column
-		}
-	}
-	return 0
+// syntaxError adds the usual fixes to an error of the YAML parser.
+func syntaxError(err error) error {
+	problem := anchorName.ReplaceAllString(strings.TrimPrefix(err.Error(), "yaml: "), "anchor")
+	return fmt.Errorf(`%s: write KEY: VALUE in UTF-8, indent with spaces, and put values with * > @ or \ in single quotes`, problem)
 }
