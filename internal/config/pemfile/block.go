@@ -11,6 +11,7 @@ import (
 
 var (
 	markerPattern = regexp.MustCompile(`-----(?:BEGIN|END) ([^-\n]+)-----`)
+	escapedBreak  = regexp.MustCompile(`(?:\\r)?\\n`)
 	commentLine   = regexp.MustCompile(`(?m)^[ \t]*[#;].*`)
 )
 
@@ -21,7 +22,7 @@ type block struct {
 	data      []byte // DER, unless it is encrypted
 }
 
-// parseBlocks returns the PEM blocks in text, which may be indented or lack line breaks. Unlike
+// parseBlocks returns the PEM blocks in text, which may be indented, lack line breaks or have them escaped as in JSON. Unlike
 // pem.Decode, it reports a damaged block instead of skipping it.
 func parseBlocks(text []byte) (all []block, err error) {
 	text = commentLine.ReplaceAll(text, nil)
@@ -29,11 +30,11 @@ func parseBlocks(text []byte) (all []block, err error) {
 		var b *pem.Block
 		begin, end := pair[0], pair[len(pair)-1]
 		if len(pair) == 2 {
-			lines := [][]byte{text[begin[0]:begin[1]], bytes.TrimSpace(text[begin[1]:end[0]]), text[end[0]:end[1]]}
+			lines := [][]byte{text[begin[0]:begin[1]], bytes.TrimSpace(escapedBreak.ReplaceAll(text[begin[1]:end[0]], []byte("\n"))), text[end[0]:end[1]]}
 			b, _ = pem.Decode(bytes.Join(lines, []byte("\n")))
 		}
 		if b == nil || len(b.Bytes) == 0 {
-			return nil, fmt.Errorf("line %d: the %s is truncated or damaged: copy it again, with its line breaks, from its BEGIN line to its END line",
+			return nil, fmt.Errorf("line %d: the %s is truncated or damaged: copy it again, from its BEGIN line to its END line",
 				1+bytes.Count(text[:begin[0]], []byte("\n")), bytes.ToLower(text[begin[2]:begin[3]]))
 		}
 		all = append(all, block{kind: b.Type, encrypted: hasPassphrase(b), data: b.Bytes})

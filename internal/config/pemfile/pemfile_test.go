@@ -37,6 +37,7 @@ func TestKeyPairIsLoadedDespiteUnusualFormattingOrChainOrder(t *testing.T) {
 		{"text before it", "subject=CN=leaf\nissuer=CN=between\n" + full, "Bag Attributes: <none>\n" + key},
 		{"indented by YAML", "tls.crt: |\n" + indented(full), "tls.key: |\n" + indented(key)},
 		{"on one line, as a shell prints it", strings.ReplaceAll(full, "\n", " "), strings.ReplaceAll(key, "\n", " ")},
+		{"with \\n in place of line ends", `TLS_CERT="` + strings.ReplaceAll(full, "\n", `\n`) + `"`, `{"key": "` + strings.ReplaceAll(key, "\n", `\n`) + `"}`},
 		{"as Kubernetes prints a Secret", base64.StdEncoding.EncodeToString([]byte(full)), base64.StdEncoding.EncodeToString([]byte(key)) + "\n"},
 		{"BEGIN line in a comment", "# from -----BEGIN CERTIFICATE----- on:\n" + full, key},
 	} {
@@ -107,7 +108,6 @@ func TestInvalidCertificateOrKeyIsRejectedWithAOneLineExplanation(t *testing.T) 
 		{"blank file", " \n", key, "cert.pem is empty"},
 		{"a page of HTML", "<!doctype html>", key, "cert.pem contains no PEM certificate"},
 		{"truncated", cert + strings.Join(lines[:3], ""), key, "cert.pem: line "},
-		{"with \\n in place of line ends", strings.ReplaceAll(cert, "\n", `\n`), key, "with its line breaks"},
 		{"the BEGIN line copied twice", "-----BEGIN CERTIFICATE-----\n" + cert, key, "line 1: "},
 		{"dashes of a word processor", strings.ReplaceAll(cert, "-----", "—–"), key, "-----BEGIN CERTIFICATE-----"},
 		{"without its BEGIN line", cert + strings.Join(lines[1:], ""), key, "truncated"},
