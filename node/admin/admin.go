@@ -94,7 +94,7 @@ type Config struct {
 	Inventory  Inventory // nil on a gateway
 	// Archived lists the archived versions matching n as MODULE@VERSION. It is nil without an
 	// archive.
-	Archived func(ctx context.Context, n modname.Name) []string
+	Archived func(ctx context.Context, n modname.Name) ([]string, *ringmodv1.Gap)
 	// Archive is used by imports and purges. It is nil without an archive.
 	Archive *Archive
 	// SetReplicas sets the cluster-wide replication factor. It is nil on a gateway.
@@ -125,7 +125,7 @@ type Config struct {
 // Archive holds the methods of *archiver.Keeper that the service uses.
 type Archive struct {
 	Secure    func(ctx context.Context, t target.Target, obj *cacheapi.Object) error // waits until obj is in the archive; the field is nil if the archive is read-only
-	Published func(ctx context.Context, name string, prefix bool) []string
+	Published func(ctx context.Context, name string, prefix bool) ([]string, *ringmodv1.Gap)
 }
 
 // New returns AdminService. It does no I/O.

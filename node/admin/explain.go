@@ -77,7 +77,9 @@ func (s *service) alternatives(ctx context.Context, t target.Target, holdings ma
 		n.Version = t.Version
 	}
 	if s.cfg.Archived != nil {
-		archived = s.cfg.Archived(s.gaps.Collect(ctx), n)
+		var gap *ringmodv1.Gap
+		archived, gap = s.cfg.Archived(ctx, n)
+		s.gaps.Add(gap)
 	}
 	return s.cachedVersions(ctx, n, true, slices.Sorted(maps.Keys(holdings))).GetNear(), archived
 }

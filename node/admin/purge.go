@@ -77,7 +77,9 @@ func (s *service) published(ctx context.Context, names []purge.Name) []string {
 	}
 	for _, n := range names {
 		if n.Prefix || strings.HasSuffix(n.Name, ".zip") || len(names) == 1 {
-			return s.cfg.Archive.Published(s.gaps.Collect(ctx), n.Name, n.Prefix)
+			versions, gap := s.cfg.Archive.Published(ctx, n.Name, n.Prefix)
+			s.gaps.Add(gap)
+			return versions
 		}
 	}
 	return nil
@@ -86,8 +88,10 @@ func (s *service) published(ctx context.Context, names []purge.Name) []string {
 // previewPurge adds the archived versions to held, and what a purge of n would do.
 func (s *service) previewPurge(ctx context.Context, n modname.Name, held *ringmodv1.HeldResponse) {
 	if s.cfg.Archived != nil {
+		archived, gap := s.cfg.Archived(ctx, n)
+		s.gaps.Add(gap)
 		var more bool
-		held.Versions, more = inventory.Merge(held.GetVersions(), s.cfg.Archived(s.gaps.Collect(ctx), n))
+		held.Versions, more = inventory.Merge(held.GetVersions(), archived)
 		held.More = held.GetMore() || more
 	}
 	m := module.Version{Path: n.Path, Version: n.Version}

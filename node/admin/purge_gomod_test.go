@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/admin"
@@ -75,11 +74,11 @@ func TestPurgeSparesOnlyTheGoModOfAVerifiedPublicVersion(t *testing.T) {
 				cfg.Verifies = func(string) bool { return !test.private }
 				cfg.Archive = &admin.Archive{
 					Secure: func(context.Context, target.Target, *cacheapi.Object) error { return nil },
-					Published: func(ctx context.Context, _ string, _ bool) []string {
+					Published: func(context.Context, string, bool) ([]string, *ringmodv1.Gap) {
 						if test.archiveDown {
-							coverage.Report(ctx, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_ARCHIVE})
+							return test.published, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_ARCHIVE}
 						}
-						return test.published
+						return test.published, nil
 					},
 				}
 				preview, err := admin.New(cfg).Held(t.Context(), &ringmodv1.HeldRequest{Name: "a.b/c@v1.0.0", Archive: true})

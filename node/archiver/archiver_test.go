@@ -18,7 +18,6 @@ import (
 	"github.com/ringmod/ringmod/internal/archive"
 	"github.com/ringmod/ringmod/internal/archive/archivetest"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/store"
@@ -258,25 +257,19 @@ func TestVersionsReturnsMatchingVersionsOrTimesOutIfTheArchiveHangs(t *testing.T
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := fmt.Sprint(w.keeper.Versions(t.Context(), n)); got != want {
+			versions, gap := w.keeper.Versions(t.Context(), n)
+			if got := fmt.Sprint(versions); got != want || gap != nil {
 				t.Errorf("%s: got %s, want %s", text, got, want)
 			}
 		}
 		wake := make(chan struct{})
 		w.archive.Is(func(string, string) error { <-wake; return nil })
 		start := time.Now()
-		if got := w.keeper.Versions(t.Context(), modname.Name{Path: "example.com/lib"}); got != nil || time.Since(start) != quickTimeout {
+		if got, gap := w.keeper.Versions(t.Context(), modname.Name{Path: "example.com/lib"}); got != nil || gap == nil || time.Since(start) != quickTimeout {
 			t.Errorf("hung archive: got %q after %v", got, time.Since(start))
 		}
-		for name, list := range map[string]func(context.Context){
-			"Versions":  func(ctx context.Context) { w.keeper.Versions(ctx, modname.Name{Path: "example.com/lib"}) },
-			"Published": func(ctx context.Context) { w.keeper.Published(ctx, lib, true) },
-		} {
-			collected := new(coverage.Gaps)
-			ctx, covered := collected.Collect(t.Context()), collected.Coverage
-			if list(ctx); !covered().GetPartial() {
-				t.Errorf("%s reports no gap for a hung archive", name)
-			}
+		if _, gap := w.keeper.Published(t.Context(), lib, true); gap == nil {
+			t.Error("Published reports no gap for a hung archive")
 		}
 		close(wake)
 	})

@@ -13,7 +13,6 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -23,22 +22,21 @@ import (
 
 const maxVersions = 1000
 
-// Versions lists the archived zips that match n, each as MODULE@VERSION. On failure it returns nil,
-// and reports a gap to the coverage that ctx collects.
-func (k *Keeper) Versions(ctx context.Context, n modname.Name) []string {
+// Versions lists the archived zips that match n, each as MODULE@VERSION. On failure it returns a gap.
+func (k *Keeper) Versions(ctx context.Context, n modname.Name) ([]string, *ringmodv1.Gap) {
 	prefix := n.Escaped() + "/"
 	if !n.Below {
 		prefix += "@v/"
 	}
 	found, _, err := k.matching(ctx, prefix, func(t target.Target) bool { return t.Kind == target.Zip && (n.Version == "" || t.Version == n.Version) })
-	reportGap(ctx, err)
-	return found
+	return found, gapOf(err)
 }
 
-func reportGap(ctx context.Context, err error) {
-	if err != nil {
-		coverage.Report(ctx, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_ARCHIVE, Detail: strings.ToValidUTF8(err.Error(), "?")})
+func gapOf(err error) *ringmodv1.Gap {
+	if err == nil {
+		return nil
 	}
+	return &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_ARCHIVE, Detail: strings.ToValidUTF8(err.Error(), "?")}
 }
 
 // Matching returns up to 1000 versions that have an archived file with the given name or, if prefix
@@ -48,8 +46,8 @@ func (k *Keeper) Matching(ctx context.Context, name string, prefix bool) (versio
 }
 
 // Published is like Matching, but only for versions from 'ringmod publish'. If it cannot check
-// every version, it reports a gap to the coverage that ctx collects.
-func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (published []string) {
+// every version, it also returns a gap.
+func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (published []string, _ *ringmodv1.Gap) {
 	versions, more, failure := k.Matching(ctx, name, prefix)
 	if more {
 		failure = fmt.Errorf("more than %d versions match", maxVersions)
@@ -72,9 +70,8 @@ func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (publi
 			published = append(published, version)
 		}
 	})
-	reportGap(ctx, cmp.Or(failure, ctx.Err()))
 	slices.Sort(published)
-	return published
+	return published, gapOf(cmp.Or(failure, ctx.Err()))
 }
 
 func (k *Keeper) matching(ctx context.Context, prefix string, match func(target.Target) bool) (versions []string, more bool, err error) {

@@ -1,7 +1,6 @@
 package coverage
 
 import (
-	"context"
 	"sync"
 
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -13,9 +12,9 @@ type Gaps struct {
 	all []*ringmodv1.Gap
 }
 
-// Add records a gap.
+// Add records a gap, unless that is nil.
 func (g *Gaps) Add(gap *ringmodv1.Gap) {
-	if g != nil {
+	if g != nil && gap != nil {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.all = append(g.all, gap)
@@ -27,17 +26,4 @@ func (g *Gaps) Coverage() *ringmodv1.Coverage {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return New(g.all...)
-}
-
-type gapsKey struct{}
-
-// Collect returns the context for one call of an exported function that uses [Report], because its signature cannot gain a result.
-func (g *Gaps) Collect(ctx context.Context) context.Context {
-	return context.WithValue(ctx, gapsKey{}, g)
-}
-
-// Report adds a gap to the coverage that ctx collects, if any.
-func Report(ctx context.Context, gap *ringmodv1.Gap) {
-	g, _ := ctx.Value(gapsKey{}).(*Gaps)
-	g.Add(gap)
 }

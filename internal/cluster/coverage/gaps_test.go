@@ -9,8 +9,8 @@ import (
 func TestReportedGapMakesTheResultPartialEvenWithoutItsDetails(t *testing.T) {
 	t.Parallel()
 	var gaps coverage.Gaps
-	coverage.Report(gaps.Collect(t.Context()), down("n1"))
-	coverage.Report(t.Context(), down("n2"))
+	gaps.Add(down("n1"))
+	gaps.Add(nil)
 	got := coverage.ForViewer(true, gaps.Coverage().GetGaps()...)
 	coverage.DropDetails(got)
 	coverage.DropDetails(nil)
