@@ -251,8 +251,9 @@ check: $(BIN)/buf ## check formatting, proto files and go.mod; compiles nothing
 LINT_CACHE = "$${XDG_CACHE_HOME:-$$HOME/.cache}/golangci-lint-$$(pwd | cksum | cut -d ' ' -f 1)"
 LINT = $(LESS_GC) GOLANGCI_LINT_CACHE=$(LINT_CACHE) '$(CURDIR)/$(BIN)/golangci-lint' run
 .PHONY: lint
-lint: check $(BIN)/golangci-lint ## run check, then go vet, the style linters and the import rules
+lint: check $(BIN)/golangci-lint $(BIN)/deadcode ## run check, then go vet, the style linters, the import rules and deadcode
 	$(LINT)
+	@dead=$$($(BIN)/deadcode ./cmd/ringmod) && test -z "$$dead" || { echo "$$dead"; echo 'delete these functions, or move them to the tests that use them'; exit 1; }
 	cd test/browser && $(LINT) --build-tags screenshot,gitea
 
 .PHONY: fmt
@@ -363,6 +364,7 @@ $(eval $(call tool,buf,github.com/bufbuild/buf/cmd/buf,v1.66.0,buf))
 $(eval $(call tool,golangci-lint,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,v2.12.2,golangci-lint))
 $(eval $(call tool,helm,helm.sh/helm/v4/cmd/helm,v4.2.0,kubernetes-helm))
 $(eval $(call tool,actionlint,github.com/rhysd/actionlint/cmd/actionlint,v1.7.12,actionlint))
+$(eval $(call tool,deadcode,golang.org/x/tools/cmd/deadcode,v0.54.0,))
 $(eval $(call tool,govulncheck,golang.org/x/vuln/cmd/govulncheck,v1.8.0,))
 $(eval $(call tool,versitygw,github.com/versity/versitygw/cmd/versitygw,v1.8.0,))
 $(eval $(call tool,fake-gcs-server,github.com/fsouza/fake-gcs-server,v1.56.1,))

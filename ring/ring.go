@@ -3,8 +3,7 @@
 // tables on any CPU.
 //
 // [Members] is the member table, merged from the entries that members publish. A [View] is derived
-// from it: two immutable [Table] values, a digest and a sequence number. [Plan] lists the data that
-// moves between two tables.
+// from it: two immutable [Table] values, a digest and a sequence number.
 //
 // The rest of this comment specifies placement algorithm 1. Any change requires a new algorithm
 // number, because members that place keys differently cannot find each other's objects. The golden

@@ -2,7 +2,6 @@ package store
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -55,10 +54,6 @@ type Key struct {
 	Size   int64     // in bytes; 0 if the content is not fixed
 	Used   time.Time // when its module version was last opened or, if never, when the object was stored
 	Keep   KeepMark  // of its version; zero with an archive, which replaces the replicas as a safeguard
-}
-
-func (k Key) compare(o Key) int {
-	return cmp.Or(cmp.Compare(k.Hash, o.Hash), cmp.Compare(k.Name, o.Name))
 }
 
 // keyAndSum returns an object's Key and its contribution to its partition's Sum.

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -313,4 +314,8 @@ func TestHasRoomIsFalseOnAFullOrReadOnlyDisk(t *testing.T) {
 	if d.HasRoom() {
 		t.Error("a read-only disk has room")
 	}
+}
+
+func (k Key) compare(o Key) int {
+	return cmp.Or(cmp.Compare(k.Hash, o.Hash), cmp.Compare(k.Name, o.Name))
 }

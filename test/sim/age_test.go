@@ -94,7 +94,7 @@ func (w *ageWorld) ages(gateway *machine) map[module.Version]time.Time {
 	all := map[module.Version]time.Time{}
 	for mod := range zipSizes {
 		ctx, cancel := context.WithTimeout(w.t.Context(), requestTimeout)
-		ages, err := gateway.running.Ages().Ages(ctx, policy.AgeQuery{Path: modulePath(mod), Versions: w.versions(mod), Download: true})
+		ages, err := gateway.running.Ages.Ages(ctx, policy.AgeQuery{Path: modulePath(mod), Versions: w.versions(mod), Download: true})
 		cancel()
 		if err != nil {
 			w.logEvent("%s has no ages for %s: %v", gateway.id, modulePath(mod), err)

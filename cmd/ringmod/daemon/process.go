@@ -34,8 +34,8 @@ import (
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
+	"github.com/ringmod/ringmod/internal/consistency/age"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
-	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
@@ -66,6 +66,7 @@ type Process struct {
 
 	// Scraped has Metrics and the cluster's health, for which it may call other nodes.
 	Scraped prometheus.Gatherer
+	Ages    *age.Client // nil without a gateway
 }
 
 // New opens the listeners and the data directory and builds the process. Run starts it.
@@ -116,6 +117,7 @@ func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Proce
 	p.Scraped = p.addHealthMetrics(ctx)
 	p.admin = gateway.Server(gateway.Admin(p.Scraped, p.ready), p.log)
 	if p.gateway != nil {
+		p.Ages = p.gateway.ages
 		p.admin.Handler = p.gateway.withAvailable(p.admin.Handler)
 	}
 	return p, nil
@@ -126,14 +128,6 @@ func (p *Process) nodeClient() *nodeClient {
 		return p.localNodeClient(p.NodeRole)
 	}
 	return p.remoteNodeClient()
-}
-
-// Ages returns the gateway's source of module version ages, or nil in a process without a gateway.
-func (p *Process) Ages() policy.Ages {
-	if p.gateway == nil {
-		return nil
-	}
-	return p.gateway.ages
 }
 
 // Close releases what New opened.

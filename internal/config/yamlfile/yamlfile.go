@@ -80,5 +80,5 @@ var (
 // syntaxError adds the usual fixes to an error of the YAML parser.
 func syntaxError(err error) error {
 	problem := anchorName.ReplaceAllString(strings.TrimPrefix(err.Error(), "yaml: "), "anchor")
-	return fmt.Errorf(`%s: write KEY: VALUE in UTF-8, indent with spaces, and put values with * > @ or \ in single quotes`, problem)
+	return fmt.Errorf(`%s: write KEY: VALUE in UTF-8, align the indentation with spaces, and put values with * > @ or \ in single quotes`, problem)
 }
