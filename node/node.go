@@ -135,7 +135,6 @@ type Config struct {
 	Spool     int64              // maximum bytes of memory for zips that cannot be written to disk; if zero, DefaultSpool
 	Metrics   *jobs.Metrics      // optional
 	Logger    *slog.Logger       // if nil, nothing is logged
-
 }
 
 // Node serves cached objects and fetches missing ones. Its methods may be called concurrently.

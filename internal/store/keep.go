@@ -210,7 +210,7 @@ func (d *Disk) removeKeepFiles(names []string) {
 		if !d.hasKeepFile(version) {
 			continue
 		}
-		release, _ := d.keepLocks.Lock(context.Background(), version)
+		release := d.keepLocks.LockUninterrupted(version)
 		if row, files, err := d.readKeep(version); err == nil && row.state != kept && len(files) == 0 {
 			d.removeKeepFile(version)
 		}

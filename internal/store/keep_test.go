@@ -59,16 +59,16 @@ const keptVersion = "gone.example/m/@v/v1.0.0"
 
 var importMark = KeepMark{Since: 1, Imported: true}
 
-func mustKeep(t testing.TB, d *Disk, version string, mark KeepMark) {
+func mustKeep(t testing.TB, d *Disk, mark KeepMark) {
 	t.Helper()
-	if stored, err := d.Keep(t.Context(), version+".mod", mark); err != nil || !stored {
+	if stored, err := d.Keep(t.Context(), keptVersion+".mod", mark); err != nil || !stored {
 		t.Fatalf("Keep = %v, %v", stored, err)
 	}
 }
 
-func mustBeKept(t testing.TB, d *Disk, version string) Kept {
+func mustBeKept(t testing.TB, d *Disk) Kept {
 	t.Helper()
-	kept, err := d.Kept(version + ".mod")
+	kept, err := d.Kept(keptVersion + ".mod")
 	if err != nil || kept.Mark.IsZero() {
 		t.Fatalf("Kept = %+v, %v", kept, err)
 	}
@@ -96,7 +96,7 @@ func TestKeptVersionOutlastsEviction(t *testing.T) {
 			}
 			d = openLimited(t, d.dir, 8<<20)
 			eventually(t, "the rebuild", func() bool { return !d.isRebuilding() })
-			mustBeKept(t, d, keptVersion)
+			mustBeKept(t, d)
 			return d
 		},
 		"after the loss of its row": func(t *testing.T, d *Disk) *Disk {
@@ -112,11 +112,11 @@ func TestKeptVersionOutlastsEviction(t *testing.T) {
 			d := openLimited(t, t.TempDir(), 8<<20)
 			mustCommit(t, d, tile, content(tile, 100))
 			mustCommit(t, d, keptVersion+".mod", content("mod", 100))
-			mustKeep(t, d, keptVersion, importMark)
+			mustKeep(t, d, importMark)
 			mustCommit(t, d, keptVersion+".zip", content("zip", 1<<20))
 			d = disturb(t, d)
 			overfill(t, d)
-			if kept := mustBeKept(t, d, keptVersion); len(kept.Files) != 2 || !kept.Mark.Imported {
+			if kept := mustBeKept(t, d); len(kept.Files) != 2 || !kept.Mark.Imported {
 				t.Errorf("kept: %+v", kept)
 			}
 			want(t, d, tile, content(tile, 100))
@@ -131,8 +131,8 @@ func TestEndedMarkAllowsEviction(t *testing.T) {
 			t.Parallel()
 			d := openLimited(t, t.TempDir(), 8<<20)
 			commitVersion(t, d, keptVersion, 1<<20)
-			mustKeep(t, d, keptVersion, importMark)
-			if err := end(d, t.Context(), mustBeKept(t, d, keptVersion)); err != nil {
+			mustKeep(t, d, importMark)
+			if err := end(d, t.Context(), mustBeKept(t, d)); err != nil {
 				t.Fatal(err)
 			}
 			overfill(t, d)
@@ -164,7 +164,7 @@ func TestPurgeRemovesAKeptVersionAndItsMark(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	commitVersion(t, d, keptVersion, 100)
-	mustKeep(t, d, keptVersion, importMark)
+	mustKeep(t, d, importMark)
 	if removed, err := d.Purge(t.Context(), keptVersion, func(string) bool { return true }); err != nil || removed.Objects != 3 {
 		t.Fatalf("Purge = %+v, %v", removed, err)
 	}
@@ -181,22 +181,22 @@ func TestReleaseAppliesOnlyToTheMarkAndFilesThatWereChecked(t *testing.T) {
 		}
 	}
 	mustCommit(t, d, keptVersion+".mod", "mod")
-	mustKeep(t, d, keptVersion, importMark)
-	checked := mustBeKept(t, d, keptVersion)
+	mustKeep(t, d, importMark)
+	checked := mustBeKept(t, d)
 	mustCommit(t, d, keptVersion+".info", "info")
 	release(checked, true, "after another file")
 
-	checked, newer := mustBeKept(t, d, keptVersion), KeepMark{Since: 2}
-	mustKeep(t, d, keptVersion, newer)
+	checked, newer := mustBeKept(t, d), KeepMark{Since: 2}
+	mustKeep(t, d, newer)
 	release(checked, true, "after another mark")
-	release(mustBeKept(t, d, keptVersion), false, "unchanged")
+	release(mustBeKept(t, d), false, "unchanged")
 
-	if mustKeep(t, d, keptVersion, newer); !d.KeepMark(keptVersion + ".mod").IsZero() {
+	if mustKeep(t, d, newer); !d.KeepMark(keptVersion + ".mod").IsZero() {
 		t.Error("a replica has brought the released mark back")
 	}
 	mustCommit(t, d, keptVersion+".zip", "zip")
-	mustKeep(t, d, keptVersion, newer)
-	mustBeKept(t, d, keptVersion)
+	mustKeep(t, d, newer)
+	mustBeKept(t, d)
 }
 
 func TestKeptSumDependsOnlyOnTheKeptFiles(t *testing.T) {
@@ -244,7 +244,7 @@ func TestDiskReportsWhenKeptVersionsLeaveNoRoom(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 8<<20)
 	commitVersion(t, d, keptVersion, 5<<20)
-	mustKeep(t, d, keptVersion, importMark)
+	mustKeep(t, d, importMark)
 	if err := d.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -275,7 +275,7 @@ func TestRoomExcludesKeptAndPrivateVersionsAndAShareForDownloads(t *testing.T) {
 	commitVersion(t, d, keptVersion, 4*mib)
 	wantRoom(16*mib, "public")
 	wantCost(4*mib, "public")
-	mustKeep(t, d, keptVersion, importMark)
+	mustKeep(t, d, importMark)
 	wantRoom(12*mib, "kept")
 	wantCost(0, "kept")
 	commitVersion(t, d, "corp.example/m/@v/v1.0.0", 2*mib)

@@ -18,6 +18,14 @@ func (l *KeyLock) Lock(ctx context.Context, key string) (release func(), err err
 	return l.LockWhile(ctx, key, 0, nil)
 }
 
+// LockUninterrupted is like Lock for a step that must not be canceled.
+func (l *KeyLock) LockUninterrupted(key string) (release func()) {
+	for released := l.try(key); released != nil; released = l.try(key) {
+		<-released
+	}
+	return func() { l.release(key) }
+}
+
 // LockWhile is like Lock, but calls check() after each interval of waiting, and gives up if that
 // returns an error. If interval is 0, check() is never called.
 func (l *KeyLock) LockWhile(ctx context.Context, key string, interval time.Duration, check func() error) (release func(), err error) {

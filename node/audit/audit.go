@@ -98,7 +98,6 @@ type Config struct {
 	Rest    time.Duration         // delay after each background request; if zero, DefaultRest
 	Metrics prometheus.Registerer // optional
 	Logger  *slog.Logger          // optional
-
 }
 
 // Auditor audits one node's versions. It is safe for concurrent use.

@@ -203,7 +203,7 @@ func (r *Releaser) isSameZip(ctx context.Context, t target.Target, ours *store.O
 	if err != nil {
 		return false, err
 	}
-	defer file.Close()
+	defer func() { _ = file.Close() }()
 	h1, err := r.Verifier.Zip(ctx, t.Module(), file, size, cacheapi.Options{Purpose: purpose.Sample})
 	return h1 == ours.H1, err
 }

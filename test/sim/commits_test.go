@@ -152,8 +152,8 @@ func (w gitWorld) wantCommit(region string, t target.Target, want variant, limit
 	}
 }
 
-func (w gitWorld) statusOf(region string, t target.Target) int {
-	gw := w.machines[region+"-g"]
+func (w gitWorld) statusOf(t target.Target) int {
+	gw := w.machines["r1-g"]
 	status, _, _ := w.request(gw.host, w.clients.client(gw), t.String(), nil)
 	return status
 }
@@ -254,7 +254,7 @@ func TestOnlyTheFirstFileOfAVersionWaitsForOtherRegions(t *testing.T) {
 				}
 			}
 			start, missing := time.Now(), filesOf(gitVersion(100+mod, 0))[mod%3]
-			if status := w.statusOf("r1", missing); status != http.StatusNotFound || time.Since(start) > oneTrip {
+			if status := w.statusOf(missing); status != http.StatusNotFound || time.Since(start) > oneTrip {
 				t.Errorf("%s: got %d after %v", missing, status, time.Since(start))
 			}
 		}
@@ -280,9 +280,9 @@ func TestPushIsSeenWithinSeconds(t *testing.T) {
 			wantListed(2, "after a download")
 
 			info := filesOf(gitVersion(mod, 2))[0]
-			before := w.statusOf("r1", info)
+			before := w.statusOf(info)
 			w.host.tag(gitVersion(mod, 2), 0)
-			if cached := w.statusOf("r1", info); before != http.StatusNotFound || cached != http.StatusNotFound {
+			if cached := w.statusOf(info); before != http.StatusNotFound || cached != http.StatusNotFound {
 				t.Errorf("before the push: got %d, and then %d", before, cached)
 			}
 			time.Sleep(earlyCheckDue)
@@ -297,7 +297,7 @@ func TestPathThatIsNoModuleKeepsIts404ForAMinute(t *testing.T) {
 	runGit(t, func(w gitWorld) {
 		info := filesOf(gitVersion(0, 0))[0]
 		for range 10 {
-			w.statusOf("r1", info)
+			w.statusOf(info)
 			time.Sleep(earlyCheckDue)
 		}
 		if files, lists := w.host.requestsFor(info), w.host.requestsFor(listOf(info.Path)); len(files) != 1 || len(lists) != 0 {

@@ -229,7 +229,9 @@ func (b *base) newAuditor(s storage, others *peer.Peers, copier *copies.Keeper) 
 		}
 		return err
 	}
-	auditor := audit.New(audit.Config{Disk: s.disk, Source: b.upstream, Private: b.private, Mine: coordinates(others), Keep: keep, Metrics: b.Metrics, Logger: b.log})
+	auditor := audit.New(audit.Config{
+		Disk: s.disk, Source: b.upstream, Private: b.private, Mine: coordinates(others), Keep: keep, Metrics: b.Metrics, Logger: b.log,
+	})
 	b.run("audit", auditor.Run)
 	mayFetch := !b.upstream.Offline() && b.Fetch != ring.FetchRemote
 	if mayFetch && b.writableArchive() == "" { // archived versions are evictable anyway

@@ -41,7 +41,8 @@ func (n *NodeRole) copyRegions(r replication) *antientropy.Copier {
 		return u.Taken - u.Hot, u.Limit
 	}})
 	comparer := antientropy.New(antientropy.Config{
-		Self: n.ID, Region: n.Region, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Store: n.disk, Keeps: n.disk, Pulls: r.copies, Regions: copier,
+		Self: n.ID, Region: n.Region, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns,
+		Store: n.disk, Keeps: n.disk, Pulls: r.copies, Regions: copier,
 		Declines:   func(t target.Target, _ *ringmodv1.Copy) bool { return n.Purges.Purged(t.String()) },
 		OnConflict: n.Scrubber.Conflict, Period: antientropy.CopyPeriod, Logger: n.log,
 	})

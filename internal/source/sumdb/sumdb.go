@@ -93,7 +93,6 @@ type Config struct {
 	// Advanced, if set, is called with the size of each new verified tree head. It must not block.
 	Advanced func(size int64)
 	Logger   *slog.Logger // optional
-
 }
 
 // DB is a client of one checksum database. It is safe for concurrent use. Returned slices are
