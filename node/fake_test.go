@@ -83,9 +83,11 @@ func (s *scriptedUpstream) behindClient(t *testing.T, slots int) *upstream.Clien
 	listener := bufconn.Listen(1 << 16)
 	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		resp, err := s.Fetch(r.Context(), target.MustParse(r.URL.Path[1:]), upstream.Validators{}, cacheapi.Options{})
-		if err != nil {
+		if cacheapi.ReasonOf(err) == cacheapi.NotFound {
 			http.NotFound(w, r)
 			return
+		} else if err != nil {
+			panic(http.ErrAbortHandler)
 		}
 		_, _ = io.Copy(w, resp.Body)
 	})}

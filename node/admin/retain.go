@@ -152,13 +152,10 @@ func (i *importer) keep(ctx context.Context, t target.Target, write func() (exis
 		return nil
 	}
 	if err == nil && !stored {
-		if err := work.Sleep(ctx, importBackoff.Min); err != nil { // a download's write may still be queued
-			return err
-		}
 		if _, err := write(); err != nil {
 			return err
 		}
-		if stored, err = i.cfg.Replicas.Keep(ctx, t, i.retention.mark); err == nil && !stored {
+		if stored, err = i.cfg.Replicas.Keep(ctx, t, i.retention.mark); err == nil && !stored && t.Kind == target.Zip { // a smaller file from upstream may still be queued
 			err = errOnlyInMemory
 		}
 	}

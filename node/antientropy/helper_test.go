@@ -338,7 +338,7 @@ func (n *node) announce(ctx context.Context, req *ringmodv1.AnnounceRequest) *ri
 	for _, c := range req.GetCopies() {
 		outcome := ringmodv1.Outcome_OUTCOME_WANTED
 		t, err := target.Parse(c.GetTarget())
-		n.set(func() {
+		n.set(func() { //nolint:contextcheck // Remove takes no context
 			if req.GetVerify() && !n.old && n.damaged[c.GetTarget()] {
 				delete(n.damaged, c.GetTarget())
 				_ = n.Remove(c.GetTarget())
@@ -353,7 +353,7 @@ func (n *node) announce(ctx context.Context, req *ringmodv1.AnnounceRequest) *ri
 			outcome = ringmodv1.Outcome_OUTCOME_HELD
 		case stuck:
 		case !t.Kind.Immutable():
-			if resp.GetSupportsHandover() && n.PutDocument(t.String(), store.Document{Body: req.GetDocuments()[t.String()]}) == nil {
+			if resp.GetSupportsHandover() && n.PutDocument(t.String(), store.Document{Body: req.GetDocuments()[t.String()]}) == nil { //nolint:contextcheck // it takes no context
 				outcome = ringmodv1.Outcome_OUTCOME_HELD
 			}
 		default:

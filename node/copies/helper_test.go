@@ -239,7 +239,7 @@ func (h *fakeNode) Take(_ context.Context, t target.Target, obj *cacheapi.Object
 		return err
 	}
 	if obj.Age > 0 {
-		return h.mem.PutDocument(t.String(), store.Document{Body: data, Fetched: time.Now().Add(-obj.Age)})
+		return h.mem.PutDocument(t.String(), store.Document{Body: data, Fetched: time.Now().Add(-obj.Age)}) //nolint:contextcheck // it takes no context
 	}
 	return put(h.keeper.Store(), t.String(), string(data))
 }

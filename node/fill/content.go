@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
+	"github.com/ringmod/ringmod/internal/work/queuing"
 	"github.com/ringmod/ringmod/node/fault"
 	"github.com/ringmod/ringmod/node/route"
 )
@@ -98,7 +99,11 @@ func (f *operation) examineFetched(ctx context.Context, c candidate, found *find
 		others, err = f.searchBeforeStore(ctx, c.target)
 		f.addCopies(found, c, others, err)
 	case f.isFirstZip:
+		op := queuing.From(ctx)
+		op.Keep()
+		op.BeginWait() // or else the source would seem to stall, and the zip would be copied from the other region
 		rivals, err := f.awaitTurn(ctx, c.target, storeClaim)
+		op.EndWait()
 		f.addCopies(found, c, rivals, err)
 	}
 	if fromUpstream && content.Accept(found.Evidence) == content.ConflictsWithCopy {

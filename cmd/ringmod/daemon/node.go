@@ -119,7 +119,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	}
 	later.archiver.Set(archived.keeper)
 	modules := b.newModuleIndex(stored.disk, server.ending)
-	cached, err := b.openCache(stored, replicas.copies, sources, archived, purger, modules, later)
+	cached, err := b.openCache(stored, replicas.copies, sources, archived, purger, modules, later) //nolint:contextcheck // the journal outlives this call
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/proto/ringmod/v1"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // sendTimeout is less than the default timeout of the commands that cause a Send.

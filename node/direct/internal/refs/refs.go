@@ -10,10 +10,10 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/cespare/xxhash/v2"
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
-	"github.com/cespare/xxhash/v2"
 	"github.com/ringmod/ringmod/internal/modules/gitobj"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 )
