@@ -151,7 +151,8 @@ func (w regionTest) medianLatency(t *testing.T, name string, objects systest.Obj
 // requests and the bytes between regions.
 func (w regionTest) checkColdReads(t *testing.T) {
 	t.Helper()
-	objects := systest.ObjectsOf(w.Fake, systest.AddModules(t, w.Fake, "cold", 10, 300<<10))
+	const size = 768 << 10 // more than the messages with which the regions take turns for all the zips
+	objects := systest.ObjectsOf(w.Fake, systest.AddModules(t, w.Fake, "cold", 10, size))
 	before := w.crossRegionBytes()
 	var readers sync.WaitGroup
 	for _, gateway := range w.Gateways {
@@ -160,9 +161,9 @@ func (w regionTest) checkColdReads(t *testing.T) {
 	readers.Wait()
 	systest.WantFetchedOncePerRegion(t, w.Cluster, w.Fake, objects, w.fetchesFor(len(w.Gateways)))
 	switch got, stalls := w.crossRegionBytes()-before, int64(systest.Stalls(w.Cluster)); {
-	case w.isShared && got < 10*300<<10:
+	case w.isShared && got < 10*size:
 		t.Errorf("only %d bytes crossed regions for cold reads, so the byte counts are ineffective", got)
-	case !w.isShared && got > (1+stalls)*300<<10:
+	case !w.isShared && got > (1+stalls)*size:
 		t.Errorf("%d bytes crossed regions for cold reads, want no more zips than the %d stalls", got, stalls)
 	}
 }
