@@ -127,6 +127,8 @@ linters:
               desc: use math/rand/v2
             - pkg: github.com/golang/protobuf
               desc: use google.golang.org/protobuf
+            - pkg: google.golang.org/grpc/test/bufconn
+              desc: use internal/testing/memconn, because a cleared deadline of bufconn can still expire
             - pkg: github.com/pkg/errors
               desc: use errors and fmt
             - pkg: github.com/stretchr/testify

@@ -7,16 +7,15 @@ import (
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc/test/bufconn"
-
 	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/internal/testing/memconn"
 )
 
 func TestIdleConnectionIsClosedSoonAfterLoadBalancersStopReusingIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const reuse = 4000 * time.Second // at most, by an AWS Application Load Balancer
-		server, listener := gateway.Server(http.NotFoundHandler(), nil), bufconn.Listen(4096)
+		server, listener := gateway.Server(http.NotFoundHandler(), nil), memconn.Listen(4096)
 		limited := gateway.Limit(server, listener, 1024)
 		go func() { _ = server.Serve(limited) }()
 		defer server.Close()

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -19,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/testing/memconn"
 	"github.com/ringmod/ringmod/node"
 )
 
@@ -80,7 +80,7 @@ func (s *scriptedUpstream) Fetch(ctx context.Context, t target.Target, v upstrea
 // behindClient returns a real upstream client with a number of slots, to which s is a proxy on an in-memory network.
 func (s *scriptedUpstream) behindClient(t *testing.T, slots int) *upstream.Client {
 	t.Helper()
-	listener := bufconn.Listen(1 << 16)
+	listener := memconn.Listen(1 << 16)
 	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		resp, err := s.Fetch(r.Context(), target.MustParse(r.URL.Path[1:]), upstream.Validators{}, cacheapi.Options{})
 		if cacheapi.ReasonOf(err) == cacheapi.NotFound {

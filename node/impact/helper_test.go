@@ -15,7 +15,6 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/catalog"
@@ -26,6 +25,7 @@ import (
 	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/store/table/tabletest"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/testing/memconn"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
@@ -84,7 +84,7 @@ func (c *cluster) start(id string, register bool) {
 			return nil
 		},
 	})
-	server, listener := grpc.NewServer(), bufconn.Listen(1<<16)
+	server, listener := grpc.NewServer(), memconn.Listen(1<<16)
 	if register {
 		ringmodv1.RegisterImpactServiceServer(server, n.Service)
 	}

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/ringmod/ringmod/internal/testing/memconn"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/internal/vulndb/vulnfeed"
@@ -95,7 +95,7 @@ func (s countingStream) SendMsg(m any) error {
 
 // serve runs a node. Without a keeper it behaves like a release that lacks the service.
 func (c *cluster) serve(id string, k *vulnsync.Updater) {
-	listener := bufconn.Listen(1 << 16)
+	listener := memconn.Listen(1 << 16)
 	server := grpc.NewServer(grpc.StreamInterceptor(func(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 		if _, frozen := c.frozen.Load(id); frozen {
 			<-s.Context().Done()
