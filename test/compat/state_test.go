@@ -242,3 +242,24 @@ func savedListsAreRepeated(t *testing.T, program string) {
 	wantBody(t, serve(harness.Binary(t), "--data-dir", dir), list, versions)
 	wantBody(t, serve(harness.Binary(t), "--data-dir", t.TempDir(), "--archive", "file://"+archive), list, versions)
 }
+
+// A gateway of 0.9.0 issues sign-in tokens only if every node says that it may.
+func TestSignInWorksAtAReleasedGatewayWithUpgradedNodes(t *testing.T) {
+	t.Parallel()
+	fake, _ := newUpstream(t)
+	issuer, c := oidctest.Start(t), harness.NewCluster(t, "--upstream", fake.URL)
+	node := c.StartNode(harness.Spec{Name: "n1"})
+	c.StartNode(harness.Spec{Name: "n2"})
+	old, upgraded := c.StartGateway(harness.Spec{Name: "g1", Program: released(t)}), c.StartGateway(harness.Spec{Name: "g2"})
+	c.WaitConverged()
+	tokens := fmt.Sprintf("sign-in oidc:%s client=cli\ndev oidc:%[1]s * group=go\n", issuer.URL)
+	applySettings(t, harness.Binary(t), node, "--auth-file", writeFile(t, tokens))
+	for _, issuing := range []*harness.Process{old, upgraded} {
+		token := exchangeToken(t, issuing, issuer.Token(oidctest.Claims{"aud": "cli", "groups": []string{"go"}}))
+		for _, g := range []*harness.Process{old, upgraded} {
+			if got := statusOf(t, g, allowedZip, token); got != http.StatusOK {
+				t.Errorf("%s returned %d for a sign-in token from %s, want 200", g.Name, got, issuing.Name)
+			}
+		}
+	}
+}
