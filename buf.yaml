@@ -8,6 +8,6 @@ lint:
     - COMMENTS
   disallow_comment_ignores: true
 breaking:
-  # The strictest set: generated Go stays source-compatible too.
+  # Members of two releases share the wire format, and --json prints the field names.
   use:
-    - FILE
+    - WIRE_JSON

@@ -91,7 +91,7 @@ func (g *Gateway) isPrivate(t target.Target) bool {
 }
 
 // fetchesPrivately reports whether r disables fetching only to keep a name from public hosts, and
-// the cluster does that anyway. The client sends both headers because older gateways know only one.
+// the cluster does that anyway.
 func (g *Gateway) fetchesPrivately(r *http.Request, object string) bool {
 	if !isTrue(r.Header[privacy.Header]) {
 		return false

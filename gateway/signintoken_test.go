@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/ringmod/ringmod/internal/auth/oidc"
 	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
 	"github.com/ringmod/ringmod/internal/controlplane/gatewayconfig"
@@ -254,7 +256,9 @@ func TestBothKindsOfTokenWorkWhileNoneMayBeIssued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCompany(t, peopleFile("", allGrants))
 		id, token := c.idToken(nil), c.signIn(nil)
-		c.settings.Change(func(s *gatewayconfig.Snapshot) { s.IssueTokens = false })
+		c.settings.Change(func(s *gatewayconfig.Snapshot) {
+			s.Keys[0].Created = timestamppb.New(time.Now().Add(-gatewayconfig.KeyLifetime / 2))
+		})
 		c.exchange(oidc.ExchangeRequest{IDToken: id}, 501)
 		for _, token := range []string{id, token} {
 			c.get(token, privateFile, 200)

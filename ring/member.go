@@ -181,7 +181,7 @@ func (m Member) compare(o Member) int {
 		cmp.Compare(m.Spec, o.Spec),
 		cmp.Compare(boolToInt(m.ReadOnly), boolToInt(o.ReadOnly)),
 		cmp.Compare(m.Features, o.Features),
-		m.Replicas.Compare(o.Replicas), // older releases drop this field when relaying an entry, so the copy that has it must win
+		m.Replicas.Compare(o.Replicas),
 	)
 }
 

@@ -6,8 +6,7 @@ import "cmp"
 // value means that there is none.
 //
 // Placement does not read the setting directly. A node that adopts one includes its Count in the
-// hash that it advertises in Member.Spec, so [Spec.Agree] gives the same result on older releases,
-// which lack this type.
+// hash that it advertises in Member.Spec, which is all that [Spec.Agree] reads.
 type ReplicaSetting struct {
 	Count      int    `json:"count"`      // 1 to MaxReplicas
 	Generation uint64 `json:"generation"` // one more than that of the setting it replaced

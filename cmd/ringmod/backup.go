@@ -29,7 +29,7 @@ After a failure, an existing FILE is unchanged.`,
 			return c.Backup(ctx, args[0], partial)
 		}),
 	}, c)
-	cmd.Flags().BoolVar(&partial, "partial", false, "succeed even if some nodes are down or older than 0.5.0")
+	cmd.Flags().BoolVar(&partial, "partial", false, "succeed even if some nodes are down")
 	cmd.Flags().Lookup("timeout").Usage = "maximum time to wait for each part of the backup"
 	return cmd
 }

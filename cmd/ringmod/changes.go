@@ -34,8 +34,7 @@ SUBJECT is MODULE, MODULE@VERSION, DIR/..., a member's ID or a token's name. The
 A name is marked as unverified unless a personal certificate or a token proves it. The
 cluster keeps up to 5,000 entries of each kind.
 
-Exit status: 1 if a node that may know of other changes did not respond or runs an older
-release, 0 otherwise.`,
+Exit status: 1 if a node that may know of other changes did not respond, 0 otherwise.`,
 		Example: "  ringmod changes --since 7d\n" +
 			"  ringmod changes example.com/lib@v1.0.0\n" +
 			"  ringmod changes old-ci --kind settings,file\n" +

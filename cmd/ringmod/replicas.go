@@ -21,7 +21,7 @@ No restart is needed. After an increase, nodes copy the missing replicas from ea
 
 Nodes save the setting and use it instead of their --replicas flag from then on. Nodes
 that are down or added later adopt it when they join. The command lists the nodes that
-have not adopted it; those of older releases never do.
+have not adopted it.
 
 Exit status: 1 if N is not in effect because too few nodes have adopted it, 0 otherwise.`,
 		Example: "  ringmod replicas\n  ringmod replicas 3 --addr n1.example.com:8082",

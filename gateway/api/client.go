@@ -29,8 +29,7 @@ import (
 const (
 	// nodeTimeout ends a query on a node that does not answer health checks. Otherwise only the client does.
 	nodeTimeout = 30 * time.Second
-	// maxFailures is the number of nodes that may fail before a query does. Nodes of an older
-	// release do not count.
+	// maxFailures is the number of nodes that may fail before a query does.
 	maxFailures = 3
 
 	noNodes    = "no node could answer the query; retry, or ask the operator to run 'ringmod status'"
@@ -105,14 +104,11 @@ func query[T coverage.Response](ctx context.Context, c *Client, unavailable stri
 			return send(ctx, conn)
 		},
 		Final: func(err error) bool {
-			if status.Code(err) != codes.Unimplemented {
-				failures = append(failures, err)
-			}
+			failures = append(failures, err)
 			return isRejection(err) || len(failures) == maxFailures
 		},
 	}
-	nodes := c.Nodes()
-	resp, err := fanout.Any(ctx, nodes, call)
+	resp, err := fanout.Any(ctx, c.Nodes(), call)
 	if !viewer.FromContext(ctx).SeesCauses() {
 		coverage.DropDetails(resp.GetCoverage())
 	}
@@ -124,8 +120,6 @@ func query[T coverage.Response](ctx context.Context, c *Client, unavailable stri
 		return result, status.FromContextError(ctx.Err()).Err()
 	case len(failures) > 0:
 		err = failures[0]
-	case len(nodes) > 0:
-		return result, status.Error(codes.Unimplemented, "all reachable nodes run a release without the inventory: upgrade them")
 	}
 	cmp.Or(c.Logger, slog.New(slog.DiscardHandler)).WarnContext(ctx, "inventory query failed", "err", err)
 	if viewer.FromContext(ctx).SeesCauses() {

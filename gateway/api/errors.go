@@ -47,8 +47,6 @@ func responseFor(err error) *apiError {
 		return &apiError{http.StatusNotFound, codeNotFound, s.Message()}
 	case codes.FailedPrecondition:
 		return &apiError{http.StatusServiceUnavailable, "failed_precondition", s.Message()}
-	case codes.Unimplemented:
-		return &apiError{http.StatusNotImplemented, "unimplemented", s.Message()}
 	case codes.Unavailable:
 		return &apiError{http.StatusServiceUnavailable, "unavailable", s.Message()}
 	case codes.Canceled:

@@ -2,9 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
-
-	"google.golang.org/grpc/codes"
 
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -26,10 +23,4 @@ func (c *Cluster) callError(ctx context.Context, method, id string, err error) e
 		c.log.DebugContext(ctx, "request to node failed", "method", method, "peer", id, "err", err)
 	}
 	return err
-}
-
-// isUnimplemented reports whether err is from a node whose older release lacks the method.
-func isUnimplemented(err error) bool {
-	peer, ok := errors.AsType[*wire.PeerError](err)
-	return ok && peer.Code == codes.Unimplemented
 }

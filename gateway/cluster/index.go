@@ -22,12 +22,8 @@ func (c *Cluster) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexReq
 			return resp, c.callError(ctx, "ModuleIndex", id, err)
 		},
 	})
-	switch {
-	case err == nil || ctx.Err() != nil:
+	if err == nil || ctx.Err() != nil {
 		return resp, err
-	case isUnimplemented(err):
-		return nil, &cacheapi.Error{Reason: cacheapi.NotFound, Text: "the nodes run a release without the module index: upgrade them", Err: err}
-	default:
-		return nil, &cacheapi.Error{Reason: cacheapi.Busy, Text: "no node can serve the module index", Err: err}
 	}
+	return nil, &cacheapi.Error{Reason: cacheapi.Busy, Text: "no node can serve the module index", Err: err}
 }

@@ -46,28 +46,20 @@ func (c *Cluster) Publish(ctx context.Context, m module.Version, zip io.ReaderAt
 // publishOnce tries each node until one accepts or rejects the version. There is no timeout per
 // node, because an upload may take minutes.
 func (c *Cluster) publishOnce(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
-	nodes, old := c.publishers(m), 0
-	resp, err := fanout.Any(ctx, nodes, fanout.Call[*ringmodv1.PublishResponse]{
+	return fanout.Any(ctx, c.publishers(m), fanout.Call[*ringmodv1.PublishResponse]{
 		Conns: c.cfg.Conns, Logger: c.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (*ringmodv1.PublishResponse, error) {
 			if err := privacy.NodeCheck(c.cfg.CheckPublisher).Run(ctx, id, m.Path); err != nil {
 				return nil, err
 			}
 			resp, err := wire.Publish(ctx, conn, m, io.NewSectionReader(zip, 0, size))
-			if err = c.callError(ctx, "Publish", id, err); isUnimplemented(err) {
-				old++
-			}
-			return resp, err
+			return resp, c.callError(ctx, "Publish", id, err)
 		},
 		Final: func(err error) bool {
 			rejected, ok := errors.AsType[*cacheapi.Error](err)
 			return ok && rejected.Reason != cacheapi.Internal && !errors.Is(err, privacy.ErrOtherNode)
 		},
 	})
-	if old > 0 && old == len(nodes) {
-		return nil, errOldNodes
-	}
-	return resp, err
 }
 
 // publishers returns the usable nodes, starting with the version's replicas in the local region.
@@ -90,5 +82,3 @@ func (c *Cluster) publishers(m module.Version) []string {
 	slices.SortStableFunc(nodes, func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
 	return nodes
 }
-
-var errOldNodes = &cacheapi.Error{Reason: cacheapi.Denied, Text: "the nodes run a release that cannot publish: upgrade them"}

@@ -81,7 +81,7 @@ func licensesOf(resp *ringmodv1.GetLicensesResponse, err error) *ringmodv1.Licen
 	case reason.Absent():
 		return licensescan.Failure("the version does not exist or was purged")
 	case errors.Is(err, fanout.ErrNoNode):
-		return licensescan.Failure("no reachable node could examine the zip; the nodes may be down or run an older release")
+		return licensescan.Failure("no reachable node could examine the zip")
 	default:
 		return licensescan.Failure("the cluster could not fetch the zip; download it to see why")
 	}

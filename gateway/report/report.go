@@ -28,7 +28,7 @@ const (
 	interval   = 10 * time.Second
 	window     = 5 * time.Minute // period that a report's request and failure counts cover
 	timeout    = 3 * time.Second // per node
-	attempts   = 3               // maximum nodes tried per report; nodes on an older release reject reports
+	attempts   = 3               // maximum nodes tried per report
 	retryDelay = time.Second     // wait before the first report, and between tries while no node is usable
 )
 

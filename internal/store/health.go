@@ -96,7 +96,6 @@ func (d *Disk) WatchHealth(ctx context.Context, notify func(readOnly, dead error
 // fix it, or "" if there is no problem.
 func (d *Disk) Trouble() string { return joinProblem(d.problem()) }
 
-// joinProblem formats "problem: fix", which peers on older releases split at the first colon.
 func joinProblem(problem, fix string) string {
 	if problem == "" {
 		return ""

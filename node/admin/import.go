@@ -110,16 +110,14 @@ type proofs struct {
 	files map[string][]byte
 }
 
-// NotInBundle starts the error text for a checksum database file that an import needs but lacks. A
-// client matches this text if the client or the node predates ErrorDetail.missing_proof.
-const NotInBundle = "the bundle has no "
+const notInBundle = "the bundle has no "
 
 func (p *proofs) supply(_ context.Context, t target.Target) (io.ReadCloser, int64, error) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	data, ok := p.files[t.String()]
 	if !ok {
-		err := &cacheapi.Error{Reason: cacheapi.NotCached, Source: "bundle", Text: NotInBundle + t.String(), MissingProof: cacheapi.MissingFile(t)}
+		err := &cacheapi.Error{Reason: cacheapi.NotCached, Source: "bundle", Text: notInBundle + t.String(), MissingProof: cacheapi.MissingFile(t)}
 		if t.Kind == target.SumdbTile { // an online node has a tree of its own, and fetches the link to it
 			err.Err = upstream.ErrNotBrought
 		}

@@ -57,7 +57,7 @@ func (w *proofRequester) supply(ctx context.Context, t target.Target) (io.ReadCl
 
 // noProofs supplies no file. Its error makes the node query the checksum database.
 func noProofs(_ context.Context, t target.Target) (io.ReadCloser, int64, error) {
-	return nil, 0, &cacheapi.Error{Reason: cacheapi.NotCached, Source: "import", Text: NotInBundle + t.String(), MissingProof: cacheapi.MissingFile(t), Err: upstream.ErrNotBrought}
+	return nil, 0, &cacheapi.Error{Reason: cacheapi.NotCached, Source: "import", Text: notInBundle + t.String(), MissingProof: cacheapi.MissingFile(t), Err: upstream.ErrNotBrought}
 }
 
 // request asks the client for the named file and waits for it. It returns nil if the client does

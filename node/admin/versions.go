@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/mod/semver"
@@ -50,8 +49,7 @@ func (s *service) startVersions(ctx context.Context, m *ringmodv1.ModuleVersion)
 	return func() *ringmodv1.HeldModule { return <-found }
 }
 
-// mergeVersions merges the versions that the nodes have cached, and sorts them newest first. Nodes
-// that run an older ringmod release send only names, without sizes or other details.
+// mergeVersions merges the versions that the nodes have cached, and sorts them newest first.
 func mergeVersions(ids []string, responses map[string]*ringmodv1.HeldResponse) *ringmodv1.HeldModule {
 	all, merged := map[string]*ringmodv1.HeldVersion{}, &ringmodv1.HeldModule{}
 	for _, id := range ids {
@@ -60,11 +58,6 @@ func mergeVersions(ids []string, responses map[string]*ringmodv1.HeldResponse) *
 			merged.Unknown = append(merged.Unknown, id)
 			continue
 		}
-		for _, name := range resp.GetVersions() {
-			_, version, _ := strings.Cut(name, "@")
-			resp.Described = append(resp.Described, &ringmodv1.HeldVersion{Version: version})
-		}
-		merged.More = merged.GetMore() || resp.GetMore()
 		for _, d := range resp.GetDescribed() {
 			v := all[d.GetVersion()]
 			if v == nil {

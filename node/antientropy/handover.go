@@ -325,7 +325,7 @@ func (r *round) sendAnnouncement(ctx context.Context, id string, req *ringmodv1.
 			verdicts[n] = confirmed
 		case outcome == ringmodv1.Outcome_OUTCOME_HELD:
 			verdicts[n] = confirmed
-		case outcome == ringmodv1.Outcome_OUTCOME_WANTED && req.GetWait() && (!attached || !resp.GetSupportsHandover()):
+		case outcome == ringmodv1.Outcome_OUTCOME_WANTED && req.GetWait() && !attached:
 			verdicts[n] = confirmed // the heir will pull the document and may merge it with its own, so it might never report OUTCOME_HELD
 		case outcome == ringmodv1.Outcome_OUTCOME_WANTED:
 			r.waitFor(id, "")
@@ -347,8 +347,6 @@ func (r *round) whyDeclined(id string, resp *ringmodv1.AnnounceResponse) string 
 	switch heir := view.Member(i); {
 	case heir.ReadOnly:
 		return "has a full or read-only disk: free space on it"
-	case heir.Region != r.cfg.Region && !resp.GetSupportsHandover():
-		return "is too old to accept data from another region: upgrade it"
 	case resp.GetViewDigest() != view.Digest():
 		return "has a different view of the cluster"
 	default:

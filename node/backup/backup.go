@@ -15,8 +15,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/internal/catalog"
@@ -98,21 +96,17 @@ func (s *Service) Backup(req *ringmodv1.BackupRequest, stream grpc.ServerStreami
 	if err != nil {
 		return wire.OperatorStatus(ctx, s.Logger, err)
 	}
-	allVanity := true
 	forward := func(part *ringmodv1.BackupResponse) error {
-		if part.GetCoverage() != nil && !part.GetAllVanity() {
-			allVanity = false
-		}
 		gaps, part.Coverage = append(gaps, part.GetCoverage().GetGaps()...), nil
 		return send(part)
 	}
 	for _, m := range others {
 		if err := s.relay(ctx, m.ID, ages, forward); err != nil {
-			gaps = append(gaps, gapOf(m.ID, err))
+			gaps = append(gaps, unreachable(m.ID))
 			_ = send(&ringmodv1.BackupResponse{}) // shows progress; the last call reports a failure
 		}
 	}
-	return send(&ringmodv1.BackupResponse{Coverage: coverage.New(gaps...), AllVanity: allVanity})
+	return send(&ringmodv1.BackupResponse{Coverage: coverage.New(gaps...), AllVanity: true})
 }
 
 // relay passes on the state of another node.
@@ -175,10 +169,7 @@ func (s *Service) sendFindings(ctx context.Context, send func(*ringmodv1.BackupR
 	})
 }
 
-func gapOf(id string, err error) *ringmodv1.Gap {
-	if status.Code(err) == codes.Unimplemented {
-		return &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, Member: id}
-	}
+func unreachable(id string) *ringmodv1.Gap {
 	return &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id}
 }
 
@@ -186,5 +177,5 @@ func gapOf(id string, err error) *ringmodv1.Gap {
 func (s *Service) exchangeSettings(ctx context.Context) []*ringmodv1.Gap {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
-	return slices.DeleteFunc(s.Settings.CatchUp(ctx), func(g *ringmodv1.Gap) bool { return g.GetReason() == ringmodv1.GapReason_GAP_REASON_OLD_RELEASE })
+	return s.Settings.CatchUp(ctx)
 }

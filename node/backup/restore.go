@@ -66,7 +66,7 @@ func (s *Service) Restore(ctx context.Context, req *ringmodv1.RestoreRequest) (_
 	var gaps []*ringmodv1.Gap
 	for _, r := range results {
 		if r.Err != nil {
-			gaps = append(gaps, gapOf(r.ID, r.Err))
+			gaps = append(gaps, unreachable(r.ID))
 		}
 	}
 	return &ringmodv1.RestoreResponse{Coverage: coverage.New(gaps...), AddedPrivate: added, StoresVanity: true, StoresHistory: true, Conflicts: conflicts}, nil
@@ -87,17 +87,14 @@ func (s *Service) restoreChanges(ctx context.Context, b *ringmodv1.ChangeBatch) 
 	gaps := s.exchangeSettings(ctx)
 	if err := s.Settings.Changes().Save(ctx); err != nil { // the parts that follow matter more, and the node tries again
 		s.Logger.WarnContext(ctx, "cannot save the list of changes", "err", err)
-		gaps = append(gaps, gapOf(s.Peers.Self, err))
+		gaps = append(gaps, unreachable(s.Peers.Self))
 	}
 	return &ringmodv1.RestoreResponse{Coverage: coverage.New(gaps...), StoresVanity: true, StoresHistory: true}
 }
 
 // storeOn makes one node merge the state that Restore sends to every node.
 func storeOn(ctx context.Context, conn grpc.ClientConnInterface, part *ringmodv1.BackupResponse) error {
-	resp, err := ringmodv1.NewBackupServiceClient(conn).Restore(ctx, &ringmodv1.RestoreRequest{Part: part, Local: true})
-	if err == nil && part.GetVanity() != nil && !resp.GetStoresVanity() {
-		return status.Error(codes.Unimplemented, "the node ignores vanity records")
-	}
+	_, err := ringmodv1.NewBackupServiceClient(conn).Restore(ctx, &ringmodv1.RestoreRequest{Part: part, Local: true})
 	return err
 }
 

@@ -22,9 +22,6 @@ func (d *Direct) Place(_ context.Context, req *ringmodv1.PlaceRequest) (*ringmod
 		return &ringmodv1.PlaceResponse{}, nil //nolint:nilerr // an invalid path has no records
 	}
 	resp := &ringmodv1.PlaceResponse{}
-	if !req.GetConfirmsRoot() { // the caller is an older node, which would use a guessed root for all paths below it without confirming the guess
-		return resp, nil
-	}
 	p := d.longestGuess(req.GetPath())
 	resp.Root, resp.Url, resp.Subdir = p.Root, p.URL, p.Subdir
 	for path := range prefixes(req.GetPath()) {

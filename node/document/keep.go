@@ -109,7 +109,7 @@ func (d *Documents) throughCoordinator(ctx context.Context, req cacheapi.Request
 			return route.ErrStop
 		}
 		obj, err := d.Routes.RequestFor(ctx, req, c)
-		if t.IsProvisional() && cacheapi.ReasonOf(err).Missing() { // release 0.7.0 fetches none for other nodes
+		if t.IsProvisional() && cacheapi.ReasonOf(err).Missing() { // that says nothing about the version itself
 			return errNoProvisional
 		}
 		if err != nil {

@@ -43,7 +43,7 @@ func (f *operation) compareSibling(ctx context.Context, c candidate, others hold
 }
 
 // compareOwnSibling compares a file that another region or coordinator has fetched with this node's copy of its sibling.
-// That node may have been unable to reach this one, or may run an older release.
+// That node may have been unable to reach this one.
 func (f *Fills) compareOwnSibling(ctx context.Context, c candidate) content.Sibling {
 	own, err := f.Files.Open(store.Unused(ctx), c.sibling)
 	if err != nil {

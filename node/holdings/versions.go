@@ -123,9 +123,6 @@ func filesOf(v *ringmodv1.HeldVersion) (files resolve.Files) {
 	if v.GetZip() {
 		files |= resolve.Zip
 	}
-	if v.Mod == nil { // an older release reports only the zip; assume that the node has the .info and .mod, which the go command requests first
-		return files | resolve.Info | resolve.Mod
-	}
 	if v.GetInfo() {
 		files |= resolve.Info
 	}

@@ -156,7 +156,7 @@ func (s *Service) pullHistory(ctx context.Context, others []string) error {
 			if err := s.mergeHistory(ctx, r.Value.GetHistory()); err != nil {
 				return err
 			}
-		case status.Code(r.Err) != codes.Unimplemented:
+		default:
 			failed++
 		}
 	}

@@ -142,11 +142,7 @@ func (s *Service) dropOutdated(ctx context.Context, req *ringmodv1.ScanRequireme
 		if found, _, err = s.scanNodes(ctx, again, covered); err != nil {
 			return nil, err
 		}
-		// An older node ignores Dependents.
-		all = append(all, slices.DeleteFunc(found, func(r *ringmodv1.Requirement) bool {
-			_, ok := slices.BinarySearchFunc(batch, r.GetBy().GetPath(), comparePaths)
-			return !ok
-		})...)
+		all = append(all, found...)
 	}
 	return all, nil
 }
@@ -168,10 +164,7 @@ func (s *Service) scanNodes(ctx context.Context, req *ringmodv1.ScanRequirements
 		if r.Value.GetRebuilding() {
 			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_INDEX, Member: r.ID})
 		}
-		// An older node ignores From and MaxDependents.
-		found := slices.DeleteFunc(r.Value.GetRequirements(), func(r *ringmodv1.Requirement) bool {
-			return comparePaths(r.GetBy().GetPath(), req.GetFrom().GetPath()) < 0
-		})
+		found := r.Value.GetRequirements()
 		if paths, limit := dependentsOf(found), int(req.GetMaxDependents()); !req.GetAllVersions() && limit > 0 && len(paths) >= limit {
 			if last := paths[limit-1]; through == "" || comparePaths(last, through) < 0 {
 				through = last

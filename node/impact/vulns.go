@@ -109,7 +109,6 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 	resp.Findings = findings
 	if more {
 		last := findings[len(findings)-1]
-		// Older nodes take the whole name for an identifier, which sorts at the same place.
 		name := fmt.Sprintf("%s %d", last.GetId(), resp.GetTotal())
 		resp.NextPageToken = position{Path: last.GetModule(), Version: last.GetVersion(), Name: name}.token("vulns")
 	}

@@ -62,8 +62,6 @@ type Config struct {
 
 	Archive    *archiver.Contents // nil without an archive
 	ArchiveURL string
-	// OldGateways returns the IDs of the gateways that do not record downloads. It may be nil.
-	OldGateways func() []string
 	// LastPurge returns the time of a version's last purge or lift, even if that has expired. It may be nil.
 	LastPurge func(module.Version) time.Time
 	Downloads *usage.Replicator // may be nil

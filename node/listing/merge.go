@@ -69,9 +69,6 @@ func reportedGaps(results []scanResult) (gaps []*ringmodv1.Gap) {
 		if r.Value.GetRebuilding() {
 			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_INDEX, Member: r.ID})
 		}
-		for _, id := range r.Value.GetOldGateways() {
-			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, Member: id})
-		}
 	}
 	return gaps
 }

@@ -74,9 +74,6 @@ func (s *Service) scanOnce(ctx context.Context, req *ringmodv1.ScanInventoryRequ
 		return nil, err
 	}
 	resp := &ringmodv1.ScanInventoryResponse{Archive: s.cfg.ArchiveURL, ArchiveListed: s.cfg.Archive != nil && s.cfg.Archive.Sync()}
-	if s.cfg.OldGateways != nil {
-		resp.OldGateways = s.cfg.OldGateways()
-	}
 	// The ledger is read before the records, so that it claims none that arrive later.
 	if s.cfg.Downloads != nil && needsRecords(req.GetQuery()) {
 		resp.Ledger, resp.RecordsRefused = s.cfg.Downloads.Ledger(), s.cfg.Downloads.Refusing()

@@ -79,8 +79,8 @@ func (p *Peers) forward(ctx context.Context, id string, t target.Target, o cache
 	defer cancel()
 	if o.IsPrefetch() {
 		data, err := send(prefetchCtx, purpose.Prefetch)
-		unsupported := cacheapi.ReasonOf(err) == cacheapi.NotCached // older releases reject prefetched lookups
-		resend := err != nil && (!o.IsPrefetch() || unsupported)
+		rejected := cacheapi.ReasonOf(err) == cacheapi.NotCached // the coordinator has no capacity for prefetches
+		resend := err != nil && (!o.IsPrefetch() || rejected)
 		if !resend {
 			return data, err
 		}

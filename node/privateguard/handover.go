@@ -18,7 +18,7 @@ import (
 const probeTimeout = 2 * time.Second
 
 // Handover lets a node fetch a module that this member knows to be private only with evidence that the name stays
-// private: the node has a matching pattern, has learned one, or is offline. Nodes of older releases give the same evidence.
+// private: the node has a matching pattern, has learned one, or is offline.
 type Handover struct {
 	Self    string
 	Private *privacy.Modules

@@ -107,10 +107,9 @@ func (h *Hangs) askNodes(ctx context.Context, name, path string) bool {
 		hangs := false
 		for result := range fanout.Stream(ctx, ids, ping) {
 			switch code := status.Code(result.Err); {
-			case result.Value.GetHangs() && result.Value.GetTimeout() == nil: // an older release cannot tell
 			case result.Value.GetHangs():
 				hangs = true
-			case code == codes.FailedPrecondition, code == codes.Unimplemented && h.isNear(result.ID):
+			case code == codes.FailedPrecondition:
 			default: // that node may be able to fetch
 				return false
 			}
@@ -120,12 +119,6 @@ func (h *Hangs) askNodes(ctx context.Context, name, path string) bool {
 		}
 	}
 	return false
-}
-
-func (h *Hangs) isNear(id string) bool {
-	view := h.peers.View()
-	i, ok := view.Find(id)
-	return ok && view.Member(i).Region == h.peers.Region
 }
 
 func (h *Hangs) pingers(name string) (ids []string) {

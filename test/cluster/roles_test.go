@@ -60,7 +60,7 @@ var permissionMethods = map[string][]string{
 	},
 	"Purge": {
 		"AdminService/Purge", "AdminService/Purges", "AdminService/Import", "VulnDBService/PutVulnDB", "AdminService/SetState",
-		"AdminService/Replicas", "AdminService/SetSpec", "UsageService/AcceptLostDownloads", "PlacementService/AcceptLostCopies", "TunnelService/Tunnel",
+		"AdminService/Replicas", "UsageService/AcceptLostDownloads", "PlacementService/AcceptLostCopies", "TunnelService/Tunnel",
 		"SettingsService/ApplySettings", "SettingsService/GetSettings",
 	},
 }

@@ -49,12 +49,6 @@ func released(t *testing.T) string {
 // of changes, daily records, saved lists and provisional copies.
 const releasesWithoutSettings = 6
 
-// lastWithoutSettings returns the path of the binary of 0.6.0.
-func lastWithoutSettings(t *testing.T) string {
-	t.Helper()
-	return releases(t)[releasesWithoutSettings-1].program
-}
-
 // releases returns all releases, oldest first.
 func releases(t *testing.T) []release {
 	t.Helper()

@@ -19,7 +19,7 @@ import (
 func TestRevocationNamesEachGatewayThatMayStillAcceptTheToken(t *testing.T) {
 	t.Parallel()
 	const kept, revoked = "kept-0123456789abcdef", "gone-0123456789abcdef"
-	program, dir := lastWithoutSettings(t), t.TempDir()
+	program, dir := released(t), t.TempDir()
 	before, after := filepath.Join(dir, "before"), filepath.Join(dir, "after")
 	if err := errors.Join(os.WriteFile(before, []byte("a "+kept+" *\nb "+revoked+" *\n"), 0o600), os.WriteFile(after, []byte("a "+kept+" *\n"), 0o600)); err != nil {
 		t.Fatal(err)
@@ -69,41 +69,15 @@ func TestRevocationNamesEachGatewayThatMayStillAcceptTheToken(t *testing.T) {
 	wantApply(after, "exit 0 revision 2", "--dry-run")
 	wantStatus(revoked, http.StatusOK)
 
-	gateway("old", program, "--auth-file", before)
-	gateway("own", "", "--auth-file", before)
+	old := gateway("old", program)
+	gateway("own", program, "--auth-file", before)
 	gateway("lab", "", "--auth-file", before, "--own-settings")
-	frozen := gateway("frozen", releases(t)[releasesWithoutSettings].program) // the settings of 0.7.0 never expire
 	c.WaitConverged()
-	wantApply(before, "exit 1 revision 1 lab:INTENDED old:OLD_RELEASE own:OWN_FILE")
-	frozen.Freeze()
-	defer frozen.Thaw()
-	wantApply(after, "exit 1 revision 2 frozen:UNSPECIFIED lab:INTENDED old:OLD_RELEASE own:OWN_FILE")
+	wantApply(before, "exit 1 revision 1 lab:INTENDED own:OWN_FILE")
+	wantApply(after, "exit 1 revision 2 lab:INTENDED own:OWN_FILE")
+	if got := statusOf(t, old, targets[0], revoked); got != http.StatusUnauthorized {
+		t.Errorf("the released gateway returned %d for the revoked token, want 401", got)
+	}
 	wantStatus(revoked, http.StatusUnauthorized)
 	wantStatus(kept, http.StatusOK)
-}
-
-func TestOlderReleasesRefuseToStartWithTheValueCluster(t *testing.T) {
-	t.Parallel()
-	for _, r := range releases(t)[:releasesWithoutSettings+1] {
-		status, out, errOut := harness.RunProgram(t, r.program, nil, "serve", "--auth-file", "cluster", "--upstream", "off", "--data-dir", t.TempDir(),
-			"--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0")
-		if status <= 0 || !strings.Contains(errOut, "cluster: no such file") {
-			t.Errorf("%s: got status %d: %s%s", r.name, status, out, errOut)
-		}
-	}
-}
-
-func TestConditionalChangeIsNotSentToANodeThatIgnoresTheCondition(t *testing.T) {
-	t.Parallel()
-	c := harness.NewCluster(t, "--upstream", "off", "--sumdb", "off")
-	node := c.StartNode(harness.Spec{Name: "n1", Program: releases(t)[releasesWithoutSettings].program})
-	c.WaitConverged()
-	if status, out := node.Command(t.Context(), "settings", "apply", "--auth-file", systest.TokenFile(t), "--if-revision", "7"); status != 1 {
-		t.Errorf("got status %d: %s", status, out)
-	}
-	_, out := node.Command(t.Context(), "settings", "history", "--json")
-	var r ringmodv1.GetSettingsResponse
-	if err := protojson.Unmarshal([]byte(out), &r); err != nil || len(r.GetHistory()) > 0 {
-		t.Errorf("got %v and the history %s", err, out)
-	}
 }

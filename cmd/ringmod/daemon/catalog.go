@@ -67,14 +67,6 @@ func (b *base) serveQueries(services grpc.ServiceRegistrar, roster *catalog.Rost
 		Downloads:        downloads,
 		Licenses:         detected.Summary,
 		ArchivedLicenses: detected.ArchivedSummary,
-		OldGateways: func() (ids []string) {
-			for _, g := range b.gateways() {
-				if !g.GetRecordsUsage() {
-					ids = append(ids, g.GetId())
-				}
-			}
-			return ids
-		},
 	}
 	if a.keeper != nil {
 		cfg.Archive, cfg.ArchiveURL = a.keeper.Contents(), b.Archive

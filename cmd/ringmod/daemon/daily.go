@@ -16,6 +16,6 @@ func (b *base) openDaily(cfg daily.Config) {
 }
 
 func (b *base) serveDaily(services grpc.ServiceRegistrar, disk Disk) {
-	b.openDaily(daily.Config{Tables: disk.Tables(), Gateways: b.Membership.Gateways})
+	b.openDaily(daily.Config{Tables: disk.Tables()})
 	ringmodv1.RegisterDailyServiceServer(services, b.daily)
 }

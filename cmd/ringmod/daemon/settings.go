@@ -65,12 +65,11 @@ func (n *NodeRole) serveSettings(ctx context.Context, roster *catalog.Roster, ne
 		n.log.WarnContext(ctx, "cannot read the list of changes", "err", err)
 	}
 	stored := revisions.OpenNode(ctx, n.settings, revisions.NodeConfig{
-		Dir:            n.DataDir,
-		NewDisk:        newDisk,
-		Peers:          n.peers,
-		Changes:        changes,
-		HasJoined:      func() bool { return n.Membership.Entry().State != ring.Joining },
-		HasOldGateways: n.registry.HasOldGateways,
+		Dir:       n.DataDir,
+		NewDisk:   newDisk,
+		Peers:     n.peers,
+		Changes:   changes,
+		HasJoined: func() bool { return n.Membership.Entry().State != ring.Joining },
 	})
 	service := &settingsadmin.Service{
 		Self:     n.ID,

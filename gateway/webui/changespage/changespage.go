@@ -59,7 +59,7 @@ func New(site *page.Site, list func(context.Context, *ringmodv1.ListChangesReque
 		defer cancel()
 		resp, err := list(ctx, req)
 		if err != nil {
-			refuse(http.StatusServiceUnavailable, "The list of changes is unavailable", "The nodes did not respond, or run an older release. Check the cluster page.")
+			refuse(http.StatusServiceUnavailable, "The list of changes is unavailable", "The nodes did not respond. Check the cluster page.")
 			return
 		}
 		d := data{ListChangesResponse: resp, Query: query}

@@ -61,7 +61,7 @@ func (s *Source) local() clusterpage.Status {
 // Members that try the nodes in the same order share one survey.
 func (s *Source) HealthForScrape(ctx context.Context) *ringmodv1.Health {
 	status := s.fetch(ctx, &ringmodv1.StatusRequest{HealthOnly: true})
-	if len(status.Response.GetMembers()) > 0 { // it is local, or from release 0.7.0
+	if len(status.Response.GetMembers()) > 0 { // it is local
 		return health.JudgePublic(status.Response, status.Time)
 	}
 	return status.Response.GetHealth()

@@ -155,14 +155,10 @@ func (s *state) checkSignInBlocks(token *oidc.Token, terms oidc.SignInTerms) err
 	if err := s.checkBlocks(token, terms.Blockable); err != nil {
 		return err
 	}
-	// A gateway of release 0.7.0 that still issues tokens would replace a refused one with its like, which would fail everyone's
-	// builds. It loads no file with a claim block, and itself serves the people whose address it does not know.
-	oldGatewayRuns := terms.Blockable == nil && terms.Issued.After(s.changed)
 	for _, claim := range s.claimsOfBlocks() {
 		_, recorded := terms.Blockable[claim]
 		complete := slices.Contains(identityClaims, claim) && len(token.Values(claim)) > 0 // selectClaims drops values of other claims
-		excused := oldGatewayRuns && s.blockedClaims[claim] == nil
-		if !recorded && !complete && !excused && !slices.Contains(terms.Cleared, s.blockDigest(claim)) {
+		if !recorded && !complete && !slices.Contains(terms.Cleared, s.blockDigest(claim)) {
 			return uncheckedError(claim)
 		}
 	}

@@ -67,7 +67,7 @@ type SignInTerms struct {
 	// IDExpiry is that of the ID token.
 	Issued, Expiry, IDExpiry time.Time
 	// Blockable has all of the person's values, possibly none, of further claims. They can match a block, but never
-	// grant access. It is nil only in the tokens of release 0.7.0.
+	// grant access.
 	Blockable map[string][]string
 	// Cleared identifies the blocks that did not match claims with too many values for Blockable.
 	Cleared []string

@@ -36,10 +36,8 @@ const (
 type Config struct {
 	Meter  *Meter
 	Peers  peersync.Cluster
-	Tables table.DB // nil in a process without a node
-	// Gateways, if set, returns the reports that the node has received from gateways.
-	Gateways func() []*ringmodv1.GatewayReport
-	Logger   *slog.Logger // optional
+	Tables table.DB     // nil in a process without a node
+	Logger *slog.Logger // optional
 }
 
 // Keeper holds a process's records, and implements DailyService. It is safe for concurrent use.
@@ -137,23 +135,6 @@ func (k *Keeper) completeLocked() {
 	k.countLocked(k.day, k.self, k.own[k.day].merge(counts{complete: true}))
 }
 
-// noteOlder records that a member runs a release that counts nothing.
-func (k *Keeper) noteOlder(member string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if isValidID(member) {
-		k.countLocked(k.day, run{member: member}, counts{})
-	}
-}
-
-func (k *Keeper) noteOlderGateways(reports []*ringmodv1.GatewayReport) {
-	for _, g := range reports {
-		if g.GetDailyRun() == 0 {
-			k.noteOlder(g.GetId())
-		}
-	}
-}
-
 // Run collects, saves and replicates the records until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
 	if k.cfg.Tables == nil {
@@ -165,9 +146,6 @@ func (k *Keeper) Run(ctx context.Context) error {
 	exchanges.Go(func() { k.replicate(ctx) })
 	for {
 		k.Collect()
-		if k.cfg.Gateways != nil {
-			k.noteOlderGateways(k.cfg.Gateways())
-		}
 		k.trySave(ctx)
 		if work.Sleep(ctx, collectInterval) != nil {
 			return nil

@@ -37,7 +37,6 @@ const (
 type syncState struct {
 	boot   string
 	digest uint64 // of the book that the node received
-	older  bool   // the node lacks DailyService
 }
 
 func (k *Keeper) lastSync(node ring.Member) syncState {
@@ -49,20 +48,15 @@ func (k *Keeper) lastSync(node ring.Member) syncState {
 	return syncState{}
 }
 
-func (k *Keeper) noteSync(node ring.Member, sent book, err error) {
+func (k *Keeper) noteSync(node ring.Member, sent book) {
 	view := k.cfg.Peers.View()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.synced[node.ID] = syncState{boot: node.Boot, digest: sent.digest(), older: status.Code(err) == codes.Unimplemented}
+	k.synced[node.ID] = syncState{boot: node.Boot, digest: sent.digest()}
 	maps.DeleteFunc(k.synced, func(id string, _ syncState) bool {
 		_, isMember := view.Find(id)
 		return !isMember
 	})
-}
-
-// receivers returns the usable nodes that may have DailyService. Those of this region come first.
-func (k *Keeper) receivers() []ring.Member {
-	return sliceutil.Filter(k.cfg.Peers.Usable(), func(m ring.Member) bool { return !k.lastSync(m).older })
 }
 
 // SyncDaily implements DailyService.
@@ -115,7 +109,7 @@ func (k *Keeper) push(ctx context.Context, conn grpc.ClientConnInterface, theirs
 // send brings a node up to date. A node first pulls, and so learns what to send. A gateway keeps only its own
 // records, and omits those that it has delivered.
 func (k *Keeper) send(ctx context.Context, node ring.Member, delivered book, timeout time.Duration) (sent book, err error) {
-	defer func() { k.noteSync(node, sent, err) }()
+	defer func() { k.noteSync(node, sent) }()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := k.cfg.Peers.Nodes.Conn(node.ID)
@@ -139,13 +133,9 @@ func (k *Keeper) replicate(ctx context.Context) {
 
 // exchange calls peer only if this node has news for it. The peer does the same.
 func (k *Keeper) exchange(ctx context.Context, peer ring.Member) (err error) {
-	last := k.lastSync(peer)
-	hasNews := !last.older && last.digest != k.current().digest()
+	hasNews := k.lastSync(peer).digest != k.current().digest()
 	if hasNews && k.exchanges.Allow() {
 		_, err = k.send(ctx, peer, nil, syncTimeout)
-	}
-	if k.lastSync(peer).older {
-		k.noteOlder(peer.ID)
 	}
 	return err
 }
@@ -156,7 +146,7 @@ func (k *Keeper) report(ctx context.Context) {
 	var delivered book
 	for delay := collectInterval / 4; work.Sleep(ctx, delay) == nil; delay = collectInterval {
 		k.Collect()
-		nodes := k.receivers()
+		nodes := k.cfg.Peers.Usable()
 		if len(nodes) == 0 {
 			continue
 		}
@@ -188,7 +178,7 @@ func (k *Keeper) handOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, maxDelay)
 	defer cancel()
 	var done atomic.Bool
-	work.Each(ctx, handOverCalls, k.receivers(), func(node ring.Member) {
+	work.Each(ctx, handOverCalls, k.cfg.Peers.Usable(), func(node ring.Member) {
 		if done.Load() {
 			return
 		}

@@ -45,14 +45,11 @@ func (k *Keeper) survey(ctx context.Context, status *ringmodv1.StatusResponse) a
 		case member.GetId() == k.self.member, member.GetRole() != ringmodv1.Role_ROLE_NODE, ring.State(member.GetState()).IsTombstone():
 		case report == nil:
 			who.absent = append(who.absent, member.GetId())
-		case report.GetWorkingSet() == nil:
-			k.noteOlder(member.GetId())
 		default:
 			nodes = append(nodes, member.GetId())
 		}
-		k.noteOlderGateways(report.GetGateways())
 		for _, g := range report.GetGateways() {
-			if g.GetDailyRun() != 0 && g.GetAge().AsDuration() < maxReportAge {
+			if g.GetAge().AsDuration() < maxReportAge {
 				who.current = append(who.current, run{g.GetId(), g.GetDailyRun()})
 			}
 		}

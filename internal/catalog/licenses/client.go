@@ -11,8 +11,6 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
@@ -112,8 +110,6 @@ func (c *Client) fetch(ctx context.Context, q policy.LicenseQuery) (*ringmodv1.G
 			}
 			resp, err := ringmodv1.NewLicenseServiceClient(conn).GetLicenses(ctx, req)
 			switch {
-			case status.Code(err) == codes.Unimplemented:
-				return nil, err
 			case err != nil:
 				return nil, wire.FromStatus(err, id)
 			case !licensescan.IsFinal(resp.GetLicenses().GetStatus()):
@@ -136,7 +132,6 @@ type lookupFailures struct {
 	reported    *cacheapi.Error // the last error other than NotCached that a node reported
 	failed      int             // number of those two kinds
 	notCached   error
-	old         bool // a node runs a release without licenses
 	unreachable bool
 }
 
@@ -148,8 +143,6 @@ func (f *lookupFailures) add(err error) bool {
 	case detected:
 		f.detection = detection.GetLicensesResponse
 		f.failed++
-	case status.Code(err) == codes.Unimplemented:
-		f.old = true
 	case !ok:
 		f.unreachable = true
 	case reported.Reason == cacheapi.NotCached:
@@ -173,10 +166,8 @@ func (f *lookupFailures) result(m module.Version) (*ringmodv1.GetLicensesRespons
 		return nil, f.reported
 	case f.reported != nil:
 		cause = "the nodes failed; see their logs"
-	case f.notCached != nil && !f.unreachable && !f.old:
+	case f.notCached != nil && !f.unreachable:
 		return nil, f.notCached
-	case f.old:
-		cause = "the nodes run a release without license detection; upgrade them"
 	}
 	return nil, &cacheapi.Error{Reason: cacheapi.Busy, RetryAfter: 5 * time.Second, Text: "cannot determine the licenses of " + m.String() + ": " + cause, Err: fanout.ErrNoNode}
 }

@@ -98,9 +98,7 @@ func (s *sender) each(ctx context.Context, ids []string, call func(ctx context.C
 			continue
 		}
 		s.failed[r.ID] = true
-		if status.Code(r.Err) != codes.Unimplemented {
-			s.err = r.Err
-		}
+		s.err = r.Err
 	}
 	return succeeded
 }

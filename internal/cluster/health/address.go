@@ -7,7 +7,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// GatewayAddress returns where clients reach a gateway, or "" if g is nil. It is a URL, or host:port for an older release.
+// GatewayAddress returns where clients reach a gateway, or "" if g is nil. It is a URL if the gateway reports one, or else host:port.
 func GatewayAddress(g *ringmodv1.GatewayReport) string {
 	return cmp.Or(g.GetUrl(), HostAddress(g.GetHost(), g.GetAddress()))
 }

@@ -26,17 +26,13 @@ func securityAdvice(c *cluster) []string {
 	return slices.Concat(settingsAdvice(c), missingGatewayAdvice(c))
 }
 
-// NoticeLabel says why a reason of r with the given code has the verdict ok: "New", "Ended" or, if it is neither, "Notice".
-func NoticeLabel(r *ringmodv1.StatusResponse, code string) string {
+// NoticeLabel says why a reason with the given code has the verdict ok: "New", "Ended" or, if it is neither, "Notice".
+func NoticeLabel(code string) string {
 	switch code {
 	case "gateway-errors":
 		return "Ended"
-	case "archive-down", "copy-behind", "gateway-open", "route-slow", "rules-differ":
+	case "archive-down", "copy-behind", "gateway-open", "route-slow", "rules-differ", "tokens-differ":
 		return "New"
-	case "tokens-differ":
-		if _, unreported := newCluster(r, time.Time{}).tokenFiles(); len(unreported) == 0 {
-			return "New"
-		}
 	}
 	return "Notice"
 }

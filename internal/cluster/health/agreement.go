@@ -15,8 +15,8 @@ import (
 
 func not(p predicate) predicate { return func(m *ringmodv1.MemberStatus) bool { return !p(m) } }
 
-// settingsDiffer finds nodes whose replication factor differs from the cluster's. For nodes on
-// older releases, which do not report the factor, it compares hashes of the placement settings.
+// settingsDiffer finds nodes whose replication factor differs from the cluster's. For a node that
+// has sent no report, it compares hashes of the placement settings.
 func settingsDiffer(c *cluster) []finding {
 	var replicas, hashes []uint32
 	for _, m := range c.members(isNode, isUp) {
@@ -43,18 +43,16 @@ func settingsDiffer(c *cluster) []finding {
 	}
 	found := c.findingFor(outliers, placeholders{"values": detail, "setting": fmt.Sprint(setting)})
 	if len(found) > 0 && setting > 0 {
-		found[0].cure = "Upgrade {them}, or restart {them} with --replicas {setting}: older releases ignore `ringmod replicas`."
+		found[0].cure = "Check that {it} can reach the other nodes, or restart {them} with --replicas {setting}."
 	}
 	return found
 }
 
 // privateDiffers finds the members whose --private is not the most common one among the nodes.
-// A gateway without patterns uses those of the nodes, and older releases do not report theirs.
+// A gateway without patterns uses those of the nodes.
 func privateDiffers(c *cluster) []finding {
 	digestOf := func(m *ringmodv1.MemberStatus) uint64 { return m.GetReport().GetPrivateDigest() }
-	nodes := c.members(isNode, func(m *ringmodv1.MemberStatus) bool {
-		return m.GetReport() != nil && m.GetReport().PrivateDigest != nil
-	})
+	nodes := c.members(isNode, func(m *ringmodv1.MemberStatus) bool { return m.GetReport() != nil })
 	common := mostCommon(sliceutil.Map(nodes, digestOf))
 	agrees := func(m *ringmodv1.MemberStatus) bool { return digestOf(m) == common }
 	outliers := ids(sliceutil.Filter(nodes, not(agrees)))

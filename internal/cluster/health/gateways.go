@@ -16,8 +16,7 @@ const (
 	GatewayDownAfter = 20 * time.Second
 	// GatewayForgetAfter is how long a running cluster reports such a gateway.
 	GatewayForgetAfter = forgetAfter
-	// EdgeForgetAfter replaces it for a gateway with a disk cache, which keeps serving for that long, or with cluster
-	// settings that never expire.
+	// EdgeForgetAfter replaces it for a gateway with a disk cache, which keeps serving for that long.
 	EdgeForgetAfter = 72 * time.Hour
 	// startSlack allows for network delay when a start is compared with a last contact.
 	startSlack = 500 * time.Millisecond
@@ -25,16 +24,10 @@ const (
 
 // ForgetAfter returns how long a running cluster reports g after its last contact.
 func ForgetAfter(g *ringmodv1.GatewayRun) time.Duration {
-	if isEdge(g) || keepsSettings(g) {
+	if isEdge(g) {
 		return EdgeForgetAfter
 	}
 	return GatewayForgetAfter
-}
-
-// keepsSettings reports whether g, an edge or a gateway of release 0.7.0, would keep serving private modules to
-// revoked tokens if it were only cut off.
-func keepsSettings(g *ringmodv1.GatewayRun) bool {
-	return len(g.GetSettings().GetCurrent()) > 0 && !g.GetSettings().GetExpires()
 }
 
 // isEdge includes a run that released its cache, because that must outlast the runs that it replaced.
@@ -62,13 +55,7 @@ func newestOf(members []*ringmodv1.MemberStatus, list func(*ringmodv1.MemberRepo
 	newest := make(map[uint64]*ringmodv1.GatewayRun)
 	for _, m := range members {
 		for _, g := range list(m.GetReport()) {
-			other := newest[g.GetBootId()]
-			// Nodes of release 0.7.0 drop this field and later ones. Such a record counts only if the others are outdated.
-			isPartial := other.GetSettings().GetExpires() && !g.GetSettings().GetExpires()
-			completes := other != nil && g.GetSettings().GetExpires() && !other.GetSettings().GetExpires()
-			switch {
-			case isPartial && !isSilent(other) && !g.GetStopped():
-			case completes && !isSilent(g) && !other.GetStopped(), NewerRun(g, other):
+			if NewerRun(g, newest[g.GetBootId()]) {
 				newest[g.GetBootId()] = g
 			}
 		}
@@ -132,7 +119,8 @@ func hasSameCache(old, next *ringmodv1.GatewayRun) bool {
 
 func restartsOnHost(old, next *ringmodv1.GatewayRun) bool {
 	// Cloned machines share their host name and listen address.
-	mayBeClone := keepsSettings(old) && !old.GetStopped() && !isSilent(old)
+	keepsSettings := old.GetDiskCache() && len(old.GetSettings().GetCurrent()) > 0
+	mayBeClone := keepsSettings && !old.GetStopped() && !isSilent(old)
 	tookAddress := old.GetAddress() == next.GetAddress() && !mayBeClone
 	return old.GetHost() == next.GetHost() && (old.GetId() == next.GetId() || tookAddress)
 }
@@ -143,8 +131,7 @@ func restartsElsewhere(old, next *ringmodv1.GatewayRun) bool {
 
 func replacesInRegion(old, next *ringmodv1.GatewayRun) bool {
 	// An edge that is only cut off still serves, and regions can have several sites.
-	mayStillServe := old.GetDiskCache() || (keepsSettings(old) && !old.GetStopped())
-	return endedBefore(old, next) && old.GetRegion() == next.GetRegion() && !mayStillServe
+	return endedBefore(old, next) && old.GetRegion() == next.GetRegion() && !old.GetDiskCache()
 }
 
 func endedBefore(old, next *ringmodv1.GatewayRun) bool {
@@ -187,16 +174,8 @@ func obsoleteReports(r *ringmodv1.StatusResponse) func(*ringmodv1.GatewayReport)
 	runs, expected := newestRuns(r.GetMembers()), ExpectedGateways(r)
 	return func(g *ringmodv1.GatewayReport) bool {
 		age := g.GetAge().AsDuration()
-		if run := runs[g.GetBootId()]; run != nil { // a silent one may still report to a node of an older release
+		if run := runs[g.GetBootId()]; run != nil {
 			return !slices.Contains(expected, run) || isSilent(run) && age >= GatewayDownAfter
-		}
-		// Every running gateway watches a node, which is all that shows the stop of an older release.
-		mayWatch := func(m *ringmodv1.MemberStatus) bool {
-			current := isNode(m) && !inState(left)(m) && !inState(forgotten)(m)
-			return current && (m.GetReport().GetClusterUptime() == nil || m.GetMember().GetId() == g.GetId() || slices.Contains(m.GetReport().GetWatchers(), g.GetId()))
-		}
-		if age > 0 && g.GetBootId() == 0 && r.GetView() != nil && !slices.ContainsFunc(r.GetMembers(), mayWatch) {
-			return true
 		}
 		return age > 0 && slices.ContainsFunc(slices.Collect(maps.Values(runs)), func(next *ringmodv1.GatewayRun) bool {
 			return sinceStart(next) < age+startSlack && next.GetHost() == g.GetHost() && (next.GetId() == g.GetId() || next.GetAddress() == g.GetAddress())
@@ -219,7 +198,7 @@ func Members(r *ringmodv1.StatusResponse) []*ringmodv1.MemberStatus {
 		case slices.ContainsFunc(runs, same):
 			return !slices.ContainsFunc(expected, same)
 		}
-		// An older release does not announce its stop, so a gateway that started since then counts as its upgrade.
+		// Its run has expired, or it never checked in. A gateway that started since then counts as its replacement.
 		return slices.ContainsFunc(runs, func(g *ringmodv1.GatewayRun) bool {
 			return g.GetRegion() == m.GetMember().GetRegion() && sinceStart(g) < m.GetSince().AsDuration()+GatewayDownAfter
 		})

@@ -23,9 +23,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Judge returns the health of a cluster with full detail, for operators. It accepts the reports of
-// older releases, which lack some fields. A reason with the verdict ok describes a problem that has
-// just ended, or has just begun and needs attention only if it lasts.
+// Judge returns the health of a cluster with full detail, for operators. A reason with the verdict ok
+// describes a problem that has just ended, or has just begun and needs attention only if it lasts.
 func Judge(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Health {
 	return judge(r, now, operators)
 }

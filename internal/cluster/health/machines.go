@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -27,9 +26,6 @@ func diskReadOnly(c *cluster) (found []finding) {
 	var unexplained []*ringmodv1.MemberStatus
 	for _, m := range c.members(isNode, isReadOnly) {
 		problem, fix := m.GetReport().GetDiskProblem(), m.GetReport().GetDiskFix()
-		if problem == "" { // nodes on older releases send the problem and its fix in one field
-			problem, fix, _ = strings.Cut(m.GetReport().GetDiskTrouble(), ": ")
-		}
 		if problem == "" {
 			unexplained = append(unexplained, m)
 			continue
@@ -160,8 +156,8 @@ func withExpiry(w placeholders, n int, expired bool, when string) placeholders {
 	return w
 }
 
-// allCerts returns the monitored certificates of all members and gateways. Older releases do not
-// say which CA in a file is in use, so the last to expire is assumed.
+// allCerts returns the monitored certificates of all members and gateways. Of the CAs in use in one file, it
+// returns the last to expire.
 func (c *cluster) allCerts() []memberCert {
 	var all []memberCert
 	add := func(id string, certs []*ringmodv1.CertificateStatus) {

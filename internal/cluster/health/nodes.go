@@ -90,7 +90,7 @@ func nodeDown(c *cluster) (found []finding) {
 		case c.patternCure(name) != "":
 			f.effect, f.cure = "Private modules fail if no running node has their pattern or their copy.", c.patternCure(name)
 		case c.needsDownNodes(name):
-			f.cure = "Restart {them}: {it} may have the only copy of some modules, so only members older than 0.5.0 forget {them} automatically.[ To accept their loss and start re-replication, run `ringmod forget {first}`.]"
+			f.cure = "Restart {them}: {it} may have the only copy of some modules, so {it} {is} not forgotten automatically.[ To accept their loss and start re-replication, run `ringmod forget {first}`.]"
 		case len(down) > len(up):
 			f.cure = "Restart {them}. While most nodes in region {region} are down, none is forgotten automatically[; to remove one, run `ringmod forget {first}`]."
 		case len(up) < want:

@@ -28,10 +28,6 @@ func disproves(r *ringmodv1.MemberReport, p *ringmodv1.SourceProblem) bool {
 	switch p.GetKind() {
 	case ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ERRORS, ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND:
 		return slices.ContainsFunc(r.GetHosts(), func(h *ringmodv1.HostReport) bool { return h.GetHost() == p.GetSource() && isLater(h.GetContentAge()) })
-	case ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_STALE_LISTS: // from release 0.7.0
-		return slices.ContainsFunc(r.GetRoutes(), func(route *ringmodv1.UpstreamRoute) bool {
-			return route.GetSource() == p.GetSource() && isLater(route.GetResponseAge())
-		})
 	default:
 		return false
 	}

@@ -43,7 +43,7 @@ func reasons() []reason {
 		}, {
 			code: "member-locked-out", verdict: degraded, find: func(c *cluster) []finding { return lockedOut(c, false) },
 			text:   "{Who} keeps failing to authenticate[: {error}].",
-			effect: "It receives no purges and is not ready. A gateway stops serving within 5 minutes, unless it runs an older release.",
+			effect: "It receives no purges and is not ready. A gateway stops serving within 5 minutes.",
 			cure:   "Copy the current key file or certificate to it, or stop it.",
 		}, {
 			code: "copies-unreachable", verdict: failing, find: copiesUnreachable,
@@ -174,12 +174,6 @@ func reasons() []reason {
 			text:   "A source[ ({source})] has sent wrong content to {who} {times}, most recently {age} ago[: {error}].",
 			effect: "No client got it. Those versions fail, unless another node or an upstream after `|` gets the right file.",
 			cure:   "Have the mirror's operator delete the file, or restore the moved tag. The report ends with a correct download, or after an hour.",
-		}, {
-			code: "stale-lists", verdict: degraded, find: sourceProblems(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_STALE_LISTS),
-			causes: []string{"upstream-down", "upstream-held", "no-route", "host-down", "credentials-rejected", "upstream-empty"},
-			text:   "{Who} {has} repeated an earlier version list {times}, because its source[ ({source})] did not answer.",
-			effect: "<No requests fail, but >@latest and upgrades may miss new versions.",
-			cure:   "Check the node's log for the source's error. Only nodes of release 0.7.0 report this; newer ones name the cause.",
 		}, {
 			code: "clone-repeated", verdict: degraded, find: sourceProblems(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_REPEATED_CLONES),
 			text:   "{Who} {has} cloned a repository[ ({source})] {times} in recent hours[: {error}].",

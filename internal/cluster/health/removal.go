@@ -25,7 +25,7 @@ func (c *cluster) patternCure(region string) string {
 	if !slices.ContainsFunc(ids(c.members(isNode, isDown, inRegion(region))), c.hasOwnPattern) {
 		return ""
 	}
-	return "Restart the down nodes, or give the others their --private patterns. Forgetting them would send private names upstream; only members older than 0.5.0 do that automatically."
+	return "Restart the down nodes, or give the others their --private patterns. Forgetting them would send private names upstream."
 }
 
 // needsDownNodes reports whether a region's down nodes may have the only copy of a module that cannot be fetched again.
@@ -36,7 +36,7 @@ func (c *cluster) needsDownNodes(region string) bool {
 
 // cannotRefetch reports whether the nodes' disks are the only source of modules.
 func (c *cluster) cannotRefetch() bool {
-	known := c.members(func(m *ringmodv1.MemberStatus) bool { return m.GetReport() != nil && m.GetReport().CaughtUp != nil }) // older releases do not say
+	known := c.members(func(m *ringmodv1.MemberStatus) bool { return m.GetReport() != nil && isNode(m) })
 	return len(known) > 0 && !slices.ContainsFunc(known, func(m *ringmodv1.MemberStatus) bool { return !m.GetReport().GetCannotRefetch() })
 }
 

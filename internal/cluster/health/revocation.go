@@ -76,7 +76,7 @@ func RemovedMembers(r *ringmodv1.StatusResponse) []*ringmodv1.RemovedMember {
 }
 
 // RunningGateways returns the sorted IDs of the running gateways whose settings match, including those in a node's
-// process. It omits releases without shared settings.
+// process.
 func RunningGateways(r *ringmodv1.StatusResponse, match func(*ringmodv1.SettingsSummary) bool) (ids []string) {
 	for _, g := range ExpectedGateways(r) {
 		if !isSilent(g) && g.GetSettings() != nil && match(g.GetSettings()) {

@@ -46,7 +46,7 @@ type keyHolder struct {
 	id      string
 	gossips bool
 	certs   []*ringmodv1.CertificateStatus
-	keys    *ringmodv1.KeyStatus // also nil for older releases
+	keys    *ringmodv1.KeyStatus
 }
 
 // keyHolders returns each current member and following gateway once, sorted by ID.

@@ -41,7 +41,7 @@ func (c *cluster) isCovered(m *ringmodv1.MemberStatus) bool {
 func (c *cluster) hasSubstitute(m *ringmodv1.MemberStatus, source string) bool {
 	return slices.ContainsFunc(c.members(isNode, isUp), func(other *ringmodv1.MemberStatus) bool {
 		eligible := FetchMode(other) != ring.FetchLocal || other.GetMember().GetRegion() == m.GetMember().GetRegion()
-		if len(other.GetReport().GetRoutes()) == 0 { // an older release reports no routes, so use its host reports
+		if len(other.GetReport().GetRoutes()) == 0 { // it has measured no route yet, so use its host reports
 			return eligible && slices.ContainsFunc(other.GetReport().GetHosts(), func(h *ringmodv1.HostReport) bool {
 				return isProvenUpstream(h) && h.GetState() == ringmodv1.HostState_HOST_STATE_OK && h.GetLastError() == ""
 			})

@@ -12,12 +12,8 @@ func AnyRules(gateways []*ringmodv1.GatewayReport) bool {
 	return slices.ContainsFunc(gateways, func(g *ringmodv1.GatewayReport) bool { return g.GetRules().GetDigest() != "" })
 }
 
-// RulesLabel returns the digest of a gateway's rules, "none" without a rules file, or "unsupported"
-// for an older release that does not support rules.
+// RulesLabel returns the digest of a gateway's rules, or "none" without a rules file.
 func RulesLabel(g *ringmodv1.GatewayReport) string {
-	if g.GetRules() == nil {
-		return "unsupported"
-	}
 	return cmp.Or(g.GetRules().GetDigest(), "none")
 }
 

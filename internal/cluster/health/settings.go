@@ -11,7 +11,7 @@ import (
 
 // settingsHolder is a node or gateway with its shared settings.
 type settingsHolder struct {
-	*ringmodv1.SettingsSummary // nil for an older release
+	*ringmodv1.SettingsSummary
 
 	id      string
 	node    bool
@@ -132,12 +132,10 @@ func clusterSettingsDiffer(c *cluster) []finding {
 	want := mostCommon(sliceutil.Map(newest, settingsHolder.revisions))
 	rolledOut := slices.ContainsFunc(newest, func(h settingsHolder) bool { return h.settled && h.revisions() == want })
 	areLost := len(lostTokens(holders)) > 0
-	all, older := failures{}, failures{}
+	all := failures{}
 	for _, h := range holders {
 		overdue := rolledOut && h.settled && h.revisions() != want
 		switch {
-		case h.SettingsSummary == nil && number > 0:
-			older.add(h.id, "", "an older release does not support them")
 		case h.GetError() != "":
 			all.add(h.id, "", h.GetError())
 		case !h.node && IsWaiting(h.SettingsSummary), h.node && areLost: // see settingsMissing
@@ -156,10 +154,6 @@ func clusterSettingsDiffer(c *cluster) []finding {
 		}) {
 			found[i].verdict, found[i].effect = failing, "A gateway that does not know the settings returns 503 for all modules."
 		}
-	}
-	for _, f := range older.findings(c.group) {
-		f.effect = "A gateway of that release ignores them. Unless it has its own --auth-file, it serves all modules to everyone."
-		found = append(found, f)
 	}
 	return found
 }

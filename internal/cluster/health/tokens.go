@@ -14,25 +14,21 @@ func AnyTokens(gateways []*ringmodv1.GatewayReport) bool {
 }
 
 // TokensLabel returns the digest of a gateway's token file, "none" if it needs no tokens, or "unknown"
-// if it runs an older release or is waiting for the shared settings.
+// if it is waiting for the shared settings.
 func TokensLabel(g *ringmodv1.GatewayReport) string {
 	waiting := g.GetSettings().GetUnknown() && !g.GetSettings().GetOwnTokens()
-	if g.GetTokens() == nil || waiting {
+	if waiting {
 		return "unknown"
 	}
 	return cmp.Or(g.GetTokens().GetDigest(), "none")
 }
 
-// tokenFiles returns the token files that should be equal, and the gateways that do not report theirs.
-func (c *cluster) tokenFiles() (files []gatewayFile, unreported []string) {
+// tokenFiles returns the token files that should be equal.
+func (c *cluster) tokenFiles() (files []gatewayFile) {
 	for _, g := range c.reports {
-		if g.GetTokens() == nil {
-			unreported = append(unreported, g.GetId())
-		} else {
-			files = appendFile(files, g, g.GetTokens(), TokensLabel(g), g.GetSettings().GetOwnTokens())
-		}
+		files = appendFile(files, g, g.GetTokens(), TokensLabel(g), g.GetSettings().GetOwnTokens())
 	}
-	return files, unreported
+	return files
 }
 
 func tokensInvalid(c *cluster) []finding {
@@ -45,7 +41,7 @@ func tokensInvalid(c *cluster) []finding {
 
 // gatewayOpen allows time only for the first cluster tokens to spread, not for a gateway that starts without tokens.
 func gatewayOpen(c *cluster) []finding {
-	files, _ := c.tokenFiles()
+	files := c.tokenFiles()
 	protected, open := existing(files), sliceutil.Filter(files, func(f gatewayFile) bool { return !f.exists })
 	if len(protected) == 0 || len(open) == 0 {
 		return nil
@@ -57,19 +53,7 @@ func gatewayOpen(c *cluster) []finding {
 	return []finding{found}
 }
 
-func tokensDiffer(c *cluster) []finding {
-	files, unreported := c.tokenFiles()
-	protected := existing(files)
-	found := filesDiffer(protected)
-	if len(protected) > 0 && len(unreported) > 0 {
-		found = append(found, finding{
-			who: gatewayGroup(unreported...), verdict: ok,
-			values: placeholders{"differ": "may differ", "values": "an older release does not report them"},
-			cure:   "Upgrade {them}. Until then, check {its} --auth-file yourself.",
-		})
-	}
-	return found
-}
+func tokensDiffer(c *cluster) []finding { return filesDiffer(existing(c.tokenFiles())) }
 
 func issuerDown(c *cluster) []finding {
 	all := failures{}

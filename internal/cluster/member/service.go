@@ -65,7 +65,7 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 			learned := s.m.cfg.Learned()
 			msg.LearnedPrivate, msg.RestoredPrivate = learned.All, learned.Restored
 			msg.Uninformed, msg.Incomplete = learned.Uninformed, learned.Incomplete
-			msg.ChecksPrivate = true
+			msg.ChecksPrivate = true // for release 0.9.0
 		}
 		if req.GetTombstoneEpoch() == math.MaxUint64 { // every member asks every node for its settings, so the table would cost each the square of the cluster's size
 			view := s.m.View()
@@ -99,7 +99,7 @@ func (m *Membership) delta(sent *ring.Members) (v *ringmodv1.View, down []string
 	current = m.clone()
 	v = &ringmodv1.View{Cluster: m.cfg.Cluster, ViewDigest: m.View().Digest(), ViewSeq: current.Seq()}
 	spec := m.cfg.Spec.Agree(current)
-	if sent == nil || m.cfg.Spec.Agree(sent).Replicas != spec.Replicas { // resend the spec if the replica count changed, because older gateways do not compute it themselves
+	if sent == nil || m.cfg.Spec.Agree(sent).Replicas != spec.Replicas { // resend the spec if the replica count changed
 		v.Spec = encodeSpec(spec)
 	}
 	sent = cmp.Or(sent, &ring.Members{})

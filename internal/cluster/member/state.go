@@ -39,7 +39,7 @@ type Saved struct {
 	history history
 }
 
-// savedFile is the content of a FileState. Older releases drop the history when they write it.
+// savedFile is the content of a FileState.
 type savedFile struct {
 	Saved
 

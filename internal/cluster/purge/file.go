@@ -46,7 +46,7 @@ type record struct {
 	Lifted bool      `json:"lifted,omitempty"`
 	Made   time.Time `json:"made,omitzero"`
 	Text   string    `json:"text,omitempty"`
-	// Operator is who issued the purge or lift. Older releases drop it when they rewrite the file.
+	// Operator is who issued the purge or lift.
 	Operator string `json:"operator,omitempty"`
 	// Permanent is dropped by releases up to 0.9.0 when they rewrite the file.
 	Permanent bool `json:"permanent,omitempty"`

@@ -73,7 +73,7 @@ type Tombstone struct {
 
 	// Permanent means that the purge is in force at any age. In a Set, no other tombstone is in force.
 	Permanent bool
-	// Operator is who ran the command, or "" if unknown. Older releases do not pass it on.
+	// Operator is who ran the command, or "" if unknown.
 	Operator string
 }
 

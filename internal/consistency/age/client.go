@@ -11,8 +11,6 @@ import (
 
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
@@ -160,7 +158,7 @@ func (c *Client) Ages(ctx context.Context, q policy.AgeQuery) ([]policy.Age, err
 		Module: q.Path, Versions: versions, CachedOnly: q.CachedOnly, Download: q.Download, Private: c.cfg.Private.Contains(q.Path),
 	}
 	wire.SetAgesPurpose(req, q.Purpose)
-	f := c.flights.join(ctx, req, func(ctx context.Context) ([]policy.Age, error) { return c.fetch(ctx, req, q.H1) })
+	f := c.flights.join(ctx, req, func(ctx context.Context) ([]policy.Age, error) { return c.fetch(ctx, req) })
 	var giveUp <-chan time.Time
 	switch {
 	case most == required && q.NoWait:
@@ -187,8 +185,8 @@ func (c *Client) Ages(ctx context.Context, q policy.AgeQuery) ([]policy.Age, err
 	return ages, nil
 }
 
-// fetch requests ages from the nodes and caches them. held stands for the hash that an older node omits.
-func (c *Client) fetch(ctx context.Context, req *ringmodv1.AgesRequest, held string) ([]policy.Age, error) {
+// fetch requests ages from the nodes and caches them.
+func (c *Client) fetch(ctx context.Context, req *ringmodv1.AgesRequest) ([]policy.Age, error) {
 	ages := make([]policy.Age, 0, len(req.GetVersions()))
 	for part := range slices.Chunk(req.GetVersions(), maxVersions) {
 		got, err := c.call(ctx, &ringmodv1.AgesRequest{
@@ -207,7 +205,7 @@ func (c *Client) fetch(ctx context.Context, req *ringmodv1.AgesRequest, held str
 				r.age = old.age
 			}
 			c.results.Add(key, r)
-			if key.h1 = cmp.Or(a.GetH1(), held); key.h1 != "" && !r.age.Recorded {
+			if key.h1 = a.GetH1(); key.h1 != "" && !r.age.Recorded {
 				r.age.H1 = key.h1
 				c.results.Add(key, r)
 			}
@@ -243,10 +241,9 @@ func (c *Client) call(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringm
 			t = zip
 		}
 	}
-	ids := c.cfg.Nodes(t)
 	var failure error
-	var old, failed int
-	ages, err := fanout.Any(ctx, ids, fanout.Call[[]*ringmodv1.VersionAge]{
+	var failed int
+	ages, err := fanout.Any(ctx, c.cfg.Nodes(t), fanout.Call[[]*ringmodv1.VersionAge]{
 		Conns: c.cfg.Conns, Hedge: true, Logger: c.cfg.Logger,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) ([]*ringmodv1.VersionAge, error) {
 			if req.GetDownload() && !req.GetCachedOnly() {
@@ -257,9 +254,6 @@ func (c *Client) call(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringm
 			return poll(ctx, conn, id, req)
 		},
 		Final: func(err error) bool {
-			if status.Code(err) == codes.Unimplemented {
-				old++
-			}
 			e, ok := errors.AsType[*cacheapi.Error](err)
 			if !ok {
 				return false
@@ -276,8 +270,6 @@ func (c *Client) call(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringm
 		return ages, nil
 	case failure != nil:
 		return nil, failure
-	case old > 0 && old == len(ids):
-		return nil, unavailable("no reachable node supports a minimum age; upgrade the nodes", fanout.ErrNoNode)
 	default:
 		return nil, unavailable("cannot determine the ages of "+req.GetModule()+": no node is reachable", fanout.ErrNoNode)
 	}
@@ -292,8 +284,6 @@ func poll(ctx context.Context, conn grpc.ClientConnInterface, id string, req *ri
 		resp, err := ringmodv1.NewAgeServiceClient(conn).Ages(call, req)
 		cancel()
 		switch {
-		case status.Code(err) == codes.Unimplemented:
-			return nil, err
 		case err != nil:
 			return nil, wire.FromStatus(err, id)
 		case resp.GetPending():

@@ -76,7 +76,7 @@ func (l *Log) AnnounceImport(ctx context.Context, ids []string, zip, mod target.
 }
 
 // Share records the hash of the stored file t and sends it to nodes. For each node that has saved it,
-// the result yields its ID and all its hashes of t. Nodes of release 0.5.0 save it just after they respond.
+// the result yields its ID and all its hashes of t.
 func (l *Log) Share(ctx context.Context, ids []string, t target.Target, h1 string) iter.Seq2[string, []string] {
 	return func(yield func(string, []string) bool) {
 		l.active.Open()

@@ -73,7 +73,7 @@ func (s *Service) drain(ctx context.Context) func(message any) {
 
 func isStaying(state ring.State) bool { return state == ring.Joining || state == ring.Active }
 
-// WatchMembers records joins, lost disks, automatic removals, and the commands that older nodes receive, until ctx ends.
+// WatchMembers records joins, lost disks, automatic removals, and changes that no command has recorded, until ctx ends.
 // newDisk is set if this node has not run before.
 func (s *Service) WatchMembers(ctx context.Context, newDisk bool) error {
 	var nodes map[string]ring.Member

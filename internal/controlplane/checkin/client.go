@@ -60,11 +60,7 @@ func (c *Client) Run(ctx context.Context) error {
 				}
 			}
 		}()
-		err = c.checkIn(ctx, conn, peer.ID, frequent, c.record)
-		if status.Code(err) == codes.Unimplemented {
-			c.Settings.Receive(ctx, peer.ID, nil)
-		}
-		return err
+		return c.checkIn(ctx, conn, peer.ID, frequent, c.record)
 	}})
 	return nil
 }

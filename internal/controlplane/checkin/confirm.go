@@ -65,11 +65,8 @@ func (r *Registry) Confirm(
 	addSilent(c, known, confirmed)
 }
 
-// addSilent adds the members that cannot confirm a change, because they are unknown, too old or locked out.
+// addSilent adds the members that cannot confirm a change, because they are unknown, have yet to check in, or are locked out.
 func addSilent(c *Confirmation, known *ringmodv1.StatusResponse, confirmed map[uint64]bool) {
-	if len(c.SilentNodes) == 0 && len(known.GetMembers()) == len(c.Nodes) {
-		known.View = &ringmodv1.View{} // marks the reports as those of all nodes
-	}
 	c.SilentNodes = append(health.UnmetSeeds(known), c.SilentNodes...)
 	for _, g := range health.Gateways(known) {
 		isNode := slices.Contains(c.Nodes, g.GetId()) || slices.Contains(c.SilentNodes, g.GetId())

@@ -7,7 +7,7 @@
 // Nodes do not restore purges from gateways, because anyone with a gateway's key could then delete modules.
 //
 // If all reachable nodes have lost their disks, only --join and the running gateways say who else exists. 'ringmod settings
-// apply' then cannot name a cut-off node that neither of them knows, an edge, or a gateway of release 0.7.0. If a running
+// apply' then cannot name a cut-off node that neither of them knows, or an edge. If a running
 // gateway has the lost settings, the command warns of that, and waits until each node has been up for 31 s, so that the
 // confirmations of unknown gateways have expired. Otherwise the cluster looks new, and it neither waits nor warns.
 package checkin
@@ -93,11 +93,6 @@ type run struct {
 func (r *run) replace(g *ringmodv1.GatewayRun) {
 	old, age := r.record, g.GetAge().AsDuration()
 	r.record = proto.CloneOf(g)
-	r.record.Settings = cmp.Or(g.GetSettings(), old.GetSettings()) // older nodes drop the field
-	// Nodes of release 0.7.0 drop the following fields, which never change in a run.
-	if s, before := r.record.GetSettings(), old.GetSettings(); before.GetExpires() {
-		s.Expires, s.RequiresTokens, s.RequiresRules = true, before.GetRequiresTokens(), before.GetRequiresRules()
-	}
 	// The age of a record from another node's disk is uncertain, but this node can derive it from an earlier contact.
 	if g.GetRestored() && old != nil && !old.GetRestored() {
 		r.record.Restored = false

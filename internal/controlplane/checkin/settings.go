@@ -21,21 +21,12 @@ func (r *Registry) anyRunning(matches func(*ringmodv1.SettingsSummary) bool) boo
 	return false
 }
 
-// HasOldGateways reports whether a running gateway has a release without shared settings.
-func (r *Registry) HasOldGateways() bool {
-	return r.anyRunning(func(s *ringmodv1.SettingsSummary) bool { return s == nil })
-}
-
-// nextSettings returns the update for the next response, or nil for a gateway of an older release.
+// nextSettings returns the update for the next response.
 func (s *session) nextSettings() *ringmodv1.SettingsUpdate {
 	theirs := s.record.GetSettings()
-	if theirs == nil {
-		return nil
-	}
 	// The summary is not enough, because a gateway discards a revision that its own replaces.
 	update := s.cfg.Settings.Offer(slices.Concat(theirs.GetCurrent(), theirs.GetKeys(), s.offered), true)
 	s.offered = append(s.offered, revisions.IDs(update)...)
-	update.IssueTokens = !s.HasOldGateways()
 	update.Complete = update.GetComplete() && !s.hasLostSettings(theirs) && !s.wouldUseRestoredTokens(theirs)
 	return update
 }
@@ -63,7 +54,7 @@ func (s *session) lacksRevision(theirs *ringmodv1.SettingsSummary) bool {
 // sendSettings responds until the gateway has been offered all settings.
 func (s *session) sendSettings() error {
 	s.newSettings = s.cfg.Settings.Changed()
-	for more := s.record.GetSettings() != nil; more; {
+	for more := true; more; {
 		resp := &ringmodv1.CheckInResponse{}
 		if err := s.exchange(resp); err != nil {
 			return err

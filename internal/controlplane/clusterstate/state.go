@@ -104,7 +104,7 @@ type settings struct {
 	archive bool
 }
 
-// settingsOf reads a message. Older nodes send patterns as typed; those that do not parse are kept unchanged.
+// settingsOf reads a message. State saved by older releases has patterns as typed; those that do not parse are kept unchanged.
 func settingsOf(msg *ringmodv1.WatchViewResponse) settings {
 	list := msg.GetPrivate()
 	if parsed, err := patterns.Parse(list); err == nil {

@@ -37,8 +37,7 @@ type process struct{ id, boot string }
 type response struct {
 	settings
 
-	provisional   bool // the node may not know its whole cluster yet, so the request is repeated
-	checksPrivate bool // the node refuses a private request if it lacks the pattern
+	provisional bool // the node may not know its whole cluster yet, so the request is repeated
 }
 
 func processOf(m member.Status) process { return process{m.Entry.ID, m.Entry.Boot} }
@@ -129,7 +128,7 @@ func (s *State) responseOf(node ring.Member) *response {
 // Guards reports whether a node has a pattern for a module, and would refuse a private request after a restart without it.
 func (s *State) Guards(node ring.Member, path string) bool {
 	got := s.responseOf(node)
-	return got != nil && got.checksPrivate && privacy.Patterns(got.private).Match(path)
+	return got != nil && privacy.Patterns(got.private).Match(path)
 }
 
 // MayLackSeeds reports whether a node is not known to have met all its seeds.
@@ -191,5 +190,5 @@ func (s *State) request(ctx context.Context, nodes purge.Nodes, id string) (resp
 		_ = s.Restore(msg.GetRestoredPrivate()) // saveTable retries
 		s.inform()
 	}
-	return response{settings: settingsOf(msg), provisional: msg.GetIncomplete() || msg.GetUninformed() && !settled, checksPrivate: msg.GetChecksPrivate()}, nil
+	return response{settings: settingsOf(msg), provisional: msg.GetIncomplete() || msg.GetUninformed() && !settled}, nil
 }

@@ -27,8 +27,6 @@ type Snapshot struct {
 
 	// Keys verify sign-in tokens until KeyLifetime after their creation. They are sorted by age, oldest first.
 	Keys []*ringmodv1.SigningKey
-	// IssueTokens is false while a gateway of an older release would reject sign-in tokens.
-	IssueTokens bool
 }
 
 // Source provides the settings. It is safe for concurrent use.
@@ -49,9 +47,6 @@ type Source interface {
 // time to reach all gateways. Older ones may have been lost with the nodes, so that new gateways lack them.
 func (s *Snapshot) SigningKey() (key *ringmodv1.SigningKey) {
 	const spreadTime = 10 * time.Second
-	if !s.IssueTokens {
-		return nil
-	}
 	for _, k := range s.Keys {
 		age := time.Since(k.GetCreated().AsTime())
 		if age < KeyLifetime/2 && (key == nil || age >= spreadTime) {

@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
@@ -53,8 +51,8 @@ func (n *Node) Record(ctx context.Context, changes ...*ringmodv1.Change) {
 	}
 }
 
-// exchangeChanges is like Exchange, and also compares the lists of changes. It reports whether the node keeps one.
-func (n *Node) exchangeChanges(ctx context.Context, id string) (hasList bool, _ error) {
+// exchangeChanges is like Exchange, and also compares the lists of changes.
+func (n *Node) exchangeChanges(ctx context.Context, id string) error {
 	progress := fanout.Progress(ctx)
 	step := func(ours *ringmodv1.ChangeSync) (*ringmodv1.ChangeSync, error) {
 		defer progress()
@@ -62,32 +60,30 @@ func (n *Node) exchangeChanges(ctx context.Context, id string) (hasList bool, _ 
 		return resp.GetChanges(), err
 	}
 	theirs, err := step(n.Changes().Offer())
-	if theirs == nil {
-		return false, err
+	if err != nil {
+		return err
 	}
-	return true, n.Changes().Sync(ctx, theirs, step)
+	return n.Changes().Sync(ctx, theirs, step)
 }
 
-// CatchUp exchanges settings and changes with all other nodes, and returns those that did not respond or keep no list.
+// CatchUp exchanges settings and changes with all other nodes, and returns those that did not respond.
 func (n *Node) CatchUp(ctx context.Context) (gaps []*ringmodv1.Gap) {
-	call := fanout.Call[bool]{IdleTimeout: catchUpTimeout, Logger: n.cfg.Logger}
-	call.Remote = func(ctx context.Context, _ grpc.ClientConnInterface, id string) (bool, error) {
+	call := fanout.Call[struct{}]{IdleTimeout: catchUpTimeout, Logger: n.cfg.Logger}
+	call.Remote = func(ctx context.Context, _ grpc.ClientConnInterface, id string) (none struct{}, _ error) {
 		if !n.node.Peers.Nodes.Usable(id) {
-			return false, fanout.ErrNoNode
+			return none, fanout.ErrNoNode
 		}
-		return n.exchangeChanges(ctx, id)
+		return none, n.exchangeChanges(ctx, id)
 	}
 	for _, r := range fanout.All(ctx, peersync.IDs(n.node.Peers.Others()), call) {
-		if r.Err != nil && status.Code(r.Err) != codes.Unimplemented {
+		if r.Err != nil {
 			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: r.ID})
-		} else if !r.Value {
-			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, Member: r.ID})
 		}
 	}
 	return gaps
 }
 
-// Unrecorded returns inferred entries for the revisions that have none, because an older node applied them.
+// Unrecorded returns inferred entries for the revisions that have none, because an older release applied them.
 func (n *Node) Unrecorded() (changes []*ringmodv1.Change) {
 	history := n.History()
 	for _, r := range history {

@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
@@ -42,8 +40,6 @@ type NodeConfig struct {
 	Changes *changelog.Log
 	// HasJoined reports whether the node has found or founded its cluster.
 	HasJoined func() bool
-	// HasOldGateways reports whether a running gateway would reject sign-in tokens.
-	HasOldGateways func() bool
 }
 
 // Node saves a node's Store, exchanges it and the list of changes with the other nodes, and creates signing keys.
@@ -110,17 +106,14 @@ func (n *Node) Run(ctx context.Context) error {
 	loop.Go(func() {
 		n.node.Peers.Run(ctx, peersync.Loop{
 			Task: "settings", Retry: time.Second, Sample: sampleInterval, Resync: n.resync,
-			Exchange: func(ctx context.Context, m ring.Member) error {
-				_, err := n.exchangeChanges(ctx, m.ID)
-				return err
-			},
+			Exchange: func(ctx context.Context, m ring.Member) error { return n.exchangeChanges(ctx, m.ID) },
 		})
 	})
 	defer n.save()
 	heads := n.History().Heads()
 	for ctx.Err() == nil {
 		changed, members := n.Changed(), n.node.Peers.Changed()
-		n.Receive(ctx, self, &ringmodv1.SettingsUpdate{Complete: n.hasAskedAll(), IssueTokens: !n.node.HasOldGateways()})
+		n.Merge(ctx, &ringmodv1.SettingsUpdate{Complete: n.hasAskedAll()})
 		if n.shouldCreateKey() {
 			n.CreateKey(ctx, false)
 		}
@@ -154,7 +147,7 @@ func (n *Node) shouldCreateKey() bool {
 	nodes := n.cfg.Nodes()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	isFirst := !slices.ContainsFunc(nodes, func(id string) bool { return id < n.node.Peers.Self && !n.peers[id].old })
+	isFirst := !slices.ContainsFunc(nodes, func(id string) bool { return id < n.node.Peers.Self })
 	return isFirst && !n.knownAt.IsZero() && keyring(n.Snapshot().Keys).needsKey()
 }
 
@@ -203,9 +196,6 @@ func (n *Node) exchange(ctx context.Context, id string, changes *ringmodv1.Chang
 		}
 		resp, err := ringmodv1.NewSettingsServiceClient(conn).SyncSettings(call, req)
 		cancel()
-		if status.Code(err) == codes.Unimplemented {
-			n.Receive(ctx, id, nil)
-		}
 		if err != nil {
 			return nil, err
 		}

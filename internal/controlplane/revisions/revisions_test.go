@@ -44,7 +44,7 @@ func newStore(isNode bool, nodes ...string) *Store {
 }
 
 func update(all ...*revision) *ringmodv1.SettingsUpdate {
-	return &ringmodv1.SettingsUpdate{Revisions: all, Complete: true, IssueTokens: true}
+	return &ringmodv1.SettingsUpdate{Revisions: all, Complete: true}
 }
 
 func TestTokensInForceDoNotDependOnTheOrderOfArrival(t *testing.T) {
@@ -86,19 +86,15 @@ func TestGatewayServesOnlyOnceItKnowsUsableSettings(t *testing.T) {
 	t.Parallel()
 	type responses = map[string]*ringmodv1.SettingsUpdate
 	for name, tt := range map[string]struct {
-		from   responses
-		wait   time.Duration
-		issues bool
+		from responses
+		wait time.Duration
 	}{
-		"no response":          {nil, responseWait, false},
-		"uninformed nodes":     {responses{"a": {}, "b": {}}, responseWait, false},
-		"all have none":        {responses{"a": update(), "b": update()}, 0, true},
-		"one is silent":        {responses{"a": update()}, laggardWait, true},
-		"old and silent":       {responses{"a": nil}, responseWait, false},
-		"old and new":          {responses{"a": nil, "b": update()}, 0, false},
-		"all old":              {responses{"a": nil, "b": nil}, 0, false},
-		"unknown token syntax": {responses{"a": update(&revision{Tokens: "?"})}, responseWait, true},
-		"unknown rule":         {responses{"a": update(&revision{Rules: "future: 1"})}, responseWait, true},
+		"no response":          {nil, responseWait},
+		"uninformed nodes":     {responses{"a": {}, "b": {}}, responseWait},
+		"all have none":        {responses{"a": update(), "b": update()}, 0},
+		"one is silent":        {responses{"a": update()}, laggardWait},
+		"unknown token syntax": {responses{"a": update(&revision{Tokens: "?"})}, responseWait},
+		"unknown rule":         {responses{"a": update(&revision{Rules: "future: 1"})}, responseWait},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s, start := newStore(false, "a", "b"), time.Now()
@@ -106,7 +102,7 @@ func TestGatewayServesOnlyOnceItKnowsUsableSettings(t *testing.T) {
 				s.Receive(t.Context(), id, u)
 			}
 			err := s.Await(t.Context())
-			if refused := tt.wait == responseWait; time.Since(start) != tt.wait || (err != nil) != refused || s.Snapshot().IssueTokens != tt.issues {
+			if refused := tt.wait == responseWait; time.Since(start) != tt.wait || (err != nil) != refused {
 				t.Errorf("%s: got %v after %v, and %+v", name, err, time.Since(start), s.Snapshot())
 			}
 		})
@@ -122,7 +118,7 @@ func TestSigningKeysOverlapExpireAndCanBeRevoked(t *testing.T) {
 				t.Fatal("no key is due")
 			}
 			keys = keys.with(append(keys, keys.next(false)))
-			signing := (&gatewayconfig.Snapshot{Keys: keys, IssueTokens: true}).SigningKey()
+			signing := (&gatewayconfig.Snapshot{Keys: keys}).SigningKey()
 			if signing != keys[max(0, len(keys)-2)] || len(keys) > 8 || keys.needsKey() {
 				t.Fatalf("got %d keys, and signs with that of %v", len(keys), created(signing))
 			}
@@ -221,7 +217,7 @@ func TestGatewaysAgreeOnAKeySoonAfterTheNodesHaveLostTheirs(t *testing.T) {
 		replacement := keyring{}.next(false)
 		time.Sleep(10 * time.Second)
 		for _, keys := range []keyring{{lost, replacement}, {replacement}} {
-			if (&gatewayconfig.Snapshot{Keys: keys, IssueTokens: true}).SigningKey() != replacement {
+			if (&gatewayconfig.Snapshot{Keys: keys}).SigningKey() != replacement {
 				t.Errorf("a gateway with %d keys signs with the lost one", len(keys))
 			}
 		}

@@ -54,7 +54,7 @@ type Store struct {
 	waitStart time.Time       // see Await
 	changedAt time.Time       // of the heads
 	knownAt   time.Time       // zero until the member has all settings, or knows that there are none
-	peers     map[string]peer // those that have responded since the start
+	heard     map[string]bool // the nodes that have responded since the start
 	hasTokens bool            // the revisions in force have a token file
 	hasRules  bool            // likewise
 	invalid   error           // why this release cannot use the revisions in force
@@ -62,12 +62,9 @@ type Store struct {
 	unsaved   error
 }
 
-// peer is what a node has last said.
-type peer struct{ old, issueTokens bool }
-
 // New returns a Store that does not know the settings yet.
 func New(cfg Config) *Store {
-	s := &Store{cfg: cfg, opened: time.Now(), changedAt: time.Now(), peers: make(map[string]peer)}
+	s := &Store{cfg: cfg, opened: time.Now(), changedAt: time.Now(), heard: make(map[string]bool)}
 	s.snapshot.Store(&gatewayconfig.Snapshot{})
 	s.ready.Store(cfg.Own.GetOwnTokens() && cfg.Own.GetOwnRules())
 	return s
@@ -86,8 +83,7 @@ func (s *Store) History() History { return s.State().GetRevisions() }
 func (s *Store) State() *ringmodv1.SettingsUpdate {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := s.Snapshot()
-	return &ringmodv1.SettingsUpdate{Revisions: s.history, Keys: now.Keys, Complete: !s.knownAt.IsZero(), IssueTokens: now.IssueTokens}
+	return &ringmodv1.SettingsUpdate{Revisions: s.history, Keys: s.Snapshot().Keys, Complete: !s.knownAt.IsZero(), IssueTokens: true}
 }
 
 // Summary describes the member's settings for others.
@@ -112,42 +108,28 @@ func (s *Store) Summary() *ringmodv1.SettingsSummary {
 	return summary
 }
 
-// Merge adds revisions and keys. Before any node has responded, as for saved state, it also takes u.IssueTokens.
+// Merge adds revisions and keys.
 func (s *Store) Merge(ctx context.Context, u *ringmodv1.SettingsUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.merge(ctx, u, s.Snapshot().IssueTokens || (len(s.peers) == 0 && u.GetIssueTokens()))
+	s.merge(ctx, u)
 }
 
-// Receive merges a node's response, which is nil if the node runs an older release.
+// Receive merges a node's response.
 func (s *Store) Receive(ctx context.Context, node string, u *ringmodv1.SettingsUpdate) {
-	nodes := s.cfg.Nodes()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.peers[node] = peer{old: u == nil, issueTokens: u.GetIssueTokens()}
-	var anyOld, anyObjects bool
-	for id, p := range s.peers {
-		if id == node || id == self || slices.Contains(nodes, id) {
-			anyOld = anyOld || p.old
-			anyObjects = anyObjects || !p.issueTokens
-		}
-	}
-	s.merge(ctx, u, !anyObjects)
-	if anyOld && s.damaged == nil && s.hasHeard(nodes) { // the cluster is older than settings
-		s.merge(ctx, &ringmodv1.SettingsUpdate{Complete: true}, false)
-	}
+	s.heard[node] = true
+	s.merge(ctx, u)
 }
 
 // hasHeard requires s.mu.
 func (s *Store) hasHeard(nodes []string) bool {
-	return !slices.ContainsFunc(nodes, func(id string) bool {
-		_, heard := s.peers[id]
-		return !heard
-	})
+	return !slices.ContainsFunc(nodes, func(id string) bool { return !s.heard[id] })
 }
 
 // merge requires s.mu.
-func (s *Store) merge(ctx context.Context, u *ringmodv1.SettingsUpdate, issueTokens bool) {
+func (s *Store) merge(ctx context.Context, u *ringmodv1.SettingsUpdate) {
 	before, next := s.history, *s.Snapshot()
 	if len(u.GetRevisions()) > 0 {
 		s.history = before.with(u.GetRevisions(), historyLength)
@@ -160,8 +142,7 @@ func (s *Store) merge(ctx context.Context, u *ringmodv1.SettingsUpdate, issueTok
 	}
 	keys := keyring(next.Keys).with(u.GetKeys())
 	learned := u.GetComplete() && s.knownAt.IsZero()
-	sameSigning := slices.Equal(keys, next.Keys) && issueTokens == next.IssueTokens
-	if !learned && sameSigning && slices.Equal(before, s.history) {
+	if !learned && slices.Equal(keys, next.Keys) && slices.Equal(before, s.history) {
 		return
 	}
 	if learned {
@@ -175,7 +156,7 @@ func (s *Store) merge(ctx context.Context, u *ringmodv1.SettingsUpdate, issueTok
 			s.cfg.Logger.InfoContext(ctx, "loaded the shared settings", "revision", s.history[0].GetNumber())
 		}
 	}
-	next.Keys, next.IssueTokens = keys, issueTokens
+	next.Keys = keys
 	s.snapshot.Store(&next)
 	s.usable.Store(!s.knownAt.IsZero() && s.invalid == nil)
 	s.changed.Notify()

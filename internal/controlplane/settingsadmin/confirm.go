@@ -6,9 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/controlplane/checkin"
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
@@ -55,10 +52,6 @@ func (s *Service) confirm(ctx context.Context, want goal, resp *ringmodv1.ApplyS
 		o = s.round(ctx, want)
 	}
 	resp.Members, resp.StoppedGateways, resp.SilentGateways = o.members, idsOf(o.stopped), idsOf(o.silent)
-	older := sliceutil.Filter(o.stopped, func(g *ringmodv1.GatewayRun) bool { return !g.GetSettings().GetExpires() && g.GetCacheId() == 0 })
-	if len(older) > 0 {
-		resp.Warnings = append(resp.Warnings, "Upgrade "+textfmt.List(idsOf(older))+" before the next start. Unlike this release, an older one may serve private modules to revoked tokens.")
-	}
 	if waiting := health.RunningGateways(o.reports, want.leavesWaiting); len(waiting) > 0 {
 		resp.Warnings = append(resp.Warnings, "No module is served by "+textfmt.List(waiting)+" until you apply each file whose flag is set to 'cluster' there.")
 	}
@@ -81,7 +74,7 @@ func idsOf(runs []*ringmodv1.GatewayRun) []string {
 func (s *Service) round(ctx context.Context, want goal) (o outcome) {
 	c := &checkin.Confirmation{SilentNodes: s.missingNodes()}
 	for _, r := range append(s.Node.ExchangeAll(ctx), revisions.Result{ID: s.Self, Summary: s.Node.SavedSummary(ctx)}) {
-		if r.Err != nil && status.Code(r.Err) != codes.Unimplemented {
+		if r.Err != nil {
 			c.SilentNodes = append(c.SilentNodes, r.ID)
 			continue
 		}
@@ -118,9 +111,6 @@ func (s *Service) confirmGateways(ctx context.Context, want goal, c *checkin.Con
 	}
 	results := make(map[uint64]*ringmodv1.SettingsMember)
 	s.Gateways.Confirm(ctx, c, expected, func(g *ringmodv1.GatewayRun) bool {
-		if g.GetSettings() == nil { // the record may come from an older node
-			return false
-		}
 		result := s.judge(want, g.GetId(), true, g.GetSettings())
 		results[g.GetBootId()] = result
 		return result.GetResult() != unconfirmed && !hasUnknown(s.Node.History(), g.GetSettings())

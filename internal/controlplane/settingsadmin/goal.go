@@ -21,20 +21,16 @@ type goal struct {
 	mayBeRebuilt    bool   // see basis.mayBeRebuilt
 }
 
-// judge returns the result of a member with the given summary, which is nil for an older release.
+// judge returns the result of a member with the given summary, which is nil if it is unknown.
 func (g goal) judge(history revisions.History, has *ringmodv1.SettingsSummary) ringmodv1.SettingsResult {
 	held := heldRevisions(history, has)
 	lacksRevision := slices.ContainsFunc(g.revisions, func(id uint64) bool { return !held.Includes(id) })
 	lacksKey := g.key != 0 && !slices.Contains(has.GetKeys(), g.key)
 	overrides := (has.GetOwnTokens() && g.content.GetTokens() != "") || (has.GetOwnRules() && g.content.GetRules() != "")
 	switch {
-	case has == nil:
-		return ringmodv1.SettingsResult_SETTINGS_RESULT_OLD_RELEASE
-	case lacksRevision || lacksKey:
+	case has == nil || lacksRevision || lacksKey:
 		return unconfirmed
 	case hasUnknown(history, has) || !g.isIn(held):
-		return ringmodv1.SettingsResult_SETTINGS_RESULT_CONFLICT
-	case held.IsMerged() && !has.GetMerged(): // release 0.7.0 cannot merge them
 		return ringmodv1.SettingsResult_SETTINGS_RESULT_CONFLICT
 	case has.GetError() != "":
 		return ringmodv1.SettingsResult_SETTINGS_RESULT_FAILED

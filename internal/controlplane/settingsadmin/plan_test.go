@@ -80,7 +80,7 @@ func TestMemberConfirmsOnlyIfTheChangeIsInForce(t *testing.T) {
 	if got := p.judge(history, &summary{Current: []uint64{ours.GetId()}}); got != unconfirmed {
 		t.Errorf("without the key: got %v", got)
 	}
-	if got := p.judge(history, nil); got != ringmodv1.SettingsResult_SETTINGS_RESULT_OLD_RELEASE {
+	if got := p.judge(history, nil); got != unconfirmed {
 		t.Errorf("without a summary: got %v", got)
 	}
 }

@@ -60,7 +60,7 @@ func (s *Service) catchUp(ctx context.Context) []string {
 	s.awaitView(ctx)
 	unreachable := s.missingNodes()
 	for _, r := range s.Node.ExchangeAll(ctx) {
-		if r.Err != nil && status.Code(r.Err) != codes.Unimplemented {
+		if r.Err != nil {
 			unreachable = append(unreachable, r.ID)
 		}
 	}

@@ -23,7 +23,7 @@ func ZipKey(m module.Version) Key { return Key{Module: m, Kind: target.Zip} }
 const modSuffix = "/go.mod"
 
 // EncodeVersion returns everything but the module path, as VERSION[/go.mod][/EPOCH]. Files and
-// messages store a key in this form. Release 0.4.0 ignores the keys that have a suffix.
+// messages store a key in this form.
 func (k Key) EncodeVersion() string {
 	text := k.Module.Version
 	if k.Kind == target.Mod {

@@ -30,7 +30,7 @@ var ErrOnlyOnClient = errors.New("the module matches the client's GOPRIVATE, GON
 	"so its name could reach a public host: add it to --private on the nodes or, if it is public, set those variables to none for this command")
 
 // Header is the HTTP request header with which a client says, by the value "true", that a module is
-// private by its settings. Older gateways ignore it.
+// private by its settings.
 const Header = "Ringmod-Private"
 
 // PatternHeader is the HTTP response header that names the pattern because of which a checksum lookup is refused.

@@ -5,9 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
@@ -19,10 +16,9 @@ const laneReopenDelay = time.Second
 
 // laneState keeps at most one wire.Lane open on a link.
 type laneState struct {
-	mu          sync.RWMutex
-	open        *wire.Lane
-	reopenAt    time.Time // no lane is opened before this time
-	unsupported bool      // the peer does not implement GetSmall
+	mu       sync.RWMutex
+	open     *wire.Lane
+	reopenAt time.Time // no lane is opened before this time
 }
 
 // LaneResult is the result of Set.TryLane. It is zero if no request was sent.
@@ -97,22 +93,25 @@ func (s *Set) openLane(l *link, id string) *wire.Lane {
 	if l.lanes.open != nil && !l.lanes.open.Closed() {
 		return l.lanes.open
 	}
-	if l.lanes.unsupported || time.Now().Before(l.lanes.reopenAt) {
+	if time.Now().Before(l.lanes.reopenAt) {
 		return nil
 	}
 	lane := wire.NewLane(id)
-	if !s.spawn(func() { l.lanes.ended(lane.Run(context.Background(), l.ClientConn)) }) { // the lane ends when l is closed
+	run := func() { // ends when l is closed
+		_ = lane.Run(context.Background(), l.ClientConn) // its callers get the error
+		l.lanes.ended()
+	}
+	if !s.spawn(run) {
 		return nil
 	}
 	l.lanes.open = lane
 	return lane
 }
 
-func (l *laneState) ended(err error) {
+func (l *laneState) ended() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.reopenAt = time.Now().Add(laneReopenDelay)
-	l.unsupported = l.unsupported || status.Code(err) == codes.Unimplemented
 }
 
 // spawn runs work in a goroutine that s.Run waits for. If s is closed, it returns false instead.

@@ -41,7 +41,7 @@ func incoming(ctx context.Context, key string) string {
 	return cmp.Or(metadata.ValueFromIncomingContext(ctx, key)...)
 }
 
-// CommandOf returns the Command of an incoming call. Older clients send none.
+// CommandOf returns the Command of an incoming call. Only the admin commands send one.
 func CommandOf(ctx context.Context) Command {
 	id, _ := strconv.ParseUint(incoming(ctx, commandMetadata), 10, 64)
 	return Command{User: incoming(ctx, userMetadata), Reason: incoming(ctx, reasonMetadata), ID: id}

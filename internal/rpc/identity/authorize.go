@@ -59,7 +59,6 @@ var callers = map[string][]Role{
 	ringmodv1.AdminService_Audit_FullMethodName:    relays,
 	ringmodv1.AdminService_Held_FullMethodName:     relays,
 	ringmodv1.AdminService_Import_FullMethodName:   operators,
-	ringmodv1.AdminService_SetSpec_FullMethodName:  operators,
 	ringmodv1.AdminService_Refresh_FullMethodName:  {Gateway, Node, Operator}, // a gateway sends it when it receives a push webhook
 	ringmodv1.AdminService_Publish_FullMethodName:  {Gateway, Node, Operator}, // a gateway relays an upload after checking the client's token
 

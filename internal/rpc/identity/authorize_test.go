@@ -115,7 +115,7 @@ func TestGatewayMayOnlyReadReportAndRelayForClients(t *testing.T) {
 
 func TestNodeMayNotMakeAnOperatorsDecisions(t *testing.T) {
 	t.Parallel()
-	reserved := strings.Fields("SetState Replicas Purge Purges Import SetSpec AcceptLostDownloads AcceptLostCopies PutVulnDB Tunnel ApplySettings GetSettings")
+	reserved := strings.Fields("SetState Replicas Purge Purges Import AcceptLostDownloads AcceptLostCopies PutVulnDB Tunnel ApplySettings GetSettings")
 	for method, roles := range callers {
 		if got := slices.Contains(roles, Node); got == slices.Contains(reserved, path.Base(method)) {
 			t.Errorf("a node may call %s: %v", method, got)

@@ -194,7 +194,7 @@ func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 		e.Unreachable = d.GetUnreachable()
 	}
 	if d.GetPrivateOnOtherNode() {
-		e.Err, e.SourceIsNode = privacy.ErrOtherNode, true // an older node relays it without source_is_node
+		e.Err, e.SourceIsNode = privacy.ErrOtherNode, true
 	}
 	for reason, row := range reasons {
 		if row.wire == d.GetReason() {

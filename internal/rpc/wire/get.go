@@ -88,7 +88,7 @@ func Get(ctx context.Context, cc grpc.ClientConnInterface, req cacheapi.Request,
 		return nil, s.fail(err)
 	}
 	obj.Unverified = obj.Stale && req.Target.Kind.Immutable()                  // a provisional copy
-	if !req.Purpose.May(purpose.ReceiveZip) && req.Target.Kind == target.Zip { // older nodes send a prefetched zip's data, which the caller does not need
+	if !req.Purpose.May(purpose.ReceiveZip) && req.Target.Kind == target.Zip { // the header has the size of the zip, but no data follows
 		_ = obj.Body.Close()
 		obj.Body = http.NoBody
 	}

@@ -28,7 +28,6 @@ const (
 type peer struct {
 	boot  string
 	acked uint64 // the version of this node's report that the peer has
-	older bool   // it does not implement EgressService
 
 	version         uint64 // of the peer's report; 0 if there is none yet
 	routes          map[Source]summary
@@ -71,7 +70,7 @@ func (m *Monitor) sendReport(ctx context.Context, node ring.Member) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p := m.peer(node.ID, node.Boot)
-	if p.acked == m.version || p.older {
+	if p.acked == m.version {
 		return nil
 	}
 	report := m.report()
@@ -85,12 +84,9 @@ func (m *Monitor) sendReport(ctx context.Context, node ring.Member) error {
 	if err == nil {
 		err = m.receive(node.ID, resp.GetReport())
 	}
-	switch {
-	case err == nil:
+	if err == nil {
 		p.acked = report.GetVersion()
-	case status.Code(err) == codes.Unimplemented:
-		p.older, p.hadObjectsFirst = true, true
-	default:
+	} else {
 		m.cfg.Logger.DebugContext(ctx, "failed to exchange upstream routes with peer", "peer", node.ID, "err", err)
 	}
 	return err

@@ -81,7 +81,7 @@ func (m *Monitor) decideFormerHomes() {
 	for _, node := range m.cfg.Peers.Usable() {
 		p := m.reportOf(node)
 		hadObjects[node.Region] = hadObjects[node.Region] || p.hadObjectsFirst
-		reportPending := p.version == 0 && !p.older
+		reportPending := p.version == 0
 		waiting[node.Region] = waiting[node.Region] || reportPending
 	}
 	own := m.cfg.Self.Region

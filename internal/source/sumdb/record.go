@@ -219,9 +219,7 @@ func (d *DB) recheckStored(ctx context.Context, rest string, rec record, o cache
 	return true
 }
 
-// IfPrivate is the suffix of Check's error text for a version that is not in the database. Older
-// clients match on this text; newer ones read ErrorDetail.missing_proof.
-const IfPrivate = "; if the module is private, list it with --private"
+const ifPrivate = "; if the module is private, list it with --private"
 
 // Check compares h1, the hash of m's zip or go.mod file as selected by kind, with the database's
 // record. A different or missing hash is cacheapi.Mismatch. A .info file has no hash, so for that kind
@@ -245,7 +243,7 @@ func (d *DB) Check(ctx context.Context, m module.Version, kind target.Kind, h1 s
 			status = "410 Gone"
 		}
 		return &cacheapi.Error{
-			Reason: cacheapi.Broken, Err: err, Text: fmt.Sprintf("checksum database %s has no record of %s (%s); if the version is new, try again in a minute"+IfPrivate, d.name, m, status),
+			Reason: cacheapi.Broken, Err: err, Text: fmt.Sprintf("checksum database %s has no record of %s (%s); if the version is new, try again in a minute"+ifPrivate, d.name, m, status),
 			MissingProof: cacheapi.MissingProof{Database: d.name, Part: cacheapi.ProofUnknownVersion},
 		}
 	}

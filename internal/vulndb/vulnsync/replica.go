@@ -94,7 +94,7 @@ func (r *replica) note(peers []peer, members []string) {
 func disabled(p peer) bool { return status.Code(p.Err) == codes.FailedPrecondition }
 
 func unresponsive(p peer) bool {
-	return p.Err != nil && status.Code(p.Err) != codes.Unimplemented && !disabled(p)
+	return p.Err != nil && !disabled(p)
 }
 
 // Snapshot returns the snapshot. The first call starts loading it, and calls wait up to 30 s for that.

@@ -264,8 +264,7 @@ func (u *Updater) exchange(ctx context.Context, all, failed bool) []peer {
 	return peers
 }
 
-// plan returns the sources of the other nodes. Those of a node that does not respond, or that runs an
-// older release, are unknown.
+// plan returns the sources of the other nodes. Those of a node that does not respond are unknown.
 func (rs *rounds) plan(peers []peer) vulnfeed.Plan {
 	plan := vulnfeed.Plan{Complete: !rs.joining(), Restarted: rs.restarted()}
 	for _, id := range rs.cfg.Members() {

@@ -92,8 +92,6 @@ const (
 	SourceProblemKind_SOURCE_PROBLEM_KIND_WRONG_CONTENT SourceProblemKind = 2
 	// A proxy reports every module as missing.
 	SourceProblemKind_SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND SourceProblemKind = 3
-	// Clients get the source's earlier responses, because it cannot answer. Only release 0.7.0 reports it.
-	SourceProblemKind_SOURCE_PROBLEM_KIND_STALE_LISTS SourceProblemKind = 4
 	// The node keeps losing its clone of a repository.
 	SourceProblemKind_SOURCE_PROBLEM_KIND_REPEATED_CLONES SourceProblemKind = 5
 )
@@ -105,7 +103,6 @@ var (
 		1: "SOURCE_PROBLEM_KIND_ERRORS",
 		2: "SOURCE_PROBLEM_KIND_WRONG_CONTENT",
 		3: "SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND",
-		4: "SOURCE_PROBLEM_KIND_STALE_LISTS",
 		5: "SOURCE_PROBLEM_KIND_REPEATED_CLONES",
 	}
 	SourceProblemKind_value = map[string]int32{
@@ -113,7 +110,6 @@ var (
 		"SOURCE_PROBLEM_KIND_ERRORS":          1,
 		"SOURCE_PROBLEM_KIND_WRONG_CONTENT":   2,
 		"SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND":  3,
-		"SOURCE_PROBLEM_KIND_STALE_LISTS":     4,
 		"SOURCE_PROBLEM_KIND_REPEATED_CLONES": 5,
 	}
 )
@@ -149,7 +145,7 @@ func (SourceProblemKind) EnumDescriptor() ([]byte, []int) {
 type GoModOutcome int32
 
 const (
-	// The file is purged, because the operator asked for that or the node is older.
+	// The file is purged, because the operator asked for that.
 	GoModOutcome_GO_MOD_OUTCOME_UNSPECIFIED GoModOutcome = 0
 	// The file is still served.
 	GoModOutcome_GO_MOD_OUTCOME_SERVED GoModOutcome = 1
@@ -330,8 +326,8 @@ type StatusRequest struct {
 	// If true, describe only the receiving member. Otherwise it queries the other members
 	// and waits at most 2 seconds for each.
 	Local bool `protobuf:"varint,1,opt,name=local,proto3" json:"local,omitempty"`
-	// If true, only StatusResponse.member_id and health are set. The health may be up to 10 seconds
-	// old, and omits names and errors, as for unauthenticated readers. Older releases ignore it.
+	// If true, only StatusResponse.member_id and health are set. The health may be up to 10
+	// seconds old, and omits names and errors, as for unauthenticated readers.
 	HealthOnly    bool `protobuf:"varint,2,opt,name=health_only,json=healthOnly,proto3" json:"health_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -392,12 +388,12 @@ type StatusResponse struct {
 	Members []*MemberStatus `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
 	// The regions, sorted by name. Empty for a local request.
 	Regions []*RegionStatus `protobuf:"bytes,4,rep,name=regions,proto3" json:"regions,omitempty"`
-	// The cluster's health. Unset for a local request, and by older members.
+	// The cluster's health. Unset for a local request.
 	Health *Health `protobuf:"bytes,5,opt,name=health,proto3" json:"health,omitempty"`
-	// The keys that members use and trust, with one entry for each kind of key in the
-	// cluster. Empty for a local request, and from older members.
+	// The keys that members use and trust, with one entry for each kind of key in the cluster.
+	// Empty for a local request.
 	Rotations []*Rotation `protobuf:"bytes,6,rep,name=rotations,proto3" json:"rotations,omitempty"`
-	// The daily traffic. Unset for a local request, and by older members.
+	// The daily traffic. Unset for a local request.
 	Traffic       *Traffic `protobuf:"bytes,7,opt,name=traffic,proto3" json:"traffic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -489,8 +485,7 @@ type Rotation struct {
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The members, grouped by the keys that they use and trust.
 	Groups []*RotationGroup `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
-	// The members whose keys are unknown, because they did not respond or run an older
-	// release.
+	// The members whose keys are unknown, because they did not respond.
 	Unknown []string `protobuf:"bytes,3,rep,name=unknown,proto3" json:"unknown,omitempty"`
 	// Whether the keys of all members are known and the same, so that the last step of a
 	// rotation is complete.
@@ -765,7 +760,7 @@ type HealthReason struct {
 	Effect string `protobuf:"bytes,5,opt,name=effect,proto3" json:"effect,omitempty"`
 	// One sentence that gives the fix, or says when the problem resolves automatically.
 	Cure string `protobuf:"bytes,6,opt,name=cure,proto3" json:"cure,omitempty"`
-	// The URL of the code's section in the manual. Empty from older members.
+	// The URL of the code's section in the manual.
 	Manual        string `protobuf:"bytes,7,opt,name=manual,proto3" json:"manual,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1014,9 +1009,9 @@ type MemberReport struct {
 	Gateways []*GatewayReport `protobuf:"bytes,27,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	// The archive's status. Unset if the member has no archive.
 	Archive *ArchiveReport `protobuf:"bytes,28,opt,name=archive,proto3" json:"archive,omitempty"`
-	// The problem part of disk_trouble. Older nodes leave it empty.
+	// The problem part of disk_trouble.
 	DiskProblem string `protobuf:"bytes,29,opt,name=disk_problem,json=diskProblem,proto3" json:"disk_problem,omitempty"`
-	// The fix part of disk_trouble. Older nodes leave it empty.
+	// The fix part of disk_trouble.
 	DiskFix string `protobuf:"bytes,30,opt,name=disk_fix,json=diskFix,proto3" json:"disk_fix,omitempty"`
 	// Why the node has not reached its cluster, in one line. Empty if it has, or if it may
 	// start a new one.
@@ -1024,11 +1019,11 @@ type MemberReport struct {
 	// The node's --replicas if it was edited after the node adopted a cluster-wide
 	// setting, and differs from that setting. Otherwise 0.
 	IgnoredReplicas uint32 `protobuf:"varint,41,opt,name=ignored_replicas,json=ignoredReplicas,proto3" json:"ignored_replicas,omitempty"`
-	// DrainResponse.waiting of a leaving node. Older nodes leave it empty.
+	// DrainResponse.waiting of a leaving node.
 	DrainWaiting string `protobuf:"bytes,42,opt,name=drain_waiting,json=drainWaiting,proto3" json:"drain_waiting,omitempty"`
-	// The node's routes to upstream. Older nodes leave it empty.
+	// The node's routes to upstream.
 	Routes []*UpstreamRoute `protobuf:"bytes,31,rep,name=routes,proto3" json:"routes,omitempty"`
-	// The state of the member's key files. Unset by older releases.
+	// The state of the member's key files.
 	Keys *KeyStatus `protobuf:"bytes,43,opt,name=keys,proto3" json:"keys,omitempty"`
 	// The gateway processes that the node knows, including those that are down.
 	GatewayRuns []*GatewayRun `protobuf:"bytes,46,rep,name=gateway_runs,json=gatewayRuns,proto3" json:"gateway_runs,omitempty"`
@@ -1038,14 +1033,14 @@ type MemberReport struct {
 	Rejections []*Rejection `protobuf:"bytes,48,rep,name=rejections,proto3" json:"rejections,omitempty"`
 	// Whether the node has yet to compare its objects with a replica that is up.
 	Comparing bool `protobuf:"varint,49,opt,name=comparing,proto3" json:"comparing,omitempty"`
-	// The digest of the node's tombstones. Unset by older releases.
+	// The digest of the node's tombstones.
 	PurgeDigest *uint64 `protobuf:"fixed64,50,opt,name=purge_digest,json=purgeDigest,proto3,oneof" json:"purge_digest,omitempty"`
 	// The IDs of the callers of ClusterService.WatchView. Set along with cluster_uptime.
 	Watchers []string `protobuf:"bytes,51,rep,name=watchers,proto3" json:"watchers,omitempty"`
 	// Set if the node has --copy all.
 	CopyAll *CopyReport `protobuf:"bytes,52,opt,name=copy_all,json=copyAll,proto3" json:"copy_all,omitempty"`
-	// Whether the node is known to have all that the other replicas have, including those
-	// that are down. Unset by older releases.
+	// Whether the node is known to have all that the other replicas have, including those that
+	// are down.
 	CaughtUp *bool `protobuf:"varint,53,opt,name=caught_up,json=caughtUp,proto3,oneof" json:"caught_up,omitempty"`
 	// Whether the node has neither an upstream nor a writable archive.
 	CannotRefetch bool `protobuf:"varint,54,opt,name=cannot_refetch,json=cannotRefetch,proto3" json:"cannot_refetch,omitempty"`
@@ -1061,7 +1056,7 @@ type MemberReport struct {
 	GitError string `protobuf:"bytes,59,opt,name=git_error,json=gitError,proto3" json:"git_error,omitempty"`
 	// The entries of --join that the node has not heard from or of since it started a cluster.
 	MissingSeeds []string `protobuf:"bytes,60,rep,name=missing_seeds,json=missingSeeds,proto3" json:"missing_seeds,omitempty"`
-	// The digest of the node's --private, or 0 if it has no patterns. Unset by older releases.
+	// The digest of the node's --private, or 0 if it has no patterns.
 	PrivateDigest *uint64 `protobuf:"fixed64,61,opt,name=private_digest,json=privateDigest,proto3,oneof" json:"private_digest,omitempty"`
 	// A random number chosen when the node started without data. 0 if that is unknown.
 	DiskId uint64 `protobuf:"fixed64,62,opt,name=disk_id,json=diskId,proto3" json:"disk_id,omitempty"`
@@ -1069,11 +1064,11 @@ type MemberReport struct {
 	Placements []*Placement `protobuf:"bytes,63,rep,name=placements,proto3" json:"placements,omitempty"`
 	// Up to 64 problems of the node's sources, and up to 16 of its clones.
 	SourceProblems []*SourceProblem `protobuf:"bytes,64,rep,name=source_problems,json=sourceProblems,proto3" json:"source_problems,omitempty"`
-	// The shared settings that it has. Unset by older releases.
+	// The shared settings that it has.
 	Settings *SettingsSummary `protobuf:"bytes,65,opt,name=settings,proto3" json:"settings,omitempty"`
 	// The other files that failed to reload.
 	ReloadFailures []*LoadFailure `protobuf:"bytes,66,rep,name=reload_failures,json=reloadFailures,proto3" json:"reload_failures,omitempty"`
-	// The working set of the node's region, as far as the node knows. Unset by older releases.
+	// The working set of the node's region, as far as the node knows.
 	WorkingSet *WorkingSet `protobuf:"bytes,67,opt,name=working_set,json=workingSet,proto3" json:"working_set,omitempty"`
 	// The unused files that displace modules in use. Unset if none are known.
 	Retained *Retained `protobuf:"bytes,68,opt,name=retained,proto3" json:"retained,omitempty"`
@@ -1763,7 +1758,7 @@ type RejectedCredentials struct {
 	Age *durationpb.Duration `protobuf:"bytes,3,opt,name=age,proto3" json:"age,omitempty"`
 	// For a proxy, the UpstreamRoute.source to which it belongs. Empty for a code host.
 	Route string `protobuf:"bytes,4,opt,name=route,proto3" json:"route,omitempty"`
-	// The host's last error in one line, which may name a module. Unset by older releases.
+	// The host's last error in one line, which may name a module.
 	Detail string `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
 	// See SourceProblem.uncertain.
 	Uncertain     bool `protobuf:"varint,6,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
@@ -2420,7 +2415,7 @@ type ChecksumDatabase struct {
 	// The time since the last rejected response or, for "older", since the first. Unset
 	// if trouble is empty.
 	TroubleAge *durationpb.Duration `protobuf:"bytes,5,opt,name=trouble_age,json=troubleAge,proto3" json:"trouble_age,omitempty"`
-	// The verifier key, as NAME+HASH+KEY. Older members leave it empty.
+	// The verifier key, as NAME+HASH+KEY.
 	Key string `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"`
 	// The time since the database was last reachable. Unset while it is reachable.
 	Unreachable *durationpb.Duration `protobuf:"bytes,7,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
@@ -2530,7 +2525,7 @@ type RegionStatus struct {
 	PartitionsBelowReplicas uint32 `protobuf:"varint,4,opt,name=partitions_below_replicas,json=partitionsBelowReplicas,proto3" json:"partitions_below_replicas,omitempty"`
 	// The number of partitions with all replicas down.
 	PartitionsUnavailable uint32 `protobuf:"varint,5,opt,name=partitions_unavailable,json=partitionsUnavailable,proto3" json:"partitions_unavailable,omitempty"`
-	// Whether the modules in use fit on the region's disks. Unset by older members.
+	// Whether the modules in use fit on the region's disks.
 	Capacity      *Capacity `protobuf:"bytes,6,opt,name=capacity,proto3" json:"capacity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2712,13 +2707,12 @@ type ExplainResponse struct {
 	// Similar cached names, as in HeldResponse.near. Empty if the subject is cached or
 	// nothing is similar.
 	Near []string `protobuf:"bytes,6,rep,name=near,proto3" json:"near,omitempty"`
-	// The module's cached versions. Set only if the subject is a module without a
-	// version, and not by older members.
+	// The module's cached versions. Set only if the subject is a module without a version.
 	Held *HeldModule `protobuf:"bytes,7,opt,name=held,proto3" json:"held,omitempty"`
 	// Matching versions that only the archive has, as MODULE@VERSION. Empty if nodes have
 	// the subject or the archive does not.
 	Archived []string `protobuf:"bytes,8,rep,name=archived,proto3" json:"archived,omitempty"`
-	// The nodes and the archive that could not be consulted. Not set by older members.
+	// The nodes and the archive that could not be consulted.
 	Coverage *Coverage `protobuf:"bytes,9,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	// The last 10 purges, lifts, publications and imports of the subject, newest first.
 	Changes       []*Change `protobuf:"bytes,10,rep,name=changes,proto3" json:"changes,omitempty"`
@@ -2833,9 +2827,7 @@ type HeldModule struct {
 	Versions []*HeldVersion `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
 	// The sorted IDs of nodes that did not respond or are too old to report their
 	// versions.
-	Unknown []string `protobuf:"bytes,2,rep,name=unknown,proto3" json:"unknown,omitempty"`
-	// Whether an older node truncated its list.
-	More          bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	Unknown       []string `protobuf:"bytes,2,rep,name=unknown,proto3" json:"unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2884,13 +2876,6 @@ func (x *HeldModule) GetUnknown() []string {
 	return nil
 }
 
-func (x *HeldModule) GetMore() bool {
-	if x != nil {
-		return x.More
-	}
-	return false
-}
-
 // HeldVersion describes a version of which at least one file is cached.
 type HeldVersion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2906,8 +2891,7 @@ type HeldVersion struct {
 	Zip bool `protobuf:"varint,4,opt,name=zip,proto3" json:"zip,omitempty"`
 	// The time since the version was last requested from any node. Unset if unknown.
 	UsedAge *durationpb.Duration `protobuf:"bytes,5,opt,name=used_age,json=usedAge,proto3" json:"used_age,omitempty"`
-	// Whether the go.mod file is cached. Set only when a node describes its own files,
-	// and not by older nodes.
+	// Whether the go.mod file is cached. Set only when a node describes its own files.
 	Mod *bool `protobuf:"varint,6,opt,name=mod,proto3,oneof" json:"mod,omitempty"`
 	// Whether the .info file is cached. Meaningful only if mod is set.
 	Info          bool `protobuf:"varint,7,opt,name=info,proto3" json:"info,omitempty"`
@@ -3422,8 +3406,8 @@ type DrainResponse struct {
 	// The number of objects that a new replica declined, usually because it has evicted
 	// them. They have fewer copies than the replication factor, possibly none.
 	ObjectsDeclined uint64 `protobuf:"varint,7,opt,name=objects_declined,json=objectsDeclined,proto3" json:"objects_declined,omitempty"`
-	// Whether the node has left and every new replica confirmed each object. It is also
-	// false if that is unknown: the node runs an older release or had already left.
+	// Whether the node has left and every new replica confirmed each object. It is also false
+	// if that is unknown: the node had already left.
 	Replicated bool `protobuf:"varint,8,opt,name=replicated,proto3" json:"replicated,omitempty"`
 	// The number of objects that were corrupt on the node and could not be repaired.
 	ObjectsLost uint64 `protobuf:"varint,9,opt,name=objects_lost,json=objectsLost,proto3" json:"objects_lost,omitempty"`
@@ -3864,7 +3848,7 @@ type PurgeRequest struct {
 	// which case they are served again.
 	Force bool `protobuf:"varint,6,opt,name=force,proto3" json:"force,omitempty"`
 	// Whether to purge the go.mod file of a public version that the checksum database has
-	// verified. Older nodes always do.
+	// verified.
 	IncludeGoMod  bool `protobuf:"varint,7,opt,name=include_go_mod,json=includeGoMod,proto3" json:"include_go_mod,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4217,7 +4201,7 @@ type PurgeRecord struct {
 	ServesGoMod bool `protobuf:"varint,8,opt,name=serves_go_mod,json=servesGoMod,proto3" json:"serves_go_mod,omitempty"`
 	// For a lift, who ordered the purge that it ended. Empty if unknown.
 	PurgedBy string `protobuf:"bytes,9,opt,name=purged_by,json=purgedBy,proto3" json:"purged_by,omitempty"`
-	// Tombstone.epoch. Older nodes leave it 0.
+	// Tombstone.epoch.
 	Epoch uint64 `protobuf:"varint,10,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Whether the purge lasts until it is lifted. Nodes up to release 0.9.0 leave it unset.
 	Permanent     bool `protobuf:"varint,11,opt,name=permanent,proto3" json:"permanent,omitempty"`
@@ -5015,13 +4999,13 @@ type HeldResponse struct {
 	// versions.
 	Unknown []string `protobuf:"bytes,4,rep,name=unknown,proto3" json:"unknown,omitempty"`
 	// All of the module's versions on this node, in any order. Set only for
-	// HeldRequest.describe, and not by older nodes.
+	// HeldRequest.describe.
 	Described []*HeldVersion `protobuf:"bytes,5,rep,name=described,proto3" json:"described,omitempty"`
 	// The versions that were published to the archive and have no other source. Set in a
 	// PurgeResponse and for HeldRequest.archive.
 	Published []string `protobuf:"bytes,6,rep,name=published,proto3" json:"published,omitempty"`
-	// The nodes and the archive that could not be consulted. Not set for local requests,
-	// in a PurgeResponse, or by older members.
+	// The nodes and the archive that could not be consulted. Not set for local requests, in a
+	// PurgeResponse.
 	Coverage *Coverage `protobuf:"bytes,7,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	// What a purge of the version does with its go.mod file. Set for a single version, in a
 	// PurgeResponse and for HeldRequest.archive.
@@ -5125,108 +5109,6 @@ func (x *HeldResponse) GetGoModError() string {
 	return ""
 }
 
-// SetSpecRequest is the request of the deprecated AdminService.SetSpec.
-type SetSpecRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Unused. The RingSpec to switch to.
-	Spec          *RingSpec `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SetSpecRequest) Reset() {
-	*x = SetSpecRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SetSpecRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SetSpecRequest) ProtoMessage() {}
-
-func (x *SetSpecRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SetSpecRequest.ProtoReflect.Descriptor instead.
-func (*SetSpecRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{48}
-}
-
-func (x *SetSpecRequest) GetSpec() *RingSpec {
-	if x != nil {
-		return x.Spec
-	}
-	return nil
-}
-
-// SetSpecResponse is the response of the deprecated AdminService.SetSpec. It is never
-// sent.
-type SetSpecResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Unused. The view that includes the transition.
-	View *View `protobuf:"bytes,1,opt,name=view,proto3" json:"view,omitempty"`
-	// Unused. The sorted IDs of the nodes that do not support the algorithm.
-	Unsupported   []string `protobuf:"bytes,2,rep,name=unsupported,proto3" json:"unsupported,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SetSpecResponse) Reset() {
-	*x = SetSpecResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SetSpecResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SetSpecResponse) ProtoMessage() {}
-
-func (x *SetSpecResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SetSpecResponse.ProtoReflect.Descriptor instead.
-func (*SetSpecResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{49}
-}
-
-func (x *SetSpecResponse) GetView() *View {
-	if x != nil {
-		return x.View
-	}
-	return nil
-}
-
-func (x *SetSpecResponse) GetUnsupported() []string {
-	if x != nil {
-		return x.Unsupported
-	}
-	return nil
-}
-
 // ImportRequest carries part of one file in the request stream of AdminService.Import.
 type ImportRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5253,7 +5135,7 @@ type ImportRequest struct {
 	// rest; the node discards the file without a response.
 	Absent bool `protobuf:"varint,7,opt,name=absent,proto3" json:"absent,omitempty"`
 	// Optional, in the first message of a checksum database file. A signed head of that
-	// database, which the node verifies before the files. Nodes of 0.5.0 ignore it.
+	// database, which the node verifies before the files.
 	TreeHead []byte `protobuf:"bytes,8,opt,name=tree_head,json=treeHead,proto3" json:"tree_head,omitempty"`
 	// Whether the caller omits the content because the node has the file, which the node
 	// then only protects from eviction. Set made too, which 0.9.0 reads instead.
@@ -5264,7 +5146,7 @@ type ImportRequest struct {
 
 func (x *ImportRequest) Reset() {
 	*x = ImportRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5276,7 +5158,7 @@ func (x *ImportRequest) String() string {
 func (*ImportRequest) ProtoMessage() {}
 
 func (x *ImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5289,7 +5171,7 @@ func (x *ImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRequest.ProtoReflect.Descriptor instead.
 func (*ImportRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{50}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ImportRequest) GetTarget() string {
@@ -5375,7 +5257,7 @@ type ImportResponse struct {
 
 func (x *ImportResponse) Reset() {
 	*x = ImportResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5387,7 +5269,7 @@ func (x *ImportResponse) String() string {
 func (*ImportResponse) ProtoMessage() {}
 
 func (x *ImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5400,7 +5282,7 @@ func (x *ImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportResponse.ProtoReflect.Descriptor instead.
 func (*ImportResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{51}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ImportResponse) GetTarget() string {
@@ -5452,7 +5334,7 @@ type PublishRequest struct {
 
 func (x *PublishRequest) Reset() {
 	*x = PublishRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5464,7 +5346,7 @@ func (x *PublishRequest) String() string {
 func (*PublishRequest) ProtoMessage() {}
 
 func (x *PublishRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5477,7 +5359,7 @@ func (x *PublishRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest.ProtoReflect.Descriptor instead.
 func (*PublishRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{52}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PublishRequest) GetModule() *ModuleVersion {
@@ -5537,7 +5419,7 @@ type PublishResponse struct {
 
 func (x *PublishResponse) Reset() {
 	*x = PublishResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[53]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5549,7 +5431,7 @@ func (x *PublishResponse) String() string {
 func (*PublishResponse) ProtoMessage() {}
 
 func (x *PublishResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[53]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5562,7 +5444,7 @@ func (x *PublishResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResponse.ProtoReflect.Descriptor instead.
 func (*PublishResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{53}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PublishResponse) GetOutcome() PublishOutcome {
@@ -5621,7 +5503,7 @@ type PublishedFile struct {
 
 func (x *PublishedFile) Reset() {
 	*x = PublishedFile{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[54]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5633,7 +5515,7 @@ func (x *PublishedFile) String() string {
 func (*PublishedFile) ProtoMessage() {}
 
 func (x *PublishedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[54]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5646,7 +5528,7 @@ func (x *PublishedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedFile.ProtoReflect.Descriptor instead.
 func (*PublishedFile) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{54}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PublishedFile) GetPath() string {
@@ -5680,7 +5562,7 @@ type RefreshRequest struct {
 
 func (x *RefreshRequest) Reset() {
 	*x = RefreshRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[55]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5692,7 +5574,7 @@ func (x *RefreshRequest) String() string {
 func (*RefreshRequest) ProtoMessage() {}
 
 func (x *RefreshRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[55]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5705,7 +5587,7 @@ func (x *RefreshRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshRequest.ProtoReflect.Descriptor instead.
 func (*RefreshRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{55}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RefreshRequest) GetSubject() isRefreshRequest_Subject {
@@ -5787,7 +5669,7 @@ type RefreshResponse struct {
 
 func (x *RefreshResponse) Reset() {
 	*x = RefreshResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[56]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5799,7 +5681,7 @@ func (x *RefreshResponse) String() string {
 func (*RefreshResponse) ProtoMessage() {}
 
 func (x *RefreshResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[56]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5812,7 +5694,7 @@ func (x *RefreshResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshResponse.ProtoReflect.Descriptor instead.
 func (*RefreshResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{56}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RefreshResponse) GetObjects() []*Refreshed {
@@ -5856,7 +5738,7 @@ type Refreshed struct {
 
 func (x *Refreshed) Reset() {
 	*x = Refreshed{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[57]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5868,7 +5750,7 @@ func (x *Refreshed) String() string {
 func (*Refreshed) ProtoMessage() {}
 
 func (x *Refreshed) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[57]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5881,7 +5763,7 @@ func (x *Refreshed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refreshed.ProtoReflect.Descriptor instead.
 func (*Refreshed) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{57}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Refreshed) GetTarget() string {
@@ -5936,7 +5818,7 @@ type CopyReport struct {
 
 func (x *CopyReport) Reset() {
 	*x = CopyReport{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[58]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5948,7 +5830,7 @@ func (x *CopyReport) String() string {
 func (*CopyReport) ProtoMessage() {}
 
 func (x *CopyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[58]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5961,7 +5843,7 @@ func (x *CopyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyReport.ProtoReflect.Descriptor instead.
 func (*CopyReport) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{58}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *CopyReport) GetMissingBytes() uint64 {
@@ -6237,12 +6119,11 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\barchived\x18\b \x03(\tR\barchived\x120\n" +
 	"\bcoverage\x18\t \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\x12,\n" +
 	"\achanges\x18\n" +
-	" \x03(\v2\x12.ringmod.v1.ChangeR\achanges\"o\n" +
+	" \x03(\v2\x12.ringmod.v1.ChangeR\achanges\"g\n" +
 	"\n" +
 	"HeldModule\x123\n" +
 	"\bversions\x18\x01 \x03(\v2\x17.ringmod.v1.HeldVersionR\bversions\x12\x18\n" +
-	"\aunknown\x18\x02 \x03(\tR\aunknown\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"\xd1\x01\n" +
+	"\aunknown\x18\x02 \x03(\tR\aunknownJ\x04\b\x03\x10\x04R\x04more\"\xd1\x01\n" +
 	"\vHeldVersion\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x19\n" +
 	"\bnode_ids\x18\x02 \x03(\tR\anodeIds\x12\x12\n" +
@@ -6428,12 +6309,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\bcoverage\x18\a \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\x12/\n" +
 	"\x06go_mod\x18\b \x01(\x0e2\x18.ringmod.v1.GoModOutcomeR\x05goMod\x12 \n" +
 	"\fgo_mod_error\x18\t \x01(\tR\n" +
-	"goModError\":\n" +
-	"\x0eSetSpecRequest\x12(\n" +
-	"\x04spec\x18\x01 \x01(\v2\x14.ringmod.v1.RingSpecR\x04spec\"Y\n" +
-	"\x0fSetSpecResponse\x12$\n" +
-	"\x04view\x18\x01 \x01(\v2\x10.ringmod.v1.ViewR\x04view\x12 \n" +
-	"\vunsupported\x18\x02 \x03(\tR\vunsupported\"\xdc\x01\n" +
+	"goModError\"\xdc\x01\n" +
 	"\rImportRequest\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x12\n" +
@@ -6492,14 +6368,13 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x1aHEALTH_VERDICT_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11HEALTH_VERDICT_OK\x10\x01\x12\x1b\n" +
 	"\x17HEALTH_VERDICT_DEGRADED\x10\x02\x12\x1a\n" +
-	"\x16HEALTH_VERDICT_FAILING\x10\x03*\xf5\x01\n" +
+	"\x16HEALTH_VERDICT_FAILING\x10\x03*\xf7\x01\n" +
 	"\x11SourceProblemKind\x12#\n" +
 	"\x1fSOURCE_PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aSOURCE_PROBLEM_KIND_ERRORS\x10\x01\x12%\n" +
 	"!SOURCE_PROBLEM_KIND_WRONG_CONTENT\x10\x02\x12&\n" +
-	"\"SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND\x10\x03\x12#\n" +
-	"\x1fSOURCE_PROBLEM_KIND_STALE_LISTS\x10\x04\x12'\n" +
-	"#SOURCE_PROBLEM_KIND_REPEATED_CLONES\x10\x05*\xa7\x01\n" +
+	"\"SOURCE_PROBLEM_KIND_ONLY_NOT_FOUND\x10\x03\x12'\n" +
+	"#SOURCE_PROBLEM_KIND_REPEATED_CLONES\x10\x05\"\x04\b\x04\x10\x04*\x1fSOURCE_PROBLEM_KIND_STALE_LISTS*\xa7\x01\n" +
 	"\fGoModOutcome\x12\x1e\n" +
 	"\x1aGO_MOD_OUTCOME_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15GO_MOD_OUTCOME_SERVED\x10\x01\x12\x1d\n" +
@@ -6511,7 +6386,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x17PUBLISH_OUTCOME_CREATED\x10\x01\x12\x18\n" +
 	"\x14PUBLISH_OUTCOME_HELD\x10\x02\x12\x1c\n" +
 	"\x18PUBLISH_OUTCOME_CONFLICT\x10\x03\x12\x1b\n" +
-	"\x17PUBLISH_OUTCOME_DRY_RUN\x10\x042\xb5\a\n" +
+	"\x17PUBLISH_OUTCOME_DRY_RUN\x10\x042\xec\x06\n" +
 	"\fAdminService\x12?\n" +
 	"\x06Status\x12\x19.ringmod.v1.StatusRequest\x1a\x1a.ringmod.v1.StatusResponse\x12B\n" +
 	"\aExplain\x12\x1a.ringmod.v1.ExplainRequest\x1a\x1b.ringmod.v1.ExplainResponse\x12>\n" +
@@ -6522,8 +6397,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x06Purges\x12\x19.ringmod.v1.PurgesRequest\x1a\x1a.ringmod.v1.PurgesResponse0\x01\x12>\n" +
 	"\x05Scrub\x12\x18.ringmod.v1.ScrubRequest\x1a\x19.ringmod.v1.ScrubResponse0\x01\x12>\n" +
 	"\x05Audit\x12\x18.ringmod.v1.AuditRequest\x1a\x19.ringmod.v1.AuditResponse0\x01\x129\n" +
-	"\x04Held\x12\x17.ringmod.v1.HeldRequest\x1a\x18.ringmod.v1.HeldResponse\x12G\n" +
-	"\aSetSpec\x12\x1a.ringmod.v1.SetSpecRequest\x1a\x1b.ringmod.v1.SetSpecResponse\"\x03\x88\x02\x01\x12C\n" +
+	"\x04Held\x12\x17.ringmod.v1.HeldRequest\x1a\x18.ringmod.v1.HeldResponse\x12C\n" +
 	"\x06Import\x12\x19.ringmod.v1.ImportRequest\x1a\x1a.ringmod.v1.ImportResponse(\x010\x01\x12B\n" +
 	"\aRefresh\x12\x1a.ringmod.v1.RefreshRequest\x1a\x1b.ringmod.v1.RefreshResponse\x12D\n" +
 	"\aPublish\x12\x1a.ringmod.v1.PublishRequest\x1a\x1b.ringmod.v1.PublishResponse(\x01B7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
@@ -6541,7 +6415,7 @@ func file_ringmod_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
+var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_ringmod_v1_admin_proto_goTypes = []any{
 	(HealthVerdict)(0),            // 0: ringmod.v1.HealthVerdict
 	(SourceProblemKind)(0),        // 1: ringmod.v1.SourceProblemKind
@@ -6595,192 +6469,185 @@ var file_ringmod_v1_admin_proto_goTypes = []any{
 	(*AuditFinding)(nil),          // 49: ringmod.v1.AuditFinding
 	(*HeldRequest)(nil),           // 50: ringmod.v1.HeldRequest
 	(*HeldResponse)(nil),          // 51: ringmod.v1.HeldResponse
-	(*SetSpecRequest)(nil),        // 52: ringmod.v1.SetSpecRequest
-	(*SetSpecResponse)(nil),       // 53: ringmod.v1.SetSpecResponse
-	(*ImportRequest)(nil),         // 54: ringmod.v1.ImportRequest
-	(*ImportResponse)(nil),        // 55: ringmod.v1.ImportResponse
-	(*PublishRequest)(nil),        // 56: ringmod.v1.PublishRequest
-	(*PublishResponse)(nil),       // 57: ringmod.v1.PublishResponse
-	(*PublishedFile)(nil),         // 58: ringmod.v1.PublishedFile
-	(*RefreshRequest)(nil),        // 59: ringmod.v1.RefreshRequest
-	(*RefreshResponse)(nil),       // 60: ringmod.v1.RefreshResponse
-	(*Refreshed)(nil),             // 61: ringmod.v1.Refreshed
-	(*CopyReport)(nil),            // 62: ringmod.v1.CopyReport
-	(*View)(nil),                  // 63: ringmod.v1.View
-	(*Traffic)(nil),               // 64: ringmod.v1.Traffic
-	(*Member)(nil),                // 65: ringmod.v1.Member
-	(*durationpb.Duration)(nil),   // 66: google.protobuf.Duration
-	(*CertificateStatus)(nil),     // 67: ringmod.v1.CertificateStatus
-	(*timestamppb.Timestamp)(nil), // 68: google.protobuf.Timestamp
-	(*GatewayReport)(nil),         // 69: ringmod.v1.GatewayReport
-	(*UpstreamRoute)(nil),         // 70: ringmod.v1.UpstreamRoute
-	(*KeyStatus)(nil),             // 71: ringmod.v1.KeyStatus
-	(*GatewayRun)(nil),            // 72: ringmod.v1.GatewayRun
-	(*Placement)(nil),             // 73: ringmod.v1.Placement
-	(*SettingsSummary)(nil),       // 74: ringmod.v1.SettingsSummary
-	(*LoadFailure)(nil),           // 75: ringmod.v1.LoadFailure
-	(*WorkingSet)(nil),            // 76: ringmod.v1.WorkingSet
-	(*Retained)(nil),              // 77: ringmod.v1.Retained
-	(Role)(0),                     // 78: ringmod.v1.Role
-	(HostState)(0),                // 79: ringmod.v1.HostState
-	(*Capacity)(nil),              // 80: ringmod.v1.Capacity
-	(*Coverage)(nil),              // 81: ringmod.v1.Coverage
-	(*Change)(nil),                // 82: ringmod.v1.Change
-	(*Tombstone)(nil),             // 83: ringmod.v1.Tombstone
-	(MemberState)(0),              // 84: ringmod.v1.MemberState
-	(*Holding)(nil),               // 85: ringmod.v1.Holding
-	(*ErrorDetail)(nil),           // 86: ringmod.v1.ErrorDetail
-	(*ReplicaSetting)(nil),        // 87: ringmod.v1.ReplicaSetting
-	(*RingSpec)(nil),              // 88: ringmod.v1.RingSpec
+	(*ImportRequest)(nil),         // 52: ringmod.v1.ImportRequest
+	(*ImportResponse)(nil),        // 53: ringmod.v1.ImportResponse
+	(*PublishRequest)(nil),        // 54: ringmod.v1.PublishRequest
+	(*PublishResponse)(nil),       // 55: ringmod.v1.PublishResponse
+	(*PublishedFile)(nil),         // 56: ringmod.v1.PublishedFile
+	(*RefreshRequest)(nil),        // 57: ringmod.v1.RefreshRequest
+	(*RefreshResponse)(nil),       // 58: ringmod.v1.RefreshResponse
+	(*Refreshed)(nil),             // 59: ringmod.v1.Refreshed
+	(*CopyReport)(nil),            // 60: ringmod.v1.CopyReport
+	(*View)(nil),                  // 61: ringmod.v1.View
+	(*Traffic)(nil),               // 62: ringmod.v1.Traffic
+	(*Member)(nil),                // 63: ringmod.v1.Member
+	(*durationpb.Duration)(nil),   // 64: google.protobuf.Duration
+	(*CertificateStatus)(nil),     // 65: ringmod.v1.CertificateStatus
+	(*timestamppb.Timestamp)(nil), // 66: google.protobuf.Timestamp
+	(*GatewayReport)(nil),         // 67: ringmod.v1.GatewayReport
+	(*UpstreamRoute)(nil),         // 68: ringmod.v1.UpstreamRoute
+	(*KeyStatus)(nil),             // 69: ringmod.v1.KeyStatus
+	(*GatewayRun)(nil),            // 70: ringmod.v1.GatewayRun
+	(*Placement)(nil),             // 71: ringmod.v1.Placement
+	(*SettingsSummary)(nil),       // 72: ringmod.v1.SettingsSummary
+	(*LoadFailure)(nil),           // 73: ringmod.v1.LoadFailure
+	(*WorkingSet)(nil),            // 74: ringmod.v1.WorkingSet
+	(*Retained)(nil),              // 75: ringmod.v1.Retained
+	(Role)(0),                     // 76: ringmod.v1.Role
+	(HostState)(0),                // 77: ringmod.v1.HostState
+	(*Capacity)(nil),              // 78: ringmod.v1.Capacity
+	(*Coverage)(nil),              // 79: ringmod.v1.Coverage
+	(*Change)(nil),                // 80: ringmod.v1.Change
+	(*Tombstone)(nil),             // 81: ringmod.v1.Tombstone
+	(MemberState)(0),              // 82: ringmod.v1.MemberState
+	(*Holding)(nil),               // 83: ringmod.v1.Holding
+	(*ErrorDetail)(nil),           // 84: ringmod.v1.ErrorDetail
+	(*ReplicaSetting)(nil),        // 85: ringmod.v1.ReplicaSetting
 }
 var file_ringmod_v1_admin_proto_depIdxs = []int32{
-	63,  // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
+	61,  // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
 	12,  // 1: ringmod.v1.StatusResponse.members:type_name -> ringmod.v1.MemberStatus
 	23,  // 2: ringmod.v1.StatusResponse.regions:type_name -> ringmod.v1.RegionStatus
 	10,  // 3: ringmod.v1.StatusResponse.health:type_name -> ringmod.v1.Health
 	7,   // 4: ringmod.v1.StatusResponse.rotations:type_name -> ringmod.v1.Rotation
-	64,  // 5: ringmod.v1.StatusResponse.traffic:type_name -> ringmod.v1.Traffic
+	62,  // 5: ringmod.v1.StatusResponse.traffic:type_name -> ringmod.v1.Traffic
 	8,   // 6: ringmod.v1.Rotation.groups:type_name -> ringmod.v1.RotationGroup
 	9,   // 7: ringmod.v1.RotationGroup.uses:type_name -> ringmod.v1.RotationKey
 	9,   // 8: ringmod.v1.RotationGroup.trusts:type_name -> ringmod.v1.RotationKey
 	0,   // 9: ringmod.v1.Health.verdict:type_name -> ringmod.v1.HealthVerdict
 	11,  // 10: ringmod.v1.Health.reasons:type_name -> ringmod.v1.HealthReason
 	0,   // 11: ringmod.v1.HealthReason.verdict:type_name -> ringmod.v1.HealthVerdict
-	65,  // 12: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
-	66,  // 13: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
-	66,  // 14: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
+	63,  // 12: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
+	64,  // 13: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
+	64,  // 14: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
 	13,  // 15: ringmod.v1.MemberStatus.report:type_name -> ringmod.v1.MemberReport
-	66,  // 16: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
-	66,  // 17: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
-	66,  // 18: ringmod.v1.MemberReport.time_left:type_name -> google.protobuf.Duration
+	64,  // 16: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
+	64,  // 17: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
+	64,  // 18: ringmod.v1.MemberReport.time_left:type_name -> google.protobuf.Duration
 	20,  // 19: ringmod.v1.MemberReport.hosts:type_name -> ringmod.v1.HostReport
 	22,  // 20: ringmod.v1.MemberReport.checksum_databases:type_name -> ringmod.v1.ChecksumDatabase
-	66,  // 21: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
-	67,  // 22: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	68,  // 23: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
+	64,  // 21: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
+	65,  // 22: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
+	66,  // 23: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
 	19,  // 24: ringmod.v1.MemberReport.closed_ports:type_name -> ringmod.v1.ClosedPort
-	69,  // 25: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
+	67,  // 25: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
 	18,  // 26: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
-	70,  // 27: ringmod.v1.MemberReport.routes:type_name -> ringmod.v1.UpstreamRoute
-	71,  // 28: ringmod.v1.MemberReport.keys:type_name -> ringmod.v1.KeyStatus
-	72,  // 29: ringmod.v1.MemberReport.gateway_runs:type_name -> ringmod.v1.GatewayRun
-	66,  // 30: ringmod.v1.MemberReport.cluster_uptime:type_name -> google.protobuf.Duration
+	68,  // 27: ringmod.v1.MemberReport.routes:type_name -> ringmod.v1.UpstreamRoute
+	69,  // 28: ringmod.v1.MemberReport.keys:type_name -> ringmod.v1.KeyStatus
+	70,  // 29: ringmod.v1.MemberReport.gateway_runs:type_name -> ringmod.v1.GatewayRun
+	64,  // 30: ringmod.v1.MemberReport.cluster_uptime:type_name -> google.protobuf.Duration
 	17,  // 31: ringmod.v1.MemberReport.rejections:type_name -> ringmod.v1.Rejection
-	62,  // 32: ringmod.v1.MemberReport.copy_all:type_name -> ringmod.v1.CopyReport
+	60,  // 32: ringmod.v1.MemberReport.copy_all:type_name -> ringmod.v1.CopyReport
 	16,  // 33: ringmod.v1.MemberReport.rejected_credentials:type_name -> ringmod.v1.RejectedCredentials
-	73,  // 34: ringmod.v1.MemberReport.placements:type_name -> ringmod.v1.Placement
+	71,  // 34: ringmod.v1.MemberReport.placements:type_name -> ringmod.v1.Placement
 	15,  // 35: ringmod.v1.MemberReport.source_problems:type_name -> ringmod.v1.SourceProblem
-	74,  // 36: ringmod.v1.MemberReport.settings:type_name -> ringmod.v1.SettingsSummary
-	75,  // 37: ringmod.v1.MemberReport.reload_failures:type_name -> ringmod.v1.LoadFailure
-	76,  // 38: ringmod.v1.MemberReport.working_set:type_name -> ringmod.v1.WorkingSet
-	77,  // 39: ringmod.v1.MemberReport.retained:type_name -> ringmod.v1.Retained
+	72,  // 36: ringmod.v1.MemberReport.settings:type_name -> ringmod.v1.SettingsSummary
+	73,  // 37: ringmod.v1.MemberReport.reload_failures:type_name -> ringmod.v1.LoadFailure
+	74,  // 38: ringmod.v1.MemberReport.working_set:type_name -> ringmod.v1.WorkingSet
+	75,  // 39: ringmod.v1.MemberReport.retained:type_name -> ringmod.v1.Retained
 	14,  // 40: ringmod.v1.MemberReport.removed_members:type_name -> ringmod.v1.RemovedMember
-	72,  // 41: ringmod.v1.MemberReport.missing_gateways:type_name -> ringmod.v1.GatewayRun
+	70,  // 41: ringmod.v1.MemberReport.missing_gateways:type_name -> ringmod.v1.GatewayRun
 	1,   // 42: ringmod.v1.SourceProblem.kind:type_name -> ringmod.v1.SourceProblemKind
-	66,  // 43: ringmod.v1.SourceProblem.age:type_name -> google.protobuf.Duration
-	66,  // 44: ringmod.v1.SourceProblem.last_age:type_name -> google.protobuf.Duration
-	66,  // 45: ringmod.v1.RejectedCredentials.age:type_name -> google.protobuf.Duration
-	78,  // 46: ringmod.v1.Rejection.role:type_name -> ringmod.v1.Role
-	66,  // 47: ringmod.v1.Rejection.clock_offset:type_name -> google.protobuf.Duration
-	66,  // 48: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
-	66,  // 49: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
-	66,  // 50: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
-	66,  // 51: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
-	79,  // 52: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
-	66,  // 53: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
-	66,  // 54: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
+	64,  // 43: ringmod.v1.SourceProblem.age:type_name -> google.protobuf.Duration
+	64,  // 44: ringmod.v1.SourceProblem.last_age:type_name -> google.protobuf.Duration
+	64,  // 45: ringmod.v1.RejectedCredentials.age:type_name -> google.protobuf.Duration
+	76,  // 46: ringmod.v1.Rejection.role:type_name -> ringmod.v1.Role
+	64,  // 47: ringmod.v1.Rejection.clock_offset:type_name -> google.protobuf.Duration
+	64,  // 48: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
+	64,  // 49: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
+	64,  // 50: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
+	64,  // 51: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
+	77,  // 52: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
+	64,  // 53: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
+	64,  // 54: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
 	21,  // 55: ringmod.v1.HostReport.queue:type_name -> ringmod.v1.HostQueue
-	66,  // 56: ringmod.v1.HostReport.content_age:type_name -> google.protobuf.Duration
-	66,  // 57: ringmod.v1.HostQueue.longest_wait:type_name -> google.protobuf.Duration
-	66,  // 58: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
-	66,  // 59: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
-	80,  // 60: ringmod.v1.RegionStatus.capacity:type_name -> ringmod.v1.Capacity
+	64,  // 56: ringmod.v1.HostReport.content_age:type_name -> google.protobuf.Duration
+	64,  // 57: ringmod.v1.HostQueue.longest_wait:type_name -> google.protobuf.Duration
+	64,  // 58: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
+	64,  // 59: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
+	78,  // 60: ringmod.v1.RegionStatus.capacity:type_name -> ringmod.v1.Capacity
 	4,   // 61: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
 	30,  // 62: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
 	49,  // 63: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
 	28,  // 64: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
 	26,  // 65: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
-	81,  // 66: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
-	82,  // 67: ringmod.v1.ExplainResponse.changes:type_name -> ringmod.v1.Change
+	79,  // 66: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
+	80,  // 67: ringmod.v1.ExplainResponse.changes:type_name -> ringmod.v1.Change
 	27,  // 68: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
-	66,  // 69: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
+	64,  // 69: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
 	29,  // 70: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
 	31,  // 71: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
-	83,  // 72: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
-	84,  // 73: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
-	85,  // 74: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
-	86,  // 75: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
-	66,  // 76: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
-	66,  // 77: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
-	84,  // 78: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
-	66,  // 79: ringmod.v1.DrainResponse.time_left:type_name -> google.protobuf.Duration
-	84,  // 80: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
-	65,  // 81: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
-	87,  // 82: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
+	81,  // 72: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
+	82,  // 73: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
+	83,  // 74: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
+	84,  // 75: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
+	64,  // 76: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
+	64,  // 77: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
+	82,  // 78: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
+	64,  // 79: ringmod.v1.DrainResponse.time_left:type_name -> google.protobuf.Duration
+	82,  // 80: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
+	63,  // 81: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
+	85,  // 82: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
 	38,  // 83: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
 	4,   // 84: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
-	83,  // 85: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	81,  // 85: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
 	51,  // 86: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
 	43,  // 87: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
-	81,  // 88: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
-	66,  // 89: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
-	66,  // 90: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
+	79,  // 88: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
+	64,  // 89: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
+	64,  // 90: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
 	46,  // 91: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
-	86,  // 92: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
+	84,  // 92: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
 	49,  // 93: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
-	86,  // 94: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
+	84,  // 94: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
 	4,   // 95: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
-	66,  // 96: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
-	66,  // 97: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
-	66,  // 98: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
-	66,  // 99: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
+	64,  // 96: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
+	64,  // 97: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
+	64,  // 98: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
+	64,  // 99: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
 	27,  // 100: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
-	81,  // 101: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
+	79,  // 101: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
 	2,   // 102: ringmod.v1.HeldResponse.go_mod:type_name -> ringmod.v1.GoModOutcome
-	88,  // 103: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
-	63,  // 104: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
-	86,  // 105: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
-	4,   // 106: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
-	3,   // 107: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
-	58,  // 108: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
-	58,  // 109: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
-	4,   // 110: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
-	61,  // 111: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
-	86,  // 112: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
-	66,  // 113: ringmod.v1.CopyReport.lag:type_name -> google.protobuf.Duration
-	5,   // 114: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
-	24,  // 115: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
-	32,  // 116: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
-	34,  // 117: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
-	36,  // 118: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
-	39,  // 119: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
-	41,  // 120: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
-	44,  // 121: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
-	47,  // 122: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
-	50,  // 123: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
-	52,  // 124: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
-	54,  // 125: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
-	59,  // 126: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
-	56,  // 127: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
-	6,   // 128: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
-	25,  // 129: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
-	33,  // 130: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
-	35,  // 131: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
-	37,  // 132: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
-	40,  // 133: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
-	42,  // 134: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
-	45,  // 135: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
-	48,  // 136: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
-	51,  // 137: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
-	53,  // 138: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
-	55,  // 139: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
-	60,  // 140: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
-	57,  // 141: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
-	128, // [128:142] is the sub-list for method output_type
-	114, // [114:128] is the sub-list for method input_type
-	114, // [114:114] is the sub-list for extension type_name
-	114, // [114:114] is the sub-list for extension extendee
-	0,   // [0:114] is the sub-list for field type_name
+	84,  // 103: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
+	4,   // 104: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
+	3,   // 105: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
+	56,  // 106: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
+	56,  // 107: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
+	4,   // 108: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
+	59,  // 109: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
+	84,  // 110: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
+	64,  // 111: ringmod.v1.CopyReport.lag:type_name -> google.protobuf.Duration
+	5,   // 112: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
+	24,  // 113: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
+	32,  // 114: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
+	34,  // 115: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
+	36,  // 116: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
+	39,  // 117: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
+	41,  // 118: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
+	44,  // 119: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
+	47,  // 120: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
+	50,  // 121: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
+	52,  // 122: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
+	57,  // 123: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
+	54,  // 124: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
+	6,   // 125: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
+	25,  // 126: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
+	33,  // 127: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
+	35,  // 128: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
+	37,  // 129: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
+	40,  // 130: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
+	42,  // 131: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
+	45,  // 132: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
+	48,  // 133: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
+	51,  // 134: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
+	53,  // 135: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
+	58,  // 136: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
+	55,  // 137: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
+	125, // [125:138] is the sub-list for method output_type
+	112, // [112:125] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_admin_proto_init() }
@@ -6812,19 +6679,19 @@ func file_ringmod_v1_admin_proto_init() {
 		(*PurgeRequest_Target)(nil),
 		(*PurgeRequest_Prefix)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[55].OneofWrappers = []any{
+	file_ringmod_v1_admin_proto_msgTypes[53].OneofWrappers = []any{
 		(*RefreshRequest_Module)(nil),
 		(*RefreshRequest_Target)(nil),
 		(*RefreshRequest_Prefix)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[57].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[55].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_admin_proto_rawDesc), len(file_ringmod_v1_admin_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   59,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

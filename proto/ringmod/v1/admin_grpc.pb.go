@@ -29,7 +29,6 @@ const (
 	AdminService_Scrub_FullMethodName    = "/ringmod.v1.AdminService/Scrub"
 	AdminService_Audit_FullMethodName    = "/ringmod.v1.AdminService/Audit"
 	AdminService_Held_FullMethodName     = "/ringmod.v1.AdminService/Held"
-	AdminService_SetSpec_FullMethodName  = "/ringmod.v1.AdminService/SetSpec"
 	AdminService_Import_FullMethodName   = "/ringmod.v1.AdminService/Import"
 	AdminService_Refresh_FullMethodName  = "/ringmod.v1.AdminService/Refresh"
 	AdminService_Publish_FullMethodName  = "/ringmod.v1.AdminService/Publish"
@@ -108,10 +107,6 @@ type AdminServiceClient interface {
 	// Errors: MALFORMED for an invalid name or combination of options, or for a local
 	// request to a gateway.
 	Held(ctx context.Context, in *HeldRequest, opts ...grpc.CallOption) (*HeldResponse, error)
-	// Deprecated: Do not use.
-	// SetSpec was intended to start a transition to another RingSpec. It has no
-	// implementation and always returns Unimplemented.
-	SetSpec(ctx context.Context, in *SetSpecRequest, opts ...grpc.CallOption) (*SetSpecResponse, error)
 	// Import stores a bundle's files on the receiving node, which verifies them like
 	// files from upstream and replicates them.
 	//
@@ -284,17 +279,6 @@ func (c *adminServiceClient) Held(ctx context.Context, in *HeldRequest, opts ...
 	return out, nil
 }
 
-// Deprecated: Do not use.
-func (c *adminServiceClient) SetSpec(ctx context.Context, in *SetSpecRequest, opts ...grpc.CallOption) (*SetSpecResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(SetSpecResponse)
-	err := c.cc.Invoke(ctx, AdminService_SetSpec_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 func (c *adminServiceClient) Import(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ImportRequest, ImportResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &AdminService_ServiceDesc.Streams[4], AdminService_Import_FullMethodName, cOpts...)
@@ -404,10 +388,6 @@ type AdminServiceServer interface {
 	// Errors: MALFORMED for an invalid name or combination of options, or for a local
 	// request to a gateway.
 	Held(context.Context, *HeldRequest) (*HeldResponse, error)
-	// Deprecated: Do not use.
-	// SetSpec was intended to start a transition to another RingSpec. It has no
-	// implementation and always returns Unimplemented.
-	SetSpec(context.Context, *SetSpecRequest) (*SetSpecResponse, error)
 	// Import stores a bundle's files on the receiving node, which verifies them like
 	// files from upstream and replicates them.
 	//
@@ -473,9 +453,6 @@ func (UnimplementedAdminServiceServer) Audit(*AuditRequest, grpc.ServerStreaming
 }
 func (UnimplementedAdminServiceServer) Held(context.Context, *HeldRequest) (*HeldResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Held not implemented")
-}
-func (UnimplementedAdminServiceServer) SetSpec(context.Context, *SetSpecRequest) (*SetSpecResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method SetSpec not implemented")
 }
 func (UnimplementedAdminServiceServer) Import(grpc.BidiStreamingServer[ImportRequest, ImportResponse]) error {
 	return status.Error(codes.Unimplemented, "method Import not implemented")
@@ -659,24 +636,6 @@ func _AdminService_Held_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
-func _AdminService_SetSpec_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(SetSpecRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(AdminServiceServer).SetSpec(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: AdminService_SetSpec_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(AdminServiceServer).SetSpec(ctx, req.(*SetSpecRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _AdminService_Import_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(AdminServiceServer).Import(&grpc.GenericServerStream[ImportRequest, ImportResponse]{ServerStream: stream})
 }
@@ -739,10 +698,6 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Held",
 			Handler:    _AdminService_Held_Handler,
-		},
-		{
-			MethodName: "SetSpec",
-			Handler:    _AdminService_SetSpec_Handler,
 		},
 		{
 			MethodName: "Refresh",

@@ -197,7 +197,7 @@ type VersionAge struct {
 	Sighted bool `protobuf:"varint,3,opt,name=sighted,proto3" json:"sighted,omitempty"`
 	// Whether the version has a checksum record, so that its content cannot change.
 	Recorded bool `protobuf:"varint,4,opt,name=recorded,proto3" json:"recorded,omitempty"`
-	// For a download without a record, the hash of the zip that was dated. Older nodes omit it.
+	// For a download without a record, the hash of the zip that was dated.
 	H1            string `protobuf:"bytes,5,opt,name=h1,proto3" json:"h1,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -275,8 +275,8 @@ type SyncAgesRequest struct {
 	Evidence *AgeEvidence `protobuf:"bytes,1,opt,name=evidence,proto3" json:"evidence,omitempty"`
 	// Whether a gateway has ever requested ages.
 	Used bool `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
-	// The digests of the caller's 256 buckets of evidence, to request those that differ.
-	// A single value is their sum, which releases before 0.9.0 reject.
+	// The digests of the caller's 256 buckets of evidence, to request those that differ. A
+	// single value is their sum.
 	Digests []uint64 `protobuf:"fixed64,3,rep,packed,name=digests,proto3" json:"digests,omitempty"`
 	// The next_bucket of the previous response, or 0.
 	FirstBucket uint32 `protobuf:"varint,4,opt,name=first_bucket,json=firstBucket,proto3" json:"first_bucket,omitempty"`

@@ -100,8 +100,7 @@ type BackupResponse struct {
 	Coverage *Coverage `protobuf:"bytes,9,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	// The repositories that vanity hosts have named.
 	Vanity *PlaceResponse `protobuf:"bytes,10,opt,name=vanity,proto3" json:"vanity,omitempty"`
-	// In the last message, whether each node that responded has sent its vanity records. Nodes
-	// of 0.5.0 do not.
+	// Set only because release 0.9.0 reads it.
 	AllVanity bool `protobuf:"varint,11,opt,name=all_vanity,json=allVanity,proto3" json:"all_vanity,omitempty"`
 	// The checksum database trees of exported bundles.
 	ExportedTrees *ExportedTrees `protobuf:"bytes,12,opt,name=exported_trees,json=exportedTrees,proto3" json:"exported_trees,omitempty"`
@@ -394,15 +393,15 @@ type RestoreResponse struct {
 	Coverage *Coverage `protobuf:"bytes,1,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	// The restored private patterns that no node had.
 	AddedPrivate string `protobuf:"bytes,2,opt,name=added_private,json=addedPrivate,proto3" json:"added_private,omitempty"`
-	// Whether the receiver stores vanity records. Nodes of 0.5.0 ignore them.
+	// Set only because release 0.9.0 reads it.
 	StoresVanity bool `protobuf:"varint,3,opt,name=stores_vanity,json=storesVanity,proto3" json:"stores_vanity,omitempty"`
 	// The versions, as PATH@VERSION, for which the cluster had recorded other content.
 	Conflicts []string `protobuf:"bytes,4,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
-	// Whether the receiver stores settings. Older releases ignore them.
+	// Set only because release 0.9.0 reads it.
 	StoresSettings bool `protobuf:"varint,5,opt,name=stores_settings,json=storesSettings,proto3" json:"stores_settings,omitempty"`
 	// Whether the settings in force are from a backup.
 	RestoredSettings bool `protobuf:"varint,6,opt,name=restored_settings,json=restoredSettings,proto3" json:"restored_settings,omitempty"`
-	// Whether the receiver stores changes and daily records. Older releases ignore them.
+	// Set only because release 0.9.0 reads it.
 	StoresHistory bool `protobuf:"varint,7,opt,name=stores_history,json=storesHistory,proto3" json:"stores_history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

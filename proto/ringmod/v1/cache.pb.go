@@ -104,7 +104,7 @@ const (
 	Source_SOURCE_REGION Source = 5
 	// Upstream, fetched for this request.
 	Source_SOURCE_UPSTREAM Source = 6
-	// The archive, read for this request. Older members treat it as UPSTREAM.
+	// The archive, read for this request.
 	Source_SOURCE_ARCHIVE Source = 7
 	// An edge's disk cache. Nodes do not send it.
 	Source_SOURCE_EDGE Source = 8
@@ -335,7 +335,7 @@ func (FetchClaim) EnumDescriptor() ([]byte, []int) {
 type ArchivePresence int32
 
 const (
-	// Unknown: the node has no archive, has not listed it yet, or runs an older version.
+	// Unknown: the node has no archive, or has not listed it yet.
 	ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED ArchivePresence = 0
 	// The node has seen the name in the archive or has tried to write it.
 	ArchivePresence_ARCHIVE_PRESENCE_POSSIBLE ArchivePresence = 1
@@ -431,12 +431,11 @@ type GetRequest struct {
 	// at low priority, or rejects it. Only a list or @latest may come from version control,
 	// and it is never stale. For a zip, the receiver sends the header without data.
 	Ahead bool `protobuf:"varint,15,opt,name=ahead,proto3" json:"ahead,omitempty"`
-	// Which versions a list, @latest or query considers. Applies only to
-	// MODE_ONLY_IF_CACHED. Older nodes ignore it.
+	// Which versions a list, @latest or query considers. Applies only to MODE_ONLY_IF_CACHED.
 	Scope Scope `protobuf:"varint,16,opt,name=scope,proto3,enum=ringmod.v1.Scope" json:"scope,omitempty"`
 	// Whether to read the file from version control, without verifying or storing it. A
 	// coordinator sends this to the node that clones the repository, with MODE_PEEK. The
-	// response has SOURCE_UPSTREAM, unless the node runs a release that ignores the field.
+	// response has SOURCE_UPSTREAM.
 	FromRepository bool `protobuf:"varint,17,opt,name=from_repository,json=fromRepository,proto3" json:"from_repository,omitempty"`
 	// With from_repository, whether the repository's refs must be listed again.
 	Revalidate bool `protobuf:"varint,18,opt,name=revalidate,proto3" json:"revalidate,omitempty"`
@@ -673,13 +672,7 @@ func (x *GetRequest) GetEarly() bool {
 // database's tree head. It does not apply to immutable objects. See
 // GetRequest.freshness.
 type Freshness struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The maximum age that counts as fresh. If unset, the receiver's TTL applies. Zero
-	// requests revalidation with upstream.
-	MaxAge *durationpb.Duration `protobuf:"bytes,1,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
-	// Whether a stale copy is acceptable while upstream is unavailable or being
-	// revalidated.
-	AllowStale    bool `protobuf:"varint,2,opt,name=allow_stale,json=allowStale,proto3" json:"allow_stale,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -712,20 +705,6 @@ func (x *Freshness) ProtoReflect() protoreflect.Message {
 // Deprecated: Use Freshness.ProtoReflect.Descriptor instead.
 func (*Freshness) Descriptor() ([]byte, []int) {
 	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *Freshness) GetMaxAge() *durationpb.Duration {
-	if x != nil {
-		return x.MaxAge
-	}
-	return nil
-}
-
-func (x *Freshness) GetAllowStale() bool {
-	if x != nil {
-		return x.AllowStale
-	}
-	return false
 }
 
 // GetResponse is one message in the response stream of CacheService.Get.
@@ -1634,9 +1613,6 @@ type Copy struct {
 	// The time since the object was last requested from this node. Unset if it has not
 	// been requested since it was stored.
 	UsedAge *durationpb.Duration `protobuf:"bytes,9,opt,name=used_age,json=usedAge,proto3" json:"used_age,omitempty"`
-	// The time since the content was last verified against its checksums. Currently never
-	// set.
-	CheckedAge *durationpb.Duration `protobuf:"bytes,10,opt,name=checked_age,json=checkedAge,proto3" json:"checked_age,omitempty"`
 	// The time since upstream returned a mutable object. Unset for immutable objects.
 	Age *durationpb.Duration `protobuf:"bytes,11,opt,name=age,proto3" json:"age,omitempty"`
 	// How much longer a mutable object is fresh. Unset or zero if it is not fresh.
@@ -1739,13 +1715,6 @@ func (x *Copy) GetStoredAge() *durationpb.Duration {
 func (x *Copy) GetUsedAge() *durationpb.Duration {
 	if x != nil {
 		return x.UsedAge
-	}
-	return nil
-}
-
-func (x *Copy) GetCheckedAge() *durationpb.Duration {
-	if x != nil {
-		return x.CheckedAge
 	}
 	return nil
 }
@@ -2116,11 +2085,8 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\x06commit\x18\x17 \x01(\tR\x06commit\x12\x1f\n" +
 	"\vonly_cloned\x18\x18 \x01(\bR\n" +
 	"onlyCloned\x12\x14\n" +
-	"\x05early\x18\x19 \x01(\bR\x05early\"`\n" +
-	"\tFreshness\x122\n" +
-	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12\x1f\n" +
-	"\vallow_stale\x18\x02 \x01(\bR\n" +
-	"allowStale\"\xd3\x01\n" +
+	"\x05early\x18\x19 \x01(\bR\x05early\"-\n" +
+	"\tFreshnessJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03R\amax_ageR\vallow_stale\"\xd3\x01\n" +
 	"\vGetResponse\x12,\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.ringmod.v1.HeaderH\x00R\x06header\x122\n" +
 	"\bprogress\x18\x02 \x01(\v2\x14.ringmod.v1.ProgressH\x00R\bprogress\x12)\n" +
@@ -2193,7 +2159,7 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\n" +
 	"unarchived\x18\b \x01(\bR\n" +
 	"unarchived\x12,\n" +
-	"\x05claim\x18\t \x01(\x0e2\x16.ringmod.v1.FetchClaimR\x05claim\"\xf0\x03\n" +
+	"\x05claim\x18\t \x01(\x0e2\x16.ringmod.v1.FetchClaimR\x05claim\"\xc7\x03\n" +
 	"\x04Copy\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x04R\x04size\x12\x16\n" +
@@ -2204,14 +2170,12 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\bupstream\x18\a \x01(\tR\bupstream\x128\n" +
 	"\n" +
 	"stored_age\x18\b \x01(\v2\x19.google.protobuf.DurationR\tstoredAge\x124\n" +
-	"\bused_age\x18\t \x01(\v2\x19.google.protobuf.DurationR\ausedAge\x12:\n" +
-	"\vchecked_age\x18\n" +
-	" \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"checkedAge\x12+\n" +
+	"\bused_age\x18\t \x01(\v2\x19.google.protobuf.DurationR\ausedAge\x12+\n" +
 	"\x03age\x18\v \x01(\v2\x19.google.protobuf.DurationR\x03age\x12+\n" +
 	"\x03ttl\x18\f \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x12\n" +
 	"\x04uses\x18\r \x01(\x01R\x04uses\x12(\n" +
-	"\x04keep\x18\x0e \x01(\v2\x14.ringmod.v1.KeepMarkR\x04keep\"<\n" +
+	"\x04keep\x18\x0e \x01(\v2\x14.ringmod.v1.KeepMarkR\x04keepJ\x04\b\n" +
+	"\x10\vR\vchecked_age\"<\n" +
 	"\bKeepMark\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x1a\n" +
 	"\bimported\x18\x02 \x01(\bR\bimported\"\x93\x01\n" +
@@ -2316,48 +2280,46 @@ var file_ringmod_v1_cache_proto_depIdxs = []int32{
 	0,  // 0: ringmod.v1.GetRequest.mode:type_name -> ringmod.v1.Mode
 	7,  // 1: ringmod.v1.GetRequest.freshness:type_name -> ringmod.v1.Freshness
 	3,  // 2: ringmod.v1.GetRequest.scope:type_name -> ringmod.v1.Scope
-	24, // 3: ringmod.v1.Freshness.max_age:type_name -> google.protobuf.Duration
-	11, // 4: ringmod.v1.GetResponse.header:type_name -> ringmod.v1.Header
-	12, // 5: ringmod.v1.GetResponse.progress:type_name -> ringmod.v1.Progress
-	13, // 6: ringmod.v1.GetResponse.chunk:type_name -> ringmod.v1.Chunk
-	14, // 7: ringmod.v1.GetResponse.trailer:type_name -> ringmod.v1.Trailer
-	6,  // 8: ringmod.v1.GetSmallRequest.get:type_name -> ringmod.v1.GetRequest
-	11, // 9: ringmod.v1.GetSmallResponse.header:type_name -> ringmod.v1.Header
-	24, // 10: ringmod.v1.Header.stored_age:type_name -> google.protobuf.Duration
-	24, // 11: ringmod.v1.Header.age:type_name -> google.protobuf.Duration
-	24, // 12: ringmod.v1.Header.ttl:type_name -> google.protobuf.Duration
-	1,  // 13: ringmod.v1.Header.source:type_name -> ringmod.v1.Source
-	2,  // 14: ringmod.v1.Progress.phase:type_name -> ringmod.v1.FillPhase
-	17, // 15: ringmod.v1.StatResponse.holdings:type_name -> ringmod.v1.Holding
-	18, // 16: ringmod.v1.Holding.copy:type_name -> ringmod.v1.Copy
-	20, // 17: ringmod.v1.Holding.negative:type_name -> ringmod.v1.Negative
-	25, // 18: ringmod.v1.Holding.last_error:type_name -> ringmod.v1.ErrorDetail
-	24, // 19: ringmod.v1.Holding.last_error_age:type_name -> google.protobuf.Duration
-	5,  // 20: ringmod.v1.Holding.archive:type_name -> ringmod.v1.ArchivePresence
-	4,  // 21: ringmod.v1.Holding.claim:type_name -> ringmod.v1.FetchClaim
-	24, // 22: ringmod.v1.Copy.stored_age:type_name -> google.protobuf.Duration
-	24, // 23: ringmod.v1.Copy.used_age:type_name -> google.protobuf.Duration
-	24, // 24: ringmod.v1.Copy.checked_age:type_name -> google.protobuf.Duration
-	24, // 25: ringmod.v1.Copy.age:type_name -> google.protobuf.Duration
-	24, // 26: ringmod.v1.Copy.ttl:type_name -> google.protobuf.Duration
-	19, // 27: ringmod.v1.Copy.keep:type_name -> ringmod.v1.KeepMark
-	25, // 28: ringmod.v1.Negative.error:type_name -> ringmod.v1.ErrorDetail
-	24, // 29: ringmod.v1.Negative.age:type_name -> google.protobuf.Duration
-	24, // 30: ringmod.v1.Negative.ttl:type_name -> google.protobuf.Duration
-	23, // 31: ringmod.v1.ModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
-	6,  // 32: ringmod.v1.CacheService.Get:input_type -> ringmod.v1.GetRequest
-	9,  // 33: ringmod.v1.CacheService.GetSmall:input_type -> ringmod.v1.GetSmallRequest
-	15, // 34: ringmod.v1.CacheService.Stat:input_type -> ringmod.v1.StatRequest
-	21, // 35: ringmod.v1.CacheService.ModuleIndex:input_type -> ringmod.v1.ModuleIndexRequest
-	8,  // 36: ringmod.v1.CacheService.Get:output_type -> ringmod.v1.GetResponse
-	10, // 37: ringmod.v1.CacheService.GetSmall:output_type -> ringmod.v1.GetSmallResponse
-	16, // 38: ringmod.v1.CacheService.Stat:output_type -> ringmod.v1.StatResponse
-	22, // 39: ringmod.v1.CacheService.ModuleIndex:output_type -> ringmod.v1.ModuleIndexResponse
-	36, // [36:40] is the sub-list for method output_type
-	32, // [32:36] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	11, // 3: ringmod.v1.GetResponse.header:type_name -> ringmod.v1.Header
+	12, // 4: ringmod.v1.GetResponse.progress:type_name -> ringmod.v1.Progress
+	13, // 5: ringmod.v1.GetResponse.chunk:type_name -> ringmod.v1.Chunk
+	14, // 6: ringmod.v1.GetResponse.trailer:type_name -> ringmod.v1.Trailer
+	6,  // 7: ringmod.v1.GetSmallRequest.get:type_name -> ringmod.v1.GetRequest
+	11, // 8: ringmod.v1.GetSmallResponse.header:type_name -> ringmod.v1.Header
+	24, // 9: ringmod.v1.Header.stored_age:type_name -> google.protobuf.Duration
+	24, // 10: ringmod.v1.Header.age:type_name -> google.protobuf.Duration
+	24, // 11: ringmod.v1.Header.ttl:type_name -> google.protobuf.Duration
+	1,  // 12: ringmod.v1.Header.source:type_name -> ringmod.v1.Source
+	2,  // 13: ringmod.v1.Progress.phase:type_name -> ringmod.v1.FillPhase
+	17, // 14: ringmod.v1.StatResponse.holdings:type_name -> ringmod.v1.Holding
+	18, // 15: ringmod.v1.Holding.copy:type_name -> ringmod.v1.Copy
+	20, // 16: ringmod.v1.Holding.negative:type_name -> ringmod.v1.Negative
+	25, // 17: ringmod.v1.Holding.last_error:type_name -> ringmod.v1.ErrorDetail
+	24, // 18: ringmod.v1.Holding.last_error_age:type_name -> google.protobuf.Duration
+	5,  // 19: ringmod.v1.Holding.archive:type_name -> ringmod.v1.ArchivePresence
+	4,  // 20: ringmod.v1.Holding.claim:type_name -> ringmod.v1.FetchClaim
+	24, // 21: ringmod.v1.Copy.stored_age:type_name -> google.protobuf.Duration
+	24, // 22: ringmod.v1.Copy.used_age:type_name -> google.protobuf.Duration
+	24, // 23: ringmod.v1.Copy.age:type_name -> google.protobuf.Duration
+	24, // 24: ringmod.v1.Copy.ttl:type_name -> google.protobuf.Duration
+	19, // 25: ringmod.v1.Copy.keep:type_name -> ringmod.v1.KeepMark
+	25, // 26: ringmod.v1.Negative.error:type_name -> ringmod.v1.ErrorDetail
+	24, // 27: ringmod.v1.Negative.age:type_name -> google.protobuf.Duration
+	24, // 28: ringmod.v1.Negative.ttl:type_name -> google.protobuf.Duration
+	23, // 29: ringmod.v1.ModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
+	6,  // 30: ringmod.v1.CacheService.Get:input_type -> ringmod.v1.GetRequest
+	9,  // 31: ringmod.v1.CacheService.GetSmall:input_type -> ringmod.v1.GetSmallRequest
+	15, // 32: ringmod.v1.CacheService.Stat:input_type -> ringmod.v1.StatRequest
+	21, // 33: ringmod.v1.CacheService.ModuleIndex:input_type -> ringmod.v1.ModuleIndexRequest
+	8,  // 34: ringmod.v1.CacheService.Get:output_type -> ringmod.v1.GetResponse
+	10, // 35: ringmod.v1.CacheService.GetSmall:output_type -> ringmod.v1.GetSmallResponse
+	16, // 36: ringmod.v1.CacheService.Stat:output_type -> ringmod.v1.StatResponse
+	22, // 37: ringmod.v1.CacheService.ModuleIndex:output_type -> ringmod.v1.ModuleIndexResponse
+	34, // [34:38] is the sub-list for method output_type
+	30, // [30:34] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_cache_proto_init() }

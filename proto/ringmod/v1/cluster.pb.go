@@ -328,8 +328,6 @@ type Member struct {
 	// The hash of the member's RingSpec. A node whose hash differs from the cluster's
 	// owns nothing.
 	SpecHash uint32 `protobuf:"fixed32,10,opt,name=spec_hash,json=specHash,proto3" json:"spec_hash,omitempty"`
-	// Unused and always 0. Intended for transitions to View.next_spec.
-	CaughtUpSpecHash uint32 `protobuf:"fixed32,11,opt,name=caught_up_spec_hash,json=caughtUpSpecHash,proto3" json:"caught_up_spec_hash,omitempty"`
 	// A bit set of optional capabilities. Unknown bits are ignored. The lowest two bits
 	// hold a node's fetch mode: 0 shared, 1 local, 2 remote. The next bit is set by nodes that use provisional copies.
 	// The fourth is set by a node whose current run began with an empty data directory.
@@ -342,7 +340,7 @@ type Member struct {
 	// The newest protocol version that the member supports.
 	ProtocolMax uint32 `protobuf:"varint,15,opt,name=protocol_max,json=protocolMax,proto3" json:"protocol_max,omitempty"`
 	// The cluster-wide replication factor that the node has adopted, which spec_hash then
-	// reflects. Unset if there is none, and in entries that an older member relayed.
+	// reflects. Unset if there is none.
 	ReplicaSetting *ReplicaSetting `protobuf:"bytes,30,opt,name=replica_setting,json=replicaSetting,proto3" json:"replica_setting,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -444,13 +442,6 @@ func (x *Member) GetGrpcAddress() string {
 func (x *Member) GetSpecHash() uint32 {
 	if x != nil {
 		return x.SpecHash
-	}
-	return 0
-}
-
-func (x *Member) GetCaughtUpSpecHash() uint32 {
-	if x != nil {
-		return x.CaughtUpSpecHash
 	}
 	return 0
 }
@@ -631,10 +622,6 @@ type View struct {
 	Cluster string `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	// The placement configuration. Unset if not known yet.
 	Spec *RingSpec `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
-	// Unused and never set. Intended for AdminService.SetSpec.
-	NextSpec *RingSpec `protobuf:"bytes,3,opt,name=next_spec,json=nextSpec,proto3" json:"next_spec,omitempty"`
-	// Unused and always 0. Intended for AdminService.SetSpec.
-	SpecEpoch uint64 `protobuf:"varint,4,opt,name=spec_epoch,json=specEpoch,proto3" json:"spec_epoch,omitempty"`
 	// All entries, including LEFT and FORGOTTEN ones, sorted by ID.
 	Members []*Member `protobuf:"bytes,5,rep,name=members,proto3" json:"members,omitempty"`
 	// A hash of the spec and of the entry fields that affect placement. Views with equal
@@ -690,20 +677,6 @@ func (x *View) GetSpec() *RingSpec {
 	return nil
 }
 
-func (x *View) GetNextSpec() *RingSpec {
-	if x != nil {
-		return x.NextSpec
-	}
-	return nil
-}
-
-func (x *View) GetSpecEpoch() uint64 {
-	if x != nil {
-		return x.SpecEpoch
-	}
-	return 0
-}
-
 func (x *View) GetMembers() []*Member {
 	if x != nil {
 		return x.Members
@@ -743,8 +716,7 @@ type Tombstone struct {
 	Lifted bool `protobuf:"varint,5,opt,name=lifted,proto3" json:"lifted,omitempty"`
 	// The operator's reason, at most 512 bytes. May be empty.
 	Text string `protobuf:"bytes,6,opt,name=text,proto3" json:"text,omitempty"`
-	// The name in the operator's certificate, at most 64 bytes. Empty if unknown,
-	// including when an older node relayed the tombstone.
+	// The name in the operator's certificate, at most 64 bytes. Empty if unknown.
 	Operator string `protobuf:"bytes,7,opt,name=operator,proto3" json:"operator,omitempty"`
 	// Whether the purge is in force at any age. Releases up to 0.9.0 drop this mark, and end
 	// a purge after 30 days. The receiver therefore marks any purge that is younger.
@@ -1103,7 +1075,7 @@ type WatchViewResponse struct {
 	RestoredPrivate string `protobuf:"bytes,9,opt,name=restored_private,json=restoredPrivate,proto3" json:"restored_private,omitempty"`
 	// Whether there may be nodes that the sender does not know, so that no pattern may be dropped.
 	Incomplete bool `protobuf:"varint,10,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
-	// Whether the sender checks GetRequest.private, which older nodes ignore.
+	// Set only because release 0.9.0 reads it.
 	ChecksPrivate bool `protobuf:"varint,11,opt,name=checks_private,json=checksPrivate,proto3" json:"checks_private,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1332,27 +1304,27 @@ type GatewayReport struct {
 	// The time from the most recent failure to the report. Unset if there was none or it
 	// was not reported.
 	LastErrorAge *durationpb.Duration `protobuf:"bytes,14,opt,name=last_error_age,json=lastErrorAge,proto3" json:"last_error_age,omitempty"`
-	// Whether the gateway records downloads. False for older releases.
+	// Set only because release 0.9.0 reads it.
 	RecordsUsage bool `protobuf:"varint,15,opt,name=records_usage,json=recordsUsage,proto3" json:"records_usage,omitempty"`
-	// The gateway's rules. Absent if it runs a release without rules.
+	// The gateway's rules.
 	Rules *RulesStatus `protobuf:"bytes,16,opt,name=rules,proto3" json:"rules,omitempty"`
-	// The state of the gateway's key files. Unset by older releases.
+	// The state of the gateway's key files.
 	Keys *KeyStatus `protobuf:"bytes,17,opt,name=keys,proto3" json:"keys,omitempty"`
-	// GatewayRun.boot_id. 0 for older releases, and for the gateway of a node.
+	// GatewayRun.boot_id. 0 for the gateway of a node.
 	BootId uint64 `protobuf:"fixed64,18,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
 	// Set if the gateway has --disk-cache.
 	DiskCache *DiskCacheReport `protobuf:"bytes,19,opt,name=disk_cache,json=diskCache,proto3" json:"disk_cache,omitempty"`
-	// The digest of the gateway's --private. 0 if it has no patterns, and for older releases.
+	// The digest of the gateway's --private. 0 if it has no patterns.
 	PrivateDigest uint64 `protobuf:"fixed64,20,opt,name=private_digest,json=privateDigest,proto3" json:"private_digest,omitempty"`
-	// The shared settings that it has. Unset by older releases.
+	// The shared settings that it has.
 	Settings *SettingsSummary `protobuf:"bytes,21,opt,name=settings,proto3" json:"settings,omitempty"`
-	// Its token file. Unset by older releases.
+	// Its token file.
 	Tokens *TokensStatus `protobuf:"bytes,22,opt,name=tokens,proto3" json:"tokens,omitempty"`
 	// The other files that failed to reload.
 	ReloadFailures []*LoadFailure `protobuf:"bytes,23,rep,name=reload_failures,json=reloadFailures,proto3" json:"reload_failures,omitempty"`
-	// The URL at which clients reach the gateway. Empty for older releases.
+	// The URL at which clients reach the gateway.
 	Url string `protobuf:"bytes,24,opt,name=url,proto3" json:"url,omitempty"`
-	// The gateway's RunTraffic.run. 0 for older releases.
+	// The gateway's RunTraffic.run.
 	DailyRun      uint64 `protobuf:"fixed64,30,opt,name=daily_run,json=dailyRun,proto3" json:"daily_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1593,9 +1565,9 @@ type GatewayRun struct {
 	ExtraPurges uint32 `protobuf:"varint,12,opt,name=extra_purges,json=extraPurges,proto3" json:"extra_purges,omitempty"`
 	// Whether the gateway has --disk-cache, and so keeps serving for days without a node.
 	DiskCache bool `protobuf:"varint,13,opt,name=disk_cache,json=diskCache,proto3" json:"disk_cache,omitempty"`
-	// A random number that identifies that cache across restarts. 0 until the cache is open, and in older releases.
+	// A random number that identifies that cache across restarts. 0 until the cache is open.
 	CacheId uint64 `protobuf:"fixed64,14,opt,name=cache_id,json=cacheId,proto3" json:"cache_id,omitempty"`
-	// The shared settings that it has. Unset by older releases.
+	// The shared settings that it has.
 	Settings      *SettingsSummary `protobuf:"bytes,15,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1840,8 +1812,8 @@ func (x *RulesStatus) GetRefusesZips() bool {
 type CertificateStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The purpose: "member" (presented to other members), "authority" (a trusted CA or
-	// generation of the cluster key) or "https" (--tls-cert). The authority in use is
-	// listed before the others. Older releases list no other authority.
+	// generation of the cluster key) or "https" (--tls-cert). The authority in use is listed
+	// before the others.
 	Use string `protobuf:"bytes,1,opt,name=use,proto3" json:"use,omitempty"`
 	// The file that the certificate was read from.
 	File string `protobuf:"bytes,2,opt,name=file,proto3" json:"file,omitempty"`
@@ -1849,8 +1821,7 @@ type CertificateStatus struct {
 	NotAfter *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
 	// When the certificate becomes valid. Unset if not reported.
 	NotBefore *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=not_before,json=notBefore,proto3" json:"not_before,omitempty"`
-	// For an authority: the first 8 hex digits of its SHA-256 fingerprint. Older releases
-	// leave it empty.
+	// For an authority: the first 8 hex digits of its SHA-256 fingerprint.
 	Id string `protobuf:"bytes,5,opt,name=id,proto3" json:"id,omitempty"`
 	// The generation of the cluster key that the certificate belongs to, or 0 without a
 	// cluster key. While a cluster moves to keys, its previous CAs are generation 1.
@@ -2097,7 +2068,7 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"HomeWeight\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x16\n" +
-	"\x06weight\x18\x02 \x01(\rR\x06weight\"\x93\x04\n" +
+	"\x06weight\x18\x02 \x01(\rR\x06weight\"\xff\x03\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
 	"\aboot_id\x18\x02 \x01(\x06R\x06bootId\x12\x14\n" +
@@ -2109,13 +2080,12 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\x06weight\x18\b \x01(\rR\x06weight\x12!\n" +
 	"\fgrpc_address\x18\t \x01(\tR\vgrpcAddress\x12\x1b\n" +
 	"\tspec_hash\x18\n" +
-	" \x01(\aR\bspecHash\x12-\n" +
-	"\x13caught_up_spec_hash\x18\v \x01(\aR\x10caughtUpSpecHash\x12\x1a\n" +
+	" \x01(\aR\bspecHash\x12\x1a\n" +
 	"\bfeatures\x18\f \x01(\x04R\bfeatures\x12\x1b\n" +
 	"\tread_only\x18\r \x01(\bR\breadOnly\x12!\n" +
 	"\fprotocol_min\x18\x0e \x01(\rR\vprotocolMin\x12!\n" +
 	"\fprotocol_max\x18\x0f \x01(\rR\vprotocolMax\x12C\n" +
-	"\x0freplica_setting\x18\x1e \x01(\v2\x1a.ringmod.v1.ReplicaSettingR\x0ereplicaSetting\"F\n" +
+	"\x0freplica_setting\x18\x1e \x01(\v2\x1a.ringmod.v1.ReplicaSettingR\x0ereplicaSettingJ\x04\b\v\x10\fR\x13caught_up_spec_hash\"F\n" +
 	"\x0eReplicaSetting\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x1e\n" +
 	"\n" +
@@ -2127,17 +2097,15 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"disk_class\x18\x02 \x01(\rR\tdiskClass\x12\x1d\n" +
 	"\n" +
 	"load_class\x18\x03 \x01(\rR\tloadClass\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\tR\aversion\"\x86\x02\n" +
+	"\aversion\x18\x04 \x01(\tR\aversion\"\xd7\x01\n" +
 	"\x04View\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12(\n" +
-	"\x04spec\x18\x02 \x01(\v2\x14.ringmod.v1.RingSpecR\x04spec\x121\n" +
-	"\tnext_spec\x18\x03 \x01(\v2\x14.ringmod.v1.RingSpecR\bnextSpec\x12\x1d\n" +
-	"\n" +
-	"spec_epoch\x18\x04 \x01(\x04R\tspecEpoch\x12,\n" +
+	"\x04spec\x18\x02 \x01(\v2\x14.ringmod.v1.RingSpecR\x04spec\x12,\n" +
 	"\amembers\x18\x05 \x03(\v2\x12.ringmod.v1.MemberR\amembers\x12\x1f\n" +
 	"\vview_digest\x18\x06 \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
-	"\bview_seq\x18\a \x01(\x04R\aviewSeq\"\xe0\x01\n" +
+	"\bview_seq\x18\a \x01(\x04R\aviewSeqJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05R\tnext_specR\n" +
+	"spec_epoch\"\xe0\x01\n" +
 	"\tTombstone\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\bR\x06prefix\x12\x14\n" +
@@ -2327,42 +2295,41 @@ var file_ringmod_v1_cluster_proto_depIdxs = []int32{
 	5,  // 3: ringmod.v1.Member.replica_setting:type_name -> ringmod.v1.ReplicaSetting
 	4,  // 4: ringmod.v1.NodeMeta.member:type_name -> ringmod.v1.Member
 	2,  // 5: ringmod.v1.View.spec:type_name -> ringmod.v1.RingSpec
-	2,  // 6: ringmod.v1.View.next_spec:type_name -> ringmod.v1.RingSpec
-	4,  // 7: ringmod.v1.View.members:type_name -> ringmod.v1.Member
-	22, // 8: ringmod.v1.Tombstone.age:type_name -> google.protobuf.Duration
-	22, // 9: ringmod.v1.RefreshOrder.age:type_name -> google.protobuf.Duration
-	7,  // 10: ringmod.v1.GetViewResponse.view:type_name -> ringmod.v1.View
-	7,  // 11: ringmod.v1.WatchViewResponse.view:type_name -> ringmod.v1.View
-	8,  // 12: ringmod.v1.WatchViewResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	9,  // 13: ringmod.v1.WatchViewResponse.refreshes:type_name -> ringmod.v1.RefreshOrder
-	16, // 14: ringmod.v1.ReportGatewayRequest.report:type_name -> ringmod.v1.GatewayReport
-	19, // 15: ringmod.v1.GatewayReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	23, // 16: ringmod.v1.GatewayReport.clock:type_name -> google.protobuf.Timestamp
-	22, // 17: ringmod.v1.GatewayReport.age:type_name -> google.protobuf.Duration
-	22, // 18: ringmod.v1.GatewayReport.last_error_age:type_name -> google.protobuf.Duration
-	18, // 19: ringmod.v1.GatewayReport.rules:type_name -> ringmod.v1.RulesStatus
-	20, // 20: ringmod.v1.GatewayReport.keys:type_name -> ringmod.v1.KeyStatus
-	21, // 21: ringmod.v1.GatewayReport.disk_cache:type_name -> ringmod.v1.DiskCacheReport
-	24, // 22: ringmod.v1.GatewayReport.settings:type_name -> ringmod.v1.SettingsSummary
-	25, // 23: ringmod.v1.GatewayReport.tokens:type_name -> ringmod.v1.TokensStatus
-	26, // 24: ringmod.v1.GatewayReport.reload_failures:type_name -> ringmod.v1.LoadFailure
-	22, // 25: ringmod.v1.GatewayRun.uptime:type_name -> google.protobuf.Duration
-	22, // 26: ringmod.v1.GatewayRun.age:type_name -> google.protobuf.Duration
-	24, // 27: ringmod.v1.GatewayRun.settings:type_name -> ringmod.v1.SettingsSummary
-	22, // 28: ringmod.v1.RulesStatus.unchanged_for:type_name -> google.protobuf.Duration
-	23, // 29: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
-	23, // 30: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
-	10, // 31: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
-	12, // 32: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
-	14, // 33: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
-	11, // 34: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
-	13, // 35: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
-	15, // 36: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
-	34, // [34:37] is the sub-list for method output_type
-	31, // [31:34] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	4,  // 6: ringmod.v1.View.members:type_name -> ringmod.v1.Member
+	22, // 7: ringmod.v1.Tombstone.age:type_name -> google.protobuf.Duration
+	22, // 8: ringmod.v1.RefreshOrder.age:type_name -> google.protobuf.Duration
+	7,  // 9: ringmod.v1.GetViewResponse.view:type_name -> ringmod.v1.View
+	7,  // 10: ringmod.v1.WatchViewResponse.view:type_name -> ringmod.v1.View
+	8,  // 11: ringmod.v1.WatchViewResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	9,  // 12: ringmod.v1.WatchViewResponse.refreshes:type_name -> ringmod.v1.RefreshOrder
+	16, // 13: ringmod.v1.ReportGatewayRequest.report:type_name -> ringmod.v1.GatewayReport
+	19, // 14: ringmod.v1.GatewayReport.certificates:type_name -> ringmod.v1.CertificateStatus
+	23, // 15: ringmod.v1.GatewayReport.clock:type_name -> google.protobuf.Timestamp
+	22, // 16: ringmod.v1.GatewayReport.age:type_name -> google.protobuf.Duration
+	22, // 17: ringmod.v1.GatewayReport.last_error_age:type_name -> google.protobuf.Duration
+	18, // 18: ringmod.v1.GatewayReport.rules:type_name -> ringmod.v1.RulesStatus
+	20, // 19: ringmod.v1.GatewayReport.keys:type_name -> ringmod.v1.KeyStatus
+	21, // 20: ringmod.v1.GatewayReport.disk_cache:type_name -> ringmod.v1.DiskCacheReport
+	24, // 21: ringmod.v1.GatewayReport.settings:type_name -> ringmod.v1.SettingsSummary
+	25, // 22: ringmod.v1.GatewayReport.tokens:type_name -> ringmod.v1.TokensStatus
+	26, // 23: ringmod.v1.GatewayReport.reload_failures:type_name -> ringmod.v1.LoadFailure
+	22, // 24: ringmod.v1.GatewayRun.uptime:type_name -> google.protobuf.Duration
+	22, // 25: ringmod.v1.GatewayRun.age:type_name -> google.protobuf.Duration
+	24, // 26: ringmod.v1.GatewayRun.settings:type_name -> ringmod.v1.SettingsSummary
+	22, // 27: ringmod.v1.RulesStatus.unchanged_for:type_name -> google.protobuf.Duration
+	23, // 28: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
+	23, // 29: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
+	10, // 30: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
+	12, // 31: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
+	14, // 32: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
+	11, // 33: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
+	13, // 34: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
+	15, // 35: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
+	33, // [33:36] is the sub-list for method output_type
+	30, // [30:33] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_cluster_proto_init() }

@@ -404,7 +404,7 @@ type WorkingSet struct {
 	// The bytes used on at least two of the 7 days that ended with each of up to 22 UTC days, yesterday first.
 	// A period that began before the records did is omitted.
 	WeeklyBytes []uint64 `protobuf:"varint,2,rep,packed,name=weekly_bytes,json=weeklyBytes,proto3" json:"weekly_bytes,omitempty"`
-	// The bytes used on at least two days, of today and the 7 days before. Release 0.7.0 also counts files that were used once.
+	// The bytes used on at least two days, of today and the 7 days before.
 	Bytes         uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -304,8 +304,8 @@ type PingSourceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Whether the source neither responds nor refuses connections.
 	Hangs bool `protobuf:"varint,1,opt,name=hangs,proto3" json:"hangs,omitempty"`
-	// The least time for which the receiver waits before it sets hangs. Unset by older
-	// releases, which also set hangs for a source that is merely slow.
+	// The least time for which the receiver waits before it sets hangs. Only release 0.9.0
+	// reads it.
 	Timeout       *durationpb.Duration `protobuf:"bytes,2,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -464,7 +464,6 @@ type EgressReport struct {
 	// the node looks for copies there.
 	FormerHomes map[string]*durationpb.Duration `protobuf:"bytes,6,rep,name=former_homes,json=formerHomes,proto3" json:"former_homes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Up to 64 hosts of the node's proxies and checksum databases, each of at most 300 bytes.
-	// Releases before 0.9.0 name none.
 	Proxies       []string `protobuf:"bytes,7,rep,name=proxies,proto3" json:"proxies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -201,28 +201,20 @@ type ErrorDetail struct {
 	// A one-line message for the developer, at most 512 bytes and without control
 	// characters. May be empty. The wording is not stable.
 	Text string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
-	// The upstream's HTTP status code, or 0 if not reported. Currently never set.
-	UpstreamStatus uint32 `protobuf:"varint,5,opt,name=upstream_status,json=upstreamStatus,proto3" json:"upstream_status,omitempty"`
-	// The digest of the responder's view. Ignored if view_seq is 0.
-	ViewDigest uint64 `protobuf:"fixed64,6,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// The highest epoch in the responder's view, or 0 if it has no view yet.
-	ViewSeq uint64 `protobuf:"varint,7,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
-	// The part of a checksum proof that was missing. Older nodes leave it unset.
+	// The part of a checksum proof that was missing.
 	MissingProof ProofPart `protobuf:"varint,8,opt,name=missing_proof,json=missingProof,proto3,enum=ringmod.v1.ProofPart" json:"missing_proof,omitempty"`
 	// The name of the checksum database that missing_proof refers to.
 	MissingProofDatabase string `protobuf:"bytes,9,opt,name=missing_proof_database,json=missingProofDatabase,proto3" json:"missing_proof_database,omitempty"`
-	// Whether the responder cannot reach the source at all, so that a node with another
-	// route may succeed. With REASON_NOT_CACHED: the cluster has stored the version or the
-	// responder is catching up, so another replica may have it. Older nodes leave it unset.
+	// Whether the responder cannot reach the source at all, so that a node with another route
+	// may succeed. With REASON_NOT_CACHED: the cluster has stored the version or the responder
+	// is catching up, so another replica may have it.
 	Unreachable bool `protobuf:"varint,10,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
 	// With REASON_BUSY: the node is not overloaded, but lacks another node's private pattern for
 	// the module.
 	PrivateOnOtherNode bool `protobuf:"varint,11,opt,name=private_on_other_node,json=privateOnOtherNode,proto3" json:"private_on_other_node,omitempty"`
 	// Whether source is the ID of another node, whose own failure the responder relays.
-	// Older nodes leave it unset.
 	SourceIsNode bool `protobuf:"varint,12,opt,name=source_is_node,json=sourceIsNode,proto3" json:"source_is_node,omitempty"`
-	// With REASON_NOT_CACHED: the opposite of unreachable. Older nodes leave both unset,
-	// because they cannot tell whether another replica may have the object.
+	// With REASON_NOT_CACHED: the opposite of unreachable.
 	Conclusive bool `protobuf:"varint,13,opt,name=conclusive,proto3" json:"conclusive,omitempty"`
 	// With REASON_NOT_FOUND: a source could not be asked, but the path is a directory of a stored
 	// module. Clients must not cache the response.
@@ -296,27 +288,6 @@ func (x *ErrorDetail) GetText() string {
 		return x.Text
 	}
 	return ""
-}
-
-func (x *ErrorDetail) GetUpstreamStatus() uint32 {
-	if x != nil {
-		return x.UpstreamStatus
-	}
-	return 0
-}
-
-func (x *ErrorDetail) GetViewDigest() uint64 {
-	if x != nil {
-		return x.ViewDigest
-	}
-	return 0
-}
-
-func (x *ErrorDetail) GetViewSeq() uint64 {
-	if x != nil {
-		return x.ViewSeq
-	}
-	return 0
 }
 
 func (x *ErrorDetail) GetMissingProof() ProofPart {
@@ -401,17 +372,13 @@ var File_ringmod_v1_error_proto protoreflect.FileDescriptor
 const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/error.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\xa8\x05\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\xfd\x04\n" +
 	"\vErrorDetail\x12*\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x12.ringmod.v1.ReasonR\x06reason\x12:\n" +
 	"\vretry_after\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"retryAfter\x12\x16\n" +
 	"\x06source\x18\x03 \x01(\tR\x06source\x12\x12\n" +
-	"\x04text\x18\x04 \x01(\tR\x04text\x12'\n" +
-	"\x0fupstream_status\x18\x05 \x01(\rR\x0eupstreamStatus\x12\x1f\n" +
-	"\vview_digest\x18\x06 \x01(\x06R\n" +
-	"viewDigest\x12\x19\n" +
-	"\bview_seq\x18\a \x01(\x04R\aviewSeq\x12:\n" +
+	"\x04text\x18\x04 \x01(\tR\x04text\x12:\n" +
 	"\rmissing_proof\x18\b \x01(\x0e2\x15.ringmod.v1.ProofPartR\fmissingProof\x124\n" +
 	"\x16missing_proof_database\x18\t \x01(\tR\x14missingProofDatabase\x12 \n" +
 	"\vunreachable\x18\n" +
@@ -426,7 +393,7 @@ const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\bmistyped\x18\x10 \x01(\bR\bmistyped\x12\x1f\n" +
 	"\vmodule_only\x18\x11 \x01(\bR\n" +
 	"moduleOnly\x12\x17\n" +
-	"\ano_copy\x18\x12 \x01(\bR\x06noCopy*\x94\x02\n" +
+	"\ano_copy\x18\x12 \x01(\bR\x06noCopyJ\x04\b\x05\x10\x06J\x04\b\x06\x10\aJ\x04\b\a\x10\bR\x0fupstream_statusR\vview_digestR\bview_seq*\x94\x02\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fREASON_INTERNAL\x10\x01\x12\x14\n" +

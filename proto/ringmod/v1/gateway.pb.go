@@ -131,7 +131,7 @@ type CheckInResponse struct {
 	Tombstones []*Tombstone `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
 	// Requests the next of the gateway's purges. Fewer than 256 end the list.
 	SendTombstones bool `protobuf:"varint,2,opt,name=send_tombstones,json=sendTombstones,proto3" json:"send_tombstones,omitempty"`
-	// The settings that the gateway lacks. Unset only by older releases.
+	// The settings that the gateway lacks.
 	Settings      *SettingsUpdate `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

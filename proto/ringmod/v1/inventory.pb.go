@@ -30,7 +30,7 @@ const (
 	GapReason_GAP_REASON_UNSPECIFIED GapReason = 0
 	// A node is down, failed or timed out.
 	GapReason_GAP_REASON_UNREACHABLE GapReason = 1
-	// A node or gateway runs a release without the inventory.
+	// A node runs a release that cannot answer the query.
 	GapReason_GAP_REASON_OLD_RELEASE GapReason = 2
 	// The archive has not been listed yet, or cannot be listed.
 	GapReason_GAP_REASON_ARCHIVE GapReason = 3
@@ -1028,8 +1028,7 @@ type ScanInventoryRequest struct {
 	Private bool `protobuf:"varint,4,opt,name=private,proto3" json:"private,omitempty"`
 	// Whether the node may send claims instead of ledger.complete_since.
 	AcceptClaims bool `protobuf:"varint,5,opt,name=accept_claims,json=acceptClaims,proto3" json:"accept_claims,omitempty"`
-	// Whether to set InventoryVersion.licenses. The field of the query is not enough, because an older
-	// node forwards it but cannot merge the results.
+	// Whether to set InventoryVersion.licenses.
 	Licenses      bool `protobuf:"varint,6,opt,name=licenses,proto3" json:"licenses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1174,8 +1173,6 @@ type ScanInventoryResponse struct {
 	Archive string `protobuf:"bytes,3,opt,name=archive,proto3" json:"archive,omitempty"`
 	// Whether versions is based on a complete listing of that archive.
 	ArchiveListed bool `protobuf:"varint,4,opt,name=archive_listed,json=archiveListed,proto3" json:"archive_listed,omitempty"`
-	// The IDs of the gateways that report to the node and do not record downloads.
-	OldGateways []string `protobuf:"bytes,5,rep,name=old_gateways,json=oldGateways,proto3" json:"old_gateways,omitempty"`
 	// The node's ledger. This and the following fields are set only if the query depends on
 	// download records.
 	Ledger *DownloadLedger `protobuf:"bytes,6,opt,name=ledger,proto3" json:"ledger,omitempty"`
@@ -1248,13 +1245,6 @@ func (x *ScanInventoryResponse) GetArchiveListed() bool {
 		return x.ArchiveListed
 	}
 	return false
-}
-
-func (x *ScanInventoryResponse) GetOldGateways() []string {
-	if x != nil {
-		return x.OldGateways
-	}
-	return nil
 }
 
 func (x *ScanInventoryResponse) GetLedger() *DownloadLedger {
@@ -1463,13 +1453,12 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\blicenses\x18\x06 \x01(\bR\blicenses\"E\n" +
 	"\x11InventoryPosition\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\tR\aversion\"\xac\x03\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\"\x9d\x03\n" +
 	"\x15ScanInventoryResponse\x128\n" +
 	"\bversions\x18\x01 \x03(\v2\x1c.ringmod.v1.InventoryVersionR\bversions\x127\n" +
 	"\athrough\x18\x02 \x01(\v2\x1d.ringmod.v1.InventoryPositionR\athrough\x12\x18\n" +
 	"\aarchive\x18\x03 \x01(\tR\aarchive\x12%\n" +
-	"\x0earchive_listed\x18\x04 \x01(\bR\rarchiveListed\x12!\n" +
-	"\fold_gateways\x18\x05 \x03(\tR\voldGateways\x122\n" +
+	"\x0earchive_listed\x18\x04 \x01(\bR\rarchiveListed\x122\n" +
 	"\x06ledger\x18\x06 \x01(\v2\x1a.ringmod.v1.DownloadLedgerR\x06ledger\x12'\n" +
 	"\x0frecords_refused\x18\a \x01(\bR\x0erecordsRefused\x12'\n" +
 	"\x0foldest_archived\x18\b \x01(\x03R\x0eoldestArchived\x12\x16\n" +
@@ -1477,7 +1466,7 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\n" +
 	"rebuilding\x18\n" +
 	" \x01(\bR\n" +
-	"rebuilding\"\xaa\x01\n" +
+	"rebuildingJ\x04\b\x05\x10\x06R\fold_gateways\"\xaa\x01\n" +
 	"\x0eDownloadLedger\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\x03R\x06origin\x12#\n" +
 	"\rstarted_empty\x18\x02 \x01(\bR\fstartedEmpty\x12\x18\n" +

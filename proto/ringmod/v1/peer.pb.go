@@ -163,7 +163,7 @@ type AnnounceRequest struct {
 	Documents map[string][]byte `protobuf:"bytes,6,rep,name=documents,proto3" json:"documents,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// If true, the receiver checks the file of each object against its checksums before it
 	// reports HELD, and pulls the object again if the check fails. It must not be combined
-	// with wait. Older nodes only check that the file exists and has the right size.
+	// with wait.
 	Verify        bool `protobuf:"varint,7,opt,name=verify,proto3" json:"verify,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -257,8 +257,7 @@ type AnnounceResponse struct {
 	ViewDigest uint64 `protobuf:"fixed64,2,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
 	// The highest epoch in the responder's view, or 0 if it has no view yet.
 	ViewSeq uint64 `protobuf:"varint,3,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
-	// Whether the responder reads AnnounceRequest.documents and accepts objects from the
-	// last nodes of another region. Older nodes do neither.
+	// Set only because release 0.9.0 reads it.
 	SupportsHandover bool `protobuf:"varint,4,opt,name=supports_handover,json=supportsHandover,proto3" json:"supports_handover,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -533,7 +532,6 @@ type DigestsResponse struct {
 	// The highest epoch in the responder's view, or 0 if it has no view yet.
 	ViewSeq uint64 `protobuf:"varint,3,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
 	// The partitions in which the responder has documents, and not the same as the caller.
-	// Releases before 0.8.0 name none.
 	DifferingDocuments []uint32 `protobuf:"varint,4,rep,packed,name=differing_documents,json=differingDocuments,proto3" json:"differing_documents,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -916,11 +914,6 @@ type TombstonesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 1024 purges, sorted by epoch.
 	Tombstones []*Tombstone `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
-	// No longer set or read. Older nodes discarded expired purges and sent the age of the
-	// newest discarded one, and a node that had been down for longer deleted all its
-	// objects. Expired purges are now retained, so a returning node deletes only the
-	// purged objects.
-	ForgottenAge *durationpb.Duration `protobuf:"bytes,2,opt,name=forgotten_age,json=forgottenAge,proto3" json:"forgotten_age,omitempty"`
 	// The versions matching the request's purges that the receiver had when it learned of
 	// them. Set only in the first message, and unset if unknown.
 	Held          *HeldVersions `protobuf:"bytes,3,opt,name=held,proto3" json:"held,omitempty"`
@@ -961,13 +954,6 @@ func (*TombstonesResponse) Descriptor() ([]byte, []int) {
 func (x *TombstonesResponse) GetTombstones() []*Tombstone {
 	if x != nil {
 		return x.Tombstones
-	}
-	return nil
-}
-
-func (x *TombstonesResponse) GetForgottenAge() *durationpb.Duration {
-	if x != nil {
-		return x.ForgottenAge
 	}
 	return nil
 }
@@ -1440,8 +1426,7 @@ type PlaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required. A module or package path.
 	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	// Whether the caller understands imports and verifies that root covers the path
-	// before using it. Older nodes do not set it and get an empty response.
+	// Set only because release 0.9.0 reads it.
 	ConfirmsRoot  bool `protobuf:"varint,2,opt,name=confirms_root,json=confirmsRoot,proto3" json:"confirms_root,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1731,13 +1716,12 @@ const file_ringmod_v1_peer_proto_rawDesc = "" +
 	"tombstones\x18\x03 \x03(\v2\x15.ringmod.v1.TombstoneR\n" +
 	"tombstones\x12.\n" +
 	"\x10permanent_digest\x18\x04 \x01(\x06H\x00R\x0fpermanentDigest\x88\x01\x01B\x13\n" +
-	"\x11_permanent_digest\"\xb9\x01\n" +
+	"\x11_permanent_digest\"\x8e\x01\n" +
 	"\x12TombstonesResponse\x125\n" +
 	"\n" +
 	"tombstones\x18\x01 \x03(\v2\x15.ringmod.v1.TombstoneR\n" +
-	"tombstones\x12>\n" +
-	"\rforgotten_age\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\fforgottenAge\x12,\n" +
-	"\x04held\x18\x03 \x01(\v2\x18.ringmod.v1.HeldVersionsR\x04held\">\n" +
+	"tombstones\x12,\n" +
+	"\x04held\x18\x03 \x01(\v2\x18.ringmod.v1.HeldVersionsR\x04heldJ\x04\b\x02\x10\x03R\rforgotten_age\">\n" +
 	"\fHeldVersions\x12\x1a\n" +
 	"\bversions\x18\x01 \x03(\tR\bversions\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\"B\n" +
@@ -1842,8 +1826,8 @@ var file_ringmod_v1_peer_proto_goTypes = []any{
 	(*Copy)(nil),                      // 24: ringmod.v1.Copy
 	(*KeepMark)(nil),                  // 25: ringmod.v1.KeepMark
 	(*Tombstone)(nil),                 // 26: ringmod.v1.Tombstone
-	(*durationpb.Duration)(nil),       // 27: google.protobuf.Duration
-	(*RefreshOrder)(nil),              // 28: ringmod.v1.RefreshOrder
+	(*RefreshOrder)(nil),              // 27: ringmod.v1.RefreshOrder
+	(*durationpb.Duration)(nil),       // 28: google.protobuf.Duration
 	(*ErrorDetail)(nil),               // 29: ringmod.v1.ErrorDetail
 	(*IndexedVersion)(nil),            // 30: ringmod.v1.IndexedVersion
 }
@@ -1858,39 +1842,38 @@ var file_ringmod_v1_peer_proto_depIdxs = []int32{
 	25, // 7: ringmod.v1.Key.keep:type_name -> ringmod.v1.KeepMark
 	26, // 8: ringmod.v1.TombstonesRequest.tombstones:type_name -> ringmod.v1.Tombstone
 	26, // 9: ringmod.v1.TombstonesResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	27, // 10: ringmod.v1.TombstonesResponse.forgotten_age:type_name -> google.protobuf.Duration
-	12, // 11: ringmod.v1.TombstonesResponse.held:type_name -> ringmod.v1.HeldVersions
-	28, // 12: ringmod.v1.OutdateRequest.orders:type_name -> ringmod.v1.RefreshOrder
-	1,  // 13: ringmod.v1.HostHold.state:type_name -> ringmod.v1.HostState
-	27, // 14: ringmod.v1.HostHold.left:type_name -> google.protobuf.Duration
-	29, // 15: ringmod.v1.HostHold.error:type_name -> ringmod.v1.ErrorDetail
-	15, // 16: ringmod.v1.HostsRequest.holds:type_name -> ringmod.v1.HostHold
-	15, // 17: ringmod.v1.HostsRequest.account_holds:type_name -> ringmod.v1.HostHold
-	15, // 18: ringmod.v1.HostsResponse.holds:type_name -> ringmod.v1.HostHold
-	15, // 19: ringmod.v1.HostsResponse.account_holds:type_name -> ringmod.v1.HostHold
-	30, // 20: ringmod.v1.FollowModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
-	22, // 21: ringmod.v1.PlaceResponse.imports:type_name -> ringmod.v1.GoImport
-	2,  // 22: ringmod.v1.PeerService.Announce:input_type -> ringmod.v1.AnnounceRequest
-	5,  // 23: ringmod.v1.PeerService.Digests:input_type -> ringmod.v1.DigestsRequest
-	7,  // 24: ringmod.v1.PeerService.Keys:input_type -> ringmod.v1.KeysRequest
-	10, // 25: ringmod.v1.PeerService.Tombstones:input_type -> ringmod.v1.TombstonesRequest
-	13, // 26: ringmod.v1.PeerService.Outdate:input_type -> ringmod.v1.OutdateRequest
-	16, // 27: ringmod.v1.PeerService.Hosts:input_type -> ringmod.v1.HostsRequest
-	18, // 28: ringmod.v1.PeerService.FollowModuleIndex:input_type -> ringmod.v1.FollowModuleIndexRequest
-	20, // 29: ringmod.v1.PeerService.Place:input_type -> ringmod.v1.PlaceRequest
-	3,  // 30: ringmod.v1.PeerService.Announce:output_type -> ringmod.v1.AnnounceResponse
-	6,  // 31: ringmod.v1.PeerService.Digests:output_type -> ringmod.v1.DigestsResponse
-	8,  // 32: ringmod.v1.PeerService.Keys:output_type -> ringmod.v1.KeysResponse
-	11, // 33: ringmod.v1.PeerService.Tombstones:output_type -> ringmod.v1.TombstonesResponse
-	14, // 34: ringmod.v1.PeerService.Outdate:output_type -> ringmod.v1.OutdateResponse
-	17, // 35: ringmod.v1.PeerService.Hosts:output_type -> ringmod.v1.HostsResponse
-	19, // 36: ringmod.v1.PeerService.FollowModuleIndex:output_type -> ringmod.v1.FollowModuleIndexResponse
-	21, // 37: ringmod.v1.PeerService.Place:output_type -> ringmod.v1.PlaceResponse
-	30, // [30:38] is the sub-list for method output_type
-	22, // [22:30] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	12, // 10: ringmod.v1.TombstonesResponse.held:type_name -> ringmod.v1.HeldVersions
+	27, // 11: ringmod.v1.OutdateRequest.orders:type_name -> ringmod.v1.RefreshOrder
+	1,  // 12: ringmod.v1.HostHold.state:type_name -> ringmod.v1.HostState
+	28, // 13: ringmod.v1.HostHold.left:type_name -> google.protobuf.Duration
+	29, // 14: ringmod.v1.HostHold.error:type_name -> ringmod.v1.ErrorDetail
+	15, // 15: ringmod.v1.HostsRequest.holds:type_name -> ringmod.v1.HostHold
+	15, // 16: ringmod.v1.HostsRequest.account_holds:type_name -> ringmod.v1.HostHold
+	15, // 17: ringmod.v1.HostsResponse.holds:type_name -> ringmod.v1.HostHold
+	15, // 18: ringmod.v1.HostsResponse.account_holds:type_name -> ringmod.v1.HostHold
+	30, // 19: ringmod.v1.FollowModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
+	22, // 20: ringmod.v1.PlaceResponse.imports:type_name -> ringmod.v1.GoImport
+	2,  // 21: ringmod.v1.PeerService.Announce:input_type -> ringmod.v1.AnnounceRequest
+	5,  // 22: ringmod.v1.PeerService.Digests:input_type -> ringmod.v1.DigestsRequest
+	7,  // 23: ringmod.v1.PeerService.Keys:input_type -> ringmod.v1.KeysRequest
+	10, // 24: ringmod.v1.PeerService.Tombstones:input_type -> ringmod.v1.TombstonesRequest
+	13, // 25: ringmod.v1.PeerService.Outdate:input_type -> ringmod.v1.OutdateRequest
+	16, // 26: ringmod.v1.PeerService.Hosts:input_type -> ringmod.v1.HostsRequest
+	18, // 27: ringmod.v1.PeerService.FollowModuleIndex:input_type -> ringmod.v1.FollowModuleIndexRequest
+	20, // 28: ringmod.v1.PeerService.Place:input_type -> ringmod.v1.PlaceRequest
+	3,  // 29: ringmod.v1.PeerService.Announce:output_type -> ringmod.v1.AnnounceResponse
+	6,  // 30: ringmod.v1.PeerService.Digests:output_type -> ringmod.v1.DigestsResponse
+	8,  // 31: ringmod.v1.PeerService.Keys:output_type -> ringmod.v1.KeysResponse
+	11, // 32: ringmod.v1.PeerService.Tombstones:output_type -> ringmod.v1.TombstonesResponse
+	14, // 33: ringmod.v1.PeerService.Outdate:output_type -> ringmod.v1.OutdateResponse
+	17, // 34: ringmod.v1.PeerService.Hosts:output_type -> ringmod.v1.HostsResponse
+	19, // 35: ringmod.v1.PeerService.FollowModuleIndex:output_type -> ringmod.v1.FollowModuleIndexResponse
+	21, // 36: ringmod.v1.PeerService.Place:output_type -> ringmod.v1.PlaceResponse
+	29, // [29:37] is the sub-list for method output_type
+	21, // [21:29] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_peer_proto_init() }

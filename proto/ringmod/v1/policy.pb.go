@@ -29,11 +29,11 @@ type CheckRulesRequest struct {
 	Versions []*ModuleVersion `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
 	// The text of a rules file to evaluate instead of the gateway's rules.
 	Rules string `protobuf:"bytes,2,opt,name=rules,proto3" json:"rules,omitempty"`
-	// Comma-separated GOPRIVATE patterns of the modules that the client treats as private. They cause
-	// no request to a public host. Older gateways reject this field.
+	// Comma-separated GOPRIVATE patterns of the modules that the client treats as private.
+	// They cause no request to a public host.
 	Private string `protobuf:"bytes,3,opt,name=private,proto3" json:"private,omitempty"`
-	// The client's GONOPROXY patterns. The modules in private that match them bypass the gateway, so
-	// they are exempt like the cluster's private modules. Older gateways reject this field.
+	// The client's GONOPROXY patterns. The modules in private that match them bypass the
+	// gateway, so they are exempt like the cluster's private modules.
 	Direct        string `protobuf:"bytes,4,opt,name=direct,proto3" json:"direct,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -31,8 +31,6 @@ const (
 	SettingsResult_SETTINGS_RESULT_UNSPECIFIED SettingsResult = 0
 	// It has stored the revision, and any gateway uses it.
 	SettingsResult_SETTINGS_RESULT_CONFIRMED SettingsResult = 1
-	// It runs a release without shared settings.
-	SettingsResult_SETTINGS_RESULT_OLD_RELEASE SettingsResult = 2
 	// Its own file takes precedence.
 	SettingsResult_SETTINGS_RESULT_OWN_FILE SettingsResult = 3
 	// Likewise, but --own-settings marks that as intended.
@@ -48,7 +46,6 @@ var (
 	SettingsResult_name = map[int32]string{
 		0: "SETTINGS_RESULT_UNSPECIFIED",
 		1: "SETTINGS_RESULT_CONFIRMED",
-		2: "SETTINGS_RESULT_OLD_RELEASE",
 		3: "SETTINGS_RESULT_OWN_FILE",
 		4: "SETTINGS_RESULT_INTENDED",
 		5: "SETTINGS_RESULT_CONFLICT",
@@ -57,7 +54,6 @@ var (
 	SettingsResult_value = map[string]int32{
 		"SETTINGS_RESULT_UNSPECIFIED": 0,
 		"SETTINGS_RESULT_CONFIRMED":   1,
-		"SETTINGS_RESULT_OLD_RELEASE": 2,
 		"SETTINGS_RESULT_OWN_FILE":    3,
 		"SETTINGS_RESULT_INTENDED":    4,
 		"SETTINGS_RESULT_CONFLICT":    5,
@@ -117,7 +113,7 @@ type SettingsRevision struct {
 	Restored bool `protobuf:"varint,10,opt,name=restored,proto3" json:"restored,omitempty"`
 	// Where its parts come from. Unset by older releases, whose revisions count as changing all parts.
 	Origins *SettingsOrigins `protobuf:"bytes,11,opt,name=origins,proto3" json:"origins,omitempty"`
-	// The static tokens that it or an earlier revision has revoked. Unset by older releases.
+	// The static tokens that it or an earlier revision has revoked.
 	Revoked       *RevokedTokens `protobuf:"bytes,12,opt,name=revoked,proto3" json:"revoked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -430,7 +426,7 @@ type SettingsUpdate struct {
 	Keys []*SigningKey `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
 	// Whether the receiver now has all settings of the cluster, as far as the sender knows.
 	Complete bool `protobuf:"varint,3,opt,name=complete,proto3" json:"complete,omitempty"`
-	// Whether all running gateways accept sign-in tokens.
+	// Set only because release 0.9.0 reads it.
 	IssueTokens bool `protobuf:"varint,4,opt,name=issue_tokens,json=issueTokens,proto3" json:"issue_tokens,omitempty"`
 	// The IDs of the sender's revisions in force that came from a backup. The receiver marks its own copies.
 	Restored      []uint64 `protobuf:"fixed64,5,rep,packed,name=restored,proto3" json:"restored,omitempty"`
@@ -530,16 +526,16 @@ type SettingsSummary struct {
 	RequiresTokens bool `protobuf:"varint,11,opt,name=requires_tokens,json=requiresTokens,proto3" json:"requires_tokens,omitempty"`
 	// Whether it has --rules cluster.
 	RequiresRules bool `protobuf:"varint,12,opt,name=requires_rules,json=requiresRules,proto3" json:"requires_rules,omitempty"`
-	// Whether the current revisions have a token file. Unset by older releases.
+	// Whether the current revisions have a token file.
 	HasTokens bool `protobuf:"varint,13,opt,name=has_tokens,json=hasTokens,proto3" json:"has_tokens,omitempty"`
-	// Whether they have a rules file. Unset by older releases.
+	// Whether they have a rules file.
 	HasRules bool `protobuf:"varint,14,opt,name=has_rules,json=hasRules,proto3" json:"has_rules,omitempty"`
 	// Whether the member's gateway stops serving private modules under these tokens 30 seconds
-	// after a node last confirmed them. Unset by edges and older releases.
+	// after a node last confirmed them. Unset by edges.
 	Expires bool `protobuf:"varint,15,opt,name=expires,proto3" json:"expires,omitempty"`
 	// Whether there are several current revisions, of which no two change the same part.
 	Merged bool `protobuf:"varint,16,opt,name=merged,proto3" json:"merged,omitempty"`
-	// Whether the member serves no private modules under restored tokens. Unset by older releases.
+	// Whether the member serves no private modules under restored tokens.
 	SuspendsRestored bool `protobuf:"varint,17,opt,name=suspends_restored,json=suspendsRestored,proto3" json:"suspends_restored,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -710,7 +706,7 @@ type ApplySettingsRequest struct {
 	// If true, also invalidate all sign-in tokens.
 	NewSigningKey bool `protobuf:"varint,6,opt,name=new_signing_key,json=newSigningKey,proto3" json:"new_signing_key,omitempty"`
 	// If set, fail if a part that the request changes differs from what it was in the revision
-	// with this number. 0 stands for a cluster without settings. Older releases ignore it.
+	// with this number. 0 stands for a cluster without settings.
 	IfRevision *uint64 `protobuf:"varint,7,opt,name=if_revision,json=ifRevision,proto3,oneof" json:"if_revision,omitempty"`
 	// If true, accept tokens that were revoked or, with confirm_restored, that a lost revision may have revoked.
 	Force bool `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"`
@@ -832,7 +828,7 @@ type ApplySettingsResponse struct {
 	Warnings []string `protobuf:"bytes,7,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// Risks of the gateways' configuration, as sentences.
 	Notes []string `protobuf:"bytes,8,rep,name=notes,proto3" json:"notes,omitempty"`
-	// Whether the node has checked the request's if_revision.
+	// Set if the request has if_revision only because release 0.9.0 reads it.
 	CheckedRevision bool `protobuf:"varint,9,opt,name=checked_revision,json=checkedRevision,proto3" json:"checked_revision,omitempty"`
 	// For confirm_restored, the lines of the restored token file, without secrets.
 	ConfirmedTokens []string `protobuf:"bytes,10,rep,name=confirmed_tokens,json=confirmedTokens,proto3" json:"confirmed_tokens,omitempty"`
@@ -1148,7 +1144,7 @@ type SyncSettingsRequest struct {
 	Have []uint64 `protobuf:"fixed64,1,rep,packed,name=have,proto3" json:"have,omitempty"`
 	// What the receiver lacked in its last response.
 	Update *SettingsUpdate `protobuf:"bytes,2,opt,name=update,proto3" json:"update,omitempty"`
-	// The list of changes. Unset by older releases.
+	// The list of changes.
 	Changes       *ChangeSync `protobuf:"bytes,3,opt,name=changes,proto3" json:"changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1214,7 +1210,7 @@ type SyncSettingsResponse struct {
 	Update *SettingsUpdate `protobuf:"bytes,2,opt,name=update,proto3" json:"update,omitempty"`
 	// The receiver's state.
 	Summary *SettingsSummary `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"`
-	// The reply to the request's changes. Unset by older releases.
+	// The reply to the request's changes.
 	Changes       *ChangeSync `protobuf:"bytes,4,opt,name=changes,proto3" json:"changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1521,15 +1517,14 @@ const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\aissuers\x18\x04 \x03(\v2\x17.ringmod.v1.LoadFailureR\aissuers\"7\n" +
 	"\vLoadFailure\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error*\xe7\x01\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error*\xe9\x01\n" +
 	"\x0eSettingsResult\x12\x1f\n" +
 	"\x1bSETTINGS_RESULT_UNSPECIFIED\x10\x00\x12\x1d\n" +
-	"\x19SETTINGS_RESULT_CONFIRMED\x10\x01\x12\x1f\n" +
-	"\x1bSETTINGS_RESULT_OLD_RELEASE\x10\x02\x12\x1c\n" +
+	"\x19SETTINGS_RESULT_CONFIRMED\x10\x01\x12\x1c\n" +
 	"\x18SETTINGS_RESULT_OWN_FILE\x10\x03\x12\x1c\n" +
 	"\x18SETTINGS_RESULT_INTENDED\x10\x04\x12\x1c\n" +
 	"\x18SETTINGS_RESULT_CONFLICT\x10\x05\x12\x1a\n" +
-	"\x16SETTINGS_RESULT_FAILED\x10\x062\x8a\x02\n" +
+	"\x16SETTINGS_RESULT_FAILED\x10\x06\"\x04\b\x02\x10\x02*\x1bSETTINGS_RESULT_OLD_RELEASE2\x8a\x02\n" +
 	"\x0fSettingsService\x12T\n" +
 	"\rApplySettings\x12 .ringmod.v1.ApplySettingsRequest\x1a!.ringmod.v1.ApplySettingsResponse\x12N\n" +
 	"\vGetSettings\x12\x1e.ringmod.v1.GetSettingsRequest\x1a\x1f.ringmod.v1.GetSettingsResponse\x12Q\n" +

@@ -175,7 +175,7 @@ type VulnDBStatus struct {
 	Fetching bool `protobuf:"varint,5,opt,name=fetching,proto3" json:"fetching,omitempty"`
 	// The node's last attempt to read its sources failed.
 	Failed bool `protobuf:"varint,6,opt,name=failed,proto3" json:"failed,omitempty"`
-	// The keys of the sources that the node may read, in order. Empty for an older release.
+	// The keys of the sources that the node may read, in order.
 	Sources []string `protobuf:"bytes,7,rep,name=sources,proto3" json:"sources,omitempty"`
 	// The node has not found its cluster yet, so unknown nodes may have a snapshot.
 	Joining       bool `protobuf:"varint,8,opt,name=joining,proto3" json:"joining,omitempty"`

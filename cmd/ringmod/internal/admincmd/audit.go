@@ -73,15 +73,12 @@ func (c *Client) uncachedNotes(ctx context.Context, modules []string) (lines []s
 		if err != nil {
 			return "", err
 		}
-		switch h, err := c.cachedVersions(ctx, n); {
-		case err != nil || len(h.GetVersions()) > 0:
+		h, err := c.cachedVersions(ctx, n)
+		if err != nil || len(h.GetVersions()) > 0 {
 			return "", err
-		case h == nil:
-			return fmt.Sprintf("Cannot check whether %s is cached: the queried member runs an older ringmod version.", n), nil
-		default:
-			uncached.Add(1)
-			return describeNotCached(n, h), nil
 		}
+		uncached.Add(1)
+		return describeNotCached(n, h), nil
 	})
 	return slices.DeleteFunc(lines, func(line string) bool { return line == "" }), len(modules) > 0 && int(uncached.Load()) == len(modules), err
 }

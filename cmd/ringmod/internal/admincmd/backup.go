@@ -50,7 +50,7 @@ func (c *Client) Backup(ctx context.Context, name string, partial bool) error {
 	_ = sysfile.SyncDir(filepath.Dir(name)) // not every file system supports it
 	return c.Print(summary, func() {
 		fmt.Fprintf(c.Out, "Saved the state of cluster %s in %s. It contains no modules or keys.\n", Sanitize(summary.GetHeader().GetCluster()), name)
-		c.warnIncompleteBackup(summary)
+		c.warnPartialBackup(summary)
 	})
 }
 
@@ -68,7 +68,7 @@ func (c *Client) backupToOutput(ctx context.Context, partial bool) error {
 	if err != nil {
 		return fmt.Errorf("no backup was written: %w", err)
 	}
-	c.warnIncompleteBackup(summary)
+	c.warnPartialBackup(summary)
 	_, err = io.Copy(c.Out, io.NewSectionReader(file, 0, math.MaxInt64))
 	return err
 }
@@ -87,23 +87,12 @@ func (c *Client) streamBackup(ctx context.Context, w io.Writer, previous previou
 			return cmp.Or(previous.compare(part), write(part))
 		})
 	})
-	if errors.Is(err, errUnsupported) {
-		err = fmt.Errorf("%s runs a release without backups: upgrade it, or copy a stopped node's data directory instead", c.Addr)
-	}
 	return summary, err
 }
 
 // summarizeBackup adds what a part says about the whole backup to summary.
 func summarizeBackup(summary, part *ringmodv1.BackupResponse) {
 	summary.Header, summary.Coverage = cmp.Or(summary.GetHeader(), part.GetHeader()), part.GetCoverage()
-	summary.AllVanity = part.GetAllVanity()
-}
-
-func (c *Client) warnIncompleteBackup(summary *ringmodv1.BackupResponse) {
-	c.warnPartialBackup(summary)
-	if !summary.GetAllVanity() {
-		fmt.Fprintln(c.ErrOut, "Warning: the backup lacks the vanity records of the nodes that run 0.5.0. Make another after upgrading them.")
-	}
 }
 
 // CheckBackup reads a whole backup without contacting a cluster. It fails if the backup is damaged or partial.
@@ -213,15 +202,7 @@ func (c *Client) Restore(ctx context.Context, name string, stdin io.Reader, forc
 		header, node, total.AddedPrivate = cmp.Or(header, part.GetHeader()), at.Addr.String(), cmp.Or(total.GetAddedPrivate(), r.GetAddedPrivate())
 		coverage.Merge(total.GetCoverage(), r.GetCoverage())
 		total.RestoredSettings = total.GetRestoredSettings() || r.GetRestoredSettings()
-		total.StoresSettings = total.GetStoresSettings() || r.GetStoresSettings()
-		total.StoresHistory = total.GetStoresHistory() || r.GetStoresHistory()
-		ignoredVanity := part.GetVanity() != nil && !r.GetStoresVanity()
-		ignoredSettings := part.GetSettings() != nil && !r.GetStoresSettings()
-		ignoredHistory := (part.GetChanges() != nil || part.GetDaily() != nil) && !r.GetStoresHistory()
-		if ignoredVanity || ignoredSettings || ignoredHistory {
-			coverage.Merge(total.GetCoverage(), coverage.New(&ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, Member: c.Addr}))
-		}
-		total.StoresVanity, total.Conflicts = r.GetStoresVanity(), append(total.Conflicts, r.GetConflicts()...)
+		total.Conflicts = append(total.Conflicts, r.GetConflicts()...)
 		c.warnPartialBackup(part)
 		return nil
 	})
@@ -235,7 +216,7 @@ func (c *Client) Restore(ctx context.Context, name string, stdin io.Reader, forc
 			Sanitize(strings.Join(total.GetConflicts(), ", ")))
 	}
 	if total.GetCoverage().GetPartial() {
-		err = errors.Join(err, fmt.Errorf("repeat the restore when all nodes are up and upgraded: %s", coverage.Describe(total.GetCoverage())))
+		err = errors.Join(err, fmt.Errorf("repeat the restore when all nodes are up: %s", coverage.Describe(total.GetCoverage())))
 	}
 	return cmp.Or(c.Print(total, func() {
 		fmt.Fprintf(c.Out, "Restored the state of cluster %s as of %s.\n", Sanitize(header.GetCluster()), header.GetTime().AsTime().Format(time.RFC3339))

@@ -2,7 +2,6 @@ package admincmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -16,14 +15,10 @@ import (
 // maxShown limits the number of versions that a message lists by name.
 const maxShown = 5
 
-// describeMatches describes the cached versions that match n. h is nil if the queried member runs
-// an older release that cannot list them.
+// describeMatches describes the cached versions that match n.
 func describeMatches(n modname.Name, h *ringmodv1.HeldResponse) string {
 	versions := sliceutil.Map(h.GetVersions(), Sanitize)
-	switch {
-	case h == nil:
-		return fmt.Sprintf("Cannot list the cached versions that match %s: the queried member runs an older ringmod version.", n)
-	case len(versions) == 0:
+	if len(versions) == 0 {
 		return describeNotCached(n, h)
 	}
 	count := textfmt.Number(len(versions), "cached version", "cached versions")
@@ -64,14 +59,9 @@ func describeSimilar(near []string) string {
 	return text
 }
 
-// cachedVersions queries the cached versions of n. It returns nil, nil if the member's release is
-// too old to support the query.
+// cachedVersions queries the cached versions of n.
 func (c *Client) cachedVersions(ctx context.Context, n modname.Name) (*ringmodv1.HeldResponse, error) {
-	h, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: true})
-	if errors.Is(err, errUnsupported) {
-		return nil, nil // nil means unsupported
-	}
-	return h, err
+	return invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: true})
 }
 
 func versionOf(n modname.Name) *ringmodv1.ModuleVersion {

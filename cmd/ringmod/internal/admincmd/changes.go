@@ -3,7 +3,6 @@ package admincmd
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -24,9 +23,6 @@ func (c *Client) Changes(ctx context.Context, req *ringmodv1.ListChangesRequest,
 		r, err := Call(ctx, c, func(ctx context.Context, conn *Conn) (*ringmodv1.ListChangesResponse, error) {
 			return ringmodv1.NewChangeServiceClient(conn).ListChanges(ctx, req)
 		})
-		if errors.Is(err, errUnsupported) {
-			return fmt.Errorf("%s keeps no list of changes: it runs an older release or is not a ringmod node; set --addr to another node", c.Addr)
-		}
 		if err != nil {
 			return err
 		}

@@ -169,7 +169,7 @@ func (c *Conn) Explain(err error) error {
 	case peerErr.Code == codes.DeadlineExceeded:
 		return c.client.withProfile(fmt.Errorf("no response from %s within %v; check --addr or increase --timeout", addr, c.client.Timeout))
 	case peerErr.Code == codes.Unimplemented:
-		return fmt.Errorf("%s is not a ringmod member or runs a different version: %w; check --addr", addr, errUnsupported)
+		return fmt.Errorf("%s is not a ringmod member or runs a different version; check --addr", addr)
 	default:
 		return fmt.Errorf("%s returned an error: %s", addr, message)
 	}
@@ -225,7 +225,6 @@ func Call[Resp any](ctx context.Context, c *Client, send func(context.Context, *
 
 var (
 	errIdleTimeout = errors.New("progress timeout")
-	errUnsupported = errors.New("request not supported")
 )
 
 // watch passes each streamed message to the show function. It fails if none arrives for c.Timeout.

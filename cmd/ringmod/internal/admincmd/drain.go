@@ -173,7 +173,7 @@ func (v *drainView) text(r *ringmodv1.DrainResponse) string {
 	case v.left && v.declined > 0:
 		return node + " has left, but some of its data is not fully replicated.\n" + seedAdvice(v.node)
 	case v.left && !r.GetReplicated():
-		return node + " has left, but did not confirm that its data is fully replicated: it runs an older release, or had already left.\n" +
+		return node + " had already left, so it cannot confirm that its data is fully replicated.\n" +
 			"Keep its data directory if it may have modules that neither upstream nor an archive has.\n" + seedAdvice(v.node)
 	case v.left:
 		return node + " has left and all its data is on other nodes. You can delete its data directory.\n" + seedAdvice(v.node)

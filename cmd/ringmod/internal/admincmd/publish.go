@@ -64,7 +64,7 @@ func (c *Client) Publish(ctx context.Context, dir, version string, opts PublishO
 	defer cancel()
 	var resp *ringmodv1.PublishResponse
 	if content := io.NewSectionReader(file, 0, size); gateway != nil {
-		resp, err = gateway.put(ctx, m, content, result.GetH1())
+		resp, err = gateway.put(ctx, m, content)
 	} else {
 		resp, err = c.publishAtNode(ctx, m, content)
 	}

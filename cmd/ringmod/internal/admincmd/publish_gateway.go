@@ -46,8 +46,8 @@ func (g *publishGateway) noToken() error {
 	return settings.Usagef("no token for %s: %s", g.URL().Host, gatewayclient.TokenHint)
 }
 
-// put uploads the zip of m, whose hash is h1.
-func (g *publishGateway) put(ctx context.Context, m module.Version, content *io.SectionReader, h1 string) (*ringmodv1.PublishResponse, error) {
+// put uploads the zip of m.
+func (g *publishGateway) put(ctx context.Context, m module.Version, content *io.SectionReader) (*ringmodv1.PublishResponse, error) {
 	t, err := target.ForVersion(m, target.Zip)
 	if err != nil {
 		return nil, err
@@ -80,23 +80,17 @@ func (g *publishGateway) put(ctx context.Context, m module.Version, content *io.
 	if err != nil {
 		return nil, fmt.Errorf("reading the response of %s: %w", g.URL(), err)
 	}
-	return g.result(resp, body, h1)
+	return g.result(resp, body)
 }
 
-func (g *publishGateway) result(resp *http.Response, body []byte, h1 string) (*ringmodv1.PublishResponse, error) {
+func (g *publishGateway) result(resp *http.Response, body []byte) (*ringmodv1.PublishResponse, error) {
 	result := &ringmodv1.PublishResponse{}
 	err := protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(body, result)
 	if err == nil && result.GetH1() != "" {
 		return result, nil
 	}
-	// Older gateways respond with plain text. Require the hash, to rule out a login page.
-	confirmed := strings.Contains(string(body), h1)
 	isPage := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html")
 	switch status := resp.StatusCode; {
-	case status == http.StatusCreated && confirmed:
-		return &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED, H1: h1}, nil
-	case status == http.StatusOK && confirmed:
-		return &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD, H1: h1}, nil
 	case status == http.StatusUnauthorized && resp.Request.Header.Get("Authorization") == "":
 		return nil, g.noToken()
 	case status < http.StatusMultipleChoices:

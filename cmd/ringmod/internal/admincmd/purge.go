@@ -100,7 +100,7 @@ func (c *Client) preview(ctx context.Context, subject modname.Name, o PurgeOptio
 			printPurgeEffects(c.Out, subject, cached)
 			fmt.Fprintln(c.Out, "Dry run: nothing was purged.")
 		}), coverage.Check(cached.GetCoverage()))
-	case err != nil && !errors.Is(err, errUnsupported):
+	case err != nil:
 		return fmt.Errorf("nothing was purged: cannot check for published versions (--yes skips the check): %w", err)
 	case len(cached.GetPublished()) == 0:
 		return nil
@@ -166,8 +166,7 @@ func purgeRequest(n modname.Name, reason string, lift bool) (*ringmodv1.PurgeReq
 // forgettable returns the arguments of the 'ringmod forget' command for r's unconfirmed gateways and the given nodes.
 func forgettable(r *ringmodv1.PurgeResponse, nodes []string) []string {
 	gateways := sliceutil.Filter(r.GetUnconfirmedGateways(), func(id string) bool {
-		// An older node does not say which names come from rejected peers, and those must not reach a shell.
-		return !slices.Contains(r.GetUnregisteredGateways(), id) && ring.CheckName("gateway id", id, 1, ring.MaxIDLen) == nil
+		return !slices.Contains(r.GetUnregisteredGateways(), id) && ring.CheckName("gateway id", id, 1, ring.MaxIDLen) == nil // a rejected peer's name must not reach a shell
 	})
 	return sliceutil.Map(slices.Concat(gateways, nodes), Sanitize)
 }

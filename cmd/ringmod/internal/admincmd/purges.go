@@ -3,7 +3,6 @@ package admincmd
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -29,9 +28,6 @@ func (c *Client) Purges(ctx context.Context, args []string) error {
 		all.Purges, all.Coverage = append(all.Purges, r.GetPurges()...), r.GetCoverage()
 		return nil
 	})
-	if errors.Is(err, errUnsupported) {
-		return fmt.Errorf("%s cannot list purges: it runs an older version or is not a ringmod node; set --addr to another node, or check one module with 'ringmod explain MODULE'", c.Addr)
-	}
 	if err != nil {
 		return err
 	}

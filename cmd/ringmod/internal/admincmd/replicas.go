@@ -53,7 +53,7 @@ func showReplicas(out io.Writer, r *ringmodv1.ReplicasResponse) {
 		case !n.GetUp():
 			note = "down: adopts the setting when it returns"
 		default:
-			note = fmt.Sprintf("has not adopted the setting: if it runs an older release, upgrade it or set --replicas %d", r.GetSetting().GetCount())
+			note = "has not adopted the setting yet"
 		}
 		if note != "" || n.GetReplicas() != r.GetReplicas() {
 			table.Row(n.GetId(), fmt.Sprint(n.GetReplicas()), note)

@@ -13,7 +13,6 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/auth/access"
 	"github.com/ringmod/ringmod/internal/config/reload"
@@ -79,7 +78,7 @@ func (c *Client) ApplySettings(ctx context.Context, change SettingsChange) error
 		return settings.Usagef("%w", err)
 	}
 	r, err := Call(ctx, c, func(ctx context.Context, conn *Conn) (*ringmodv1.ApplySettingsResponse, error) {
-		r, err := apply(ctx, ringmodv1.NewSettingsServiceClient(conn), req)
+		r, err := ringmodv1.NewSettingsServiceClient(conn).ApplySettings(ctx, req)
 		if status.Code(err) == codes.DeadlineExceeded && !change.DryRun {
 			fmt.Fprintln(c.ErrOut, "Warning: The change may have been stored. See 'ringmod settings history', or repeat the command.")
 		}
@@ -105,22 +104,6 @@ func (c *Client) ApplySettings(ctx context.Context, change SettingsChange) error
 	return cmp.Or(c.Print(r, func() { showApplied(c.Out, change, r) }), err)
 }
 
-// apply sends req. If it has a condition, a dry run first shows that the node does not ignore it.
-func apply(ctx context.Context, node ringmodv1.SettingsServiceClient, req *ringmodv1.ApplySettingsRequest) (*ringmodv1.ApplySettingsResponse, error) {
-	if req.IfRevision != nil {
-		trial := proto.CloneOf(req)
-		trial.DryRun = true
-		r, err := node.ApplySettings(ctx, trial)
-		if err == nil && !r.GetCheckedRevision() {
-			return nil, status.Error(codes.FailedPrecondition, "the node's release ignores --if-revision, so nothing was applied: upgrade it, or set --addr to another node")
-		}
-		if err != nil || req.GetDryRun() {
-			return r, err
-		}
-	}
-	return node.ApplySettings(ctx, req)
-}
-
 func incompleteSettings(unreachable []string) error {
 	if len(unreachable) == 0 {
 		return nil
@@ -131,7 +114,6 @@ func incompleteSettings(unreachable []string) error {
 var settingsResults = map[ringmodv1.SettingsResult]string{
 	ringmodv1.SettingsResult_SETTINGS_RESULT_UNSPECIFIED: "NOT CONFIRMED:",
 	ringmodv1.SettingsResult_SETTINGS_RESULT_CONFIRMED:   "confirmed",
-	ringmodv1.SettingsResult_SETTINGS_RESULT_OLD_RELEASE: "OLDER RELEASE: upgrade it",
 	ringmodv1.SettingsResult_SETTINGS_RESULT_OWN_FILE:    "OWN FILE: remove its --auth-file or --rules, or set --own-settings",
 	ringmodv1.SettingsResult_SETTINGS_RESULT_INTENDED:    "keeps its own file (--own-settings)",
 	ringmodv1.SettingsResult_SETTINGS_RESULT_CONFLICT:    "CONFLICT: it has another change; see 'ringmod settings history'",

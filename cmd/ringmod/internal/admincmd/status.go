@@ -80,16 +80,8 @@ func (c *Client) Watch(ctx context.Context) error {
 	return nil
 }
 
-// status requests the cluster status, and computes the fields that an older release omits.
 func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) {
-	r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{})
-	if err == nil && r.GetHealth() == nil {
-		r.Health = health.Judge(r, time.Now())
-	}
-	if err == nil && len(r.GetRotations()) == 0 {
-		r.Rotations = health.Rotations(r)
-	}
-	return r, err
+	return invoke(ctx, c, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{})
 }
 
 // printStatus prints r. width is a result of terminalWidth; if it is positive, sentences are wrapped and verdicts colored.
@@ -132,7 +124,7 @@ func printHealth(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	for _, reason := range h.GetReasons() {
 		text := reason.GetText() + " (" + reason.GetCode() + ")"
 		if isNotice(reason) {
-			text = health.NoticeLabel(r, reason.GetCode()) + ": " + text
+			text = health.NoticeLabel(reason.GetCode()) + ": " + text
 		}
 		printLabeled(out, verdictLabel(reason.GetVerdict(), width), width, text, reason.GetEffect(), reason.GetCure())
 		if url := reason.GetManual(); url != "" {

@@ -16,11 +16,7 @@ const maxVersions = 20
 func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
 	h := r.GetHeld()
 	all := h.GetVersions()
-	switch {
-	case h == nil:
-		fmt.Fprintln(out, "Cached versions are unknown: the queried member runs an older ringmod version.")
-		return
-	case len(all) == 0:
+	if len(all) == 0 {
 		fmt.Fprintln(out, describeNotCached(modname.Name{Path: path}, &ringmodv1.HeldResponse{Unknown: h.GetUnknown(), Near: r.GetNear()}))
 		return
 	}
@@ -45,11 +41,8 @@ func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
 	if n := len(all) - maxVersions; n > 0 {
 		fmt.Fprintf(out, "%s not shown; use --json to list all.\n", textfmt.Number(n, "older version is", "older versions are"))
 	}
-	if h.GetMore() {
-		fmt.Fprintln(out, "The list is incomplete: a node runs an older ringmod version.")
-	}
 	if ids := sliceutil.Map(h.GetUnknown(), Sanitize); len(ids) > 0 {
-		fmt.Fprintf(out, "Versions cached on %s are unknown (no response, or an older ringmod version).\n", textfmt.List(ids))
+		fmt.Fprintf(out, "Versions cached on %s are unknown (no response).\n", textfmt.List(ids))
 	}
 	fmt.Fprintf(out, "For details of a version, run 'ringmod explain %s@%s'.\n", path, Sanitize(all[0].GetVersion()))
 }

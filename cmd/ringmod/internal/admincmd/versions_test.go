@@ -21,10 +21,9 @@ func TestIncompleteTableOfCachedVersionsIsFollowedByANote(t *testing.T) {
 		cached *ringmodv1.HeldModule
 		want   string
 	}{
-		{nil, "Cached versions are unknown: the queried member runs an older ringmod version.\n"},
 		{&ringmodv1.HeldModule{}, "No version of a.b/c is cached.\n"},
 		{&ringmodv1.HeldModule{Unknown: []string{"n2"}}, "No information about a.b/c from n2; no other node has it cached.\n"},
-		{&ringmodv1.HeldModule{More: true, Unknown: []string{"n3"}, Versions: []*ringmodv1.HeldVersion{
+		{&ringmodv1.HeldModule{Unknown: []string{"n3"}, Versions: []*ringmodv1.HeldVersion{
 			{Version: "v1.1.0", NodeIds: []string{"n1", "n2"}, Size: 2048, Zip: true, UsedAge: durationpb.New(time.Minute)},
 			{Version: "v1.0.0", NodeIds: []string{"n1"}, Size: 100},
 			{Version: "v0.1.0", NodeIds: []string{"n2"}},
@@ -33,8 +32,7 @@ CACHED VERSION  FILES   SIZE  LAST REQUEST  NODES
 v1.1.0          all     2.0K  1m ago        n1 and n2
 v1.0.0          no zip  100B  -             n1
 v0.1.0          -       -     -             n2
-The list is incomplete: a node runs an older ringmod version.
-Versions cached on n3 are unknown (no response, or an older ringmod version).
+Versions cached on n3 are unknown (no response).
 For details of a version, run 'ringmod explain a.b/c@v1.1.0'.
 `},
 		{many, "v1.5.0          no zip  1B    -             n1\n5 older versions are not shown; use --json to list all.\n"},

@@ -104,12 +104,8 @@ func (x *Exporter) ages(ctx context.Context, targets []target.Target) exportedAg
 			Remote: fanout.Unary(ringmodv1.NewAgeServiceClient, ringmodv1.AgeServiceClient.ExportAges, req),
 		})
 		if err != nil {
-			why := status.Convert(err).Message()
-			if status.Code(err) == codes.Unimplemented {
-				why = "the nodes do not support them; upgrade the nodes"
-			}
 			if ctx.Err() == nil {
-				fmt.Fprintf(x.ErrOut, "ringmod: version ages are missing from the bundle, so min-age rules may count from its import: %s\n", admincmd.Sanitize(why))
+				fmt.Fprintf(x.ErrOut, "ringmod: version ages are missing from the bundle, so min-age rules may count from its import: %s\n", admincmd.Sanitize(status.Convert(err).Message()))
 			}
 			break
 		}
@@ -192,8 +188,8 @@ func (a *importedAges) send(f file, sightings []*ringmodv1.Sighting, send func(f
 	return nil
 }
 
-// upload sends the age evidence to a node. If the node runs an older release, or rejects the
-// evidence because its clock is behind, upload only warns: the modules are usable without it.
+// upload sends the age evidence to a node. If the node rejects it because its clock is behind,
+// upload only warns: the modules are usable without it.
 func (a *importedAges) upload(ctx context.Context, conn *admincmd.Conn, warnings io.Writer) error {
 	parts := sliceutil.Map(a.trees, func(trees []*ringmodv1.TreeObservation) *ringmodv1.AgeEvidence {
 		return &ringmodv1.AgeEvidence{Trees: trees}
@@ -208,10 +204,6 @@ func (a *importedAges) upload(ctx context.Context, conn *admincmd.Conn, warnings
 		call, cancel := context.WithTimeout(ctx, agesTimeout)
 		_, err := ringmodv1.NewAgeServiceClient(conn).ImportAges(call, &ringmodv1.ImportAgesRequest{Evidence: part})
 		cancel()
-		if status.Code(err) == codes.Unimplemented {
-			fmt.Fprintln(warnings, "ringmod: the node does not support version ages; to use min-age rules, upgrade it and import the bundle again")
-			break
-		}
 		if status.Code(err) == codes.InvalidArgument {
 			fmt.Fprintf(warnings, "ringmod: some version ages were not imported: %s\n", admincmd.Sanitize(status.Convert(err).Message()))
 		} else if err != nil {

@@ -10,8 +10,6 @@ import (
 	"sync"
 
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/gateway/cluster"
@@ -61,7 +59,7 @@ func (w *Warmer) join(ctx context.Context) (_ objectGetter, stop func(), err err
 	}
 	cfg := conns.Config{Self: "warm", Region: region, View: w.members, Credentials: creds.Client}
 	if direct, all := reachable(ctx, cfg); !all {
-		cfg.Dial = w.dialThrough(entry, direct)
+		cfg.Dial = dialThrough(entry, direct)
 	}
 	w.peers = conns.New(cfg)
 	nodes := cluster.New(cluster.Config{Cluster: name, Region: region, Peers: w.peers, View: w.members, Logger: slog.New(slog.DiscardHandler)})
@@ -91,18 +89,11 @@ func reachable(ctx context.Context, cfg conns.Config) (addrs []string, all bool)
 }
 
 // dialThrough returns a dialer that tunnels through entry, except to the addresses in direct.
-func (w *Warmer) dialThrough(entry *admincmd.Conn, direct []string) func(context.Context, string) (net.Conn, error) {
-	var warning sync.Once
+func dialThrough(entry *admincmd.Conn, direct []string) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, addr string) (net.Conn, error) {
 		if !slices.Contains(direct, addr) {
-			conn, err := tunnel.Dial(ctx, entry, addr)
-			if err == nil {
+			if conn, err := tunnel.Dial(ctx, entry, addr); err == nil {
 				return conn, nil
-			}
-			if status.Code(err) == codes.Unimplemented {
-				warning.Do(func() {
-					w.Warn("the node at %s does not respond; to reach it through %s, upgrade that node", addr, w.Addr)
-				})
 			}
 		}
 		return new(net.Dialer).DialContext(ctx, "tcp", addr)

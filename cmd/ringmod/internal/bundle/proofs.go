@@ -136,7 +136,7 @@ func (x *Exporter) headForLinks(ctx context.Context, known []byte, read func(str
 		return nil, fmt.Errorf("--link %d: %w", size, err)
 	}
 	resp, _ := treelink.Sync(ctx, x.peers, x.nodesUp(), &ringmodv1.SyncTreesRequest{Trees: treelink.Merge(x.spec.Name)})
-	head, _ := read("latest") // for nodes of older releases
+	head, _ := read("latest") // in case no node responded to that
 	if head = treelink.Newer(head, resp.GetLatest()); treelink.Size(head) < size {
 		return nil, fmt.Errorf("--link %d: the cluster has no tree head of that size yet; retry in a minute", size)
 	}

@@ -17,9 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/consistency/treelink"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
-	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -102,24 +100,7 @@ func (u *unverifiedSet) linkAdvice(database string) string {
 // missingProofOf reports whether e is a rejection for a missing proof, and which part is missing.
 func missingProofOf(e *ringmodv1.ErrorDetail) (missing missingProof, ok bool) {
 	p := wire.MissingProof(e)
-	if p.Part == 0 {
-		p = legacyMissingProof(e.GetText())
-	}
 	return missingProof{database: p.Database, record: p.Part == cacheapi.ProofRecord, unknown: p.Part == cacheapi.ProofUnknownVersion}, p.Part != 0
-}
-
-// legacyMissingProof reads the error text of nodes that predate ErrorDetail.missing_proof.
-func legacyMissingProof(text string) cacheapi.MissingProof {
-	if text, ok := strings.CutSuffix(text, sumdb.IfPrivate); ok {
-		database, _, _ := strings.Cut(strings.TrimPrefix(text, "checksum database "), " ")
-		return cacheapi.MissingProof{Database: database, Part: cacheapi.ProofUnknownVersion}
-	}
-	if name, ok := strings.CutPrefix(text, admin.NotInBundle); ok {
-		if t, err := target.Parse(name); err == nil {
-			return cacheapi.MissingFile(t)
-		}
-	}
-	return cacheapi.MissingProof{}
 }
 
 // add reports whether the error e rejects t because a proof is missing. If so, it records t's

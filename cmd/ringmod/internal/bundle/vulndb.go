@@ -42,8 +42,6 @@ func downloadVulnDB(ctx context.Context, c *admincmd.Client) (*vulndb.Snapshot, 
 
 func explainVulnDB(conn *admincmd.Conn, err error) error {
 	switch s := status.Convert(err); s.Code() {
-	case codes.Unimplemented:
-		return errors.New("the node does not support the vulnerability database; upgrade it or set --addr to an upgraded node")
 	case codes.FailedPrecondition, codes.InvalidArgument:
 		return errors.New(admincmd.Sanitize(s.Message()))
 	case codes.Unknown:

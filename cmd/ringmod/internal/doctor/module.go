@@ -193,7 +193,7 @@ func (c *checker) checkLookup(ctx context.Context, g *gateway, n modname.Name, v
 	c.report(OK, n.String(), "", "%s serves %s", g, version)
 }
 
-// reportLookup reports that g does not serve a checksum. Gateways refuse to look up private modules, and older ones do not say by which pattern.
+// reportLookup reports that g does not serve a checksum. Gateways refuse to look up private modules, and name the pattern only to those who may read them.
 func (c *checker) reportLookup(g *gateway, n modname.Name, version string, resp *response) {
 	pattern := privacy.Patterns(resp.header.Get(privacy.PatternHeader)).Matching(n.Path)
 	existing := strings.Trim(c.GoEnv["GONOSUMDB"], ",")

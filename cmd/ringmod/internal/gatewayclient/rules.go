@@ -17,7 +17,7 @@ const RulesRoute = "-/api/v1/rules/decisions?limit=1"
 // Rules identifies the rules of a proxy. The zero value means that they are unknown.
 type Rules struct {
 	Present, Absent bool
-	fingerprint     string // older gateways send none
+	fingerprint     string
 }
 
 // ParseRules reads a gateway's response to RulesRoute.
@@ -37,7 +37,7 @@ func (r Rules) Compare(fallback string, rules Rules) string {
 	case rules.Absent:
 		return "the fallback " + fallback + " has no rules, so the go command downloads refused versions from it"
 	case r.fingerprint == "" || rules.fingerprint == "":
-		return "cannot check that the fallback " + fallback + " has the same rules; a gateway is down, needs a token or runs an older release"
+		return "cannot check that the fallback " + fallback + " has the same rules; a gateway is down or needs a token"
 	case r.fingerprint != rules.fingerprint:
 		return "the fallback " + fallback + " has different rules, so the go command may download refused versions from it; ask the operators to run 'ringmod status'"
 	}

@@ -35,7 +35,7 @@ func AccountsDir() string {
 }
 
 // account is a person's sign-in for one cluster. It keeps the provider and the URLs, so that no gateway can redirect
-// the credentials later. Release 0.6.0 uses it for Gateway alone, and drops the fields that it does not know.
+// the credentials later.
 type account struct {
 	oidc.Client
 	oidc.Credentials

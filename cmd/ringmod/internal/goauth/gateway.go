@@ -26,7 +26,7 @@ const (
 )
 
 var (
-	errNoSignIn        = errors.New("offers no sign-in: check the URL; the gateway needs release 0.6.0 or later and a sign-in line in its token file")
+	errNoSignIn        = errors.New("offers no sign-in: check the URL; the gateway needs a sign-in line in its token file")
 	errInvalidResponse = errors.New("returned an invalid response")
 )
 
@@ -107,7 +107,7 @@ func rejects(ctx context.Context, address, token string) bool {
 }
 
 // someRefuse reports whether any of the servers behind a gateway's URL refuses a sign-in token that one of them has just issued.
-// A load balancer may also lead to older releases or to separate clusters, which accept only the ID token.
+// A load balancer may also lead to separate clusters, which accept only the ID token.
 func someRefuse(ctx context.Context, gateway, token string) bool {
 	const samples = 12
 	ctx, cancel := context.WithTimeout(ctx, shortTimeout)

@@ -4,7 +4,6 @@
 package rules
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,7 +26,6 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
-	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -150,53 +148,11 @@ func (c *Checker) askGateway(ctx context.Context, rules *policy.Rules, text stri
 	env, _ := goenv.Current(ctx)
 	c.warnOfFallbacks(ctx, env, gateway)
 	c.warnOfBypasses(env, gateway.URL(), versions)
-	patterns, direct := env.Private(), privacy.Patterns(env["GONOPROXY"])
-	public := slices.DeleteFunc(slices.Clone(versions), func(m module.Version) bool { return patterns.Match(m.Path) })
-	private := slices.DeleteFunc(slices.Clone(versions), func(m module.Version) bool { return !patterns.Match(m.Path) })
-
-	// The public versions go first, because the response shows whether the gateway keeps names private.
-	req := &ringmodv1.CheckRulesRequest{Rules: text, Private: string(patterns)}
-	if patterns != "" {
-		req.Direct = string(direct)
+	req := &ringmodv1.CheckRulesRequest{Rules: text, Private: string(env.Private())}
+	if req.GetPrivate() != "" {
+		req.Direct = env["GONOPROXY"]
 	}
-	result, err := c.checkAll(ctx, gateway, req, public)
-	if isInvalid(err) && patterns != "" {
-		req.Private, req.Direct = "", ""
-		result, err = c.checkAll(ctx, gateway, req, public)
-	}
-	if isInvalid(err) && rules.UsesLicenses() {
-		return nil, fmt.Errorf("%w; the file is valid, so the gateway probably runs a release without license rules: upgrade it", err)
-	}
-	if err == nil && rules == nil && result.GetCoverage() == nil {
-		c.Warn("%s runs an older release, which rejects rules files with licenses and keeps its previous rules; ask its operator to upgrade it", gateway.URL())
-	}
-	if err != nil || len(private) == 0 {
-		return result, err
-	}
-	if req.GetPrivate() != "" && result.GetCoverage() != nil {
-		more, err := c.checkAll(ctx, gateway, req, private)
-		if !isInvalid(err) { // during an upgrade, this request may have reached an older gateway
-			merge(result, more)
-			return result, err
-		}
-	}
-	if rules == nil {
-		c.Warn("%s runs an older release, so min-age rules are not checked for private versions that it has not cached; upgrade it, or use --rules", gateway.URL())
-	}
-	result.Coverage = cmp.Or(result.GetCoverage(), coverage.New())
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-	for _, m := range private {
-		if err := (oldGateway{gateway, rules, direct, result}).check(ctx, m); err != nil {
-			return nil, err
-		}
-	}
-	return result, nil
-}
-
-func isInvalid(err error) bool {
-	e, ok := errors.AsType[*gatewayclient.APIError](err)
-	return ok && e.Code == "invalid_argument"
+	return c.checkAll(ctx, gateway, req, versions)
 }
 
 // checkAll sends req for the versions, in at least one batch.
@@ -253,9 +209,6 @@ func (c *Checker) call(ctx context.Context, gateway *gatewayclient.Client, req *
 	defer cancel()
 	resp := &ringmodv1.CheckRulesResponse{}
 	err := gateway.Call(ctx, "rules/check", nil, req, resp)
-	if e, ok := errors.AsType[*gatewayclient.APIError](err); ok && e.Code == "not_found" {
-		return nil, fmt.Errorf("%s runs a release without rules: upgrade the gateway", gateway.URL())
-	}
 	if err == nil && !resp.GetHasRules() {
 		return nil, fmt.Errorf("%w: %s has no rules; start it with --rules, or pass --rules FILE to this command", coverage.ErrPartial, gateway.URL())
 	}
@@ -263,7 +216,7 @@ func (c *Checker) call(ctx context.Context, gateway *gatewayclient.Client, req *
 }
 
 // coverageOf returns all the reasons why a result may lack denials, with advice where the gateway
-// gives none. Older gateways report their gaps only in the fields unchecked and database_missing.
+// gives none.
 func coverageOf(result *ringmodv1.CheckRulesResponse, sources *modlist.Sources) *ringmodv1.Coverage {
 	gaps := slices.Concat(result.GetCoverage().GetGaps(), sources.Gaps)
 	add := func(reason ringmodv1.GapReason, detail string) {

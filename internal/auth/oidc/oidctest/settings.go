@@ -27,7 +27,7 @@ type Settings struct {
 // NewSettings returns settings with a token file and a new key, whose ID is 1.
 func NewSettings(tokens string) *Settings {
 	s, key := &Settings{}, &ringmodv1.SigningKey{Id: 1, Secret: []byte(rand.Text() + rand.Text())[:32], Created: timestamppb.Now()}
-	s.snapshot.Store(&gatewayconfig.Snapshot{Tokens: tokens, Keys: []*ringmodv1.SigningKey{key}, IssueTokens: true})
+	s.snapshot.Store(&gatewayconfig.Snapshot{Tokens: tokens, Keys: []*ringmodv1.SigningKey{key}})
 	return s
 }
 

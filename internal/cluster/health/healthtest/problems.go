@@ -150,7 +150,6 @@ var problems = []struct {
 	}},
 	{"wrong-content", sourceProblem(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_WRONG_CONTENT, "mods.example.org",
 		"example.com/m@v1.0.0: downloaded content has hash h1:AAAA, but the checksum database has h1:BBBB")},
-	{"stale-lists", sourceProblem(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_STALE_LISTS, "vcs/git.example.com", "")},
 	{"clone-repeated", sourceProblem(ringmodv1.SourceProblemKind_SOURCE_PROBLEM_KIND_REPEATED_CLONES, "https://git.example.com/team/mono", "2.1 GiB in total")},
 	{"git-unusable", func(r *ringmodv1.StatusResponse) {
 		reports(r)[1].GitError = "/usr/bin/git is version 2.30.2"
@@ -158,7 +157,7 @@ var problems = []struct {
 	{"disk-read-only", func(r *ringmodv1.StatusResponse) {
 		m := find(r, "eu-2")
 		m.Member.ReadOnly, m.Report.DiskReadOnly, m.Report.PartitionsLacking, m.Report.DiskFree = true, true, 300, 0
-		m.Report.DiskTrouble = "the disk of /var/lib/ringmod is full (no space left on device): free space there; until then nothing is stored"
+		m.Report.DiskProblem, m.Report.DiskFix = "the disk of /var/lib/ringmod is full (no space left on device)", "free space there; until then nothing is stored"
 	}},
 	{"disk-unevictable", func(r *ringmodv1.StatusResponse) {
 		m := reports(r)[0]
