@@ -58,9 +58,6 @@ func (n *Node) getUnrequested(ctx context.Context, req cacheapi.Request) (*cache
 	case !t.Kind.Immutable():
 		return n.documents.DespiteOutage(ctx, req, n.documents.Get)
 	}
-	if !req.Purpose.May(purpose.CountAsUse) {
-		ctx = store.Unused(ctx)
-	}
 	switch {
 	case !mayFill || n.has(t):
 		return n.getImmutable(ctx, req)

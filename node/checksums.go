@@ -33,7 +33,11 @@ func (n *Node) getSumdb(ctx context.Context, req cacheapi.Request) (*cacheapi.Ob
 		return nil, &cacheapi.Error{Reason: cacheapi.Denied, Text: t.Path + " matches --private on this proxy, so it is not looked up in a checksum database; run: " + fix}
 	}
 	if t.Kind.Immutable() {
-		obj, err := n.files.Open(ctx, t)
+		open := n.files.Use
+		if req.Unused {
+			open = n.files.Open
+		}
+		obj, err := open(ctx, t)
 		if err == nil || !errors.Is(err, fs.ErrNotExist) {
 			return obj, err
 		}
@@ -122,6 +126,7 @@ func (c *ChecksumFiles) ReadFile(ctx context.Context, name string) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
+	c.Store.Use(name)
 	return cacheapi.ReadAtMost(&cacheapi.Object{Size: obj.Size, Body: obj.File}, nil, cacheapi.MaxText)
 }
 

@@ -47,7 +47,7 @@ func (n *Node) Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding
 
 // unindexedCopy is copyOf for a file that an index rebuild has not reached.
 func (n *Node) unindexedCopy(ctx context.Context, t target.Target) (*ringmodv1.Copy, error) {
-	obj, err := n.cfg.Store.Open(store.Unused(ctx), t.String())
+	obj, err := n.cfg.Store.Open(ctx, t.String())
 	if err != nil {
 		return nil, err
 	}

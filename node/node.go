@@ -304,7 +304,11 @@ func (n *Node) getImmutable(ctx context.Context, req cacheapi.Request) (*cacheap
 	if obj, err := n.fills.JoinUnreplicated(ctx, req); obj != nil || err != nil {
 		return obj, err
 	}
-	obj, err := n.files.Open(ctx, req.Target)
+	open := n.files.Open
+	if req.Purpose.May(purpose.CountAsUse) && !req.Unused {
+		open = n.files.Use
+	}
+	obj, err := open(ctx, req.Target)
 	if err == nil && !req.Purpose.May(purpose.CountAsUse) {
 		return obj, nil
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/fault"
 )
@@ -27,7 +26,7 @@ func (n *Node) prefetch(ctx context.Context, req cacheapi.Request) (*cacheapi.Ob
 	if rejected != nil {
 		req.Mode = cacheapi.Peek
 	}
-	obj, err := n.getImmutable(store.Unused(ctx), req)
+	obj, err := n.getImmutable(ctx, req)
 	if err != nil && rejected != nil {
 		n.cfg.Metrics.Ahead(ctx, req.Target.Kind, rejected)
 		return nil, rejected

@@ -7,7 +7,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/modules/completion"
-	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -60,14 +59,18 @@ type holdings struct {
 
 // Has ignores provisional copies, because a node may have replaced them. A go.mod counts only together with its checksum record.
 func (h holdings) Has(ctx context.Context, t target.Target) bool {
-	obj := h.open(store.Unused(ctx), t.String())
+	obj := h.peek(ctx, t.String())
 	if obj == nil {
 		return false
 	}
 	_ = obj.Body.Close()
 	if databases := *h.databases.Load(); obj.Verified && len(databases) > 0 {
 		lookup, err := target.ForLookup(databases[0].Name(), t.Module())
-		return err != nil || h.read(store.Unused(ctx), lookup.String()).Object != nil
+		if err != nil {
+			return true
+		}
+		record := h.peek(ctx, lookup.String())
+		return record != nil && record.Body.Close() == nil
 	}
 	return true
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/source/hang"
-	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -84,7 +83,7 @@ func (c *Cache) isModule(ctx context.Context, path string) bool {
 func (c *Cache) evidence(ctx context.Context, t target.Target, failure error) absence.Evidence {
 	stored := func(parent string) []string { return pkgpath.Candidates(t, c.inventory(ctx, parent).With(resolve.Zip)) }
 	open := func(ctx context.Context, zip target.Target) (*cacheapi.Object, error) {
-		if obj := c.open(store.Unused(ctx), zip.String()); obj != nil {
+		if obj := c.peek(ctx, zip.String()); obj != nil {
 			return obj, nil
 		}
 		return nil, fs.ErrNotExist

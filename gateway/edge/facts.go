@@ -11,7 +11,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/policy"
-	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -52,7 +51,7 @@ func (c *Cache) saveFacts(f *moduleFacts) {
 // contentKey returns the key for the zip that the edge would serve. h1 is its hash if it is in memory.
 func (c *Cache) contentKey(ctx context.Context, m module.Version, h1 string) string {
 	if t, err := target.ForVersion(m, target.Zip); err == nil && h1 == "" {
-		if obj := c.open(store.Unused(ctx), t.String()); obj != nil {
+		if obj := c.peek(ctx, t.String()); obj != nil {
 			h1 = obj.H1
 			_ = obj.Body.Close()
 		}

@@ -46,8 +46,17 @@ func within[T any](c *Cache, do func() (T, error), discard func(T)) (T, error) {
 	return result, err
 }
 
-// open returns a stored object, or nil.
+// open is like peek, and delays the eviction of the object.
 func (c *Cache) open(ctx context.Context, name string) *cacheapi.Object {
+	obj := c.peek(ctx, name)
+	if s := c.stateFor(name); obj != nil && s != nil {
+		s.disk.Use(name)
+	}
+	return obj
+}
+
+// peek returns a stored object, or nil.
+func (c *Cache) peek(ctx context.Context, name string) *cacheapi.Object {
 	s := c.stateFor(name)
 	if s == nil {
 		return nil

@@ -53,6 +53,9 @@ type Request struct {
 	// Whole makes a node delay its response until the object is complete and verified, so that its
 	// size and digest are known and Body can seek. HEAD, range and conditional requests need it.
 	Whole bool
+	// Unused keeps a hit from delaying the eviction of the object, as for a read that copies or inspects it.
+	// A purpose without purpose.CountAsUse has the same effect. It does not pass between members.
+	Unused bool
 	// Hops counts the nodes that have forwarded the request. Nodes forward only if Hops is 0.
 	Hops int
 	// Refresh is the number of the module's latest refresh order that the caller knows of (see

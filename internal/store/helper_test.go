@@ -83,6 +83,7 @@ func read(t testing.TB, d *Disk, name string) (string, error) {
 		return "", err
 	}
 	defer o.File.Close()
+	d.Use(name)
 	b, err := io.ReadAll(o.File)
 	if err != nil {
 		t.Fatal(err)

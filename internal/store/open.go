@@ -34,17 +34,14 @@ func (d *Disk) Open(ctx context.Context, name string) (*Object, error) {
 	if err := d.Dead(); err != nil {
 		return nil, err
 	}
-	o := d.openChecked(name, path)
-	if o == nil {
-		if o, err = d.openSlow(ctx, name, path); err != nil {
-			return nil, err
-		}
+	if o := d.openChecked(name, path); o != nil {
+		return o, nil
 	}
-	if ctx.Value(unusedKey{}) == nil {
-		d.uses.record(name)
-	}
-	return o, nil
+	return d.openSlow(ctx, name, path)
 }
+
+// Use implements Store.
+func (d *Disk) Use(name string) { d.uses.record(name) }
 
 // openSlow locks the name and opens a file that is missing or needs verification. If the index is
 // complete and has no entry for the file, a miss is likely, so openSlow waits only up to the Patience

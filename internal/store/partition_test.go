@@ -2,7 +2,6 @@ package store
 
 import (
 	"cmp"
-	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -248,18 +247,15 @@ func TestOpenUpdatesTheLastUseTimeUnlessTheContextOptsOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	sums := mustSums(t, d)
-	open := func(ctx context.Context) {
-		o, err := d.Open(ctx, "a/1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		o.File.Close()
+	o, err := d.Open(t.Context(), "a/1")
+	if err != nil {
+		t.Fatal(err)
 	}
-	open(Unused(t.Context()))
+	o.File.Close()
 	if used := mustKeys(t, d, 1)[0].Used; !used.Equal(longAgo) {
 		t.Errorf("used at %v, want %v", used, longAgo)
 	}
-	open(t.Context())
+	d.Use("a/1")
 	if used := mustKeys(t, d, 1)[0].Used; time.Since(used) > time.Minute {
 		t.Errorf("used at %v, want now", used)
 	}

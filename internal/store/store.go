@@ -25,8 +25,7 @@
 // The store does not fetch, retry or consult a checksum database. Callers verify content before
 // they commit it; DiskConfig.Inspect verifies files whose index entry was lost.
 //
-// Features keep their own records in Disk.Tables. Package storetest has the tests that both
-// implementations, Disk and Mem, must pass.
+// Features keep their own records in Disk.Tables. Package storetest opens a Disk for tests.
 package store
 
 import (
@@ -48,12 +47,6 @@ type File interface {
 	io.Seeker
 	io.Closer
 }
-
-type unusedKey struct{}
-
-// Unused returns a context in which Open does not count as a use of the object, and so does not
-// delay its eviction. It is meant for internal reads such as replication.
-func Unused(ctx context.Context) context.Context { return context.WithValue(ctx, unusedKey{}, true) }
 
 type progressKey struct{}
 
@@ -99,6 +92,8 @@ type Store interface {
 	// *CorruptError, which also matches fs.ErrNotExist, if it was corrupt. After any other error,
 	// the object may or may not exist.
 	Open(ctx context.Context, name string) (*Object, error)
+	// Use delays the eviction of an object that has been read for a client. Reading alone does not.
+	Use(name string)
 	// Stat returns an object's entry without verifying its content. It returns fs.ErrNotExist for a
 	// missing object, and also for an unindexed file that Open would verify and index.
 	Stat(name string) (Entry, error)

@@ -85,40 +85,39 @@ type Leaver interface {
 type Config struct {
 	Self       string // this member's ID
 	Membership Membership
-	Conns      Conns     // never used to connect to this member itself
-	Reporter   Reporter  // optional
-	Holder     Holder    // nil on a gateway
-	Leaver     Leaver    // nil on a gateway
-	Scrubber   Scrubber  // nil on a gateway
-	Auditor    Auditor   // nil on a gateway
-	Inventory  Inventory // nil on a gateway
+	Conns      Conns // never used to connect to this member itself
+	Reporter   Reporter
+	Holder     Holder
+	Leaver     Leaver
+	Scrubber   Scrubber
+	Auditor    Auditor
+	Inventory  Inventory
 	// Archived lists the archived versions matching n as MODULE@VERSION. It is nil without an
 	// archive.
 	Archived func(ctx context.Context, n modname.Name) ([]string, *ringmodv1.Gap)
 	// Archive is used by imports and purges. It is nil without an archive.
 	Archive *Archive
-	// SetReplicas sets the cluster-wide replication factor. It is nil on a gateway.
+	// SetReplicas sets the cluster-wide replication factor.
 	SetReplicas func(ctx context.Context, count int) error
-	// ConfirmHash, if set, returns once the cluster will refuse other content for an imported .mod or zip.
+	// ConfirmHash returns once the cluster will refuse other content for an imported .mod or zip.
 	// It is called for the files that neither a checksum database nor a writable archive covers.
 	ConfirmHash func(ctx context.Context, t target.Target, h1 string) error
-	// Disk and Replicas protect imported versions from eviction. If they are nil, imports are neither limited nor kept.
+	// Disk and Replicas protect imported versions from eviction.
 	Disk      ImportDisk
 	Replicas  Replicas
-	Purges    Purges          // if nil, Purge and Purges return Unimplemented
-	Filler    Filler          // nil on a gateway
-	Refreshes *Refreshes      // if nil, Refresh is unimplemented
-	Publisher Publisher       // nil on a gateway
+	Purges    Purges
+	Filler    Filler
+	Refreshes *Refreshes
+	Publisher Publisher
 	Ending    <-chan struct{} // optional; closed when the member starts to shut down
 	Logger    *slog.Logger    // if nil, logs are discarded
 
-	// WorkingSet, if set, returns the working set of this node's region.
+	// WorkingSet returns the working set of this node's region.
 	WorkingSet func() *ringmodv1.WorkingSet
-	// Traffic, if set, returns the daily traffic of the cluster that the status describes. It may update its working sets.
+	// Traffic returns the daily traffic of the cluster that the status describes. It may update its working sets.
 	Traffic func(context.Context, *ringmodv1.StatusResponse) *ringmodv1.Traffic
 
-	// Verifies reports whether this node verifies a module against a checksum database. If it is nil,
-	// the purge of a version always includes its go.mod file.
+	// Verifies reports whether this node verifies a module against a checksum database.
 	Verifies func(path string) bool
 }
 

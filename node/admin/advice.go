@@ -13,7 +13,6 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/source/upstream"
-	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -135,12 +134,9 @@ func (s *service) readCached(ctx context.Context, v *ring.View, t target.Target)
 }
 
 func (s *service) peek(ctx context.Context, id string, t target.Target) (*cacheapi.Object, error) {
-	req := cacheapi.Request{Target: t, Mode: cacheapi.Peek}
+	req := cacheapi.Request{Target: t, Mode: cacheapi.Peek, Unused: true}
 	if id == s.cfg.Self {
-		if s.cfg.Filler == nil {
-			return nil, errNotCached
-		}
-		return s.cfg.Filler.Get(store.Unused(ctx), req)
+		return s.cfg.Filler.Get(ctx, req)
 	}
 	conn, err := s.cfg.Conns.Conn(id)
 	if err != nil {

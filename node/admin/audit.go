@@ -98,9 +98,6 @@ func checkAudit(modules []string) error {
 }
 
 func (s *service) auditLocal(ctx context.Context, req *ringmodv1.AuditRequest, send func(*ringmodv1.AuditResponse) error) error {
-	if s.cfg.Auditor == nil {
-		return s.errGateway()
-	}
 	last := &ringmodv1.AuditResponse{NodeId: s.cfg.Self}
 	next := func() *ringmodv1.AuditResponse {
 		return &ringmodv1.AuditResponse{NodeId: s.cfg.Self, Looked: last.GetLooked(), Total: last.GetTotal(), Troubled: last.GetTroubled(), Trouble: last.GetTrouble()}

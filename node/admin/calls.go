@@ -26,10 +26,6 @@ const callTimeout = 2 * time.Second
 
 var errMismatch = errors.New("the response is from a different member or does not match the request")
 
-func (s *service) errGateway() error {
-	return malformed(s.cfg.Self + " is a gateway and stores no modules")
-}
-
 // nodes returns the nodes of the cluster, and whether each is up.
 func (s *service) nodes() map[string]bool {
 	nodes := make(map[string]bool)

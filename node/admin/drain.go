@@ -48,9 +48,6 @@ const (
 )
 
 func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) error {
-	if s.cfg.Leaver == nil {
-		return errDrainGateway(s.cfg.Self)
-	}
 	ctx := stream.Context()
 	err := s.cfg.Leaver.Drain(context.WithoutCancel(ctx), req.GetStreamTimeout().AsDuration())
 	switch {
@@ -67,7 +64,7 @@ func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 		}
 		r := drainProgress(h)
 		r.Replicated = h.Gone && h.Known && h.Declined == 0 && h.Lost == 0
-		if s.cfg.Reporter != nil && h.Objects > 0 {
+		if h.Objects > 0 {
 			r.TimeLeft = s.cfg.Reporter.Report().GetTimeLeft()
 		}
 		if err := stream.Send(r); err != nil || h.Gone {

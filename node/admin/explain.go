@@ -47,9 +47,7 @@ func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_
 			}
 			return nil
 		})
-		if s.cfg.Purges != nil {
-			x.Tombstone = s.cfg.Purges.Explain(t.String())
-		}
+		x.Tombstone = s.cfg.Purges.Explain(t.String())
 		resp.Objects = append(resp.Objects, x)
 	}
 	resp.Findings, resp.Advice = waitAdvice()
@@ -104,9 +102,6 @@ func (s *service) holdings(ctx context.Context, v *ring.View, targets []target.T
 }
 
 func (s *service) localHoldings(ctx context.Context, targets []target.Target) ([]*ringmodv1.Holding, error) {
-	if s.cfg.Holder == nil {
-		return nil, s.errGateway()
-	}
 	all := make([]*ringmodv1.Holding, len(targets))
 	for i, t := range targets {
 		var err error

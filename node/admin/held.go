@@ -46,9 +46,6 @@ func (s *service) Held(ctx context.Context, req *ringmodv1.HeldRequest) (_ *ring
 }
 
 func (s *service) heldLocal(ctx context.Context, n modname.Name, near bool) (*ringmodv1.HeldResponse, error) {
-	if s.cfg.Inventory == nil {
-		return nil, s.errGateway()
-	}
 	resp := &ringmodv1.HeldResponse{}
 	var err error
 	if resp.Versions, resp.More, err = s.cfg.Inventory.Versions(ctx, n); err != nil || !near || len(resp.GetVersions()) > 0 {

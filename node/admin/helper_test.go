@@ -1,8 +1,10 @@
 package admin_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"math"
 	"net"
 	"slices"
 	"strings"
@@ -17,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/memconn"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -122,9 +125,15 @@ func (c *cluster) behaviorInterceptor(id string) grpc.UnaryServerInterceptor {
 }
 
 func (c *cluster) config(id string) admin.Config {
-	cfg := admin.Config{
-		Purges: c.purger, Refreshes: c.refreshes(id),
-		Self: id, Membership: c, Conns: fakeConns{c, id},
+	return admin.Config{
+		Purges: cmp.Or[admin.Purges](c.purger, &fakePurger{}), Refreshes: c.refreshes(id),
+		Holder: fakeHolder{c, id}, Leaver: &fakeLeaver{}, Auditor: cmp.Or(c.auditors[id], &fakeAuditor{}), Inventory: c.inventories[id], Filler: c.filler,
+		Disk: emptyDisk{}, Replicas: noReplicas{},
+		ConfirmHash: func(context.Context, target.Target, string) error { return nil },
+		WorkingSet:  func() *ringmodv1.WorkingSet { return nil },
+		Traffic:     func(context.Context, *ringmodv1.StatusResponse) *ringmodv1.Traffic { return nil },
+		Verifies:    func(string) bool { return false },
+		Self:        id, Membership: c, Conns: fakeConns{c, id},
 		Reporter: &admin.Local{
 			Version: "v1-" + id, Started: time.Now(), View: c.View, Fills: func() int { return len(id) },
 			Gateways: func() []*ringmodv1.GatewayReport { return c.gateways[id] },
@@ -133,19 +142,6 @@ func (c *cluster) config(id string) admin.Config {
 			},
 		},
 	}
-	if _, ok := c.view.Find(id); ok {
-		cfg.Holder = fakeHolder{c, id}
-	}
-	if a := c.auditors[id]; a != nil {
-		cfg.Auditor = a
-	}
-	if s := c.inventories[id]; s != nil {
-		cfg.Inventory = s
-	}
-	if c.filler != nil {
-		cfg.Filler = c.filler
-	}
-	return cfg
 }
 
 // operator returns an AdminService client for the member.
@@ -235,3 +231,18 @@ func (h fakeHolder) Holding(_ context.Context, t target.Target) (*ringmodv1.Hold
 }
 
 func seconds(n int) *durationpb.Duration { return durationpb.New(time.Duration(n) * time.Second) }
+
+// emptyDisk implements admin.ImportDisk.
+type emptyDisk struct{}
+
+func (emptyDisk) Room(context.Context) (int64, error)          { return math.MaxInt64, nil }
+func (emptyDisk) FreeRoom() int64                              { return math.MaxInt64 }
+func (emptyDisk) KeepCost(_ string, size int64) (int64, error) { return size, nil }
+
+// noReplicas implements admin.Replicas.
+type noReplicas struct{}
+
+func (noReplicas) Keep(context.Context, target.Target, store.KeepMark) (bool, error) {
+	return true, nil
+}
+func (noReplicas) HandOver(context.Context, target.Target) error { return nil }

@@ -50,9 +50,6 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 	ctx, cancel := s.withShutdown(stream.Context())
 	defer cancel()
 	defer s.finish(ctx, "Import", &err)
-	if s.cfg.Filler == nil {
-		return malformed("this is a gateway and stores no modules: set --addr to a node")
-	}
 	if err := s.checkNotLeaving(); err != nil {
 		return err
 	}
@@ -390,7 +387,7 @@ func (i *importer) fetch(ctx context.Context, req cacheapi.Request, b *importedF
 	case req.Target.Kind.Sumdb():
 	case i.retention.secure != nil:
 		err = i.retention.secure(ctx, req.Target, obj)
-	case i.cfg.ConfirmHash != nil && !obj.Verified && obj.H1 != "":
+	case !obj.Verified && obj.H1 != "":
 		err = i.cfg.ConfirmHash(ctx, req.Target, obj.H1)
 	}
 	return obj.Source == cacheapi.Disk, err

@@ -34,9 +34,6 @@ func (s *service) Publish(stream grpc.ClientStreamingServer[ringmodv1.PublishReq
 	ctx, cancel := s.withShutdown(stream.Context())
 	defer cancel()
 	defer s.finish(ctx, "Publish", &err)
-	if s.cfg.Publisher == nil {
-		return malformed("this is a gateway and stores no modules: set --addr to a node")
-	}
 	file, err := sysfile.NewTemp()
 	if err != nil {
 		return err

@@ -8,8 +8,6 @@ import (
 
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
@@ -32,13 +30,8 @@ type Purges interface {
 // relistTimeout is short, because a lift has already waited for any node that is down.
 const relistTimeout = time.Second
 
-var errNoPurges = status.Error(codes.Unimplemented, "this member stores no modules and cannot run purges")
-
 func (s *service) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (_ *ringmodv1.PurgeResponse, err error) {
 	defer s.finish(ctx, "Purge", &err)
-	if s.cfg.Purges == nil {
-		return nil, errNoPurges
-	}
 	names, err := purgeNames(req)
 	if err != nil {
 		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
@@ -106,9 +99,6 @@ const purgesPerMessage = 256 // maximum records in a PurgesResponse; documented 
 
 func (s *service) Purges(_ *ringmodv1.PurgesRequest, stream grpc.ServerStreamingServer[ringmodv1.PurgesResponse]) (err error) {
 	defer s.finish(stream.Context(), "Purges", &err)
-	if s.cfg.Purges == nil {
-		return errNoPurges
-	}
 	var gaps []*ringmodv1.Gap
 	for id, up := range s.nodes() {
 		if !up {

@@ -41,7 +41,7 @@ func (s *service) planPurge(ctx context.Context, names []purge.Name, m module.Ve
 		s.gaps.Add(gap)
 	}
 	goMod, err := target.ForVersion(m, target.Mod)
-	if err != nil || s.cfg.Verifies == nil || s.cfg.Purges == nil {
+	if err != nil {
 		return p
 	}
 	p.goMod = goMod

@@ -8,9 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -112,14 +109,6 @@ func TestPurgesAreListedInPagesOf256(t *testing.T) {
 		if !errors.Is(err, io.EOF) || !slices.Equal(got, want) {
 			t.Errorf("got pages of %v, %v, want %v", got, err, want)
 		}
-	}
-}
-
-func TestPurgeIsUnimplementedWithoutAPurger(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, entry("n1", "eu", ""))
-	if _, err := c.operator("n1").Purge(t.Context(), moduleRequest("example.com/m", "")); status.Code(err) != codes.Unimplemented {
-		t.Errorf("got %v, want Unimplemented", err)
 	}
 }
 

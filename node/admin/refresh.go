@@ -67,9 +67,6 @@ const maxInvalidations = 256 // maximum refresh orders per Outdate request; see 
 // carries the order's number, in case the coordinator has not yet received the broadcast.
 func (s *service) Refresh(ctx context.Context, req *ringmodv1.RefreshRequest) (_ *ringmodv1.RefreshResponse, err error) {
 	defer s.finish(ctx, "Refresh", &err)
-	if s.cfg.Refreshes == nil {
-		return nil, status.Error(codes.Unimplemented, "this member has no upstream to refresh from")
-	}
 	subject, targets, err := refreshTargets(req)
 	if err == nil {
 		err = subject.Check()
@@ -149,9 +146,6 @@ func (s *service) renew(ctx context.Context, t target.Target, number uint64, exp
 }
 
 func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]byte, error) {
-	if s.cfg.Filler == nil {
-		return nil, nil
-	}
 	obj, err := s.cfg.Filler.Get(ctx, cacheapi.Request{Target: t, Mode: cacheapi.AllowFill, Refresh: number})
 	return cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 }
@@ -187,7 +181,7 @@ func (s *service) invalidate(ctx context.Context, orders ...refresh.Order) (conf
 // invalidateModules makes all members discard their cached version lists of up to maxInvalidations
 // modules. Any other lists expire on their own within a minute.
 func (s *service) invalidateModules(ctx context.Context, paths ...string) {
-	if s.cfg.Refreshes == nil || len(paths) == 0 {
+	if len(paths) == 0 {
 		return
 	}
 	subjects := sliceutil.Map(paths[:min(len(paths), maxInvalidations)], func(path string) refresh.Subject { return refresh.Subject{Path: path} })

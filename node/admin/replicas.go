@@ -32,8 +32,6 @@ func (s *service) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) 
 	switch own, _ := s.localReport(ctx); {
 	case want < 1 || want > ring.MaxReplicas:
 		return nil, status.Errorf(codes.InvalidArgument, "the replication factor must be between 1 and %d, not %d", ring.MaxReplicas, want)
-	case s.cfg.SetReplicas == nil:
-		return nil, s.errGateway()
 	case own.GetJoinError() != "":
 		return nil, status.Errorf(codes.FailedPrecondition, "%s has not reached the cluster; send the command to another node: %s", s.cfg.Self, own.GetJoinError())
 	}

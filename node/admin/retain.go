@@ -61,7 +61,7 @@ func (i *importer) prepareRetention() {
 	if i.cfg.Archive != nil {
 		r.secure = i.cfg.Archive.Secure
 	}
-	if r.secure == nil && i.cfg.Disk != nil {
+	if r.secure == nil {
 		r.limited, r.share, r.room = true, i.ownShare(), float64(min(i.cfg.Disk.FreeRoom()/2, maxUnmeasured))
 	}
 }
@@ -144,9 +144,6 @@ var errOnlyInMemory = errors.New("the disk has not accepted the file")
 // keep marks the version of t, which write has stored. If t is not on the disk, it calls write once more:
 // t may have been evicted before it had the mark, or the node may hold it only in memory.
 func (i *importer) keep(ctx context.Context, t target.Target, write func() (existed bool, err error)) error {
-	if i.cfg.Replicas == nil {
-		return nil
-	}
 	stored, err := i.cfg.Replicas.Keep(ctx, t, i.retention.mark)
 	if i.retention.secure != nil { // the archive has it
 		return nil
@@ -209,7 +206,7 @@ func (r *retention) noteProgress() {
 // awaitReplication waits until files that cannot be fetched again are replicated, or for long enough
 // that the replicas know that they are behind, which keeps this node from being removed if it fails.
 func (i *importer) awaitReplication(ctx context.Context) {
-	for end := time.Now().Add(3 * time.Second); i.cfg.Reporter != nil && time.Now().Before(end); {
+	for end := time.Now().Add(3 * time.Second); time.Now().Before(end); {
 		if r := i.cfg.Reporter.Report(); !r.GetCannotRefetch() || r.GetReplicationLag() == nil || work.Sleep(ctx, 50*time.Millisecond) != nil {
 			return
 		}

@@ -92,7 +92,7 @@ func (s *service) withShutdown(parent context.Context) (context.Context, func())
 
 func (s *service) nodesToScrub(req *ringmodv1.ScrubRequest) ([]string, error) {
 	if req.GetLocal() {
-		if !slices.Equal(req.GetNodeIds(), []string{s.cfg.Self}) || s.cfg.Scrubber == nil {
+		if !slices.Equal(req.GetNodeIds(), []string{s.cfg.Self}) {
 			return nil, malformed("this is " + s.cfg.Self + ", not the node to scrub")
 		}
 		return req.GetNodeIds(), nil
@@ -144,9 +144,6 @@ func detailOf(err error) *ringmodv1.ErrorDetail {
 }
 
 func (s *service) scrubLocal(ctx context.Context, req *ringmodv1.ScrubRequest, send func(*ringmodv1.ScrubResponse) error) error {
-	if s.cfg.Scrubber == nil {
-		return s.errGateway()
-	}
 	s.operatorLog(ctx).InfoContext(ctx, "scrub requested", "all", req.GetAll())
 	rate := int64(min(req.GetBytesPerSecond(), 1<<40))
 	return s.cfg.Scrubber.ScrubNow(ctx, rate, req.GetAll(), func(p scrub.Progress) error {

@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -75,9 +74,7 @@ func (s *service) status(ctx context.Context, req *ringmodv1.StatusRequest) *rin
 	}
 	s.addReports(ctx, resp.GetMembers())
 	if !req.GetLocal() {
-		if s.cfg.Traffic != nil {
-			resp.Traffic = s.cfg.Traffic(ctx, resp)
-		}
+		resp.Traffic = s.cfg.Traffic(ctx, resp)
 		capacity.Assess(resp, s.cfg.Membership.View())
 		resp.Health, resp.Rotations = health.Judge(resp, time.Now()), health.Rotations(resp)
 	}
@@ -139,17 +136,10 @@ func dedupeGateways(members []*ringmodv1.MemberStatus) {
 }
 
 func (s *service) localReport(context.Context) (*ringmodv1.MemberReport, error) {
-	if s.cfg.Reporter == nil {
-		return nil, errors.ErrUnsupported
-	}
 	r := s.cfg.Reporter.Report()
-	if s.cfg.WorkingSet != nil {
-		r.WorkingSet = s.cfg.WorkingSet()
-	}
-	if s.cfg.Leaver != nil {
-		h, _ := s.cfg.Leaver.Handover()
-		r.DrainWaiting = h.Waiting
-	}
+	r.WorkingSet = s.cfg.WorkingSet()
+	h, _ := s.cfg.Leaver.Handover()
+	r.DrainWaiting = h.Waiting
 	return r, nil
 }
 

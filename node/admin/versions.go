@@ -15,9 +15,6 @@ import (
 )
 
 func (s *service) describeLocal(ctx context.Context, path string) (*ringmodv1.HeldResponse, error) {
-	if s.cfg.Inventory == nil {
-		return nil, s.errGateway()
-	}
 	versions, err := s.cfg.Inventory.Describe(ctx, path)
 	if err != nil {
 		return nil, err

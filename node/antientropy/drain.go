@@ -161,7 +161,7 @@ func (r *round) heirFailed(id string, err error) {
 // inspect opens and closes an indexed object whose file is missing or has the wrong size. Opening
 // it makes the store record a truncated file as lost, which triggers a repair.
 func (r *round) inspect(ctx context.Context, name string) {
-	if obj, err := r.cfg.Store.Open(store.Unused(ctx), name); err == nil {
+	if obj, err := r.cfg.Store.Open(ctx, name); err == nil {
 		obj.File.Close()
 	}
 }

@@ -86,7 +86,7 @@ type Config struct {
 	ReadOnly bool
 	Catalog  string           // path of the catalog file; "" keeps it in memory
 	Verifier *verify.Verifier // if nil, a new one is created
-	// Tables stores the table of archived versions. If nil, the table is disabled.
+	// Tables stores the table of archived versions.
 	Tables table.DB
 	// Private holds the path patterns of private modules. After listing the archive, the Keeper
 	// reads only these modules' .info files, to find versions added by 'ringmod publish'.

@@ -1,6 +1,7 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,7 +56,7 @@ func newFixture(t *testing.T) *fixture {
 // start starts a new Keeper, as after a process restart.
 func (w *fixture) start() {
 	ctx, cancel := context.WithCancel(context.Background())
-	w.keeper = New(Config{Archive: w.archive, Disk: w.disk, Tables: w.tables, Purges: w.purges, Mine: func(target.Target) bool { return w.mine }})
+	w.keeper = New(Config{Archive: w.archive, Disk: w.disk, Tables: cmp.Or(w.tables, w.disk.Tables()), Purges: w.purges, Mine: func(target.Target) bool { return w.mine }})
 	w.keeper.Use(stubNode{}, func(string) Database { return Database{} })
 	done := make(chan struct{})
 	go func() { defer close(done); _ = w.keeper.Run(ctx) }()

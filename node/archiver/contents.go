@@ -117,7 +117,7 @@ func (c *Contents) Sync() bool { return c.save() == nil && !c.isDamaged() && c.l
 
 // isDamaged reports whether the table has lost rows since the start of the last listing.
 func (c *Contents) isDamaged() bool {
-	return c.cfg.Tables != nil && int64(c.cfg.Tables.Damage(ContentsTable)) != c.damage.Load()
+	return int64(c.cfg.Tables.Damage(ContentsTable)) != c.damage.Load()
 }
 
 func (c *Contents) startListing() {
@@ -153,9 +153,6 @@ func versionOfKey(key string) module.Version {
 // add queues a row for a .zip, .mod or .info file, and returns its key and the number of queued
 // rows. For any other file, or if the table is disabled, key is "".
 func (c *Contents) add(file archive.Info, from provenance) (key string, unsaved int) {
-	if c.cfg.Tables == nil {
-		return "", 0
-	}
 	t, err := target.Parse(file.Name)
 	isModuleFile := t.Kind == target.Zip || t.Kind == target.Mod || t.Kind == target.Info
 	if err != nil || !isModuleFile {
@@ -286,9 +283,6 @@ type completeListing struct {
 // that it lacks, and adds the published versions whose zip it lacks to lostTable. It also reads the
 // .info files of new private versions, to find those added by 'ringmod publish'.
 func (c *Contents) reconcile(ctx context.Context, store archive.Store, found completeListing) (err error) {
-	if c.cfg.Tables == nil {
-		return nil
-	}
 	defer func() { c.listed.Store(err == nil) }()
 	if err := c.save(); err != nil {
 		return err

@@ -112,9 +112,6 @@ func (k *Keeper) requeue(lost []store.Entry) error {
 	for _, e := range lost {
 		k.queue.add(e, time.Now(), true) // if the queue is full, a sweep finds the file
 	}
-	if k.cfg.Tables == nil {
-		return err
-	}
 	rows, readErr := table.Missing(k.cfg.Tables, unarchivedTable, names)
 	return cmp.Or(err, readErr, table.ApplyInBatches(k.cfg.Tables, rows))
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io/fs"
 
-	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -23,9 +22,6 @@ type goneVersions struct {
 // checkPublished updates lostTable and k.gone. It stops at the first version that is gone, so that a large
 // loss costs few requests. If it cannot find out, the previous result stands.
 func (k *Keeper) checkPublished(ctx context.Context) {
-	if k.cfg.Tables == nil {
-		return
-	}
 	for from, more := "", true; more; more = from != "" {
 		rows, next, err := k.cfg.Tables.Scan(lostTable, from, contentsPage)
 		for i := 0; i < len(rows) && err == nil; i++ {
@@ -59,7 +55,7 @@ func (k *Keeper) isGone(ctx context.Context, row table.Row) (bool, error) {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
-	if cached, err := k.cfg.Disk.Open(store.Unused(ctx), zip.String()); err == nil {
+	if cached, err := k.cfg.Disk.Open(ctx, zip.String()); err == nil {
 		return false, cached.File.Close()
 	}
 	return k.cfg.Copied == nil || !k.cfg.Copied(ctx, zip), nil

@@ -42,7 +42,7 @@ func (k *Keeper) sweep(ctx context.Context, urgent bool) error {
 		return nil
 	}
 	each := k.eachInIndex // also works while the table cannot be written
-	if k.cfg.Tables != nil && k.cfg.Tables.Stats().Objects > sweepPage && k.updateUnarchived(ctx) == nil {
+	if k.cfg.Tables.Stats().Objects > sweepPage && k.updateUnarchived(ctx) == nil {
 		each = k.eachInTable
 	}
 	err := each(ctx, enqueue)

@@ -147,7 +147,7 @@ var errNotCached = errors.New("no longer cached")
 // putCached archives the node's copy of t and returns its entry.
 func (k *Keeper) putCached(ctx context.Context, t target.Target) (store.Entry, error) {
 	lastPurge := k.cfg.Purges.Ordered(t.Module())
-	obj, err := k.cfg.Disk.Open(store.Unused(ctx), t.String())
+	obj, err := k.cfg.Disk.Open(ctx, t.String())
 	if errors.Is(err, fs.ErrNotExist) {
 		err = errNotCached
 	}
@@ -291,7 +291,7 @@ func (k *Keeper) applyRetractions(ctx context.Context, t target.Target, done []s
 	ctx, cancel := withTransferTimeout(ctx, 0)
 	defer cancel()
 	var data []byte
-	if obj, notCached := k.cfg.Disk.Open(store.Unused(ctx), mod.String()); notCached == nil {
+	if obj, notCached := k.cfg.Disk.Open(ctx, mod.String()); notCached == nil {
 		data, err = io.ReadAll(obj.File)
 		_ = obj.File.Close()
 	} else if data, err = archive.Read(ctx, k.store, mod.String(), maxText); errors.Is(err, fs.ErrNotExist) {

@@ -15,7 +15,6 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/verify"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/internal/source/upstream"
-	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -157,7 +156,7 @@ func verdictOf(cached origin, reply upstreamReply) verdict {
 
 // cachedOrigin returns the origin in a cached .info file, without marking it as recently used.
 func (a *Auditor) cachedOrigin(ctx context.Context, name string) (origin, error) {
-	obj, err := a.cfg.Disk.Open(store.Unused(ctx), name)
+	obj, err := a.cfg.Disk.Open(ctx, name)
 	if err != nil {
 		return origin{}, err
 	}

@@ -153,7 +153,7 @@ func (r *Releaser) checkFile(ctx context.Context, name string) error {
 		return err
 	}
 	defer theirs.Body.Close()
-	ours, err := r.Disk.Open(store.Unused(ctx), name)
+	ours, err := r.Disk.Open(ctx, name)
 	if err != nil {
 		return err
 	}

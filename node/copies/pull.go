@@ -14,7 +14,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
-	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/ring"
@@ -194,7 +193,7 @@ func (k *Keeper) Pull(ctx context.Context, t target.Target, sha256 [32]byte, hol
 	p := &pull{target: t, digest: sha256, holder: holder, done: make(chan pullResult, 1)}
 	view := k.cfg.View()
 	if i, in := view.Find(holder); in && view.Member(i).Region != k.cfg.Region { // a slow link must not occupy the workers
-		k.pullOne(store.Unused(ctx), p)
+		k.pullOne(ctx, p)
 		o := <-p.done
 		return o.result == pulledOK, o.err
 	}
@@ -279,7 +278,7 @@ func (k *Keeper) isIntact(ctx context.Context, t target.Target) bool {
 	if !t.Kind.Immutable() {
 		return false
 	}
-	obj, err := k.cfg.Store.Open(store.Unused(ctx), t.String())
+	obj, err := k.cfg.Store.Open(ctx, t.String())
 	if err != nil {
 		return false
 	}

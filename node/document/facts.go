@@ -92,7 +92,7 @@ func (f *facts) read(ctx context.Context, version string, file resolve.Files, mo
 	if err != nil || ctx.Err() != nil {
 		return nil
 	}
-	obj, err := f.Files.Open(ctx, t)
+	obj, err := f.Files.Use(ctx, t)
 	if err != nil && cached && f.Routes.Peers != nil {
 		obj, err = f.Routes.Peers.Peek(ctx, t)
 	}

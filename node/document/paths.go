@@ -10,7 +10,6 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/absence"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
-	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/fault"
 )
@@ -126,7 +125,7 @@ func (d *Documents) zipVersions(ctx context.Context, path string, withArchive bo
 
 // openStored opens a zip on any node or in the archive.
 func (d *Documents) openStored(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
-	obj, err := d.Files.Open(store.Unused(ctx), t)
+	obj, err := d.Files.Open(ctx, t)
 	if err != nil && d.Routes.Peers != nil {
 		obj, err = d.Routes.Peers.Peek(ctx, t)
 	}

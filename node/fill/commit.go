@@ -8,7 +8,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
-	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/fault"
 )
@@ -58,7 +57,7 @@ func (f *operation) fixCommit(ctx context.Context, t target.Target) error {
 		return nil
 	}
 	info, _ := t.Sibling(target.Info)
-	if f.useInfo(f.Files.Open(store.Unused(ctx), info)) == nil {
+	if f.useInfo(f.Files.Open(ctx, info)) == nil {
 		return nil
 	}
 	mayFix := f.IsDirect(t.Path) && f.options.May(purpose.MakePermanent) && !f.Routes.Upstream.Offline()

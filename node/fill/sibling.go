@@ -13,7 +13,6 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/content"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/source/upstream"
-	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/modbody"
 	"github.com/ringmod/ringmod/node/route"
@@ -45,7 +44,7 @@ func (f *operation) compareSibling(ctx context.Context, c candidate, others hold
 // compareOwnSibling compares a file that another region or coordinator has fetched with this node's copy of its sibling.
 // That node may have been unable to reach this one.
 func (f *Fills) compareOwnSibling(ctx context.Context, c candidate) content.Sibling {
-	own, err := f.Files.Open(store.Unused(ctx), c.sibling)
+	own, err := f.Files.Open(ctx, c.sibling)
 	if err != nil {
 		return content.SiblingAbsent
 	}
@@ -66,7 +65,6 @@ func (f *Fills) compareOwnSibling(ctx context.Context, c candidate) content.Sibl
 // storedMod returns the go.mod in a copy of t, a candidate's sibling. found reports whether it has read a copy.
 // data is nil if that is a zip without a go.mod.
 func (f *operation) storedMod(ctx context.Context, t target.Target, others holdings, useArchive bool) (data []byte, found bool, err error) {
-	ctx = store.Unused(ctx)
 	read := func(obj *cacheapi.Object, err error) ([]byte, error) {
 		if err != nil {
 			return nil, err

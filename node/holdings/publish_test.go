@@ -39,7 +39,7 @@ func TestPublicationMustMatchEveryCopyAndRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	mem := storetest.NewDisk(t)
-	n := PublishingNode{Node: node.New(node.Config{Store: mem, Documents: mem, Source: offline{}}), Archive: archiver.New(archiver.Config{Archive: empty, Purges: purge.NewSet()})}
+	n := PublishingNode{Node: node.New(node.Config{Store: mem, Documents: mem, Source: offline{}}), Archive: archiver.New(archiver.Config{Archive: empty, Tables: storetest.NewDisk(t).Tables(), Purges: purge.NewSet()})}
 	for name, tt := range map[string]struct {
 		other   peer
 		records fixedRecords
@@ -106,7 +106,7 @@ func TestCopyBlocksAPublicationUnlessThePublisherWillFindTheExistingZip(t *testi
 			}
 			err = PublishingNode{
 				Node:    node.New(node.Config{Store: mem, Documents: mem, Source: offline{}}),
-				Archive: archiver.New(archiver.Config{Archive: files, Purges: purge.NewSet()}),
+				Archive: archiver.New(archiver.Config{Archive: files, Tables: storetest.NewDisk(t).Tables(), Purges: purge.NewSet()}),
 				Cluster: peers{{copies: tt.other, filling: time.Now().Add(tt.filling)}}.cluster(t),
 				Records: fixedRecords{},
 			}.CheckCopies(t.Context(), zipFile, ourHash, ourHash)

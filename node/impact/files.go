@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/modules/verify"
-	"github.com/ringmod/ringmod/internal/store"
 )
 
 const (
@@ -124,7 +123,7 @@ func (c *fileCache) read(ctx context.Context, name string) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	object, err := c.objects.Open(store.Unused(ctx), name)
+	object, err := c.objects.Open(ctx, name)
 	if err != nil {
 		return nil, err
 	}

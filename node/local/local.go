@@ -43,11 +43,23 @@ func (f *Files) IsPrivate(t target.Target) bool {
 
 // Open returns t from the pending writes, the store or the hot copies, or else fs.ErrNotExist.
 func (f *Files) Open(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
+	return f.open(ctx, t, false)
+}
+
+// Use is like Open, and delays the eviction of t if it is in the store.
+func (f *Files) Use(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
+	return f.open(ctx, t, true)
+}
+
+func (f *Files) open(ctx context.Context, t target.Target, isUse bool) (*cacheapi.Object, error) {
 	if data, proof, ok := f.Writes.Pending(t.String()); ok {
 		return f.Object(t, Small{data, proof}, cacheapi.Disk), nil
 	}
 	defer BeginDiskWait(ctx)()
 	obj, err := f.Store.Open(ctx, t.String())
+	if err == nil && isUse {
+		f.Store.Use(t.String())
+	}
 	if errors.Is(err, fs.ErrNotExist) && f.Hot != nil {
 		obj, err = f.Hot.Open(ctx, t.String())
 	}

@@ -173,8 +173,8 @@ func (s *Scrubber) replaceWithPeerCopy(ctx context.Context, t target.Target, c c
 // modHashInZip returns the hash of the go.mod in this node's zip of mod's version, or else in that of holder, or "".
 func (s *Scrubber) modHashInZip(ctx context.Context, mod target.Target, holder string) string {
 	zip, _ := mod.Sibling(target.Zip) // mod is valid
-	req := cacheapi.Request{Target: zip, Mode: cacheapi.Peek, Hops: 1}
-	obj, err := s.cfg.Node.Get(store.Unused(ctx), req)
+	req := cacheapi.Request{Target: zip, Mode: cacheapi.Peek, Hops: 1, Unused: true}
+	obj, err := s.cfg.Node.Get(ctx, req)
 	if err != nil {
 		obj, err = s.cfg.Nodes.Get(ctx, holder, req, wire.Options{})
 	}

@@ -114,9 +114,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	s.compareView(ctx, req.GetViewDigest(), req.GetViewSeq())
 	ctx, out := newSender(ctx, stream, &s.cfg, queuing.Client(req.GetClient()))
 	defer out.stop()
-	if parsed.Mode == cacheapi.Peek { // copying an object to another node must not protect it from eviction
-		ctx = store.Unused(ctx)
-	}
+	parsed.Unused = parsed.Mode == cacheapi.Peek // copying an object to another node must not protect it from eviction
 	if parsed.Mode == cacheapi.Coordinate {
 		parsed.Searched = req.GetCallerRegion()
 	}

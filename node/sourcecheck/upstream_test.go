@@ -147,7 +147,7 @@ func TestChecksumFileIsAbsentOfflineOnlyIfTheArchiveLacksIt(t *testing.T) {
 			faulty := &archivetest.Moody{Store: empty}
 			faulty.Is(func(string, string) error { return archiveErr })
 			offline := sumdb.Remote{Upstream: &fakeUpstream{err: &cacheapi.Error{Reason: cacheapi.NotCached}}}
-			fetch := WithArchive(offline.Read, archiver.New(archiver.Config{Archive: faulty, Purges: purge.NewSet()}))
+			fetch := WithArchive(offline.Read, archiver.New(archiver.Config{Archive: faulty, Tables: storetest.NewDisk(t).Tables(), Purges: purge.NewSet()}))
 			_, err = fetch(t.Context(), target.MustParse("sumdb/sum.test/lookup/a.test/m@v1.0.0"), cacheapi.Options{})
 			if err == nil || cacheapi.ReasonOf(err).Absent() != absent {
 				t.Errorf("archive error %v: got %v", archiveErr, err)

@@ -21,7 +21,6 @@ import (
 	"github.com/ringmod/ringmod/internal/controlplane/lockout"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
-	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb/vulnsync"
 	"github.com/ringmod/ringmod/node/admin"
@@ -97,7 +96,8 @@ func (b *base) localNodeClient(n *NodeRole) *nodeClient {
 		},
 		peek: func(ctx context.Context, id string, req cacheapi.Request) (*cacheapi.Object, error) {
 			if id == b.ID {
-				return n.node.Get(store.Unused(ctx), req)
+				req.Unused = true
+				return n.node.Get(ctx, req)
 			}
 			return b.peekRemote(ctx, id, req)
 		},

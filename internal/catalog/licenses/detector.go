@@ -97,12 +97,12 @@ func (d *Detector) GetLicenses(ctx context.Context, req *ringmodv1.GetLicensesRe
 	}
 	mode := cacheapi.AllowFill
 	if req.GetPeek() {
-		ctx, mode = store.Unused(ctx), cacheapi.Peek
+		mode = cacheapi.Peek
 	} else if req.GetCachedOnly() {
 		mode = cacheapi.OnlyIfCached
 	}
 	ctx, _ = queuing.Start(ctx, queuing.Client(req.GetClient()), nil)
-	obj, err := d.cfg.Get(ctx, cacheapi.Request{Target: t, Mode: mode, Whole: true})
+	obj, err := d.cfg.Get(ctx, cacheapi.Request{Target: t, Mode: mode, Unused: mode == cacheapi.Peek, Whole: true})
 	if err != nil {
 		return nil, wire.Status(err)
 	}
@@ -172,7 +172,7 @@ func (d *Detector) detectStored(ctx context.Context, name string) {
 	if err != nil || t.Kind != target.Zip || d.known(t) != nil {
 		return
 	}
-	obj, err := d.cfg.Disk.Open(store.Unused(ctx), name)
+	obj, err := d.cfg.Disk.Open(ctx, name)
 	if err != nil {
 		if entry, statErr := d.cfg.Disk.Stat(name); statErr == nil && !errors.Is(err, fs.ErrNotExist) {
 			d.results.put(entry.SHA256, name, d.failure(ctx, t, err))

@@ -67,7 +67,7 @@ func (l *Log) storedTreeSize(ctx context.Context, name string) int64 {
 
 // read returns a small stored file, without counting that as a use.
 func (l *Log) read(ctx context.Context, name string) ([]byte, error) {
-	obj, err := l.cfg.Disk.Open(store.Unused(ctx), name)
+	obj, err := l.cfg.Disk.Open(ctx, name)
 	if err != nil {
 		return nil, err
 	}
