@@ -31,13 +31,16 @@ const (
 	skipFor = 15 * time.Second
 )
 
+// Presence names the nodes that may exist although the view lacks them. *presence.Registry implements it.
+type Presence interface{ Gaps() []*ringmodv1.Gap }
+
 // Cluster is the set of nodes that a query covers. It is safe for concurrent use.
 type Cluster struct {
-	Self   string
-	View   func() *ring.View
-	Conns  fanout.Conns // should fail immediately for nodes that are known to be down
-	Logger *slog.Logger // may be nil
-	Roster *Roster      // may be nil
+	Self     string
+	View     func() *ring.View
+	Conns    fanout.Conns // should fail immediately for nodes that are known to be down
+	Logger   *slog.Logger // may be nil
+	Presence Presence     // may be nil
 
 	skipped sync.Map // node ID to the time.Time until which it is skipped
 }
@@ -64,7 +67,9 @@ func All[T any](ctx context.Context, c *Cluster, local func(context.Context) (T,
 	if !ok {
 		timedOut = new(sync.Map)
 	}
-	gaps = c.Roster.Gaps()
+	if c.Presence != nil {
+		gaps = c.Presence.Gaps()
+	}
 	ids := slices.DeleteFunc(c.Nodes(), func(id string) bool {
 		until, _ := c.skipped.Load(id)
 		if until, ok := until.(time.Time); ok && time.Now().Before(until) {

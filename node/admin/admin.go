@@ -81,10 +81,25 @@ type Leaver interface {
 	Handover() (lifecycle.Handover, error)
 }
 
+// Presence knows the members that may be running outside the member table. *presence.Registry implements it.
+type Presence interface {
+	ConfirmPurge(ctx context.Context, resp *ringmodv1.PurgeResponse)
+	ExtraPurges(ctx context.Context) ([]*ringmodv1.PurgeRecord, []*ringmodv1.Gap)
+	LiftExtraPurges(ctx context.Context, req *ringmodv1.PurgeRequest) *ringmodv1.PurgeResponse
+	Forget(ctx context.Context, req *ringmodv1.SetStateRequest, entry *ringmodv1.Member, tableErr error) (*ringmodv1.Member, error)
+}
+
+// Seeds forgets a --join address that leads to no member. seeds.Service implements it.
+type Seeds interface {
+	Forget(ctx context.Context, seed string) (found bool)
+}
+
 // Config holds the dependencies of AdminService.
 type Config struct {
 	Self       string // this member's ID
 	Membership Membership
+	Presence   Presence
+	Seeds      Seeds
 	Conns      Conns // never used to connect to this member itself
 	Reporter   Reporter
 	Holder     Holder

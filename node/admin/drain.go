@@ -147,7 +147,20 @@ func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) 
 	if req.GetState() != ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN {
 		return nil, status.Error(codes.InvalidArgument, "the state must be FORGOTTEN; use Drain to remove a running node")
 	}
-	err = s.cfg.Membership.Forget(ctx, id, req.GetForce())
+	entry, err := s.forgetInTable(ctx, id, req.GetForce())
+	entry, err = s.cfg.Presence.Forget(ctx, req, entry, err)
+	switch {
+	case status.Code(err) == codes.NotFound && s.cfg.Seeds.Forget(ctx, id):
+		return &ringmodv1.SetStateResponse{Member: &ringmodv1.Member{Id: id, State: req.GetState()}, Seed: true}, nil
+	case err != nil:
+		return nil, err
+	}
+	return &ringmodv1.SetStateResponse{Member: entry}, nil
+}
+
+// forgetInTable forgets a member of the member table, and returns its entry.
+func (s *service) forgetInTable(ctx context.Context, id string, force bool) (*ringmodv1.Member, error) {
+	err := s.cfg.Membership.Forget(ctx, id, force)
 	if errors.Is(err, member.ErrUp) && s.isUnresponsive(ctx, id) {
 		err = s.cfg.Membership.Forget(ctx, id, true)
 	}
@@ -163,10 +176,10 @@ func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) 
 	}
 	for _, m := range s.cfg.Membership.Snapshot().GetMembers() {
 		if m.GetId() == id {
-			return &ringmodv1.SetStateResponse{Member: m}, nil
+			return m, nil
 		}
 	}
-	return &ringmodv1.SetStateResponse{}, nil
+	return &ringmodv1.Member{Id: id}, nil
 }
 
 // isUnresponsive reports whether a member fails to respond to health checks for probeTimeout. This

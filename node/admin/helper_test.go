@@ -128,7 +128,7 @@ func (c *cluster) config(id string) admin.Config {
 	return admin.Config{
 		Purges: cmp.Or[admin.Purges](c.purger, &fakePurger{}), Refreshes: c.refreshes(id),
 		Holder: fakeHolder{c, id}, Leaver: &fakeLeaver{}, Auditor: cmp.Or(c.auditors[id], &fakeAuditor{}), Inventory: c.inventories[id], Filler: c.filler,
-		Disk: emptyDisk{}, Replicas: noReplicas{},
+		Presence: onlyTable{}, Seeds: noSeeds{}, Disk: emptyDisk{}, Replicas: noReplicas{},
 		ConfirmHash: func(context.Context, target.Target, string) error { return nil },
 		WorkingSet:  func() *ringmodv1.WorkingSet { return nil },
 		Traffic:     func(context.Context, *ringmodv1.StatusResponse) *ringmodv1.Traffic { return nil },
@@ -246,3 +246,25 @@ func (noReplicas) Keep(context.Context, target.Target, store.KeepMark) (bool, er
 	return true, nil
 }
 func (noReplicas) HandOver(context.Context, target.Target) error { return nil }
+
+// onlyTable implements admin.Presence for a cluster whose member table has all members.
+type onlyTable struct{}
+
+func (onlyTable) ConfirmPurge(context.Context, *ringmodv1.PurgeResponse) {}
+
+func (onlyTable) ExtraPurges(context.Context) ([]*ringmodv1.PurgeRecord, []*ringmodv1.Gap) {
+	return nil, nil
+}
+
+func (onlyTable) LiftExtraPurges(context.Context, *ringmodv1.PurgeRequest) *ringmodv1.PurgeResponse {
+	return nil
+}
+
+func (onlyTable) Forget(_ context.Context, _ *ringmodv1.SetStateRequest, entry *ringmodv1.Member, err error) (*ringmodv1.Member, error) {
+	return entry, err
+}
+
+// noSeeds implements admin.Seeds.
+type noSeeds struct{}
+
+func (noSeeds) Forget(context.Context, string) bool { return false }

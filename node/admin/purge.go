@@ -32,6 +32,17 @@ const relistTimeout = time.Second
 
 func (s *service) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (_ *ringmodv1.PurgeResponse, err error) {
 	defer s.finish(ctx, "Purge", &err)
+	resp := s.cfg.Presence.LiftExtraPurges(ctx, req)
+	if resp == nil {
+		if resp, err = s.purgeOnNodes(ctx, req); err != nil {
+			return nil, err
+		}
+	}
+	s.cfg.Presence.ConfirmPurge(ctx, resp)
+	return resp, nil
+}
+
+func (s *service) purgeOnNodes(ctx context.Context, req *ringmodv1.PurgeRequest) (*ringmodv1.PurgeResponse, error) {
 	names, err := purgeNames(req)
 	if err != nil {
 		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
@@ -99,13 +110,13 @@ const purgesPerMessage = 256 // maximum records in a PurgesResponse; documented 
 
 func (s *service) Purges(_ *ringmodv1.PurgesRequest, stream grpc.ServerStreamingServer[ringmodv1.PurgesResponse]) (err error) {
 	defer s.finish(stream.Context(), "Purges", &err)
-	var gaps []*ringmodv1.Gap
+	all, gaps := s.cfg.Presence.ExtraPurges(stream.Context())
 	for id, up := range s.nodes() {
 		if !up {
 			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id})
 		}
 	}
-	all := s.cfg.Purges.List()
+	all = append(all, s.cfg.Purges.List()...)
 	for first := true; first || len(all) > 0; first = false {
 		n := min(purgesPerMessage, len(all))
 		if err := stream.Send(&ringmodv1.PurgesResponse{Purges: all[:n], Coverage: coverage.New(gaps...)}); err != nil {

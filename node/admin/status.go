@@ -15,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/member"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
@@ -111,7 +112,7 @@ func (s *service) addReports(ctx context.Context, members []*ringmodv1.MemberSta
 		m.Report = reports[m.GetMember().GetId()]
 	}
 	dedupeGateways(members)
-	health.DedupeRuns(members)
+	presence.DedupeRuns(members)
 }
 
 // dedupeGateways keeps only the newest report of a gateway that reported to several members.

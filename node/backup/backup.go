@@ -17,13 +17,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/daily"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/consistency/treelink"
@@ -51,7 +51,7 @@ type Service struct {
 	Peers              peersync.Cluster
 	Conns              fanout.Conns // also reaches this node
 	Membership         *member.Membership
-	Roster             *catalog.Roster
+	Presence           *presence.Registry
 	Purges             *purge.Set
 	Settings           *revisions.Node
 	Records            *recordlog.Log
@@ -76,14 +76,14 @@ func (s *Service) Backup(req *ringmodv1.BackupRequest, stream grpc.ServerStreami
 	}
 	if req.GetLocal() {
 		_, err := s.sendLocal(ctx, req.GetAgeDigests(), send)
-		return cmp.Or(wire.OperatorStatus(ctx, s.Logger, err), send(&ringmodv1.BackupResponse{Coverage: coverage.New(s.Roster.Gaps()...), AllVanity: true}))
+		return cmp.Or(wire.OperatorStatus(ctx, s.Logger, err), send(&ringmodv1.BackupResponse{Coverage: coverage.New(s.Presence.Gaps()...), AllVanity: true}))
 	}
 	identity.LogOf(s.Logger, identity.OperatorOf(ctx)).InfoContext(ctx, "backup requested")
 	header := &ringmodv1.BackupHeader{Cluster: s.Cluster, KeySeries: s.KeySeries, Origin: s.Usage.Ledger().GetOrigin(), Time: timestamppb.Now()}
 	if err := send(&ringmodv1.BackupResponse{Header: header}); err != nil {
 		return err
 	}
-	gaps, others := append(s.Roster.Gaps(), s.exchangeSettings(ctx)...), s.Peers.Others()
+	gaps, others := append(s.Presence.Gaps(), s.exchangeSettings(ctx)...), s.Peers.Others()
 	for _, r := range s.Settings.History() { // newest first, so that a restore never enforces a replaced one
 		if err := send(&ringmodv1.BackupResponse{Settings: r}); err != nil {
 			return err

@@ -52,7 +52,7 @@ type Objects interface {
 	Open(ctx context.Context, name string) (*store.Object, error)
 }
 
-// Config configures a Service. Only Private, Roster and Metrics are optional.
+// Config configures a Service. Only Private, Presence and Metrics are optional.
 type Config struct {
 	Self      string
 	View      func() *ring.View
@@ -62,7 +62,7 @@ type Config struct {
 	Objects   Objects
 	Tables    table.DB
 	Private   *privacy.Modules
-	Roster    *catalog.Roster
+	Presence  catalog.Presence
 	// Purged returns an error for a purged version.
 	Purged  func(module.Version) error
 	Metrics prometheus.Registerer
@@ -83,7 +83,7 @@ type Service struct {
 // New returns a Service. Call [Service.Run] to monitor for new findings.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, files: fileCache{objects: cfg.Objects, limit: maxCacheBytes}, history: history{tables: cfg.Tables, log: cfg.Logger}}
-	s.cluster = &catalog.Cluster{Self: cfg.Self, View: cfg.View, Conns: cfg.Nodes, Logger: cfg.Logger, Roster: cfg.Roster}
+	s.cluster = &catalog.Cluster{Self: cfg.Self, View: cfg.View, Conns: cfg.Nodes, Logger: cfg.Logger, Presence: cfg.Presence}
 	s.registerMetrics()
 	return s
 }

@@ -13,6 +13,8 @@ import (
 	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/cluster/member"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -130,7 +132,7 @@ func TestUsesIsPartialOnANodeThatCannotFindItsCluster(t *testing.T) {
 	c := newCluster(t)
 	c.view = ringtest.View(t, ringtest.Node("n1", "r"))
 	cfg := c.nodes["n1"].cfg
-	cfg.Roster = catalog.OpenRoster(cfg.Self, isolated{}, cfg.Tables)
+	cfg.Presence = presence.Open(presence.Config{Peers: peersync.Cluster{Self: cfg.Self}, Membership: isolated{}, Tables: cfg.Tables})
 	resp, err := New(cfg).Uses(t.Context(), &ringmodv1.UsesRequest{Viewer: restricted("example.com"), Module: "example.com/a"})
 	if err != nil || !resp.GetCoverage().GetPartial() {
 		t.Errorf("got %v, %v", resp, err)

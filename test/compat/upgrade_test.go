@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness"
@@ -352,7 +352,7 @@ func (r *rollout) wantHealthy(t *testing.T) {
 		status := &ringmodv1.StatusResponse{}
 		err := r.query(t, status, "status")
 		if err == nil && (len(status.GetHealth().GetReasons()) > 0 || len(status.GetMembers()) != members ||
-			len(health.Gateways(status)) != len(r.gateways) || len(health.ExpectedGateways(status)) != len(r.gateways)) {
+			len(presence.Gateways(status)) != len(r.gateways) || len(presence.ExpectedGateways(status)) != len(r.gateways)) {
 			err = fmt.Errorf("%v", status)
 		}
 		return err

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
-	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/testing/manual"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
@@ -214,7 +214,7 @@ func (p *production) checkListed() error {
 	if err := protojson.Unmarshal([]byte(out), &status); err != nil {
 		return fmt.Errorf("%w: %s", err, out)
 	}
-	if got := len(health.Members(&status)) + len(health.ExpectedGateways(&status)); got != len(p.members) {
+	if got := len(presence.Members(&status)) + len(presence.ExpectedGateways(&status)); got != len(p.members) {
 		return fmt.Errorf("got %d members, want %d", got, len(p.members))
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
 	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -142,7 +143,7 @@ func TestOnlyAnEdgeWhoseCacheMayReturnIsStillExpected(t *testing.T) {
 			w.restart(g)
 			time.Sleep(detectionTime)
 			r, err := w.admin(w.machines["n1"]).Status(w.t.Context(), &ringmodv1.StatusRequest{})
-			if got := health.GatewaysWithCopies(r); err != nil || len(got) != row.want {
+			if got := presence.GatewaysWithCopies(r); err != nil || len(got) != row.want {
 				w.t.Errorf("%s: got %v, %v, want %d edges", name, got, err, row.want)
 			}
 		})

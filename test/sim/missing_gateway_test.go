@@ -6,15 +6,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
 
 // pastRetention is enough for the nodes to drop the record of a gateway's run.
-const pastRetention = 2*health.GatewayForgetAfter + 2*time.Minute
+const pastRetention = 2*presence.GatewayForgetAfter + 2*time.Minute
 
 // wantMissing checks which gateways every node reports in its status, and as unconfirmed in a purge.
 func (w *statusWorld) wantMissing(gateways ...string) {
@@ -22,7 +22,7 @@ func (w *statusWorld) wantMissing(gateways ...string) {
 	for _, n := range w.members(ring.Node) {
 		r, err := w.checkedStatus(n)
 		w.must(err)
-		if got := health.MissingGateways(r); !slices.Equal(got, gateways) {
+		if got := presence.MissingGateways(r); !slices.Equal(got, gateways) {
 			w.t.Fatalf("%s reports %q as missing, want %q", n.id, got, gateways)
 		}
 		w.wantUnconfirmed(n, 0, nil, gateways)
@@ -40,7 +40,7 @@ func TestPurgeIsUnconfirmedByACutOffGatewayUntilItReturns(t *testing.T) {
 			time.Sleep(17 * time.Second) // a purge waits for 3 s at most
 			w.wantUnconfirmed(w.anyOf(nodes), 0, nil, []string{"g1"})
 		}
-		time.Sleep(health.GatewayForgetAfter)
+		time.Sleep(presence.GatewayForgetAfter)
 		w.wantResponse(g1, 0, http.StatusOK)
 		w.wantMissing("g1")
 
@@ -188,12 +188,12 @@ func TestGatewayThatStoppedOrRestartedOrWasForgottenIsNeverMissing(t *testing.T)
 		w.stopAndWait(g1)
 		w.kill(g2)
 		w.kill(g3)
-		time.Sleep(health.GatewayForgetAfter - time.Minute)
+		time.Sleep(presence.GatewayForgetAfter - time.Minute)
 		w.restart(g2)
 		time.Sleep(50 * time.Second) // too late for the other nodes to learn of the command before the timeout
 		w.must(w.forgetMember(w.machines["n5"], g3.id))
 		for range 2 {
-			time.Sleep(health.GatewayForgetAfter)
+			time.Sleep(presence.GatewayForgetAfter)
 			w.wantMissing()
 		}
 	})

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
-	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -206,7 +206,7 @@ func (w *settingsWorld) revokeAfterALongCut() {
 	w.isolate(w.machines["g1"])
 	time.Sleep(detectionTime)
 	w.run(added)
-	time.Sleep(2*health.GatewayForgetAfter + time.Minute)
+	time.Sleep(2*presence.GatewayForgetAfter + time.Minute)
 	name := w.revoke()
 	w.apply(w.anyOf(w.members(ring.Node)), "")
 	w.wantPrivate(w.machines["g1"], name, http.StatusServiceUnavailable)
@@ -339,7 +339,7 @@ func TestStatusShowsAConfirmedRevisionImmediately(t *testing.T) {
 		w.apply(n1, "")
 		r, err := w.checkedStatus(n1)
 		w.must(err)
-		got := sliceutil.Map(health.Gateways(r), func(g *ringmodv1.GatewayReport) uint64 { return g.GetSettings().GetNumber() })
+		got := sliceutil.Map(presence.Gateways(r), func(g *ringmodv1.GatewayReport) uint64 { return g.GetSettings().GetNumber() })
 		if !slices.Equal(got, []uint64{2, 2, 2}) {
 			w.t.Errorf("the gateways have the revisions %v, want 2", got)
 		}

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
-	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -214,7 +214,7 @@ func (w *siteWorld) longOutage() {
 	for _, m := range w.everyone() {
 		w.stop(m)
 	}
-	time.Sleep(health.EdgeForgetAfter - 2*time.Minute)
+	time.Sleep(presence.EdgeForgetAfter - 2*time.Minute)
 	w.restart(w.edge)
 	w.wantServed()
 	time.Sleep(2 * time.Minute)

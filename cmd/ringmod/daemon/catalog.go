@@ -8,6 +8,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/consistency/age"
 	"github.com/ringmod/ringmod/internal/consistency/age/observed"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
@@ -54,11 +55,11 @@ func (h usageHandover) Left() (objects, bytes int64, known bool) {
 }
 
 // serveQueries serves the queries about the whole cluster's versions, findings and users.
-func (b *base) serveQueries(services grpc.ServiceRegistrar, roster *catalog.Roster, disk Disk, pending listing.Pending, a nodeArchive,
+func (b *base) serveQueries(services grpc.ServiceRegistrar, present *presence.Registry, disk Disk, pending listing.Pending, a nodeArchive,
 	downloads *usage.Replicator, vulns impact.Database, detected *licenses.Detector,
 ) {
 	cfg := listing.Config{
-		Cluster:          &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log, Roster: roster},
+		Cluster:          &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log, Presence: present},
 		Disk:             disk,
 		Pending:          pending,
 		Private:          b.private,
@@ -84,7 +85,7 @@ func (b *base) serveQueries(services grpc.ServiceRegistrar, roster *catalog.Rost
 		Objects:   disk,
 		Tables:    disk.Tables(),
 		Private:   b.private,
-		Roster:    roster,
+		Presence:  present,
 		Purged:    b.Purges.CheckVersion,
 		Metrics:   b.Metrics,
 		Logger:    b.log,

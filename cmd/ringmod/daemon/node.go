@@ -7,10 +7,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
-	"github.com/ringmod/ringmod/internal/controlplane/checkin"
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/modules/pkgpath"
 	"github.com/ringmod/ringmod/internal/store"
@@ -59,7 +58,7 @@ type NodeRole struct {
 	server     *rpcServer
 	admin      ringmodv1.AdminServiceServer
 	reporter   admin.Reporter
-	registry   *checkin.Registry
+	presence   *presence.Registry
 	revisions  *revisions.Node
 	placements *replicaloss.Tracker
 	regions    *antientropy.Copier // nil without --copy all
@@ -133,10 +132,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	b.serveDaily(server.services, stored.disk)
 	downloads := b.serveUsage(server.services, stored.disk)
 	detector := b.serveLicenses(server.services, stored.disk, cached, archived)
-	roster := catalog.OpenRoster(b.ID, b.Membership, stored.disk.Tables())
-	b.run("roster", roster.Run)
 	b.run("address-check", b.watchAddress)
-	b.serveQueries(server.services, roster, stored.disk, later.writes.Get(), archived, downloads, vulnDB, detector)
 	b.serveAges(server.services, cached, sources.peers)
 	conflicts := holdings.Conflicts{Cluster: b.holdings, Own: cached.node.Holding, Resolve: later.scrubber.Get().Conflict, Suspects: cached.suspects}
 	b.run("conflicts", conflicts.Run)
@@ -154,11 +150,13 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		vcs:      vcs,
 		server:   server,
 	}
+	n.presence = n.trackPresence()
+	b.serveQueries(server.services, n.presence, stored.disk, later.writes.Get(), archived, downloads, vulnDB, detector)
 	refreshes := n.servePeers(replicas)
-	n.registry, n.regions = n.serveGateways(), n.copyRegions(replicas)
-	n.placements = n.trackPlacements(roster, newDisk)
-	n.revisions = n.serveSettings(ctx, roster, newDisk)
-	n.serveBackups(roster, cached.records, downloads, sources.peers, n.serveBundles())
+	n.regions = n.copyRegions(replicas)
+	n.placements = n.trackPlacements(newDisk)
+	n.revisions = n.serveSettings(ctx, newDisk)
+	n.serveBackups(cached.records, downloads, sources.peers, n.serveBundles())
 	n.reporter = n.newReporter(replicas, sources, archived, cached.dbs) //nolint:contextcheck // reports are made later
 	n.admin = n.serveAdmin(stored, cached, archived, replicas.copies, later.auditor.Get(), refreshes)
 	n.watchReplication(replicas)

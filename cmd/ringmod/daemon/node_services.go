@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon/localnode"
-	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/cluster/member"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/consistency/treelink"
 	"github.com/ringmod/ringmod/internal/controlplane/changeadmin"
@@ -205,7 +205,7 @@ func (n *NodeRole) withStoredState(report func() *ringmodv1.MemberReport) func()
 		r.Settings = n.settings.Summary()
 		r.CompletionBacklog = uint32(n.Backlog())
 		n.addRepositories(r)
-		n.registry.AddTo(r)
+		n.presence.AddTo(r)
 		n.placements.AddTo(r)
 		return r
 	}
@@ -216,12 +216,13 @@ func (n *NodeRole) allConns() localnode.Conns {
 	return localnode.Conns{Set: n.conns, Self: n.ID, Node: n.node, Hot: n.hot, Services: n.server.services}
 }
 
-func (n *NodeRole) serveGateways() *checkin.Registry {
-	registry := checkin.Open(checkin.Config{
-		Peers: n.peers, Conns: n.allConns(), Tables: n.disk.Tables(), Purges: n.Purges, OnPrivate: n.patterns.LearnFromGateway,
-		Members: n.Membership.Members, Settings: n.settings, Ending: n.server.ending, Logger: n.log,
+func (n *NodeRole) trackPresence() *presence.Registry {
+	registry := presence.Open(presence.Config{
+		Peers: n.peers, Membership: n.Membership, Conns: n.allConns(), Tables: n.disk.Tables(), Purges: n.Purges, Logger: n.log,
 	})
-	ringmodv1.RegisterGatewayServiceServer(n.server.services, registry)
+	ringmodv1.RegisterGatewayServiceServer(n.server.services, &checkin.Service{
+		Presence: registry, Purges: n.Purges, Settings: n.settings, Patterns: n.patterns, Ending: n.server.ending, Logger: n.log,
+	})
 	n.run("gateways", registry.Run)
 	return registry
 }
@@ -235,9 +236,9 @@ func (n *NodeRole) serveBundles() *treelink.Service {
 	return service
 }
 
-func (n *NodeRole) serveBackups(roster *catalog.Roster, records *recordlog.Log, downloads *usage.Replicator, others *peer.Peers, trees *treelink.Service) {
+func (n *NodeRole) serveBackups(records *recordlog.Log, downloads *usage.Replicator, others *peer.Peers, trees *treelink.Service) {
 	service := &backup.Service{
-		Cluster: n.Cluster, Peers: n.peers, Conns: n.allConns(), Membership: n.Membership, Roster: roster,
+		Cluster: n.Cluster, Peers: n.peers, Conns: n.allConns(), Membership: n.Membership, Presence: n.presence,
 		Purges: n.Purges, Records: records, Usage: downloads, Trees: trees, Settings: n.revisions, Daily: n.daily,
 		Patterns: n.patterns, Vanity: goimport.Store(filepath.Join(n.DataDir, directDir)), Findings: n.disk, Audits: coordinates(others), Logger: n.log,
 	}
@@ -251,7 +252,10 @@ func (n *NodeRole) serveBackups(roster *catalog.Roster, records *recordlog.Log, 
 func (n *NodeRole) serveAdmin(
 	s storage, c nodeCache, a nodeArchive, replicas admin.Replicas, auditor *audit.Auditor, refreshes *admin.Refreshes,
 ) ringmodv1.AdminServiceServer {
+	seedService := seeds.Service{Membership: n.Membership, Peers: n.peers, Conns: n.allConns(), Logger: n.log}
 	cfg := admin.Config{
+		Presence:    n.presence,
+		Seeds:       seedService,
 		Self:        n.ID,
 		Membership:  n.Membership,
 		Conns:       n.conns,
@@ -277,10 +281,8 @@ func (n *NodeRole) serveAdmin(
 	}
 	a.addTo(&cfg, n.ArchiveReadOnly)
 	service := admin.New(cfg)
-	withGateways := checkin.Admin{AdminServiceServer: service, Registry: n.registry}
-	withSeeds := seeds.Service{AdminServiceServer: withGateways, Membership: n.Membership, Peers: n.peers, Conns: n.allConns(), Logger: n.log}
-	ringmodv1.RegisterAdminServiceServer(n.server.services, withSeeds)
-	ringmodv1.RegisterSeedServiceServer(n.server.services, withSeeds)
+	ringmodv1.RegisterAdminServiceServer(n.server.services, service)
+	ringmodv1.RegisterSeedServiceServer(n.server.services, seedService)
 	ringmodv1.RegisterTunnelServiceServer(n.server.grpc, tunnel.Service{View: n.members.View, Ending: n.server.ending})
 	return service
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/health"
@@ -40,12 +39,12 @@ func (n *NodeRole) mayForget(ctx context.Context, node ring.Member) bool {
 	return err == nil && health.MayForget(status, node)
 }
 
-func (n *NodeRole) trackPlacements(roster *catalog.Roster, newDisk bool) *replicaloss.Tracker {
+func (n *NodeRole) trackPlacements(newDisk bool) *replicaloss.Tracker {
 	tracker := replicaloss.Open(replicaloss.Config{
 		Self: n.ID, Region: n.Region, View: n.members.View, Archives: n.writableArchive() != "",
 		Tables: n.disk.Tables(), Empty: newDisk, Changed: n.members.Changed, Logger: n.log,
 		Status: func(ctx context.Context) (*ringmodv1.StatusResponse, error) {
-			if len(roster.Gaps()) > 0 {
+			if len(n.presence.Gaps()) > 0 {
 				return nil, errors.New("the node has not found all other nodes since it started")
 			}
 			return n.usableStatus(ctx), nil

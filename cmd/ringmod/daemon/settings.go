@@ -5,7 +5,6 @@ import (
 	"context"
 	"os"
 
-	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/controlplane/changeadmin"
 	"github.com/ringmod/ringmod/internal/controlplane/changelog"
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
@@ -59,7 +58,7 @@ func (b *base) newSettings() *revisions.Store {
 	return revisions.New(cfg)
 }
 
-func (n *NodeRole) serveSettings(ctx context.Context, roster *catalog.Roster, newDisk bool) *revisions.Node {
+func (n *NodeRole) serveSettings(ctx context.Context, newDisk bool) *revisions.Node {
 	changes, err := changelog.Open(n.disk.Tables())
 	if err != nil {
 		n.log.WarnContext(ctx, "cannot read the list of changes", "err", err)
@@ -74,9 +73,8 @@ func (n *NodeRole) serveSettings(ctx context.Context, roster *catalog.Roster, ne
 	service := &settingsadmin.Service{
 		Self:     n.ID,
 		Node:     stored,
-		Gateways: n.registry,
+		Presence: n.presence,
 		Members:  n.Membership,
-		Missing:  roster.Gaps,
 		Private:  n.private,
 		Logger:   n.log,
 
@@ -84,13 +82,13 @@ func (n *NodeRole) serveSettings(ctx context.Context, roster *catalog.Roster, ne
 	}
 	ringmodv1.RegisterSettingsServiceServer(n.server.services, service)
 	n.run("settings", stored.Run)
-	n.serveChanges(stored, roster, newDisk)
+	n.serveChanges(stored, newDisk)
 	return stored
 }
 
-func (n *NodeRole) serveChanges(stored *revisions.Node, roster *catalog.Roster, newDisk bool) {
+func (n *NodeRole) serveChanges(stored *revisions.Node, newDisk bool) {
 	service := n.server.changes
-	*service = changeadmin.Service{Node: stored, Peers: n.peers, Membership: n.Membership, Purges: n.Purger.List, Missing: roster.Gaps}
+	*service = changeadmin.Service{Node: stored, Peers: n.peers, Membership: n.Membership, Purges: n.Purger.List, Presence: n.presence}
 	ringmodv1.RegisterChangeServiceServer(n.server.services, service)
 	n.run("member-changes", func(ctx context.Context) error { return service.WatchMembers(ctx, newDisk) })
 }

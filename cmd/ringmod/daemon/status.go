@@ -56,7 +56,7 @@ func (p *Process) localStatus() *ringmodv1.StatusResponse {
 	}
 	own.Report = p.report()
 	if p.NodeRole != nil {
-		p.NodeRole.registry.PresumeRunning(own.GetReport())
+		p.NodeRole.presence.PresumeRunning(own.GetReport())
 	}
 	return r
 }

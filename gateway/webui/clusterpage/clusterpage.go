@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cluster/capacity"
 	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -71,7 +72,7 @@ func (d *details) HasEdges() bool {
 // New returns the handler of /-/cluster.
 func New(cfg Config) http.Handler {
 	t := cfg.Site.Template(files, "cluster", template.FuncMap{
-		"percent": percent, "spans": spans, "hitRatio": health.HitRatio, "duration": textfmt.Duration, "gatewayAddress": health.GatewayAddress,
+		"percent": percent, "spans": spans, "hitRatio": health.HitRatio, "duration": textfmt.Duration, "gatewayAddress": presence.GatewayAddress,
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		v := viewer.FromContext(r.Context())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/webui/chart"
 	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -205,16 +206,16 @@ type gateway struct {
 // gateways returns the gateways that have reported, and the members that are gateways but have not.
 func gateways(r *ringmodv1.StatusResponse, self string) []gateway {
 	byID := make(map[string]gateway)
-	for _, g := range health.Gateways(r) {
+	for _, g := range presence.Gateways(r) {
 		byID[g.GetId()] = gateway{
 			ID: g.GetId(), Region: g.GetRegion(), Version: g.GetVersion(), Rules: health.RulesLabel(g), State: stateActive(), Report: g,
 			Edge: g.GetDiskCache() != nil, Age: g.GetAge(),
 		}
 	}
-	for _, g := range health.DownGateways(r) {
+	for _, g := range presence.DownGateways(r) {
 		byID[g.GetId()] = gateway{ID: g.GetId(), Region: g.GetRegion(), State: stateDown(), Edge: g.GetDiskCache(), Age: g.GetAge()}
 	}
-	for _, m := range health.Members(r) {
+	for _, m := range presence.Members(r) {
 		e := m.GetMember()
 		g, reported := byID[e.GetId()]
 		if !reported && isNode(m) {

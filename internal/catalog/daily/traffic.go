@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -61,7 +61,7 @@ func (k *Keeper) survey(ctx context.Context, status *ringmodv1.StatusResponse) a
 			who.absent = append(who.absent, id)
 		}
 	}
-	for _, g := range health.DownGateways(status) {
+	for _, g := range presence.DownGateways(status) {
 		who.absent = append(who.absent, g.GetId())
 	}
 	return who

@@ -6,11 +6,9 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -28,57 +26,17 @@ type cluster struct {
 }
 
 func newCluster(r *ringmodv1.StatusResponse, now time.Time) *cluster {
-	c := &cluster{StatusResponse: r, now: now, gateways: make(map[string]bool), reports: Gateways(r), rejections: Rejections(r)}
+	c := &cluster{StatusResponse: r, now: now, gateways: make(map[string]bool), reports: presence.Gateways(r), rejections: presence.Rejections(r)}
 	for _, g := range c.reports {
 		c.gateways[g.GetId()] = true
 	}
-	for _, m := range Members(r) {
+	for _, m := range presence.Members(r) {
 		if m.GetMember().GetState() != left && m.GetMember().GetState() != forgotten {
 			c.current = append(c.current, m)
 			c.gateways[m.GetMember().GetId()] = !isNode(m)
 		}
 	}
 	return c
-}
-
-// Gateways returns the newest report of each gateway, sorted by ID. Gateways with --view-from and
-// the same certificate share an ID, so each one's host and address are appended to its ID.
-func Gateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayReport {
-	newest, idCount := make(map[string]*ringmodv1.GatewayReport), make(map[string]int)
-	isObsolete := obsoleteReports(r)
-	for _, m := range r.GetMembers() {
-		for _, g := range m.GetReport().GetGateways() {
-			if isObsolete(g) {
-				continue
-			}
-			key := g.GetId()
-			if g.GetFollows() {
-				key = strings.Join([]string{key, g.GetHost(), g.GetAddress()}, " ")
-			}
-			old := newest[key]
-			if old == nil {
-				idCount[g.GetId()]++
-			}
-			if old == nil || g.GetAge().AsDuration() < old.GetAge().AsDuration() {
-				newest[key] = g
-			}
-		}
-	}
-	for _, g := range newest {
-		if gossiping := newest[g.GetId()]; gossiping != nil && g.GetAge().AsDuration() < gossiping.GetAge().AsDuration() {
-			delete(newest, g.GetId()) // the gateway has been restarted without gossip
-			idCount[g.GetId()]--
-		}
-	}
-	var all []*ringmodv1.GatewayReport
-	for _, key := range slices.Sorted(maps.Keys(newest)) {
-		g := proto.CloneOf(newest[key])
-		if idCount[g.GetId()] > 1 {
-			g.Id = fmt.Sprintf("%s@%s(%s)", g.GetId(), g.GetHost(), HostAddress(g.GetHost(), g.GetAddress()))
-		}
-		all = append(all, g)
-	}
-	return all
 }
 
 const (

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -132,7 +133,7 @@ func TestRecordFromAnOlderNodeDoesNotHideThatAGatewayRequiresTokens(t *testing.T
 		r := &ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{
 			report(time.Minute, &ringmodv1.SettingsSummary{RequiresTokens: requires, Expires: true}), report(time.Hour, &ringmodv1.SettingsSummary{}),
 		}}
-		if got := health.RunningGateways(r, func(s *ringmodv1.SettingsSummary) bool { return !s.GetRequiresTokens() }); len(got) != want {
+		if got := presence.RunningGateways(r, func(s *ringmodv1.SettingsSummary) bool { return !s.GetRequiresTokens() }); len(got) != want {
 			t.Errorf("requires tokens: %t; got %q", requires, got)
 		}
 	}
@@ -162,11 +163,11 @@ func TestOnlyAGatewayWhoseSettingsNeverExpireIsRememberedLikeAnEdge(t *testing.T
 		settings *ringmodv1.SettingsSummary
 		want     time.Duration
 	}{
-		{&ringmodv1.SettingsSummary{}, health.GatewayForgetAfter},
-		{&ringmodv1.SettingsSummary{Current: []uint64{10}, Expires: true}, health.GatewayForgetAfter},
-		{&ringmodv1.SettingsSummary{Current: []uint64{10}}, health.EdgeForgetAfter},
+		{&ringmodv1.SettingsSummary{}, presence.GatewayForgetAfter},
+		{&ringmodv1.SettingsSummary{Current: []uint64{10}, Expires: true}, presence.GatewayForgetAfter},
+		{&ringmodv1.SettingsSummary{Current: []uint64{10}}, presence.EdgeForgetAfter},
 	} {
-		if got := health.ForgetAfter(&ringmodv1.GatewayRun{Settings: tt.settings}); got != tt.want {
+		if got := presence.ForgetAfter(&ringmodv1.GatewayRun{Settings: tt.settings}); got != tt.want {
 			t.Errorf("%v: got %v, want %v", tt.settings, got, tt.want)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -37,12 +37,12 @@ func TestFailedGatewayIsDownUnlessANewOneTakesItsPlace(t *testing.T) {
 			g.BootId = uint64(i + 1)
 		}
 		r := &ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{{Report: &ringmodv1.MemberReport{GatewayRuns: all}}}}
-		if got := health.DownGateways(r); len(got) != tt.down {
+		if got := presence.DownGateways(r); len(got) != tt.down {
 			t.Errorf("%s: got %v, want %d", name, got, tt.down)
 		}
 		failed := all[len(all)-1]
-		if slices.Contains(health.GatewaysThatMayServe(r), failed) != tt.mayServe || slices.Contains(health.ForgettableGateways(r), failed) != tt.mayServe {
-			t.Errorf("%s: %v may serve, and %v can be forgotten", name, health.GatewaysThatMayServe(r), health.ForgettableGateways(r))
+		if slices.Contains(presence.GatewaysThatMayServe(r), failed) != tt.mayServe || slices.Contains(presence.ForgettableGateways(r), failed) != tt.mayServe {
+			t.Errorf("%s: %v may serve, and %v can be forgotten", name, presence.GatewaysThatMayServe(r), presence.ForgettableGateways(r))
 		}
 	}
 }
@@ -65,7 +65,7 @@ func TestGatewayWithSettingsIsExpectedWhileItMayStillServe(t *testing.T) {
 			Uptime: &durationpb.Duration{Seconds: 900}, Age: &durationpb.Duration{Seconds: tt.age},
 		}}
 		r := &ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{{Report: &ringmodv1.MemberReport{GatewayRuns: runs}}}}
-		if got := health.ExpectedGateways(r); len(got) != tt.want {
+		if got := presence.ExpectedGateways(r); len(got) != tt.want {
 			t.Errorf("%s: got %v, want %d gateways", name, got, tt.want)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -176,7 +177,7 @@ func TestReportsWithTheSameIDAreMergedOnlyForGossipingGateways(t *testing.T) {
 	for follows, want := range map[bool]string{false: "g1", true: "g1@a(127.0.0.1:1) g1@a(127.0.0.1:2)"} {
 		reports := []*ringmodv1.GatewayReport{report("1", time.Minute, follows), report("2", time.Second, follows)}
 		var ids []string
-		for _, g := range health.Gateways(&ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{{Report: &ringmodv1.MemberReport{Gateways: reports}}}}) {
+		for _, g := range presence.Gateways(&ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{{Report: &ringmodv1.MemberReport{Gateways: reports}}}}) {
 			if ids = append(ids, g.GetId()); !follows && g.GetAddress() != "127.0.0.1:2" {
 				t.Errorf("got the report of %s, want the newest", g.GetAddress())
 			}

@@ -144,16 +144,6 @@ func inState(s ringmodv1.MemberState) predicate {
 
 func cannotJoin(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetJoinError() != "" }
 
-// UnmetSeeds names the nodes that may belong to the cluster although no running member knows them.
-func UnmetSeeds(r *ringmodv1.StatusResponse) (names []string) {
-	for _, m := range r.GetMembers() {
-		if cannotJoin(m) && inState(active)(m) {
-			names = append(names, "a seed of "+m.GetMember().GetId())
-		}
-	}
-	return names
-}
-
 func joinFailed(c *cluster) (found []finding) {
 	for _, m := range c.members(cannotJoin) {
 		f := finding{who: c.group(m.GetMember().GetId()), values: placeholders{"error": m.GetReport().GetJoinError()}}

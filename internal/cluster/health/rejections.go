@@ -5,18 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
-
-// Rejections returns each peer that a node rejects, once and sorted by name.
-func Rejections(r *ringmodv1.StatusResponse) (all []*ringmodv1.Rejection) {
-	for _, m := range r.GetMembers() {
-		all = append(all, m.GetReport().GetRejections()...)
-	}
-	slices.SortStableFunc(all, func(a, b *ringmodv1.Rejection) int { return cmp.Compare(a.GetPeer(), b.GetPeer()) })
-	return slices.CompactFunc(all, func(a, b *ringmodv1.Rejection) bool { return a.GetPeer() == b.GetPeer() })
-}
 
 func (c *cluster) isRejected(id string) bool {
 	return slices.ContainsFunc(c.rejections, func(r *ringmodv1.Rejection) bool { return r.GetPeer() == id })
@@ -43,7 +35,7 @@ func lockedOut(c *cluster, byClock bool) (found []finding) {
 
 func (c *cluster) isReporting(gateway string) bool {
 	return slices.ContainsFunc(c.reports, func(g *ringmodv1.GatewayReport) bool {
-		return g.GetId() == gateway && g.GetAge().AsDuration() < GatewayDownAfter
+		return g.GetId() == gateway && g.GetAge().AsDuration() < presence.GatewayDownAfter
 	})
 }
 

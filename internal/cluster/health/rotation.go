@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -72,8 +73,8 @@ func (c *cluster) keyHolders() []keyHolder {
 		}
 		all = append(all, h)
 	}
-	unknown := UnmetSeeds(c.StatusResponse)
-	for _, g := range DownGateways(c.StatusResponse) {
+	unknown := presence.UnmetSeeds(c.StatusResponse)
+	for _, g := range presence.DownGateways(c.StatusResponse) {
 		unknown = append(unknown, g.GetId())
 	}
 	for _, id := range unknown {

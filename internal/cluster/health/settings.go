@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -33,7 +34,7 @@ func (c *cluster) settingsHolders() (all []settingsHolder) {
 	for _, g := range c.reports {
 		all = append(all, settingsHolder{g.GetSettings(), g.GetId(), false, isSettled(g.GetSettings().GetUnchangedFor(), g.GetAge())})
 	}
-	for _, g := range GatewaysWithCopies(c.StatusResponse) {
+	for _, g := range presence.GatewaysWithCopies(c.StatusResponse) {
 		if g.GetStopped() && g.GetSettings() != nil && !g.GetSettings().GetUnknown() { // it may have started again without its link
 			all = append(all, settingsHolder{g.GetSettings(), g.GetId(), false, isSettled(g.GetAge(), nil)})
 		}

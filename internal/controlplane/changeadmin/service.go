@@ -26,6 +26,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/controlplane/changelog"
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -42,7 +43,7 @@ type Service struct {
 	Peers      peersync.Cluster
 	Membership *member.Membership
 	Purges     func() []*ringmodv1.PurgeRecord
-	Missing    func() []*ringmodv1.Gap // the nodes that this one knows of, but that are not in its view
+	Presence   *presence.Registry
 }
 
 // ListChanges implements ringmodv1.ChangeServiceServer.
@@ -50,7 +51,7 @@ func (s *Service) ListChanges(ctx context.Context, req *ringmodv1.ListChangesReq
 	if req.GetLocal() {
 		return s.list(req), nil
 	}
-	gaps := append(s.Missing(), s.Node.CatchUp(ctx)...)
+	gaps := append(s.Presence.Gaps(), s.Node.CatchUp(ctx)...)
 	for _, seed := range s.Membership.MissingSeeds() {
 		gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: seed})
 	}

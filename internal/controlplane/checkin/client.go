@@ -14,6 +14,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/work"
@@ -54,7 +55,7 @@ func (c *Client) Run(ctx context.Context) error {
 		isFrequent := func() bool { return slices.Index(c.Peers.UsableIDs(), peer.ID) < frequentNodes }
 		frequent := isFrequent()
 		go func() { // a change takes a new stream
-			for work.Sleep(ctx, heartbeat) == nil {
+			for work.Sleep(ctx, presence.Heartbeat) == nil {
 				if isFrequent() != frequent {
 					cancel()
 				}
@@ -145,7 +146,7 @@ func (c *Client) record() *ringmodv1.GatewayRun {
 func (c *Client) checkIn(ctx context.Context, conn grpc.ClientConnInterface, node string, frequent bool, record func() *ringmodv1.GatewayRun) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	watchdog := time.AfterFunc(heartbeatOf(frequent)+heartbeat, cancel)
+	watchdog := time.AfterFunc(heartbeatOf(frequent)+presence.Heartbeat, cancel)
 	defer watchdog.Stop()
 	stream, err := ringmodv1.NewGatewayServiceClient(conn).CheckIn(ctx)
 	if err != nil {
@@ -164,7 +165,7 @@ func (c *Client) checkIn(ctx context.Context, conn grpc.ClientConnInterface, nod
 		if err != nil {
 			return err
 		}
-		watchdog.Reset(heartbeatOf(frequent) + heartbeat)
+		watchdog.Reset(heartbeatOf(frequent) + presence.Heartbeat)
 		if first {
 			c.ReportOutdated.Notify()
 		}

@@ -1,6 +1,9 @@
+// Package checkin is the stream that keeps every gateway in contact with every node. It carries purges and
+// shared settings to the gateway, and its heartbeats to the node's presence.Registry.
 package checkin
 
 import (
+	"log/slog"
 	"slices"
 	"time"
 
@@ -9,7 +12,10 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
+	"github.com/ringmod/ringmod/internal/controlplane/clusterstate"
+	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/work"
@@ -18,17 +24,27 @@ import (
 )
 
 const (
-	// A gateway has heartbeats with frequentNodes nodes, and rare ones with the rest, which only need to reach it.
-	heartbeat, rareHeartbeat = 5 * time.Second, time.Minute
-	frequentNodes            = 3
-	batchSize                = 256 // tombstones per message
+	frequentNodes = 3   // the nodes that get a gateway's frequent heartbeats
+	batchSize     = 256 // tombstones per message
 )
 
 var errStopping = status.Error(codes.Unavailable, "the node is stopping")
 
+// Service implements GatewayService on a node.
+type Service struct {
+	ringmodv1.UnimplementedGatewayServiceServer
+
+	Presence *presence.Registry
+	Purges   *purge.Set
+	Settings *revisions.Store
+	Patterns *clusterstate.State // learns the private patterns that a gateway knows
+	Ending   <-chan struct{}     // closed when the node stops
+	Logger   *slog.Logger
+}
+
 // session is the node's side of a CheckIn stream.
 type session struct {
-	*Registry
+	*Service
 
 	stream grpc.BidiStreamingServer[ringmodv1.CheckInRequest, ringmodv1.CheckInResponse]
 	last   *ringmodv1.CheckInRequest
@@ -39,18 +55,18 @@ type session struct {
 }
 
 // CheckIn implements ringmodv1.GatewayServiceServer.
-func (r *Registry) CheckIn(stream grpc.BidiStreamingServer[ringmodv1.CheckInRequest, ringmodv1.CheckInResponse]) error {
+func (s *Service) CheckIn(stream grpc.BidiStreamingServer[ringmodv1.CheckInRequest, ringmodv1.CheckInResponse]) error {
 	done := make(chan error, 1)
 	go func() { // a frozen gateway blocks Recv, which must not delay the node's stop
 		var err error
 		defer func() { done <- err }()
-		defer work.Recover(stream.Context(), r.cfg.Logger, "serving a gateway", &err)
-		err = (&session{Registry: r, stream: stream}).serve()
+		defer work.Recover(stream.Context(), s.Logger, "serving a gateway", &err)
+		err = (&session{Service: s, stream: stream}).serve()
 	}()
 	select {
 	case err := <-done:
 		return err
-	case <-r.cfg.Ending:
+	case <-s.Ending:
 		return errStopping
 	}
 }
@@ -66,8 +82,8 @@ func (s *session) serve() error {
 		err = s.sendSettings()
 	}
 	for err == nil && !s.record.GetStopped() {
-		changed := s.cfg.Purges.Changed()
-		news, seq = s.cfg.Purges.News(seq)
+		changed := s.Purges.Changed()
+		news, seq = s.Purges.News(seq)
 		if !s.hasSamePurges() {
 			for batch := range slices.Chunk(news, batchSize) {
 				if err := s.exchange(&ringmodv1.CheckInResponse{Tombstones: batch}); err != nil {
@@ -75,7 +91,7 @@ func (s *session) serve() error {
 				}
 			}
 		}
-		s.update(s.record.GetBootId(), func(r *run) { r.behind = changed })
+		s.Presence.NotePurgesSent(s.record.GetBootId(), changed)
 		for idle := true; idle && err == nil; idle, err = s.wait(changed) {
 			if theirs := [2]uint64{s.last.GetPurgeDigest(), s.last.GetPermanentDigest()}; theirs != listed {
 				if err := s.listExtra(); err != nil {
@@ -89,7 +105,7 @@ func (s *session) serve() error {
 }
 
 func (s *session) hasSamePurges() bool {
-	return s.cfg.Purges.Matches(s.last.GetPurgeDigest(), s.last.PermanentDigest)
+	return s.Purges.Matches(s.last.GetPurgeDigest(), s.last.PermanentDigest)
 }
 
 // wait returns false when the purges change, or true after a heartbeat.
@@ -97,7 +113,7 @@ func (s *session) wait(changed <-chan struct{}) (idle bool, err error) {
 	start := time.Now()
 	var arrived <-chan struct{}
 	if s.last.GetFrequent() {
-		arrived = s.arrived.Wait()
+		arrived = s.Presence.Arrived()
 	}
 	select {
 	case <-arrived: // a response proves that the new gateway is not a replacement for this one
@@ -111,7 +127,7 @@ func (s *session) wait(changed <-chan struct{}) (idle bool, err error) {
 	case <-s.stream.Context().Done(): // the exact end tells a replacement from a gateway that ran alongside
 		if s.last.GetFrequent() { // after a longer wait, the cause may be a keepalive timeout
 			s.record.Uptime = durationpb.New(s.record.GetUptime().AsDuration() + time.Since(start))
-			s.merge(s.record)
+			_ = s.Presence.CheckIn(s.record, false) // the stream has ended anyway
 		}
 		return false, s.stream.Context().Err()
 	}
@@ -126,12 +142,12 @@ func (s *session) listExtra() error {
 		}
 		for _, p := range s.last.GetTombstones() {
 			// The limit keeps the lift of such a purge from exhausting the epochs.
-			if t, err := purge.Decode(p); err == nil && t.Epoch < ring.MaxEpoch/2 && !s.isSettled(t) && len(extra) < purge.MaxTombstones {
+			if t, err := purge.Decode(p); err == nil && t.Epoch < ring.MaxEpoch/2 && !s.Presence.IsSettled(t) && len(extra) < purge.MaxTombstones {
 				extra = append(extra, t)
 			}
 		}
 	}
-	s.update(s.record.GetBootId(), func(r *run) { r.extra = extra })
+	s.Presence.NoteExtraPurges(s.record.GetBootId(), extra)
 	return nil
 }
 
@@ -160,21 +176,20 @@ func (s *session) receive() (err error) {
 		Uptime: durationpb.New(g.GetUptime().AsDuration()), Stopped: g.GetStopped(), Settings: wire.BoundSummary(g.GetSettings()),
 	}
 	if nodes := s.last.GetKnownNodes(); len(nodes) > 0 && s.lacksRevision(s.record.GetSettings()) {
-		s.noticeUnknown(nodes)
+		s.Presence.NoticeUnknown(nodes)
 	}
-	if !s.merge(s.record) {
-		return status.Errorf(codes.ResourceExhausted, "too many gateways, the limit is %d", maxRuns)
+	if err := s.Presence.CheckIn(s.record, !s.last.GetFrequent()); err != nil {
+		return err
 	}
-	s.update(g.GetBootId(), func(r *run) { r.rare = !s.last.GetFrequent() })
 	if s.last.Private != nil {
-		s.cfg.OnPrivate(s.last.GetPrivate())
+		s.Patterns.LearnFromGateway(s.last.GetPrivate())
 	}
 	return nil
 }
 
 func heartbeatOf(frequent bool) time.Duration {
 	if frequent {
-		return heartbeat
+		return presence.Heartbeat
 	}
-	return rareHeartbeat
+	return presence.RareHeartbeat
 }

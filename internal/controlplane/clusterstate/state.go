@@ -22,8 +22,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/member"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
@@ -36,7 +36,7 @@ import (
 
 const (
 	// MaxAge is how long after the last contact with a node saved state allows upstream requests.
-	MaxAge = health.EdgeForgetAfter
+	MaxAge = presence.EdgeForgetAfter
 
 	// fullBatch is the most tombstones that a node sends in one message. A shorter batch is the last.
 	fullBatch = 256

@@ -10,9 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
@@ -22,9 +19,8 @@ import (
 
 const callTimeout = 3 * time.Second
 
-// Service wraps a node's admin service.
+// Service implements SeedService.
 type Service struct {
-	ringmodv1.AdminServiceServer
 	ringmodv1.UnimplementedSeedServiceServer
 
 	Membership *member.Membership
@@ -33,22 +29,17 @@ type Service struct {
 	Logger     *slog.Logger
 }
 
-// SetState treats an unknown ID as a seed. It calls all nodes, because each has its own --join.
-func (s Service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (*ringmodv1.SetStateResponse, error) {
-	resp, err := s.AdminServiceServer.SetState(ctx, req)
-	if status.Code(err) != codes.NotFound {
-		return resp, err
-	}
-	seed := req.GetMemberId()
+// Forget removes a seed that has never joined, and reports whether a node had it. It calls all nodes, because each has its own --join.
+func (s Service) Forget(ctx context.Context, seed string) bool {
 	results := fanout.All(ctx, append(s.Peers.UsableIDs(), s.Peers.Self), fanout.Call[*ringmodv1.ForgetSeedResponse]{
 		Conns: s.Conns, Timeout: callTimeout, Logger: s.Logger,
 		Remote: fanout.Unary(ringmodv1.NewSeedServiceClient, ringmodv1.SeedServiceClient.ForgetSeed, &ringmodv1.ForgetSeedRequest{Seed: seed}),
 	})
 	if !slices.ContainsFunc(results, func(r fanout.Result[*ringmodv1.ForgetSeedResponse]) bool { return r.Value.GetFound() }) {
-		return nil, err
+		return false
 	}
 	identity.LogOf(s.Logger, identity.OperatorOf(ctx)).WarnContext(ctx, "seed forgotten by operator", "seed", seed)
-	return &ringmodv1.SetStateResponse{Member: &ringmodv1.Member{Id: seed, State: req.GetState()}, Seed: true}, nil
+	return true
 }
 
 // ForgetSeed implements ringmodv1.SeedServiceServer.

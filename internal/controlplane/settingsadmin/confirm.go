@@ -6,8 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/health"
-	"github.com/ringmod/ringmod/internal/controlplane/checkin"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -31,7 +30,7 @@ type outcome struct {
 
 // confirm sends the settings to all nodes, and waits until each gateway has them or its own have expired.
 func (s *Service) confirm(ctx context.Context, want goal, resp *ringmodv1.ApplySettingsResponse) {
-	lastRound := time.Now().Add(health.ExpiresAfter + roundTime)
+	lastRound := time.Now().Add(presence.ExpiresAfter + roundTime)
 	if deadline, ok := ctx.Deadline(); ok && deadline.Add(-roundTime).Before(lastRound) {
 		lastRound = deadline.Add(-roundTime)
 	}
@@ -52,7 +51,7 @@ func (s *Service) confirm(ctx context.Context, want goal, resp *ringmodv1.ApplyS
 		o = s.round(ctx, want)
 	}
 	resp.Members, resp.StoppedGateways, resp.SilentGateways = o.members, idsOf(o.stopped), idsOf(o.silent)
-	if waiting := health.RunningGateways(o.reports, want.leavesWaiting); len(waiting) > 0 {
+	if waiting := presence.RunningGateways(o.reports, want.leavesWaiting); len(waiting) > 0 {
 		resp.Warnings = append(resp.Warnings, "No module is served by "+textfmt.List(waiting)+" until you apply each file whose flag is set to 'cluster' there.")
 	}
 }
@@ -62,7 +61,7 @@ func (s *Service) unknownConfirmations(want goal, o outcome) time.Duration {
 	protectsModules := want.content.GetTokens() != "" && s.Private.Patterns() != ""
 	mayHaveUnknownGateways := want.mayBeRebuilt && !s.Standalone
 	if want.replacesLost || (protectsModules && mayHaveUnknownGateways) {
-		return health.ExpiresAfter - health.ShortestUptime(o.reports)
+		return presence.ExpiresAfter - presence.ShortestUptime(o.reports)
 	}
 	return 0
 }
@@ -72,7 +71,7 @@ func idsOf(runs []*ringmodv1.GatewayRun) []string {
 }
 
 func (s *Service) round(ctx context.Context, want goal) (o outcome) {
-	c := &checkin.Confirmation{SilentNodes: s.missingNodes()}
+	c := &presence.Confirmation{}
 	for _, r := range append(s.Node.ExchangeAll(ctx), revisions.Result{ID: s.Self, Summary: s.Node.SavedSummary(ctx)}) {
 		if r.Err != nil {
 			c.SilentNodes = append(c.SilentNodes, r.ID)
@@ -82,35 +81,22 @@ func (s *Service) round(ctx context.Context, want goal) (o outcome) {
 		o.members = append(o.members, s.judge(want, r.ID, false, r.Summary))
 		o.pending = o.pending || hasUnknown(s.Node.History(), r.Summary) // from a concurrent command
 	}
-	var removed []*ringmodv1.RemovedMember
-	if want.content.GetTokens() != "" {
-		removed = s.Gateways.Removed()
-	}
-	// A gateway that is silent here may be in contact with any node that is.
-	reachesAll := len(c.SilentNodes) == 0 && len(removed) == 0
-	s.confirmGateways(ctx, want, c, reachesAll, &o)
-	for _, m := range removed {
+	s.confirmGateways(ctx, want, c, &o)
+	for _, m := range c.Removed {
 		o.add(removedMember(m))
 	}
 	for _, id := range c.SilentNodes {
 		o.add(&ringmodv1.SettingsMember{Id: id})
 	}
-	o.pending = o.pending && reachesAll && len(c.SilentNodes) == 0
+	o.pending = o.pending && len(c.Removed) == 0 && len(c.SilentNodes) == 0
 	slices.SortStableFunc(o.members, func(a, b *ringmodv1.SettingsMember) int { return cmp.Compare(a.GetId(), b.GetId()) })
 	return o
 }
 
-// confirmGateways adds the gateways to c and o. Their settings can count as expired only if reachesAll is set.
-func (s *Service) confirmGateways(ctx context.Context, want goal, c *checkin.Confirmation, reachesAll bool, o *outcome) {
-	var expired []*ringmodv1.GatewayRun
-	expected := func(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayRun {
-		all, isComplete := health.GatewaysWithSettings(r), reachesAll && len(r.GetMembers()) == len(c.Nodes)
-		hasExpired := func(g *ringmodv1.GatewayRun) bool { return isComplete && health.HasExpired(r, g) }
-		expired = sliceutil.Filter(all, hasExpired)
-		return slices.DeleteFunc(all, hasExpired)
-	}
+// confirmGateways adds the gateways to c and o.
+func (s *Service) confirmGateways(ctx context.Context, want goal, c *presence.Confirmation, o *outcome) {
 	results := make(map[uint64]*ringmodv1.SettingsMember)
-	s.Gateways.Confirm(ctx, c, expected, func(g *ringmodv1.GatewayRun) bool {
+	s.Presence.ConfirmSettings(ctx, c, want.content.GetTokens() != "", func(g *ringmodv1.GatewayRun) bool {
 		result := s.judge(want, g.GetId(), true, g.GetSettings())
 		results[g.GetBootId()] = result
 		return result.GetResult() != unconfirmed && !hasUnknown(s.Node.History(), g.GetSettings())
@@ -126,7 +112,7 @@ func (s *Service) confirmGateways(ctx context.Context, want goal, c *checkin.Con
 	lacksChange := func(g *ringmodv1.GatewayRun) bool {
 		return want.judge(s.Node.History(), g.GetSettings()) == unconfirmed
 	}
-	o.stopped, o.silent, o.reports = sliceutil.Filter(c.Stopped, lacksChange), sliceutil.Filter(expired, lacksChange), c.Reports
+	o.stopped, o.silent, o.reports = sliceutil.Filter(c.Stopped, lacksChange), sliceutil.Filter(c.Expired, lacksChange), c.Reports
 }
 
 // add adds a member that has not confirmed, unless it is already listed.

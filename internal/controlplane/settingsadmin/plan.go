@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/controlplane/changelog"
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -53,7 +53,7 @@ func (b basis) isUnknown() bool { return len(b.lost) > 0 || b.damaged }
 // Only a revision that is older than any confirmation rules that out: nodes on empty disks look like a new cluster.
 func (b basis) mayBeRebuilt() bool {
 	isOld := func(r *ringmodv1.SettingsRevision) bool {
-		return time.Since(r.GetTime().AsTime()) >= health.ExpiresAfter
+		return time.Since(r.GetTime().AsTime()) >= presence.ExpiresAfter
 	}
 	return b.history.IsRestored() || !slices.ContainsFunc(b.history, isOld)
 }
@@ -142,7 +142,7 @@ func (p *plan) checkRemovals(reports *ringmodv1.StatusResponse) error {
 	}
 	for _, part := range []revisions.Part{revisions.Tokens, revisions.Rules} {
 		removes := part.Of(p.before) != "" && part.Of(p.content) == ""
-		if ids := health.RunningGateways(reports, requires[part]); removes && len(ids) > 0 {
+		if ids := presence.RunningGateways(reports, requires[part]); removes && len(ids) > 0 {
 			return fmt.Errorf("%[1]s off would stop all downloads at %[2]s: remove '%[1]s cluster' there first", flags[part], textfmt.List(ids))
 		}
 	}

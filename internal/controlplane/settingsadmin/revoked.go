@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/auth/access"
-	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -53,7 +53,7 @@ func (b basis) planConfirmation(req *ringmodv1.ApplySettingsRequest) (*plan, err
 // restoredOnGateways returns the IDs of the revisions that gateways know to be restored. The node that told them may be lost,
 // and only a new revision lets them serve private modules again.
 func restoredOnGateways(reports *ringmodv1.StatusResponse) (ids []uint64) {
-	for _, g := range health.GatewaysWithSettings(reports) {
+	for _, g := range presence.GatewaysWithSettings(reports) {
 		if g.GetSettings().GetRestored() {
 			ids = append(ids, g.GetSettings().GetCurrent()...)
 		}

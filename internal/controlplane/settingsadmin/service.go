@@ -3,7 +3,6 @@
 package settingsadmin
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -18,8 +17,8 @@ import (
 	"github.com/ringmod/ringmod/internal/auth/access"
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/member"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/controlplane/changelog"
-	"github.com/ringmod/ringmod/internal/controlplane/checkin"
 	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -38,9 +37,8 @@ type Service struct {
 
 	Self     string
 	Node     *revisions.Node
-	Gateways *checkin.Registry
+	Presence *presence.Registry
 	Members  *member.Membership
-	Missing  func() []*ringmodv1.Gap // the nodes that this one knows of, but that are not in its view
 	Private  *privacy.Modules
 	Logger   *slog.Logger
 	// Standalone is set for a node with its own gateway, to which no other machine can connect.
@@ -58,7 +56,7 @@ func (s *Service) SyncSettings(ctx context.Context, req *ringmodv1.SyncSettingsR
 func (s *Service) catchUp(ctx context.Context) []string {
 	s.awaitJoin(ctx)
 	s.awaitView(ctx)
-	unreachable := s.missingNodes()
+	unreachable := s.Presence.UnfoundNodes()
 	for _, r := range s.Node.ExchangeAll(ctx) {
 		if r.Err != nil {
 			unreachable = append(unreachable, r.ID)
@@ -96,13 +94,9 @@ func (s *Service) awaitView(ctx context.Context) {
 	}
 }
 
-func (s *Service) missingNodes() []string {
-	return sliceutil.Map(s.Missing(), func(g *ringmodv1.Gap) string { return cmp.Or(g.GetMember(), "(unknown)") })
-}
-
 // GetSettings implements ringmodv1.SettingsServiceServer.
 func (s *Service) GetSettings(ctx context.Context, req *ringmodv1.GetSettingsRequest) (*ringmodv1.GetSettingsResponse, error) {
-	reports := s.Gateways.Survey(ctx)
+	reports := s.Presence.Survey(ctx)
 	resp := &ringmodv1.GetSettingsResponse{Unreachable: s.catchUp(ctx)}
 	history := s.Node.History()
 	if len(history) == 0 && (s.Node.Summary().GetUnknown() || len(lostRevisions(history, reports)) > 0) {
@@ -135,7 +129,7 @@ func (s *Service) ApplySettings(ctx context.Context, req *ringmodv1.ApplySetting
 	if err := Normalize(req); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	reports := s.Gateways.Survey(ctx) // first, so that the nodes have all that a concurrent command has given the gateways
+	reports := s.Presence.Survey(ctx) // first, so that the nodes have all that a concurrent command has given the gateways
 	unreachable := s.catchUp(ctx)
 	unrecorded := s.Node.Unrecorded() // the new revision may displace them
 	p, err := s.commit(ctx, req, reports, len(unreachable) == 0)
@@ -197,7 +191,7 @@ func (s *Service) commit(ctx context.Context, req *ringmodv1.ApplySettingsReques
 
 // lostRevisions returns the IDs and numbers of the revisions that only gateways know.
 func lostRevisions(history revisions.History, reports *ringmodv1.StatusResponse) (lost revisions.History) {
-	for _, g := range health.GatewaysWithSettings(reports) {
+	for _, g := range presence.GatewaysWithSettings(reports) {
 		for _, id := range g.GetSettings().GetCurrent() {
 			if !history.Includes(id) && !lost.Has(id) {
 				lost = append(lost, &ringmodv1.SettingsRevision{Id: id, Number: g.GetSettings().GetNumber()})

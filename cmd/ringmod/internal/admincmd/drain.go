@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -110,9 +110,9 @@ func (c *Client) checkMembers(ctx context.Context, ids []string) error {
 	}
 	for _, id := range ids {
 		isListed := slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == id || missesSeed(m, id) })
-		isGateway := slices.ContainsFunc(health.ForgettableGateways(r), func(g *ringmodv1.GatewayRun) bool { return g.GetId() == id })
-		isRemoved := slices.ContainsFunc(health.RemovedMembers(r), func(m *ringmodv1.RemovedMember) bool { return m.GetId() == id })
-		isMissing := slices.Contains(health.MissingGateways(r), id)
+		isGateway := slices.ContainsFunc(presence.ForgettableGateways(r), func(g *ringmodv1.GatewayRun) bool { return g.GetId() == id })
+		isRemoved := slices.ContainsFunc(presence.RemovedMembers(r), func(m *ringmodv1.RemovedMember) bool { return m.GetId() == id })
+		isMissing := slices.Contains(presence.MissingGateways(r), id)
 		if !isListed && !isGateway && !isRemoved && !isMissing {
 			return fmt.Errorf("unknown member %q: no member was removed; see 'ringmod status' for the IDs", id)
 		}

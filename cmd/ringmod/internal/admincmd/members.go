@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -31,9 +32,9 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 		if g != nil && anyTokens {
 			tokens = health.TokensLabel(g)
 		}
-		return []string{rules, tokens, settingsCell(g.GetSettings()), health.GatewayAddress(g)}
+		return []string{rules, tokens, settingsCell(g.GetSettings()), presence.GatewayAddress(g)}
 	}
-	for _, m := range health.Members(r) {
+	for _, m := range presence.Members(r) {
 		e, state := m.GetMember(), stateName(m.GetMember().GetState())+rebalanceProgress(m)
 		if e.GetReadOnly() || m.GetReport().GetDiskReadOnly() {
 			state += ", read-only"
@@ -57,10 +58,10 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 		row := []string{id, "gateway", g.GetRegion(), "", "following", "up " + emptyCell, "", shortVersion(g.GetVersion())}
 		t.Row(slices.Concat(row, storageCells(nil), trafficCells(g), gatewayCells(g))...)
 	}
-	for _, g := range health.DownGateways(r) {
+	for _, g := range presence.DownGateways(r) {
 		if !slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == g.GetId() }) {
 			row := []string{g.GetId(), "gateway", g.GetRegion(), "", "following", "DOWN " + Age(g.GetAge()), "", ""}
-			t.Row(slices.Concat(row, storageCells(nil), trafficCells(nil), []string{"", "", "", health.HostAddress(g.GetHost(), g.GetAddress())})...)
+			t.Row(slices.Concat(row, storageCells(nil), trafficCells(nil), []string{"", "", "", presence.HostAddress(g.GetHost(), g.GetAddress())})...)
 		}
 	}
 	return t.Compact()
@@ -110,13 +111,13 @@ func copyCells(r *ringmodv1.CopyReport) []string {
 // edgesTable lists the gateways with a disk cache.
 func edgesTable(r *ringmodv1.StatusResponse) *Table {
 	t := newTable("EDGE", "DISK CACHE", "ZIPS SERVED", "HIT RATIO", "LAST CONTACT")
-	for _, g := range health.Gateways(r) {
+	for _, g := range presence.Gateways(r) {
 		if d := g.GetDiskCache(); d != nil {
 			t.Row(g.GetId(), textfmt.Size(d.GetUsed())+" of "+textfmt.Size(d.GetLimit()), strconv.FormatUint(d.GetDownloads(), 10),
 				fmt.Sprintf("%.0f%%", 100*health.HitRatio(d)), Age(g.GetAge())+" ago")
 		}
 	}
-	for _, g := range health.DownGateways(r) {
+	for _, g := range presence.DownGateways(r) {
 		if g.GetDiskCache() {
 			t.Row(g.GetId(), "", "", "", Age(g.GetAge())+" ago")
 		}
@@ -133,7 +134,7 @@ func archiveCells(a *ringmodv1.ArchiveReport) []string {
 
 func gatewaysOf(r *ringmodv1.StatusResponse) map[string]*ringmodv1.GatewayReport {
 	all := make(map[string]*ringmodv1.GatewayReport)
-	for _, g := range health.Gateways(r) {
+	for _, g := range presence.Gateways(r) {
 		all[g.GetId()] = g
 	}
 	return all

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
@@ -185,7 +186,7 @@ func printLabeled(out io.Writer, prefix string, width int, sentences ...string) 
 
 func healthySummary(r *ringmodv1.StatusResponse) string {
 	up := len(*membersTable(r)) - 1
-	for _, m := range health.Members(r) {
+	for _, m := range presence.Members(r) {
 		if !m.GetUp() || ring.State(m.GetMember().GetState()).IsTombstone() { // down, or has left the cluster
 			up--
 		}

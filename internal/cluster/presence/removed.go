@@ -1,4 +1,4 @@
-package checkin
+package presence
 
 import (
 	"cmp"
@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -24,7 +23,7 @@ const maxRemoved = 256
 // noticeRemovals compares the member table with the one of its previous call. It requires r.mu.
 func (r *Registry) noticeRemovals() {
 	present := make(map[string]bool)
-	for _, m := range r.cfg.Members() {
+	for _, m := range r.cfg.Membership.Members() {
 		node := m.Entry
 		if node.Role != ring.Node {
 			continue
@@ -38,7 +37,7 @@ func (r *Registry) noticeRemovals() {
 		}
 		r.mergeRemoval(&ringmodv1.RemovedMember{Id: node.ID, Node: node.ID, Epoch: node.Epoch})
 		for _, g := range r.runs {
-			if !g.record.GetStopped() && time.Since(g.seen) >= rareHeartbeat+health.GatewayDownAfter {
+			if !g.record.GetStopped() && time.Since(g.seen) >= RareHeartbeat+GatewayDownAfter {
 				r.mergeRemoval(&ringmodv1.RemovedMember{Id: g.record.GetId(), Node: node.ID, Epoch: node.Epoch})
 			}
 		}
@@ -47,9 +46,9 @@ func (r *Registry) noticeRemovals() {
 	r.present = present
 }
 
-// noticeUnknown treats the nodes that a gateway knew, but that are not in the member table, as removed. The
+// NoticeUnknown treats the nodes that a gateway knew, but that are not in the member table, as removed. The
 // nodes that this one reaches may all have lost their disks, and with them any trace of the others.
-func (r *Registry) noticeUnknown(ids []string) {
+func (r *Registry) NoticeUnknown(ids []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.noticeRemovals()
@@ -69,7 +68,7 @@ func (r *Registry) settle(m *ringmodv1.RemovedMember) {
 
 // mergeRemoval stores m unless a newer record is known. It requires r.mu.
 func (r *Registry) mergeRemoval(m *ringmodv1.RemovedMember) {
-	if !health.NewerRemoval(m, r.removed[m.GetId()]) {
+	if !isNewerRemoval(m, r.removed[m.GetId()]) {
 		return
 	}
 	r.removed[m.GetId()] = m
@@ -101,7 +100,29 @@ func (r *Registry) forgetRemoved(id string) bool {
 	return known != nil
 }
 
-// Removed is [health.RemovedMembers] for the records that this node has.
-func (r *Registry) Removed() []*ringmodv1.RemovedMember {
-	return health.RemovedMembers(r.ownStatus())
+// isNewerRemoval reports whether a replaces b, which is nil or a record of the same member.
+func isNewerRemoval(a, b *ringmodv1.RemovedMember) bool {
+	if b == nil || a.GetEpoch() != b.GetEpoch() {
+		return b == nil || a.GetEpoch() > b.GetEpoch()
+	}
+	return a.GetSettled() && !b.GetSettled()
+}
+
+// RemovedMembers returns the members that may serve with outdated settings behind a network partition, sorted by ID: the nodes
+// that the cluster has removed automatically, and the gateways that were silent then.
+func RemovedMembers(r *ringmodv1.StatusResponse) []*ringmodv1.RemovedMember {
+	newest := make(map[string]*ringmodv1.RemovedMember)
+	for _, m := range r.GetMembers() {
+		for _, removed := range m.GetReport().GetRemovedMembers() {
+			if isNewerRemoval(removed, newest[removed.GetId()]) {
+				newest[removed.GetId()] = removed
+			}
+		}
+	}
+	open := slices.DeleteFunc(slices.Collect(maps.Values(newest)), func(m *ringmodv1.RemovedMember) bool {
+		node := newest[m.GetNode()]
+		return m.GetSettled() || node.GetSettled() || node.GetEpoch() != m.GetEpoch()
+	})
+	slices.SortFunc(open, func(a, b *ringmodv1.RemovedMember) int { return cmp.Compare(a.GetId(), b.GetId()) })
+	return open
 }

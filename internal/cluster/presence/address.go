@@ -1,4 +1,4 @@
-package health
+package presence
 
 import (
 	"cmp"

@@ -1,9 +1,9 @@
-package health_test
+package presence_test
 
 import (
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/cluster/health"
+	"github.com/ringmod/ringmod/internal/cluster/presence"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -16,7 +16,7 @@ func TestGatewayAddressIsNotAWildcard(t *testing.T) {
 		"g2:80":           {Host: "g2", Address: "0.0.0.0:80"},
 		"10.0.0.1:80":     {Host: "g3", Address: "10.0.0.1:80"},
 	} {
-		if got := health.GatewayAddress(g); got != want {
+		if got := presence.GatewayAddress(g); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

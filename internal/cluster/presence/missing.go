@@ -1,4 +1,4 @@
-package checkin
+package presence
 
 import (
 	"cmp"
@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -36,13 +35,13 @@ const (
 // It requires r.mu.
 func (r *Registry) noticeTimeouts() {
 	timedOut := sliceutil.Filter(slices.Collect(maps.Values(r.runs)), func(known *run) bool {
-		return !known.record.GetForgotten() && r.missed(known) >= health.ForgetAfter(known.record)
+		return !known.record.GetForgotten() && r.missed(known) >= ForgetAfter(known.record)
 	})
 	if len(timedOut) == 0 {
 		return
 	}
 	runs := records(r.runs)
-	mayServe := health.GatewaysThatMayServe(statusOf(&ringmodv1.MemberReport{GatewayRuns: runs}))
+	mayServe := GatewaysThatMayServe(statusOf(&ringmodv1.MemberReport{GatewayRuns: runs}))
 	keepsEvidence := r.isNodeAway()
 	for _, g := range runs {
 		known := r.runs[g.GetBootId()]
@@ -63,8 +62,8 @@ func (r *Registry) noticeTimeouts() {
 
 // isNodeAway reports whether a node is down, or was removed and may return. It requires r.mu.
 func (r *Registry) isNodeAway() bool {
-	removed := health.RemovedMembers(statusOf(&ringmodv1.MemberReport{RemovedMembers: slices.Collect(maps.Values(r.removed))}))
-	return len(removed) > 0 || slices.ContainsFunc(r.cfg.Members(), func(m member.Status) bool {
+	removed := RemovedMembers(statusOf(&ringmodv1.MemberReport{RemovedMembers: slices.Collect(maps.Values(r.removed))}))
+	return len(removed) > 0 || slices.ContainsFunc(r.cfg.Membership.Members(), func(m member.Status) bool {
 		return m.Entry.Role == ring.Node && !m.Entry.State.IsTombstone() && !m.Up
 	})
 }
@@ -81,7 +80,7 @@ func (r *Registry) evict(known *run) {
 }
 
 func hasReturned(missing *ringmodv1.GatewayRun, runs []*ringmodv1.GatewayRun) bool {
-	return missing.GetBootId() != unlistedBoot && slices.ContainsFunc(runs, func(g *ringmodv1.GatewayRun) bool { return health.HasReturned(missing, g) })
+	return missing.GetBootId() != unlistedBoot && slices.ContainsFunc(runs, func(g *ringmodv1.GatewayRun) bool { return isReturnOf(missing, g) })
 }
 
 // noticeReturns forgets the missing runs whose gateways have returned. It requires r.mu.
@@ -97,7 +96,7 @@ func (r *Registry) noticeReturns(runs []*ringmodv1.GatewayRun) {
 // mergeMissing stores g as missing unless a newer record is known. It requires r.mu.
 func (r *Registry) mergeMissing(g *ringmodv1.GatewayRun) {
 	known := cmp.Or(r.missing[g.GetBootId()], &run{})
-	if !health.NewerRun(g, known.record) {
+	if !isNewerRun(g, known.record) {
 		return
 	}
 	known.replace(&ringmodv1.GatewayRun{
@@ -164,4 +163,25 @@ func (r *run) current() *ringmodv1.GatewayRun {
 	g := proto.CloneOf(r.record)
 	g.Age = durationpb.New(time.Since(r.seen))
 	return g
+}
+
+// MissingGateways returns the sorted IDs of the gateways that the cluster no longer expects, but that may only be cut off.
+// Such a gateway keeps serving public modules without new purges.
+func MissingGateways(r *ringmodv1.StatusResponse) (ids []string) {
+	for _, g := range newestOf(r.GetMembers(), (*ringmodv1.MemberReport).GetMissingGateways) {
+		if !g.GetForgotten() {
+			ids = append(ids, g.GetId())
+		}
+	}
+	return sortedSet(ids)
+}
+
+// isReturnOf reports whether run is a later contact with the missing gateway, or its restart.
+func isReturnOf(missing, run *ringmodv1.GatewayRun) bool {
+	if run.GetBootId() == missing.GetBootId() {
+		return run.GetStopped() || run.GetUptime().AsDuration() > missing.GetUptime().AsDuration()
+	}
+	tookAddress := run.GetHost() == missing.GetHost() && run.GetAddress() == missing.GetAddress()
+	startedSince := sinceStart(run) < missing.GetAge().AsDuration()+startSlack
+	return startedSince && (run.GetId() == missing.GetId() || tookAddress)
 }

@@ -1,4 +1,4 @@
-package checkin
+package presence
 
 import (
 	"fmt"
@@ -9,8 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/internal/cluster/health"
-	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -18,7 +16,7 @@ import (
 // registryWith returns the registry of a single node that has been running for a year.
 func registryWith(runs ...*ringmodv1.GatewayRun) *Registry {
 	r := &Registry{
-		cfg: Config{Members: func() []member.Status { return nil }}, dirty: work.NewSignal(), since: time.Now().AddDate(-1, 0, 0),
+		cfg: Config{Membership: fixedMembers{}}, dirty: work.NewSignal(), since: time.Now().AddDate(-1, 0, 0),
 		runs: make(map[uint64]*run), missing: make(map[uint64]*run),
 	}
 	for _, g := range runs {
@@ -35,10 +33,10 @@ func silentRun(n int, age time.Duration) *ringmodv1.GatewayRun {
 
 func TestEdgeIsNotMissingOnceItHasStoppedServing(t *testing.T) {
 	t.Parallel()
-	edge := silentRun(1, health.EdgeForgetAfter)
+	edge := silentRun(1, EdgeForgetAfter)
 	edge.DiskCache = true
-	r := registryWith(edge, silentRun(2, health.GatewayForgetAfter))
-	if got := health.MissingGateways(r.ownStatus()); !slices.Equal(got, []string{"g2"}) {
+	r := registryWith(edge, silentRun(2, GatewayForgetAfter))
+	if got := MissingGateways(r.ownStatus()); !slices.Equal(got, []string{"g2"}) {
 		t.Errorf("got %q, want g2", got)
 	}
 }
@@ -55,12 +53,12 @@ func TestMissingGatewayReturnsOnlyWithALaterStartOfItsIDOrAddress(t *testing.T) 
 		"another gateway":         {"other", "other", time.Minute, true},
 		"a twin that was running": {"g1", "g1", time.Hour, true},
 	} {
-		r := registryWith(silentRun(1, health.GatewayForgetAfter))
+		r := registryWith(silentRun(1, GatewayForgetAfter))
 		r.ownStatus()
 		next := silentRun(2, 0)
 		next.Id, next.Host, next.Uptime = tt.id, tt.host, durationpb.New(tt.uptime)
 		r.merge(next)
-		if got := health.MissingGateways(r.ownStatus()); (len(got) > 0) != tt.wantMissing {
+		if got := MissingGateways(r.ownStatus()); (len(got) > 0) != tt.wantMissing {
 			t.Errorf("%s: missing %q", name, got)
 		}
 	}
@@ -87,7 +85,7 @@ func TestGatewaysBeyondTheLimitStayMissingUntilTheyAreForgottenTogether(t *testi
 			n++
 			r.mergeMissing(silentRun(n, time.Duration(1000-n)*time.Hour))
 		}
-		ids := health.MissingGateways(r.ownStatus())
+		ids := MissingGateways(r.ownStatus())
 		if len(ids) != maxMissing+1 {
 			t.Fatalf("got %d missing gateways, want %d", len(ids), maxMissing+1)
 		}
@@ -96,11 +94,11 @@ func TestGatewaysBeyondTheLimitStayMissingUntilTheyAreForgottenTogether(t *testi
 				r.forgetMissing(id)
 			}
 		}
-		if got := health.MissingGateways(r.ownStatus()); !slices.Equal(got, []string{unlistedID}) {
+		if got := MissingGateways(r.ownStatus()); !slices.Equal(got, []string{unlistedID}) {
 			t.Fatalf("after forgetting the listed ones: got %q", got)
 		}
 		r.forgetMissing(unlistedID)
-		if got := health.MissingGateways(r.ownStatus()); len(got) > 0 {
+		if got := MissingGateways(r.ownStatus()); len(got) > 0 {
 			t.Fatalf("after forgetting all: got %q", got)
 		}
 	}
@@ -114,7 +112,7 @@ func TestRunThatMakesRoomForAnotherIsMissingUnlessItHasStopped(t *testing.T) {
 	for n := range maxRuns {
 		r.merge(silentRun(3+n, 0))
 	}
-	if got := health.MissingGateways(r.ownStatus()); !slices.Equal(got, []string{"g1"}) {
+	if got := MissingGateways(r.ownStatus()); !slices.Equal(got, []string{"g1"}) {
 		t.Errorf("got %q, want g1", got)
 	}
 }

@@ -1,16 +1,24 @@
-package catalog_test
+package presence
 
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/catalog"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/member"
+	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/store/table"
+	"github.com/ringmod/ringmod/internal/testing/ringtest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -54,10 +62,10 @@ func TestRestartedNodeReportsFormerNodesUntilTheyAppearOrTheWaitEnds(t *testing.
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), d)
 			defer cancel()
-			r := catalog.OpenRoster("n1", members, db)
-			_ = r.Run(ctx)
+			r := openRoster("n1", members, db)
+			r.run(ctx)
 			var got []string
-			for _, gap := range r.Gaps() {
+			for _, gap := range r.gaps() {
 				got = append(got, gap.GetMember())
 			}
 			if slices.Sort(got); !slices.Equal(got, want) {
@@ -73,3 +81,25 @@ func TestRestartedNodeReportsFormerNodesUntilTheyAppearOrTheWaitEnds(t *testing.
 		run(fixedMembers{states: alone, joinErr: errors.New("no seed responds")}, time.Second, "")
 	})
 }
+
+func TestPurgeIsUnconfirmedByAFormerNodeUntilItIsForgotten(t *testing.T) {
+	t.Parallel()
+	r := Open(Config{Membership: fixedMembers{}, Tables: &oneRow{value: []byte("n2")}, Conns: noConns{}, Logger: slog.New(slog.DiscardHandler)})
+	wantUnconfirmed := func(want ...string) {
+		t.Helper()
+		resp := &ringmodv1.PurgeResponse{}
+		if r.ConfirmPurge(t.Context(), resp); !slices.Equal(resp.GetUnconfirmed(), want) {
+			t.Errorf("unconfirmed: %q, want %q", resp.GetUnconfirmed(), want)
+		}
+	}
+	wantUnconfirmed("n2")
+	r.cfg.Peers = peersync.Cluster{View: func() *ring.View { return ringtest.View(t) }}
+	if _, err := r.Forget(t.Context(), &ringmodv1.SetStateRequest{MemberId: "n2"}, nil, status.Error(codes.NotFound, "")); err != nil {
+		t.Fatal(err)
+	}
+	wantUnconfirmed()
+}
+
+type noConns struct{}
+
+func (noConns) Conn(string) (grpc.ClientConnInterface, error) { return nil, fanout.ErrNoNode }

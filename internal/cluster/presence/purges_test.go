@@ -1,4 +1,4 @@
-package checkin
+package presence
 
 import (
 	"testing"
@@ -33,7 +33,7 @@ func TestPurgeThatIsPermanentOnlyOnAGatewayIsNotSettled(t *testing.T) {
 	permanent.Permanent = true
 	for own, want := range map[purge.Tombstone]bool{expired: false, permanent: true} {
 		r := &Registry{cfg: Config{Purges: purge.Restore(purge.State{Tombstones: []purge.Tombstone{own}})}}
-		if got := r.isSettled(permanent); got != want {
+		if got := r.IsSettled(permanent); got != want {
 			t.Errorf("the node has %+v: got %t, want %t", own, got, want)
 		}
 	}

@@ -1,11 +1,10 @@
-package checkin
+package presence
 
 import (
 	"context"
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -23,11 +22,15 @@ type Confirmation struct {
 	Runs                     []*ringmodv1.GatewayRun   // of those gateways that check in
 	Stopped                  []*ringmodv1.GatewayRun   // the other gateways, which need not confirm
 	Reports                  *ringmodv1.StatusResponse // of those of Nodes that responded
+
+	// The remaining fields are only for settings.
+	Removed []*ringmodv1.RemovedMember // the members that may still accept revoked tokens behind a network partition
+	Expired []*ringmodv1.GatewayRun    // the silent gateways that have stopped serving private modules
 }
 
-// Confirm waits for the gateways that expected finds in the nodes' reports, and adds them to c.
+// confirm waits for the gateways that expected finds in the nodes' reports, and adds them to c.
 // One has confirmed if has accepts its record on one of c.Nodes.
-func (r *Registry) Confirm(
+func (r *Registry) confirm(
 	ctx context.Context, c *Confirmation, expected func(*ringmodv1.StatusResponse) []*ringmodv1.GatewayRun, has func(*ringmodv1.GatewayRun) bool,
 ) {
 	limit := confirmTimeout
@@ -61,20 +64,20 @@ func (r *Registry) Confirm(
 			break
 		}
 	}
-	c.Stopped, c.Reports = health.StoppedGateways(known), known
+	c.Stopped, c.Reports = stoppedGateways(known), known
 	addSilent(c, known, confirmed)
 }
 
 // addSilent adds the members that cannot confirm a change, because they are unknown, have yet to check in, or are locked out.
 func addSilent(c *Confirmation, known *ringmodv1.StatusResponse, confirmed map[uint64]bool) {
-	c.SilentNodes = append(health.UnmetSeeds(known), c.SilentNodes...)
-	for _, g := range health.Gateways(known) {
+	c.SilentNodes = append(UnmetSeeds(known), c.SilentNodes...)
+	for _, g := range Gateways(known) {
 		isNode := slices.Contains(c.Nodes, g.GetId()) || slices.Contains(c.SilentNodes, g.GetId())
-		if _, checksIn := confirmed[g.GetBootId()]; !checksIn && !isNode && g.GetAge().AsDuration() < health.GatewayDownAfter {
+		if _, checksIn := confirmed[g.GetBootId()]; !checksIn && !isNode && g.GetAge().AsDuration() < GatewayDownAfter {
 			c.SilentGateways = append(c.SilentGateways, g.GetId())
 		}
 	}
-	for _, peer := range health.Rejections(known) {
+	for _, peer := range Rejections(known) {
 		if peer.GetRole() != ringmodv1.Role_ROLE_NODE && !slices.Contains(c.Gateways, peer.GetPeer()) {
 			c.SilentGateways = append(c.SilentGateways, peer.GetPeer())
 		}

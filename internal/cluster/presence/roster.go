@@ -1,4 +1,4 @@
-package catalog
+package presence
 
 import (
 	"context"
@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -18,22 +17,15 @@ const (
 	// The row rosterKey of rosterTable holds node IDs, one per line.
 	rosterTable, rosterKey = "inventory", "nodes"
 	// rosterWait is how long a restarted node expects the nodes that it knew. The wait must end,
-	// because an operator cannot forget a node that no running member knows.
+	// because an operator who forgets such a node reaches the roster of only one.
 	rosterWait = 10 * time.Minute
 )
 
-// Members is a node's table of members. *member.Membership implements it.
-type Members interface {
-	Members() []member.Status
-	Changed() <-chan struct{}
-	JoinError() error
-}
-
-// Roster detects nodes that are missing from the view. That happens if members.json is lost or was
-// written by an older release, and the node restarts behind a network partition.
-type Roster struct {
+// roster detects nodes that are missing from the view. That happens if members.json is lost,
+// and the node restarts behind a network partition.
+type roster struct {
 	self    string
-	members Members
+	members Membership
 	db      table.DB
 	until   time.Time
 
@@ -41,9 +33,9 @@ type Roster struct {
 	missing []string // the stored nodes that have not been seen since the start
 }
 
-// OpenRoster loads the nodes that the node self knew before it started.
-func OpenRoster(self string, members Members, db table.DB) *Roster {
-	r := &Roster{self: self, members: members, db: db, until: time.Now().Add(rosterWait)}
+// openRoster loads the nodes that the node self knew before it started.
+func openRoster(self string, members Membership, db table.DB) *roster {
+	r := &roster{self: self, members: members, db: db, until: time.Now().Add(rosterWait)}
 	if values, err := db.Get(rosterTable, rosterKey); err == nil { // an unreadable table is like an empty one
 		r.missing = strings.Fields(string(values[0]))
 	}
@@ -51,7 +43,7 @@ func OpenRoster(self string, members Members, db table.DB) *Roster {
 }
 
 // nodes returns the other nodes in the member table, and those that are still expected to appear.
-func (r *Roster) nodes() (present, missing []string) {
+func (r *roster) nodes() (present, missing []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if time.Now().After(r.until) {
@@ -66,11 +58,19 @@ func (r *Roster) nodes() (present, missing []string) {
 	return present, slices.Clone(r.missing)
 }
 
-// Gaps returns a gap for each node that may exist although the view lacks it. A nil Roster has none.
-func (r *Roster) Gaps() (gaps []*ringmodv1.Gap) {
-	if r == nil {
-		return nil
-	}
+// forget stops expecting a node, and reports whether it was expected.
+func (r *roster) forget(id string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	before := len(r.missing)
+	r.missing = slices.DeleteFunc(r.missing, func(other string) bool { return other == id })
+	return len(r.missing) < before
+}
+
+// Gaps returns a gap for each node that may exist although the view lacks it.
+func (r *Registry) Gaps() []*ringmodv1.Gap { return r.roster.gaps() }
+
+func (r *roster) gaps() (gaps []*ringmodv1.Gap) {
 	_, missing := r.nodes()
 	for _, id := range missing {
 		gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id, Detail: r.self + " has not found it since its restart"})
@@ -81,8 +81,8 @@ func (r *Roster) Gaps() (gaps []*ringmodv1.Gap) {
 	return gaps
 }
 
-// Run stores the nodes whenever they change, until ctx is done.
-func (r *Roster) Run(ctx context.Context) error {
+// run stores the nodes whenever they change, until ctx is done.
+func (r *roster) run(ctx context.Context) {
 	for stored := ""; ctx.Err() == nil; {
 		changed := r.members.Changed()
 		present, missing := r.nodes()
@@ -91,5 +91,4 @@ func (r *Roster) Run(ctx context.Context) error {
 		}
 		work.AwaitFor(ctx, changed, time.Minute) // retries a failed write, and notices the end of rosterWait
 	}
-	return nil
 }

@@ -1,16 +1,23 @@
-// Package checkin keeps every gateway in contact with every node, so that nodes notice a gateway that
-// is down and can confirm that a purge or new settings have reached it.
+// Package presence answers "who may still be running?", so that no command reports success while a member that is only
+// cut off could still serve a purged version or accept a revoked token.
 //
-// It decides which gateways and edges 'ringmod purge' reports as unconfirmed, and finds the purges that only
-// gateways remember. It also remembers the removed nodes and the missing gateways, which may only be cut off.
+// The member table is not enough, because it drops those who stay silent. Each node's [Registry] therefore keeps four more
+// records:
 //
-// Nodes do not restore purges from gateways, because anyone with a gateway's key could then delete modules.
+//   - the runs: each gateway process that has checked in (runs.go);
+//   - the missing gateways, which vanished without stopping (missing.go);
+//   - the nodes that the cluster has removed automatically (removed.go);
+//   - the roster: the nodes that this one knew before it restarted (roster.go).
+//
+// Callers do not combine them. [Registry.ConfirmPurge], [Registry.ConfirmSettings] and [Registry.Gaps] each apply those that
+// matter, and [Registry.Forget] ends them. The functions that take a StatusResponse apply the same rules to the reports of
+// several nodes, for package health and the commands.
 //
 // If all reachable nodes have lost their disks, only --join and the running gateways say who else exists. 'ringmod settings
 // apply' then cannot name a cut-off node that neither of them knows, or an edge. If a running
 // gateway has the lost settings, the command warns of that, and waits until each node has been up for 31 s, so that the
 // confirmations of unknown gateways have expired. Otherwise the cluster looks new, and it neither waits nor warns.
-package checkin
+package presence
 
 import (
 	"cmp"
@@ -21,16 +28,16 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
-	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
-	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/store/table"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -45,28 +52,36 @@ const (
 	callTimeout        = 2 * time.Second
 	maxRuns            = 1024
 	// retention is how long a run is kept after it is forgotten. It outlasts the gateway's entry in the member table.
-	retention = health.GatewayForgetAfter
+	retention = GatewayForgetAfter
 )
+
+// A gateway has heartbeats with a few nodes, and rare ones with the rest, which only need to reach it.
+const (
+	Heartbeat     = 5 * time.Second
+	RareHeartbeat = time.Minute
+)
+
+// Membership is a node's table of members. *member.Membership implements it.
+type Membership interface {
+	Members() []member.Status
+	Changed() <-chan struct{}
+	JoinError() error
+}
 
 // Config configures a Registry.
 type Config struct {
-	Peers    peersync.Cluster
-	Members  func() []member.Status
-	Conns    fanout.Conns // also reaches this node
-	Tables   table.DB
-	Purges   *purge.Set
-	Settings *revisions.Store
-	// OnPrivate receives the private patterns that a gateway knows.
-	OnPrivate func(patterns string)
-	Ending    <-chan struct{} // closed when the node stops
-	Logger    *slog.Logger
+	Peers      peersync.Cluster
+	Membership Membership
+	Conns      fanout.Conns // also reaches this node
+	Tables     table.DB
+	Purges     *purge.Set
+	Logger     *slog.Logger
 }
 
-// Registry is a node's list of gateway processes. It is safe for concurrent use.
+// Registry is a node's record of the members that may be running. It is safe for concurrent use.
 type Registry struct {
-	ringmodv1.UnimplementedGatewayServiceServer
-
 	cfg     Config
+	roster  *roster
 	dirty   work.Signal
 	resync  work.Signal
 	arrived work.Broadcast // a new run
@@ -101,10 +116,10 @@ func (r *run) replace(g *ringmodv1.GatewayRun) {
 	r.seen = time.Now().Add(-max(0, age))
 }
 
-// Open returns a Registry with the stored runs.
+// Open returns a Registry with the stored records.
 func Open(cfg Config) *Registry {
 	r := &Registry{
-		cfg: cfg, dirty: work.NewSignal(), resync: work.NewSignal(), since: time.Now(),
+		cfg: cfg, roster: openRoster(cfg.Peers.Self, cfg.Membership, cfg.Tables), dirty: work.NewSignal(), resync: work.NewSignal(), since: time.Now(),
 		runs: make(map[uint64]*run), missing: make(map[uint64]*run), removed: make(map[string]*ringmodv1.RemovedMember),
 	}
 	var saved ringmodv1.MemberReport
@@ -133,12 +148,12 @@ func (r *Registry) merge(g *ringmodv1.GatewayRun) bool {
 	known := cmp.Or(r.runs[g.GetBootId()], &run{})
 	if known.record == nil && len(r.runs) >= maxRuns {
 		oldest := slices.MinFunc(slices.Collect(maps.Values(r.runs)), func(a, b *run) int { return a.seen.Compare(b.seen) })
-		if time.Since(oldest.seen) < max(g.GetAge().AsDuration(), health.GatewayDownAfter) {
+		if time.Since(oldest.seen) < max(g.GetAge().AsDuration(), GatewayDownAfter) {
 			return false
 		}
 		r.evict(oldest)
 	}
-	if health.NewerRun(g, known.record) {
+	if isNewerRun(g, known.record) {
 		if known.record == nil {
 			r.arrived.Notify()
 		}
@@ -149,6 +164,36 @@ func (r *Registry) merge(g *ringmodv1.GatewayRun) bool {
 		r.runs[g.GetBootId()] = known
 	}
 	return true
+}
+
+// CheckIn records a contact with a gateway, which sends this node rare heartbeats or frequent ones.
+func (r *Registry) CheckIn(g *ringmodv1.GatewayRun, rare bool) error {
+	if !r.merge(g) {
+		return status.Errorf(codes.ResourceExhausted, "too many gateways, the limit is %d", maxRuns)
+	}
+	r.update(g.GetBootId(), func(known *run) { known.rare = rare })
+	return nil
+}
+
+// Arrived returns a channel that is closed when the next gateway process becomes known.
+func (r *Registry) Arrived() <-chan struct{} { return r.arrived.Wait() }
+
+// AnyRunning reports whether a gateway that has checked in recently has matching settings.
+func (r *Registry) AnyRunning(matches func(*ringmodv1.SettingsSummary) bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, known := range r.runs {
+		ended := known.record.GetStopped() || known.record.GetForgotten()
+		if !ended && time.Since(known.seen) < RareHeartbeat+Heartbeat && matches(known.record.GetSettings()) {
+			return true
+		}
+	}
+	return false
+}
+
+// Survey returns the reports of all usable nodes, and merges their records.
+func (r *Registry) Survey(ctx context.Context) *ringmodv1.StatusResponse {
+	return r.pull(ctx, append(r.cfg.Peers.UsableIDs(), r.cfg.Peers.Self))
 }
 
 func (r *Registry) update(boot uint64, change func(*run)) {
@@ -170,7 +215,7 @@ func (r *Registry) AddTo(report *ringmodv1.MemberReport) {
 	}
 	r.noticeTimeouts()
 	maps.DeleteFunc(r.runs, func(_ uint64, known *run) bool {
-		expired := r.missed(known) >= health.ForgetAfter(known.record)+retention
+		expired := r.missed(known) >= ForgetAfter(known.record)+retention
 		if expired {
 			r.dirty.Notify()
 		}
@@ -178,7 +223,7 @@ func (r *Registry) AddTo(report *ringmodv1.MemberReport) {
 	})
 	for _, g := range records(r.runs) {
 		known := r.runs[g.GetBootId()]
-		known.extra = slices.DeleteFunc(known.extra, r.isSettled)
+		known.extra = slices.DeleteFunc(known.extra, r.IsSettled)
 		g.ExtraPurges, g.HasPurges = uint32(len(known.extra)), known.behind != nil
 		if work.IsClosed(known.behind) {
 			g.HasPurges = false
@@ -212,29 +257,19 @@ func (r *Registry) PresumeRunning(report *ringmodv1.MemberReport) {
 	defer r.mu.Unlock()
 	for _, g := range report.GetGatewayRuns() {
 		known, age := r.runs[g.GetBootId()], g.GetAge().AsDuration()
-		if known != nil && known.rare && !g.GetStopped() && age < rareHeartbeat+health.GatewayDownAfter {
+		if known != nil && known.rare && !g.GetStopped() && age < RareHeartbeat+GatewayDownAfter {
 			g.Age, g.Uptime = durationpb.New(0), durationpb.New(g.GetUptime().AsDuration()+age)
 		}
 	}
 }
 
-// isSettled reports whether the node has a gateway's tombstone or a later one.
-func (r *Registry) isSettled(t purge.Tombstone) bool {
-	own, _ := r.cfg.Purges.Get(t.Name)
-	if own.Epoch != t.Epoch {
-		return own.Epoch > t.Epoch
-	}
-	expiredOnlyHere := t.Permanent && !own.Permanent // the gateway was upgraded in time, and the node was not
-	return !own.Lifted && !expiredOnlyHere
-}
-
-// Run stores the runs and copies those that other nodes know, until ctx ends.
+// Run stores the records and copies those that other nodes know, until ctx ends.
 func (r *Registry) Run(ctx context.Context) error {
 	var loop sync.WaitGroup
 	defer loop.Wait()
 	loop.Go(func() {
 		r.cfg.Peers.Run(ctx, peersync.Loop{
-			Task: "gateways", Retry: heartbeat, Sample: syncInterval, Resync: r.resync,
+			Task: "gateways", Retry: Heartbeat, Sample: syncInterval, Resync: r.resync,
 			Exchange: func(ctx context.Context, peer ring.Member) error {
 				if len(r.pull(ctx, []string{peer.ID}).GetMembers()) == 0 {
 					return fanout.ErrNoNode
@@ -243,6 +278,7 @@ func (r *Registry) Run(ctx context.Context) error {
 			},
 		})
 	})
+	loop.Go(func() { r.roster.run(ctx) })
 	loop.Go(func() {
 		for ctx.Err() == nil {
 			changed := r.cfg.Peers.Changed()
@@ -274,7 +310,7 @@ func (r *Registry) Run(ctx context.Context) error {
 }
 
 func (r *Registry) hasLeft() bool {
-	return slices.ContainsFunc(r.cfg.Members(), func(m member.Status) bool { return m.Entry.ID == r.cfg.Peers.Self && m.Entry.State == ring.Left })
+	return slices.ContainsFunc(r.cfg.Membership.Members(), func(m member.Status) bool { return m.Entry.ID == r.cfg.Peers.Self && m.Entry.State == ring.Left })
 }
 
 // pull merges the records that the given nodes know, and returns the reports of those that respond.
