@@ -11,12 +11,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-var serverRoles = map[string]daemon.Roles{"serve": {Node: true, Gateway: true}, "node": {Node: true}, "gateway": {Gateway: true}}
+var serverRoles = map[string]config.Roles{"serve": {Node: true, Gateway: true}, "node": {Node: true}, "gateway": {Gateway: true}}
 
 func checkCommand() *cobra.Command {
 	o := &options{}
@@ -68,7 +68,7 @@ func (o *options) checkNamedFiles(cmd *cobra.Command) error {
 	if err != nil {
 		return settings.Usagef("--private: %w", err)
 	}
-	if daemon.MeansCluster(o.AuthFile) || daemon.MeansCluster(o.RulesFile) {
+	if config.MeansCluster(o.AuthFile) || config.MeansCluster(o.RulesFile) {
 		return settings.Usagef("'cluster' is a setting of gateways: name the file that you apply, or add 'gateway' to check a gateway's settings")
 	}
 	o.Private = cmp.Or(private, "*") // without patterns, accept all credentials
@@ -122,7 +122,7 @@ func checkServer(cmd *cobra.Command, args []string) error {
 
 // readAsServer returns the options that the named server command would have with the flags of cmd.
 func readAsServer(cmd *cobra.Command, name string) (_ *options, err error) {
-	o, server := &options{Options: daemon.Options{Roles: serverRoles[name]}}, &cobra.Command{}
+	o, server := &options{Options: config.Options{Roles: serverRoles[name]}}, &cobra.Command{}
 	o.bind(server.Flags())
 	settings.Lenient(server.Flags())
 	cmd.AddCommand(server) // so that completeFlags finds the keys of the other commands

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
@@ -45,7 +46,7 @@ func TestSystemdUnitsHaveValidSettingsAndStopTimeouts(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"ringmod", "ringmod-node", "ringmod-gateway"} {
 		args, environ, grace := readUnit(t, name)
-		o := &options{Options: daemon.Options{Roles: daemon.Roles{Node: args[0] != "gateway", Gateway: args[0] != "node"}}}
+		o := &options{Options: config.Options{Roles: config.Roles{Node: args[0] != "gateway", Gateway: args[0] != "node"}}}
 		flags := pflag.NewFlagSet(name, pflag.ContinueOnError)
 		o.bind(flags)
 		if err := flags.Parse(args[1:]); err != nil || flags.NArg() > 0 {

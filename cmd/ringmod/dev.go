@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
@@ -37,7 +37,7 @@ type dev struct {
 }
 
 func devCommand() *cobra.Command {
-	d := &dev{options: options{Options: daemon.Options{Roles: daemon.Roles{Node: true, Gateway: true}}}}
+	d := &dev{options: options{Options: config.Options{Roles: config.Roles{Node: true, Gateway: true}}}}
 	cmd := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a temporary cluster on this machine",
@@ -197,7 +197,7 @@ func (d *dev) start(ctx context.Context, cluster *devCluster) error {
 
 func (d *dev) node(i int) *devMember {
 	m := d.member(i, fmt.Sprintf("n%d", i+1))
-	m.Roles = daemon.Roles{Node: true}
+	m.Roles = config.Roles{Node: true}
 	m.DataDir = filepath.Join(d.dir, m.NodeID)
 	if i > 0 {
 		m.GRPCAddr = "127.0.0.1:0"
@@ -209,7 +209,7 @@ func (d *dev) node(i int) *devMember {
 
 func (d *dev) gateway(i int) *devMember {
 	m := d.member(i, fmt.Sprintf("g%d", i+1))
-	m.Roles = daemon.Roles{Gateway: true}
+	m.Roles = config.Roles{Gateway: true}
 	if m.DiskCache != "off" {
 		m.CacheDir = filepath.Join(d.dir, m.NodeID)
 	}

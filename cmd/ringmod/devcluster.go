@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -24,7 +25,7 @@ type devCluster struct {
 
 // devMember is a node or gateway. The fields other than Options are replaced on each start.
 type devMember struct {
-	daemon.Options
+	config.Options
 
 	process         *daemon.Process
 	killed          *atomic.Bool

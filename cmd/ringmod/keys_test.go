@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 )
 
@@ -79,9 +79,9 @@ func TestCertsRenewalUpdatesAnExistingMemberDirectory(t *testing.T) {
 }
 
 // readServer returns the settings of a server process after all sources and defaults are applied.
-func readServer(t *testing.T, roles daemon.Roles, args ...string) (*options, error) {
+func readServer(t *testing.T, roles config.Roles, args ...string) (*options, error) {
 	t.Helper()
-	o, cmd := &options{Options: daemon.Options{Roles: roles}}, &cobra.Command{}
+	o, cmd := &options{Options: config.Options{Roles: roles}}, &cobra.Command{}
 	rootCommand().AddCommand(cmd)
 	o.bind(cmd.Flags())
 	if err := cmd.ParseFlags(append(args, "--upstream", "off", "--sumdb", "off", "--private", "none")); err != nil {
@@ -94,20 +94,20 @@ func TestClusterKeySuppliesTheNamePortsAndListenAddresses(t *testing.T) {
 	t.Parallel()
 	_, key := initKeys(t, "--cluster", "prod")
 	const join = "--join=n1,192.0.2.1,2001:db8::1,[2001:db8::2],n2:8083,n3:9000"
-	node, err := readServer(t, daemon.Roles{Node: true}, "--cluster-key-file", key("node"), join)
+	node, err := readServer(t, config.Roles{Node: true}, "--cluster-key-file", key("node"), join)
 	want := []string{"n1:8083", "192.0.2.1:8083", "[2001:db8::1]:8083", "[2001:db8::2]:8083", "n2:8083", "n3:9000"}
 	if err != nil || node.Cluster != "prod" || node.GRPCAddr != ":8082" || node.GossipAddr != ":8083" || !slices.Equal(node.Join, want) {
 		t.Errorf("node: got cluster %s, %s, %s, seeds %v, error %v", node.Cluster, node.GRPCAddr, node.GossipAddr, node.Join, err)
 	}
-	gateway, err := readServer(t, daemon.Roles{Gateway: true}, "--cluster-key-file", key("gateway"), join)
+	gateway, err := readServer(t, config.Roles{Gateway: true}, "--cluster-key-file", key("gateway"), join)
 	want = []string{"n1:8082", "192.0.2.1:8082", "[2001:db8::1]:8082", "[2001:db8::2]:8082", "n2:8082", "n3:9000"}
 	if err != nil || gateway.Gossips() || !slices.Equal(gateway.ViewFrom, want) || gateway.HTTPAddr != "127.0.0.1:8080" {
 		t.Errorf("gateway: got seeds %v, %s, error %v", gateway.ViewFrom, gateway.HTTPAddr, err)
 	}
-	if node, err = readServer(t, daemon.Roles{Node: true}, "--cluster-key-file", key("node"), "--grpc-addr", "127.0.0.2:0"); err != nil || node.GossipAddr != "127.0.0.2:8083" {
+	if node, err = readServer(t, config.Roles{Node: true}, "--cluster-key-file", key("node"), "--grpc-addr", "127.0.0.2:0"); err != nil || node.GossipAddr != "127.0.0.2:8083" {
 		t.Errorf("with --grpc-addr: gossip on %s, error %v", node.GossipAddr, err)
 	}
-	if _, err := readServer(t, daemon.Roles{Node: true}, "--join", "n1"); err == nil {
+	if _, err := readServer(t, config.Roles{Node: true}, "--join", "n1"); err == nil {
 		t.Error("without a key, --join needs no port")
 	}
 }
@@ -118,7 +118,7 @@ func TestDefaultCredentialFilesAreUsedOnlyIfTheyExist(t *testing.T) {
 	for name, file := range map[string]string{"CLUSTER_KEY_FILE": "node.key", "PEER_CERT": "cert", "PEER_KEY": "key", "PEER_CA": "ca", "GOSSIP_KEY_FILE": "gossip"} {
 		t.Setenv("RINGMOD_DEFAULT_"+name, filepath.Join(dir, file))
 	}
-	read := func() (*options, error) { return readServer(t, daemon.Roles{Node: true}) }
+	read := func() (*options, error) { return readServer(t, config.Roles{Node: true}) }
 	if o, err := read(); err == nil || o.ClusterKeyFile == "" {
 		t.Errorf("with no file: got the key %q and the error %v, want an error about the key", o.ClusterKeyFile, err)
 	}

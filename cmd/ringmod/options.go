@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/pflag"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/internal/sys/systemd"
@@ -12,7 +12,7 @@ import (
 
 // options holds the settings of a server process.
 type options struct {
-	daemon.Options
+	config.Options
 
 	logLevel, logFormat string
 	config              string
@@ -110,11 +110,11 @@ func (o *options) bindNode(flags *pflag.FlagSet) {
 	flags.IntVar(&o.Weight, "weight", 1, "this node's share of the region's data relative to other nodes, 1 to 16")
 	flags.Var(fetchFlag{&o.Fetch}, "fetch", "this region's fetch `mode`: nearest (it fetches its own misses, and regions help each other after a failure), shared (one region fetches each file for all), local (like nearest, but it fetches for no other region) or remote (other regions fetch for it)")
 	flags.StringVar(&o.Copy, "copy", "used", "which `versions` this region stores: used (those that its clients download) or all (those of every region)")
-	flags.StringVar(&o.CopyRate, "copy-rate", daemon.DefaultCopyRate, "maximum `size` per second that this node pulls from other regions for --copy all; at least 1MiB")
+	flags.StringVar(&o.CopyRate, "copy-rate", config.DefaultCopyRate, "maximum `size` per second that this node pulls from other regions for --copy all; at least 1MiB")
 	o.bindDurability(flags)
 	flags.Var(settings.Path(&o.DataDir), "data-dir", "`directory` for cached files and the index (default: ringmod in the user's cache directory)")
 	o.bindArchive(flags)
-	flags.StringVar(&o.DiskLimit, "disk-limit", daemon.DefaultDiskLimit, "maximum `size` of --data-dir, such as 20GiB, or a percentage of the space not used by other files")
+	flags.StringVar(&o.DiskLimit, "disk-limit", config.DefaultDiskLimit, "maximum `size` of --data-dir, such as 20GiB, or a percentage of the space not used by other files")
 }
 
 func (o *options) bindArchive(flags *pflag.FlagSet) {

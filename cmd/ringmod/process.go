@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
 	"github.com/ringmod/ringmod/internal/config/goenv"
@@ -37,8 +38,8 @@ Every flag can also be set by an environment variable (RINGMOD_ADMIN_ADDR for
 environment, which overrides the file. To export OpenTelemetry traces, set
 OTEL_EXPORTER_OTLP_ENDPOINT to the URL of a collector.`
 
-func processCommand(cmd *cobra.Command, roles daemon.Roles) *cobra.Command {
-	o := &options{Options: daemon.Options{Roles: roles}}
+func processCommand(cmd *cobra.Command, roles config.Roles) *cobra.Command {
+	o := &options{Options: config.Options{Roles: roles}}
 	cmd.Long += serverHelp
 	cmd.Args = noServerArguments
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
@@ -252,7 +253,7 @@ modules from upstream, verifies them, and caches them in --data-dir. The process
 single-node cluster that other nodes and gateways can join.`,
 		Example: "  ringmod serve\n" +
 			"  ringmod serve --http-addr :8080 --data-dir /var/cache/ringmod --upstream https://mirror.example.com,direct",
-	}, daemon.Roles{Node: true, Gateway: true})
+	}, config.Roles{Node: true, Gateway: true})
 }
 
 func nodeCommand() *cobra.Command {
@@ -271,7 +272,7 @@ node to return. To remove a node, use 'ringmod drain'.`,
 			"  ringmod node --node-id n1\n" +
 			"  ringmod node --node-id n2 --join 127.0.0.1:8083 --grpc-addr 127.0.0.1:8182 --gossip-addr 127.0.0.1:8183 \\\n" +
 			"      --admin-addr 127.0.0.1:8181 --data-dir /var/cache/ringmod-n2",
-	}, daemon.Roles{Node: true})
+	}, config.Roles{Node: true})
 }
 
 func gatewayCommand() *cobra.Command {
@@ -287,5 +288,5 @@ With the gateway.key from 'ringmod init', a gateway gets the membership from the
 or --view-from, to get the membership from a node.`,
 		Example: "  ringmod gateway --cluster-key-file gateway.key --join n1.example.com,n2.example.com --region eu --http-addr :8080\n" +
 			"  ringmod gateway --join 127.0.0.1:8083 --gossip-addr 127.0.0.1:0 --admin-addr 127.0.0.1:0",
-	}, daemon.Roles{Gateway: true})
+	}, config.Roles{Gateway: true})
 }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/rules"
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
@@ -44,7 +44,7 @@ Exit status: 3 if a version is denied, 2 if the rules file is invalid or PROJECT
 			c.Out, c.ErrOut = cmd.OutOrStdout(), cmd.ErrOrStderr()
 			rulesFlagSet = c.File != ""
 			origins, err := completeFlags(cmd)
-			if daemon.MeansCluster(c.File) { // as from a gateway's variable
+			if config.MeansCluster(c.File) { // as from a gateway's variable
 				c.File, rulesFlagSet = "", false
 			}
 			if err == nil && c.Timeout <= 0 {

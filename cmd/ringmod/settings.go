@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
@@ -102,9 +102,9 @@ private modules with other settings; 0 otherwise.`,
 // variable names the file, because that may be an outdated one that was meant for a gateway.
 func resolveFile(c *admincmd.Client, flag, given string, file *string) error {
 	switch {
-	case daemon.MeansCluster(given):
+	case config.MeansCluster(given):
 		return settings.Usagef("--%s cluster is a setting of gateways: name the file that the cluster should store", flag)
-	case daemon.MeansCluster(*file):
+	case config.MeansCluster(*file):
 		*file = ""
 	case *file != given:
 		fmt.Fprintf(c.ErrOut, "Using --%s %s from the variable %s.\n", flag, admincmd.Sanitize(*file), c.Origins.Source(flag))

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -23,7 +23,7 @@ import (
 // serveOptions parses and validates args as 'ringmod serve' does, without starting a server.
 func serveOptions(t *testing.T, args ...string) (*options, error) {
 	t.Helper()
-	o := &options{Options: daemon.Options{Roles: daemon.Roles{Node: true, Gateway: true}}}
+	o := &options{Options: config.Options{Roles: config.Roles{Node: true, Gateway: true}}}
 	cmd := &cobra.Command{Use: "serve"}
 	o.bind(cmd.Flags())
 	settings.Lenient(cmd.Flags())

@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node/listing"
@@ -54,7 +54,6 @@ func newInventory(b *testing.B, versions int) inventoryNodes {
 	b.Helper()
 	ids, nodes := []string{"a", "b", "c"}, inventoryNodes{}
 	view := ringtest.View(b, ringtest.Node("a", "r"), ringtest.Node("b", "r"), ringtest.Node("c", "r"))
-	notPurged := func(module.Version) error { return nil }
 	for n, id := range ids {
 		disk, err := store.OpenDisk(store.DiskConfig{Dir: b.TempDir()})
 		if err != nil {
@@ -62,7 +61,7 @@ func newInventory(b *testing.B, versions int) inventoryNodes {
 		}
 		b.Cleanup(func() { _ = disk.Close() })
 		nodes[id] = inventoryNode{Service: listing.New(listing.Config{
-			Cluster: &catalog.Cluster{Self: id, View: func() *ring.View { return view }, Conns: nodes}, Disk: disk, Pending: inventoryNode{}, Purged: notPurged,
+			Cluster: &catalog.Cluster{Self: id, View: func() *ring.View { return view }, Conns: nodes}, Disk: disk, Pending: inventoryNode{}, Purges: purge.NewSet(),
 		})}
 		var names []string
 		var downloads []*ringmodv1.Download

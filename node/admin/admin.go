@@ -89,6 +89,14 @@ type Presence interface {
 	Forget(ctx context.Context, req *ringmodv1.SetStateRequest, entry *ringmodv1.Member, tableErr error) (*ringmodv1.Member, error)
 }
 
+// Daily has the records of each day's traffic. *daily.Keeper implements it.
+type Daily interface {
+	// WorkingSet returns the working set of this node's region.
+	WorkingSet() *ringmodv1.WorkingSet
+	// Traffic returns the daily traffic of the cluster that status describes. It may update its working sets.
+	Traffic(ctx context.Context, status *ringmodv1.StatusResponse) *ringmodv1.Traffic
+}
+
 // Seeds forgets a --join address that leads to no member. seeds.Service implements it.
 type Seeds interface {
 	Forget(ctx context.Context, seed string) (found bool)
@@ -127,11 +135,7 @@ type Config struct {
 	Ending    <-chan struct{} // optional; closed when the member starts to shut down
 	Logger    *slog.Logger    // if nil, logs are discarded
 
-	// WorkingSet returns the working set of this node's region.
-	WorkingSet func() *ringmodv1.WorkingSet
-	// Traffic returns the daily traffic of the cluster that the status describes. It may update its working sets.
-	Traffic func(context.Context, *ringmodv1.StatusResponse) *ringmodv1.Traffic
-
+	Daily Daily
 	// Verifies reports whether this node verifies a module against a checksum database.
 	Verifies func(path string) bool
 }

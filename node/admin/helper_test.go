@@ -128,10 +128,8 @@ func (c *cluster) config(id string) admin.Config {
 	return admin.Config{
 		Purges: cmp.Or[admin.Purges](c.purger, &fakePurger{}), Refreshes: c.refreshes(id),
 		Holder: fakeHolder{c, id}, Leaver: &fakeLeaver{}, Auditor: cmp.Or(c.auditors[id], &fakeAuditor{}), Inventory: c.inventories[id], Filler: c.filler,
-		Presence: onlyTable{}, Seeds: noSeeds{}, Disk: emptyDisk{}, Replicas: noReplicas{},
+		Presence: onlyTable{}, Seeds: noSeeds{}, Daily: noDays{}, Disk: emptyDisk{}, Replicas: noReplicas{},
 		ConfirmHash: func(context.Context, target.Target, string) error { return nil },
-		WorkingSet:  func() *ringmodv1.WorkingSet { return nil },
-		Traffic:     func(context.Context, *ringmodv1.StatusResponse) *ringmodv1.Traffic { return nil },
 		Verifies:    func(string) bool { return false },
 		Self:        id, Membership: c, Conns: fakeConns{c, id},
 		Reporter: &admin.Local{
@@ -268,3 +266,10 @@ func (onlyTable) Forget(_ context.Context, _ *ringmodv1.SetStateRequest, entry *
 type noSeeds struct{}
 
 func (noSeeds) Forget(context.Context, string) bool { return false }
+
+// noDays implements admin.Daily.
+type noDays struct{}
+
+func (noDays) WorkingSet() *ringmodv1.WorkingSet { return nil }
+
+func (noDays) Traffic(context.Context, *ringmodv1.StatusResponse) *ringmodv1.Traffic { return nil }

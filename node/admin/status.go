@@ -75,7 +75,7 @@ func (s *service) status(ctx context.Context, req *ringmodv1.StatusRequest) *rin
 	}
 	s.addReports(ctx, resp.GetMembers())
 	if !req.GetLocal() {
-		resp.Traffic = s.cfg.Traffic(ctx, resp)
+		resp.Traffic = s.cfg.Daily.Traffic(ctx, resp)
 		capacity.Assess(resp, s.cfg.Membership.View())
 		resp.Health, resp.Rotations = health.Judge(resp, time.Now()), health.Rotations(resp)
 	}
@@ -138,7 +138,7 @@ func dedupeGateways(members []*ringmodv1.MemberStatus) {
 
 func (s *service) localReport(context.Context) (*ringmodv1.MemberReport, error) {
 	r := s.cfg.Reporter.Report()
-	r.WorkingSet = s.cfg.WorkingSet()
+	r.WorkingSet = s.cfg.Daily.WorkingSet()
 	h, _ := s.cfg.Leaver.Handover()
 	r.DrainWaiting = h.Waiting
 	return r, nil

@@ -76,7 +76,7 @@ func (c Conflicts) compare(ctx context.Context, m module.Version) (agreed bool) 
 		agreed = agreed && err == nil
 		for id, files := range all {
 			theirs := files[0].GetCopy()
-			if theirs.GetH1() != "" && theirs.GetH1() != own.GetCopy().GetH1() && theirs.GetStoredAge().AsDuration() < time.Since(c.Cluster.LastPurge(m)) {
+			if theirs.GetH1() != "" && theirs.GetH1() != own.GetCopy().GetH1() && theirs.GetStoredAge().AsDuration() < time.Since(c.Cluster.PurgeTime(m)) {
 				agreed = false
 				c.Resolve(t, id, theirs)
 			}

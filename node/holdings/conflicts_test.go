@@ -7,8 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/mod/module"
-
+	"github.com/ringmod/ringmod/internal/cluster/purge/purgetest"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -39,7 +38,7 @@ func TestCopyConflictsIfItHasAnotherHashAndIsNewerThanTheLastPurge(t *testing.T)
 			},
 			Resolve: func(file target.Target, _ string, _ *ringmodv1.Copy) { got = append(got, file) },
 		}
-		c.Cluster.LastPurge = func(module.Version) time.Time { return time.Now().Add(-time.Hour) }
+		c.Cluster.Purges = purgetest.Versions{Last: time.Now().Add(-time.Hour)}
 		if agreed := c.compare(t.Context(), zipFile.Module()); agreed != tt.agreed || !slices.Equal(got, tt.want) {
 			t.Errorf("%s: got %t, %v, want %t, %v", name, agreed, got, tt.agreed, tt.want)
 		}

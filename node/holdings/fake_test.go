@@ -10,12 +10,12 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/store/storetest"
@@ -124,7 +124,7 @@ func (p peers) cluster(t *testing.T, indexed ...string) *Cluster {
 		JoinError:  func() error { return nil },
 		Index:      func(string) ([]string, bool) { return indexed, true },
 		Retracting: func(context.Context, string) ([]string, error) { return nil, nil },
-		LastPurge:  func(module.Version) time.Time { return time.Time{} },
+		Purges:     purge.NewSet(),
 	}
 }
 

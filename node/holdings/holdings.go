@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
@@ -41,7 +42,7 @@ type Cluster struct {
 	JoinError  func() error
 	Index      func(path string) (versions []string, ok bool)           // reads the module index
 	Retracting func(ctx context.Context, path string) ([]string, error) // see recordlog.Log.Retracting
-	LastPurge  func(module.Version) time.Time
+	Purges     purge.Versions
 	Archives   bool // the node writes to an archive
 	Logger     *slog.Logger
 
@@ -50,10 +51,10 @@ type Cluster struct {
 }
 
 // WasPurged reports whether the version of t has ever been purged.
-func (c *Cluster) WasPurged(t target.Target) bool { return !c.LastPurge(t.Module()).IsZero() }
+func (c *Cluster) WasPurged(t target.Target) bool { return !c.Purges.Ordered(t.Module()).IsZero() }
 
-// PurgeTime calls LastPurge.
-func (c *Cluster) PurgeTime(m module.Version) time.Time { return c.LastPurge(m) }
+// PurgeTime returns the time of m's last purge or lift, or zero.
+func (c *Cluster) PurgeTime(m module.Version) time.Time { return c.Purges.Ordered(m) }
 
 // Holdings implements the interface Cluster of node/fill.
 func (c *Cluster) Holdings(ctx context.Context, complete bool, files ...target.Target) (map[string][]*ringmodv1.Holding, error) {

@@ -6,9 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/cluster/purge/purgetest"
 	"github.com/ringmod/ringmod/internal/consistency/recordlog"
 	"github.com/ringmod/ringmod/internal/store/table/tabletest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -76,7 +75,7 @@ func TestImportBeginsOnlyIfAMajorityRulesOutOtherContent(t *testing.T) {
 			q := tt.peers.quorum(t, tt.indexed...)
 			q.Archives, q.JoinError = tt.archive, func() error { return tt.joinError }
 			if tt.purged {
-				q.LastPurge = func(module.Version) time.Time { return time.Now() }
+				q.Purges = purgetest.Versions{Last: time.Now()}
 			}
 			q.record(zipFile, tt.zips...)
 			q.record(modFile, tt.mods...)

@@ -29,7 +29,6 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
-	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -65,6 +64,7 @@ type Node interface {
 
 // Config configures Keys.
 type Config struct {
+	Node         Node              // the local one
 	Self, Region string            // this node's ID and region
 	View         func() *ring.View // returns the current placement, or nil
 	Nodes        Nodes
@@ -77,7 +77,6 @@ type Config struct {
 type Keys struct {
 	cfg    Config
 	log    *slog.Logger
-	node   work.Late[Node]
 	pulled *prometheus.CounterVec // by result
 	sketch *sketch
 	pulls  pulls
@@ -106,9 +105,6 @@ func New(cfg Config) *Keys {
 		func() float64 { return float64(k.count()) })
 	return k
 }
-
-// Use sets the local node. It must be called before Run.
-func (k *Keys) Use(n Node) { k.node.Set(n) }
 
 // Spreads reports whether objects of the given kind can have hot copies.
 func Spreads(kind target.Kind) bool {

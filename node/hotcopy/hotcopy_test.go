@@ -199,8 +199,7 @@ func TestOnlyNonReplicasWithinTheFanoutPullHotCopies(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				f := &fakeNodes{t: t, holders: test.holders, gate: make(chan struct{}), stored: map[string]int{}}
-				k := hotcopy.New(hotcopy.Config{Self: test.self, Region: "eu", View: func() *ring.View { return v }, Nodes: f})
-				k.Use(f)
+				k := hotcopy.New(hotcopy.Config{Self: test.self, Region: "eu", View: func() *ring.View { return v }, Nodes: f, Node: f})
 				ctx, cancel := context.WithCancel(t.Context())
 				done := make(chan error)
 				go func() { done <- k.Run(ctx) }()
@@ -234,8 +233,7 @@ func TestPanickingPullIsRetriedOnlyAfterADelay(t *testing.T) {
 		spare := v.Member(v.Next().Ranks("eu", ring.OfTarget(name))[2]).ID
 		f := &fakeNodes{t: t, gate: make(chan struct{}), stored: map[string]int{}, panic: true}
 		close(f.gate)
-		k := hotcopy.New(hotcopy.Config{Self: spare, Region: "eu", View: func() *ring.View { return v }, Nodes: f})
-		k.Use(f)
+		k := hotcopy.New(hotcopy.Config{Self: spare, Region: "eu", View: func() *ring.View { return v }, Nodes: f, Node: f})
 		go func() { _ = k.Run(t.Context()) }()
 		miss := func() int {
 			k.Lacks(name, 5)

@@ -68,7 +68,6 @@ func (k *Keys) Lacks(t target.Target, ranks int) {
 
 // Run pulls the objects queued by Lacks until ctx is done.
 func (k *Keys) Run(ctx context.Context) error {
-	k.node.Get()
 	var wg sync.WaitGroup
 	for range pullWorkers {
 		wg.Go(func() { work.Consume(ctx, k.pulls.queue, k.pull) })
@@ -94,7 +93,7 @@ func (k *Keys) pull(ctx context.Context, t target.Target) {
 		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (struct{}, error) {
 			obj, err := k.cfg.Nodes.Get(ctx, id, cacheapi.Request{Target: t, Mode: cacheapi.Peek, Hops: 1}, wire.Options{})
 			if err == nil {
-				err = k.node.Get().TakeHot(ctx, t, obj)
+				err = k.cfg.Node.TakeHot(ctx, t, obj)
 			}
 			return struct{}{}, err
 		},

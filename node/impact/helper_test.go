@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
+	"github.com/ringmod/ringmod/internal/cluster/purge/purgetest"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/store/storetest"
@@ -77,12 +78,12 @@ func (c *cluster) start(id string, register bool) {
 	n.Service = New(Config{
 		Self: id, View: func() *ring.View { return c.view }, Nodes: c, Database: c, Inventory: c, Objects: n.objects, Tables: n.tables,
 		Private: privacy.New("corp.example"), Logger: slog.New(slog.NewTextHandler(&c.log, nil)),
-		Purged: func(m module.Version) error {
+		Purges: purgetest.Versions{Purged: func(m module.Version) error {
 			if slices.Contains(c.purged, m.String()) {
 				return store.ErrPurged
 			}
 			return nil
-		},
+		}},
 	})
 	server, listener := grpc.NewServer(), memconn.Listen(1<<16)
 	if register {

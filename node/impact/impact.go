@@ -20,6 +20,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/store"
@@ -63,10 +64,9 @@ type Config struct {
 	Tables    table.DB
 	Private   *privacy.Modules
 	Presence  catalog.Presence
-	// Purged returns an error for a purged version.
-	Purged  func(module.Version) error
-	Metrics prometheus.Registerer
-	Logger  *slog.Logger
+	Purges    purge.Versions
+	Metrics   prometheus.Registerer
+	Logger    *slog.Logger
 }
 
 // Service implements [ringmodv1.ImpactServiceServer].

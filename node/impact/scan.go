@@ -226,7 +226,7 @@ func (s *Service) eachPrivate(ctx context.Context, w moduleWalk, visit func(path
 			return true
 		}
 		version, err := module.UnescapeVersion(escapedVersion)
-		if err == nil && (w.withPurged || s.cfg.Purged(module.Version{Path: path, Version: version}) == nil) {
+		if err == nil && (w.withPurged || s.cfg.Purges.CheckVersion(module.Version{Path: path, Version: version}) == nil) {
 			files = append(files, modFile{name: e.Name, version: version, digest: digest(e.SHA256[:])})
 		}
 		return true

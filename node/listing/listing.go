@@ -24,6 +24,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/store"
@@ -58,13 +59,11 @@ type Config struct {
 	Disk    Disk
 	Pending Pending
 	Private *privacy.Modules
-	Purged  func(module.Version) error // returns an error for a purged version
+	Purges  purge.Versions
 
 	Archive    *archiver.Contents // nil without an archive
 	ArchiveURL string
-	// LastPurge returns the time of a version's last purge or lift, even if that has expired. It may be nil.
-	LastPurge func(module.Version) time.Time
-	Downloads *usage.Replicator // may be nil
+	Downloads  *usage.Replicator // may be nil
 	// Licenses returns the licenses of a zip that this node stores. It may be nil.
 	Licenses func(module.Version) *ringmodv1.Licenses
 	// ArchivedLicenses is like Licenses for a zip that it knows only from the archive.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/cluster/purge/purgetest"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -75,12 +76,12 @@ func newCluster(t *testing.T, ids ...string) testCluster {
 		n := &testNode{disk: disk, pending: map[string][]byte{}}
 		n.Service = New(Config{
 			Cluster: &catalog.Cluster{Self: id, View: func() *ring.View { return view }, Conns: c}, Disk: disk, Pending: n, Private: privacy.New("corp.example"),
-			Purged: func(m module.Version) error {
+			Purges: purgetest.Versions{Purged: func(m module.Version) error {
 				if m.Version == "v9.9.9" {
 					return errors.New("purged")
 				}
 				return nil
-			},
+			}},
 		})
 		c[id] = n
 	}
@@ -258,7 +259,7 @@ func TestOnlyQueriesAboutDownloadsReturnPurgedVersions(t *testing.T) {
 func TestVersionStaysPurgedAfterThePurgeExpiresUntilItIsDownloadedAgain(t *testing.T) {
 	t.Parallel()
 	purge := time.Now().Add(-purgeDuration)
-	s := &Service{cfg: Config{Purged: func(module.Version) error { return nil }, LastPurge: func(module.Version) time.Time { return purge }}}
+	s := &Service{cfg: Config{Purges: purgetest.Versions{Last: purge}}}
 	for used, want := range map[time.Time]bool{purge.Add(-time.Hour): true, time.Now(): false} {
 		if got := s.isPurged(module.Version{}, &ringmodv1.InventoryVersion{InUse: true, LastUsed: timestamppb.New(used)}); got != want {
 			t.Errorf("last used %v: got %t, want %t", used, got, want)

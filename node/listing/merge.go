@@ -47,7 +47,7 @@ func (s *Service) walk(ctx context.Context, req *ringmodv1.ScanInventoryRequest,
 		}
 		versions, through := merge(results, after, admin)
 		for _, v := range versions {
-			v.Purged = v.GetPurged() || s.cfg.Purged(moduleVersion(v)) != nil
+			v.Purged = v.GetPurged() || s.cfg.Purges.CheckVersion(moduleVersion(v)) != nil
 			if (!v.GetPurged() || query.GetDownloads()) && !visit(v) {
 				return gaps, nil
 			}

@@ -238,13 +238,13 @@ func (s *scanner) module(m position, stored []store.Version) ([]*ringmodv1.Inven
 // isPurged reports whether a version is purged. Download records outlive a purge, so a version
 // stays purged after that has expired, until a client downloads it again.
 func (s *Service) isPurged(m module.Version, v *ringmodv1.InventoryVersion) bool {
-	if s.cfg.Purged(m) != nil {
+	if s.cfg.Purges.CheckVersion(m) != nil {
 		return true
 	}
-	if v.GetReplicas() > 0 || v.GetArchived() || s.cfg.LastPurge == nil {
+	if v.GetReplicas() > 0 || v.GetArchived() {
 		return false
 	}
-	last := s.cfg.LastPurge(m)
+	last := s.cfg.Purges.Ordered(m)
 	storedAgain := v.GetCached() && last.Before(v.GetFirstSeen().AsTime()) // an older file is a go.mod that the purge spared
 	return !storedAgain && !last.Before(v.GetLastUsed().AsTime()) && time.Since(last) >= purgeDuration
 }

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/store/storetest"
 	"github.com/ringmod/ringmod/node/clustertest"
@@ -42,7 +43,7 @@ func newCluster(t *testing.T, ids ...string) *cluster {
 func (w *cluster) start(id string, disk *disk, options ...func(*modindex.Config)) *keeper {
 	w.t.Helper()
 	cfg := modindex.Config{
-		Self: id, Disk: disk, View: w.View, Changed: w.Changed, Nodes: w.From(id), Purged: func(module.Version) error { return nil },
+		Self: id, Disk: disk, View: w.View, Changed: w.Changed, Nodes: w.From(id), Purges: purge.NewSet(),
 		Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil)).With("node", id),
 	}
 	for _, option := range options {

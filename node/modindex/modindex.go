@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
@@ -52,12 +53,9 @@ type Config struct {
 	View    func() *ring.View
 	Changed func() <-chan struct{}
 	Nodes   Nodes
-	Seeded  bool                         // other nodes are expected, even if the view has none yet
-	Private string                       // GOPRIVATE patterns
-	Purged  func(m module.Version) error // returns an error for purged versions, which ModuleIndex omits
-	// Ordered, if set, returns when a version was last purged or its purge lifted, or the zero
-	// time. A version stored again after that gets a new entry, because its content may differ.
-	Ordered func(m module.Version) time.Time
+	Seeded  bool                  // other nodes are expected, even if the view has none yet
+	Private string                // GOPRIVATE patterns
+	Purges  purge.Versions        // ModuleIndex omits purged versions
 	Ending  <-chan struct{}       // optional; closed at shutdown to end streams
 	Metrics prometheus.Registerer // optional
 	Logger  *slog.Logger          // optional
@@ -82,7 +80,7 @@ type Keeper struct {
 // New returns a Keeper without doing any I/O. It panics if the metrics are already registered.
 func New(cfg Config) *Keeper {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	k := &Keeper{cfg: cfg, log: cfg.Logger, index: newIndex(cfg.Disk, cfg.Ordered), loaded: work.NewLatch(), ready: work.NewLatch(), received: work.NewSignal(), wake: work.NewSignal()}
+	k := &Keeper{cfg: cfg, log: cfg.Logger, index: newIndex(cfg.Disk, cfg.Purges.Ordered), loaded: work.NewLatch(), ready: work.NewLatch(), received: work.NewSignal(), wake: work.NewSignal()}
 	k.peers = peersync.Cluster{Self: cfg.Self, View: cfg.View, Changed: cfg.Changed, Nodes: cfg.Nodes}
 	promutil.To(cfg.Metrics).Gauge("ringmod_module_index_versions", "Versions in this node's module index.", func() float64 { return float64(k.index.count()) })
 	return k

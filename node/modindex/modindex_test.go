@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/cluster/purge/purgetest"
 	"github.com/ringmod/ringmod/internal/testing/suite"
 	"github.com/ringmod/ringmod/node/modindex"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -124,7 +125,7 @@ func TestVersionStoredAgainAfterAPurgeGetsANewIndexTimestamp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var purged time.Time
-		withPurgeTime := func(c *modindex.Config) { c.Ordered = func(module.Version) time.Time { return purged } }
+		withPurgeTime := func(c *modindex.Config) { c.Purges = purgetest.Versions{Last: purged} }
 		w := newCluster(t, "a", "b")
 		a, b := w.start("a", newDisk(t), withPurgeTime), w.start("b", newDisk(t), withPurgeTime)
 		r := reader{seen: map[string]int64{}}
@@ -160,12 +161,12 @@ func TestIndexOmitsPurgedVersionsAndByDefaultPrivateOnes(t *testing.T) {
 		w, d := newCluster(t, "a"), newDisk(t)
 		k := w.start("a", d, func(c *modindex.Config) {
 			c.Private = "corp.example.com"
-			c.Purged = func(m module.Version) error {
+			c.Purges = purgetest.Versions{Purged: func(m module.Version) error {
 				if m.Version == "v1.6.6" {
 					return errors.New("purged")
 				}
 				return nil
-			}
+			}}
 		})
 		for _, v := range []string{"example.com/m@v1.0.0", "corp.example.com/m@v1.0.0", "example.com/m@v1.6.6"} {
 			k.fetch(t, v)

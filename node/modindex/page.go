@@ -54,7 +54,7 @@ func (k *Keeper) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequ
 
 func (k *Keeper) isShown(f store.First, private bool) bool {
 	m := parse(f.Version)
-	return (private || !privacy.Patterns(k.cfg.Private).Match(m.Path)) && k.cfg.Purged(m) == nil
+	return (private || !privacy.Patterns(k.cfg.Private).Match(m.Path)) && k.cfg.Purges.CheckVersion(m) == nil
 }
 
 // parse splits MODULE@VERSION without validating it.

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/policy"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -50,7 +51,7 @@ func newAgeWorld(t *testing.T, seed uint64, database bool, exporter *ageWorld) *
 		w.sumdb, w.origin.published = exporter.sumdb, exporter.origin.published
 	}
 	if !database {
-		w.configure = func(_ *process, o *daemon.Options, _ *daemon.Machine) { o.Sumdbs = nil }
+		w.configure = func(_ *process, o *config.Options, _ *daemon.Machine) { o.Sumdbs = nil }
 	}
 	for i, region := range []string{"r1", "r1", "r1", "r2"} {
 		w.run(w.add(fmt.Sprintf("n%d", i+1), region, "", ring.Node))

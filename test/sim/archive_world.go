@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/ring"
@@ -52,7 +53,7 @@ func newArchiveWorld(t *testing.T, p *archivePlan) *archiveWorld {
 		t.Fatal(err)
 	}
 	w.openOperatorPort()
-	w.configure = func(proc *process, o *daemon.Options, m *daemon.Machine) {
+	w.configure = func(proc *process, o *config.Options, m *daemon.Machine) {
 		o.Private, o.Readahead = privateHost, p.readahead
 		m.Upstream = ledgerSource{proc.source, w.ledger, bundles}
 		if o.Node {

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -57,7 +58,7 @@ func runWithBackgroundLog(t *testing.T, refuse bool, test func(w retainedWorld))
 		t.Fatal(err)
 	}
 	cacheDir := t.TempDir()
-	withReplicas(t, func(o *daemon.Options, m *daemon.Machine) {
+	withReplicas(t, func(o *config.Options, m *daemon.Machine) {
 		if source, ok := m.Upstream.(ledgerSource); ok {
 			m.Upstream = backgroundSource{source, log}
 		}

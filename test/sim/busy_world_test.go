@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/source/hostlimit"
@@ -134,7 +135,7 @@ func (w *busyWorld) dial(ctx context.Context, from *membertest.Transport, host n
 	return from.Dial(ctx, netip.AddrPortFrom(host, httpPort).String())
 }
 
-func (w *busyWorld) configureMember(p *process, o *daemon.Options, m *daemon.Machine) {
+func (w *busyWorld) configureMember(p *process, o *config.Options, m *daemon.Machine) {
 	o.Upstream, o.Private, o.Sumdbs = "http://"+busyProxy, workday.PrivateHost, []string{w.source.SumdbKey}
 	o.HostRequests, o.HostRate = w.cluster.hostRequests, cmp.Or(w.cluster.hostRate, hostlimit.DefaultRate)
 	o.Readahead, o.Fetch = true, w.cluster.fetch

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -166,7 +166,7 @@ func runRollout(t *testing.T, steps, want string) {
 			return path
 		}
 		ids, files := map[*machine]string{}, map[*machine]string{}
-		w.options = func(m *machine, o *daemon.Options) {
+		w.options = func(m *machine, o *config.Options) {
 			if name := files[m]; name != "" {
 				o.NodeID = ids[m]
 				o.AuthFile = write(m.id+".tokens", name+" "+secretOf(name)+" *\n")

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -135,7 +136,7 @@ type gitWorld struct {
 func runGit(t *testing.T, test func(w gitWorld)) {
 	t.Helper()
 	host := &gitHost{tags: map[module.Version]variant{}, withdrawn: map[variant]bool{}, cloned: map[[2]string]bool{}, requests: map[target.Target][]string{}}
-	runRegions(t, func(o *daemon.Options, m *daemon.Machine) {
+	runRegions(t, func(o *config.Options, m *daemon.Machine) {
 		source, _ := m.Upstream.(ledgerSource)
 		o.Archive, m.Archive, o.Fetch, m.Upstream = "", nil, 0, gitSource{source, host}
 	}, func(base retainedWorld) { test(gitWorld{&nearestWorld{retainedWorld: base}, host}) })

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/testing/suite"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -14,7 +15,7 @@ import (
 func costOfNewVersions(t *testing.T, nodes int, age time.Duration) (calls, files float64) {
 	t.Helper()
 	const versions = 60
-	runEmpty(t, 2, func(o *daemon.Options, m *daemon.Machine) { o.Archive, m.Archive = "", nil }, func(w retainedWorld) {
+	runEmpty(t, 2, func(o *config.Options, m *daemon.Machine) { o.Archive, m.Archive = "", nil }, func(w retainedWorld) {
 		for n := range nodes {
 			w.run(w.add(fmt.Sprint("r1-n", n+1), "r1", "", ring.Node))
 		}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/ring"
@@ -70,7 +71,7 @@ func newCoverageWorld(t *testing.T, p *coveragePlan) *coverageWorld {
 		}
 	}
 	withArchive := w.configure
-	w.configure = func(proc *process, o *daemon.Options, m *daemon.Machine) {
+	w.configure = func(proc *process, o *config.Options, m *daemon.Machine) {
 		withArchive(proc, o, m)
 		if w.booted[proc] = time.Now(); !o.Node {
 			o.RulesFile = filepath.Join(w.dir, "rules")

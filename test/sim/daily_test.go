@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/capacity"
 	"github.com/ringmod/ringmod/internal/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -29,7 +30,7 @@ func runDailyWorld(t *testing.T, seed uint64, test func(*dailyWorld)) {
 	t.Helper()
 	runStatusWorld(t, seed, func(base *statusWorld) {
 		w := &dailyWorld{statusWorld: base}
-		w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+		w.configure = func(p *process, o *config.Options, m *daemon.Machine) {
 			w.configureMember(p, o, m)
 			o.Sumdbs, o.Readahead = nil, false
 			o.Fetch = ring.FetchShared // so that there is traffic between the regions
@@ -163,7 +164,7 @@ func TestIdleNodesSendDailyRecordsAtMostOnceToEachPeer(t *testing.T) {
 func TestUseCountsForTheGatewaysRegionAndTheHomeRegion(t *testing.T) {
 	t.Parallel()
 	runStatusWorld(t, 1, func(w *statusWorld) {
-		w.options = func(_ *machine, o *daemon.Options) { o.Sumdbs, o.Readahead, o.Fetch = nil, false, ring.FetchShared }
+		w.options = func(_ *machine, o *config.Options) { o.Sumdbs, o.Readahead, o.Fetch = nil, false, ring.FetchShared }
 		time.Sleep(24*time.Hour - beforeMidnight)
 		w.startCluster(1, 1, 1)
 		mod, n1 := file(0, 0, ".mod"), w.machines["n1"]

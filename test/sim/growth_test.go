@@ -24,6 +24,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/catalog/licenses"
 	downloads "github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
@@ -72,7 +73,7 @@ func withGrownWorld(t *testing.T, versions int, test func(*grownWorld)) {
 		advisories := t.TempDir()
 		record := vulndbtest.Record{ID: "MAL-2000-1", Module: grownVersion(4).Path, Published: time.Now(), Modified: time.Now()} // malware matches any spelling
 		w.must(os.WriteFile(filepath.Join(advisories, record.ID+".json"), record.JSON(), 0o600))
-		w.configure = func(_ *process, o *daemon.Options, _ *daemon.Machine) {
+		w.configure = func(_ *process, o *config.Options, _ *daemon.Machine) {
 			o.Sumdbs = nil
 			if o.Private, o.VulnDB = grownPrivate, "file://"+filepath.ToSlash(advisories); w.archiving {
 				o.Archive = w.archiveURL

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -224,7 +225,7 @@ func (s importSource) Fetch(ctx context.Context, t target.Target, v upstream.Val
 func (w *statusWorld) allowImports(tagged *atomic.Int32) {
 	bundles, err := upstream.New(upstream.Config{})
 	w.must(err)
-	w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+	w.configure = func(p *process, o *config.Options, m *daemon.Machine) {
 		w.configureMember(p, o, m)
 		o.Private, m.Upstream = "corp.test", importSource{m.Upstream, bundles, tagged}
 	}

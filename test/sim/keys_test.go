@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -62,7 +63,7 @@ func runKeyed(t *testing.T, age, certificateLifetime time.Duration, test func(w 
 		w.memory = 1 // disables the gateways' memory caches
 		w.setDelays(500*time.Microsecond, 20*time.Millisecond)
 		w.openOperatorPort()
-		w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+		w.configure = func(p *process, o *config.Options, m *daemon.Machine) {
 			o.ClusterKeyFile = w.keyFile(identity.Role(p.m.role.String()))
 			m.Caller, m.CertificateLifetime, m.Upstream = nil, certificateLifetime, delayedSource{p.source}
 			if !o.Node {

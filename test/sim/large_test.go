@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/sys/sysmem"
 	"github.com/ringmod/ringmod/internal/testing/rerun"
 	"github.com/ringmod/ringmod/internal/testing/suite"
@@ -118,7 +119,7 @@ func newLargeWorld(t *testing.T, seed uint64) *largeWorld {
 		}
 	}
 	configure := w.configure
-	w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+	w.configure = func(p *process, o *config.Options, m *daemon.Machine) {
 		configure(p, o, m)
 		m.VulnDBInterval = 0
 		w.meter.attach(m)

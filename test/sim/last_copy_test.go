@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/source/upstream"
@@ -68,7 +69,7 @@ func runLastCopyWorld(t *testing.T, seed uint64, nodes int, test func(w *lastCop
 		w := &lastCopyWorld{statusWorld: status, last: map[module.Version]map[target.Kind][]byte{}}
 		w.allowImports(nil)
 		configure := w.configure
-		w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+		w.configure = func(p *process, o *config.Options, m *daemon.Machine) {
 			configure(p, o, m)
 			m.Upstream, p.m.disk.limit = withdrawingSource{m.Upstream, &w.withdrawn}, lastCopyDiskLimit
 		}

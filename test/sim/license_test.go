@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/sys/worker"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -43,7 +44,7 @@ func withLicenseWorld(t *testing.T, test func(*licenseWorld)) {
 		if err := os.WriteFile(rules, []byte(`rules: [{modules: "*", licenses: MIT}]`), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+		w.configure = func(p *process, o *config.Options, m *daemon.Machine) {
 			if !o.Node && p.m.id != "g2" {
 				o.RulesFile = rules
 			}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 )
 
 // buildOldVersions tags two versions of each module, and downloads only the zip of the older one.
@@ -49,7 +50,7 @@ func TestListOfABuiltModuleOutlastsAnOutageAndAFullRestart(t *testing.T) {
 
 func TestListOfABuiltModuleIsRestoredFromTheArchive(t *testing.T) {
 	t.Parallel()
-	runRegions(t, func(*daemon.Options, *daemon.Machine) {}, func(w retainedWorld) {
+	runRegions(t, func(*config.Options, *daemon.Machine) {}, func(w retainedWorld) {
 		w.buildOldVersions(retainedModules)
 		w.awaitBacklog()
 		w.failUpstream()

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -123,7 +123,7 @@ func TestOnlyAnEdgeWhoseCacheMayReturnIsStillExpected(t *testing.T) {
 		"ephemeral cache": {ephemeral: true, wiped: true, want: 1},
 	} {
 		runStatusWorld(t, 1, func(w *statusWorld) {
-			w.options = func(m *machine, o *daemon.Options) {
+			w.options = func(m *machine, o *config.Options) {
 				if !m.isNode() {
 					o.DiskCache, o.DiskCacheEphemeral = "64MiB", row.ephemeral
 					if m.boots.Load() > 1 {

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/modules/goimport"
 	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -131,7 +131,7 @@ func TestEmptiedNodeServesAndLearnsThePrivatePatternsFromAnyMember(t *testing.T)
 	t.Parallel()
 	for _, informant := range []string{"n2", "g1"} {
 		runStatusWorld(t, 1, func(w *statusWorld) {
-			w.options = func(m *machine, o *daemon.Options) {
+			w.options = func(m *machine, o *config.Options) {
 				if m.id == "n3" {
 					o.Private = modulePath(0)
 				}
@@ -188,7 +188,7 @@ func TestNodeThatWasOffForDaysDoesNotBringBackARemovedMember(t *testing.T) {
 func TestRestoreMergesWithNewerPurgesOfNodesAndGateways(t *testing.T) {
 	t.Parallel()
 	runStatusWorld(t, 1, func(w *statusWorld) {
-		w.options = func(m *machine, o *daemon.Options) {
+		w.options = func(m *machine, o *config.Options) {
 			if m.isNode() && m.boots.Load() == 1 {
 				o.Private = modulePath(3)
 			}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
@@ -104,7 +105,7 @@ func (s nearestSetup) proxyOf(region string) string {
 func runNearest(t *testing.T, setup nearestSetup, test func(w *nearestWorld)) {
 	t.Helper()
 	w := &nearestWorld{fetched: map[target.Target][]string{}}
-	runRegions(t, func(o *daemon.Options, m *daemon.Machine) {
+	runRegions(t, func(o *config.Options, m *daemon.Machine) {
 		o.Archive, m.Archive, o.Fetch = "", nil, setup.mode
 		if setup.noSumdb {
 			o.Sumdbs = nil

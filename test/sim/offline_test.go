@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
@@ -36,7 +37,7 @@ func offlinePath(i int) string { return fmt.Sprint("corp.test/team/m", i) }
 func (w offlineWorld) start(nodes ...int) {
 	bundles, err := upstream.New(upstream.Config{})
 	w.must(err)
-	w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+	w.configure = func(p *process, o *config.Options, m *daemon.Machine) {
 		w.configureMember(p, o, m)
 		o.Private, m.Upstream = "corp.test", airGappedSource{importSource{offlineSource{p.source}, bundles, nil}}
 	}
@@ -209,7 +210,7 @@ func TestModuleThatIsPrivateOnOneNodeIsNotMissingOnTheOthers(t *testing.T) {
 		bundles, err := upstream.New(upstream.Config{})
 		w.must(err)
 		first := true
-		w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+		w.configure = func(p *process, o *config.Options, m *daemon.Machine) {
 			w.configureMember(p, o, m)
 			o.Private, m.Upstream = "", importSource{offlineSource{p.source}, bundles, nil}
 			if o.Node && first {

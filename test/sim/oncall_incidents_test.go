@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/source/prober"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
@@ -57,10 +57,10 @@ func mirrorFault(match string, f upstreamtest.Fault) func(*onCallWorld) func() {
 }
 
 // misconfigured restarts one node with other options.
-func misconfigured(change func(*onCallWorld, *daemon.Options)) func(*onCallWorld) func() {
+func misconfigured(change func(*onCallWorld, *config.Options)) func(*onCallWorld) func() {
 	return func(w *onCallWorld) func() {
 		odd := w.machines["n2"]
-		w.options = func(m *machine, o *daemon.Options) {
+		w.options = func(m *machine, o *config.Options) {
 			if m == odd {
 				change(w, o)
 			}
@@ -222,11 +222,11 @@ var incidents = []incident{
 	{name: "crash loop", begin: crashLoop, sometimes: lessRedundancy, ticket: `alertname="RingmodCrashLoop",instance="n2"`},
 	{
 		name: "archives differ", code: "archive-differs", ticket: degradedBy + `"archive-differs"`,
-		begin: misconfigured(func(w *onCallWorld, o *daemon.Options) { o.Archive = w.archiveURL() }),
+		begin: misconfigured(func(w *onCallWorld, o *config.Options) { o.Archive = w.archiveURL() }),
 	},
 	{
 		name: "private patterns differ", code: "private-differs", ticket: degradedBy + `"private-differs"`,
-		begin: misconfigured(func(_ *onCallWorld, o *daemon.Options) { o.Private += ",other.corp.test" }),
+		begin: misconfigured(func(_ *onCallWorld, o *config.Options) { o.Private += ",other.corp.test" }),
 	},
 	{name: "disk fails", code: "disk-read-only", ticket: `alertname="RingmodDiskFails"`, begin: func(w *onCallWorld) func() {
 		w.machines["n3"].disk.failWrites.Store(true)

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/source/prober"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
@@ -107,7 +107,7 @@ var ordinaryEvents = []struct {
 	}},
 	{"import", nil, func(w *onCallWorld) {
 		archive := w.archiveURL()
-		w.options = func(m *machine, o *daemon.Options) {
+		w.options = func(m *machine, o *config.Options) {
 			if m.isNode() {
 				o.Archive = archive
 			}

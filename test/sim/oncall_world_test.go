@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/source/egress"
@@ -118,7 +119,7 @@ func runOnCall(t *testing.T, setup onCallSetup, episode func(*onCallWorld)) *rec
 	return &w.recording
 }
 
-func (w *onCallWorld) configureSources(p *process, o *daemon.Options, m *daemon.Machine) {
+func (w *onCallWorld) configureSources(p *process, o *config.Options, m *daemon.Machine) {
 	o.Upstream, o.Private, o.Sumdbs = "http://"+busyProxy+",direct", codeHost, []string{w.mirror.SumdbKey()}
 	w.configureMember(p, o, m)
 	m.Upstream, m.ConnectUpstream = nil, func(cfg *upstream.Config) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -25,7 +26,7 @@ func TestNodeThatRestartsAloneKeepsTheOtherNodesPrivatePatterns(t *testing.T) {
 				t.Error(violation)
 			}
 		}()
-		s.configure = func(p *process, o *daemon.Options, _ *daemon.Machine) {
+		s.configure = func(p *process, o *config.Options, _ *daemon.Machine) {
 			if p.m.id == "n1" && p.boot == 1 {
 				o.Private = modulePath(0)
 			}
@@ -86,7 +87,7 @@ func (w *statusWorld) wantSecretKept(withPattern *machine) {
 func TestGatewayKeepsItsPrivateNamesFromANodeThatRestartsWithoutThePattern(t *testing.T) {
 	t.Parallel()
 	runStatusWorld(t, 1, func(w *statusWorld) {
-		w.options = func(m *machine, o *daemon.Options) {
+		w.options = func(m *machine, o *config.Options) {
 			if !m.isNode() || m.boots.Load() == 1 {
 				o.Private = secretHost
 			}
@@ -115,7 +116,7 @@ func TestGatewayKeepsItsPrivateNamesFromANodeThatRestartsWithoutThePattern(t *te
 func TestOfflineNodesNeedNoPatternToReportAPrivateModuleAsMissing(t *testing.T) {
 	t.Parallel()
 	runStatusWorld(t, 1, func(w *statusWorld) {
-		w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+		w.configure = func(p *process, o *config.Options, m *daemon.Machine) {
 			w.configureMember(p, o, m)
 			if m.Upstream = (offlineSource{p.source}); !o.Node {
 				o.Private = secretHost

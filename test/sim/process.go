@@ -15,6 +15,7 @@ import (
 	grpcpeer "google.golang.org/grpc/peer"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -55,8 +56,8 @@ func (w *World) boot(m *machine) (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	options := &daemon.Options{
-		Roles: daemon.Roles{Node: m.isNode(), Gateway: !m.isNode()}, Cluster: "sim", NodeID: m.id, Region: m.region, Zone: m.zone, Weight: 1,
+	options := &config.Options{
+		Roles: config.Roles{Node: m.isNode(), Gateway: !m.isNode()}, Cluster: "sim", NodeID: m.id, Region: m.region, Zone: m.zone, Weight: 1,
 		Replicas: w.spec.Replicas, Durability: 1, DataDir: m.disk.dir, Join: w.seeds(m), Sumdbs: []string{w.sumdb.key},
 		HostRate: hostlimit.DefaultRate, HostRequests: hostlimit.DefaultAtOnce, Fetch: w.modes[m.region],
 	}

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -19,7 +20,7 @@ const completionPass = 7 * time.Minute
 // runWithUnrequestedTags runs a test after version 0 of each module has been built. Version 1 is the latest.
 func runWithUnrequestedTags(t *testing.T, test func(w retainedWorld)) {
 	t.Helper()
-	runRegions(t, func(*daemon.Options, *daemon.Machine) {}, func(w retainedWorld) {
+	runRegions(t, func(*config.Options, *daemon.Machine) {}, func(w retainedWorld) {
 		w.buildOldVersions(retainedModules)
 		w.awaitBacklog()
 		test(w)
@@ -134,7 +135,7 @@ func TestProvisionalCopyDoesNotBringBackATagThatWasFoundMissing(t *testing.T) {
 
 func TestListsAndProvisionalCopiesOutlastTheReplacementOfEachDisk(t *testing.T) {
 	t.Parallel()
-	withReplicas(t, func(*daemon.Options, *daemon.Machine) {}, func(w retainedWorld) {
+	withReplicas(t, func(*config.Options, *daemon.Machine) {}, func(w retainedWorld) {
 		w.buildOldVersions(retainedModules)
 		w.awaitBacklog()
 		w.failUpstream()

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/target"
@@ -70,7 +71,7 @@ func newRegionWorld(t *testing.T, p *regionPlan) *regionWorld {
 		t.Fatal(err)
 	}
 	w.openOperatorPort()
-	w.configure = func(proc *process, o *daemon.Options, m *daemon.Machine) {
+	w.configure = func(proc *process, o *config.Options, m *daemon.Machine) {
 		m.Upstream = regionSource{ledgerSource{proc.source, w.ledger, bundles}}
 		if seeds := w.joins[proc.m.region]; seeds != nil {
 			o.Join = seeds

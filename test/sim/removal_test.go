@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/ring"
@@ -157,7 +158,7 @@ func TestOfflineClusterKeepsUnusedModulesWhileItLosesOneNodeAtATime(t *testing.T
 func TestOnlyAnOperatorRemovesTheLastNodeWithAPrivatePattern(t *testing.T) {
 	t.Parallel()
 	runStatusWorld(t, 1, func(w *statusWorld) {
-		w.options = func(m *machine, o *daemon.Options) {
+		w.options = func(m *machine, o *config.Options) {
 			if m.id == "n1" || m.id == "n2" {
 				o.Private = modulePath(0)
 			}
@@ -184,7 +185,7 @@ func TestOnlyAnOperatorRemovesTheLastNodeWithAPrivatePattern(t *testing.T) {
 func TestGossipingGatewayDoesNotRemoveTheLastNodeWithAPrivatePattern(t *testing.T) {
 	t.Parallel()
 	runStatusWorld(t, 1, func(w *statusWorld) {
-		w.configure = func(p *process, o *daemon.Options, _ *daemon.Machine) {
+		w.configure = func(p *process, o *config.Options, _ *daemon.Machine) {
 			if p.m.id == "n1" {
 				o.Private = modulePath(0)
 			}

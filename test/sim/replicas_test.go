@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -169,7 +170,7 @@ func TestStatusWarnsWhenAnEditedReplicasFlagIsIgnored(t *testing.T) {
 			flag    int
 			ignored bool
 		}{{2, false}, {4, true}, {4, true}, {3, false}, {2, true}} {
-			s.configure = func(_ *process, o *daemon.Options, _ *daemon.Machine) { o.Replicas = step.flag }
+			s.configure = func(_ *process, o *config.Options, _ *daemon.Machine) { o.Replicas = step.flag }
 			s.kill(s.machines["n2"])
 			s.restart(s.machines["n2"])
 			s.sleep(30 * time.Second)

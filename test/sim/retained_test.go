@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
@@ -45,7 +46,7 @@ func (s disabledSource) Fetch(ctx context.Context, t target.Target, v upstream.V
 // runRetained is like runRegions, without an archive.
 func runRetained(t *testing.T, offline bool, test func(w retainedWorld)) {
 	t.Helper()
-	runRegions(t, func(o *daemon.Options, m *daemon.Machine) {
+	runRegions(t, func(o *config.Options, m *daemon.Machine) {
 		o.Archive, m.Archive = "", nil
 		if source, ok := m.Upstream.(ledgerSource); ok && offline {
 			m.Upstream = disabledSource{source}
@@ -54,7 +55,7 @@ func runRetained(t *testing.T, offline bool, test func(w retainedWorld)) {
 }
 
 // runRegions runs a test on three regions, each with two nodes and a gateway.
-func runRegions(t *testing.T, configure func(*daemon.Options, *daemon.Machine), test func(w retainedWorld)) {
+func runRegions(t *testing.T, configure func(*config.Options, *daemon.Machine), test func(w retainedWorld)) {
 	t.Helper()
 	runEmpty(t, 1, configure, func(w retainedWorld) {
 		w.addRegions("r1", "r2", "r3")
@@ -63,9 +64,9 @@ func runRegions(t *testing.T, configure func(*daemon.Options, *daemon.Machine), 
 }
 
 // withReplicas runs a test on five nodes with two replicas, and the gateways r1-g and r1-e. There is no archive.
-func withReplicas(t *testing.T, configure func(*daemon.Options, *daemon.Machine), test func(w retainedWorld)) {
+func withReplicas(t *testing.T, configure func(*config.Options, *daemon.Machine), test func(w retainedWorld)) {
 	t.Helper()
-	runEmpty(t, 2, func(o *daemon.Options, m *daemon.Machine) {
+	runEmpty(t, 2, func(o *config.Options, m *daemon.Machine) {
 		o.Archive, m.Archive = "", nil
 		configure(o, m)
 	}, func(w retainedWorld) {
@@ -79,7 +80,7 @@ func withReplicas(t *testing.T, configure func(*daemon.Options, *daemon.Machine)
 	})
 }
 
-func runEmpty(t *testing.T, replicas int, configure func(*daemon.Options, *daemon.Machine), test func(w retainedWorld)) {
+func runEmpty(t *testing.T, replicas int, configure func(*config.Options, *daemon.Machine), test func(w retainedWorld)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := retainedWorld{newArchiveWorld(t, &archivePlan{plan: &plan{seed: 1, replicas: replicas, near: 500 * time.Microsecond, far: retainedDelay}})}
@@ -90,7 +91,7 @@ func runEmpty(t *testing.T, replicas int, configure func(*daemon.Options, *daemo
 			}
 		}()
 		withArchive := w.configure
-		w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+		w.configure = func(p *process, o *config.Options, m *daemon.Machine) {
 			withArchive(p, o, m)
 			configure(o, m)
 		}

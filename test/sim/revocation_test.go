@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/controlplane/gatewayconfig"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -30,7 +30,7 @@ func runWaitingWorld(t *testing.T, seed uint64, nodes []int, test func(*settings
 		for i := range 100 {
 			w.valid = append(w.valid, fmt.Sprint("t", i))
 		}
-		w.options = func(_ *machine, o *daemon.Options) { o.Private, o.RequireTokens = modulePath(1), o.Gateway }
+		w.options = func(_ *machine, o *config.Options) { o.Private, o.RequireTokens = modulePath(1), o.Gateway }
 		w.addRegions(nodes...)
 		w.heal()
 		time.Sleep(detectionTime)
@@ -95,7 +95,7 @@ func TestGatewaysThatDoNotRequireTheRulesAreNamedInANote(t *testing.T) {
 	t.Parallel()
 	runProtectedWorld(t, 1, []int{2}, func(w *settingsWorld) {
 		n1 := w.machines["n1"]
-		w.options = func(_ *machine, o *daemon.Options) { o.Private = modulePath(1) }
+		w.options = func(_ *machine, o *config.Options) { o.Private = modulePath(1) }
 		w.run(w.addMember("r1", ring.Gateway))
 		w.awaitOK()
 		applied, err := w.send(n1, &ringmodv1.ApplySettingsRequest{Tokens: w.tokenFile()})
@@ -190,7 +190,7 @@ func TestNodeThatOnlyAGatewayRemembersStaysUnconfirmed(t *testing.T) {
 		others := []*machine{n1, w.machines["n2"], w.machines["n3"]}
 		w.addCut(cut{from: []*machine{n4, g2}, to: append(others, w.machines["g1"]), both: true, kind: membertest.All})
 		configure := w.options
-		w.options = func(m *machine, o *daemon.Options) {
+		w.options = func(m *machine, o *config.Options) {
 			configure(m, o)
 			o.Join = w.seeds(n4)[:1] // an unreachable seed would be unconfirmed anyway
 		}

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -34,7 +34,7 @@ func runSettingsWorld(t *testing.T, seed uint64, test func(*settingsWorld)) {
 	t.Helper()
 	runStatusWorld(t, seed, func(base *statusWorld) {
 		w := &settingsWorld{statusWorld: base, valid: strings.Fields("a b c d e f g h i j")}
-		w.options = func(m *machine, o *daemon.Options) {
+		w.options = func(m *machine, o *config.Options) {
 			o.Private = modulePath(1)
 			if m.id == "g3" {
 				o.DiskCache = "64MiB"

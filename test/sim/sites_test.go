@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/target"
@@ -35,7 +36,7 @@ func runSiteWorld(t *testing.T, seed uint64, test func(w *siteWorld)) {
 	runStatusWorld(t, seed, func(s *statusWorld) {
 		w, rules := &siteWorld{statusWorld: s}, filepath.Join(s.dir, "rules")
 		w.must(os.WriteFile(rules, fmt.Appendf(nil, `rules: [{modules: %s, licenses: [MIT, GPL-3.0]}]`, modulePath(licensedModule+1)), 0o600))
-		w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+		w.configure = func(p *process, o *config.Options, m *daemon.Machine) {
 			w.configureMember(p, o, m)
 			switch {
 			case p.m == w.edge:

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -69,7 +69,7 @@ func (w *statusWorld) startWithoutOneNode() {
 func (w *statusWorld) addPattern() {
 	odd := w.anyOf(w.everyone())
 	w.logEvent("%s gets a private pattern", odd.id)
-	w.options = func(m *machine, o *daemon.Options) {
+	w.options = func(m *machine, o *config.Options) {
 		if m == odd {
 			o.Private = secretHost
 		}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/sliceutil"
@@ -41,7 +42,7 @@ type statusWorld struct {
 	staleKey         map[*machine]bool
 	conns            map[*process]*grpc.ClientConn // the operator's
 	// options, if set, modifies the settings of each process.
-	options func(*machine, *daemon.Options)
+	options func(*machine, *config.Options)
 }
 
 // runStatusWorld runs a test on a world without members.
@@ -88,7 +89,7 @@ func (w *statusWorld) end() {
 	}
 }
 
-func (w *statusWorld) configureMember(p *process, o *daemon.Options, m *daemon.Machine) {
+func (w *statusWorld) configureMember(p *process, o *config.Options, m *daemon.Machine) {
 	o.NodeID, o.ClusterKeyFile, o.Join, m.Caller = strings.TrimSuffix(p.m.id, cloneSuffix), w.keyFile(p.m.id), nil, nil
 	for _, seed := range w.members(ring.Node) {
 		if o.Node {

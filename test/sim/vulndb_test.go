@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/internal/vulndb/vulnsync"
@@ -204,7 +205,7 @@ func runVulnDBSeed(t *testing.T, seed uint64) {
 		World: newWorld(t, seed, ring.DefaultSpec()), epoch: time.Now().AddDate(-1, 0, 0), newest: 1, highest: map[string]int{}, blocked: map[string]bool{},
 	}
 	w.setDelays(500*time.Microsecond, 40*time.Millisecond)
-	w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+	w.configure = func(p *process, o *config.Options, m *daemon.Machine) {
 		o.VulnDB, m.VulnDBTransport, m.VulnDBInterval = vulndbtest.SourceName, w.transport(p), vulnInterval
 	}
 	w.serve(w.newest)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon"
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/member/membertest"
 	"github.com/ringmod/ringmod/internal/testing/crash"
 	"github.com/ringmod/ringmod/ring"
@@ -67,7 +68,7 @@ type World struct {
 	clients *clients
 
 	// configure, if set, modifies the settings of each process before it starts.
-	configure func(*process, *daemon.Options, *daemon.Machine)
+	configure func(*process, *config.Options, *daemon.Machine)
 
 	// unchecked stops the journal from recording epochs, whose size is quadratic in the members.
 	unchecked bool

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/gateway/forwarded"
 	"github.com/ringmod/ringmod/internal/auth/access"
 	"github.com/ringmod/ringmod/internal/auth/oidc"
@@ -27,7 +28,7 @@ func (b *base) openAccess(nodes *nodeClient) (*access.List, error) {
 	if err != nil {
 		return nil, settings.Usagef("--auth-file: %w", err)
 	}
-	b.grantsOnlyAnonymous = b.AuthFile != "" && !tokens.HasTokens(context.Background())
+	b.GrantsOnlyAnonymous = b.AuthFile != "" && !tokens.HasTokens(context.Background())
 	b.run("tokens", func(ctx context.Context) error {
 		tokens.Run(ctx)
 		return nil
@@ -35,16 +36,10 @@ func (b *base) openAccess(nodes *nodeClient) (*access.List, error) {
 	return tokens, nil
 }
 
-// hasLocalClients reports whether a request from this machine may be taken for its owner's. That is not so behind a
-// reverse proxy, or for a service, which has its own account.
-func (o *Options) hasLocalClients() bool {
-	return o.public == nil && len(o.trustedProxies) == 0 && !isSystemService()
-}
-
 // localClients returns the value of gateway.Config.IsLocal.
 func (b *base) localClients() func(*http.Request) bool {
 	switch {
-	case !b.hasLocalClients():
+	case !b.HasLocalClients():
 		return nil
 	case b.machine.IsLocal != nil:
 		return b.machine.IsLocal
@@ -81,10 +76,10 @@ func (b *base) issuerKeysDir() string {
 	if b.Node {
 		return filepath.Join(b.DataDir, "oidc")
 	}
-	if b.CacheDir != "" && b.CacheDir != userCacheDir() {
+	if b.CacheDir != "" && b.CacheDir != config.UserCacheDir() {
 		return filepath.Join(b.CacheDir, "oidc")
 	}
-	if dir := serviceCacheDir(); dir != "" {
+	if dir := config.ServiceCacheDir(); dir != "" {
 		return filepath.Join(dir, "oidc")
 	}
 	if dir, err := os.UserCacheDir(); err == nil {

@@ -75,7 +75,7 @@ func (b *base) chooseAddress(ctx context.Context, scope localaddr.Scope, log *sl
 // findClientURL is like URL, but for clients on other machines.
 func (b *base) findClientURL(ctx context.Context) string {
 	return b.urlAt(func() string {
-		if addr := b.advertise(); addr.IsGlobalUnicast() {
+		if addr := b.AdvertiseIP(); addr.IsGlobalUnicast() {
 			return addr.String()
 		}
 		if choice, err := localaddr.System().Find(ctx, localaddr.Scope{}, nil); err == nil && !choice.Addr.IsLoopback() {

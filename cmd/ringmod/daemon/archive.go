@@ -65,14 +65,6 @@ func (b *base) openArchive(s storage, others *peer.Peers, purger *purge.Keeper) 
 	return nodeArchive{bucket, keeper}, nil
 }
 
-// writableArchive returns the URL of the archive that this node writes to, or "".
-func (o *Options) writableArchive() string {
-	if o.ArchiveReadOnly {
-		return ""
-	}
-	return o.Archive
-}
-
 // isCopied reports whether another node that responds has t.
 func (b *base) isCopied(ctx context.Context, t target.Target) bool {
 	holdings, _ := b.holdings.Holdings(ctx, false, t)

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/gateway/report"
 	"github.com/ringmod/ringmod/internal/catalog/daily"
@@ -42,7 +43,7 @@ var errStopping = errors.New("stopping")
 
 // base is the state that the roles of a process share.
 type base struct {
-	*Options
+	*config.Options
 
 	ID         string // member ID
 	Listeners  *Listeners
@@ -125,7 +126,7 @@ func (b *base) openMember(ctx context.Context, log *slog.Logger, hooks memberHoo
 	if b.Gateway {
 		b.clientURL = b.findClientURL(ctx)
 	}
-	if b.ID, err = b.identity(); err != nil {
+	if b.ID, err = b.Identity(); err != nil {
 		return err
 	}
 	b.log = log.With("node", b.ID)

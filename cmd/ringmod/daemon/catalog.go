@@ -63,8 +63,7 @@ func (b *base) serveQueries(services grpc.ServiceRegistrar, present *presence.Re
 		Disk:             disk,
 		Pending:          pending,
 		Private:          b.private,
-		Purged:           b.Purges.CheckVersion,
-		LastPurge:        b.Purges.Ordered,
+		Purges:           b.Purges,
 		Downloads:        downloads,
 		Licenses:         detected.Summary,
 		ArchivedLicenses: detected.ArchivedSummary,
@@ -86,7 +85,7 @@ func (b *base) serveQueries(services grpc.ServiceRegistrar, present *presence.Re
 		Tables:    disk.Tables(),
 		Private:   b.private,
 		Presence:  present,
-		Purged:    b.Purges.CheckVersion,
+		Purges:    b.Purges,
 		Metrics:   b.Metrics,
 		Logger:    b.log,
 	})

@@ -19,7 +19,7 @@ func (b *base) newPacer() *completion.Pacer {
 		Scale: func(source string) float64 {
 			scale := max(b.HostRate/hostlimit.DefaultRate, 1)
 			isProxy := egress.Source(source) == egress.Public || egress.Source(source) == egress.Private
-			if isProxy && b.explicitHostRate() == 0 {
+			if isProxy && b.ExplicitHostRate() == 0 {
 				scale = b.proxyLimitScale()
 			}
 			return hostlimit.Share(b.members.View(), b.ID) * scale

@@ -1,51 +1,19 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
-	"path/filepath"
-	"strings"
 
 	"github.com/ringmod/ringmod/internal/config/gossipkey"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// resolveKey applies the defaults that come with a cluster key: the cluster's name, and the ports of
-// seeds. A gateway's key does not allow gossip, so the gateway follows the nodes in --join instead.
-func (o *Options) resolveKey() error {
-	if o.ClusterKeyFile == "" {
-		return nil
-	}
-	key, err := clusterkey.Read(o.ClusterKeyFile)
-	if err != nil {
-		return settings.Usagef("--cluster-key-file: %w", err)
-	}
-	o.Cluster = cmp.Or(o.Cluster, key.Cluster)
-	o.Join, o.ViewFrom = settings.WithPort(o.Join, settings.GossipPort), settings.WithPort(o.ViewFrom, settings.GRPCPort)
-	if o.Node || len(o.ViewFrom) > 0 {
-		return nil
-	}
-	if len(o.Join) == 0 {
-		return settings.Usagef("a gateway with --cluster-key-file needs --join with the host name of a node")
-	}
-	o.followsJoin = true
-	for _, seed := range o.Join {
-		if host, isDefault := strings.CutSuffix(seed, ":"+settings.GossipPort); isDefault {
-			seed = host + ":" + settings.GRPCPort
-		}
-		o.ViewFrom = append(o.ViewFrom, seed)
-	}
-	return nil
-}
-
 // openMTLS loads the cluster key, mTLS certificate or automatic keys of the process, if it has any.
 func (b *base) openMTLS(ctx context.Context, log *slog.Logger) (err error) {
-	if b.automaticKeys {
+	if b.AutomaticKeys {
 		return b.openAutomaticKeys(ctx, log)
 	}
 	if b.PeerCert == "" && b.ClusterKeyFile == "" {
@@ -54,8 +22,8 @@ func (b *base) openMTLS(ctx context.Context, log *slog.Logger) (err error) {
 	cfg := identity.Config{
 		Cert: b.PeerCert, Key: b.PeerKey, CA: b.PeerCA, KeyFile: b.ClusterKeyFile,
 		Self:        identity.Identity{Cluster: b.Cluster, Role: identity.Gateway, ID: b.NodeID},
-		RetiredFile: b.retiredKeysFile(),
-		DefaultID:   b.identity,
+		RetiredFile: b.RetiredKeysFile(),
+		DefaultID:   b.Identity,
 		Lifetime:    b.machine.CertificateLifetime,
 		Logger:      log,
 	}
@@ -77,17 +45,6 @@ func (b *base) openMTLS(ctx context.Context, log *slog.Logger) (err error) {
 	b.NodeID = b.creds.Self().ID
 	b.run("member-certificate", b.creds.Run)
 	return nil
-}
-
-// retiredKeysFile returns identity.Config.RetiredFile. Gateways with different key files can share a directory.
-func (o *Options) retiredKeysFile() string {
-	switch {
-	case o.Node:
-		return filepath.Join(o.DataDir, "key-generation")
-	case o.CacheDir != "":
-		return filepath.Join(o.CacheDir, "key-generation-"+identity.Fingerprint([]byte(o.ClusterKeyFile)))
-	}
-	return ""
 }
 
 // clusterGossipKeys returns the gossip keys of a node that has a cluster key.

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/source/egress"
@@ -30,7 +31,7 @@ func (b *base) openDirect(disk Disk, later *lateComponents) (*direct.Direct, err
 	if err != nil {
 		return nil, err
 	}
-	creds, err := b.openCredentials(b.log)
+	creds, err := b.OpenCredentials(b.log)
 	if err != nil {
 		return nil, err
 	}
@@ -44,25 +45,27 @@ func (b *base) openDirect(disk Disk, later *lateComponents) (*direct.Direct, err
 		Private:          b.private.Own(),
 		PrivateElsewhere: b.private.Learned,
 		AllowInternal:    len(b.Sumdbs) == 0,
-		Netrc:            netrcFile(),
+		Netrc:            config.NetrcFile(),
 		Credentials:      creds,
 		Hosts:            b.hosts,
 		Prober:           b.prober,
-		AtOnce:           min(direct.DefaultAtOnce, max(b.fills()/4, 1)),
+		AtOnce:           min(direct.DefaultAtOnce, max(b.MaxFills()/4, 1)),
 		Agent:            upstream.UserAgent(version.String(), b.Contact),
 		CAFile:           cmp.Or(os.Getenv("GIT_SSL_CAINFO"), os.Getenv("SSL_CERT_FILE")),
 		Via:              b.via,
 		Logger:           b.log,
-		Moved:            func(ctx context.Context, root, before, now string) { later.auditor.Get().Leads(ctx, root, before, now) },
-		Others:           b.otherConns,
-		Received:         b.meter.AddUpstream,
-		HelperEnv:        os.Environ(),
-		Room:             func() int64 { return disk.Usage().Unclaimed() },
+		Moved: func(ctx context.Context, root, before, now string) {
+			later.node.Get().auditor.Leads(ctx, root, before, now)
+		},
+		Others:    b.otherConns,
+		Received:  b.meter.AddUpstream,
+		HelperEnv: os.Environ(),
+		Room:      func() int64 { return disk.Usage().Unclaimed() },
 		Invalidated: func(path string) time.Time {
 			return slices.MaxFunc([]time.Time{b.refreshes.Latest(path).Given, *lastPurge.Load()}, time.Time.Compare)
 		},
 		Delegate: func(ctx context.Context, url string, t target.Target, o cacheapi.Options) (*upstream.Response, bool, error) {
-			return later.peers.Get().FromRepository(ctx, url, t, b.refreshes.Latest(t.Path).Number, o)
+			return later.node.Get().others.FromRepository(ctx, url, t, b.refreshes.Latest(t.Path).Number, o)
 		},
 	})
 	b.run("clones", vcs.Run)

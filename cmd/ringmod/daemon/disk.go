@@ -16,13 +16,6 @@ import (
 // nodes have taken over, and an exit is easier to diagnose than a node that fails every request.
 const deadDiskTimeout = 10 * time.Minute
 
-func (o *Options) checkDataDir() error {
-	if info, err := os.Stat(o.DataDir); err == nil && !info.IsDir() {
-		return fmt.Errorf("--data-dir %s is a file, not a directory", o.DataDir)
-	}
-	return nil
-}
-
 func dataDirError(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):

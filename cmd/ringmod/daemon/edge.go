@@ -6,33 +6,15 @@ import (
 	"github.com/ringmod/ringmod/gateway/edge"
 	"github.com/ringmod/ringmod/gateway/report"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
-	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/store"
 )
 
 // edgeDir is the directory of --disk-cache in --cache-dir.
 const edgeDir = "disk-cache"
 
-func (o *Options) isEdge() bool { return !o.Node && o.DiskCache != "" && !isOff(o.DiskCache) }
-
-// diskCacheLimit parses --disk-cache. The zero Limit means that it is off.
-func (o *Options) diskCacheLimit() (store.Limit, error) {
-	if !o.isEdge() {
-		return store.Limit{}, nil
-	}
-	limit, err := store.ParseLimit(o.DiskCache)
-	switch {
-	case err != nil:
-		err = settings.Usagef("--disk-cache %q: %w", o.DiskCache, err)
-	case o.CacheDir == "":
-		err = settings.Usagef("--disk-cache needs a directory: set --cache-dir")
-	}
-	return limit, err
-}
-
 // openEdge puts the disk cache, if there is one, in front of the nodes.
 func (b *base) openEdge(nodes *nodeClient, downloads *usage.Recorder, drop func(match func(name string) bool)) error {
-	limit, err := b.diskCacheLimit()
+	limit, err := b.DiskCacheLimit()
 	if err != nil || limit == (store.Limit{}) {
 		return err
 	}
@@ -40,7 +22,7 @@ func (b *base) openEdge(nodes *nodeClient, downloads *usage.Recorder, drop func(
 		Disk:      store.DiskConfig{Dir: filepath.Join(b.CacheDir, edgeDir), Limit: limit, Fault: b.machine.DiskCacheFault, Tasks: &b.periodic},
 		Owner:     filepath.Base(b.state.FilePath("")),
 		Get:       nodes.cache.Get,
-		Databases: b.specs(),
+		Databases: b.SumdbSpecs(),
 		Purges:    b.Purges,
 		Downloads: downloads,
 		Trusted:   func() bool { return b.state.Known() == nil && b.lockout.Refusal() == nil },

@@ -41,7 +41,7 @@ func (b *base) newSources(services grpc.ServiceRegistrar, disk Disk, vcs *direct
 		IsPaused:   b.isPaused,
 		Proxies:    sliceutil.Unique(b.upstreamHosts()),
 		HasObjects: func() bool { return disk.Usage().Objects > 0 },
-		CopiesAll:  b.copiesAll(),
+		CopiesAll:  b.CopiesAll(),
 		Tables:     disk.Tables(),
 		Logger:     b.log,
 	})
@@ -97,7 +97,7 @@ func (b *base) upstreamHosts() []string {
 	if len(hosts) == 0 || b.upstream.Offline() {
 		return nil
 	}
-	for _, spec := range b.specs() {
+	for _, spec := range b.SumdbSpecs() {
 		hosts = append(hosts, spec.Name)
 		if spec.URL != nil {
 			hosts = append(hosts, strings.ToLower(spec.URL.Host))
@@ -126,7 +126,7 @@ func (b *base) sourceOf(t target.Target) egress.Source {
 
 func (b *base) probe(ctx context.Context, from egress.Source, path string, o cacheapi.Options) error {
 	if name, ok := from.Database(); ok {
-		specs := b.specs()
+		specs := b.SumdbSpecs()
 		i := slices.IndexFunc(specs, func(s sumdb.Spec) bool { return s.Name == name })
 		latest, err := target.ForSumdb(name, "latest")
 		if i < 0 || err != nil {

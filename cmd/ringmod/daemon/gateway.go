@@ -127,7 +127,7 @@ func (b *base) apiHandlers(nodes *nodeClient, inventory *api.Client, hooks http.
 func (g *gatewayRole) newFrontend(
 	tokens *access.List, inventory *api.Client, status *pagestatus.Source, handlers map[string]http.Handler,
 ) (*gateway.Gateway, error) {
-	sumdbs := sliceutil.Map(g.specs(), func(spec sumdb.Spec) string { return spec.Name })
+	sumdbs := sliceutil.Map(g.SumdbSpecs(), func(spec sumdb.Spec) string { return spec.Name })
 	front, err := gateway.New(gateway.Config{
 		Index:          g.nodes.index,
 		VanityHosts:    g.VanityHosts,
@@ -138,8 +138,8 @@ func (g *gatewayRole) newFrontend(
 		Settings:       g.settings,
 		Purges:         lockout.Purges{Set: g.Purges, Lockout: &g.lockout},
 		Refreshes:      g.refreshes,
-		PublicURL:      g.public,
-		TrustedProxies: g.trustedProxies,
+		PublicURL:      g.Public,
+		TrustedProxies: g.Trusted,
 		Sumdbs:         sumdbs,
 		Via:            g.via,
 		Handlers:       handlers,
@@ -163,8 +163,8 @@ func (g *gatewayRole) newFrontend(
 		Health:       status.Health,
 		Upstreams:    g.upstream.Entries(),
 		Memory:       g.machine.Memory,
-		ZipMemory:    cmp.Or(g.machine.ZipMemory, g.zipMemory),
-		ZipFiles:     g.zipFiles,
+		ZipMemory:    cmp.Or(g.machine.ZipMemory, g.ZipBytes),
+		ZipFiles:     g.MaxZipFiles,
 		Logger:       g.accessLog,
 		Metrics:      g.Metrics,
 	})
@@ -189,20 +189,20 @@ func (g *gatewayRole) recordDownload(m module.Version, reader string, at time.Ti
 
 func (b *base) newHTTPServer(front http.Handler) *http.Server {
 	server := gateway.Server(spans.Handler(b.tracers, front), b.log)
-	if b.https != nil {
-		server.TLSConfig = b.https.Config()
-		b.run("https-certificate", func(ctx context.Context) error { return b.https.Run(ctx, b.log) })
+	if b.HTTPS != nil {
+		server.TLSConfig = b.HTTPS.Config()
+		b.run("https-certificate", func(ctx context.Context) error { return b.HTTPS.Run(ctx, b.log) })
 	}
 	return server
 }
 
 func (g *gatewayRole) serve() error {
 	listener := g.Listeners.HTTP
-	if g.clients > 0 {
-		listener = gateway.Limit(g.server, listener, g.clients)
+	if g.MaxClients > 0 {
+		listener = gateway.Limit(g.server, listener, g.MaxClients)
 	}
-	if g.https != nil {
-		return g.server.ServeTLS(gateway.RefuseHTTP(listener, g.public, g.https.Name), "", "")
+	if g.HTTPS != nil {
+		return g.server.ServeTLS(gateway.RefuseHTTP(listener, g.Public, g.HTTPS.Name), "", "")
 	}
 	return g.server.Serve(listener)
 }

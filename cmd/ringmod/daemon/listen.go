@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/sys/systemd"
@@ -23,7 +24,7 @@ type Listeners struct {
 	Gossip            member.Transport
 }
 
-func (o *Options) listen(ctx context.Context, service *systemd.Service, log *slog.Logger) (l *Listeners, err error) {
+func listen(ctx context.Context, o *config.Options, service *systemd.Service, log *slog.Logger) (l *Listeners, err error) {
 	l = &Listeners{}
 	defer func() {
 		if err != nil {
@@ -47,7 +48,7 @@ func (o *Options) listen(ctx context.Context, service *systemd.Service, log *slo
 		log.WarnContext(ctx, "gossip address is in use, choosing a free port", "addr", o.GossipAddr)
 		err = l.openGossip("127.0.0.1:0", log)
 	}
-	if errors.Is(err, errInUse) && o.isGatewayWithoutSeeds() {
+	if errors.Is(err, errInUse) && o.IsGatewayWithoutSeeds() {
 		err = fmt.Errorf("%w; a gateway on the same machine as a node can use --view-from instead of gossip", err)
 	}
 	return l, err

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/cluster/member"
 	"github.com/ringmod/ringmod/internal/cluster/peersync"
@@ -23,9 +24,6 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
-
-// membershipFile stores the epoch and the last known members in the data directory.
-const membershipFile = "members.json"
 
 // members is this process's view of the cluster, from gossip or from a node.
 type members interface {
@@ -120,9 +118,9 @@ func (b *base) openMembership(ctx context.Context, hooks memberHooks) (err error
 
 // openState restores the saved cluster state of a gateway without a node, and sets up its updates.
 func (b *base) openState(ctx context.Context) {
-	addrs, _ := b.seeds()
+	addrs, _ := b.Seeds()
 	b.state = clusterstate.Open(ctx, clusterstate.Config{
-		Dir: b.CacheDir, Cluster: b.Cluster, Seeds: addrs, Gossip: b.Gossips(), HTTPAddr: b.HTTPAddr, Edge: b.isEdge(), Purges: b.Purges,
+		Dir: b.CacheDir, Cluster: b.Cluster, Seeds: addrs, Gossip: b.Gossips(), HTTPAddr: b.HTTPAddr, Edge: b.IsEdge(), Purges: b.Purges,
 		Private: b.private, Shared: b.settings, Logger: b.log,
 	})
 	b.follower = &purge.Follower{Set: b.Purges, Region: b.Region, Told: b.drop, Self: b.ID, Logger: b.log}
@@ -139,7 +137,7 @@ func (b *base) openState(ctx context.Context) {
 // followNodes adds the tasks that keep the cluster state current.
 func (b *base) followNodes() {
 	checker := seeds.Checker{Self: b.ID, Gossips: b.Gossips(), Members: b.members.Members, Usable: b.conns.Usable, Dial: b.machine.Dial, Logger: b.log}
-	checker.Seeds, checker.Flag = b.seeds()
+	checker.Seeds, checker.Flag = b.Seeds()
 	b.run("seed-check", checker.Run)
 	b.run("gateway-state", func(ctx context.Context) error { return b.state.Save(ctx, b.members) })
 	b.run("settings-survey", func(ctx context.Context) error { return b.state.Survey(ctx, b.members, b.conns) })
@@ -165,9 +163,9 @@ func (b *base) rtt(id string) time.Duration {
 func (b *base) newMembership(hooks memberHooks) (*member.Membership, error) {
 	cfg := member.Config{
 		Cluster:    b.Cluster,
-		Spec:       b.spec(),
+		Spec:       b.RingSpec(),
 		Transport:  b.Listeners.Gossip,
-		Advertise:  b.advertise(),
+		Advertise:  b.AdvertiseIP(),
 		KeyFile:    b.GossipKeyFile,
 		Seeds:      b.Join,
 		MayForget:  hooks.mayForget,
@@ -188,9 +186,9 @@ func (b *base) newMembership(hooks memberHooks) (*member.Membership, error) {
 	addr := ""
 	if b.Node {
 		addr = advertisedAddr(b.Listeners.GRPC, cfg.Advertise)
-		cfg.State = member.FileState(filepath.Join(b.DataDir, membershipFile))
+		cfg.State = member.FileState(filepath.Join(b.DataDir, config.MembershipFile))
 	}
-	cfg.Entry = b.member(b.ID, addr)
+	cfg.Entry = b.Entry(b.ID, addr)
 	if hooks.newDisk {
 		cfg.Entry = cfg.Entry.With(ring.NewDisk)
 	}
@@ -232,15 +230,4 @@ func (c usableConns) Conn(id string) (grpc.ClientConnInterface, error) {
 		return nil, fanout.ErrNoNode
 	}
 	return c.Set.Conn(id)
-}
-
-// seeds returns the addresses for discovering the cluster, and the flag that sets them.
-func (o *Options) seeds() (addrs []string, flag string) {
-	if o.Gossips() {
-		return o.Join, "--join"
-	}
-	if o.followsJoin {
-		return o.ViewFrom, "--join"
-	}
-	return o.ViewFrom, "--view-from"
 }

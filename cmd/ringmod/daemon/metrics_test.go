@@ -11,13 +11,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/rpc/clusterkey"
 )
 
 func TestGaugesAndCountersAreExportedBeforeTheFirstRequest(t *testing.T) {
 	t.Parallel()
-	o := &Options{
-		Roles: Roles{Node: true, Gateway: true}, Bootstrap: true, Cluster: "test", NodeID: "n1", Region: "berlin", Weight: 1, Replicas: 2, Durability: 1,
+	o := &config.Options{
+		Roles: config.Roles{Node: true, Gateway: true}, Bootstrap: true, Cluster: "test", NodeID: "n1", Region: "berlin", Weight: 1, Replicas: 2, Durability: 1,
 		HTTPAddr: "127.0.0.1:0", GRPCAddr: "127.0.0.1:0", AdminAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0",
 		DataDir: t.TempDir(), Offline: true, Upstream: "off", HostRate: 1, HostRequests: 1,
 	}
@@ -64,8 +65,8 @@ func TestOnlyTheGenerationInUseHasAnExpiryMetricDuringARotation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := &Options{
-		Roles: Roles{Node: true}, Bootstrap: true, Cluster: "test", NodeID: "n1", Region: "berlin", Weight: 1, Replicas: 2, Durability: 1,
+	o := &config.Options{
+		Roles: config.Roles{Node: true}, Bootstrap: true, Cluster: "test", NodeID: "n1", Region: "berlin", Weight: 1, Replicas: 2, Durability: 1,
 		GRPCAddr: "127.0.0.1:0", AdminAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0", ClusterKeyFile: filepath.Join(t.TempDir(), "node.key"),
 		DataDir: t.TempDir(), Offline: true, Upstream: "off", HostRate: 1, HostRequests: 1,
 	}

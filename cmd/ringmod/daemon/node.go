@@ -51,6 +51,9 @@ type NodeRole struct {
 
 	node       *node.Node
 	disk       Disk
+	writes     *local.WriteBehind
+	others     *peer.Peers
+	auditor    *audit.Auditor
 	vcs        *direct.Direct // nil in a simulation
 	hot        *hotcopy.Keys
 	modules    *modindex.Keeper
@@ -64,23 +67,16 @@ type NodeRole struct {
 	regions    *antientropy.Copier // nil without --copy all
 }
 
-// lateComponents holds components that are built after the components that call them.
+// lateComponents links components to those that are built after them. Most calls happen only once the node runs, and
+// go through node. The store's own tasks start earlier, and do without the other three until they exist.
 type lateComponents struct {
 	node     work.Late[*NodeRole]
-	vcs      work.Late[*direct.Direct] // nil in a simulation
-	paths    work.Late[pkgpath.Paths]
-	peers    work.Late[*peer.Peers]
+	vcs      work.Late[*direct.Direct]   // nil in a simulation
 	archiver work.Late[*archiver.Keeper] // nil without an archive
-	writes   work.Late[*local.WriteBehind]
-	scrubber work.Late[*scrub.Scrubber]
-	auditor  work.Late[*audit.Auditor]
 	records  work.Late[*recordlog.Log]
 }
 
-// check panics if a link is missing.
-func (l *lateComponents) check() {
-	_ = []any{l.node.Get(), l.vcs.Get(), l.peers.Get(), l.archiver.Get(), l.writes.Get(), l.scrubber.Get(), l.auditor.Get(), l.records.Get()}
-}
+func (l *lateComponents) paths() pkgpath.Paths { return l.node.Get().node.Paths() }
 
 // stored records the hash of a committed object. The store can recover files before the record log exists, which
 // then finds them in the store's log of changes.
@@ -97,21 +93,20 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		return nil, err
 	}
 	b.learnPrivate(ctx, stored.disk.Tables())
-	b.openProber(stored.disk, later.paths.Get)
+	b.openProber(stored.disk, later.paths)
 	vcs, err := b.openDirect(stored.disk, later)
 	if err != nil {
 		return nil, err
 	}
 	later.vcs.Set(vcs)
-	if err := b.openUpstream(ctx, sourcecheck.NewVCS(vcs, later.paths.Get, func() Upstream { return b.upstream }, b.refreshes, b.log)); err != nil {
+	if err := b.openUpstream(ctx, sourcecheck.NewVCS(vcs, later.paths, func() Upstream { return b.upstream }, b.refreshes, b.log)); err != nil {
 		return nil, err
 	}
 
 	server := b.newRPCServer()
 	purger := b.newPurger(stored, later)
 	replicas := b.newReplication(stored, later)
-	sources := b.newSources(server.services, stored.disk, vcs, later.paths.Get)
-	later.peers.Set(sources.peers)
+	sources := b.newSources(server.services, stored.disk, vcs, later.paths)
 	archived, err := b.openArchive(stored, sources.peers, purger)
 	if err != nil {
 		return nil, err
@@ -122,8 +117,8 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	if err != nil {
 		return nil, err
 	}
-	later.scrubber.Set(b.newScrubber(stored.disk, cached.node, sources.peers, replicas.copies, archived))
-	later.auditor.Set(b.newAuditor(stored, sources.peers, replicas.copies))
+	scrubber := b.newScrubber(stored.disk, cached.node, sources.peers, replicas.copies, archived)
+	auditor := b.newAuditor(stored, sources.peers, replicas.copies)
 
 	vulnDB, err := b.openVulnDB(server.services, cached.dbs) //nolint:contextcheck // it reads only a local file
 	if err != nil {
@@ -134,16 +129,19 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	detector := b.serveLicenses(server.services, stored.disk, cached, archived)
 	b.run("address-check", b.watchAddress)
 	b.serveAges(server.services, cached, sources.peers)
-	conflicts := holdings.Conflicts{Cluster: b.holdings, Own: cached.node.Holding, Resolve: later.scrubber.Get().Conflict, Suspects: cached.suspects}
+	conflicts := holdings.Conflicts{Cluster: b.holdings, Own: cached.node.Holding, Resolve: scrubber.Conflict, Suspects: cached.suspects}
 	b.run("conflicts", conflicts.Run)
 
 	n := &NodeRole{
 		base:     b,
 		Life:     b.newLifecycle(server, replicas.comparer, downloads),
 		Purger:   purger,
-		Scrubber: later.scrubber.Get(),
+		Scrubber: scrubber,
 		node:     cached.node,
 		disk:     stored.disk,
+		writes:   cached.writes,
+		others:   sources.peers,
+		auditor:  auditor,
 		hot:      b.newHotKeys(cached.node),
 		modules:  modules,
 		vulnDB:   vulnDB,
@@ -151,20 +149,19 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		server:   server,
 	}
 	n.presence = n.trackPresence()
-	b.serveQueries(server.services, n.presence, stored.disk, later.writes.Get(), archived, downloads, vulnDB, detector)
+	b.serveQueries(server.services, n.presence, stored.disk, cached.writes, archived, downloads, vulnDB, detector)
 	refreshes := n.servePeers(replicas)
 	n.regions = n.copyRegions(replicas)
 	n.placements = n.trackPlacements(newDisk)
 	n.revisions = n.serveSettings(ctx, newDisk)
 	n.serveBackups(cached.records, downloads, sources.peers, n.serveBundles())
 	n.reporter = n.newReporter(replicas, sources, archived, cached.dbs) //nolint:contextcheck // reports are made later
-	n.admin = n.serveAdmin(stored, cached, archived, replicas.copies, later.auditor.Get(), refreshes)
+	n.admin = n.serveAdmin(stored, cached, archived, replicas.copies, refreshes)
 	n.watchReplication(replicas)
 	b.run("disk-watch", func(ctx context.Context) error { return n.watchDisk(ctx, replicas.comparer.Wake) })
 	b.run("git-check", n.checkGit)
 	b.Metrics.MustRegister(promutil.Live(n.collectRepositoryMetrics))
 	later.node.Set(n)
-	later.check()
 	return n, nil
 }
 

@@ -22,13 +22,14 @@ import (
 // nodeCache serves objects from the disk and fills misses.
 type nodeCache struct {
 	node     *node.Node
+	writes   *local.WriteBehind
 	dbs      []*sumdb.DB // the checksum databases; only the first is used to verify modules
 	records  *recordlog.Log
 	suspects holdings.Suspects
 	quorum   holdings.Quorum
 }
 
-// openCache builds the components that serve a node's requests. It also sets later.writes, later.records and later.paths.
+// openCache builds the components that serve a node's requests. It also sets later.records.
 func (b *base) openCache(
 	s storage, copier *copies.Keeper, r sources, a nodeArchive, purger *purge.Keeper, modules *modindex.Keeper, later *lateComponents,
 ) (nodeCache, error) {
@@ -44,7 +45,7 @@ func (b *base) openCache(
 		IndexedBelow:  modules.HasModuleBelow,
 		ModulesBelow:  modules.ModulesBelow,
 		Hangs:         r.hangs,
-		Fills:         b.fills(),
+		Fills:         b.MaxFills(),
 		Hot:           s.disk.Hot(),
 		Used:          s.disk.Used,
 		Requested:     s.disk.NoteRequest,
@@ -54,7 +55,7 @@ func (b *base) openCache(
 		CheckPattern:  b.upstream.Guard.CheckPattern,
 		IsDirect:      b.upstream.IsDirect,
 		TagMoved: func(ctx context.Context, info target.Target, data []byte) error {
-			return later.auditor.Get().CheckTag(ctx, info, data)
+			return later.node.Get().auditor.CheckTag(ctx, info, data)
 		},
 		Readahead: b.Readahead,
 		Usage:     s.disk.Usage,
@@ -70,14 +71,14 @@ func (b *base) openCache(
 	if b.Durability > 1 {
 		cfg.Copier = copier
 	}
-	later.writes.Set(local.NewWriteBehind(cfg.Store, b.log))
-	s.inventory.Use(later.writes.Get().Names)
-	dbs, err := b.openDatabases(r, a, &node.ChecksumFiles{Store: copier.Store(), Documents: s.disk, Writes: later.writes.Get()}, later)
+	writes := local.NewWriteBehind(cfg.Store, b.log)
+	s.inventory.Use(writes.Names)
+	dbs, err := b.openDatabases(r, a, &node.ChecksumFiles{Store: copier.Store(), Documents: s.disk, Writes: writes}, later)
 	if err != nil {
 		return nodeCache{}, err
 	}
 	s.inspector.Use(dbs, b.private.Own())
-	cfg.Databases, cfg.Writes = dbs, later.writes.Get()
+	cfg.Databases, cfg.Writes = dbs, writes
 
 	suspects := holdings.NewSuspects()
 	records := b.openRecords(s.disk, dbs, suspects)
@@ -88,16 +89,15 @@ func (b *base) openCache(
 		JoinError:  b.Membership.JoinError,
 		Index:      modules.Versions,
 		Retracting: records.Retracting,
-		LastPurge:  b.Purges.Ordered,
+		Purges:     b.Purges,
 		Archives:   a.keeper != nil && !b.ArchiveReadOnly,
 		Logger:     b.log,
 	}
 	quorum := holdings.Quorum{Cluster: b.holdings, Records: records, Member: b.members.Member, MayLackSeeds: b.patterns.MayLackSeeds}
 	cfg.Records, cfg.Regions, cfg.Inventories = records, quorum, b.holdings.Inventories
 	n := node.New(cfg)
-	later.paths.Set(n.Paths())
 	copier.Use(n)
-	later.writes.Get().UseJournal(s.disk)
+	writes.UseJournal(s.disk)
 	if a.keeper != nil {
 		a.keeper.Use(n, func(path string) archiver.Database { return b.databaseOf(dbs, path) })
 	}
@@ -108,7 +108,7 @@ func (b *base) openCache(
 	b.Metrics.MustRegister(completion.BacklogMetric("node", n.Backlog))
 	promutil.To(b.Metrics).Gauge("ringmod_completion_postponed", "Versions and modules whose files a node has failed to fetch for an outage, and will try again.",
 		func() float64 { return float64(n.Postponed()) })
-	return nodeCache{n, dbs, records, suspects, quorum}, nil
+	return nodeCache{n, writes, dbs, records, suspects, quorum}, nil
 }
 
 // purges extends purge.Set with a Wait method, which awaits the first purge exchange with peers.
@@ -129,8 +129,7 @@ func (b *base) newModuleIndex(disk Disk, ending <-chan struct{}) *modindex.Keepe
 		Nodes:   b.conns,
 		Seeded:  b.peers.Seeded,
 		Private: b.private.Own(),
-		Purged:  b.Purges.CheckVersion,
-		Ordered: b.Purges.Ordered,
+		Purges:  b.Purges,
 		Ending:  ending,
 		Metrics: b.Metrics,
 		Logger:  b.log,
@@ -140,8 +139,7 @@ func (b *base) newModuleIndex(disk Disk, ending <-chan struct{}) *modindex.Keepe
 }
 
 func (b *base) newHotKeys(n *node.Node) *hotcopy.Keys {
-	keys := hotcopy.New(hotcopy.Config{Self: b.ID, Region: b.Region, View: b.members.View, Nodes: b.conns, Metrics: b.Metrics, Logger: b.log})
-	keys.Use(n)
+	keys := hotcopy.New(hotcopy.Config{Node: n, Self: b.ID, Region: b.Region, View: b.members.View, Nodes: b.conns, Metrics: b.Metrics, Logger: b.log})
 	b.run("hot-copies", keys.Run)
 	return keys
 }

@@ -35,7 +35,6 @@ import (
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/antientropy"
-	"github.com/ringmod/ringmod/node/audit"
 	"github.com/ringmod/ringmod/node/backup"
 	"github.com/ringmod/ringmod/node/lifecycle"
 	"github.com/ringmod/ringmod/node/modindex"
@@ -229,7 +228,7 @@ func (n *NodeRole) trackPresence() *presence.Registry {
 
 func (n *NodeRole) serveBundles() *treelink.Service {
 	service := &treelink.Service{
-		Databases: n.specs(), Heads: &node.ChecksumFiles{Documents: n.disk}, Walk: n.disk.Walk, Tables: n.disk.Tables(), Peers: n.peers,
+		Databases: n.SumdbSpecs(), Heads: &node.ChecksumFiles{Documents: n.disk}, Walk: n.disk.Walk, Tables: n.disk.Tables(), Peers: n.peers,
 	}
 	ringmodv1.RegisterBundleServiceServer(n.server.services, service)
 	n.run("exported-trees", service.Run)
@@ -250,7 +249,7 @@ func (n *NodeRole) serveBackups(records *recordlog.Log, downloads *usage.Replica
 }
 
 func (n *NodeRole) serveAdmin(
-	s storage, c nodeCache, a nodeArchive, replicas admin.Replicas, auditor *audit.Auditor, refreshes *admin.Refreshes,
+	s storage, c nodeCache, a nodeArchive, replicas admin.Replicas, refreshes *admin.Refreshes,
 ) ringmodv1.AdminServiceServer {
 	seedService := seeds.Service{Membership: n.Membership, Peers: n.peers, Conns: n.allConns(), Logger: n.log}
 	cfg := admin.Config{
@@ -262,7 +261,7 @@ func (n *NodeRole) serveAdmin(
 		Holder:      n.node,
 		Leaver:      n.Life,
 		Scrubber:    n.Scrubber,
-		Auditor:     auditor,
+		Auditor:     n.auditor,
 		Inventory:   s.inventory,
 		Purges:      n.Purger,
 		Filler:      n.node,
@@ -274,9 +273,8 @@ func (n *NodeRole) serveAdmin(
 		Disk:        n.disk,
 		Replicas:    replicas,
 		ConfirmHash: c.quorum.Confirm,
-		WorkingSet:  n.daily.WorkingSet,
-		Traffic:     n.daily.Traffic,
-		Verifies:    func(path string) bool { return len(n.specs()) > 0 && !n.private.Contains(path) },
+		Daily:       n.daily,
+		Verifies:    func(path string) bool { return len(n.SumdbSpecs()) > 0 && !n.private.Contains(path) },
 		SetReplicas: n.Membership.SetReplicas,
 	}
 	a.addTo(&cfg, n.ArchiveReadOnly)

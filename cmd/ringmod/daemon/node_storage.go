@@ -39,7 +39,7 @@ type storage struct {
 
 // openStorage opens the data directory and sets b.Purges.
 func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, err error) {
-	if err := b.checkDataDir(); err != nil {
+	if err := b.CheckDataDir(); err != nil {
 		return s, err
 	}
 	s = storage{orphans: &antientropy.Orphans{}, verifier: verify.New(0), purgeFile: purge.File(filepath.Join(b.DataDir, tombstonesFile))}
@@ -47,7 +47,7 @@ func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, 
 	if s.purges, err = s.purgeFile.Load(log); err != nil {
 		return s, err
 	}
-	if s.purges.DamagedLine > 0 && b.isStandalone() { // the purged versions would be served again
+	if s.purges.DamagedLine > 0 && b.IsStandalone() { // the purged versions would be served again
 		return s, fmt.Errorf("%s: line %d is corrupt, and no other node has its purge: delete the line, start the node, and repeat that purge",
 			s.purgeFile, s.purges.DamagedLine)
 	}
@@ -58,15 +58,15 @@ func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, 
 	}
 	s.disk, err = open(store.DiskConfig{
 		Dir:      b.DataDir,
-		Limit:    b.limit,
+		Limit:    b.Limit,
 		Purged:   b.Purges.Purged,
 		Class:    s.orphans.ClassOf(node.ClassOf(b.private.Own())),
-		NoSource: b.hasNoSource(),
+		NoSource: b.HasNoSource(),
 		Place:    antientropy.Place,
 		Inspect:  s.inspector.Inspect,
 		Tasks:    &b.periodic,
 		Logger:   log,
-		Archive:  b.writableArchive(),
+		Archive:  b.WritableArchive(),
 		Disposable: func() int64 {
 			if vcs := later.vcs.OrZero(); vcs != nil {
 				return vcs.CloneBytes()
@@ -91,12 +91,6 @@ func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, 
 	s.inventory = inventory.New(s.disk)
 	s.documents = newDocumentIndex(s.disk)
 	return s, nil
-}
-
-// hasNoSource reports whether a node cannot fetch an unarchived object again. The store does not
-// know what a read-only archive has, so such a node relies on the marks of its imports.
-func (o *Options) hasNoSource() bool {
-	return o.Upstream == "off" && o.Fetch != ring.FetchRemote && (o.Archive == "" || !o.ArchiveReadOnly)
 }
 
 func (b *base) newPurger(s storage, later *lateComponents) *purge.Keeper {
@@ -141,7 +135,7 @@ func (b *base) newReplication(s storage, later *lateComponents) replication {
 	}
 	declines := func(t target.Target, theirs *ringmodv1.Copy) bool { return b.declines(s.disk, t, theirs) }
 	conflict := func(t target.Target, holder string, theirs *ringmodv1.Copy) {
-		later.scrubber.Get().Conflict(t, holder, theirs)
+		later.node.Get().Scrubber.Conflict(t, holder, theirs)
 	}
 	copier := copies.New(copies.Config{
 		Self:       b.ID,
@@ -175,7 +169,7 @@ func (b *base) newReplication(s storage, later *lateComponents) replication {
 		Orphans:      s.orphans,
 		PullUnused:   b.cannotRefetch(),
 		HasSpareRoom: func() bool { return hasSpareRoom(s.disk.Usage()) },
-		Unflushed:    func() bool { return len(later.writes.Get().Names("")) > 0 },
+		Unflushed:    func() bool { return len(later.node.Get().writes.Names("")) > 0 },
 		Declines:     declines,
 		OnConflict:   conflict,
 		OnView:       b.sync.Observe,
@@ -200,7 +194,7 @@ func (b *base) declines(disk Disk, t target.Target, theirs *ringmodv1.Copy) bool
 		return true
 	}
 	evictedAt := disk.Evicted(t.String())
-	mustKeep := theirs.GetKeep() != nil && b.writableArchive() == ""
+	mustKeep := theirs.GetKeep() != nil && b.WritableArchive() == ""
 	return !mustKeep && !evictedAt.IsZero() && theirs.GetStoredAge().AsDuration() > time.Since(evictedAt)
 }
 
@@ -234,7 +228,7 @@ func (b *base) newAuditor(s storage, others *peer.Peers, copier *copies.Keeper) 
 	})
 	b.run("audit", auditor.Run)
 	mayFetch := !b.upstream.Offline() && b.Fetch != ring.FetchRemote
-	if mayFetch && b.writableArchive() == "" { // archived versions are evictable anyway
+	if mayFetch && b.WritableArchive() == "" { // archived versions are evictable anyway
 		releaser := &audit.Releaser{Disk: s.disk, Source: b.upstream, Private: b.private, Verifier: s.verifier, Logger: b.log}
 		b.run("release", releaser.Run)
 	}

@@ -157,7 +157,7 @@ func (b *base) newFallback() *fallback.Cache {
 		return nil
 	}
 	specs := make(map[string]sumdb.Spec)
-	for _, spec := range b.specs() {
+	for _, spec := range b.SumdbSpecs() {
 		specs[spec.Name] = spec
 	}
 	return &fallback.Cache{Upstream: b.upstream, Specs: specs, State: lockout.ClusterState{State: b.state, Lockout: &b.lockout}, Private: b.private}

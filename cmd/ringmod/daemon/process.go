@@ -31,6 +31,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
@@ -70,7 +71,7 @@ type Process struct {
 }
 
 // New opens the listeners and the data directory and builds the process. Run starts it.
-func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Process, err error) {
+func New(ctx context.Context, o *config.Options, m Machine, log *slog.Logger) (_ *Process, err error) {
 	p := &Process{base: &base{
 		Options:   o,
 		machine:   m,
@@ -89,7 +90,7 @@ func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Proce
 		}
 	}()
 	if p.Listeners == nil {
-		if p.Listeners, err = o.listen(ctx, m.Service, log); err != nil {
+		if p.Listeners, err = listen(ctx, o, m.Service, log); err != nil {
 			return nil, err
 		}
 	}

@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
@@ -11,11 +12,11 @@ import (
 
 // watchFiles reports files that fail to reload. The roles must have added theirs to p.files.
 func (p *Process) watchFiles() {
-	if p.https != nil {
-		p.files.Add("--tls-cert", func(context.Context) string { return p.https.Failure() })
+	if p.HTTPS != nil {
+		p.files.Add("--tls-cert", func(context.Context) string { return p.HTTPS.Failure() })
 	}
 	if p.machine.Upstream == nil && p.machine.ConnectUpstream == nil { // a simulation reads no files
-		if logins, err := netrc.Open(netrcFile(), nil); err == nil { // the upstream client logs the errors
+		if logins, err := netrc.Open(config.NetrcFile(), nil); err == nil { // the upstream client logs the errors
 			p.files.Add("NETRC", logins.Check)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // cannotRefetch reports whether a module is lost together with its last replica.
-func (b *base) cannotRefetch() bool { return b.upstream.Offline() && b.writableArchive() == "" }
+func (b *base) cannotRefetch() bool { return b.upstream.Offline() && b.WritableArchive() == "" }
 
 // watchReplication tracks whether this node has everything that the other replicas have.
 func (n *NodeRole) watchReplication(r replication) {
@@ -41,7 +41,7 @@ func (n *NodeRole) mayForget(ctx context.Context, node ring.Member) bool {
 
 func (n *NodeRole) trackPlacements(newDisk bool) *replicaloss.Tracker {
 	tracker := replicaloss.Open(replicaloss.Config{
-		Self: n.ID, Region: n.Region, View: n.members.View, Archives: n.writableArchive() != "",
+		Self: n.ID, Region: n.Region, View: n.members.View, Archives: n.WritableArchive() != "",
 		Tables: n.disk.Tables(), Empty: newDisk, Changed: n.members.Changed, Logger: n.log,
 		Status: func(ctx context.Context) (*ringmodv1.StatusResponse, error) {
 			if len(n.presence.Gaps()) > 0 {

@@ -3,7 +3,6 @@ package daemon
 import (
 	"cmp"
 	"context"
-	"os"
 
 	"github.com/ringmod/ringmod/internal/controlplane/changeadmin"
 	"github.com/ringmod/ringmod/internal/controlplane/changelog"
@@ -12,25 +11,6 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
-
-// MeansCluster reports whether a value of --auth-file or --rules stands for the file of the shared settings.
-// A local file with the same name takes precedence.
-func MeansCluster(value string) bool {
-	if value != "cluster" {
-		return false
-	}
-	info, err := os.Lstat(value)
-	return err != nil || info.IsDir()
-}
-
-func (o *Options) resolveSharedFiles() {
-	if MeansCluster(o.AuthFile) {
-		o.AuthFile, o.RequireTokens = "", true
-	}
-	if MeansCluster(o.RulesFile) {
-		o.RulesFile, o.RequireRules = "", true
-	}
-}
 
 // newSettings returns the member's copy of the shared settings. Its callbacks use components that are built later.
 func (b *base) newSettings() *revisions.Store {
@@ -44,10 +24,10 @@ func (b *base) newSettings() *revisions.Store {
 	if b.Gateway {
 		cfg.Own = &ringmodv1.SettingsSummary{
 			OwnTokens: b.AuthFile != "", OwnRules: b.RulesFile != "", Intended: b.OwnSettings,
-			RequiresTokens: b.RequireTokens, RequiresRules: b.RequireRules, Expires: !b.isEdge(),
+			RequiresTokens: b.RequireTokens, RequiresRules: b.RequireRules, Expires: !b.IsEdge(),
 		}
 	}
-	exposesPrivate := b.hasPrivate() && b.AuthFile == ""
+	exposesPrivate := b.HasPrivate() && b.AuthFile == ""
 	switch {
 	case !b.Node:
 		cfg.Unreachable = func() error { return cmp.Or(b.lockout.Refusal(), b.routing.Ready()) }
@@ -78,7 +58,7 @@ func (n *NodeRole) serveSettings(ctx context.Context, newDisk bool) *revisions.N
 		Private:  n.private,
 		Logger:   n.log,
 
-		Standalone: n.Gateway && n.lacksKeys(),
+		Standalone: n.Gateway && n.LacksKeys(),
 	}
 	ringmodv1.RegisterSettingsServiceServer(n.server.services, service)
 	n.run("settings", stored.Run)

@@ -2,25 +2,21 @@ package daemon
 
 import (
 	"context"
-	"errors"
-	"io/fs"
 	"log/slog"
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/daemon/config"
 	"github.com/ringmod/ringmod/cmd/ringmod/daemon/godefaults"
-	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/consistency/treelink"
 	"github.com/ringmod/ringmod/internal/source/sumdb"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/version"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/credentials"
 	"github.com/ringmod/ringmod/node/privateguard"
 	"github.com/ringmod/ringmod/node/sourcecheck"
 )
@@ -43,13 +39,13 @@ func (b *base) openUpstream(ctx context.Context, vcs upstream.VCS) error {
 		Prober:      b.prober,
 		Private:     b.private.Own(),
 		PrivateList: b.PrivateUpstream,
-		Netrc:       netrcFile(),
+		Netrc:       config.NetrcFile(),
 		GOAUTH:      b.UpstreamAuth,
 		Contact:     b.Contact,
 		Version:     version.String(),
 		Via:         b.via,
 		Hosts:       b.hosts,
-		PerHost:     min(b.highestHostRequests(), b.fills()),
+		PerHost:     min(b.HighestHostRequests(), b.MaxFills()),
 		Observer:    b.nodeMetrics.UpstreamRequest,
 		Received:    b.meter.AddUpstream,
 		Logger:      b.log,
@@ -60,12 +56,12 @@ func (b *base) openUpstream(ctx context.Context, vcs upstream.VCS) error {
 
 	choice := godefaults.Upstream{
 		List:          b.Upstream,
-		ListFromGo:    b.upstreamFromGo,
+		ListFromGo:    b.UpstreamFromGo,
 		Private:       b.private.Own(),
-		PrivateFromGo: b.privateFromGo,
+		PrivateFromGo: b.PrivateFromGo,
 		HTTPAddr:      b.HTTPAddr,
 		Self:          b.gatewayAddrs(),
-		PublicURL:     b.public,
+		PublicURL:     b.Public,
 		Logger:        b.log,
 	}
 	if b.Node && b.Gateway {
@@ -106,18 +102,10 @@ func (b *base) gatewayAddrs() (self []netip.AddrPort) {
 	return self
 }
 
-func (o *Options) openCredentials(log *slog.Logger) (*credentials.Credentials, error) {
-	c, err := credentials.Open(credentials.Config{File: o.Credentials, GitConfig: o.GitConfig, Private: o.Private, Logger: log})
-	if err != nil {
-		return nil, settings.Usagef("--credentials, --git-config: %w", err)
-	}
-	return c, nil
-}
-
 // openDatabases opens the databases of --sumdb, which also consult other nodes and the archive.
 func (b *base) openDatabases(r sources, a nodeArchive, files *node.ChecksumFiles, later *lateComponents) ([]*sumdb.DB, error) {
 	var dbs []*sumdb.DB
-	for _, spec := range b.specs() {
+	for _, spec := range b.SumdbSpecs() {
 		db, err := sumdb.New(sumdb.Config{
 			Spec:             spec,
 			Fetch:            r.peers.CopiesBefore(sourcecheck.WithArchive(sumdb.Remote{Upstream: r.upstream, Spec: spec}.Read, a.keeper)),
@@ -137,30 +125,6 @@ func (b *base) openDatabases(r sources, a nodeArchive, files *node.ChecksumFiles
 		b.run("sumdb-probe", db.Run)
 	}
 	return dbs, nil
-}
-
-// specs returns the parsed values of --sumdb, which checkSources has validated.
-func (o *Options) specs() []sumdb.Spec {
-	var specs []sumdb.Spec
-	for _, s := range o.Sumdbs {
-		if spec, err := sumdb.ParseSpec(s); err == nil {
-			specs = append(specs, spec)
-		}
-	}
-	return specs
-}
-
-// netrcFile returns [netrc.Path] as an absolute path, or "" if the file is in an inaccessible home
-// directory, such as another user's.
-func netrcFile() string {
-	file := netrc.Path()
-	if _, err := os.Stat(file); os.Getenv("NETRC") == "" && err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return ""
-	}
-	if abs, err := filepath.Abs(file); err == nil && file != "" {
-		return abs
-	}
-	return file
 }
 
 // warnIfNetrcMissing warns if $NETRC names a missing file. That is not an error, because the file

@@ -112,8 +112,8 @@ func (b *base) closedPorts() []*ringmodv1.ClosedPort {
 // certificates returns the loaded mTLS and HTTPS certificates.
 func (b *base) certificates() []*ringmodv1.CertificateStatus {
 	all := b.creds.Status()
-	if b.https != nil {
-		from, to := b.https.Validity()
+	if b.HTTPS != nil {
+		from, to := b.HTTPS.Validity()
 		all = append(all, &ringmodv1.CertificateStatus{
 			Use:       "https",
 			File:      b.TLSCert,

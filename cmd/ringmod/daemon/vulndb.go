@@ -31,7 +31,7 @@ type vulnDBSource interface {
 }
 
 func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vulnsync.Updater, error) {
-	if err := b.checkVulnDB(); err != nil {
+	if err := b.ParseVulnDB(); err != nil {
 		return nil, err
 	}
 	modules := sourcecheck.Uncached{Upstream: b.upstream, Databases: dbs, Private: b.private.Own()}
@@ -40,7 +40,7 @@ func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vul
 		transport = b.occasionalTransport()
 	}
 	feed := vulnfeed.New(vulnfeed.Config{
-		Sources:  b.vulnSources,
+		Sources:  b.VulnSources,
 		Upstream: strings.Join(b.upstream.Entries(), ","),
 		Offline:  b.upstream.Offline() || b.Offline,
 		Client:   &http.Client{Transport: transport},
@@ -53,7 +53,7 @@ func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vul
 		File:      filepath.Join(b.DataDir, vulnDBFile),
 		Reluctant: b.Fetch == ring.FetchRemote,
 		Interval:  b.machine.VulnDBInterval,
-		Disabled:  b.vulnSources.Off(),
+		Disabled:  b.VulnSources.Off(),
 		Eager:     b.EagerVulnDB,
 		Seeded:    b.peers.Seeded,
 		JoinError: b.Membership.JoinError,

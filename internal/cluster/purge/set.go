@@ -244,6 +244,12 @@ func (s *Set) HasMarked(t Tombstone) bool {
 	return current.Permanent && !t.Permanent
 }
 
+// Versions is the part of a Set that says which versions are or were purged.
+type Versions interface {
+	CheckVersion(m module.Version) error
+	Ordered(m module.Version) time.Time
+}
+
 // Ordered returns the time of the last purge or lift that covers m's zip, or the zero time if there
 // is none.
 func (s *Set) Ordered(m module.Version) (last time.Time) {

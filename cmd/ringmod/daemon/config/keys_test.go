@@ -1,4 +1,4 @@
-package daemon
+package config
 
 import "testing"
 
@@ -21,9 +21,9 @@ func TestOnlyLocalProcessesWithoutKeysUseAutomaticOnes(t *testing.T) {
 		"gateway that follows a far node": {Options{Roles: gateway, GossipAddr: local, ViewFrom: []string{local, remote}}, false},
 	} {
 		o := test.o
-		o.automaticKeys = o.needsAutomaticKeys()
-		if step := o.AutomaticKeysStep(); o.automaticKeys != test.want || (step != "") != test.want {
-			t.Errorf("%s: got %v with the step %q, want %v", name, o.automaticKeys, step, test.want)
+		o.AutomaticKeys = o.needsAutomaticKeys()
+		if step := o.AutomaticKeysStep(); o.AutomaticKeys != test.want || (step != "") != test.want {
+			t.Errorf("%s: got %v with the step %q, want %v", name, o.AutomaticKeys, step, test.want)
 		}
 	}
 }

@@ -1,6 +1,6 @@
 //go:build !windows
 
-package daemon
+package config
 
 import (
 	"os"

@@ -1,4 +1,6 @@
-package daemon
+// Package config holds the settings of a server process. It fills in the defaults that depend on the machine,
+// and checks the result without using the network. Package daemon builds the process from them.
+package config
 
 import (
 	"cmp"
@@ -29,7 +31,7 @@ type Roles struct{ Node, Gateway bool }
 // Options holds the settings of a process, from flags, environment variables or a config file.
 type Options struct {
 	Roles
-	derived
+	Derived
 
 	HTTPAddr, GRPCAddr, GossipAddr, AdminAddr string
 
@@ -99,25 +101,25 @@ type Options struct {
 	WebUI              bool
 }
 
-// derived holds the values that Resolve, Check and ApplyFileLimit compute from the settings.
-type derived struct {
-	limit           store.Limit                 // from DiskLimit
-	vulnSources     vulnfeed.Sources            // from VulnDB
-	https           *pemfile.Server             // nil without TLSCert
-	public          *url.URL                    // nil without PublicURL
-	hostLimits      map[string]hostlimit.Limits // from HostLimits
-	trustedProxies  forwarded.Trusted           // from TrustedProxies
-	upstreamFromGo  bool                        // Upstream is the go command's GOPROXY
-	privateFromGo   bool                        // Private is from the go command's GOPRIVATE and GONOSUMDB
+// Derived holds the values that Resolve, Check and ApplyFileLimit compute from the settings.
+type Derived struct {
+	Limit           store.Limit                 // from DiskLimit
+	VulnSources     vulnfeed.Sources            // from VulnDB
+	HTTPS           *pemfile.Server             // nil without TLSCert
+	Public          *url.URL                    // nil without PublicURL
+	LimitsByHost    map[string]hostlimit.Limits // from HostLimits
+	Trusted         forwarded.Trusted           // from TrustedProxies
+	UpstreamFromGo  bool                        // Upstream is the go command's GOPROXY
+	PrivateFromGo   bool                        // Private is from the go command's GOPRIVATE and GONOSUMDB
 	followsJoin     bool                        // ViewFrom is derived from Join
-	automaticKeys   bool                        // the process uses automatic keys
-	clients         int                         // maximum concurrent clients; 0 means no limit
-	zipMemory       int64                       // from ZipMemory
+	AutomaticKeys   bool                        // the process uses automatic keys
+	MaxClients      int                         // maximum concurrent clients; 0 means no limit
+	ZipBytes        int64                       // from ZipMemory
 	zipMemoryCapped bool                        // ZipMemory asks for too much of the memory
-	zipFiles        int                         // limit on zips in memory; 0 means the gateway's default
+	MaxZipFiles     int                         // limit on zips in memory; 0 means the gateway's default
 	maxFills        int                         // concurrent fills that the open file limit allows; 0 means no limit
 
-	grantsOnlyAnonymous bool // AuthFile had no token at the start
+	GrantsOnlyAnonymous bool // AuthFile had no token at the start
 }
 
 // DefaultDiskLimit is the default value of --disk-limit.
@@ -129,19 +131,19 @@ func (o *Options) Resolve() error {
 	if err := o.resolveKey(); err != nil {
 		return err
 	}
-	o.automaticKeys = o.needsAutomaticKeys()
+	o.AutomaticKeys = o.needsAutomaticKeys()
 	if (o.TLSCert == "") != (o.TLSKey == "") {
 		return settings.Usagef("--tls-cert and --tls-key must be set together")
 	}
 	if o.TLSCert != "" {
 		var err error
-		if o.https, err = pemfile.Open(o.TLSCert, o.TLSKey); err != nil {
+		if o.HTTPS, err = pemfile.Open(o.TLSCert, o.TLSKey); err != nil {
 			return settings.Usagef("--tls-cert, --tls-key: %w", err)
 		}
 	}
 	if o.PublicURL != "" {
 		var err error
-		if o.public, err = gatewayconfig.ParsePublicURL(o.PublicURL); err != nil {
+		if o.Public, err = gatewayconfig.ParsePublicURL(o.PublicURL); err != nil {
 			return settings.Usagef("--public-url: %w", err)
 		}
 	}
@@ -170,7 +172,7 @@ func (o *Options) Resolve() error {
 		case err != nil:
 			return settings.Usagef("cannot read GOPROXY from the go command: %w; set --upstream", err)
 		}
-		o.Upstream, o.upstreamFromGo = list, true
+		o.Upstream, o.UpstreamFromGo = list, true
 	}
 	if err := o.readPrivate(); err != nil {
 		return err
@@ -206,7 +208,7 @@ func (o *Options) readPrivate() (err error) {
 		}
 		return nil
 	}
-	o.privateFromGo = true
+	o.PrivateFromGo = true
 	o.Private, err = godefaults.Private(context.Background())
 	return err
 }
@@ -217,19 +219,19 @@ func (o *Options) ResolveCacheDir() {
 	case o.Node || o.CacheDir == "off":
 		o.CacheDir = ""
 	case o.CacheDir == "":
-		o.CacheDir = cmp.Or(serviceCacheDir(), userCacheDir())
+		o.CacheDir = cmp.Or(ServiceCacheDir(), UserCacheDir())
 	}
 }
 
-// serviceCacheDir returns the cache directory that systemd provides, or "".
-func serviceCacheDir() string {
+// ServiceCacheDir returns the cache directory that systemd provides, or "".
+func ServiceCacheDir() string {
 	dir, _, _ := strings.Cut(os.Getenv("CACHE_DIRECTORY"), string(filepath.ListSeparator))
 	return dir
 }
 
-// userCacheDir returns the gateways' directory in the user's cache directory, or "". Its name
+// UserCacheDir returns the gateways' directory in the user's cache directory, or "". Its name
 // differs from "ringmod", which is the default data directory of a node.
-func userCacheDir() string {
+func UserCacheDir() string {
 	dir, err := os.UserCacheDir()
 	if err != nil {
 		return ""
@@ -237,14 +239,15 @@ func userCacheDir() string {
 	return filepath.Join(dir, "ringmod-gateway")
 }
 
-func (o *Options) spec() ring.Spec {
+// RingSpec returns the placement settings.
+func (o *Options) RingSpec() ring.Spec {
 	spec := ring.DefaultSpec()
 	spec.Replicas = o.Replicas
 	return spec
 }
 
-// member returns this process's entry in the member table. addr is the address of its gRPC server.
-func (o *Options) member(id, addr string) ring.Member {
+// Entry returns this process's entry in the member table. addr is the address of its gRPC server.
+func (o *Options) Entry(id, addr string) ring.Member {
 	m := ring.Member{ID: id, Epoch: 1, State: ring.Active, Role: ring.Gateway, Region: o.Region, Zone: o.Zone, Weight: 1}
 	if o.Node {
 		m.Role, m.Weight, m.Addr = ring.Node, o.Weight, addr

@@ -1,4 +1,4 @@
-package daemon
+package config
 
 import (
 	"cmp"
@@ -24,7 +24,7 @@ import (
 // Check validates the options. It also normalizes some of them and parses DiskLimit, HostLimits, TrustedProxies and VulnDB.
 func (o *Options) Check() error {
 	checks := []func() error{
-		o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkArchive, o.checkVulnDB, o.checkPlacement, o.checkZipMemory,
+		o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkArchive, o.ParseVulnDB, o.checkPlacement, o.checkZipMemory,
 		o.checkTrustedProxies,
 		o.checkHostLimits,
 	}
@@ -34,12 +34,12 @@ func (o *Options) Check() error {
 			return err
 		}
 	}
-	_, cacheErr := o.diskCacheLimit()
-	_, err := o.copyRate()
+	_, cacheErr := o.DiskCacheLimit()
+	_, err := o.CopyBytesPerSecond()
 	if err := cmp.Or(cacheErr, err); err != nil {
 		return err
 	}
-	if o.limit, err = store.ParseLimit(cmp.Or(o.DiskLimit, DefaultDiskLimit)); err != nil {
+	if o.Limit, err = store.ParseLimit(cmp.Or(o.DiskLimit, DefaultDiskLimit)); err != nil {
 		return settings.Usagef("--disk-limit %q: %w", o.DiskLimit, err)
 	}
 	return nil
@@ -119,8 +119,8 @@ func (o *Options) checkAdvertise() error {
 	return nil
 }
 
-// advertise returns --advertise-addr, or the zero Addr if it is not an IP address.
-func (o *Options) advertise() netip.Addr {
+// AdvertiseIP returns --advertise-addr, or the zero Addr if it is not an IP address.
+func (o *Options) AdvertiseIP() netip.Addr {
 	ip, _ := netip.ParseAddr(o.AdvertiseAddr)
 	return ip
 }
@@ -144,7 +144,7 @@ func (o *Options) checkSeeds() error {
 }
 
 func (o *Options) checkPlacement() error {
-	if err := o.spec().Validate(); err != nil {
+	if err := o.RingSpec().Validate(); err != nil {
 		return settings.Usagef("--replicas: %w", err)
 	}
 	if o.Durability > 2 || o.Durability < 1 && o.Node {
@@ -153,7 +153,7 @@ func (o *Options) checkPlacement() error {
 	if o.Durability > o.Replicas {
 		return settings.Usagef("--durability %d requires --replicas %d or more, not %d", o.Durability, o.Durability, o.Replicas)
 	}
-	if err := o.member("this", "127.0.0.1:1").Check(); err != nil {
+	if err := o.Entry("this", "127.0.0.1:1").Check(); err != nil {
 		return settings.Usagef("--region, --zone, --weight: %w", err)
 	}
 	return nil
@@ -167,7 +167,7 @@ func (o *Options) checkSources() error {
 			*file = abs
 		}
 	}
-	if _, err := o.openCredentials(slog.New(slog.DiscardHandler)); err != nil {
+	if _, err := o.OpenCredentials(slog.New(slog.DiscardHandler)); err != nil {
 		return err
 	}
 	if _, err := upstream.New(upstream.Config{List: o.Upstream}); err != nil {
@@ -179,7 +179,7 @@ func (o *Options) checkSources() error {
 	if _, err := upstream.New(upstream.Config{GOAUTH: o.UpstreamAuth}); err != nil {
 		return settings.Usagef("--upstream-auth: %w", err)
 	}
-	if o.PrivateUpstream != "" && !o.hasPrivate() {
+	if o.PrivateUpstream != "" && !o.HasPrivate() {
 		return settings.Usagef("--private-upstream requires --private, which lists the private modules")
 	}
 	if _, err := archive.Open(archive.Config{URL: o.Archive}); o.Archive != "" && err != nil {
@@ -202,27 +202,16 @@ func (o *Options) checkSources() error {
 	return nil
 }
 
-func (o *Options) checkHostSettings() error {
-	switch {
-	case !(o.HostRate > 0) || o.HostRate > maxHostRate:
-		return settings.Usagef("--host-rate must be above 0, not %g: use --offline to disable upstream requests", o.HostRate)
-	case o.HostRequests < 0 || o.HostRequests > maxHostRequests:
-		return settings.Usagef("--host-requests must be from 1 to 10000, or 0 for the default, not %d", o.HostRequests)
-	case len(o.Contact) > 256 || strings.ContainsFunc(o.Contact, func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("()<>\\\"", r) }):
-		return settings.Usagef("--contact must be a URL or email address in printable ASCII without spaces, brackets or quotes, not %q", o.Contact)
-	}
-	return nil
-}
-
-func (o *Options) checkVulnDB() (err error) {
-	if o.vulnSources, err = vulnfeed.Parse(o.VulnDB); err != nil {
+// ParseVulnDB sets VulnSources from VulnDB.
+func (o *Options) ParseVulnDB() (err error) {
+	if o.VulnSources, err = vulnfeed.Parse(o.VulnDB); err != nil {
 		return settings.Usagef("--vulndb: %w", err)
 	}
 	return nil
 }
 
 func (o *Options) checkTrustedProxies() (err error) {
-	if o.trustedProxies, err = forwarded.Parse(o.TrustedProxies); err != nil {
+	if o.Trusted, err = forwarded.Parse(o.TrustedProxies); err != nil {
 		return settings.Usagef("--trusted-proxies: %w", err)
 	}
 	return nil

@@ -1,4 +1,4 @@
-package daemon
+package config
 
 import (
 	"crypto/rand"
@@ -12,12 +12,10 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-const nodeIDFile = "node-id"
-
-// identity returns the member ID. A node saves its ID in the data directory, so that the ID
+// Identity returns the member ID. A node saves its ID in the data directory, so that the ID
 // survives a change of host name. --node-id can replace a saved ID only if the node has never been
 // in contact with other members, because they identify the node by that ID.
-func (o *Options) identity() (string, error) {
+func (o *Options) Identity() (string, error) {
 	if !o.Node {
 		return o.newIdentity()
 	}
@@ -29,7 +27,7 @@ func (o *Options) identity() (string, error) {
 		return "", err
 	case id != "" && (o.NodeID == "" || o.NodeID == id):
 		return id, nil
-	case id != "" && !o.isStandalone():
+	case id != "" && !o.IsStandalone():
 		return "", settings.Usagef("the data directory %s belongs to node %q, not %q; use --node-id %s or another --data-dir", o.DataDir, id, o.NodeID, id)
 	}
 	if id, err = o.newIdentity(); err != nil {
@@ -38,9 +36,9 @@ func (o *Options) identity() (string, error) {
 	return id, os.WriteFile(file, []byte(id+"\n"), 0o644)
 }
 
-// isStandalone reports whether a node has run in the data directory but saved no other member.
-func (o *Options) isStandalone() bool {
-	saved, err := member.FileState(filepath.Join(o.DataDir, membershipFile)).Load()
+// IsStandalone reports whether a node has run in the data directory but saved no other member.
+func (o *Options) IsStandalone() bool {
+	saved, err := member.FileState(filepath.Join(o.DataDir, MembershipFile)).Load()
 	return err == nil && saved.Epoch > 0 && len(saved.Seeds) == 0
 }
 
@@ -59,8 +57,24 @@ func (o *Options) newIdentity() (string, error) {
 			id = host[:min(len(host), ring.MaxIDLen-len(suffix))] + suffix
 		}
 	}
-	if err := o.member(id, "127.0.0.1:1").Check(); err != nil {
+	if err := o.Entry(id, "127.0.0.1:1").Check(); err != nil {
 		return "", settings.Usagef("--node-id: %w", err)
 	}
 	return id, nil
 }
+
+// Seeds returns the addresses for discovering the cluster, and the flag that sets them.
+func (o *Options) Seeds() (addrs []string, flag string) {
+	if o.Gossips() {
+		return o.Join, "--join"
+	}
+	if o.followsJoin {
+		return o.ViewFrom, "--join"
+	}
+	return o.ViewFrom, "--view-from"
+}
+
+const nodeIDFile = "node-id"
+
+// MembershipFile stores the epoch and the last known members in the data directory.
+const MembershipFile = "members.json"

@@ -1,4 +1,4 @@
-package daemon
+package config
 
 import (
 	"cmp"
@@ -20,12 +20,12 @@ func (o *Options) ApplyFileLimit() {
 	if limit == 0 {
 		return
 	}
-	o.clients = max(4, (limit-reservedFiles)/4)
+	o.MaxClients = max(4, (limit-reservedFiles)/4)
 	o.maxFills = max(2, (limit-reservedFiles)/16)
-	o.zipFiles = min(maxZipFiles, max(1, (limit-reservedFiles)/8))
+	o.MaxZipFiles = min(maxZipFiles, max(1, (limit-reservedFiles)/8))
 }
 
-// fills returns the number of concurrent fills: enough for two busy hosts, if the open file limit allows that.
-func (o *Options) fills() int {
-	return min(2*o.highestHostRequests(), cmp.Or(o.maxFills, math.MaxInt))
+// MaxFills returns the number of concurrent fills: enough for two busy hosts, if the open file limit allows that.
+func (o *Options) MaxFills() int {
+	return min(2*o.HighestHostRequests(), cmp.Or(o.maxFills, math.MaxInt))
 }

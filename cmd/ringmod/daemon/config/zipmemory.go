@@ -1,4 +1,4 @@
-package daemon
+package config
 
 import (
 	"os"
@@ -13,7 +13,7 @@ const maxDefaultZipMemory = 1 << 30
 
 func (o *Options) checkZipMemory() (err error) {
 	if o.Gateway {
-		o.zipMemory, o.zipMemoryCapped, err = zipBudget(o.ZipMemory, sysmem.Total(os.DirFS("/")))
+		o.ZipBytes, o.zipMemoryCapped, err = zipBudget(o.ZipMemory, sysmem.Total(os.DirFS("/")))
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-package daemon
+package config
 
 import "golang.org/x/sys/windows/svc"
 

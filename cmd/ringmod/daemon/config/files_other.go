@@ -1,6 +1,6 @@
 //go:build !unix
 
-package daemon
+package config
 
 // maxFiles returns 0, because this system has no open file limit to query.
 func maxFiles() int { return 0 }
