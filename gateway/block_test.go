@@ -124,20 +124,6 @@ func TestClaimBlockReachesTokensThatLackTheClaim(t *testing.T) {
 	})
 }
 
-func TestAddressBlockLetsOldGatewaysIssueTokensDuringAnUpgrade(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newCompany(t, peopleFile("", allGrants))
-		before, withAddress := c.inOldFormat(c.signIn(withoutAddress)), c.inOldFormat(c.signIn(nil))
-		c.settings.SetTokens(peopleFile("", allGrants) + "block email=leaver@example.com")
-		c.get(before, privateFile, 401)
-		c.get(withAddress, privateFile, 200)
-		time.Sleep(time.Second)
-		c.issuer.SetUserInfo(claims{"sub": "u1"})
-		c.get(c.inOldFormat(c.exchangeWithUserInfo(withoutAddress, 200)), privateFile, 200)
-	})
-}
-
 func TestBlockOfAGroupCoversGroupsThatTheTokenOmits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

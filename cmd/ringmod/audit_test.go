@@ -14,8 +14,6 @@ import (
 // fakeAuditMember reports an audit without findings, and has only example.com/M cached.
 type fakeAuditMember struct {
 	ringmodv1.UnimplementedAdminServiceServer
-
-	oldRelease bool
 }
 
 func (fakeAuditMember) Audit(_ *ringmodv1.AuditRequest, stream grpc.ServerStreamingServer[ringmodv1.AuditResponse]) error {
@@ -24,8 +22,6 @@ func (fakeAuditMember) Audit(_ *ringmodv1.AuditRequest, stream grpc.ServerStream
 
 func (h fakeAuditMember) Held(ctx context.Context, req *ringmodv1.HeldRequest) (*ringmodv1.HeldResponse, error) {
 	switch {
-	case h.oldRelease:
-		return h.UnimplementedAdminServiceServer.Held(ctx, req)
 	case req.GetName() == "example.com/M":
 		return &ringmodv1.HeldResponse{Versions: []string{"example.com/M@v1.0.0"}}, nil
 	default:
@@ -37,19 +33,17 @@ func TestAuditReportsModulesThatAreNotCached(t *testing.T) {
 	t.Parallel()
 	const noChanges = "No upstream changes found for cached versions.\n"
 	for _, row := range []struct {
-		args       string
-		oldRelease bool
-		want       string
+		args string
+		want string
 	}{
-		{"", false, noChanges},
-		{"example.com/M", false, noChanges},
-		{"example.com/m", false, "No version of example.com/m is cached. Similar cached entries: example.com/M.\n"},
-		{"example.com/m example.com/M", false, "No version of example.com/m is cached. Similar cached entries: example.com/M.\n" + noChanges},
-		{"example.com/m", true, "Cannot check whether example.com/m is cached: the queried member runs an older ringmod version.\n" + noChanges},
+		{"", noChanges},
+		{"example.com/M", noChanges},
+		{"example.com/m", "No version of example.com/m is cached. Similar cached entries: example.com/M.\n"},
+		{"example.com/m example.com/M", "No version of example.com/m is cached. Similar cached entries: example.com/M.\n" + noChanges},
 	} {
 		addr := listen(t, func(l net.Listener) {
 			server := grpc.NewServer()
-			ringmodv1.RegisterAdminServiceServer(server, fakeAuditMember{oldRelease: row.oldRelease})
+			ringmodv1.RegisterAdminServiceServer(server, fakeAuditMember{})
 			_ = server.Serve(l)
 		})
 		exit, stdout, stderr := runCLI(t, append([]string{"audit", "--addr", addr}, strings.Fields(row.args)...)...)

@@ -130,18 +130,16 @@ func TestInvalidRequestNamesItsCauseAndReachesNoNode(t *testing.T) {
 
 func TestQueryFailsOverAndShowsNodeErrorsOnlyToAdmins(t *testing.T) {
 	t.Parallel()
-	ok, old, down := returning(codes.OK), returning(codes.Unimplemented), returning(codes.Unavailable)
+	ok, down := returning(codes.OK), returning(codes.Unavailable)
 	for name, tt := range map[string]struct {
 		nodes cluster
 		code  string
 	}{
-		"no nodes":     {nil, "unavailable"},
-		"only old":     {cluster{old, old}, "unimplemented"},
-		"down and old": {cluster{down, old}, "unavailable"},
-		"internal":     {cluster{returning(codes.Internal)}, "unavailable"},
-		"one works":    {cluster{old, old, old, down, ok}, ""},
-		"three fail":   {cluster{down, down, down, ok}, "unavailable"},
-		"rejected":     {cluster{func(any) error { return status.Error(codes.InvalidArgument, "page_token") }, ok}, "invalid_argument"},
+		"no nodes":   {nil, "unavailable"},
+		"internal":   {cluster{returning(codes.Internal)}, "unavailable"},
+		"one works":  {cluster{down, down, ok}, ""},
+		"three fail": {cluster{down, down, down, ok}, "unavailable"},
+		"rejected":   {cluster{func(any) error { return status.Error(codes.InvalidArgument, "page_token") }, ok}, "invalid_argument"},
 	} {
 		if w, code := do(t, newHandler(tt.nodes...), team, "GET", "versions", ""); code != tt.code || strings.Contains(w.Body.String(), "node-7") {
 			t.Errorf("%s: got %d %s, want code %q", name, w.Code, w.Body, tt.code)

@@ -81,7 +81,7 @@ func (s *publishStream) RecvMsg(m any) error {
 
 func TestPublishFailsOverOnNodeFailuresButNotOnRejections(t *testing.T) {
 	t.Parallel()
-	down, old := status.Error(codes.Unavailable, "connection refused"), status.Error(codes.Unimplemented, "unknown method Publish")
+	down := status.Error(codes.Unavailable, "connection refused")
 	failed, busy := &cacheapi.Error{Reason: cacheapi.Internal, Text: "it failed"}, &cacheapi.Error{Reason: cacheapi.Busy, Text: "503 Slow Down"}
 	refused := &cacheapi.Error{Reason: cacheapi.Malformed, Text: "no go.mod"}
 	for name, tt := range map[string]struct {
@@ -93,14 +93,11 @@ func TestPublishFailsOverOnNodeFailuresButNotOnRejections(t *testing.T) {
 		"the first":                  {a: []error{nil}, calls: "a"},
 		"the first is down":          {a: []error{down}, b: []error{nil}, calls: "a b"},
 		"the first fails":            {a: []error{failed}, b: []error{nil}, calls: "a b"},
-		"the first is old":           {a: []error{old}, b: []error{nil}, calls: "a b"},
 		"both are down for a moment": {a: []error{down, down, nil}, b: []error{down}, calls: "a b a b a"},
-		"one is old, one restarts":   {a: []error{down, nil}, b: []error{old}, calls: "a b a"},
 		"one dies late":              {a: []error{down, nil}, b: []error{down}, delay: 10 * time.Minute, calls: "a b a"},
 		"refused":                    {a: []error{refused}, calls: "a", want: "no go.mod"},
 		"busy":                       {a: []error{busy}, calls: "a", want: "503 Slow Down"},
 		"both fail":                  {a: []error{failed}, b: []error{failed}, calls: "a b", want: "it failed"},
-		"both are old":               {a: []error{old}, b: []error{old}, calls: "a b", want: "upgrade them"},
 		"both are down":              {a: []error{down}, b: []error{down}, calls: "a b a b a b", want: "connection refused"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -98,11 +98,7 @@ func TestUseCountOfAVersionIncludesFlushedAndUnflushedReads(t *testing.T) {
 		t.Errorf("before it was used: %v, %v", last, recent)
 	}
 	for i := range 4 {
-		o, err := d.Open(t.Context(), name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		o.File.Close()
+		d.Use(name)
 		if i == 1 {
 			if err := d.flushUses(); err != nil {
 				t.Fatal(err)

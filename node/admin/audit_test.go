@@ -132,7 +132,6 @@ func TestAuditRejectsInvalidRequests(t *testing.T) {
 	for via, req := range map[string]*ringmodv1.AuditRequest{
 		"n1": {Modules: []string{"../m"}},
 		"n2": {Modules: slices.Repeat([]string{"example.com/m"}, 1001)},
-		"g1": {Local: true},
 	} {
 		if _, _, err := runAudit(t, c, via, req); status.Code(err) != codes.InvalidArgument {
 			t.Errorf("%s: %v", via, err)

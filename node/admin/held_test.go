@@ -96,7 +96,7 @@ func TestExplainingAModuleListsItsCachedVersions(t *testing.T) {
 	if err != nil || resp.GetHeld() != nil {
 		t.Errorf("with a version: got %v, %v, want no version list", resp.GetHeld(), err)
 	}
-	withoutN2 := newInventoryCluster(t, func(c *cluster) { delete(c.inventories, "n2") })
+	withoutN2 := newInventoryCluster(t, func(c *cluster) { c.behaviors["n2"] = dead })
 	resp, err = withoutN2.operator("n1").Explain(t.Context(), explainModuleRequest("example.com/M", ""))
 	if want := "v1.0.0 n1 2 false 2\nn2"; err != nil || lines(resp.GetHeld()) != want {
 		t.Errorf("without n2: got %v\n%s\nwant\n%s", err, lines(resp.GetHeld()), want)
@@ -132,10 +132,9 @@ func TestHeldRPCMergesTheCachedVersionsOfAllNodes(t *testing.T) {
 // cached versions.
 func TestHeldRPCReportsFailingNodesAsUnknown(t *testing.T) {
 	t.Parallel()
-	for name, m := range map[string]behavior{"hangs": hanging, "is dead": dead, "cannot be reached": noConn, "is older": healthy} {
+	for name, m := range map[string]behavior{"hangs": hanging, "is dead": dead, "cannot be reached": noConn} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newInventoryCluster(t, func(c *cluster) {
-				delete(c.inventories, "n2")
 				c.behaviors["n2"] = m
 			})
 			began := time.Now()

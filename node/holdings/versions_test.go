@@ -20,14 +20,13 @@ func TestInventoryShowsWhatUnresponsiveNodesMayHave(t *testing.T) {
 		{Version: "v0.1.0", Zip: true, Mod: new(false)},
 		{Version: "v0.2.0", Mod: new(true)},
 		{Version: "v0.3.0", Info: true, Mod: new(false)},
-		{Version: "v0.4.0", Zip: true}, // from an older release
 	}}
 	for name, tt := range map[string]struct {
 		peers                peers
 		allRegions, complete bool
 		want                 resolve.Inventory
 	}{
-		"all up":              {peers{stored}, true, true, resolve.Inventory{"v0.1.0": resolve.Zip, "v0.2.0": resolve.Mod, "v0.3.0": resolve.Info, "v0.4.0": resolve.Complete}},
+		"all up":              {peers{stored}, true, true, resolve.Inventory{"v0.1.0": resolve.Zip, "v0.2.0": resolve.Mod, "v0.3.0": resolve.Info}},
 		"one replica down":    {peers{healthy, stopped}, true, true, marked},
 		"both replicas down":  {peers{stopped, stopped}, true, false, marked},
 		"other region down":   {peers{{far: true, down: true}}, true, false, marked},

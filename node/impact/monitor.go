@@ -150,14 +150,14 @@ func (s *Service) report(ctx context.Context, q vulnQuery, inUse []module.Versio
 func (s *Service) pullHistory(ctx context.Context, others []string) error {
 	reached, failed := 1, 0
 	for _, id := range others { // one at a time, to bound memory
-		switch r := s.sync(ctx, []string{id}, &ringmodv1.SyncFindingsRequest{Pull: true})[0]; {
-		case r.Err == nil:
-			reached++
-			if err := s.mergeHistory(ctx, r.Value.GetHistory()); err != nil {
-				return err
-			}
-		default:
+		r := s.sync(ctx, []string{id}, &ringmodv1.SyncFindingsRequest{Pull: true})[0]
+		if r.Err != nil {
 			failed++
+			continue
+		}
+		reached++
+		if err := s.mergeHistory(ctx, r.Value.GetHistory()); err != nil {
+			return err
 		}
 	}
 	if reached < failed || reached == failed && s.history.count(time.Time{}) == 0 {

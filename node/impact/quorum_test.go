@@ -12,10 +12,8 @@ import (
 func TestHistoryNeedsAMajorityOrHalfOfTheNodesAndAnEntry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const up, down, old = "n2", "n3", "n4"
+		const up, down = "n2", "n3"
 		c := newCluster(t)
-		c.nodes[old] = new(*c.nodes[down])
-		c.start(old, false)
 		c.nodes[down].down = true
 		n, now := c.nodes["n1"], []uint32{uint32(time.Now().Unix())}
 		for _, tie := range []error{errNoQuorum, nil} {
@@ -24,10 +22,8 @@ func TestHistoryNeedsAMajorityOrHalfOfTheNodesAndAnEntry(t *testing.T) {
 				want   error
 			}{
 				{nil, nil},
-				{[]string{old, old}, nil},
 				{[]string{up, down}, nil},
 				{[]string{down}, tie},
-				{[]string{old, down}, tie},
 				{[]string{up, down, down}, tie},
 				{[]string{down, down}, errNoQuorum},
 			} {

@@ -124,8 +124,8 @@ func TestInitialIndexUsesTheTimesAtWhichZipsWereStored(t *testing.T) {
 func TestVersionStoredAgainAfterAPurgeGetsANewIndexTimestamp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var purged time.Time
-		withPurgeTime := func(c *modindex.Config) { c.Purges = purgetest.Versions{Last: purged} }
+		purges := &purgetest.Versions{}
+		withPurgeTime := func(c *modindex.Config) { c.Purges = purges }
 		w := newCluster(t, "a", "b")
 		a, b := w.start("a", newDisk(t), withPurgeTime), w.start("b", newDisk(t), withPurgeTime)
 		r := reader{seen: map[string]int64{}}
@@ -141,7 +141,8 @@ func TestVersionStoredAgainAfterAPurgeGetsANewIndexTimestamp(t *testing.T) {
 		if again := indexedTime(); again != first {
 			t.Errorf("after a second node stored it, the time is %d, want %d", again, first)
 		}
-		purged = time.Now()
+		purged := time.Now()
+		purges.Last = purged
 		time.Sleep(time.Minute)
 		b.fetch(t, "example.com/m@v1.0.0")
 		if again := indexedTime(); again <= purged.UnixMicro() {

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/store/indexorder"
 	"github.com/ringmod/ringmod/internal/store/table"
@@ -41,7 +42,7 @@ func TestMoreZipsThanOneWalkCollectsAreAllIndexedAtTheirStorageTimes(t *testing.
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		disk := &manyZips{count: 2 * minWalkBatch}
-		k := New(Config{Disk: disk})
+		k := New(Config{Disk: disk, Purges: purge.NewSet()})
 		if err := errors.Join(k.load(t.Context()), k.reconcile(t.Context())); err != nil || k.index.count() != disk.count || k.index.latest != int64(disk.count) {
 			t.Errorf("indexed %d of %d zips, the last at %d: %v", k.index.count(), disk.count, k.index.latest, err)
 		}

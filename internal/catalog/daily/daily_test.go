@@ -108,7 +108,7 @@ func TestTrafficNamesEachMemberOnTheDaysThatMayLackItsShare(t *testing.T) {
 		m.AddUpstream(130) // with an unused prefetch
 		m.AddServed(100, false)
 		m.AddServed(200, true)
-		k.Traffic(t.Context(), node("old", &ringmodv1.MemberReport{Gateways: []*ringmodv1.GatewayReport{{Id: "old-gateway"}}}))
+		k.Collect()
 		time.Sleep(oneDay)
 		m.AddUpstream(5)
 		k.Collect()
@@ -119,7 +119,7 @@ func TestTrafficNamesEachMemberOnTheDaysThatMayLackItsShare(t *testing.T) {
 		k.add(record{key: key{day: k.day}, runs: map[run]counts{{"down", 1}: {otherRegion: 9, complete: true}}})
 		time.Sleep(2 * oneDay)
 		want := &ringmodv1.Traffic{Days: []*ringmodv1.TrafficDay{
-			{Date: "2000-01-01", UpstreamBytes: 130, ServedBytes: 300, CacheBytes: 200, Missing: []string{"old", "old-gateway"}},
+			{Date: "2000-01-01", UpstreamBytes: 130, ServedBytes: 300, CacheBytes: 200},
 			{Date: "2000-01-02", UpstreamBytes: 7, OtherRegionBytes: 9, Missing: []string{"n1"}},
 			{Date: "2000-01-03", Missing: []string{"down"}},
 			{Date: "2000-01-04", Missing: []string{"down"}},

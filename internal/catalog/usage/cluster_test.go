@@ -115,9 +115,9 @@ func TestFullQueueDropsRecordsAndAcceptsThemLater(t *testing.T) {
 	})
 }
 
-func TestDrainWaitsForFailingNodesButNotForOldOnes(t *testing.T) {
+func TestDrainWaitsForFailingNodes(t *testing.T) {
 	t.Parallel()
-	for code, want := range map[codes.Code]bool{codes.OK: true, codes.Unimplemented: true, codes.Unavailable: false} {
+	for code, want := range map[codes.Code]bool{codes.OK: true, codes.Unavailable: false} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, _ := newCluster(t, ring.Leaving)
 			n1 := nodes["n1"]

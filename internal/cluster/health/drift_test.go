@@ -11,7 +11,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
-	"github.com/ringmod/ringmod/internal/cluster/presence"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -63,7 +62,6 @@ func TestUnintendedDifferencesAndFailuresNameTheGateway(t *testing.T) {
 		"rollout":                        {[]string{a, "tokens{digest:'b' RECENT}" + own}, "OK tokens-differ g2"},
 		"end of the rollout":             {[]string{a, "tokens{digest:'b' unchanged_for{seconds:26}}" + own}, "DEGRADED tokens-differ g2"},
 		"third gateway restarts":         {[]string{a, b, "tokens{digest:'a' RECENT}" + own}, "DEGRADED tokens-differ g2"},
-		"old release":                    {[]string{a, ""}, "OK tokens-differ g2"},
 		"open gateway starts":            {[]string{"tokens{digest:'a' RECENT}" + own, "tokens{RECENT}"}, "DEGRADED gateway-open g2"},
 		"first cluster tokens":           {[]string{"tokens{digest:'a' RECENT} settings{}", open}, "OK gateway-open g2"},
 		"open despite cluster tokens":    {[]string{"tokens{digest:'a'} settings{}", open}, "DEGRADED gateway-open g2"},
@@ -94,7 +92,6 @@ func TestMembersWithoutTheNewestSettingsAreReportedAfterARollout(t *testing.T) {
 	for name, tt := range map[string]struct{ nodes, gateway, want string }{
 		"equal":                    {second, second, "OK"},
 		"upgrade without settings": {none, "", "OK"},
-		"old gateway":              {applied, "", gateway},
 		"old nodes":                {"", first, nodesDiffer},
 		"behind":                   {second, first, gateway},
 		"behind despite intent":    {second, "settings{intended:true}", gateway},
@@ -119,56 +116,6 @@ func TestMembersWithoutTheNewestSettingsAreReportedAfterARollout(t *testing.T) {
 	} {
 		if got := judgeReports(t, tt.nodes, tt.gateway); got != tt.want {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
-		}
-	}
-}
-
-func TestRecordFromAnOlderNodeDoesNotHideThatAGatewayRequiresTokens(t *testing.T) {
-	t.Parallel()
-	report := func(uptime time.Duration, settings *ringmodv1.SettingsSummary) *ringmodv1.MemberStatus {
-		run := &ringmodv1.GatewayRun{Id: "g1", BootId: 1, Uptime: durationpb.New(uptime), Settings: settings}
-		return &ringmodv1.MemberStatus{Report: &ringmodv1.MemberReport{GatewayRuns: []*ringmodv1.GatewayRun{run}}}
-	}
-	for requires, want := range map[bool]int{true: 0, false: 1} {
-		r := &ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{
-			report(time.Minute, &ringmodv1.SettingsSummary{RequiresTokens: requires, Expires: true}), report(time.Hour, &ringmodv1.SettingsSummary{}),
-		}}
-		if got := presence.RunningGateways(r, func(s *ringmodv1.SettingsSummary) bool { return !s.GetRequiresTokens() }); len(got) != want {
-			t.Errorf("requires tokens: %t; got %q", requires, got)
-		}
-	}
-}
-
-func TestOlderGatewayIsNotDescribedAsServingNothing(t *testing.T) {
-	t.Parallel()
-	effect := func(gateway *ringmodv1.SettingsSummary) *ringmodv1.HealthReason {
-		r := healthtest.Healthy()
-		for _, m := range r.GetMembers() {
-			m.Report.Settings = &ringmodv1.SettingsSummary{Number: 1, Current: []uint64{10}}
-			for _, g := range m.GetReport().GetGateways() {
-				g.Settings = gateway
-			}
-		}
-		return reasonOf(r, "cluster-settings-differ")
-	}
-	older, unknown, behind := effect(nil), effect(&ringmodv1.SettingsSummary{Unknown: true}), effect(&ringmodv1.SettingsSummary{})
-	if older == nil || older.GetEffect() == unknown.GetEffect() || older.GetEffect() == behind.GetEffect() {
-		t.Errorf("got %v for an older release, %v for unknown settings and %v for outdated ones", older, unknown, behind)
-	}
-}
-
-func TestOnlyAGatewayWhoseSettingsNeverExpireIsRememberedLikeAnEdge(t *testing.T) {
-	t.Parallel()
-	for _, tt := range []struct {
-		settings *ringmodv1.SettingsSummary
-		want     time.Duration
-	}{
-		{&ringmodv1.SettingsSummary{}, presence.GatewayForgetAfter},
-		{&ringmodv1.SettingsSummary{Current: []uint64{10}, Expires: true}, presence.GatewayForgetAfter},
-		{&ringmodv1.SettingsSummary{Current: []uint64{10}}, presence.EdgeForgetAfter},
-	} {
-		if got := presence.ForgetAfter(&ringmodv1.GatewayRun{Settings: tt.settings}); got != tt.want {
-			t.Errorf("%v: got %v, want %v", tt.settings, got, tt.want)
 		}
 	}
 }

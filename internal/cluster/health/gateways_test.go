@@ -47,7 +47,7 @@ func TestFailedGatewayIsDownUnlessANewOneTakesItsPlace(t *testing.T) {
 	}
 }
 
-func TestGatewayWithSettingsIsExpectedWhileItMayStillServe(t *testing.T) {
+func TestEdgeWithSettingsIsExpectedWhileItMayStillServe(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		host    string
@@ -61,7 +61,7 @@ func TestGatewayWithSettingsIsExpectedWhileItMayStillServe(t *testing.T) {
 		"stopped":                     {"old", 60, true, 1},
 	} {
 		runs := []*ringmodv1.GatewayRun{{BootId: 2, Id: "b", Host: "new", Uptime: &durationpb.Duration{Seconds: 1}}, {
-			BootId: 1, Id: "a", Host: tt.host, Stopped: tt.stopped, Settings: &ringmodv1.SettingsSummary{Current: []uint64{1}},
+			BootId: 1, Id: "a", Host: tt.host, Stopped: tt.stopped, DiskCache: true, Settings: &ringmodv1.SettingsSummary{Current: []uint64{1}},
 			Uptime: &durationpb.Duration{Seconds: 900}, Age: &durationpb.Duration{Seconds: tt.age},
 		}}
 		r := &ringmodv1.StatusResponse{Members: []*ringmodv1.MemberStatus{{Report: &ringmodv1.MemberReport{GatewayRuns: runs}}}}

@@ -35,7 +35,6 @@ func TestAdviceForADownNodeChangesIfItIsNotForgottenAutomatically(t *testing.T) 
 		"new cluster":         {func(m survivor) { m.Report.Uptime = durationpb.New(70 * time.Second) }, true},
 		"behind, but online":  {func(m survivor) { m.Report.CaughtUp, m.Report.CannotRefetch = new(false), false }, true},
 		"behind":              {func(m survivor) { m.Report.CaughtUp = new(false) }, false},
-		"older and restarted": {func(m survivor) { m.Report = &ringmodv1.MemberReport{Uptime: durationpb.New(time.Second)} }, false},
 		"unresponsive":        {func(m survivor) { m.Report = nil }, false},
 		"without the pattern": {func(m survivor) { m.Report.PrivateOnlyOn = []string{"eu-2"} }, false},
 	} {

@@ -100,7 +100,7 @@ func TestNodeThatKnowsOnlyItselfDoesNotDropSavedPatterns(t *testing.T) {
 	})
 }
 
-func TestNodeGuardsAModuleOnlyIfItsCurrentProcessHasThePatternAndChecksIt(t *testing.T) {
+func TestNodeGuardsAModuleOnlyIfItsCurrentProcessHasThePattern(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := start(t, Config{})
@@ -110,7 +110,6 @@ func TestNodeGuardsAModuleOnlyIfItsCurrentProcessHasThePatternAndChecksIt(t *tes
 		}{
 			{&message{Private: "corp.example.com", ChecksPrivate: true}, true, false},
 			{nil, false, true},
-			{&message{Private: "corp.example.com"}, false, false},
 			{&message{LearnedPrivate: "corp.example.com", ChecksPrivate: true, Incomplete: true}, false, true},
 		} {
 			g.setNode(1, ring.Active, tt.settings)

@@ -37,7 +37,6 @@ func TestOnlyARecentAndCompleteResponseConfirmsTheSettings(t *testing.T) {
 		"a heartbeat":             {update(saved), update(), 5 * time.Second, gatewayconfig.Validity - 5*time.Second},
 		"read after a freeze":     {update(saved), update(), time.Minute, 0},
 		"an uninformed node":      {update(saved), &ringmodv1.SettingsUpdate{}, 0, 0},
-		"an old node":             {nil, nil, 0, gatewayconfig.Validity},
 		"a node after a rollback": {update(saved), nil, 0, 0},
 		"unusable settings":       {update(saved), update(after("?", saved)), 0, 0},
 	} {

@@ -58,7 +58,6 @@ func TestMemberConfirmsOnlyIfTheChangeIsInForce(t *testing.T) {
 		"concurrent tokens":               {held: revisions.History{rival, ours}, want: "CONFLICT"},
 		"an unknown revision":             {held: revisions.History{ours, rules}, unknown: true, want: "CONFLICT"},
 		"concurrent rules":                {held: revisions.History{rules, ours}, has: &summary{Merged: true}, want: "CONFIRMED"},
-		"concurrent rules, older release": {held: revisions.History{rules, ours}, want: "CONFLICT"},
 		"a successor with the change":     {held: revisions.History{extended}, want: "CONFIRMED"},
 		"a successor with the old token":  {held: revisions.History{restored}, want: "CONFLICT"},
 		"a successor without the new one": {held: revisions.History{dropped}, want: "CONFLICT"},

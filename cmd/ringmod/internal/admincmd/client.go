@@ -223,9 +223,7 @@ func Call[Resp any](ctx context.Context, c *Client, send func(context.Context, *
 	return resp, err
 }
 
-var (
-	errIdleTimeout = errors.New("progress timeout")
-)
+var errIdleTimeout = errors.New("progress timeout")
 
 // watch passes each streamed message to the show function. It fails if none arrives for c.Timeout.
 func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.ServerStreamingClient[R]], req Req, show func(*R) error) error {

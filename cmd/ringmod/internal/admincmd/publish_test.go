@@ -73,7 +73,6 @@ func TestPublishFailsUnlessTheGatewayConfirmsTheUpload(t *testing.T) {
 		ok     bool
 	}{
 		"created":       {201, `{"outcome": "PUBLISH_OUTCOME_CREATED", "h1": "` + local.GetH1() + `", "future": 1}`, true},
-		"older gateway": {200, local.GetH1(), true},
 		"conflict":      {409, `{"outcome": "PUBLISH_OUTCOME_CONFLICT", "h1": "h1:x"}`, false},
 		"login page":    {200, "<html>", false},
 		"reverse proxy": {413, "<html>", false},

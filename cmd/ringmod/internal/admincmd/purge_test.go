@@ -154,7 +154,6 @@ func TestPurgeOutputStartsWithTheAffectedCachedVersions(t *testing.T) {
 		{"a.b/c/...", &ringmodv1.HeldResponse{Near: []string{"a.b/C/..."}}, "No version of a.b/c/... is cached. Similar cached entries: a.b/C/..."},
 		{"a.b/c@v1.9.0", &ringmodv1.HeldResponse{Near: many[:1]}, "a.b/c@v1.9.0 is not cached. Similar cached entries: a.b/c@v1.0.0."},
 		{"a.b/c", &ringmodv1.HeldResponse{Unknown: []string{"n1", "n2"}}, "No information about a.b/c from n1 and n2; no other node has it cached."},
-		{"a.b/c", nil, "Cannot list the cached versions that match a.b/c: the queried member runs an older ringmod version."},
 	} {
 		n, err := modname.Parse(row.name)
 		if err != nil {
@@ -212,7 +211,6 @@ func TestPurgeAbortsIfCheckForPublishedVersionsTimesOut(t *testing.T) {
 		{"timeout", codes.DeadlineExceeded, strings.NewReader("n\n"), false, false},
 		{"timeout without a terminal", codes.DeadlineExceeded, nil, false, false},
 		{"timeout with --yes", codes.DeadlineExceeded, nil, true, true},
-		{"older node", codes.Unimplemented, strings.NewReader("n\n"), false, true},
 	} {
 		admin := &failingPreview{code: test.code}
 		err := clientOf(t, admin).Purge(t.Context(), modname.Name{Path: "example.com/m"}, PurgeOptions{Confirm: test.confirm, Yes: test.yes})

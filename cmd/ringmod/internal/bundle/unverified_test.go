@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-func TestMissingProofErrorsAreRecognizedInCurrentAndOldFormats(t *testing.T) {
+func TestMissingProofErrorsAreRecognizedByTheirFields(t *testing.T) {
 	t.Parallel()
 	const db = "sum.golang.org"
 	reworded := func(part cacheapi.ProofPart) cacheapi.Error {
@@ -17,13 +17,10 @@ func TestMissingProofErrorsAreRecognizedInCurrentAndOldFormats(t *testing.T) {
 		err  cacheapi.Error
 		want missingProof
 	}{
-		"tile":                {reworded(cacheapi.ProofTree), missingProof{database: db}},
-		"record":              {reworded(cacheapi.ProofRecord), missingProof{database: db, record: true}},
-		"unknown version":     {reworded(cacheapi.ProofUnknownVersion), missingProof{database: db, unknown: true}},
-		"old tile":            {cacheapi.Error{Text: "the bundle has no sumdb/sum.golang.org/tile/8/0/001"}, missingProof{database: db}},
-		"old record":          {cacheapi.Error{Text: "the bundle has no sumdb/sum.golang.org/lookup/example.com/m@v1.0.0"}, missingProof{database: db, record: true}},
-		"old unknown version": {cacheapi.Error{Text: "checksum database sum.golang.org does not know example.com/m@v1.0.0; if the module is private, list it with --private"}, missingProof{database: db, unknown: true}},
-		"module file":         {cacheapi.Error{Text: "the bundle has no example.com/m/@v/v1.0.0.mod"}, missingProof{}},
+		"tile":            {reworded(cacheapi.ProofTree), missingProof{database: db}},
+		"record":          {reworded(cacheapi.ProofRecord), missingProof{database: db, record: true}},
+		"unknown version": {reworded(cacheapi.ProofUnknownVersion), missingProof{database: db, unknown: true}},
+		"module file":     {cacheapi.Error{Text: "the bundle has no example.com/m/@v/v1.0.0.mod"}, missingProof{}},
 	} {
 		if got, ok := missingProofOf(wire.Detail(&tc.err)); got != tc.want || ok != (tc.want != missingProof{}) {
 			t.Errorf("%s: got %+v, %v, want %+v", name, got, ok, tc.want)

@@ -1,10 +1,8 @@
 package rules_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -40,8 +38,8 @@ func (c emptyCluster) get(_ context.Context, req cacheapi.Request) (*cacheapi.Ob
 	return nil, &cacheapi.Error{Reason: cacheapi.NotCached}
 }
 
-// emptyGateway serves the API for an emptyCluster. An old one rejects the field private.
-func emptyGateway(t *testing.T, text string, old bool) string {
+// emptyGateway serves the API for an emptyCluster.
+func emptyGateway(t *testing.T, text string) string {
 	t.Helper()
 	private := privacy.New("a.example/own")
 	e, err := engine.New(engine.Config{File: writeRules(t, text), Ages: emptyCluster{t}, Private: private})
@@ -51,15 +49,6 @@ func emptyGateway(t *testing.T, text string, old bool) string {
 	h := api.NewHandler(&api.Client{Policy: e, Get: emptyCluster{t}.get, Private: private})
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Status", "ringmod")
-		if strings.HasSuffix(r.URL.Path, "/modules") {
-			_, _ = io.WriteString(w, `{"modules":[{"module":"a.example/own","private":true}]}`)
-			return
-		}
-		if body, _ := io.ReadAll(r.Body); old {
-			r.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(body, []byte(`"private"`), []byte(`"unknown"`))))
-		} else {
-			r.Body = io.NopCloser(bytes.NewReader(body))
-		}
 		h.ServeHTTP(w, r.WithContext(viewer.NewContext(r.Context(), viewer.Unrestricted())))
 	}))
 	t.Cleanup(s.Close)
@@ -73,16 +62,14 @@ func TestPrivateModulesAreCheckedWithoutAFetchOrReportedAsAGap(t *testing.T) {
 		strings.Replace(minAge, `"*"`, "a.example", 1):                     coverage.ErrPartial,
 		strings.Replace(denyOld, "]", `, {modules: "*", min-age: 7d}]`, 1): rules.ErrDenied,
 	} {
-		for _, old := range []bool{false, true} {
-			out, _, err := check(t, emptyGateway(t, "", old), text, oldLib, true)
-			r := &ringmodv1.CheckRulesResponse{}
-			if !errors.Is(err, want) || protojson.Unmarshal([]byte(out), r) != nil {
-				t.Errorf("%s, old gateway = %v: got %v and %s, want %v", text, old, err, out, want)
-			}
-			gaps := r.GetCoverage().GetGaps()
-			if private := len(gaps) == 1 && gaps[0].GetReason() == ringmodv1.GapReason_GAP_REASON_PRIVATE; private != errors.Is(want, coverage.ErrPartial) {
-				t.Errorf("%s, old gateway = %v: got the gaps %v", text, old, gaps)
-			}
+		out, _, err := check(t, emptyGateway(t, ""), text, oldLib, true)
+		r := &ringmodv1.CheckRulesResponse{}
+		if !errors.Is(err, want) || protojson.Unmarshal([]byte(out), r) != nil {
+			t.Errorf("%s: got %v and %s, want %v", text, err, out, want)
+		}
+		gaps := r.GetCoverage().GetGaps()
+		if private := len(gaps) == 1 && gaps[0].GetReason() == ringmodv1.GapReason_GAP_REASON_PRIVATE; private != errors.Is(want, coverage.ErrPartial) {
+			t.Errorf("%s: got the gaps %v", text, gaps)
 		}
 	}
 }
@@ -93,10 +80,8 @@ func TestClientSettingsExemptNoModuleThatComesThroughTheGateway(t *testing.T) {
 		t.Setenv("GOPRIVATE", env[0])
 		t.Setenv("GONOSUMDB", env[1])
 		for list, want := range map[string]error{oldLib: coverage.ErrPartial, "a.example/own v1.0.0": nil} {
-			for _, old := range []bool{false, true} {
-				if _, _, err := check(t, emptyGateway(t, "", old), minAge, list, false); !errors.Is(err, want) {
-					t.Errorf("%q, %s, old gateway = %v: got %v, want %v", env, list, old, err, want)
-				}
+			if _, _, err := check(t, emptyGateway(t, ""), minAge, list, false); !errors.Is(err, want) {
+				t.Errorf("%q, %s: got %v, want %v", env, list, err, want)
 			}
 		}
 		if _, _, err := check(t, gateway(t, minAge), "", "a.example/lib v1.9.0", false); !errors.Is(err, rules.ErrDenied) {
