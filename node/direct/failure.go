@@ -107,8 +107,16 @@ func (r *request) explainHostError(ctx context.Context, failure *hostError) erro
 	if failure.hint != "" && failure.reason == cacheapi.Broken { // the problem is on this node, not on a host
 		e.Source = ""
 	}
-	if advice := r.advice(ctx, failure); advice != "" {
+	advice, mayBeMistyped := r.advice(ctx, failure)
+	if advice != "" {
 		e.Text = advice + ": " + e.Text
+	}
+	if mayBeMistyped {
+		r.log.InfoContext(ctx, "private repository not found or not readable", "module", r.target.Path, "cause", e.Text)
+		e.Text = checkSpelling
+		if !r.authenticated(failure) {
+			e.Text += "; if it is right, ask the proxy operator to add credentials for " + r.suggestedPattern()
+		}
 	}
 	switch {
 	case r.lacksHost(ctx, failure):
@@ -124,6 +132,8 @@ func (r *request) explainHostError(ctx context.Context, failure *hostError) erro
 	}
 	return e
 }
+
+const checkSpelling = "no such repository, or the proxy may not read it: check the spelling"
 
 // authenticated reports whether the request had credentials for the host. If it had none, a "not
 // found" is reliable, because a host that hides a repository demands credentials first.
@@ -142,53 +152,56 @@ func (d *Direct) isMissing(ctx context.Context, url string) bool {
 	return err == nil && (status == http.StatusNotFound || status == http.StatusGone)
 }
 
-// advice returns a hint on how the node's operator can fix the problem, or "".
-func (r *request) advice(ctx context.Context, failure *hostError) string {
+// advice returns a hint on how the node's operator can fix the problem, or "". mayBeMistyped reports whether a
+// mistake in a private module's path would have the same effect.
+func (r *request) advice(ctx context.Context, failure *hostError) (_ string, mayBeMistyped bool) {
 	pattern := r.suggestedPattern()
 	mayBeHidden := failure.reason == cacheapi.NotFound && (failure.ambiguous || failure.discovery)
 	switch {
 	case failure.hint != "":
-		return failure.hint
+		return failure.hint, false
 	case mayBeHidden && r.private && !r.authenticated(failure):
-		return "no credentials were sent because the module has no entry in the --credentials file"
+		return "no credentials were sent because the module has no entry in the --credentials file", true
+	case mayBeHidden && r.private:
+		return "", true
 	case failure.reason == cacheapi.NotFound && failure.ambiguous && !r.private:
-		return "repository not found or not visible; if it is private, ask the proxy operator to add " + pattern + " to --private"
+		return "repository not found or not visible; if it is private, ask the proxy operator to add " + pattern + " to --private", false
 	case failure.reason != cacheapi.Denied || strings.Contains(failure.output, notAllowed):
-		return ""
+		return "", false
 	case !r.private:
 		return "the host denied access; if the module is private, ask the proxy operator to add " + pattern + " to --private and a token, " +
-			"password or SSH key for it to the --credentials file"
+			"password or SSH key for it to the --credentials file", false
 	}
 	return r.credentialAdvice(ctx, failure, pattern)
 }
 
 // credentialAdvice is the advice for a private module whose host has denied access. pattern is for a new entry.
-func (r *request) credentialAdvice(ctx context.Context, failure *hostError, pattern string) string {
+func (r *request) credentialAdvice(ctx context.Context, failure *hostError, pattern string) (_ string, mayBeMistyped bool) {
 	const file = " in the --credentials file"
 	_, known := r.knownLocation(ctx, r.target.Path)
 	loginStoppedWorking := r.outcomeOf(failure) == prober.LoginRequired && r.cfg.Prober.HasSupplied(r.sourceOf(ctx, known))
 	switch e, withheld := r.entry, whyWithheld(r.entry, failure); {
 	case withheld != "":
-		return withheld
+		return withheld, false
 	case !e.HasSecret() && (failure.rejectsLogin() || loginStoppedWorking):
-		return "the host rejected this node's credentials from its netrc file, SSH configuration or --git-config"
+		return "the host rejected this node's credentials from its netrc file, SSH configuration or --git-config", false
 	case !e.HasSecret() && r.authenticated(failure):
 		return "repository not found or not visible to this node's account; ask the proxy operator to add " + pattern +
-			" with a token, password or SSH key to the --credentials file"
+			" with a token, password or SSH key to the --credentials file", failure.ambiguous
 	case !e.HasSecret():
-		return "this node has no credentials for the repository; ask the proxy operator to add " + pattern + " with a token, password or SSH key to the --credentials file"
+		return "this node has no credentials for the repository; ask the proxy operator to add " + pattern + " with a token, password or SSH key to the --credentials file", failure.ambiguous
 	case failure.discovery && e.SSHKey != "" && e.Password == "":
 		return e.Pattern + " has an SSH key" + file + ", but the host requires HTTPS authentication to locate the repository; " +
-			"add a token, a password or a repository to that entry"
+			"add a token, a password or a repository to that entry", false
 	case pemfile.IsEncrypted([]byte(e.SSHKey)):
-		return "the SSH key for " + e.Pattern + file + " " + secret.ErrPassphrase.Error()
+		return "the SSH key for " + e.Pattern + file + " " + secret.ErrPassphrase.Error(), false
 	case failure.ambiguous && !failure.hasLogin:
 		return "repository not found, or the SSH key for " + e.Pattern + file + " has no read access; to locate repositories in GitLab subgroups, " +
-			"add a token to that entry"
+			"add a token to that entry", true
 	case failure.ambiguous && !failure.rejected:
-		return "repository not found, or the credentials for " + e.Pattern + file + " have no access to it"
+		return "repository not found, or the credentials for " + e.Pattern + file + " have no access to it", true
 	default:
-		return "the host rejected the credentials for " + e.Pattern + file
+		return "the host rejected the credentials for " + e.Pattern + file, false
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"os"
 	"slices"
 	"strings"
@@ -19,7 +20,7 @@ func TestRefusalMeansNotFoundOnlyIfAPublicRepositorysPageIsMissing(t *testing.T)
 	for _, reason := range []cacheapi.Reason{cacheapi.Denied, cacheapi.Busy, cacheapi.Broken, cacheapi.Slow} {
 		for status, missing := range map[int]bool{200: false, 401: false, 403: false, 404: true, 410: true, 429: false, 500: false} {
 			for _, obstacle := range []string{"", "private", "unambiguous", "listed", "ssh", "page error"} {
-				r := request{Direct: &Direct{cfg: Config{Dir: "/data"}}, access: &access{private: obstacle == "private"}}
+				r := request{Direct: &Direct{log: slog.New(slog.DiscardHandler), cfg: Config{Dir: "/data"}}, access: &access{private: obstacle == "private"}}
 				r.cfg.Status = func(context.Context, string) (int, error) {
 					if obstacle == "page error" {
 						return status, io.ErrUnexpectedEOF
@@ -59,7 +60,7 @@ func TestRepositoryThatWasListedOrMayBeHiddenIsNotAbsent(t *testing.T) {
 			"listed":      {hostError{verdict: plain, fetching: true}, "", cacheapi.Broken, cacheapi.Broken},
 		} {
 			for private, want := range map[bool]cacheapi.Reason{false: tt.public, true: tt.private} {
-				r := request{Direct: &Direct{cfg: Config{Dir: "/data"}}, access: &access{private: private}}
+				r := request{Direct: &Direct{log: slog.New(slog.DiscardHandler), cfg: Config{Dir: "/data"}}, access: &access{private: private}}
 				r.entry.Password = tt.password
 				if got := cacheapi.ReasonOf(r.explain(t.Context(), &tt.failure)); got != want {
 					t.Errorf("%v, %s, private = %v: got %v, want %v", reason, name, private, got, want)
@@ -73,7 +74,7 @@ func TestLocalFailureMeansNotFoundOnlyForAnInvalidModule(t *testing.T) {
 	t.Parallel()
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
-	r := request{Direct: &Direct{cfg: Config{Dir: "/data"}}, access: &access{}}
+	r := request{Direct: &Direct{log: slog.New(slog.DiscardHandler), cfg: Config{Dir: "/data"}}, access: &access{}}
 	for err, want := range map[error]bool{modpack.ErrInvalid: true, command.ErrStalled: false, os.ErrNotExist: false, errors.New("404 Not Found"): false} {
 		if got := r.explain(t.Context(), err); cacheapi.ReasonOf(got).Absent() != want || isAbsent(err) != want {
 			t.Errorf("%v: got %v", err, got)

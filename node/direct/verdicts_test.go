@@ -163,11 +163,11 @@ func TestNodeWithoutCredentialsDistinguishesDeniedAccessFromAMissingRepository(t
 		want            cacheapi.Reason
 		text            string
 	}{
-		{login, "git.example.com", 404, cacheapi.Denied, "this node has no credentials"},
+		{login, "git.example.com", 404, cacheapi.Denied, "add credentials for git.example.com/team"},
 		{login, "", 404, cacheapi.NotFound, "add git.example.com/team to --private"},
 		{login, "", 200, cacheapi.Denied, "add git.example.com/team to --private"},
 		{login, "", 0, cacheapi.Denied, "add git.example.com/team to --private"},
-		{absent, "git.example.com", 404, cacheapi.NotFound, "no credentials were sent"},
+		{absent, "git.example.com", 404, cacheapi.NotFound, "check the spelling"},
 	} {
 		d := failingDirect(t, inClone+test.output, func(cfg *direct.Config) {
 			cfg.Private = test.private

@@ -2,6 +2,7 @@ package direct_test
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -20,7 +21,7 @@ const (
 
 // directWithCredentials returns a Direct that runs goScript as its go command. It has credentials
 // for two patterns, a netrc file, and a git credential helper that responds for every host.
-func directWithCredentials(t *testing.T, goScript string) (*direct.Direct, string) {
+func directWithCredentials(t *testing.T, goScript string, options ...func(*direct.Config)) (*direct.Direct, string) {
 	t.Helper()
 	dir := t.TempDir()
 	write := func(name, text string) string {
@@ -45,6 +46,9 @@ func directWithCredentials(t *testing.T, goScript string) (*direct.Direct, strin
 	return newDirect(t, nil, func(cfg *direct.Config) {
 		cfg.Private, cfg.Credentials, cfg.Netrc, cfg.CAFile = "git.example.com", c, netrc, "/machine"
 		script(t, goScript)(cfg)
+		for _, option := range options {
+			option(cfg)
+		}
 	})
 }
 
@@ -173,22 +177,34 @@ func TestGoCommandGetsTheLoginFromACredentialHelper(t *testing.T) {
 func TestAuthenticationErrorsGiveAdviceWithoutSecrets(t *testing.T) {
 	t.Parallel()
 	const refused = "fatal: could not read Username for 'https://git.example.com': terminal prompts disabled"
-	for _, test := range []struct{ module, output, want string }{
-		{team, refused, "credentials for git.example.com/team in the --credentials file"},
-		{"git.example.com/other/x/y", refused, "add git.example.com/other with a token, password or SSH key to the --credentials file"},
-		{"public.example.com/x", refused, "if the module is private, ask the proxy operator to add public.example.com/x.hg to --private"},
-		{"git.example.com/ssh/x", "reading https://git.example.com/ssh/x?go-get=1: 401 Unauthorized", "git.example.com/ssh has an SSH key"},
-		{"git.example.com/ssh/x", "Host key verification failed.", "'ssh-keyscan HOST'"},
-		{"git.example.com/other/x", "fatal: repository 'https://git.example.com/other/x/' not found", "not visible to this node's account"},
-		{team, "fatal: unable to access 'https://me:$(cat $NETRC)@git.example.com': The requested URL returned error: 403", "credentials for git.example.com/team"},
+	for _, test := range []struct {
+		module, output, want string
+		mayBeTypo            bool // so that the advice is only logged
+	}{
+		{team, refused, "credentials for git.example.com/team in the --credentials file", true},
+		{"git.example.com/other/x/y", refused, "add git.example.com/other with a token, password or SSH key to the --credentials file", true},
+		{"public.example.com/x", refused, "if the module is private, ask the proxy operator to add public.example.com/x.hg to --private", false},
+		{"git.example.com/ssh/x", "reading https://git.example.com/ssh/x?go-get=1: 401 Unauthorized", "git.example.com/ssh has an SSH key", false},
+		{"git.example.com/ssh/x", "Host key verification failed.", "'ssh-keyscan HOST'", false},
+		{"git.example.com/other/x", "fatal: repository 'https://git.example.com/other/x/' not found", "not visible to this node's account", true},
+		{team, "fatal: unable to access 'https://me:$(cat $NETRC)@git.example.com': The requested URL returned error: 403", "credentials for git.example.com/team", false},
 	} {
-		d, dir := directWithCredentials(t, "echo \"example.com: "+test.output+" $(cat $HOME/store $HOME/netrc 2>/dev/null)\" >&2; exit 1")
+		log := filepath.Join(t.TempDir(), "log")
+		d, dir := directWithCredentials(t, "echo \"example.com: "+test.output+" $(cat $HOME/store $HOME/netrc 2>/dev/null)\" >&2; exit 1", logTo(t, log))
 		_, err := fetch(t, d, test.module+".hg/@v/v1.0.0.info")
 		e, ok := errors.AsType[*cacheapi.Error](err)
-		if !ok || !strings.Contains(e.Text, test.want) || len(e.Text) > 560 {
+		if !ok {
+			t.Fatalf("%s: got %v", test.module, err)
+		}
+		logged, _ := os.ReadFile(log)
+		advice := e.Text
+		if test.mayBeTypo {
+			advice = string(logged)
+		}
+		if strings.HasPrefix(e.Text, "no such repository") != test.mayBeTypo || !strings.Contains(advice, test.want) || len(e.Text) > 560 {
 			t.Errorf("%s: got %v, want %q in at most 560 bytes", test.module, err, test.want)
 		}
-		if strings.Contains(err.Error(), "hunter2") || strings.Contains(err.Error(), dir) {
+		if strings.Contains(err.Error()+string(logged), "hunter2") || strings.Contains(err.Error(), dir) {
 			t.Errorf("%s: the error reveals a secret or local path: %v", test.module, err)
 		}
 	}
@@ -209,4 +225,14 @@ func TestClonesOfOlderReleasesAndCredentialsOfAKilledProcessAreRemoved(t *testin
 			return errors.Is(err, os.ErrNotExist)
 		})
 	}
+}
+
+func logTo(t *testing.T, name string) func(*direct.Config) {
+	t.Helper()
+	f, err := os.Create(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	return func(cfg *direct.Config) { cfg.Logger = slog.New(slog.NewTextHandler(f, nil)) }
 }
