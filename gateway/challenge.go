@@ -24,7 +24,7 @@ func (g *Gateway) challenge(x *exchange, reason error) {
 		return
 	}
 	if _, _, ok := g.cfg.Access.SignInClients(x.r.Context()); ok && errors.Is(reason, authz.ErrNoToken) {
-		x.reject(http.StatusUnauthorized, what+": "+reason.Error()+": run 'ringmod login "+at.URL()+"', and then the command that it prints"+hint)
+		x.reject(http.StatusUnauthorized, what+": "+reason.Error()+": run 'ringmod login "+at.URL()+"'"+hint)
 		return
 	}
 	// The go command matches netrc entries by host and port, and uses the first (cmd/go/internal/auth).

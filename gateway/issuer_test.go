@@ -36,7 +36,7 @@ func TestTokenThatCannotBeVerifiedNeverGetsTheAnonymousView(t *testing.T) {
 			handlers[route.Path] = http.HandlerFunc(listVisible)
 		}
 	}
-	handlers["/-/sign-in/client"] = nil // the gateway serves it itself
+	handlers["/-/sign-in/client"], handlers["/-/setup"] = nil, nil // the gateway serves them itself
 	g := newGateway(t, gateway.Config{Access: tokens, Cache: newFakeCache(t), Handlers: handlers})
 	for path := range handlers {
 		if r := do(g, http.MethodGet, path, "Authorization", "Bearer "+token); r.StatusCode != http.StatusServiceUnavailable {

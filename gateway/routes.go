@@ -36,6 +36,7 @@ func routeTable() []route {
 		{path: vulnDBPath, kind: kindVulnDB, check: checkValid},
 		{path: vulnDBPath + "/", kind: kindVulnDB, check: checkValid},
 		{path: oidc.ClientPath, kind: kindPage, check: checkValid, serve: (*Gateway).serveSignInClient},
+		{path: oidc.SetupPath, kind: kindPage, check: checkValid, serve: (*Gateway).serveSetup},
 		{path: oidc.TokenPath, method: http.MethodPost, kind: kindAPI, check: checkIDToken, serve: (*Gateway).serveSignInToken},
 		{path: signInPrefix, kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
 		{path: "/-/sign-out", method: http.MethodPost, kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},

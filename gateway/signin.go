@@ -27,8 +27,18 @@ func (g *Gateway) serveSignInClient(x *exchange, _ resource) {
 		x.reject(http.StatusNotFound, noSignIn)
 		return
 	}
+	g.writeSetup(x, client)
+}
+
+// serveSetup tells 'ringmod login' how to configure the go command.
+func (g *Gateway) serveSetup(x *exchange, _ resource) { g.writeSetup(x, oidc.Client{}) }
+
+func (g *Gateway) writeSetup(x *exchange, client oidc.Client) {
 	if v, ok := g.viewer(x, checkValid); ok {
-		x.writeJSON(oidc.ClientResponse{Client: client, Reader: x.reader, Gateways: g.cfg.gatewayURLs(), Private: g.cfg.visiblePrivate(v)})
+		x.writeJSON(oidc.ClientResponse{
+			Client: client, Reader: x.reader, Gateways: g.cfg.gatewayURLs(), Private: g.cfg.visiblePrivate(v),
+			Tokens: g.cfg.Access.HasTokens(x.r.Context()), Anonymous: len(v.Read) > 0 && x.r.Header.Get("Authorization") == "",
+		})
 	}
 }
 
@@ -88,13 +98,17 @@ func (x *exchange) writeJSON(v any) {
 // a block or has an unknown key, and the person is opening a page, it redirects to the provider, where they are probably still signed in,
 // and returns false. A token in its grace period is used instead, because the provider is down.
 func (g *Gateway) useCookie(x *exchange, rt *route, path string) bool {
+	at := displayAddress(g.cfg.PublicURL, x.r)
+	if isSignedOut(x.r, cookies.Jar(at), path) {
+		x.r = x.r.Clone(x.r.Context())
+		x.r.Header.Del("Authorization")
+	}
 	r := x.r
 	readOnly := r.Method == http.MethodGet || r.Method == http.MethodHead
 	unused := x.unsettled || rt.check == checkPublic
 	if unused || !readOnly || len(r.Header["Authorization"]) > 0 || strings.HasPrefix(path, signInPrefix) {
 		return true
 	}
-	at := displayAddress(g.cfg.PublicURL, r)
 	raw := cookies.Jar(at).Token(r)
 	token, err := oidc.ParseUnverified(raw)
 	if _, _, ok := g.cfg.Access.SignInClients(r.Context()); !ok || err != nil {
@@ -120,4 +134,12 @@ func (g *Gateway) useCookie(x *exchange, rt *route, path string) bool {
 	x.Header().Set("Cache-Control", "no-store")
 	http.Redirect(x, r, at.Path+signInPrefix+"start?"+query.Encode(), http.StatusSeeOther)
 	return false
+}
+
+// isSignedOut reports whether a browser still sends the static token with which its user has signed out.
+func isSignedOut(r *http.Request, jar cookies.Jar, path string) bool {
+	_, _, isStatic := r.BasicAuth()
+	state := jar.Basic(r)
+	signsIn := state == cookies.BasicRejected && path == "/" && r.URL.Query().Has(cookies.SignInParameter)
+	return isStatic && state != cookies.BasicInUse && !signsIn
 }

@@ -115,5 +115,5 @@ func (c *devCluster) status(ctx context.Context) error {
 	}
 	client := admincmd.Client{Addr: c.members[i].GRPCAddr, Timeout: devTimeout, Out: c.out, ErrOut: io.Discard}
 	client.UseAutomaticKeys(append(autokey.Files(), filepath.Join(c.members[i].AutomaticKeyDir, autokey.FileName))...)
-	return client.Status(ctx)
+	return client.Status(ctx, false)
 }

@@ -124,12 +124,16 @@ older than --max-db-age.`,
 func usesCommand() *cobra.Command {
 	c := &catalogcmd.Client{}
 	var allVersions bool
+	var reader string
 	cmd := &cobra.Command{
 		Use:   "uses MODULE[@VERSION]",
-		Short: "Show who requires or downloaded a module",
+		Short: "Show who uses a module, or what a reader downloaded",
 		Long: `List the private modules whose newest version requires a module, and the readers (token
 names) that downloaded it, with the day of their last download. Through a gateway, readers
 are shown only if your token has the admin grant in --auth-file.
+
+With --reader, list what one token, person or job downloaded instead. The argument is then
+optional, and may be a pattern.
 
 The result omits builds that use a warm module cache, a vendor directory or another
 proxy, and the requirements of modules that no node has cached.
@@ -138,9 +142,22 @@ proxy, and the requirements of modules that no node has cached.
 
 Exit status: 1 if the query fails or the result is partial, 0 otherwise.`,
 		Example: "  ringmod uses golang.org/x/net\n" +
-			"  ringmod uses golang.org/x/net@v0.22.0 --all-versions",
-		Args: requireModule,
+			"  ringmod uses golang.org/x/net@v0.22.0 --all-versions\n" +
+			"  ringmod uses --reader ci",
+		Args: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case !cmd.Flags().Changed("reader"):
+				return requireModule(cmd, args)
+			case reader == "" || allVersions || len(args) > 1:
+				return settings.Usagef("--reader takes a name, at most one module pattern, and no --all-versions: ringmod uses --reader ci")
+			default:
+				return nil
+			}
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if reader != "" {
+				return c.Downloads(cmd.Context(), reader, args)
+			}
 			n, err := admincmd.OneModule(cmd.Use, args)
 			if e, ok := errors.AsType[*modname.Error](err); ok {
 				e.Suggestions = slices.DeleteFunc(e.Suggestions, func(s string) bool { return strings.HasSuffix(s, "/...") })
@@ -155,5 +172,6 @@ Exit status: 1 if the query fails or the result is partial, 0 otherwise.`,
 		},
 	}
 	cmd.Flags().BoolVar(&allVersions, "all-versions", false, "include the requirements of all versions of private modules, not only the newest")
+	cmd.Flags().StringVar(&reader, "reader", "", "list the downloads of the token, person or job with this `name`")
 	return bindInventory(cmd, c)
 }

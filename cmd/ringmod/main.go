@@ -101,7 +101,7 @@ it across nodes.`,
 	root.SetFlagErrorFunc(flagError)
 	addGroup(root, "server", "Server Commands:", serveCommand(), nodeCommand(), gatewayCommand(), devCommand(), checkCommand())
 	addGroup(root, "cluster", "Cluster Commands:",
-		initCommand(), statusCommand(), settingsCommand(), drainCommand(), forgetCommand(), replicasCommand(), scrubCommand(), backupCommand(), restoreCommand(),
+		initCommand(), statusCommand(), settingsCommand(), tokenCommand(), drainCommand(), forgetCommand(), replicasCommand(), scrubCommand(), backupCommand(), restoreCommand(),
 		changesCommand(), rotateCommand(), certsCommand())
 	addGroup(root, "module", "Module Commands:", explainCommand(), refreshCommand(), purgeCommand(), publishCommand(), auditCommand(), rulesCommand())
 	addGroup(root, "inventory", "Inventory Commands:", listCommand(), vulnCommand(), usesCommand())

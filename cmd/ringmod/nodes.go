@@ -14,7 +14,7 @@ import (
 
 func statusCommand() *cobra.Command {
 	c := &admincmd.Client{}
-	watch := false
+	var watch, verbose bool
 	cmd := bindClient(&cobra.Command{
 		Use:   "status",
 		Short: "Show cluster members and health",
@@ -35,12 +35,13 @@ Exit status: 1 if the cluster is failing or no member responds, 0 otherwise.`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if watch {
-				return c.Watch(cmd.Context())
+				return c.Watch(cmd.Context(), verbose)
 			}
-			return c.Status(cmd.Context())
+			return c.Status(cmd.Context(), verbose)
 		},
 	}, c)
 	cmd.Flags().BoolVar(&watch, "watch", false, "refresh the status every 2 seconds")
+	cmd.Flags().BoolVar(&verbose, "verbose", false, "also show digests, partitions, key generations, and the usage of the last 30 days")
 	return cmd
 }
 

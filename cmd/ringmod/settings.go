@@ -25,6 +25,8 @@ until every gateway uses them. Omitted settings are kept, and repeating the comm
 nothing. Tokens leave this machine only as hashes. Start the gateways with '--auth-file cluster',
 so that they never serve without the tokens. A gateway's local file takes precedence.
 A static token that is removed from the file is revoked, and a file that has it again is refused.
+Tokens from 'ringmod token create' are kept. The file may have the shortened hashes and hidden
+values that 'show' prints.
 
 'confirm' lists the tokens that 'ringmod restore' took from a backup, and lets them read private
 modules. Use it if you have no current file to apply, after a preview with --dry-run.
@@ -91,7 +93,7 @@ private modules with other settings; 0 otherwise.`,
 	flags.StringVar(&change.Reason, "reason", "", "`text` to record with the change")
 	flags.Uint64Var(&expected, "if-revision", 0, "fail instead of overwriting a change of the same setting that was made after the revision with this `number`")
 	flags.BoolVar(&change.NewSigningKey, "new-signing-key", false, "invalidate all sign-in tokens, as after the theft of a gateway's key")
-	flags.BoolVar(&change.Force, "force", false, "bring back revoked tokens; with 'confirm', replace a later revision that only gateways have")
+	flags.BoolVar(&change.Force, "force", false, "bring back revoked tokens, or revoke created ones that a shown file lacks; with 'confirm', replace a later revision that only gateways have")
 	flags.BoolVar(&change.DryRun, "dry-run", false, "print what would change, and change nothing")
 	c.Timeout = time.Minute // the node may wait for the settings of an unresponsive gateway to expire
 	flags.Lookup("timeout").DefValue = c.Timeout.String()

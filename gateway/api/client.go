@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/engine"
 	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/cluster/fanout"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
@@ -58,10 +59,17 @@ type Client struct {
 
 // ListVersions returns a page of versions.
 func (c *Client) ListVersions(ctx context.Context, req *ringmodv1.ListVersionsRequest) (coverage.Result[*ringmodv1.ListVersionsResponse], error) {
+	if req.GetReader() != "" && !viewer.FromContext(ctx).Admin { // an empty list would say that the reader has downloaded nothing
+		return coverage.Result[*ringmodv1.ListVersionsResponse]{}, status.Error(codes.PermissionDenied, "only a token with the admin grant can list a reader's downloads")
+	}
 	req = proto.CloneOf(req)
 	req.Viewer = viewer.FromContext(ctx).Proto()
 	return query(ctx, c, noNodes, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.ListVersionsResponse, error) {
-		return ringmodv1.NewInventoryServiceClient(conn).ListVersions(ctx, req)
+		resp, err := ringmodv1.NewInventoryServiceClient(conn).ListVersions(ctx, req)
+		if err == nil && req.GetReader() != "" {
+			resp.Versions = catalog.KeepReader(resp.GetVersions(), req.GetReader())
+		}
+		return resp, err
 	})
 }
 
@@ -89,6 +97,13 @@ func (c *Client) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (coverage
 	req.Viewer = viewer.FromContext(ctx).Proto()
 	return query(ctx, c, noNodes, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.UsesResponse, error) {
 		return ringmodv1.NewImpactServiceClient(conn).Uses(ctx, req)
+	})
+}
+
+// Usage returns the counts of the last 30 days. Only admins may see them.
+func (c *Client) Usage(ctx context.Context) (coverage.Result[*ringmodv1.UsageResponse], error) {
+	return query(ctx, c, noNodes, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.UsageResponse, error) {
+		return ringmodv1.NewImpactServiceClient(conn).Usage(ctx, &ringmodv1.UsageRequest{})
 	})
 }
 

@@ -43,6 +43,8 @@ func responseFor(err error) *apiError {
 	switch s.Code() {
 	case codes.InvalidArgument:
 		return &apiError{http.StatusBadRequest, codeInvalid, s.Message()}
+	case codes.PermissionDenied:
+		return &apiError{http.StatusForbidden, "permission_denied", s.Message()}
 	case codes.NotFound:
 		return &apiError{http.StatusNotFound, codeNotFound, s.Message()}
 	case codes.FailedPrecondition:

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -49,9 +50,13 @@ func parseVersions(c *Client, r *http.Request) (operation, error) {
 	err := parseQuery(r.URL.RawQuery, params{
 		"pattern": single(&req.Pattern, patterns.Parse), "search": single(&req.Search, parseText),
 		"module": repeated(&req.Modules, parseModule), "version": single(&req.Version, parseVersion),
-		"in_use": single(&req.InUse, parseBool), "readers": single(&req.Readers, parseBool),
+		"in_use": single(&req.InUse, parseBool), "readers": single(&req.Readers, parseBool), "reader": single(&req.Reader, parseText),
 		"page_size": single(&req.PageSize, parsePageSize), "page_token": single(&req.PageToken, parseText),
 	})
+	if req.GetReader() != "" {
+		catalog.SelectReader(req, req.GetReader())
+		req.Licenses = false
+	}
 	return func(ctx context.Context) (proto.Message, error) { return withCoverage(c.ListVersions(ctx, req)) }, err
 }
 

@@ -114,3 +114,26 @@ func (j Jar) TakeAttempt(w http.ResponseWriter, r *http.Request, state string) (
 	j.set(w, attemptName(state), "", 0)
 	return a, true
 }
+
+// SignInParameter makes the home page ask for a static token, and then redirect to its value. Browsers
+// send Basic credentials only to paths below the one that asked, so it has to be the home page.
+const SignInParameter = "sign-in"
+
+// BasicState says whether the gateway uses a static token that a browser sends. No response makes a
+// browser forget such a token, so after a sign-out the gateway ignores it.
+type BasicState string
+
+// The states of a browser's static token.
+const (
+	BasicInUse     BasicState = ""
+	BasicSignedOut BasicState = "signed-out"
+	// BasicRejected means that the sign-in page has refused the old token, which makes the browser ask
+	// for another. Only that page uses the token.
+	BasicRejected BasicState = "rejected"
+)
+
+// Basic returns the state of the browser's static token.
+func (j Jar) Basic(r *http.Request) BasicState { return BasicState(j.get(r, "basic")) }
+
+// SetBasic changes that state. Like the token, it lasts until the browser quits.
+func (j Jar) SetBasic(w http.ResponseWriter, s BasicState) { j.set(w, "basic", string(s), 0) }

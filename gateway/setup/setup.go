@@ -78,6 +78,39 @@ type Step struct {
 
 // Steps returns the instructions that every client needs.
 func (i Info) Steps() []Step {
+	if i.SignIn {
+		return i.loginSteps("First install the `ringmod` command. Do it now, because `go install` will need it once you use this proxy:",
+			"Sign in with your company account. This also sets up the go command, and `ringmod logout` undoes that:")
+	}
+	if !i.Tokens && i.Private == "" {
+		return i.manualSteps()
+	}
+	manual := i.manualSteps()
+	manual[0].Text = "Or set it up by hand. " + manual[0].Text
+	return append(i.loginSteps("First install the `ringmod` command:", "Let it set up the go command. `ringmod logout` undoes that:"), manual...)
+}
+
+// loginSteps come before any change of GOPROXY, after which the client may be unable to download the command.
+func (i Info) loginSteps(install, login string) []Step {
+	steps := []Step{
+		{Text: Markup(install), Command: "go install github.com/ringmod/ringmod/cmd/ringmod@latest"},
+		{Text: Markup(login), Command: "ringmod login " + Quote(i.Address.URL())},
+	}
+	if i.SignIn {
+		steps[1].Warning = i.httpWarning()
+	}
+	return steps
+}
+
+func (i Info) httpWarning() template.HTML {
+	if i.Address.Scheme != "http" {
+		return ""
+	}
+	return Markup("The go command sends tokens only over HTTPS, which this address does not use. " +
+		"Ask the operator to set `--tls-cert`, or `--public-url` if a reverse proxy terminates TLS.")
+}
+
+func (i Info) manualSteps() []Step {
 	at := i.Address
 	const login = " login token password TOKEN"
 	steps := []Step{{Text: "Point the go command at this proxy:", Command: "go env -w " + Quote("GOPROXY="+at.URL())}}
@@ -90,13 +123,7 @@ func (i Info) Steps() []Step {
 		}
 	}
 	if i.Tokens {
-		if i.SignIn {
-			token = Step{Text: "Sign in with your company account, and run the command that this prints:", Command: "ringmod login " + Quote(at.URL())}
-		}
-		if at.Scheme == "http" {
-			token.Warning = Markup("The go command sends tokens only over HTTPS, which this address does not use. " +
-				"Ask the operator to set `--tls-cert`, or `--public-url` if a reverse proxy terminates TLS.")
-		}
+		token.Warning = i.httpWarning()
 		steps = append(steps, token)
 	}
 	if i.Private != "" {

@@ -53,7 +53,7 @@ func TestStepsNameOneFallbackThatCanReceiveTheToken(t *testing.T) {
 	steps := setup.Info{
 		Address: setup.Address{Scheme: "https", Host: "near.test"}, Tokens: true,
 		Gateways: []string{"https://near.test/", "http://plain.test", "https://far.test:8443/go", "https://third.test"},
-	}.Steps()
+	}.Steps()[2:] // after those for ringmod login
 	for i, want := range []string{
 		"go env -w 'GOPROXY=https://near.test|https://far.test:8443/go'",
 		"machine near.test login token password TOKEN\nmachine far.test:8443 login token password TOKEN",

@@ -20,7 +20,9 @@ func goEnvAfter(t *testing.T, script string, steps []setup.Step, names string) [
 	t.Helper()
 	lines := []string{script}
 	for _, step := range steps {
-		lines = append(lines, step.Command)
+		if strings.Contains(step.Command, "go env") { // the others install and run ringmod
+			lines = append(lines, step.Command)
+		}
 	}
 	home := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), "sh", "-ec", strings.Join(append(lines, "go env "+names), "\n"))

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"github.com/ringmod/ringmod/internal/store"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -122,4 +124,14 @@ func (a *Auditor) recount(ctx context.Context) {
 	for v, n := range open {
 		a.metrics.open.WithLabelValues(string(v)).Set(float64(n))
 	}
+}
+
+// Gone returns the versions of the open findings that upstream no longer has.
+func (a *Auditor) Gone(ctx context.Context) (gone []module.Version) {
+	for _, f := range a.List(ctx, nil) {
+		if t, err := target.Parse(f.Name); err == nil && f.IsOpen() && f.New == "" {
+			gone = append(gone, t.Module())
+		}
+	}
+	return gone
 }

@@ -60,6 +60,7 @@ type Config struct {
 	Nodes     fanout.Conns
 	Database  Database
 	Inventory Inventory
+	Auditor   Auditor
 	Objects   Objects
 	Tables    table.DB
 	Private   *privacy.Modules

@@ -22,7 +22,7 @@ func (s *scanner) modules(ctx context.Context) source {
 		return keySource(s.dirs)
 	}
 	var includes []string
-	selective := s.search != "" || s.aliases != nil || s.private != "*"
+	selective := len(s.search) > 0 || s.aliases != nil || s.private != "*"
 	for _, set := range s.viewer.Read {
 		includes, selective = append(includes, set.Include), selective || set.Exclude != ""
 	}

@@ -162,7 +162,7 @@ func (s *Service) ListModules(ctx context.Context, req *ringmodv1.ListModulesReq
 	}
 	const versionsPerModule = 50 // few modules have more, so one round usually fills the page
 	batch := min(catalog.MaxPageSize, versionsPerModule*catalog.PageSize(req.GetPageSize()))
-	query := &ringmodv1.ListVersionsRequest{Viewer: req.GetViewer(), Pattern: req.GetPattern(), Search: req.GetSearch(), PageSize: uint32(batch)}
+	query := &ringmodv1.ListVersionsRequest{Viewer: req.GetViewer(), Pattern: req.GetPattern(), Search: req.GetSearch(), InUse: req.GetInUse(), PageSize: uint32(batch)}
 	resp := &ringmodv1.ListModulesResponse{}
 	var m *ringmodv1.InventoryModule
 	gaps, err := s.walk(ctx, &ringmodv1.ScanInventoryRequest{Query: query, Private: req.GetPrivate()}, after, func(v *ringmodv1.InventoryVersion) bool {
@@ -176,8 +176,11 @@ func (s *Service) ListModules(ctx context.Context, req *ringmodv1.ListModulesReq
 		}
 		m.Versions++
 		m.LastUsed = later(m.GetLastUsed(), v.GetLastUsed())
-		if m.GetLatest() == "" || resolve.Stability(v.GetVersion()) >= resolve.Stability(m.GetLatest()) {
-			m.Latest = v.GetVersion()
+		m.Latest = preferredOf(m.GetLatest(), v.GetVersion())
+		if v.GetSize() > 0 || v.GetInUse() {
+			m.LatestZip = preferredOf(m.GetLatestZip(), v.GetVersion())
+		} else {
+			m.GoModOnly++
 		}
 		return true
 	})
@@ -186,6 +189,14 @@ func (s *Service) ListModules(ctx context.Context, req *ringmodv1.ListModulesReq
 	}
 	resp.Coverage = coverage.ForViewer(viewer.FromProto(req.GetViewer()).Admin, gaps...)
 	return resp, nil
+}
+
+// preferredOf returns higher, unless lower is of a more stable kind. lower may be empty.
+func preferredOf(lower, higher string) string {
+	if lower != "" && resolve.Stability(higher) < resolve.Stability(lower) {
+		return lower
+	}
+	return higher
 }
 
 func moduleVersion(v *ringmodv1.InventoryVersion) module.Version {

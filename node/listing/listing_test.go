@@ -351,3 +351,18 @@ func TestLedgerIsCompressedOnlyForNodesThatAcceptThat(t *testing.T) {
 		}
 	}
 }
+
+func TestQueryForAReaderOmitsTheVersionsOfOthers(t *testing.T) {
+	t.Parallel()
+	n := newCluster(t, "n1")["n1"]
+	n.download(t, "a.com/job", "v1.0.0", "ci")
+	n.download(t, "a.com/other", "v1.0.0", "ci-2")
+	n.download(t, "a.com/person", "v1.0.0", "dev:Kim@example.com")
+	for reader, want := range map[string]string{"ci": "a.com/job", "dev": "a.com/person", "kim@example.com": "a.com/person"} {
+		req := &ringmodv1.ListVersionsRequest{}
+		catalog.SelectReader(req, reader)
+		if resp, got := n.list(t, req); len(got) != 1 || resp.GetVersions()[0].GetModule() != want {
+			t.Errorf("%s: got %q, want %s", reader, got, want)
+		}
+	}
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -74,7 +75,7 @@ type filter struct {
 	viewer    viewer.Viewer
 	pattern   string
 	private   privacy.Patterns // must match as well, unless the module has a published version
-	search    string           // in lower case
+	search    []string         // in lower case; a path must contain each
 	exact     bool             // only dirs can match
 	dirs      []string
 	aliases   map[string]bool // if not nil, only paths with one of these values of patterns.Alias can match
@@ -82,6 +83,7 @@ type filter struct {
 	versions  map[string]bool
 	inUse     bool
 	readers   bool
+	reader    string // see ListVersionsRequest
 	downloads bool
 }
 
@@ -92,10 +94,10 @@ func newFilter(req *ringmodv1.ScanInventoryRequest, private *privacy.Modules) (*
 		return nil, err
 	}
 	f := &filter{
-		viewer: viewer.FromProto(q.GetViewer()), pattern: pattern, private: "*", search: strings.ToLower(q.GetSearch()),
+		viewer: viewer.FromProto(q.GetViewer()), pattern: pattern, private: "*", search: strings.Fields(strings.ToLower(q.GetSearch())),
 		exact: len(q.GetModules()) > 0, version: q.GetVersion(), versions: map[string]bool{}, inUse: q.GetInUse(), downloads: q.GetDownloads(),
 	}
-	f.readers = q.GetReaders() && f.viewer.Admin
+	f.readers, f.reader = q.GetReaders() && f.viewer.Admin, q.GetReader()
 	if req.GetPrivate() {
 		f.private = private.Patterns()
 	}
@@ -121,9 +123,16 @@ func (f *filter) matchModule(path string) bool {
 	if f.aliases != nil && !f.aliases[patterns.Alias(path)] {
 		return false
 	}
-	return strings.Contains(strings.ToLower(path), f.search) && module.MatchPrefixPatterns(f.pattern, path) && f.viewer.CanRead(path)
+	lacks := func(word string) bool { return !strings.Contains(strings.ToLower(path), word) }
+	return !slices.ContainsFunc(f.search, lacks) && module.MatchPrefixPatterns(f.pattern, path) && f.viewer.CanRead(path)
 }
 
 func (f *filter) matchVersion(m module.Version) bool {
 	return (f.version == "" || f.version == m.Version) && (len(f.versions) == 0 || f.versions[m.String()])
+}
+
+// matchReader reports whether the requested reader may have downloaded v. At the limit on readers, its record may have been dropped.
+func (f *filter) matchReader(v *ringmodv1.InventoryVersion) bool {
+	isSelected := func(r *ringmodv1.Reader) bool { return catalog.SelectsReader(f.reader, r) }
+	return f.reader == "" || len(v.GetReaders()) >= usage.MaxReaders || slices.ContainsFunc(v.GetReaders(), isSelected)
 }

@@ -224,7 +224,8 @@ func (s *scanner) module(m position, stored []store.Version) ([]*ringmodv1.Inven
 	maps.DeleteFunc(found, func(version string, v *ringmodv1.InventoryVersion) bool {
 		v.Module, v.Private = m.path, private
 		name := module.Version{Path: m.path, Version: version}
-		if version == "" || s.inUse && !v.GetInUse() || !s.matchVersion(name) || s.after.compare(position{m.path, m.dir, version}) >= 0 {
+		isSelected := (!s.inUse || v.GetInUse()) && s.matchVersion(name) && s.matchReader(v)
+		if version == "" || !isSelected || s.after.compare(position{m.path, m.dir, version}) >= 0 {
 			return true
 		}
 		v.Purged = s.isPurged(name, v)

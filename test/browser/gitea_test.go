@@ -145,7 +145,7 @@ func (o *office) startGitea() string {
 		issuer, register("cli", "http://127.0.0.1/callback"), register("web", o.urls["near"]+"/-/sign-in/callback"), group)
 }
 
-// signIn runs 'ringmod login' and the command that it prints, and then signs in to the web UI.
+// signIn runs 'ringmod login', and then signs in to the web UI.
 func (o *office) signIn() {
 	b := newTab(o.t, o.urls["near"])
 	o.t.Cleanup(func() { b.takeFindings() }) // the provider's pages are foreign
@@ -156,9 +156,7 @@ func (o *office) signIn() {
 	b.fill("password", giteatest.Password)
 	b.follow("form button", "Sign In")
 	b.follow("button", "Authorize")
-	setup := exec.Command("sh", "-c", login.await(`^  go env -w .*`)[0])
-	setup.Env, setup.Stderr = o.goCommand.Env, o.t.Output()
-	o.must(setup.Run())
+	login.await(`^Saved `)
 	if got := strings.TrimSpace(o.goCommand.Must("env", "GONOSUMDB")); got != "git.example.com" {
 		o.t.Errorf("GONOSUMDB is %q", got)
 	}

@@ -145,7 +145,7 @@ func TestPersonStaysSignedInAfterTheTokenExpires(t *testing.T) {
 	b.takeFindings()
 	b.audit()
 
-	login := startProgram(t, g.Env, harness.Binary(t), "login", c.URL)
+	login := startProgram(t, g.Env, harness.Binary(t), "login", c.URL, "--print")
 	b.load("opening the provider", http.StatusOK, chromedp.Navigate(login.await(`^  (http\S+)$`)[1]))
 	b.follow("button", "Continue")
 	g.Env = append(g.Env, login.await(`go env -w .*'(GOAUTH=.*)'`)[1])
@@ -182,7 +182,7 @@ func TestDeviceCodeAndWebUIAdmitOnlyTheGroup(t *testing.T) {
 		status int
 	}{"developer": {"GOAUTH=", http.StatusOK}, "outsider": {"returned 403", http.StatusForbidden}} {
 		b, g := c.workstation()
-		login := startProgram(t, g.Env, harness.Binary(t), "login", c.URL, "--device")
+		login := startProgram(t, g.Env, harness.Binary(t), "login", c.URL, "--device", "--print")
 		prompt := login.await(`^Open (\S+) .* (\S+)$`)
 		b.load("opening the provider", http.StatusOK, chromedp.Navigate(prompt[1]))
 		b.fill("user_code", prompt[2])

@@ -187,22 +187,19 @@ func TestAdviceOnSigningInLetsTheGoCommandDownload(t *testing.T) {
 		t.Helper()
 		return newTerminal(t, fake, gateway+",direct", "GW="+gateway, "SSL_CERT_FILE="+cert, "EXPIRED="+expired)
 	}
-	const (
-		runPrinted = `$1 >printed; eval "$$(grep '^  go ' printed)"`
-		signIn     = `ringmod login $GW >printed; eval "$(grep '^  go ' printed)"; `
-	)
+	const signIn = `ringmod login $GW; `
 	helper := map[string]string{"GOAUTH": "$(command -v ringmod) auth --gateway $GW; netrc"}
 	followAll(t, open, []adviceCase{
-		{name: "401", command: downloadModule, problem: "401 Unauthorized", advice: `run '(ringmod login \S+)'`, script: runPrinted, changes: helper, check: "ringmod doctor"},
-		{name: "doctor", problem: "requires you to sign in", advice: `(ringmod login \S+) +# then run`, script: runPrinted, changes: helper, check: downloadModule},
+		{name: "401", command: downloadModule, problem: "401 Unauthorized", advice: `run '(ringmod login \S+)'`, changes: helper, check: "ringmod doctor"},
+		{name: "doctor", problem: "requires you to sign in", advice: `(ringmod login \S+)`, changes: helper, check: downloadModule},
 		{
 			name: "login with settings in the environment", setup: "export GOAUTH=netrc RINGMOD_TOKEN=outdated", command: "ringmod login $GW", problem: "warning:",
-			advice: `(unset \w+|go env -w GOPROXY.*)`, changes: helper, check: downloadModule,
+			advice: `(unset \w+)`, changes: helper, check: downloadModule,
 		},
 		{name: "an outdated token in the environment", setup: signIn + "export RINGMOD_TOKEN=outdated", problem: "takes precedence", check: downloadModule},
 		{
 			name: "a netrc entry beside the sign-in", setup: signIn + `echo "machine ${GW#https://} login token password outdated" >~/.netrc; chmod 600 ~/.netrc`,
-			problem: "instead of 'ringmod auth'", advice: `(ringmod login \S+) +# then run`, script: runPrinted, check: downloadModule,
+			problem: "instead of 'ringmod auth'", advice: `(ringmod login \S+)`, check: downloadModule,
 			changes: map[string]string{"GOAUTH": "$(command -v ringmod) auth --gateway $GW; $(command -v ringmod) auth --netrc-once"},
 		},
 		{
@@ -210,12 +207,12 @@ func TestAdviceOnSigningInLetsTheGoCommandDownload(t *testing.T) {
 			command: "ringmod auth --gateway $GW", problem: "is damaged", advice: `run '(ringmod login[^']*)'`, check: downloadModule,
 		},
 		{
-			name: "the helper without a sign-in", setup: signIn + "ringmod logout $GW",
+			name: "the helper without a sign-in", setup: `ringmod login $GW --print >printed; eval "$(grep '^  go ' printed)"; ringmod logout $GW`,
 			command: "ringmod auth --gateway $GW", problem: "found no token", advice: `run '(ringmod login[^']*)'`, check: downloadModule,
 		},
 		{
 			name: "an expired ID token", setup: `go env -w "GOPROXY=https://token:$EXPIRED@${GW#https://}"`, command: downloadModule,
-			problem: "401 Unauthorized", advice: `run '(ringmod login[^']*)'`, script: runPrinted,
+			problem: "401 Unauthorized", advice: `run '(ringmod login[^']*)'`,
 			changes: map[string]string{"GOAUTH": helper["GOAUTH"], "GOPROXY": "$GW"},
 		},
 	})

@@ -38,7 +38,7 @@ import (
 var permissionMethods = map[string][]string{
 	"Read": {
 		"CacheService/Get", "CacheService/GetSmall", "CacheService/Stat", "CacheService/ModuleIndex",
-		"InventoryService/ListVersions", "InventoryService/ListModules", "ImpactService/Vulns", "ImpactService/Uses",
+		"InventoryService/ListVersions", "InventoryService/ListModules", "ImpactService/Vulns", "ImpactService/Uses", "ImpactService/Usage",
 		"VulnDBService/GetVulnDB", "AgeService/Ages", "LicenseService/GetLicenses", "ClusterService/GetView", "ClusterService/WatchView",
 		"ChangeService/ListChanges",
 		"AdminService/Status", "AdminService/Explain", "Health/Check", "Health/List", "Health/Watch", "ServerReflection/ServerReflectionInfo",
@@ -61,7 +61,7 @@ var permissionMethods = map[string][]string{
 	"Purge": {
 		"AdminService/Purge", "AdminService/Purges", "AdminService/Import", "VulnDBService/PutVulnDB", "AdminService/SetState",
 		"AdminService/Replicas", "UsageService/AcceptLostDownloads", "PlacementService/AcceptLostCopies", "TunnelService/Tunnel",
-		"SettingsService/ApplySettings", "SettingsService/GetSettings",
+		"SettingsService/ApplySettings", "SettingsService/GetSettings", "SettingsService/EditTokens", "SettingsService/ListTokens",
 	},
 }
 

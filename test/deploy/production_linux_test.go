@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http/httptest"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -249,7 +248,7 @@ exec unshare --pid --kill-child ` + p.nginx + ` -g 'daemon off;'`)
 	})
 }
 
-// runAsDeveloper runs s with curl as the browser, and then any "go env -w" command that it prints.
+// runAsDeveloper runs s with curl as the browser.
 func (p *production) runAsDeveloper(region string, s step) {
 	out := p.runOn(region+" developer", `printf '#!/bin/sh\nexec curl -sL -o /dev/null "$1"\n' >browser; chmod +x browser
 export BROWSER=$PWD/browser TMPDIR=$PWD GOFLAGS=-modcacherw
@@ -257,7 +256,6 @@ export BROWSER=$PWD/browser TMPDIR=$PWD GOFLAGS=-modcacherw
 	if err := s.checkOutput(out); err != nil {
 		p.t.Error(err)
 	}
-	p.runOn(region+" developer", regexp.MustCompile(`go env -w .*`).FindString(out))
 }
 
 func (p *production) signInToWebUI() {

@@ -51,7 +51,7 @@ var privacyCommands = map[string][]string{
 
 	"auth": nil, "certs": nil, "dev": nil, "drain": nil, "forget": nil, "gateway": nil, "help": nil, "init": nil, "login": nil, "logout": nil,
 	"backup": nil, "restore": nil, "node": nil, "replicas": nil, "rotate": nil, "scrub": nil, "serve": nil, "status": nil, "version": nil,
-	"check": nil, "settings": nil,
+	"check": nil, "settings": nil, "token": nil,
 }
 
 // privacyRoutes lists the requests for every route, by its first name in the HTTP API reference. A
@@ -80,7 +80,7 @@ var privacyRoutes = map[string][]string{
 	"POST /-/hooks/push":                   {"/-/hooks/push?module={M}"},
 	"PUT /-/publish/MODULE/@v/VERSION.zip": {"/-/publish/{M}/@v/v1.5.0.zip"},
 
-	"GET /-/sign-in/client": nil, "GET /-/sign-in/start": nil, "POST /-/sign-in/token": nil, "POST /-/sign-out": nil,
+	"GET /-/setup": nil, "GET /-/sign-in/client": nil, "GET /-/sign-in/start": nil, "POST /-/sign-in/token": nil, "POST /-/sign-out": nil,
 	"POST /-/api/v1/vulns": nil, "POST /-/api/v1/rules/check": nil,
 	"GET /": nil, "GET /-/index": nil, "GET /healthz": nil, "GET /-/available": nil, "GET /robots.txt": nil,
 }

@@ -56,7 +56,7 @@ func (h usageHandover) Left() (objects, bytes int64, known bool) {
 
 // serveQueries serves the queries about the whole cluster's versions, findings and users.
 func (b *base) serveQueries(services grpc.ServiceRegistrar, present *presence.Registry, disk Disk, pending listing.Pending, a nodeArchive,
-	downloads *usage.Replicator, vulns impact.Database, detected *licenses.Detector,
+	downloads *usage.Replicator, vulns impact.Database, detected *licenses.Detector, auditor impact.Auditor,
 ) {
 	cfg := listing.Config{
 		Cluster:          &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log, Presence: present},
@@ -81,6 +81,7 @@ func (b *base) serveQueries(services grpc.ServiceRegistrar, present *presence.Re
 		Nodes:     usableConns{b.conns},
 		Database:  vulns,
 		Inventory: versions,
+		Auditor:   auditor,
 		Objects:   disk,
 		Tables:    disk.Tables(),
 		Private:   b.private,

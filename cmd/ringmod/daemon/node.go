@@ -149,7 +149,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		server:   server,
 	}
 	n.presence = n.trackPresence()
-	b.serveQueries(server.services, n.presence, stored.disk, cached.writes, archived, downloads, vulnDB, detector)
+	b.serveQueries(server.services, n.presence, stored.disk, cached.writes, archived, downloads, vulnDB, detector, auditor)
 	refreshes := n.servePeers(replicas)
 	n.regions = n.copyRegions(replicas)
 	n.placements = n.trackPlacements(newDisk)

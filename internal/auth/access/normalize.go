@@ -117,25 +117,6 @@ func Normalize(data []byte) (string, error) {
 	return text, nil
 }
 
-// Redact hides the secrets and the names that look like tokens, and shortens the hashes, in lines that Normalize returned.
-func Redact(normalized string) string {
-	const shortHash = len(hashField) + 8
-	lines := strings.Split(normalized, "\n")
-	for n, line := range lines {
-		fields := strings.Split(line, " ")
-		fields[0] = secret.ShownName(fields[0])
-		for i, field := range fields {
-			if name, _, ok := strings.Cut(field, "="); ok && isSecretField(name) {
-				fields[i] = name + "=(hidden)"
-			} else if strings.HasPrefix(field, hashField) && len(field) > shortHash {
-				fields[i] = field[:shortHash] + "..."
-			}
-		}
-		lines[n] = strings.Join(fields, " ")
-	}
-	return strings.Join(lines, "\n")
-}
-
 // StaticTokens yields the name, as it may be shown, and the hash of each static token in lines that Normalize returned.
 func StaticTokens(normalized string) iter.Seq2[string, [sha256.Size]byte] {
 	return func(yield func(string, [sha256.Size]byte) bool) {

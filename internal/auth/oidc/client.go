@@ -49,6 +49,9 @@ type Client struct {
 // ClientPath is the gateway's route that returns a ClientResponse.
 const ClientPath = "/-/sign-in/client"
 
+// SetupPath is the gateway's route that returns a ClientResponse without a Client, also if it has no sign-in.
+const SetupPath = "/-/setup"
+
 // ClientResponse tells 'ringmod login' how to sign in. Its Client is public, including the secret of a desktop client.
 type ClientResponse struct {
 	Client
@@ -59,6 +62,9 @@ type ClientResponse struct {
 	Gateways []string `json:"gateways,omitempty"`
 	// Private lists the patterns for GONOSUMDB that the request's token may see.
 	Private string `json:"private,omitempty"`
+	// Tokens is set if the gateway has a token file, and Anonymous if that grants anything without a token.
+	Tokens    bool `json:"tokens,omitempty"`
+	Anonymous bool `json:"anonymous,omitempty"`
 }
 
 // ParseRedirect parses Client.Redirect, which may be empty.

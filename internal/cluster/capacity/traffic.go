@@ -1,6 +1,7 @@
 package capacity
 
 import (
+	"fmt"
 	"slices"
 
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -24,4 +25,12 @@ func TotalTraffic(t *ringmodv1.Traffic) *ringmodv1.TrafficDay {
 // Saved returns the bytes served beyond those fetched, or 0 if prefetching has cost more.
 func Saved(d *ringmodv1.TrafficDay) uint64 {
 	return d.GetServedBytes() - min(d.GetServedBytes(), d.GetUpstreamBytes())
+}
+
+// CacheShare formats the share of the served bytes that came from the cache. It is empty if none were served.
+func CacheShare(d *ringmodv1.TrafficDay) string {
+	if d.GetServedBytes() == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%d%%", 100*min(d.GetCacheBytes(), d.GetServedBytes())/d.GetServedBytes())
 }

@@ -86,3 +86,26 @@ func (n Name) displayName() string {
 	}
 	return n.Name + "*"
 }
+
+// Named returns the versions that are purged by name, sorted. For a whole module, the version is empty.
+func (s *Set) Named() (named []module.Version) {
+	all, _ := s.Since(0)
+	for _, t := range all {
+		if m, _ := t.Name.module(); m.Path != "" && t.Permanent && s.CheckModule(m) != nil {
+			named = append(named, m)
+		}
+	}
+	module.Sort(named)
+	return slices.Compact(named)
+}
+
+// CheckModule is like CheckVersion. If the version is empty, it checks whether the whole module is purged.
+func (s *Set) CheckModule(m module.Version) error {
+	if m.Version != "" {
+		return s.CheckVersion(m)
+	}
+	if dir, ok := versionPrefix(m.Path); ok {
+		return s.Check(dir)
+	}
+	return nil
+}

@@ -88,16 +88,7 @@ func Lookup(name string) string {
 	if dir, err := os.UserConfigDir(); err == nil && file == "" {
 		file = filepath.Join(dir, "go", "env")
 	}
-	if value != "" || file == "off" {
-		return value
-	}
-	data, _ := os.ReadFile(file) // the go command also ignores errors
-	for line := range strings.Lines(string(data)) {
-		if saved, ok := strings.CutPrefix(strings.TrimSpace(line), name+"="); ok {
-			value = saved
-		}
-	}
-	return value
+	return cmp.Or(value, File(file).Get(name))
 }
 
 // SumdbDir returns the directory in which the go command remembers the newest tree of each checksum

@@ -223,6 +223,11 @@ func OfModule(name string) *ringmodv1.ListChangesRequest {
 	return &ringmodv1.ListChangesRequest{Subject: name, Kinds: []string{Purge, Lift, Publish, Import}, PageSize: 10, Local: true}
 }
 
+// OfRules returns the request for the latest changes of the rules for a module that one node knows.
+func OfRules(path string) *ringmodv1.ListChangesRequest {
+	return &ringmodv1.ListChangesRequest{Subject: path, Kinds: []string{Settings, File}, PageSize: 100, Local: true}
+}
+
 // NewRequest returns the request for the filters that a person has entered. Each may be empty.
 func NewRequest(subject, by, since string, kinds []string) (*ringmodv1.ListChangesRequest, error) {
 	for _, kind := range kinds {

@@ -44,13 +44,41 @@ func Describe(c *change, limit int) string {
 	return strings.Join(parts, "; ")
 }
 
-// Summarize says in a sentence who made a change that OfModule found for name, and when.
+// Summarize says who made a change that OfModule found for name, when, and why.
 func Summarize(c *change, name string) string {
 	text := map[string]string{Purge: "Purged", Lift: "Purge lifted", Publish: "Published", Import: "Imported"}[c.GetKind()]
 	if c.GetSubject() != "" && c.GetSubject() != name {
 		text += " (" + c.GetSubject() + ")"
 	}
-	return fmt.Sprintf("%s by %s on %s UTC.", text, cmp.Or(Who(c.GetActor()), "an unknown operator"), When(c.GetTime()))
+	return attribute(text, c)
+}
+
+// SummarizeRule is like Summarize for the latest of the changes from OfRules that added or changed a rule.
+// rule is a pattern, followed by any versions. The result is empty if there is no such change.
+func SummarizeRule(changes []*change, rule string) string {
+	pattern, versions, _ := strings.Cut(rule, " ")
+	for _, c := range changes {
+		for _, i := range c.GetItems() {
+			patterns, rest, _ := strings.Cut(i.GetName(), " ")
+			isRule := i.GetType() == "rule" && slices.Contains(strings.Split(patterns, ","), pattern) && strings.HasPrefix(rest, versions)
+			switch {
+			case !isRule || i.GetAction() == "removed":
+			case c.GetKind() == File:
+				return fmt.Sprintf("Rule %s in %s on %s UTC.", i.GetAction(), c.GetSubject(), When(c.GetTime()))
+			default:
+				return attribute("Rule "+i.GetAction(), c)
+			}
+		}
+	}
+	return ""
+}
+
+func attribute(what string, c *change) string {
+	text := fmt.Sprintf("%s by %s on %s UTC.", what, cmp.Or(Who(c.GetActor()), "an unknown operator"), When(c.GetTime()))
+	if c.GetReason() != "" {
+		text += " Reason: " + c.GetReason()
+	}
+	return text
 }
 
 // When formats a time in UTC.

@@ -104,7 +104,7 @@ func (s *Service) confirmGateways(ctx context.Context, want goal, c *presence.Co
 	for _, g := range c.Runs {
 		result := cmp.Or(results[g.GetBootId()], s.judge(want, g.GetId(), true, nil))
 		o.members = append(o.members, result)
-		o.pending = o.pending || (result.GetResult() == unconfirmed && g.GetSettings().GetExpires())
+		o.pending = o.pending || (result.GetResult() == unconfirmed && g.GetSettings().GetExpires() && !want.onlyGrants)
 	}
 	for _, id := range c.SilentGateways {
 		o.add(&ringmodv1.SettingsMember{Id: id, Gateway: true})

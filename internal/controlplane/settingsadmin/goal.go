@@ -18,6 +18,7 @@ type goal struct {
 	before, content *ringmodv1.SettingsRevision
 	key             uint64 // 0 for any
 	replacesLost    bool   // the content replaces a revision that only gateways have
+	onlyGrants      bool   // no gateway with the earlier settings lets in anyone whom these keep out
 	mayBeRebuilt    bool   // see basis.mayBeRebuilt
 }
 

@@ -23,6 +23,9 @@ type basis struct {
 	history revisions.History
 	lost    revisions.History // see lostRevisions
 	damaged bool              // the node cannot read its own copy
+
+	reports     *ringmodv1.StatusResponse
+	unreachable []string // the nodes that have not just sent their revisions
 }
 
 // plan is the effect of a command.
@@ -31,7 +34,8 @@ type plan struct {
 
 	number    uint64
 	changes   []string
-	confirmed []string          // see ApplySettingsResponse.ConfirmedTokens
+	confirmed []string // see ApplySettingsResponse.ConfirmedTokens
+	warnings  []string
 	entry     *ringmodv1.Change // for the list of changes; nil unless goal.content is a new revision
 }
 
@@ -70,9 +74,16 @@ func (b basis) plan(req *ringmodv1.ApplySettingsRequest) (*plan, error) {
 	before, next := b.history.Effective(), b.history.Next(b.lost)
 	next.Reason = req.GetReason()
 	p := &plan{goal: goal{before: before, content: next, replacesLost: len(b.lost) > 0, mayBeRebuilt: b.mayBeRebuilt()}}
+	tokens, err := b.completeTokens(req, p)
+	if err != nil {
+		return nil, err
+	}
 	var omitted []string
 	for _, part := range revisions.Parts() {
 		value, named := valueOf(req, part)
+		if part == revisions.Tokens {
+			value = tokens
+		}
 		mayExist := b.isUnknown() || part.Of(before) != ""
 		switch {
 		case named:

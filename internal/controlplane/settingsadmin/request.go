@@ -28,10 +28,8 @@ func Normalize(req *ringmodv1.ApplySettingsRequest) error {
 		return errors.New("'confirm' keeps the restored settings: use --auth-file, --rules, --gateways and --if-revision with 'apply'")
 	}
 	if req.GetTokens() != "" {
-		if _, err := access.Vet([]byte(req.GetTokens()), ""); err != nil { // first, because a hash hides a placeholder
-			return fmt.Errorf("--auth-file: %w", err)
-		}
-		hashed, err := access.Normalize([]byte(req.GetTokens()))
+		normalized, err := access.Redacted(req.GetTokens()).Normalize()
+		hashed := string(normalized)
 		switch {
 		case err != nil:
 			return fmt.Errorf("--auth-file: %w", err)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/auth/access"
 	"github.com/ringmod/ringmod/internal/cluster/presence"
+	"github.com/ringmod/ringmod/internal/controlplane/revisions"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -43,6 +44,7 @@ func (b basis) planConfirmation(req *ringmodv1.ApplySettingsRequest) (*plan, err
 	if err != nil {
 		return nil, err
 	}
+	revisions.SetCreated(p.content, b.history.Created())
 	p.entry.Detail = "confirmed the settings of a backup"
 	for line := range strings.Lines(access.Redact(restored.GetTokens())) {
 		p.confirmed = append(p.confirmed, strings.TrimSuffix(line, "\n"))

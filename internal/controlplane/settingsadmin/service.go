@@ -1,4 +1,4 @@
-// Package settingsadmin is the nodes' side of 'ringmod settings'. It validates a change, describes it, and decides
+// Package settingsadmin is the nodes' side of 'ringmod settings' and 'ringmod token'. It validates a change, describes it, and decides
 // which members have confirmed it. Package revisions stores and replicates the result.
 package settingsadmin
 
@@ -94,18 +94,28 @@ func (s *Service) awaitView(ctx context.Context) {
 	}
 }
 
+// currentHistory returns the revisions of all nodes, and the nodes that may have others.
+func (s *Service) currentHistory(ctx context.Context) (history revisions.History, unreachable []string, _ error) {
+	reports := s.Presence.Survey(ctx)
+	unreachable = s.catchUp(ctx)
+	history = s.Node.History()
+	if len(history) == 0 && (s.Node.Summary().GetUnknown() || len(lostRevisions(history, reports)) > 0) {
+		return nil, nil, status.Error(codes.FailedPrecondition, "the node has lost the settings, or has yet to learn them: start the other nodes, restore a backup or apply the files")
+	}
+	return history, unreachable, nil
+}
+
 // GetSettings implements ringmodv1.SettingsServiceServer.
 func (s *Service) GetSettings(ctx context.Context, req *ringmodv1.GetSettingsRequest) (*ringmodv1.GetSettingsResponse, error) {
-	reports := s.Presence.Survey(ctx)
-	resp := &ringmodv1.GetSettingsResponse{Unreachable: s.catchUp(ctx)}
-	history := s.Node.History()
-	if len(history) == 0 && (s.Node.Summary().GetUnknown() || len(lostRevisions(history, reports)) > 0) {
-		return nil, status.Error(codes.FailedPrecondition, "the node has lost the settings, or has yet to learn them: start the other nodes, restore a backup or apply the files")
+	history, unreachable, err := s.currentHistory(ctx)
+	if err != nil {
+		return nil, err
 	}
+	resp := &ringmodv1.GetSettingsResponse{Unreachable: unreachable}
 	resp.Current, resp.Merged = history.Current().IDs(), history.IsMerged()
 	for _, r := range history {
 		r = proto.CloneOf(r)
-		r.Replaces, r.Origins, r.Revoked = nil, nil, nil
+		r.Replaces, r.Origins, r.Revoked, r.Created = nil, nil, nil, nil
 		if resp.GetRevision() == nil && (req.GetNumber() == 0 || req.GetNumber() == r.GetNumber()) {
 			if req.GetNumber() == 0 && resp.GetMerged() {
 				inForce := history.Effective()
@@ -129,17 +139,24 @@ func (s *Service) ApplySettings(ctx context.Context, req *ringmodv1.ApplySetting
 	if err := Normalize(req); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
+	return s.apply(ctx, req, func(b basis) (*plan, error) { return b.plan(req) })
+}
+
+// apply stores the revision that makePlan returns, and waits for the members. It uses only the options of req.
+func (s *Service) apply(ctx context.Context, req *ringmodv1.ApplySettingsRequest, makePlan func(basis) (*plan, error)) (*ringmodv1.ApplySettingsResponse, error) {
 	reports := s.Presence.Survey(ctx) // first, so that the nodes have all that a concurrent command has given the gateways
 	unreachable := s.catchUp(ctx)
 	unrecorded := s.Node.Unrecorded() // the new revision may displace them
-	p, err := s.commit(ctx, req, reports, len(unreachable) == 0)
-	if err != nil {
+	p, err := s.commit(ctx, basis{reports: reports, unreachable: unreachable}, makePlan, req.GetDryRun())
+	if errors.Is(err, errNoToken) {
+		return nil, status.Error(codes.NotFound, err.Error())
+	} else if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	resp := &ringmodv1.ApplySettingsResponse{
 		Number: p.number, Changed: p.entry != nil, Changes: p.changes, CheckedRevision: req.IfRevision != nil, ConfirmedTokens: p.confirmed,
 		Notes:    health.RulesNotes(reports, p.content.GetRules() != ""),
-		Warnings: privateWarnings(p.content.GetTokens(), string(s.Private.Patterns())),
+		Warnings: slices.Concat(p.warnings, privateWarnings(p.content.GetTokens(), string(s.Private.Patterns()))),
 	}
 	if req.GetDryRun() {
 		resp.Members = sliceutil.Map(unreachable, func(id string) *ringmodv1.SettingsMember { return &ringmodv1.SettingsMember{Id: id} })
@@ -162,27 +179,26 @@ func (s *Service) ApplySettings(ctx context.Context, req *ringmodv1.ApplySetting
 	return resp, nil
 }
 
-// commit stores the revision that req describes, unless nothing changes or req is a dry run.
-// hasAll is set if all nodes have just sent their revisions.
-func (s *Service) commit(ctx context.Context, req *ringmodv1.ApplySettingsRequest, reports *ringmodv1.StatusResponse, hasAll bool) (*plan, error) {
+// commit completes from, and stores the revision that makePlan returns for it, unless nothing changes.
+func (s *Service) commit(ctx context.Context, from basis, makePlan func(basis) (*plan, error), dryRun bool) (*plan, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	own := s.Node.Summary()
 	if own.GetUnknown() && own.GetError() == "" { // only a damaged file is repaired by applying the settings again
 		return nil, errors.New("the node has not learned the cluster's settings yet: wait until it is ready, or set --addr to another node")
 	}
-	from := basis{history: s.Node.History().WithRestored(restoredOnGateways(reports)), damaged: own.GetUnknown()}
-	if hasAll { // otherwise a node may have what appears to be lost, so let it conflict
-		from.lost = lostRevisions(from.history, reports)
+	from.history, from.damaged = s.Node.History().WithRestored(restoredOnGateways(from.reports)), own.GetUnknown()
+	if len(from.unreachable) == 0 { // otherwise a node may have what appears to be lost, so let it conflict
+		from.lost = lostRevisions(from.history, from.reports)
 	}
-	p, err := from.plan(req)
+	p, err := makePlan(from)
 	if err == nil {
-		err = p.checkRemovals(reports)
+		err = p.checkRemovals(from.reports)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if p.entry != nil && !req.GetDryRun() {
+	if p.entry != nil && !dryRun {
 		p.content.Operator = identity.OperatorOf(ctx)
 		s.Node.Merge(ctx, &ringmodv1.SettingsUpdate{Revisions: revisions.History{p.content}, Complete: true})
 	}

@@ -68,6 +68,7 @@ var callers = map[string][]Role{
 	ringmodv1.InventoryService_ScanInventory_FullMethodName: nodes,
 	ringmodv1.ImpactService_Vulns_FullMethodName:            all,
 	ringmodv1.ImpactService_Uses_FullMethodName:             all,
+	ringmodv1.ImpactService_Usage_FullMethodName:            all,
 	ringmodv1.ImpactService_ScanRequirements_FullMethodName: nodes,
 	ringmodv1.ImpactService_SyncFindings_FullMethodName:     nodes,
 
@@ -80,6 +81,8 @@ var callers = map[string][]Role{
 	ringmodv1.GatewayService_CheckIn_FullMethodName: members,
 
 	ringmodv1.SettingsService_ApplySettings_FullMethodName: operators,
+	ringmodv1.SettingsService_EditTokens_FullMethodName:    operators,
+	ringmodv1.SettingsService_ListTokens_FullMethodName:    operators,
 	ringmodv1.SettingsService_GetSettings_FullMethodName:   operators,
 	ringmodv1.SettingsService_SyncSettings_FullMethodName:  nodes,
 

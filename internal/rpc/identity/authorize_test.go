@@ -104,7 +104,7 @@ func TestCallWithoutACertificateIsUnauthenticated(t *testing.T) {
 // Gateways face clients, so their key must not be able to administer the cluster or to act as a node.
 func TestGatewayMayOnlyReadReportAndRelayForClients(t *testing.T) {
 	t.Parallel()
-	allowed := strings.Fields(`Get GetSmall Stat ModuleIndex GetView WatchView Status Explain ListVersions ListModules Vulns Uses GetVulnDB GetLicenses Ages
+	allowed := strings.Fields(`Get GetSmall Stat ModuleIndex GetView WatchView Status Explain ListVersions ListModules Vulns Uses Usage GetVulnDB GetLicenses Ages
 		Check List Watch ServerReflectionInfo ReportGateway Announce RecordUsage CheckIn Refresh Publish ListChanges ReportFile SyncDaily`)
 	for method, roles := range callers {
 		if got := slices.Contains(roles, Gateway); got != slices.Contains(allowed, path.Base(method)) {
@@ -115,7 +115,7 @@ func TestGatewayMayOnlyReadReportAndRelayForClients(t *testing.T) {
 
 func TestNodeMayNotMakeAnOperatorsDecisions(t *testing.T) {
 	t.Parallel()
-	reserved := strings.Fields("SetState Replicas Purge Purges Import AcceptLostDownloads AcceptLostCopies PutVulnDB Tunnel ApplySettings GetSettings")
+	reserved := strings.Fields("SetState Replicas Purge Purges Import AcceptLostDownloads AcceptLostCopies PutVulnDB Tunnel ApplySettings GetSettings EditTokens ListTokens")
 	for method, roles := range callers {
 		if got := slices.Contains(roles, Node); got == slices.Contains(reserved, path.Base(method)) {
 			t.Errorf("a node may call %s: %v", method, got)

@@ -1083,6 +1083,107 @@ func (x *FindingHistory) GetLast() []uint32 {
 	return nil
 }
 
+// UsageRequest is empty.
+type UsageRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsageRequest) Reset() {
+	*x = UsageRequest{}
+	mi := &file_ringmod_v1_impact_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsageRequest) ProtoMessage() {}
+
+func (x *UsageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_impact_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
+func (*UsageRequest) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_impact_proto_rawDescGZIP(), []int{12}
+}
+
+// UsageResponse says whom and what the cluster has served in the last 30 days.
+type UsageResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of named tokens, people and jobs that downloaded a zip.
+	Readers uint32 `protobuf:"varint,1,opt,name=readers,proto3" json:"readers,omitempty"`
+	// The number of downloaded versions that the audit has found to be gone from their source.
+	GoneVersions uint32 `protobuf:"varint,2,opt,name=gone_versions,json=goneVersions,proto3" json:"gone_versions,omitempty"`
+	// How complete the counts are.
+	Coverage      *Coverage `protobuf:"bytes,3,opt,name=coverage,proto3" json:"coverage,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsageResponse) Reset() {
+	*x = UsageResponse{}
+	mi := &file_ringmod_v1_impact_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsageResponse) ProtoMessage() {}
+
+func (x *UsageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_impact_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
+func (*UsageResponse) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_impact_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *UsageResponse) GetReaders() uint32 {
+	if x != nil {
+		return x.Readers
+	}
+	return 0
+}
+
+func (x *UsageResponse) GetGoneVersions() uint32 {
+	if x != nil {
+		return x.GoneVersions
+	}
+	return 0
+}
+
+func (x *UsageResponse) GetCoverage() *Coverage {
+	if x != nil {
+		return x.Coverage
+	}
+	return nil
+}
+
 var File_ringmod_v1_impact_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_impact_proto_rawDesc = "" +
@@ -1177,10 +1278,16 @@ const file_ringmod_v1_impact_proto_rawDesc = "" +
 	"\x0eFindingHistory\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\x06R\x04keys\x12\x14\n" +
 	"\x05first\x18\x02 \x03(\aR\x05first\x12\x12\n" +
-	"\x04last\x18\x03 \x03(\aR\x04last2\xbc\x02\n" +
+	"\x04last\x18\x03 \x03(\aR\x04last\"\x0e\n" +
+	"\fUsageRequest\"\x80\x01\n" +
+	"\rUsageResponse\x12\x18\n" +
+	"\areaders\x18\x01 \x01(\rR\areaders\x12#\n" +
+	"\rgone_versions\x18\x02 \x01(\rR\fgoneVersions\x120\n" +
+	"\bcoverage\x18\x03 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage2\xfa\x02\n" +
 	"\rImpactService\x12<\n" +
 	"\x05Vulns\x12\x18.ringmod.v1.VulnsRequest\x1a\x19.ringmod.v1.VulnsResponse\x129\n" +
-	"\x04Uses\x12\x17.ringmod.v1.UsesRequest\x1a\x18.ringmod.v1.UsesResponse\x12_\n" +
+	"\x04Uses\x12\x17.ringmod.v1.UsesRequest\x1a\x18.ringmod.v1.UsesResponse\x12<\n" +
+	"\x05Usage\x12\x18.ringmod.v1.UsageRequest\x1a\x19.ringmod.v1.UsageResponse\x12_\n" +
 	"\x10ScanRequirements\x12#.ringmod.v1.ScanRequirementsRequest\x1a$.ringmod.v1.ScanRequirementsResponse0\x01\x12Q\n" +
 	"\fSyncFindings\x12\x1f.ringmod.v1.SyncFindingsRequest\x1a .ringmod.v1.SyncFindingsResponseB7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
 
@@ -1196,7 +1303,7 @@ func file_ringmod_v1_impact_proto_rawDescGZIP() []byte {
 	return file_ringmod_v1_impact_proto_rawDescData
 }
 
-var file_ringmod_v1_impact_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_ringmod_v1_impact_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_ringmod_v1_impact_proto_goTypes = []any{
 	(*VulnsRequest)(nil),             // 0: ringmod.v1.VulnsRequest
 	(*VulnsResponse)(nil),            // 1: ringmod.v1.VulnsResponse
@@ -1210,52 +1317,57 @@ var file_ringmod_v1_impact_proto_goTypes = []any{
 	(*SyncFindingsRequest)(nil),      // 9: ringmod.v1.SyncFindingsRequest
 	(*SyncFindingsResponse)(nil),     // 10: ringmod.v1.SyncFindingsResponse
 	(*FindingHistory)(nil),           // 11: ringmod.v1.FindingHistory
-	(*Viewer)(nil),                   // 12: ringmod.v1.Viewer
-	(*ModuleVersion)(nil),            // 13: ringmod.v1.ModuleVersion
-	(*Coverage)(nil),                 // 14: ringmod.v1.Coverage
-	(*VulnDBInfo)(nil),               // 15: ringmod.v1.VulnDBInfo
-	(*timestamppb.Timestamp)(nil),    // 16: google.protobuf.Timestamp
-	(*Reader)(nil),                   // 17: ringmod.v1.Reader
+	(*UsageRequest)(nil),             // 12: ringmod.v1.UsageRequest
+	(*UsageResponse)(nil),            // 13: ringmod.v1.UsageResponse
+	(*Viewer)(nil),                   // 14: ringmod.v1.Viewer
+	(*ModuleVersion)(nil),            // 15: ringmod.v1.ModuleVersion
+	(*Coverage)(nil),                 // 16: ringmod.v1.Coverage
+	(*VulnDBInfo)(nil),               // 17: ringmod.v1.VulnDBInfo
+	(*timestamppb.Timestamp)(nil),    // 18: google.protobuf.Timestamp
+	(*Reader)(nil),                   // 19: ringmod.v1.Reader
 }
 var file_ringmod_v1_impact_proto_depIdxs = []int32{
-	12, // 0: ringmod.v1.VulnsRequest.viewer:type_name -> ringmod.v1.Viewer
-	13, // 1: ringmod.v1.VulnsRequest.versions:type_name -> ringmod.v1.ModuleVersion
+	14, // 0: ringmod.v1.VulnsRequest.viewer:type_name -> ringmod.v1.Viewer
+	15, // 1: ringmod.v1.VulnsRequest.versions:type_name -> ringmod.v1.ModuleVersion
 	2,  // 2: ringmod.v1.VulnsResponse.findings:type_name -> ringmod.v1.VulnFinding
-	14, // 3: ringmod.v1.VulnsResponse.coverage:type_name -> ringmod.v1.Coverage
-	15, // 4: ringmod.v1.VulnsResponse.database:type_name -> ringmod.v1.VulnDBInfo
-	16, // 5: ringmod.v1.VulnFinding.last_used:type_name -> google.protobuf.Timestamp
-	17, // 6: ringmod.v1.VulnFinding.readers:type_name -> ringmod.v1.Reader
-	13, // 7: ringmod.v1.VulnFinding.required_by:type_name -> ringmod.v1.ModuleVersion
-	16, // 8: ringmod.v1.VulnFinding.exception_expires:type_name -> google.protobuf.Timestamp
-	12, // 9: ringmod.v1.UsesRequest.viewer:type_name -> ringmod.v1.Viewer
+	16, // 3: ringmod.v1.VulnsResponse.coverage:type_name -> ringmod.v1.Coverage
+	17, // 4: ringmod.v1.VulnsResponse.database:type_name -> ringmod.v1.VulnDBInfo
+	18, // 5: ringmod.v1.VulnFinding.last_used:type_name -> google.protobuf.Timestamp
+	19, // 6: ringmod.v1.VulnFinding.readers:type_name -> ringmod.v1.Reader
+	15, // 7: ringmod.v1.VulnFinding.required_by:type_name -> ringmod.v1.ModuleVersion
+	18, // 8: ringmod.v1.VulnFinding.exception_expires:type_name -> google.protobuf.Timestamp
+	14, // 9: ringmod.v1.UsesRequest.viewer:type_name -> ringmod.v1.Viewer
 	5,  // 10: ringmod.v1.UsesResponse.requirements:type_name -> ringmod.v1.Requirement
 	6,  // 11: ringmod.v1.UsesResponse.readers:type_name -> ringmod.v1.VersionReader
-	14, // 12: ringmod.v1.UsesResponse.coverage:type_name -> ringmod.v1.Coverage
-	13, // 13: ringmod.v1.Requirement.by:type_name -> ringmod.v1.ModuleVersion
-	13, // 14: ringmod.v1.Requirement.requires:type_name -> ringmod.v1.ModuleVersion
-	13, // 15: ringmod.v1.Requirement.replaced_by:type_name -> ringmod.v1.ModuleVersion
-	13, // 16: ringmod.v1.Requirement.replaces:type_name -> ringmod.v1.ModuleVersion
-	17, // 17: ringmod.v1.VersionReader.reader:type_name -> ringmod.v1.Reader
-	12, // 18: ringmod.v1.ScanRequirementsRequest.viewer:type_name -> ringmod.v1.Viewer
-	13, // 19: ringmod.v1.ScanRequirementsRequest.modules:type_name -> ringmod.v1.ModuleVersion
-	13, // 20: ringmod.v1.ScanRequirementsRequest.from:type_name -> ringmod.v1.ModuleVersion
+	16, // 12: ringmod.v1.UsesResponse.coverage:type_name -> ringmod.v1.Coverage
+	15, // 13: ringmod.v1.Requirement.by:type_name -> ringmod.v1.ModuleVersion
+	15, // 14: ringmod.v1.Requirement.requires:type_name -> ringmod.v1.ModuleVersion
+	15, // 15: ringmod.v1.Requirement.replaced_by:type_name -> ringmod.v1.ModuleVersion
+	15, // 16: ringmod.v1.Requirement.replaces:type_name -> ringmod.v1.ModuleVersion
+	19, // 17: ringmod.v1.VersionReader.reader:type_name -> ringmod.v1.Reader
+	14, // 18: ringmod.v1.ScanRequirementsRequest.viewer:type_name -> ringmod.v1.Viewer
+	15, // 19: ringmod.v1.ScanRequirementsRequest.modules:type_name -> ringmod.v1.ModuleVersion
+	15, // 20: ringmod.v1.ScanRequirementsRequest.from:type_name -> ringmod.v1.ModuleVersion
 	5,  // 21: ringmod.v1.ScanRequirementsResponse.requirements:type_name -> ringmod.v1.Requirement
-	13, // 22: ringmod.v1.ScanRequirementsResponse.newest:type_name -> ringmod.v1.ModuleVersion
+	15, // 22: ringmod.v1.ScanRequirementsResponse.newest:type_name -> ringmod.v1.ModuleVersion
 	11, // 23: ringmod.v1.SyncFindingsRequest.history:type_name -> ringmod.v1.FindingHistory
 	11, // 24: ringmod.v1.SyncFindingsResponse.history:type_name -> ringmod.v1.FindingHistory
-	0,  // 25: ringmod.v1.ImpactService.Vulns:input_type -> ringmod.v1.VulnsRequest
-	3,  // 26: ringmod.v1.ImpactService.Uses:input_type -> ringmod.v1.UsesRequest
-	7,  // 27: ringmod.v1.ImpactService.ScanRequirements:input_type -> ringmod.v1.ScanRequirementsRequest
-	9,  // 28: ringmod.v1.ImpactService.SyncFindings:input_type -> ringmod.v1.SyncFindingsRequest
-	1,  // 29: ringmod.v1.ImpactService.Vulns:output_type -> ringmod.v1.VulnsResponse
-	4,  // 30: ringmod.v1.ImpactService.Uses:output_type -> ringmod.v1.UsesResponse
-	8,  // 31: ringmod.v1.ImpactService.ScanRequirements:output_type -> ringmod.v1.ScanRequirementsResponse
-	10, // 32: ringmod.v1.ImpactService.SyncFindings:output_type -> ringmod.v1.SyncFindingsResponse
-	29, // [29:33] is the sub-list for method output_type
-	25, // [25:29] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	16, // 25: ringmod.v1.UsageResponse.coverage:type_name -> ringmod.v1.Coverage
+	0,  // 26: ringmod.v1.ImpactService.Vulns:input_type -> ringmod.v1.VulnsRequest
+	3,  // 27: ringmod.v1.ImpactService.Uses:input_type -> ringmod.v1.UsesRequest
+	12, // 28: ringmod.v1.ImpactService.Usage:input_type -> ringmod.v1.UsageRequest
+	7,  // 29: ringmod.v1.ImpactService.ScanRequirements:input_type -> ringmod.v1.ScanRequirementsRequest
+	9,  // 30: ringmod.v1.ImpactService.SyncFindings:input_type -> ringmod.v1.SyncFindingsRequest
+	1,  // 31: ringmod.v1.ImpactService.Vulns:output_type -> ringmod.v1.VulnsResponse
+	4,  // 32: ringmod.v1.ImpactService.Uses:output_type -> ringmod.v1.UsesResponse
+	13, // 33: ringmod.v1.ImpactService.Usage:output_type -> ringmod.v1.UsageResponse
+	8,  // 34: ringmod.v1.ImpactService.ScanRequirements:output_type -> ringmod.v1.ScanRequirementsResponse
+	10, // 35: ringmod.v1.ImpactService.SyncFindings:output_type -> ringmod.v1.SyncFindingsResponse
+	31, // [31:36] is the sub-list for method output_type
+	26, // [26:31] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_impact_proto_init() }
@@ -1272,7 +1384,7 @@ func file_ringmod_v1_impact_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_impact_proto_rawDesc), len(file_ringmod_v1_impact_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -21,6 +21,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	ImpactService_Vulns_FullMethodName            = "/ringmod.v1.ImpactService/Vulns"
 	ImpactService_Uses_FullMethodName             = "/ringmod.v1.ImpactService/Uses"
+	ImpactService_Usage_FullMethodName            = "/ringmod.v1.ImpactService/Usage"
 	ImpactService_ScanRequirements_FullMethodName = "/ringmod.v1.ImpactService/ScanRequirements"
 	ImpactService_SyncFindings_FullMethodName     = "/ringmod.v1.ImpactService/SyncFindings"
 )
@@ -36,6 +37,8 @@ type ImpactServiceClient interface {
 	Vulns(ctx context.Context, in *VulnsRequest, opts ...grpc.CallOption) (*VulnsResponse, error)
 	// Uses returns one page of the users of a module.
 	Uses(ctx context.Context, in *UsesRequest, opts ...grpc.CallOption) (*UsesResponse, error)
+	// Usage counts the readers and the otherwise lost versions of the last 30 days. The result is for admins.
+	Usage(ctx context.Context, in *UsageRequest, opts ...grpc.CallOption) (*UsageResponse, error)
 	// ScanRequirements returns the called node's private modules that require the given modules.
 	// Only nodes may call it.
 	ScanRequirements(ctx context.Context, in *ScanRequirementsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScanRequirementsResponse], error)
@@ -65,6 +68,16 @@ func (c *impactServiceClient) Uses(ctx context.Context, in *UsesRequest, opts ..
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(UsesResponse)
 	err := c.cc.Invoke(ctx, ImpactService_Uses_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *impactServiceClient) Usage(ctx context.Context, in *UsageRequest, opts ...grpc.CallOption) (*UsageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UsageResponse)
+	err := c.cc.Invoke(ctx, ImpactService_Usage_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -111,6 +124,8 @@ type ImpactServiceServer interface {
 	Vulns(context.Context, *VulnsRequest) (*VulnsResponse, error)
 	// Uses returns one page of the users of a module.
 	Uses(context.Context, *UsesRequest) (*UsesResponse, error)
+	// Usage counts the readers and the otherwise lost versions of the last 30 days. The result is for admins.
+	Usage(context.Context, *UsageRequest) (*UsageResponse, error)
 	// ScanRequirements returns the called node's private modules that require the given modules.
 	// Only nodes may call it.
 	ScanRequirements(*ScanRequirementsRequest, grpc.ServerStreamingServer[ScanRequirementsResponse]) error
@@ -131,6 +146,9 @@ func (UnimplementedImpactServiceServer) Vulns(context.Context, *VulnsRequest) (*
 }
 func (UnimplementedImpactServiceServer) Uses(context.Context, *UsesRequest) (*UsesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Uses not implemented")
+}
+func (UnimplementedImpactServiceServer) Usage(context.Context, *UsageRequest) (*UsageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Usage not implemented")
 }
 func (UnimplementedImpactServiceServer) ScanRequirements(*ScanRequirementsRequest, grpc.ServerStreamingServer[ScanRequirementsResponse]) error {
 	return status.Error(codes.Unimplemented, "method ScanRequirements not implemented")
@@ -195,6 +213,24 @@ func _ImpactService_Uses_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ImpactService_Usage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UsageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ImpactServiceServer).Usage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ImpactService_Usage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ImpactServiceServer).Usage(ctx, req.(*UsageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ImpactService_ScanRequirements_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ScanRequirementsRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -238,6 +274,10 @@ var ImpactService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Uses",
 			Handler:    _ImpactService_Uses_Handler,
+		},
+		{
+			MethodName: "Usage",
+			Handler:    _ImpactService_Usage_Handler,
 		},
 		{
 			MethodName: "SyncFindings",

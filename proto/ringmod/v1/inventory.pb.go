@@ -348,7 +348,7 @@ type ListVersionsRequest struct {
 	Viewer *Viewer `protobuf:"bytes,1,opt,name=viewer,proto3" json:"viewer,omitempty"`
 	// Comma-separated GOPRIVATE patterns. Empty matches all modules.
 	Pattern string `protobuf:"bytes,2,opt,name=pattern,proto3" json:"pattern,omitempty"`
-	// A substring of the module path, ignoring case. Empty matches all modules.
+	// Substrings of the module path, separated by spaces, ignoring case. Empty matches all modules.
 	Search string `protobuf:"bytes,3,opt,name=search,proto3" json:"search,omitempty"`
 	// Exact module paths. Empty matches all modules.
 	Modules []string `protobuf:"bytes,4,rep,name=modules,proto3" json:"modules,omitempty"`
@@ -368,7 +368,10 @@ type ListVersionsRequest struct {
 	// Whether modules also match in another letter case and with ".git" suffixes.
 	AnySpelling bool `protobuf:"varint,11,opt,name=any_spelling,json=anySpelling,proto3" json:"any_spelling,omitempty"`
 	// Whether to set InventoryVersion.licenses.
-	Licenses      bool `protobuf:"varint,12,opt,name=licenses,proto3" json:"licenses,omitempty"`
+	Licenses bool `protobuf:"varint,12,opt,name=licenses,proto3" json:"licenses,omitempty"`
+	// The reader whose downloads the caller wants. It requires in_use and readers. The result may have
+	// other readers and their versions too; see catalog.KeepReader.
+	Reader        string `protobuf:"bytes,13,opt,name=reader,proto3" json:"reader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -485,6 +488,13 @@ func (x *ListVersionsRequest) GetLicenses() bool {
 		return x.Licenses
 	}
 	return false
+}
+
+func (x *ListVersionsRequest) GetReader() string {
+	if x != nil {
+		return x.Reader
+	}
+	return ""
 }
 
 // ListVersionsResponse is a page of versions.
@@ -785,14 +795,16 @@ type ListModulesRequest struct {
 	Viewer *Viewer `protobuf:"bytes,1,opt,name=viewer,proto3" json:"viewer,omitempty"`
 	// Comma-separated GOPRIVATE patterns. Empty matches all modules.
 	Pattern string `protobuf:"bytes,2,opt,name=pattern,proto3" json:"pattern,omitempty"`
-	// A substring of the module path, ignoring case. Empty matches all modules.
+	// Substrings of the module path, separated by spaces, ignoring case. Empty matches all modules.
 	Search string `protobuf:"bytes,3,opt,name=search,proto3" json:"search,omitempty"`
 	// The maximum number of modules. 0 means 100, and the limit is 1,000.
 	PageSize uint32 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The next_page_token of the previous page.
 	PageToken string `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Whether to return only modules that match the private patterns or have a published version.
-	Private       bool `protobuf:"varint,6,opt,name=private,proto3" json:"private,omitempty"`
+	Private bool `protobuf:"varint,6,opt,name=private,proto3" json:"private,omitempty"`
+	// Whether to consider only versions that are in use.
+	InUse         bool `protobuf:"varint,7,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -865,6 +877,13 @@ func (x *ListModulesRequest) GetPageToken() string {
 func (x *ListModulesRequest) GetPrivate() bool {
 	if x != nil {
 		return x.Private
+	}
+	return false
+}
+
+func (x *ListModulesRequest) GetInUse() bool {
+	if x != nil {
+		return x.InUse
 	}
 	return false
 }
@@ -945,7 +964,11 @@ type InventoryModule struct {
 	// When a client last requested any version. Absent if none has.
 	LastUsed *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=last_used,json=lastUsed,proto3" json:"last_used,omitempty"`
 	// Whether the module matches the private patterns.
-	Private       bool `protobuf:"varint,5,opt,name=private,proto3" json:"private,omitempty"`
+	Private bool `protobuf:"varint,5,opt,name=private,proto3" json:"private,omitempty"`
+	// The number of those versions of which the cluster has only the go.mod file.
+	GoModOnly uint32 `protobuf:"varint,6,opt,name=go_mod_only,json=goModOnly,proto3" json:"go_mod_only,omitempty"`
+	// Like latest, but of the versions with a zip. Empty if there is none.
+	LatestZip     string `protobuf:"bytes,7,opt,name=latest_zip,json=latestZip,proto3" json:"latest_zip,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1013,6 +1036,20 @@ func (x *InventoryModule) GetPrivate() bool {
 		return x.Private
 	}
 	return false
+}
+
+func (x *InventoryModule) GetGoModOnly() uint32 {
+	if x != nil {
+		return x.GoModOnly
+	}
+	return 0
+}
+
+func (x *InventoryModule) GetLatestZip() string {
+	if x != nil {
+		return x.LatestZip
+	}
+	return ""
 }
 
 // ScanInventoryRequest asks one node for its part of a page.
@@ -1385,7 +1422,7 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\x03Gap\x12-\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x15.ringmod.v1.GapReasonR\x06reason\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\tR\x06member\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xf1\x02\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"\x89\x03\n" +
 	"\x13ListVersionsRequest\x12*\n" +
 	"\x06viewer\x18\x01 \x01(\v2\x12.ringmod.v1.ViewerR\x06viewer\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x16\n" +
@@ -1400,7 +1437,8 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\tdownloads\x18\n" +
 	" \x01(\bR\tdownloads\x12!\n" +
 	"\fany_spelling\x18\v \x01(\bR\vanySpelling\x12\x1a\n" +
-	"\blicenses\x18\f \x01(\bR\blicenses\"\xaa\x01\n" +
+	"\blicenses\x18\f \x01(\bR\blicenses\x12\x16\n" +
+	"\x06reader\x18\r \x01(\tR\x06reader\"\xaa\x01\n" +
 	"\x14ListVersionsResponse\x128\n" +
 	"\bversions\x18\x01 \x03(\v2\x1c.ringmod.v1.InventoryVersionR\bversions\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x120\n" +
@@ -1425,7 +1463,7 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\blicenses\x18\x0f \x01(\v2\x14.ringmod.v1.LicensesR\blicenses\"7\n" +
 	"\x06Reader\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
-	"\blast_day\x18\x02 \x01(\tR\alastDay\"\xc8\x01\n" +
+	"\blast_day\x18\x02 \x01(\tR\alastDay\"\xdf\x01\n" +
 	"\x12ListModulesRequest\x12*\n" +
 	"\x06viewer\x18\x01 \x01(\v2\x12.ringmod.v1.ViewerR\x06viewer\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x16\n" +
@@ -1433,17 +1471,21 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\tpage_size\x18\x04 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x05 \x01(\tR\tpageToken\x12\x18\n" +
-	"\aprivate\x18\x06 \x01(\bR\aprivate\"\xa6\x01\n" +
+	"\aprivate\x18\x06 \x01(\bR\aprivate\x12\x15\n" +
+	"\x06in_use\x18\a \x01(\bR\x05inUse\"\xa6\x01\n" +
 	"\x13ListModulesResponse\x125\n" +
 	"\amodules\x18\x01 \x03(\v2\x1b.ringmod.v1.InventoryModuleR\amodules\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x120\n" +
-	"\bcoverage\x18\x03 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"\xb0\x01\n" +
+	"\bcoverage\x18\x03 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"\xef\x01\n" +
 	"\x0fInventoryModule\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x1a\n" +
 	"\bversions\x18\x02 \x01(\rR\bversions\x12\x16\n" +
 	"\x06latest\x18\x03 \x01(\tR\x06latest\x127\n" +
 	"\tlast_used\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\blastUsed\x12\x18\n" +
-	"\aprivate\x18\x05 \x01(\bR\aprivate\"\xf9\x01\n" +
+	"\aprivate\x18\x05 \x01(\bR\aprivate\x12\x1e\n" +
+	"\vgo_mod_only\x18\x06 \x01(\rR\tgoModOnly\x12\x1d\n" +
+	"\n" +
+	"latest_zip\x18\a \x01(\tR\tlatestZip\"\xf9\x01\n" +
 	"\x14ScanInventoryRequest\x125\n" +
 	"\x05query\x18\x01 \x01(\v2\x1f.ringmod.v1.ListVersionsRequestR\x05query\x123\n" +
 	"\x05after\x18\x02 \x01(\v2\x1d.ringmod.v1.InventoryPositionR\x05after\x12\x1a\n" +

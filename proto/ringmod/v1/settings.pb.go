@@ -114,7 +114,9 @@ type SettingsRevision struct {
 	// Where its parts come from. Unset by older releases, whose revisions count as changing all parts.
 	Origins *SettingsOrigins `protobuf:"bytes,11,opt,name=origins,proto3" json:"origins,omitempty"`
 	// The static tokens that it or an earlier revision has revoked.
-	Revoked       *RevokedTokens `protobuf:"bytes,12,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	Revoked *RevokedTokens `protobuf:"bytes,12,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	// The static tokens in the token file that EditTokens has added. Unset by releases up to 0.9.0.
+	Created       *CreatedTokens `protobuf:"bytes,13,opt,name=created,proto3" json:"created,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -233,6 +235,59 @@ func (x *SettingsRevision) GetRevoked() *RevokedTokens {
 	return nil
 }
 
+func (x *SettingsRevision) GetCreated() *CreatedTokens {
+	if x != nil {
+		return x.Created
+	}
+	return nil
+}
+
+// CreatedTokens lists static tokens that no applied file has.
+type CreatedTokens struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in RevokedTokens.
+	Hashes        []uint64 `protobuf:"fixed64,1,rep,packed,name=hashes,proto3" json:"hashes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreatedTokens) Reset() {
+	*x = CreatedTokens{}
+	mi := &file_ringmod_v1_settings_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreatedTokens) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreatedTokens) ProtoMessage() {}
+
+func (x *CreatedTokens) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_settings_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreatedTokens.ProtoReflect.Descriptor instead.
+func (*CreatedTokens) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *CreatedTokens) GetHashes() []uint64 {
+	if x != nil {
+		return x.Hashes
+	}
+	return nil
+}
+
 // RevokedTokens is a bounded list of static tokens that were removed from the token file.
 type RevokedTokens struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -244,7 +299,7 @@ type RevokedTokens struct {
 
 func (x *RevokedTokens) Reset() {
 	*x = RevokedTokens{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[1]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -256,7 +311,7 @@ func (x *RevokedTokens) String() string {
 func (*RevokedTokens) ProtoMessage() {}
 
 func (x *RevokedTokens) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[1]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -269,7 +324,7 @@ func (x *RevokedTokens) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedTokens.ProtoReflect.Descriptor instead.
 func (*RevokedTokens) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{1}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *RevokedTokens) GetHashes() []uint64 {
@@ -295,7 +350,7 @@ type SettingsOrigins struct {
 
 func (x *SettingsOrigins) Reset() {
 	*x = SettingsOrigins{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[2]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -307,7 +362,7 @@ func (x *SettingsOrigins) String() string {
 func (*SettingsOrigins) ProtoMessage() {}
 
 func (x *SettingsOrigins) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[2]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -320,7 +375,7 @@ func (x *SettingsOrigins) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsOrigins.ProtoReflect.Descriptor instead.
 func (*SettingsOrigins) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{2}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SettingsOrigins) GetTokens() uint64 {
@@ -361,7 +416,7 @@ type SigningKey struct {
 
 func (x *SigningKey) Reset() {
 	*x = SigningKey{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[3]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -373,7 +428,7 @@ func (x *SigningKey) String() string {
 func (*SigningKey) ProtoMessage() {}
 
 func (x *SigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[3]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -386,7 +441,7 @@ func (x *SigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SigningKey.ProtoReflect.Descriptor instead.
 func (*SigningKey) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{3}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SigningKey) GetId() uint64 {
@@ -436,7 +491,7 @@ type SettingsUpdate struct {
 
 func (x *SettingsUpdate) Reset() {
 	*x = SettingsUpdate{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[4]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -448,7 +503,7 @@ func (x *SettingsUpdate) String() string {
 func (*SettingsUpdate) ProtoMessage() {}
 
 func (x *SettingsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[4]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -461,7 +516,7 @@ func (x *SettingsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsUpdate.ProtoReflect.Descriptor instead.
 func (*SettingsUpdate) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{4}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SettingsUpdate) GetRevisions() []*SettingsRevision {
@@ -543,7 +598,7 @@ type SettingsSummary struct {
 
 func (x *SettingsSummary) Reset() {
 	*x = SettingsSummary{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[5]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -555,7 +610,7 @@ func (x *SettingsSummary) String() string {
 func (*SettingsSummary) ProtoMessage() {}
 
 func (x *SettingsSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[5]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -568,7 +623,7 @@ func (x *SettingsSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsSummary.ProtoReflect.Descriptor instead.
 func (*SettingsSummary) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{5}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SettingsSummary) GetCurrent() []uint64 {
@@ -718,7 +773,7 @@ type ApplySettingsRequest struct {
 
 func (x *ApplySettingsRequest) Reset() {
 	*x = ApplySettingsRequest{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[6]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -730,7 +785,7 @@ func (x *ApplySettingsRequest) String() string {
 func (*ApplySettingsRequest) ProtoMessage() {}
 
 func (x *ApplySettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[6]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -743,7 +798,7 @@ func (x *ApplySettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplySettingsRequest.ProtoReflect.Descriptor instead.
 func (*ApplySettingsRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{6}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ApplySettingsRequest) GetTokens() string {
@@ -838,7 +893,7 @@ type ApplySettingsResponse struct {
 
 func (x *ApplySettingsResponse) Reset() {
 	*x = ApplySettingsResponse{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[7]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -850,7 +905,7 @@ func (x *ApplySettingsResponse) String() string {
 func (*ApplySettingsResponse) ProtoMessage() {}
 
 func (x *ApplySettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[7]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -863,7 +918,7 @@ func (x *ApplySettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplySettingsResponse.ProtoReflect.Descriptor instead.
 func (*ApplySettingsResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{7}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ApplySettingsResponse) GetNumber() uint64 {
@@ -936,6 +991,317 @@ func (x *ApplySettingsResponse) GetConfirmedTokens() []string {
 	return nil
 }
 
+// EditTokensRequest is the request of SettingsService.EditTokens. It has either create or revoke.
+type EditTokensRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The line to add, with the hash of its token.
+	Create string `protobuf:"bytes,1,opt,name=create,proto3" json:"create,omitempty"`
+	// The names or shortened hashes of the tokens to remove.
+	Revoke []string `protobuf:"bytes,2,rep,name=revoke,proto3" json:"revoke,omitempty"`
+	// Why the tokens change.
+	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	// If true, only report the changes.
+	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// If true, create the first token although gateways serve clients without one.
+	Force         bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EditTokensRequest) Reset() {
+	*x = EditTokensRequest{}
+	mi := &file_ringmod_v1_settings_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EditTokensRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EditTokensRequest) ProtoMessage() {}
+
+func (x *EditTokensRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_settings_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EditTokensRequest.ProtoReflect.Descriptor instead.
+func (*EditTokensRequest) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *EditTokensRequest) GetCreate() string {
+	if x != nil {
+		return x.Create
+	}
+	return ""
+}
+
+func (x *EditTokensRequest) GetRevoke() []string {
+	if x != nil {
+		return x.Revoke
+	}
+	return nil
+}
+
+func (x *EditTokensRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *EditTokensRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *EditTokensRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+// EditTokensResponse is the response of SettingsService.EditTokens.
+type EditTokensResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The result of the last attempt, with the changes of all.
+	Result *ApplySettingsResponse `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
+	// The new token. Only 'ringmod token create' sets it, because nodes never learn it.
+	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EditTokensResponse) Reset() {
+	*x = EditTokensResponse{}
+	mi := &file_ringmod_v1_settings_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EditTokensResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EditTokensResponse) ProtoMessage() {}
+
+func (x *EditTokensResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_settings_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EditTokensResponse.ProtoReflect.Descriptor instead.
+func (*EditTokensResponse) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *EditTokensResponse) GetResult() *ApplySettingsResponse {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+func (x *EditTokensResponse) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+// ListTokensRequest is the request of SettingsService.ListTokens.
+type ListTokensRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTokensRequest) Reset() {
+	*x = ListTokensRequest{}
+	mi := &file_ringmod_v1_settings_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTokensRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTokensRequest) ProtoMessage() {}
+
+func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_settings_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
+func (*ListTokensRequest) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{11}
+}
+
+// ListTokensResponse is the response of SettingsService.ListTokens.
+type ListTokensResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The lines, in the order of the file.
+	Tokens []*TokenLine `protobuf:"bytes,1,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	// The nodes that did not respond, and may have later revisions.
+	Unreachable   []string `protobuf:"bytes,2,rep,name=unreachable,proto3" json:"unreachable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTokensResponse) Reset() {
+	*x = ListTokensResponse{}
+	mi := &file_ringmod_v1_settings_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTokensResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTokensResponse) ProtoMessage() {}
+
+func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_settings_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
+func (*ListTokensResponse) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ListTokensResponse) GetTokens() []*TokenLine {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
+func (x *ListTokensResponse) GetUnreachable() []string {
+	if x != nil {
+		return x.Unreachable
+	}
+	return nil
+}
+
+// TokenLine is a line of the token file that grants access.
+type TokenLine struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The shortened hash of a static token, the issuer of OIDC tokens, or "-" for anonymous clients.
+	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// The patterns of the modules that it may read.
+	Modules string `protobuf:"bytes,3,opt,name=modules,proto3" json:"modules,omitempty"`
+	// Its other fields, such as admin or expires=2030-01-31.
+	Options []string `protobuf:"bytes,4,rep,name=options,proto3" json:"options,omitempty"`
+	// Whether 'ringmod token create' has added it.
+	Created       bool `protobuf:"varint,5,opt,name=created,proto3" json:"created,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TokenLine) Reset() {
+	*x = TokenLine{}
+	mi := &file_ringmod_v1_settings_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TokenLine) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TokenLine) ProtoMessage() {}
+
+func (x *TokenLine) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_settings_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TokenLine.ProtoReflect.Descriptor instead.
+func (*TokenLine) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *TokenLine) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TokenLine) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *TokenLine) GetModules() string {
+	if x != nil {
+		return x.Modules
+	}
+	return ""
+}
+
+func (x *TokenLine) GetOptions() []string {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+func (x *TokenLine) GetCreated() bool {
+	if x != nil {
+		return x.Created
+	}
+	return false
+}
+
 // SettingsMember is a member's result of a change.
 type SettingsMember struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -953,7 +1319,7 @@ type SettingsMember struct {
 
 func (x *SettingsMember) Reset() {
 	*x = SettingsMember{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[8]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -965,7 +1331,7 @@ func (x *SettingsMember) String() string {
 func (*SettingsMember) ProtoMessage() {}
 
 func (x *SettingsMember) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[8]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -978,7 +1344,7 @@ func (x *SettingsMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsMember.ProtoReflect.Descriptor instead.
 func (*SettingsMember) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{8}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SettingsMember) GetId() string {
@@ -1020,7 +1386,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[9]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1032,7 +1398,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[9]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1411,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{9}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetSettingsRequest) GetNumber() uint64 {
@@ -1074,7 +1440,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[10]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1086,7 +1452,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[10]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1099,7 +1465,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{10}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetSettingsResponse) GetRevision() *SettingsRevision {
@@ -1152,7 +1518,7 @@ type SyncSettingsRequest struct {
 
 func (x *SyncSettingsRequest) Reset() {
 	*x = SyncSettingsRequest{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[11]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1164,7 +1530,7 @@ func (x *SyncSettingsRequest) String() string {
 func (*SyncSettingsRequest) ProtoMessage() {}
 
 func (x *SyncSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[11]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1177,7 +1543,7 @@ func (x *SyncSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSettingsRequest.ProtoReflect.Descriptor instead.
 func (*SyncSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{11}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SyncSettingsRequest) GetHave() []uint64 {
@@ -1218,7 +1584,7 @@ type SyncSettingsResponse struct {
 
 func (x *SyncSettingsResponse) Reset() {
 	*x = SyncSettingsResponse{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[12]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1230,7 +1596,7 @@ func (x *SyncSettingsResponse) String() string {
 func (*SyncSettingsResponse) ProtoMessage() {}
 
 func (x *SyncSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[12]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1243,7 +1609,7 @@ func (x *SyncSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSettingsResponse.ProtoReflect.Descriptor instead.
 func (*SyncSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{12}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SyncSettingsResponse) GetHave() []uint64 {
@@ -1291,7 +1657,7 @@ type TokensStatus struct {
 
 func (x *TokensStatus) Reset() {
 	*x = TokensStatus{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[13]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1303,7 +1669,7 @@ func (x *TokensStatus) String() string {
 func (*TokensStatus) ProtoMessage() {}
 
 func (x *TokensStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[13]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1316,7 +1682,7 @@ func (x *TokensStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokensStatus.ProtoReflect.Descriptor instead.
 func (*TokensStatus) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{13}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TokensStatus) GetDigest() string {
@@ -1360,7 +1726,7 @@ type LoadFailure struct {
 
 func (x *LoadFailure) Reset() {
 	*x = LoadFailure{}
-	mi := &file_ringmod_v1_settings_proto_msgTypes[14]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1372,7 +1738,7 @@ func (x *LoadFailure) String() string {
 func (*LoadFailure) ProtoMessage() {}
 
 func (x *LoadFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_settings_proto_msgTypes[14]
+	mi := &file_ringmod_v1_settings_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1385,7 +1751,7 @@ func (x *LoadFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadFailure.ProtoReflect.Descriptor instead.
 func (*LoadFailure) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{14}
+	return file_ringmod_v1_settings_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LoadFailure) GetName() string {
@@ -1407,7 +1773,7 @@ var File_ringmod_v1_settings_proto protoreflect.FileDescriptor
 const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\n" +
 	"\x19ringmod/v1/settings.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17ringmod/v1/change.proto\"\x84\x03\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17ringmod/v1/change.proto\"\xb9\x03\n" +
 	"\x10SettingsRevision\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x1a\n" +
@@ -1421,7 +1787,10 @@ const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\brestored\x18\n" +
 	" \x01(\bR\brestored\x125\n" +
 	"\aorigins\x18\v \x01(\v2\x1b.ringmod.v1.SettingsOriginsR\aorigins\x123\n" +
-	"\arevoked\x18\f \x01(\v2\x19.ringmod.v1.RevokedTokensR\arevoked\"'\n" +
+	"\arevoked\x18\f \x01(\v2\x19.ringmod.v1.RevokedTokensR\arevoked\x123\n" +
+	"\acreated\x18\r \x01(\v2\x19.ringmod.v1.CreatedTokensR\acreated\"'\n" +
+	"\rCreatedTokens\x12\x16\n" +
+	"\x06hashes\x18\x01 \x03(\x06R\x06hashes\"'\n" +
 	"\rRevokedTokens\x12\x16\n" +
 	"\x06hashes\x18\x01 \x03(\x06R\x06hashes\"S\n" +
 	"\x0fSettingsOrigins\x12\x16\n" +
@@ -1487,7 +1856,26 @@ const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\x05notes\x18\b \x03(\tR\x05notes\x12)\n" +
 	"\x10checked_revision\x18\t \x01(\bR\x0fcheckedRevision\x12)\n" +
 	"\x10confirmed_tokens\x18\n" +
-	" \x03(\tR\x0fconfirmedTokens\"\x84\x01\n" +
+	" \x03(\tR\x0fconfirmedTokens\"\x8a\x01\n" +
+	"\x11EditTokensRequest\x12\x16\n" +
+	"\x06create\x18\x01 \x01(\tR\x06create\x12\x16\n" +
+	"\x06revoke\x18\x02 \x03(\tR\x06revoke\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x17\n" +
+	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12\x14\n" +
+	"\x05force\x18\x05 \x01(\bR\x05force\"j\n" +
+	"\x12EditTokensResponse\x129\n" +
+	"\x06result\x18\x01 \x01(\v2!.ringmod.v1.ApplySettingsResponseR\x06result\x12\x19\n" +
+	"\x05token\x18\x02 \x01(\tB\x03\x80\x01\x01R\x05token\"\x13\n" +
+	"\x11ListTokensRequest\"e\n" +
+	"\x12ListTokensResponse\x12-\n" +
+	"\x06tokens\x18\x01 \x03(\v2\x15.ringmod.v1.TokenLineR\x06tokens\x12 \n" +
+	"\vunreachable\x18\x02 \x03(\tR\vunreachable\"\x83\x01\n" +
+	"\tTokenLine\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12\x18\n" +
+	"\amodules\x18\x03 \x01(\tR\amodules\x12\x18\n" +
+	"\aoptions\x18\x04 \x03(\tR\aoptions\x12\x18\n" +
+	"\acreated\x18\x05 \x01(\bR\acreated\"\x84\x01\n" +
 	"\x0eSettingsMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\agateway\x18\x02 \x01(\bR\agateway\x122\n" +
@@ -1524,9 +1912,13 @@ const file_ringmod_v1_settings_proto_rawDesc = "" +
 	"\x18SETTINGS_RESULT_OWN_FILE\x10\x03\x12\x1c\n" +
 	"\x18SETTINGS_RESULT_INTENDED\x10\x04\x12\x1c\n" +
 	"\x18SETTINGS_RESULT_CONFLICT\x10\x05\x12\x1a\n" +
-	"\x16SETTINGS_RESULT_FAILED\x10\x06\"\x04\b\x02\x10\x02*\x1bSETTINGS_RESULT_OLD_RELEASE2\x8a\x02\n" +
+	"\x16SETTINGS_RESULT_FAILED\x10\x06\"\x04\b\x02\x10\x02*\x1bSETTINGS_RESULT_OLD_RELEASE2\xa4\x03\n" +
 	"\x0fSettingsService\x12T\n" +
-	"\rApplySettings\x12 .ringmod.v1.ApplySettingsRequest\x1a!.ringmod.v1.ApplySettingsResponse\x12N\n" +
+	"\rApplySettings\x12 .ringmod.v1.ApplySettingsRequest\x1a!.ringmod.v1.ApplySettingsResponse\x12K\n" +
+	"\n" +
+	"EditTokens\x12\x1d.ringmod.v1.EditTokensRequest\x1a\x1e.ringmod.v1.EditTokensResponse\x12K\n" +
+	"\n" +
+	"ListTokens\x12\x1d.ringmod.v1.ListTokensRequest\x1a\x1e.ringmod.v1.ListTokensResponse\x12N\n" +
 	"\vGetSettings\x12\x1e.ringmod.v1.GetSettingsRequest\x1a\x1f.ringmod.v1.GetSettingsResponse\x12Q\n" +
 	"\fSyncSettings\x12\x1f.ringmod.v1.SyncSettingsRequest\x1a .ringmod.v1.SyncSettingsResponseB7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
 
@@ -1543,58 +1935,71 @@ func file_ringmod_v1_settings_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_settings_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_ringmod_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_ringmod_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_ringmod_v1_settings_proto_goTypes = []any{
 	(SettingsResult)(0),           // 0: ringmod.v1.SettingsResult
 	(*SettingsRevision)(nil),      // 1: ringmod.v1.SettingsRevision
-	(*RevokedTokens)(nil),         // 2: ringmod.v1.RevokedTokens
-	(*SettingsOrigins)(nil),       // 3: ringmod.v1.SettingsOrigins
-	(*SigningKey)(nil),            // 4: ringmod.v1.SigningKey
-	(*SettingsUpdate)(nil),        // 5: ringmod.v1.SettingsUpdate
-	(*SettingsSummary)(nil),       // 6: ringmod.v1.SettingsSummary
-	(*ApplySettingsRequest)(nil),  // 7: ringmod.v1.ApplySettingsRequest
-	(*ApplySettingsResponse)(nil), // 8: ringmod.v1.ApplySettingsResponse
-	(*SettingsMember)(nil),        // 9: ringmod.v1.SettingsMember
-	(*GetSettingsRequest)(nil),    // 10: ringmod.v1.GetSettingsRequest
-	(*GetSettingsResponse)(nil),   // 11: ringmod.v1.GetSettingsResponse
-	(*SyncSettingsRequest)(nil),   // 12: ringmod.v1.SyncSettingsRequest
-	(*SyncSettingsResponse)(nil),  // 13: ringmod.v1.SyncSettingsResponse
-	(*TokensStatus)(nil),          // 14: ringmod.v1.TokensStatus
-	(*LoadFailure)(nil),           // 15: ringmod.v1.LoadFailure
-	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
-	(*ChangeSync)(nil),            // 18: ringmod.v1.ChangeSync
+	(*CreatedTokens)(nil),         // 2: ringmod.v1.CreatedTokens
+	(*RevokedTokens)(nil),         // 3: ringmod.v1.RevokedTokens
+	(*SettingsOrigins)(nil),       // 4: ringmod.v1.SettingsOrigins
+	(*SigningKey)(nil),            // 5: ringmod.v1.SigningKey
+	(*SettingsUpdate)(nil),        // 6: ringmod.v1.SettingsUpdate
+	(*SettingsSummary)(nil),       // 7: ringmod.v1.SettingsSummary
+	(*ApplySettingsRequest)(nil),  // 8: ringmod.v1.ApplySettingsRequest
+	(*ApplySettingsResponse)(nil), // 9: ringmod.v1.ApplySettingsResponse
+	(*EditTokensRequest)(nil),     // 10: ringmod.v1.EditTokensRequest
+	(*EditTokensResponse)(nil),    // 11: ringmod.v1.EditTokensResponse
+	(*ListTokensRequest)(nil),     // 12: ringmod.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),    // 13: ringmod.v1.ListTokensResponse
+	(*TokenLine)(nil),             // 14: ringmod.v1.TokenLine
+	(*SettingsMember)(nil),        // 15: ringmod.v1.SettingsMember
+	(*GetSettingsRequest)(nil),    // 16: ringmod.v1.GetSettingsRequest
+	(*GetSettingsResponse)(nil),   // 17: ringmod.v1.GetSettingsResponse
+	(*SyncSettingsRequest)(nil),   // 18: ringmod.v1.SyncSettingsRequest
+	(*SyncSettingsResponse)(nil),  // 19: ringmod.v1.SyncSettingsResponse
+	(*TokensStatus)(nil),          // 20: ringmod.v1.TokensStatus
+	(*LoadFailure)(nil),           // 21: ringmod.v1.LoadFailure
+	(*timestamppb.Timestamp)(nil), // 22: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 23: google.protobuf.Duration
+	(*ChangeSync)(nil),            // 24: ringmod.v1.ChangeSync
 }
 var file_ringmod_v1_settings_proto_depIdxs = []int32{
-	16, // 0: ringmod.v1.SettingsRevision.time:type_name -> google.protobuf.Timestamp
-	3,  // 1: ringmod.v1.SettingsRevision.origins:type_name -> ringmod.v1.SettingsOrigins
-	2,  // 2: ringmod.v1.SettingsRevision.revoked:type_name -> ringmod.v1.RevokedTokens
-	16, // 3: ringmod.v1.SigningKey.created:type_name -> google.protobuf.Timestamp
-	1,  // 4: ringmod.v1.SettingsUpdate.revisions:type_name -> ringmod.v1.SettingsRevision
-	4,  // 5: ringmod.v1.SettingsUpdate.keys:type_name -> ringmod.v1.SigningKey
-	17, // 6: ringmod.v1.SettingsSummary.unchanged_for:type_name -> google.protobuf.Duration
-	9,  // 7: ringmod.v1.ApplySettingsResponse.members:type_name -> ringmod.v1.SettingsMember
-	0,  // 8: ringmod.v1.SettingsMember.result:type_name -> ringmod.v1.SettingsResult
-	1,  // 9: ringmod.v1.GetSettingsResponse.revision:type_name -> ringmod.v1.SettingsRevision
-	1,  // 10: ringmod.v1.GetSettingsResponse.history:type_name -> ringmod.v1.SettingsRevision
-	5,  // 11: ringmod.v1.SyncSettingsRequest.update:type_name -> ringmod.v1.SettingsUpdate
-	18, // 12: ringmod.v1.SyncSettingsRequest.changes:type_name -> ringmod.v1.ChangeSync
-	5,  // 13: ringmod.v1.SyncSettingsResponse.update:type_name -> ringmod.v1.SettingsUpdate
-	6,  // 14: ringmod.v1.SyncSettingsResponse.summary:type_name -> ringmod.v1.SettingsSummary
-	18, // 15: ringmod.v1.SyncSettingsResponse.changes:type_name -> ringmod.v1.ChangeSync
-	17, // 16: ringmod.v1.TokensStatus.unchanged_for:type_name -> google.protobuf.Duration
-	15, // 17: ringmod.v1.TokensStatus.issuers:type_name -> ringmod.v1.LoadFailure
-	7,  // 18: ringmod.v1.SettingsService.ApplySettings:input_type -> ringmod.v1.ApplySettingsRequest
-	10, // 19: ringmod.v1.SettingsService.GetSettings:input_type -> ringmod.v1.GetSettingsRequest
-	12, // 20: ringmod.v1.SettingsService.SyncSettings:input_type -> ringmod.v1.SyncSettingsRequest
-	8,  // 21: ringmod.v1.SettingsService.ApplySettings:output_type -> ringmod.v1.ApplySettingsResponse
-	11, // 22: ringmod.v1.SettingsService.GetSettings:output_type -> ringmod.v1.GetSettingsResponse
-	13, // 23: ringmod.v1.SettingsService.SyncSettings:output_type -> ringmod.v1.SyncSettingsResponse
-	21, // [21:24] is the sub-list for method output_type
-	18, // [18:21] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	22, // 0: ringmod.v1.SettingsRevision.time:type_name -> google.protobuf.Timestamp
+	4,  // 1: ringmod.v1.SettingsRevision.origins:type_name -> ringmod.v1.SettingsOrigins
+	3,  // 2: ringmod.v1.SettingsRevision.revoked:type_name -> ringmod.v1.RevokedTokens
+	2,  // 3: ringmod.v1.SettingsRevision.created:type_name -> ringmod.v1.CreatedTokens
+	22, // 4: ringmod.v1.SigningKey.created:type_name -> google.protobuf.Timestamp
+	1,  // 5: ringmod.v1.SettingsUpdate.revisions:type_name -> ringmod.v1.SettingsRevision
+	5,  // 6: ringmod.v1.SettingsUpdate.keys:type_name -> ringmod.v1.SigningKey
+	23, // 7: ringmod.v1.SettingsSummary.unchanged_for:type_name -> google.protobuf.Duration
+	15, // 8: ringmod.v1.ApplySettingsResponse.members:type_name -> ringmod.v1.SettingsMember
+	9,  // 9: ringmod.v1.EditTokensResponse.result:type_name -> ringmod.v1.ApplySettingsResponse
+	14, // 10: ringmod.v1.ListTokensResponse.tokens:type_name -> ringmod.v1.TokenLine
+	0,  // 11: ringmod.v1.SettingsMember.result:type_name -> ringmod.v1.SettingsResult
+	1,  // 12: ringmod.v1.GetSettingsResponse.revision:type_name -> ringmod.v1.SettingsRevision
+	1,  // 13: ringmod.v1.GetSettingsResponse.history:type_name -> ringmod.v1.SettingsRevision
+	6,  // 14: ringmod.v1.SyncSettingsRequest.update:type_name -> ringmod.v1.SettingsUpdate
+	24, // 15: ringmod.v1.SyncSettingsRequest.changes:type_name -> ringmod.v1.ChangeSync
+	6,  // 16: ringmod.v1.SyncSettingsResponse.update:type_name -> ringmod.v1.SettingsUpdate
+	7,  // 17: ringmod.v1.SyncSettingsResponse.summary:type_name -> ringmod.v1.SettingsSummary
+	24, // 18: ringmod.v1.SyncSettingsResponse.changes:type_name -> ringmod.v1.ChangeSync
+	23, // 19: ringmod.v1.TokensStatus.unchanged_for:type_name -> google.protobuf.Duration
+	21, // 20: ringmod.v1.TokensStatus.issuers:type_name -> ringmod.v1.LoadFailure
+	8,  // 21: ringmod.v1.SettingsService.ApplySettings:input_type -> ringmod.v1.ApplySettingsRequest
+	10, // 22: ringmod.v1.SettingsService.EditTokens:input_type -> ringmod.v1.EditTokensRequest
+	12, // 23: ringmod.v1.SettingsService.ListTokens:input_type -> ringmod.v1.ListTokensRequest
+	16, // 24: ringmod.v1.SettingsService.GetSettings:input_type -> ringmod.v1.GetSettingsRequest
+	18, // 25: ringmod.v1.SettingsService.SyncSettings:input_type -> ringmod.v1.SyncSettingsRequest
+	9,  // 26: ringmod.v1.SettingsService.ApplySettings:output_type -> ringmod.v1.ApplySettingsResponse
+	11, // 27: ringmod.v1.SettingsService.EditTokens:output_type -> ringmod.v1.EditTokensResponse
+	13, // 28: ringmod.v1.SettingsService.ListTokens:output_type -> ringmod.v1.ListTokensResponse
+	17, // 29: ringmod.v1.SettingsService.GetSettings:output_type -> ringmod.v1.GetSettingsResponse
+	19, // 30: ringmod.v1.SettingsService.SyncSettings:output_type -> ringmod.v1.SyncSettingsResponse
+	26, // [26:31] is the sub-list for method output_type
+	21, // [21:26] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_settings_proto_init() }
@@ -1603,14 +2008,14 @@ func file_ringmod_v1_settings_proto_init() {
 		return
 	}
 	file_ringmod_v1_change_proto_init()
-	file_ringmod_v1_settings_proto_msgTypes[6].OneofWrappers = []any{}
+	file_ringmod_v1_settings_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_settings_proto_rawDesc), len(file_ringmod_v1_settings_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   15,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

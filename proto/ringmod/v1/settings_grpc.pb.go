@@ -20,6 +20,8 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	SettingsService_ApplySettings_FullMethodName = "/ringmod.v1.SettingsService/ApplySettings"
+	SettingsService_EditTokens_FullMethodName    = "/ringmod.v1.SettingsService/EditTokens"
+	SettingsService_ListTokens_FullMethodName    = "/ringmod.v1.SettingsService/ListTokens"
 	SettingsService_GetSettings_FullMethodName   = "/ringmod.v1.SettingsService/GetSettings"
 	SettingsService_SyncSettings_FullMethodName  = "/ringmod.v1.SettingsService/SyncSettings"
 )
@@ -37,6 +39,14 @@ type SettingsServiceClient interface {
 	// if_revision, if the request removes a file that a running gateway requires, or if it
 	// needs force.
 	ApplySettings(ctx context.Context, in *ApplySettingsRequest, opts ...grpc.CallOption) (*ApplySettingsResponse, error)
+	// EditTokens adds or removes static tokens, and waits for all members. It repeats the edit
+	// if a concurrent change conflicts with it.
+	//
+	// Errors: InvalidArgument for an invalid line; NotFound for a token that the stored revisions
+	// lack; FailedPrecondition if the settings are lost, or if a new token might not work.
+	EditTokens(ctx context.Context, in *EditTokensRequest, opts ...grpc.CallOption) (*EditTokensResponse, error)
+	// ListTokens returns the lines of the token file that grant access, without their secrets.
+	ListTokens(ctx context.Context, in *ListTokensRequest, opts ...grpc.CallOption) (*ListTokensResponse, error)
 	// GetSettings lists the revisions, and returns the content of one without its secrets.
 	//
 	// Errors: NotFound if there is no such revision.
@@ -57,6 +67,26 @@ func (c *settingsServiceClient) ApplySettings(ctx context.Context, in *ApplySett
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ApplySettingsResponse)
 	err := c.cc.Invoke(ctx, SettingsService_ApplySettings_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *settingsServiceClient) EditTokens(ctx context.Context, in *EditTokensRequest, opts ...grpc.CallOption) (*EditTokensResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EditTokensResponse)
+	err := c.cc.Invoke(ctx, SettingsService_EditTokens_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *settingsServiceClient) ListTokens(ctx context.Context, in *ListTokensRequest, opts ...grpc.CallOption) (*ListTokensResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListTokensResponse)
+	err := c.cc.Invoke(ctx, SettingsService_ListTokens_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -96,6 +126,14 @@ type SettingsServiceServer interface {
 	// if_revision, if the request removes a file that a running gateway requires, or if it
 	// needs force.
 	ApplySettings(context.Context, *ApplySettingsRequest) (*ApplySettingsResponse, error)
+	// EditTokens adds or removes static tokens, and waits for all members. It repeats the edit
+	// if a concurrent change conflicts with it.
+	//
+	// Errors: InvalidArgument for an invalid line; NotFound for a token that the stored revisions
+	// lack; FailedPrecondition if the settings are lost, or if a new token might not work.
+	EditTokens(context.Context, *EditTokensRequest) (*EditTokensResponse, error)
+	// ListTokens returns the lines of the token file that grant access, without their secrets.
+	ListTokens(context.Context, *ListTokensRequest) (*ListTokensResponse, error)
 	// GetSettings lists the revisions, and returns the content of one without its secrets.
 	//
 	// Errors: NotFound if there is no such revision.
@@ -114,6 +152,12 @@ type UnimplementedSettingsServiceServer struct{}
 
 func (UnimplementedSettingsServiceServer) ApplySettings(context.Context, *ApplySettingsRequest) (*ApplySettingsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ApplySettings not implemented")
+}
+func (UnimplementedSettingsServiceServer) EditTokens(context.Context, *EditTokensRequest) (*EditTokensResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EditTokens not implemented")
+}
+func (UnimplementedSettingsServiceServer) ListTokens(context.Context, *ListTokensRequest) (*ListTokensResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListTokens not implemented")
 }
 func (UnimplementedSettingsServiceServer) GetSettings(context.Context, *GetSettingsRequest) (*GetSettingsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetSettings not implemented")
@@ -156,6 +200,42 @@ func _SettingsService_ApplySettings_Handler(srv interface{}, ctx context.Context
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(SettingsServiceServer).ApplySettings(ctx, req.(*ApplySettingsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _SettingsService_EditTokens_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EditTokensRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SettingsServiceServer).EditTokens(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SettingsService_EditTokens_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SettingsServiceServer).EditTokens(ctx, req.(*EditTokensRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _SettingsService_ListTokens_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListTokensRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SettingsServiceServer).ListTokens(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SettingsService_ListTokens_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SettingsServiceServer).ListTokens(ctx, req.(*ListTokensRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -206,6 +286,14 @@ var SettingsService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ApplySettings",
 			Handler:    _SettingsService_ApplySettings_Handler,
+		},
+		{
+			MethodName: "EditTokens",
+			Handler:    _SettingsService_EditTokens_Handler,
+		},
+		{
+			MethodName: "ListTokens",
+			Handler:    _SettingsService_ListTokens_Handler,
 		},
 		{
 			MethodName: "GetSettings",

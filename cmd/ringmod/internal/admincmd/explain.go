@@ -77,11 +77,7 @@ func printExplain(out io.Writer, n modname.Name, r *ringmodv1.ExplainResponse) {
 		fmt.Fprintf(out, "%s.\n", line)
 	}
 	for _, c := range r.GetChanges() {
-		line := changelog.Summarize(c, subject)
-		if c.GetReason() != "" {
-			line += " Reason: " + c.GetReason()
-		}
-		fmt.Fprintln(out, Sanitize(line))
+		fmt.Fprintln(out, Sanitize(changelog.Summarize(c, subject)))
 	}
 	if wholeModule {
 		printVersions(out, n.Path, r)

@@ -63,7 +63,7 @@ func renderArchive(t *testing.T, archive *txtar.Archive) string {
 			var r ringmodv1.StatusResponse
 			decode(t, f.Data, &r)
 			r.Health = health.Judge(&r, time.Unix(1772366400, 0))
-			printStatus(&out, &r, 0)
+			printStatus(&out, &r, statusFormat{})
 		case "explain.json":
 			var r ringmodv1.ExplainResponse
 			decode(t, f.Data, &r)

@@ -87,21 +87,28 @@ func (c *Client) ApplySettings(ctx context.Context, change SettingsChange) error
 	if err != nil {
 		return err
 	}
+	c.warnOfSettings(r)
+	return cmp.Or(c.Print(r, func() { showApplied(c.Out, change, r) }), checkConfirmed(r, change.DryRun))
+}
+
+func (c *Client) warnOfSettings(r *ringmodv1.ApplySettingsResponse) {
 	for _, text := range r.GetWarnings() {
 		fmt.Fprintln(c.ErrOut, "Warning:", Sanitize(text))
 	}
+}
+
+// checkConfirmed fails unless every member uses the settings.
+func checkConfirmed(r *ringmodv1.ApplySettingsResponse, dryRun bool) error {
 	var failed []string
 	for _, m := range r.GetMembers() {
 		if m.GetResult() != ringmodv1.SettingsResult_SETTINGS_RESULT_CONFIRMED && m.GetResult() != ringmodv1.SettingsResult_SETTINGS_RESULT_INTENDED {
 			failed = append(failed, Sanitize(m.GetId()))
 		}
 	}
-	if change.DryRun {
-		err = incompleteSettings(failed)
-	} else if len(failed) > 0 {
-		err = fmt.Errorf("the settings are not confirmed by %s, where revoked tokens may still work; fix the cause and repeat the command", strings.Join(failed, ", "))
+	if dryRun || len(failed) == 0 {
+		return incompleteSettings(failed)
 	}
-	return cmp.Or(c.Print(r, func() { showApplied(c.Out, change, r) }), err)
+	return fmt.Errorf("the settings are not confirmed by %s, where revoked tokens may still work; fix the cause and repeat the command", strings.Join(failed, ", "))
 }
 
 func incompleteSettings(unreachable []string) error {

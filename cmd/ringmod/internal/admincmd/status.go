@@ -36,13 +36,20 @@ var (
 	keyCodes      = []string{"certificate-ended", "certificate-ending", "cluster-key-expiring", "join-failed", "key-file-invalid", "member-locked-out"}
 )
 
+// statusFormat says how to print a status.
+type statusFormat struct {
+	width   int // a result of terminalWidth; if it is positive, sentences are wrapped and verdicts colored
+	verbose bool
+	usage   string // see describeUsage
+}
+
 // Status prints the cluster's members and health. It returns ErrFailing if the cluster is failing.
-func (c *Client) Status(ctx context.Context) error {
+func (c *Client) Status(ctx context.Context, verbose bool) error {
 	r, err := c.status(ctx)
 	if err != nil {
 		return err
 	}
-	if err := c.Print(r, func() { printStatus(c.Out, r, terminalWidth(c.Out)) }); err != nil {
+	if err := c.Print(r, func() { printStatus(c.Out, r, c.statusFormat(ctx, r, verbose)) }); err != nil {
 		return err
 	}
 	if r.GetHealth().GetVerdict() == verdictFailing {
@@ -53,7 +60,8 @@ func (c *Client) Status(ctx context.Context) error {
 
 // Watch prints the status every 2 seconds until ctx is canceled, redrawing it in place on a
 // terminal. If no member responds, it prints the error and continues.
-func (c *Client) Watch(ctx context.Context) error {
+func (c *Client) Watch(ctx context.Context, verbose bool) error {
+	format := statusFormat{verbose: verbose}
 	for ctx.Err() == nil {
 		var page bytes.Buffer
 		buffered := *c
@@ -68,7 +76,11 @@ func (c *Client) Watch(ctx context.Context) error {
 		case c.JSON:
 			_ = buffered.Print(r, nil) // writing to a buffer cannot fail
 		default:
-			printStatus(&page, r, terminalWidth(c.Out))
+			if format.usage == "" { // it takes a scan of the inventory, and changes slowly
+				format = c.statusFormat(ctx, r, verbose)
+			}
+			format.width = terminalWidth(c.Out)
+			printStatus(&page, r, format)
 		}
 		if IsTerminal(c.Out) {
 			page = *bytes.NewBufferString("\x1b[H" + strings.ReplaceAll(page.String(), "\n", "\x1b[K\n") + "\x1b[J")
@@ -85,25 +97,45 @@ func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) 
 	return invoke(ctx, c, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{})
 }
 
-// printStatus prints r. width is a result of terminalWidth; if it is positive, sentences are wrapped and verdicts colored.
-func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
-	v := r.GetView()
-	title := fmt.Sprintf("cluster %s, reported by %s, view %s", Sanitize(v.GetCluster()), Sanitize(r.GetMemberId()), formatView(v.GetViewDigest(), v.GetViewSeq()))
+func (c *Client) statusFormat(ctx context.Context, r *ringmodv1.StatusResponse, verbose bool) statusFormat {
+	f := statusFormat{width: terminalWidth(c.Out), verbose: verbose}
+	if verbose {
+		usage, err := Call(ctx, c, func(ctx context.Context, conn *Conn) (*ringmodv1.UsageResponse, error) {
+			return ringmodv1.NewImpactServiceClient(conn).Usage(ctx, &ringmodv1.UsageRequest{})
+		})
+		f.usage = describeUsage(r.GetTraffic(), usage, err)
+	}
+	return f
+}
+
+// printStatus prints r. Digests, partitions and key generations help only to diagnose a problem.
+func printStatus(out io.Writer, r *ringmodv1.StatusResponse, f statusFormat) {
+	v, h, width := r.GetView(), r.GetHealth(), f.width
+	detailed := f.verbose || h.GetVerdict() != verdictOK
+	title := fmt.Sprintf("cluster %s, reported by %s", Sanitize(v.GetCluster()), Sanitize(r.GetMemberId()))
+	if detailed {
+		title += ", view " + formatView(v.GetViewDigest(), v.GetViewSeq())
+	}
 	fmt.Fprintln(out, strings.Join(textfmt.Wrap(title, width), "\n"))
-	h := r.GetHealth()
 	tables := []*Table{membersTable(r), edgesTable(r), backlogTable(r), hostsTable(r)}
-	if isRelevant(h, capacityCodes) {
+	if !detailed {
+		tables = sliceutil.Map(tables, func(t *Table) *Table { return t.without("RULES", "TOKENS", "VIEW", "PARTITIONS") })
+	}
+	if f.verbose || isRelevant(h, capacityCodes) {
 		tables = append(tables, capacityTable(r))
 	}
 	for _, t := range tables {
-		if len(*t) > 1 {
+		if len(*t) > 1 && len((*t)[0]) > 1 {
 			t.printFitted(out, width)
 		}
 	}
-	if isRelevant(h, trafficCodes) {
+	if f.verbose || isRelevant(h, trafficCodes) {
 		printTraffic(out, r.GetTraffic(), width)
 	}
-	if isRelevant(h, keyCodes) {
+	if f.usage != "" {
+		printLabeled(out, fmt.Sprintf("%-*s", verdictColumn, "usage"), width, f.usage)
+	}
+	if f.verbose || isInvolved(h, keyCodes) {
 		printKeys(out, r, width)
 	}
 	printRotations(out, r, width) // any problem can hold up a rotation
@@ -112,8 +144,11 @@ func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 
 // isRelevant reports whether to print a part of the status that only the given health codes involve.
 func isRelevant(h *ringmodv1.Health, codes []string) bool {
-	isInvolved := func(r *ringmodv1.HealthReason) bool { return slices.Contains(codes, r.GetCode()) }
-	return h.GetVerdict() == verdictOK || slices.ContainsFunc(h.GetReasons(), isInvolved)
+	return h.GetVerdict() == verdictOK || isInvolved(h, codes)
+}
+
+func isInvolved(h *ringmodv1.Health, codes []string) bool {
+	return slices.ContainsFunc(h.GetReasons(), func(r *ringmodv1.HealthReason) bool { return slices.Contains(codes, r.GetCode()) })
 }
 
 // printHealth prints the advice, the problems and the overall verdict.

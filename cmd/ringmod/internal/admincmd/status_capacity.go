@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/ringmod/ringmod/internal/cluster/capacity"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -34,4 +35,25 @@ func printTraffic(out io.Writer, t *ringmodv1.Traffic, width int) {
 		text += ". These totals may lack " + textfmt.List(sum.GetMissing())
 	}
 	printLabeled(out, fmt.Sprintf("%-*s", verdictColumn, "traffic"), width, text+".")
+}
+
+// describeUsage says how the cluster has helped in the last 30 days. err is the error of the request for u.
+func describeUsage(t *ringmodv1.Traffic, u *ringmodv1.UsageResponse, err error) string {
+	text := "In the last 30 days, no traffic was recorded. "
+	if share := capacity.CacheShare(capacity.TotalTraffic(t)); share != "" {
+		text = "In the last 30 days, " + share + " of the bytes came from the cache. "
+	}
+	if err != nil {
+		return text + "The readers and versions could not be counted: " + err.Error() + "."
+	}
+	text += textfmt.Number(int(u.GetReaders()), "named reader", "named readers") + " downloaded modules. "
+	if n := int(u.GetGoneVersions()); n > 0 {
+		text += textfmt.Number(n, "version in use is gone from its source", "versions in use are gone from their source") + "; see 'ringmod audit'."
+	} else {
+		text += "The audit has found no version in use gone from its source."
+	}
+	if u.GetCoverage().GetPartial() {
+		text += " These counts may be too low: " + coverage.Describe(u.GetCoverage()) + "."
+	}
+	return text
 }

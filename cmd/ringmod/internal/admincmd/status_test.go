@@ -25,7 +25,7 @@ func TestStatusOutputForEachHealthProblemMatchesGoldenFile(t *testing.T) {
 		var out bytes.Buffer
 		r := state.Status
 		r.Health = health.Judge(r, healthtest.Now)
-		printStatus(&out, r, 0)
+		printStatus(&out, r, statusFormat{})
 		archive.Files = append(archive.Files, txtar.File{Name: state.Name, Data: out.Bytes()})
 		found := verdicts.FindAllString(out.String(), -1)
 		if len(found) != len(r.GetHealth().GetReasons())+1 {
@@ -50,7 +50,7 @@ func TestStatusExcludesADepartedNodeFromTheMemberCount(t *testing.T) {
 	left.Member.Id, left.Member.State, left.Up = "us-3", ringmodv1.MemberState_MEMBER_STATE_LEFT, false
 	r.Members = append(r.Members, left)
 	r.Health = health.Judge(r, healthtest.Now)
-	printStatus(&out, r, 0)
+	printStatus(&out, r, statusFormat{})
 	if !strings.Contains(out.String(), "6 members are up,") { // four nodes, two gateways
 		t.Errorf("got\n%s", &out)
 	}

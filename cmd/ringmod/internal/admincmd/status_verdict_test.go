@@ -27,7 +27,7 @@ func statusText(r *ringmodv1.StatusResponse, width int) string {
 	var out strings.Builder
 	r.Health = health.Judge(r, healthtest.Now)
 	r.Rotations = health.Rotations(r)
-	printStatus(&out, r, width)
+	printStatus(&out, r, statusFormat{width: width})
 	return out.String()
 }
 
@@ -88,7 +88,7 @@ func TestWatchEndsWithFailingIfNoMemberResponds(t *testing.T) {
 	defer stop()
 	page := &firstPage{stop: stop}
 	c := &Client{Addr: silent.Addr().String(), Timeout: time.Millisecond, Out: page}
-	if err := c.Watch(ctx); err != nil || !strings.HasPrefix(lastLine(page.text), "failing ") {
+	if err := c.Watch(ctx, false); err != nil || !strings.HasPrefix(lastLine(page.text), "failing ") {
 		t.Errorf("got %v and\n%s", err, page.text)
 	}
 }
@@ -109,7 +109,7 @@ func TestProblemShowsOnlyThePartsThatItInvolves(t *testing.T) {
 	t.Parallel()
 	const capacity, traffic, keys = "\nCAPACITY ", "\ntraffic ", "\ncluster key: "
 	for code, want := range map[string][]string{
-		"":                  {capacity, traffic, keys},
+		"":                  {capacity, traffic},
 		"upstream-down":     nil,
 		"node-down":         nil,
 		"capacity-low":      {capacity},
@@ -123,9 +123,13 @@ func TestProblemShowsOnlyThePartsThatItInvolves(t *testing.T) {
 		if code != "" {
 			r.Health = health.Judge(exampleOf(code), healthtest.Now)
 		}
-		var out strings.Builder
-		printStatus(&out, r, 0)
+		var out, verbose strings.Builder
+		printStatus(&out, r, statusFormat{})
+		printStatus(&verbose, r, statusFormat{verbose: true})
 		for _, part := range []string{capacity, traffic, keys} {
+			if !strings.Contains(verbose.String(), part) {
+				t.Errorf("%q: --verbose omits %q", code, part)
+			}
 			if got := strings.Contains(out.String(), part); got != slices.Contains(want, part) {
 				t.Errorf("%q: %q is shown: %v", code, part, got)
 			}

@@ -94,3 +94,16 @@ func wrapCell(text string, width int) (lines []string) {
 	}
 	return lines
 }
+
+// without returns t without the named columns.
+func (t *Table) without(headers ...string) *Table {
+	rest := make(Table, len(*t))
+	for i, row := range *t {
+		for column, cell := range row {
+			if !slices.Contains(headers, (*t)[0][column]) {
+				rest[i] = append(rest[i], cell)
+			}
+		}
+	}
+	return &rest
+}

@@ -67,7 +67,7 @@ func TestStatusFitsTheTerminal(t *testing.T) {
 		r := state.Status
 		r.Health, r.Rotations = health.Judge(r, healthtest.Now), health.Rotations(r)
 		var out strings.Builder
-		printStatus(&out, r, 120)
+		printStatus(&out, r, statusFormat{width: 120})
 		for line := range strings.SplitSeq(colors.ReplaceAllString(out.String(), ""), "\n") {
 			if n := utf8.RuneCountInString(line); n > 120 {
 				t.Errorf("%s: %d columns: %s", state.Name, n, line)

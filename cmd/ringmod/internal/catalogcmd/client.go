@@ -118,6 +118,9 @@ func (g *gatewayService) versions(ctx context.Context, req *ringmodv1.ListVersio
 	if modules := req.GetModules(); len(modules) > 0 {
 		query["module"] = modules[0] // no command sends more than one
 	}
+	if req.GetReader() != "" {
+		query["reader"] = req.GetReader()
+	}
 	resp := &ringmodv1.ListVersionsResponse{}
 	return resp, g.call(ctx, "versions", req, query, nil, resp)
 }

@@ -25,30 +25,11 @@ type ListOptions struct {
 
 // List prints the versions that match a pattern or MODULE@VERSION, or all versions without args.
 func (c *Client) List(ctx context.Context, args []string, o ListOptions) error {
-	req := &ringmodv1.ListVersionsRequest{Search: o.Search, InUse: o.InUse, PageSize: pageSize, Licenses: true}
-	if len(args) > 0 {
-		pattern, version, err := parseSelector(args[0])
-		if err != nil {
-			return err
-		}
-		req.Pattern = pattern
-		if version != nil {
-			req.Modules, req.Version = []string{version.GetPath()}, version.GetVersion()
-		}
-	}
-	s, err := c.connect(ctx)
+	req := &ringmodv1.ListVersionsRequest{Search: o.Search, InUse: o.InUse, Licenses: true}
+	result, err := c.listVersions(ctx, req, args)
 	if err != nil {
 		return err
 	}
-	defer s.close()
-	result := &ringmodv1.ListVersionsResponse{}
-	if err := allPages(result, func(token string) (*ringmodv1.ListVersionsResponse, error) {
-		req.PageToken = token
-		return s.versions(ctx, req)
-	}); err != nil {
-		return err
-	}
-	result.NextPageToken = ""
 	versions := result.GetVersions()
 	if err := c.output(result, func() [][]string { return versionRows(versions) }, func() { c.showVersions(versions) }); err != nil {
 		return err
@@ -60,6 +41,35 @@ func (c *Client) List(ctx context.Context, args []string, o ListOptions) error {
 		c.notef("The nodes are detecting the pending licenses now. Repeat the command to see them.")
 	}
 	return coverage.Check(result.GetCoverage())
+}
+
+// listVersions adds the selector in args, if any, to req, and returns all pages of the result.
+func (c *Client) listVersions(ctx context.Context, req *ringmodv1.ListVersionsRequest, args []string) (*ringmodv1.ListVersionsResponse, error) {
+	req.PageSize = pageSize
+	if len(args) > 0 {
+		pattern, version, err := parseSelector(args[0])
+		if err != nil {
+			return nil, err
+		}
+		req.Pattern = pattern
+		if version != nil {
+			req.Modules, req.Version = []string{version.GetPath()}, version.GetVersion()
+		}
+	}
+	s, err := c.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer s.close()
+	result := &ringmodv1.ListVersionsResponse{}
+	if err := allPages(result, func(token string) (*ringmodv1.ListVersionsResponse, error) {
+		req.PageToken = token
+		return s.versions(ctx, req)
+	}); err != nil {
+		return nil, err
+	}
+	result.NextPageToken = ""
+	return result, nil
 }
 
 // parseSelector parses either module patterns or MODULE@VERSION.

@@ -7,8 +7,11 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/config/goenv"
 )
 
 func (c *checker) reportUnreachable(ctx context.Context, g *gateway, err error) {
@@ -28,6 +31,7 @@ func (c *checker) reportUnreachable(ctx context.Context, g *gateway, err error) 
 		return
 	}
 	if dnsErr, ok := errors.AsType[*net.DNSError](err); ok {
+		g.isDown = true
 		report("", "cannot resolve %s; check the host name and your VPN connection", dnsErr.Name)
 		return
 	}
@@ -35,10 +39,27 @@ func (c *checker) reportUnreachable(ctx context.Context, g *gateway, err error) 
 	case errors.Is(err, http.ErrSchemeMismatch):
 		report(c.replaceEntryCommand(g.entry, "http://"+g.url.Host+g.url.Path), "%s uses HTTP, not HTTPS", g)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded), ok && timeout.Timeout():
+		g.isDown = true
 		report("", "%s did not respond within %v; check your firewall and VPN connection", g, probeTimeout)
 	default:
+		g.isDown = true
 		report("", "%s is unreachable: %v", g, err)
 	}
+}
+
+// suggestSwitch offers the settings for working without a gateway, if none responds. They keep the user's private
+// names from the public proxy. Without any patterns, doctor cannot tell which those are.
+func (c *checker) suggestSwitch() {
+	if len(c.gateways) == 0 || slices.ContainsFunc(c.gateways, func(g *gateway) bool { return !g.isDown }) {
+		return
+	}
+	text := "no gateway responds; until one does, this makes this shell bypass them, with their rules and purges"
+	private := string(goenv.Settings(c.GoEnv).Private())
+	if private == "" {
+		private, text = "none", text+"; if you use private modules, first replace each none with their patterns"
+	}
+	fix := c.Shell.Export("GOPRIVATE="+private, "GONOPROXY="+private, "GONOSUMDB="+private, "GOAUTH=netrc", "GOPROXY="+c.DefaultProxy)
+	c.report(Note, "outage", fix, "%s", text)
 }
 
 func (c *checker) reportHostnameMismatch(g *gateway, cert *x509.Certificate) {

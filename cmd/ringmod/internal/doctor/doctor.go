@@ -3,6 +3,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -95,6 +96,20 @@ func Examine(ctx context.Context, m *Machine, module string) []Finding {
 		c.checkModule(ctx, module)
 	}
 	return c.findings
+}
+
+// Warn examines this machine, and writes a warning for each problem that would fail a build.
+func Warn(ctx context.Context, out io.Writer) {
+	m, err := LocalMachine(ctx)
+	if err != nil {
+		fmt.Fprintf(out, "warning: the settings were not checked: %v\n", err)
+		return
+	}
+	for _, f := range Examine(ctx, m, "") {
+		if f.Verdict == Fail {
+			fmt.Fprintf(out, "warning: %s: %s; to fix or examine that, run:\n\n  %s\n\n", f.Subject, f.Text, cmp.Or(f.Fix, "ringmod doctor"))
+		}
+	}
 }
 
 // Print writes the findings with their fixes, and reports whether a build would fail.

@@ -148,7 +148,7 @@ func testCases() []testCase {
 			"FAIL  token: " + secure + " requires a token, but NETRC has none for secure.example.com:8443\n" +
 				"          echo 'machine secure.example.com:8443 login token password TOKEN' >> NETRC && chmod 600 NETRC",
 		}},
-		{name: "no sign-in", env: proxy(secure + "/people"), fails: true, unwanted: "machine", want: []string{"ringmod login " + secure + "/people    # then run the command that it prints"}},
+		{name: "no sign-in", env: proxy(secure + "/people"), fails: true, unwanted: "machine", want: []string{"ringmod login " + secure + "/people"}},
 		{name: "a token without the port", env: proxy(secure), netrc: strings.Replace(login, ":8443", "", 1), fails: true, want: []string{
 			"FAIL  netrc: NETRC has an entry for secure.example.com, but the go command requires it to include the port\n" +
 				`          sed -i.bak -E 's/machine[[:space:]]+secure\.example\.com([[:space:]]|$)/machine secure.example.com:8443\1/' NETRC`,

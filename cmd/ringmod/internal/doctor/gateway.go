@@ -36,6 +36,7 @@ type gateway struct {
 	isRingmod   bool
 	servesSumdb bool
 	usable      bool
+	isDown      bool // it cannot be reached, or its load balancer says so
 
 	tokenSource string // where the credentials of the last request came from, if it had any
 }
@@ -151,6 +152,7 @@ func (c *checker) checkGateway(ctx context.Context, g *gateway) {
 	case resp.status == http.StatusUnauthorized || resp.status == http.StatusForbidden:
 		c.reportAuthFailure(ctx, g, resp)
 	case resp.status >= http.StatusBadRequest && resp.status != http.StatusNotFound && resp.status != http.StatusGone:
+		g.isDown = resp.status >= http.StatusBadGateway && !g.isRingmod
 		c.report(g.probeVerdict(), "GOPROXY", "", "%s returned %d: %s", g, resp.status, resp.text())
 	case resp.isWebPage():
 		c.report(g.probeVerdict(), "GOPROXY", "", "%s returned a web page, such as a sign-in page; check the URL and your credentials", g)

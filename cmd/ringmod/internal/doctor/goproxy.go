@@ -85,6 +85,7 @@ func (c *checker) checkProxies(ctx context.Context) {
 	switch {
 	case len(c.gateways) > 0:
 		c.suggestWorkingGateway()
+		c.suggestSwitch()
 	case !slices.ContainsFunc(all, entry.mayServe):
 		c.report(Fail, "GOPROXY", fix, "%q allows no downloads: no entry is a proxy, an existing directory or direct", list)
 	default:

@@ -29,7 +29,7 @@ func (c *checker) reportAuthFailure(ctx context.Context, g *gateway, resp *respo
 	case !sentLogin && c.http.HasCommands() && hasEntry(g.url.Host):
 		c.report(Fail, "GOAUTH", "", "%s requires a token, but GOAUTH provides none; to use the entry in %s, append '; netrc' to GOAUTH", g, c.Netrc)
 	case !sentLogin && !hasEntry(g.url.Hostname()) && c.offersSignIn(ctx, g):
-		c.report(Fail, "token", "ringmod login "+g.base().String()+"    # then run the command that it prints", "%s requires you to sign in", g)
+		c.report(Fail, "token", "ringmod login "+g.base().String(), "%s requires you to sign in", g)
 	case !sentLogin && c.http.HasCommands():
 		c.report(Fail, "GOAUTH", "", "%s requires a token, but GOAUTH provides none; to see why, run 'go mod download -x'", g)
 	case sentLogin && resp.status == 401 && c.Getenv("RINGMOD_TOKEN") != "" && c.http.HasCommands():
@@ -68,7 +68,7 @@ func (c *checker) checkNetrc() {
 func (c *checker) reportTokens() {
 	for _, g := range c.gateways {
 		if base := g.base().String(); goauth.NetrcDisplaces(c.GoEnv["GOAUTH"], c.Netrc, base) {
-			c.report(Note, "netrc", "ringmod login "+base+"    # then run the command that it prints",
+			c.report(Note, "netrc", "ringmod login "+base,
 				"for some requests to %s, the go command uses the entry in %s instead of 'ringmod auth'; remove the entry, or sign in again", g, c.Netrc)
 		}
 		if g.usable && g.tokenSource != "" {

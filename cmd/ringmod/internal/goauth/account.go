@@ -34,18 +34,30 @@ func AccountsDir() string {
 	return filepath.Join(dir, "ringmod", "accounts")
 }
 
-// account is a person's sign-in for one cluster. It keeps the provider and the URLs, so that no gateway can redirect
+// accountKind says what an account sends to gateways.
+type accountKind string
+
+const (
+	companyAccount accountKind = ""       // tokens that come from an identity provider
+	staticAccount  accountKind = "static" // a token of the token file
+	openAccount    accountKind = "open"   // nothing
+)
+
+// account is the result of 'ringmod login' for one cluster. It keeps the provider and the URLs, so that no gateway can redirect
 // the credentials later.
 type account struct {
 	oidc.Client
 	oidc.Credentials
+
+	Kind  accountKind `json:"kind,omitempty"`
+	Setup *setup      `json:"setup,omitempty"` // nil if login has saved no settings
 
 	// Gateway is the first URL that the person typed, and names the file. Typed has their other URLs, and Listed the operator's.
 	Gateway string   `json:"gateway"`
 	Typed   []string `json:"typed,omitempty"`
 	Listed  []string `json:"listed,omitempty"`
 
-	// Token is the cluster's sign-in token. Without one, gateways get the ID token.
+	// Token is the static token, or the cluster's sign-in token. Without one, gateways get the ID token.
 	Token  string    `json:"sign_in_token,omitempty"`
 	Expiry time.Time `json:"sign_in_expiry,omitzero"`
 
@@ -144,7 +156,7 @@ func (f accountFile) read() (*account, error) {
 		return nil, err
 	}
 	a := new(account)
-	if json.Unmarshal(data, a) != nil || a.IDToken == "" {
+	if json.Unmarshal(data, a) != nil || (a.IDToken == "" && a.Kind == companyAccount) {
 		return nil, fmt.Errorf("%s is damaged: %s", f, oidc.LoginAdvice)
 	}
 	return a, nil

@@ -136,7 +136,7 @@ func TestGatewaysOfTwoClustersCannotShareALogin(t *testing.T) {
 	t.Parallel()
 	w := newWorkstation(t)
 	w.issuer.SetPerson(oidctest.Claims{"sub": "first"})
-	if err := w.SignIn(t.Context(), w.startGateway("a").URL+"|"+w.startGateway("b").URL); err == nil {
+	if _, err := w.SignIn(t.Context(), w.startGateway("a").URL+"|"+w.startGateway("b").URL); err == nil {
 		t.Error("the sign-in succeeded")
 	}
 	w.wantAccounts(0)

@@ -1,6 +1,7 @@
 package goauth
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,6 +61,7 @@ func (l *Login) store(ctx context.Context, a *account) error {
 		case err != nil: // a damaged account covers nothing
 		case a.replaces(ctx, old):
 			replaced = append(replaced, file)
+			a.Setup = cmp.Or(a.Setup, old.Setup)
 			if a.isSamePerson(old) {
 				a.Typed = append(a.Typed, without(old.typed(), a.typed()...)...)
 				a.Listed = without(a.Listed, a.Typed...)
@@ -73,14 +75,18 @@ func (l *Login) store(ctx context.Context, a *account) error {
 			return err
 		}
 	}
-	own := fileFor(l.Dir, a.Gateway)
-	if err := own.locked(ctx, func() error { return own.write(a) }); err != nil {
+	if err := l.save(ctx, a); err != nil {
 		return err
 	}
-	for _, file := range without(replaced, own) { // revoking an old refresh token could also end the new one
+	for _, file := range without(replaced, fileFor(l.Dir, a.Gateway)) { // revoking an old refresh token could also end the new one
 		err = errors.Join(err, file.locked(ctx, func() error { return os.Remove(string(file)) }))
 	}
 	return err
+}
+
+func (l *Login) save(ctx context.Context, a *account) error {
+	own := fileFor(l.Dir, a.Gateway)
+	return own.locked(ctx, func() error { return own.write(a) })
 }
 
 // replaces reports whether old is an account for the same cluster. The word of one side is not enough.
@@ -125,6 +131,9 @@ func (l *Login) separate(a *account, file accountFile) error {
 func isSameClient(a, b oidc.Client) bool { return a.Issuer == b.Issuer && a.ID == b.ID }
 
 func (a *account) isSamePerson(other *account) bool {
+	if a.Kind == staticAccount {
+		return a.Token == other.Token
+	}
 	own, err := oidc.ParseUnverified(a.IDToken)
 	theirs, otherErr := oidc.ParseUnverified(other.IDToken)
 	return err == nil && otherErr == nil && isSameClient(a.Client, other.Client) && own.Value("sub") == theirs.Value("sub")

@@ -48,7 +48,7 @@ func hasStatus(err error, statuses ...int) bool {
 
 func isRefusal(err error) bool { return hasStatus(err, http.StatusUnauthorized, http.StatusForbidden) }
 
-// wantsIDToken reports whether an exchange failed because the gateway or its cluster is too old for sign-in tokens.
+// wantsIDToken reports whether an exchange failed because the gateway or its cluster issues no sign-in tokens.
 func wantsIDToken(err error) bool {
 	return hasStatus(err, http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusNotImplemented)
 }
@@ -74,11 +74,11 @@ func send(gateway string, req *http.Request, result any) error {
 	return nil
 }
 
-// requestClient returns the gateway's client. With a token, it fails unless the gateway accepts that.
-func requestClient(ctx context.Context, gateway, token string) (result oidc.ClientResponse, _ error) {
+// requestSetup returns what a gateway says at path. With a token, it fails unless the gateway accepts that.
+func requestSetup(ctx context.Context, gateway, path, token string) (result oidc.ClientResponse, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, gatewayTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, gateway+oidc.ClientPath, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, gateway+path, nil)
 	if err != nil {
 		return result, err
 	}
@@ -86,6 +86,12 @@ func requestClient(ctx context.Context, gateway, token string) (result oidc.Clie
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
 	err = send(gateway, req, &result)
+	return result, err
+}
+
+// requestClient is like requestSetup, for a gateway with a sign-in.
+func requestClient(ctx context.Context, gateway, token string) (oidc.ClientResponse, error) {
+	result, err := requestSetup(ctx, gateway, oidc.ClientPath, token)
 	lacksClient := err == nil && result.ID == ""
 	if lacksClient || hasStatus(err, http.StatusNotFound) || errors.Is(err, errInvalidResponse) {
 		err = fmt.Errorf("%s %w", gateway, errNoSignIn)

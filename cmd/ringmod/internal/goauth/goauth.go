@@ -1,5 +1,6 @@
 // Package goauth implements "ringmod auth", a GOAUTH command (see "go help goauth"), and the login and logout
-// commands. It obtains, saves and renews the token of a person or a GitHub Actions job. Package access
+// commands. It obtains, saves and renews the token of a person or a GitHub Actions job, and saves and restores
+// the settings of the go command. Package access
 // decides what the token grants.
 package goauth
 
@@ -18,9 +19,10 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
-// Helper prints the credentials for one gateway or, after a login, for its cluster.
+// Helper prints the credentials for some gateways or, after a login, for their cluster.
 type Helper struct {
 	gatewayclient.Flags
 
@@ -52,18 +54,16 @@ func (h *Helper) Run(ctx context.Context, args []string, response io.Reader, out
 	case h.Gateway == "":
 		return settings.Usagef("specify the gateway that receives the token: ringmod auth --gateway https://go.example.com")
 	}
-	gateway, err := h.URL()
+	gateways, err := h.gateways()
 	if err != nil {
 		return err
-	}
-	if gateway.Scheme != "https" && !h.PrintToken {
-		return settings.Usagef("--gateway must be an https:// URL, because the go command sends credentials only over HTTPS")
 	}
 	var failed failedRequest
 	if len(args) > 0 {
 		failed = failedRequest{args[0], response}
 	}
-	prefix := gatewayclient.Address(gateway)
+	gateway, prefixes := gateways[0], sliceutil.Map(gateways, gatewayclient.Address)
+	concerned := slices.IndexFunc(prefixes, failed.concerns)
 	job := actionsJob{
 		url: h.Getenv("ACTIONS_ID_TOKEN_REQUEST_URL"), secret: h.Getenv("ACTIONS_ID_TOKEN_REQUEST_TOKEN"),
 		audience: cmp.Or(h.Audience, gateway.Scheme+"://"+gateway.Host), temp: h.Getenv("RUNNER_TEMP"),
@@ -72,10 +72,10 @@ func (h *Helper) Run(ctx context.Context, args []string, response io.Reader, out
 	hasToken, isJob := token != "" || err != nil, job.url != "" && job.secret != ""
 	switch {
 	case !hasToken && !isJob:
-		return h.runAccount(ctx, prefix, failed, out)
+		return h.runAccount(ctx, prefixes[0], failed, out)
 	case h.ReadOnly:
 		return settings.Usagef("--read-only applies only to 'ringmod login', but the token comes from --token-file, RINGMOD_TOKEN or GitHub Actions")
-	case !failed.concerns(prefix):
+	case concerned < 0:
 		return nil // the go command keeps the credentials that it has
 	case !hasToken:
 		token, err = job.token(ctx, failed.isUnauthorized())
@@ -83,7 +83,22 @@ func (h *Helper) Run(ctx context.Context, args []string, response io.Reader, out
 	if err != nil {
 		return err
 	}
-	return h.print(out, append([]string{prefix}, failed.exactURL(prefix)...), token)
+	return h.print(out, append(prefixes, failed.exactURL(prefixes[concerned])...), token)
+}
+
+// gateways parses --gateway, which is a list as in GOPROXY.
+func (h *Helper) gateways() (all []*url.URL, _ error) {
+	for text := range strings.SplitSeq(h.Gateway, "|") {
+		gateway, err := gatewayclient.Flags{Gateway: strings.TrimSpace(text)}.URL()
+		if err != nil {
+			return nil, settings.Usagef("--gateway must be a URL, or several as 'https://NEAR|https://FAR'") // the value may contain a password
+		}
+		if gateway.Scheme != "https" && !h.PrintToken {
+			return nil, settings.Usagef("--gateway must be an https:// URL, because the go command sends credentials only over HTTPS")
+		}
+		all = append(all, gateway)
+	}
+	return all, nil
 }
 
 // runAccount is Run for the credentials that 'ringmod login' has stored.
@@ -105,7 +120,15 @@ func (h *Helper) runAccount(ctx context.Context, gateway string, failed failedRe
 	if i < 0 {
 		return nil
 	}
-	if h.PrintToken {
+	urls := slices.DeleteFunc(a.urls(), func(u string) bool { return !strings.HasPrefix(u, "https://") })
+	switch {
+	case a.Kind == openAccount:
+		return errors.New("found no token: you signed in without one; run 'ringmod login " + gateway + "' again")
+	case a.Kind == staticAccount && h.ReadOnly:
+		return settings.Usagef("--read-only applies only to a company account, but you signed in with a static token")
+	case a.Kind == staticAccount:
+		return h.print(out, append(urls, failed.exactURL(gateways[i])...), a.Token)
+	case h.PrintToken:
 		return h.printPersonal(ctx, file, gateway, out)
 	}
 	why := routine
@@ -117,7 +140,6 @@ func (h *Helper) runAccount(ctx context.Context, gateway string, failed failedRe
 	if a, err = file.current(ctx, gateways[i], why); a == nil {
 		return err
 	}
-	urls := slices.DeleteFunc(a.urls(), func(u string) bool { return !strings.HasPrefix(u, "https://") })
 	if a.remaining() <= 0 && isPlainURL(failed.url) {
 		// The failed request may have had either credential, so its status does not show which one works.
 		if m, ok := netrcEntry(h.Netrc, failed.url); ok && rejects(ctx, failed.url, a.bearer()) {

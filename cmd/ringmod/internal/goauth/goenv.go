@@ -3,6 +3,7 @@ package goauth
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/url"
 	"regexp"
 	"slices"
@@ -13,38 +14,46 @@ import (
 	"github.com/ringmod/ringmod/internal/config/authcmd"
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 )
 
-// goSettings returns the NAME=VALUE pairs that make the go command use a, and warns of anything that would override them.
+// goSettings returns the settings that make the go command use a, and warns of anything that would override them.
 // address is the argument of the command, and private has the cluster's private patterns.
-func (l *Login) goSettings(a *account, address, private string) (pairs []string) {
-	add := func(name, value string) {
-		if value == "" {
-			return
-		}
-		pairs = append(pairs, name+"="+value)
-		if current := l.Getenv(name); current != "" && current != value {
+func (l *Login) goSettings(a *account, address, private string) goenv.Settings {
+	patterns := validPatterns(private)
+	s := goenv.Settings{"GOPROXY": l.goProxy(a, address, len(patterns) > 0), "GONOSUMDB": withPatterns(l.GoEnv["GONOSUMDB"], patterns)}
+	if len(patterns) == 0 {
+		delete(s, "GONOSUMDB")
+	}
+	s["GONOPROXY"] = l.goNoProxy(a, s["GOPROXY"], patterns)
+	if a.Kind != openAccount {
+		s["GOAUTH"] = l.goAuth(a)
+	}
+	maps.DeleteFunc(s, func(_, value string) bool { return value == "" })
+	for _, name := range settingNames {
+		if current := l.Getenv(name); current != "" && s[name] != "" && current != s[name] {
 			l.warn("the environment variable %s overrides 'go env -w'; run '%s', and remove it from your shell's profile", name, shell.Default().Unset(name))
 		}
 	}
-	add("GOPROXY", l.goProxy(a, address))
-	add("GONOSUMDB", l.goNoSumDB(private))
-	add("GOAUTH", l.goAuth(a))
 	for _, name := range []string{"RINGMOD_TOKEN", "RINGMOD_TOKEN_FILE", "ACTIONS_ID_TOKEN_REQUEST_URL"} {
-		if l.Getenv(name) != "" {
+		if value := l.Getenv(name); value != "" && value != a.Token && a.Kind != openAccount {
 			l.warn("the environment variable %s takes precedence over this sign-in; run '%s'", name, shell.Default().Unset(name))
 		}
 	}
-	return pairs
+	return s
 }
+
+// settingNames lists the settings that login may change, in the order in which it prints them.
+var settingNames = []string{"GOPROXY", "GONOSUMDB", "GONOPROXY", "GOAUTH"}
 
 func (l *Login) warn(format string, args ...any) {
 	fmt.Fprintf(l.Prompts, "warning: "+format+"\n", args...)
 }
 
 // goProxy returns GOPROXY with the account's gateways at the position of the first one that it has, or else
-// in front. It returns "" if the result would reveal a password.
-func (l *Login) goProxy(a *account, address string) string {
+// in front. It returns "" if the result would reveal a password. If the cluster has private modules, the result
+// lacks the proxies without a login, because the go command would send them each private path that gets 404.
+func (l *Login) goProxy(a *account, address string, hasPrivate bool) string {
 	var before, after []goenv.Entry
 	var current string
 	if l.GoEnv["GOPROXY"] != l.DefaultProxy { // the public mirror would receive the private names that the gateway lacks
@@ -55,7 +64,11 @@ func (l *Login) goProxy(a *account, address string) string {
 	for _, e := range goenv.Split(current) {
 		gateway, err := gatewayURL(e.Text)
 		if err != nil || !a.covers(gateway) {
-			after = append(after, e)
+			if file, _ := findAccount(l.Dir, gateway); hasPrivate && isRemote(e) && file == "" {
+				l.warn("the new GOPROXY omits %s, which would receive the names of private modules", cmp.Or(gateway, "a proxy"))
+			} else {
+				after = append(after, e)
+			}
 			continue
 		}
 		isReached := !slices.ContainsFunc(after, func(e goenv.Entry) bool { return !e.IsProxy() })
@@ -76,7 +89,7 @@ func (l *Login) goProxy(a *account, address string) string {
 	own := goenv.Entry{Text: strings.Join(gateways, options+"|") + options, Sep: separator}
 	list := goenv.Join(slices.Concat(before, []goenv.Entry{own}, after))
 	if strings.Contains(list, "@") {
-		l.warn("GOPROXY contains credentials, so the command below does not set it; make sure that it lists %s", own.Text)
+		l.warn("GOPROXY contains credentials, so it is not changed; make sure that it lists %s", own.Text)
 		return ""
 	}
 	return list
@@ -93,34 +106,57 @@ func optionsOf(entry string) string {
 
 var modulePattern = regexp.MustCompile(`^[\w.~/*?^\[\]\\-]+$`)
 
-// goNoSumDB returns GONOSUMDB with the private patterns added, or "" if there are none.
-func (l *Login) goNoSumDB(private string) string {
-	if private == "" {
-		return ""
-	}
-	patterns := without(strings.Split(l.GoEnv["GONOSUMDB"], ","), "", "none")
-	for pattern := range strings.SplitSeq(private, ",") {
-		if !modulePattern.MatchString(pattern) {
-			continue
-		}
-		if !slices.Contains(patterns, pattern) {
-			patterns = append(patterns, pattern)
-		}
-		l.warnOfBypass(pattern, private)
-	}
-	return strings.Join(patterns, ",")
+func validPatterns(list string) []string {
+	return sliceutil.Filter(strings.Split(list, ","), modulePattern.MatchString)
 }
 
-// warnOfBypass warns if GONOPROXY covers one of the cluster's private patterns. Its advice sends no other private name to the gateway.
-func (l *Login) warnOfBypass(pattern, private string) {
-	const bypasses = "because of GONOPROXY or GOPRIVATE, %s bypasses the gateway; to change that, "
-	direct := privacy.Patterns(l.GoEnv["GONOPROXY"])
-	switch rest := direct.Without(privacy.Patterns(private)); {
-	case rest.Match(pattern):
-		l.warn(bypasses+"list only your other private modules in GONOPROXY, instead of %s", pattern, rest.Matching(pattern))
-	case direct.Match(pattern):
-		l.warn(bypasses+"set GONOPROXY=%s", pattern, cmp.Or(rest, "none"))
+// withPatterns returns a list of patterns, which may be "none", with more added.
+func withPatterns(list string, more []string) string {
+	return strings.Join(sliceutil.Unique(append(without(strings.Split(list, ","), "", "none"), more...)), ",")
+}
+
+// isRemote reports whether an entry of GOPROXY sends module names to a proxy.
+func isRemote(e goenv.Entry) bool { return e.IsProxy() && !strings.HasPrefix(e.Text, "file:") }
+
+// isOwn reports whether an entry of GOPROXY is one of the account's gateways.
+func (a *account) isOwn(e goenv.Entry) bool {
+	gateway, err := gatewayURL(e.Text)
+	return err == nil && a.covers(gateway)
+}
+
+// receivesAll reports whether the account's gateways are the only proxies in a GOPROXY list.
+func (a *account) receivesAll(list string) bool {
+	remote := sliceutil.Filter(goenv.Split(list), isRemote)
+	return len(remote) > 0 && sliceutil.Count(remote, a.isOwn) == len(remote)
+}
+
+// goNoProxy returns GONOPROXY for the new value of GOPROXY, or "" if it need not change. The cluster's
+// private modules then use the gateway, and the user's others do not, because it would request them from a public proxy.
+func (l *Login) goNoProxy(a *account, proxy string, private []string) string {
+	current, served := l.GoEnv["GONOPROXY"], privacy.Patterns(strings.Join(private, ","))
+	direct := withPatterns(current, nil)
+	usedOtherProxy := l.GoEnv["GOPROXY"] != l.DefaultProxy && !slices.ContainsFunc(goenv.Split(l.GoEnv["GOPROXY"]), a.isOwn)
+	if usedOtherProxy { // it may have served the user's private modules
+		direct = withPatterns(direct, validPatterns(string(l.GoEnv.Private().Without(served))))
 	}
+	const bypasses = "because of GONOPROXY or GOPRIVATE, %s bypasses the gateway; to change that, "
+	rest := privacy.Patterns(direct).Without(served)
+	isSafe := a.receivesAll(proxy) && a.receivesAll(cmp.Or(l.Getenv("GOPROXY"), proxy))
+	for _, pattern := range private {
+		switch {
+		case rest.Match(pattern):
+			l.warn(bypasses+"list only your other private modules in GONOPROXY, instead of %s", pattern, rest.Matching(pattern))
+		case !isSafe && privacy.Patterns(direct).Match(pattern):
+			l.warn(bypasses+"remove the other proxies from GOPROXY, and run this command again", pattern)
+		}
+	}
+	if isSafe {
+		direct = string(rest)
+	}
+	if direct == withPatterns(current, nil) {
+		return ""
+	}
+	return cmp.Or(direct, "none")
 }
 
 // goAuth returns GOAUTH with one command for the account in front.
@@ -129,7 +165,7 @@ func (l *Login) goAuth(a *account) string {
 	for _, gateway := range a.urls() {
 		if m, ok := netrcEntry(l.Netrc, gateway); ok {
 			netrc = l.Program + " auth " + netrcOnceFlag
-			l.warn("the netrc file %s has an entry for %s; with the settings below, the go command uses it only if the sign-in has expired", l.Netrc, m.Name)
+			l.warn("the netrc file %s has an entry for %s; with the new settings, the go command uses it only if the sign-in has expired", l.Netrc, m.Name)
 		}
 	}
 	commands := []string{l.Program + " auth --gateway " + a.Gateway}
@@ -156,6 +192,7 @@ func helperGateway(command string) string {
 	if i < 2 || words[1] != "auth" || i == len(words)-1 {
 		return ""
 	}
-	gateway, _ := gatewayURL(words[i+1])
+	first, _, _ := strings.Cut(words[i+1], "|")
+	gateway, _ := gatewayURL(first)
 	return gateway
 }

@@ -4,7 +4,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -31,7 +30,7 @@ func TestPrintedSettingsPreserveOtherEntriesAndAreStable(t *testing.T) {
 	const pair, helper, standard = "https://a.test|https://b.test", "r auth --gateway https://a.test", "https://mirror.test,direct"
 	for _, tt := range []struct{ name, before, want string }{
 		{"GOPROXY", standard, pair},
-		{"GOPROXY", "https://x.test|direct", pair + ",https://x.test|direct"},
+		{"GOPROXY", "https://x.test|direct", pair + ",direct"},
 		{"GOPROXY", "file:///m,c.test/,direct", "file:///m,https://a.test|https://c.test,direct"},
 		{"GOPROXY", "direct,a.test", pair + ",direct"},
 		{"GOPROXY", "https://u:p@a.test/-/age/7d", "https://a.test/-/age/7d|https://b.test/-/age/7d"},
@@ -43,7 +42,7 @@ func TestPrintedSettingsPreserveOtherEntriesAndAreStable(t *testing.T) {
 	} {
 		for _, before := range []string{tt.before, tt.want} {
 			l := Login{Program: "r", Prompts: io.Discard, GoEnv: goenv.Settings{tt.name: before}, DefaultProxy: standard, Getenv: func(string) string { return "" }}
-			if got := l.goSettings(threeGateways(), "a.test", "git.test,'$(x)',a\nb"); !slices.Contains(got, tt.name+"="+tt.want) {
+			if got := l.goSettings(threeGateways(), "a.test", "git.test,'$(x)',a\nb"); got[tt.name] != tt.want {
 				t.Errorf("%s=%s: got %q, want %s", tt.name, before, got, tt.want)
 			}
 		}
@@ -58,8 +57,8 @@ func TestLoginReportsCompetingSettingsWithoutTheirSecrets(t *testing.T) {
 		Program: "r", Prompts: &prompts, GoEnv: env, Getenv: func(name string) string { return env[name] },
 		Netrc: writeNetrc(t, "machine b.test login u password secret"),
 	}
-	want := []string{"GONOSUMDB=git.test", "GOAUTH=r auth --gateway https://a.test; r auth --netrc-once"}
-	if got := l.goSettings(threeGateways(), "a.test", "git.test"); !slices.Equal(got, want) {
+	want := []string{"GOPROXY=https://a.test|https://b.test", "GONOSUMDB=git.test", "GOAUTH=r auth --gateway https://a.test; r auth --netrc-once"}
+	if got := pairs(l.goSettings(threeGateways(), "a.test", "git.test")); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	for _, name := range []string{"RINGMOD_TOKEN", "GOAUTH", "GOPROXY", "GONOPROXY", l.Netrc} {
@@ -111,25 +110,24 @@ func FuzzAcceptedGatewaysAreSingleWordsOfGOAUTH(f *testing.F) {
 	})
 }
 
-func TestLoginAdvisesRemovingOnlyTheClustersPatternsFromGONOPROXY(t *testing.T) {
+func TestLoginRemovesOnlyTheClustersPatternsFromGONOPROXY(t *testing.T) {
 	t.Parallel()
-	advised := regexp.MustCompile(`GONOPROXY=(\S+)`)
-	for direct, want := range map[string]string{
-		"git.test/team":                       "none",
-		"git.test/team,other.test":            "other.test",
-		"git.test/team/lib,git.test/team":     "none",
-		"git.test":                            "",
-		"git.test/team,git.test/*,other.test": "",
+	for direct, want := range map[string]struct {
+		value   string // empty if the setting stays
+		warning bool
+	}{
+		"git.test/team":                   {value: "none"},
+		"git.test/team,other.test":        {value: "other.test"},
+		"git.test/team/lib,git.test/team": {value: "none"},
+		"other.test":                      {},
+		"git.test":                        {warning: true},
+		"git.test/team,git.test/*":        {value: "git.test/*", warning: true},
 	} {
 		var prompts strings.Builder
-		l := Login{Prompts: &prompts, GoEnv: goenv.Settings{"GONOPROXY": direct}}
-		l.goNoSumDB("git.test/team")
-		got := ""
-		if match := advised.FindStringSubmatch(prompts.String()); match != nil {
-			got = match[1]
-		}
-		if got != want || prompts.Len() == 0 {
-			t.Errorf("GONOPROXY=%s: want a warning that advises %q, got %q", direct, want, &prompts)
+		l := Login{Prompts: &prompts, GoEnv: goenv.Settings{"GONOPROXY": direct}, Getenv: func(string) string { return "" }}
+		got := l.goSettings(threeGateways(), "a.test", "git.test/team")["GONOPROXY"]
+		if got != want.value || (prompts.Len() > 0) != want.warning {
+			t.Errorf("GONOPROXY=%s: got %q and the warnings %q, want %+v", direct, got, &prompts, want)
 		}
 	}
 }

@@ -7,14 +7,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
 	"unicode"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
 	"github.com/ringmod/ringmod/internal/auth/oidc"
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/config/settings"
@@ -23,15 +22,19 @@ import (
 
 // Login implements "ringmod login" and "ringmod logout".
 type Login struct {
-	Dir     string // see AccountsDir
-	Program string // the name under which the go command finds ringmod
-	Device  bool   // use a device code even if there is a browser
+	Dir       string // see AccountsDir
+	Program   string // the name under which the go command finds ringmod
+	Device    bool   // use a device code even if there is a browser
+	Print     bool   // print the go command's settings instead of saving them
+	TokenFile string // has a static token to use, even if the gateway has a sign-in
+	// AskToken reads a static token from the user.
+	AskToken func() (string, error)
 	// Browser opens a page. It is nil on a machine without a browser.
 	Browser func(url string) error
 	// Out gets the result, and Prompts the instructions and warnings.
 	Out, Prompts io.Writer
 
-	// These describe the settings that SignIn preserves or warns about.
+	// These describe the settings that the commands preserve or warn about.
 	GoEnv        goenv.Settings
 	DefaultProxy string // the go command's default GOPROXY
 	Getenv       func(string) string
@@ -46,8 +49,8 @@ func gatewayURL(text string) (string, error) {
 		text = "https://" + text
 	}
 	u, err := gatewayclient.Flags{Gateway: text}.URL()
-	if err != nil || !oidc.IsSecure(u) || strings.ContainsFunc(gatewayclient.Address(u), isUnsafe) {
-		return "", settings.Usagef("specify the gateway's https:// URL, or several as 'NEAR|FAR'; the go command sends credentials only over HTTPS")
+	if err != nil || strings.ContainsFunc(gatewayclient.Address(u), isUnsafe) {
+		return "", settings.Usagef("specify the gateway's URL, or several as 'NEAR|FAR'")
 	}
 	return gatewayclient.Address(u), nil
 }
@@ -75,20 +78,57 @@ func gatewayURLs(list string) (gateways []string, _ error) {
 	return gateways, nil
 }
 
-// SignIn gets and stores the credentials for a cluster. address is the URL of a gateway, or several separated by "|".
-func (l *Login) SignIn(ctx context.Context, address string) error {
+// checkSecure fails unless all gateways may receive credentials.
+func checkSecure(gateways []string) error {
+	for _, gateway := range gateways {
+		if u, err := url.Parse(gateway); err != nil || !oidc.IsSecure(u) {
+			return settings.Usagef("specify the https:// URL of %s: it needs credentials, which the go command sends only over HTTPS", gateway)
+		}
+	}
+	return nil
+}
+
+// SignIn gets and stores the credentials for a cluster, and configures the go command for it. address is the URL
+// of a gateway, or several separated by "|". saved reports whether the go command now has the settings.
+func (l *Login) SignIn(ctx context.Context, address string) (saved bool, _ error) {
 	typed, err := gatewayURLs(address)
 	if err != nil || l.Dir == "" {
-		return cmp.Or(err, errNoHome)
+		return false, cmp.Or(err, errNoHome)
 	}
+	a := &account{Gateway: typed[0], Typed: typed[1:]}
+	var accepted oidc.ClientResponse
 	gateway, client, err := firstOffer(ctx, typed)
-	if err != nil {
-		return err
+	switch {
+	case gateway == "":
+	case err != nil || l.TokenFile != "":
+		accepted, err = l.signInWithToken(ctx, a, gateway)
+	default:
+		accepted, err = l.signInAtProvider(ctx, a, gateway, client)
 	}
-	a := &account{Client: client, Gateway: typed[0], Typed: typed[1:]}
+	if err != nil {
+		return false, err
+	}
+	l.addListed(a, accepted.Gateways)
+	if err := l.store(ctx, a); err != nil {
+		return false, fmt.Errorf("storing the credentials: %w", err)
+	}
+	if a.Kind == openAccount {
+		fmt.Fprintf(l.Out, "Using %s without a token.\n", strings.Join(a.urls(), ", "))
+	} else {
+		fmt.Fprintf(l.Out, "Signed in as %s at %s.\n", textfmt.Line(accepted.Reader, maxMessage), strings.Join(a.urls(), ", "))
+	}
+	return l.configure(ctx, a, l.goSettings(a, address, accepted.Private), accepted.Private), nil
+}
+
+// signInAtProvider gives a the credentials of a company account, and returns gateway's response to them.
+func (l *Login) signInAtProvider(ctx context.Context, a *account, gateway string, client oidc.Client) (accepted oidc.ClientResponse, _ error) {
+	if err := checkSecure(a.typed()); err != nil {
+		return accepted, err
+	}
+	a.Client = client
 	provider, err := a.provider(ctx)
 	if err != nil {
-		return err
+		return accepted, err
 	}
 	fmt.Fprintf(l.Prompts, "Signing in to the application %q at %s.\n", textfmt.Line(client.ID, maxMessage), client.Issuer)
 	if a.Credentials, err = l.authenticate(ctx, provider); errors.Is(err, oidc.ErrScope) {
@@ -96,26 +136,15 @@ func (l *Login) SignIn(ctx context.Context, address string) error {
 		a.Credentials, err = l.authenticate(ctx, provider.WithoutOptionalScopes())
 	}
 	if err != nil {
-		return fmt.Errorf("sign-in failed: %w", err)
+		return accepted, fmt.Errorf("sign-in failed: %w", err)
 	}
-	accepted, err := a.present(ctx, gateway)
-	if err != nil {
-		return cmp.Or(clockError(a.IDToken, err), err)
-	}
-	if err := l.checkTyped(ctx, a, gateway); err != nil {
-		return err
-	}
-	l.addListed(a, accepted.Gateways)
-	if err := l.store(ctx, a); err != nil {
-		return fmt.Errorf("storing the credentials: %w", err)
+	if accepted, err = a.present(ctx, gateway); err != nil {
+		return accepted, cmp.Or(clockError(a.IDToken, err), err)
 	}
 	if a.RefreshToken == "" {
 		fmt.Fprintf(l.Prompts, "The provider issued no refresh token, so this sign-in lasts only %s. Ask its operator to allow offline access.\n", textfmt.Duration(a.remaining()))
 	}
-	command := shell.Default().GoEnv(l.goSettings(a, address, accepted.Private)...)
-	_, err = fmt.Fprintf(l.Out, "Signed in as %s at %s.\nTo use this account with the go command, run:\n\n  %s\n",
-		textfmt.Line(accepted.Reader, maxMessage), strings.Join(a.urls(), ", "), command)
-	return err
+	return accepted, l.checkTyped(ctx, a, gateway)
 }
 
 // clockError returns an error if a gateway has refused a new ID token that has expired by its clock.
@@ -132,16 +161,20 @@ func clockError(idToken string, refusal error) error {
 		e.gateway, e.date.UTC().Format(time.RFC3339), token.Expiry.UTC().Format(time.RFC3339))
 }
 
-// firstOffer returns the first of the gateways that offers a sign-in, and its client.
-func firstOffer(ctx context.Context, gateways []string) (_ string, _ oidc.Client, first error) {
+// firstOffer returns the first of the gateways that offers a sign-in, and its client. If none does, it fails, but
+// still returns the first that has responded.
+func firstOffer(ctx context.Context, gateways []string) (responding string, _ oidc.Client, first error) {
 	for _, gateway := range gateways {
 		offer, err := requestClient(ctx, gateway, "")
 		if err == nil {
 			return gateway, offer.Client, nil
 		}
+		if errors.Is(err, errNoSignIn) {
+			responding = cmp.Or(responding, gateway)
+		}
 		first = cmp.Or(first, err)
 	}
-	return "", oidc.Client{}, first
+	return responding, oidc.Client{}, first
 }
 
 // present gets the account's first sign-in token, and fails unless gateway accepts that or the ID token.
@@ -175,65 +208,4 @@ func (l *Login) authenticate(ctx context.Context, p *oidc.Provider) (oidc.Creden
 		return l.withBrowser(ctx, p)
 	}
 	return credentials, err
-}
-
-// SignOut deletes and revokes the credentials for the given gateways, or for all if there are none.
-func (l *Login) SignOut(ctx context.Context, addresses []string) error {
-	files, err := l.accountsOf(addresses)
-	if err == nil && len(files) == 0 {
-		_, err = fmt.Fprintln(l.Out, "Not signed in.")
-	}
-	for _, file := range files {
-		err = errors.Join(err, file.locked(ctx, func() error { return l.remove(ctx, file) }))
-	}
-	return err
-}
-
-func (l *Login) accountsOf(addresses []string) (files []accountFile, _ error) {
-	if l.Dir == "" {
-		return nil, errNoHome
-	}
-	if len(addresses) == 0 {
-		return accountFiles(l.Dir)
-	}
-	gateways, err := gatewayURLs(strings.Join(addresses, "|"))
-	if err != nil {
-		return nil, err
-	}
-	for _, gateway := range gateways {
-		file, err := findAccount(l.Dir, gateway)
-		if err != nil {
-			return nil, err
-		}
-		if file != "" && !slices.Contains(files, file) {
-			files = append(files, file)
-		}
-	}
-	return files, nil
-}
-
-func (l *Login) remove(ctx context.Context, file accountFile) error {
-	a, err := file.read()
-	if err := os.Remove(string(file)); err != nil {
-		return err
-	}
-	if err == nil {
-		fmt.Fprintf(l.Out, "Signed out of %s.\n", strings.Join(a.urls(), ", "))
-		err = a.revoke(ctx)
-	}
-	if err != nil {
-		fmt.Fprintf(l.Prompts, "The credentials are deleted, but were not revoked: %v\n", err)
-	}
-	return nil
-}
-
-func (a *account) revoke(ctx context.Context) error {
-	if a.RefreshToken == "" {
-		return nil
-	}
-	provider, err := a.provider(ctx)
-	if err != nil {
-		return err
-	}
-	return provider.Revoke(ctx, a.RefreshToken)
 }

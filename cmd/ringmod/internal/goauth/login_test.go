@@ -63,7 +63,7 @@ func newWorkstation(t *testing.T) *workstation {
 func (w *workstation) signIn(lifetime time.Duration) {
 	w.t.Helper()
 	w.issuer.SetPerson(oidctest.Claims{"sub": "first", "exp": time.Now().Add(lifetime).Unix()})
-	if err := w.SignIn(w.t.Context(), w.gateway+"/"); err != nil {
+	if _, err := w.SignIn(w.t.Context(), w.gateway+"/"); err != nil {
 		w.t.Fatal(err)
 	}
 	w.issuer.SetPerson(oidctest.Claims{"sub": "renewed"})
@@ -159,7 +159,7 @@ func TestRefusedSignInKeepsTheEarlierAccount(t *testing.T) {
 	w := newWorkstation(t)
 	w.signIn(time.Hour)
 	w.issuer.SetPerson(oidctest.Claims{"sub": "outsider"})
-	if err := w.SignIn(t.Context(), w.gateway); err == nil {
+	if _, err := w.SignIn(t.Context(), w.gateway); err == nil {
 		t.Error("the sign-in succeeded")
 	}
 	w.wantIDToken(w.gateway, "", "first")
@@ -170,7 +170,7 @@ func TestSignInNamesTheClockIfANewTokenHasExpired(t *testing.T) {
 	for where, claims := range map[string]oidctest.Claims{"here": {"sub": "first", "exp": 1}, "at the gateway": {"sub": "late"}} {
 		w := newWorkstation(t)
 		w.issuer.SetPerson(claims)
-		err := w.SignIn(t.Context(), w.gateway)
+		_, err := w.SignIn(t.Context(), w.gateway)
 		if err == nil || !strings.Contains(err.Error(), "clock") || strings.Contains(err.Error(), "ringmod login") {
 			t.Errorf("%s: got %v, want an error that names the clock, and does not advise another sign-in", where, err)
 		}
