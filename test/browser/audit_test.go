@@ -48,6 +48,7 @@ var (
 
 func (b *tab) setLayout(l layout) {
 	b.t.Helper()
+	b.layout = l
 	run(b, chromedp.EmulateViewport(l.width, l.height))
 	call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 		Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: l.scheme}},
@@ -82,6 +83,7 @@ func (b *tab) inspect() []finding {
 		b.t.Fatalf("run 'make test-browser' to install axe-core: %v", err)
 	}
 	run(b, chromedp.Evaluate[bool](string(axe)+"\n;true"))
+	defer b.setLayout(b.layout)
 	var all []finding
 	for _, l := range []layout{phone, dark, light} {
 		b.setLayout(l)

@@ -43,10 +43,11 @@ var nodeNames = []string{"node-alpha", "node-beta", "node-gamma"}
 
 // site is a cluster of three nodes and a gateway with tokens, rules and a vulnerability database.
 type site struct {
-	t        *testing.T
-	cluster  *harness.Cluster
-	upstream *upstreamtest.Server
-	url      string // includes the path prefix
+	t         *testing.T
+	cluster   *harness.Cluster
+	upstream  *upstreamtest.Server
+	url       string // includes the path prefix
+	rulesFile string
 }
 
 // newSite starts a site under a path prefix, which may be empty, and caches the sample modules and extra.
@@ -66,7 +67,7 @@ func newSite(t *testing.T, prefix string, extra ...upstreamtest.Module) *site {
 		vulndbtest.Record{ID: "CORP-2026-0002", Module: privateModule, Summary: "Customers are charged twice"})
 
 	address := reserve.Address(t)
-	s := &site{t: t, upstream: upstreamtest.New(t, modules...), url: "http://" + address + prefix}
+	s := &site{t: t, upstream: upstreamtest.New(t, modules...), url: "http://" + address + prefix, rulesFile: rulesFile}
 	s.cluster = harness.NewCluster(t, "--upstream", s.upstream.URL, "--private", "corp.example")
 	for i, name := range nodeNames {
 		s.cluster.StartNode(harness.Spec{Name: name, Zone: fmt.Sprintf("zone-%d", i+1), Flags: []string{

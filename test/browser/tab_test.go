@@ -33,6 +33,7 @@ const timeout = time.Minute
 type tab struct {
 	t      *testing.T
 	ctx    context.Context //nolint:containedctx // chromedp identifies a tab by its context
+	layout layout
 	origin string
 	base   string // origin and path prefix
 

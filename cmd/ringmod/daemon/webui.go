@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/webui/module"
 	"github.com/ringmod/ringmod/gateway/webui/page"
 	"github.com/ringmod/ringmod/gateway/webui/pagestatus"
+	"github.com/ringmod/ringmod/gateway/webui/refusal"
 	"github.com/ringmod/ringmod/gateway/webui/render"
 	"github.com/ringmod/ringmod/gateway/webui/security"
 	"github.com/ringmod/ringmod/gateway/webui/signin"
@@ -37,7 +38,8 @@ func (b *base) webUI(
 		},
 	})
 	accounts := b.newSignIn(site, tokens)
-	front := home.Config{Site: site, Inventory: inventory, VulnDB: func() bool { return !nodes.vulnDB.Disabled() }}
+	refusals := refusal.Checker{Purges: b.Purges, Decide: inventory.Policy.Decide}
+	front := home.Config{Site: site, Inventory: inventory, Refusals: refusals, VulnDB: func() bool { return !nodes.vulnDB.Disabled() }}
 
 	renderer := render.New(render.Config{Logger: b.log})
 	modules := module.New(module.Config{
@@ -45,10 +47,9 @@ func (b *base) webUI(
 		Inventory: inventory,
 		Store:     storedfiles.Store{Conns: nodes.conns, Ranked: nodes.ranked, Preferred: nodes.preferred, Peek: nodes.peek, Logger: b.log},
 		Renderer:  renderer,
-		Decide:    inventory.Policy.Decide,
+		Refusals:  refusals,
 		Licenses:  detected.Get,
 		History:   nodes.changes().List,
-		Purged:    b.Purges.CheckVersion,
 		VulnDB:    nodes.vulnDB.Peek,
 		Private:   b.private.Contains,
 		Logger:    b.log,
@@ -57,7 +58,7 @@ func (b *base) webUI(
 
 	traffic := history.New(b.Metrics)
 	b.run("traffic-history", traffic.Run)
-	topology := clusterpage.Config{Site: site, Self: b.ID, Status: status.Status, View: b.members.View, History: traffic}
+	topology := clusterpage.Config{Site: site, Self: b.ID, Status: status.Status, View: b.members.View, History: traffic, Usage: inventory.Usage}
 	findings := security.Config{Site: site, Catalog: inventory, Database: nodes.vulnDB.Peek, Private: b.private.Contains, Logger: b.log}
 
 	return map[string]http.Handler{

@@ -31,8 +31,9 @@ const (
 type data struct {
 	*ringmodv1.ListChangesResponse
 
-	Query url.Values
-	Older string // the URL of the next page, if any
+	Query   url.Values
+	Problem string // with a filter; there is no response then
+	Older   string // the URL of the next page, if any
 }
 
 // New returns the page's handler.
@@ -52,7 +53,7 @@ func New(site *page.Site, list func(context.Context, *ringmodv1.ListChangesReque
 		query := r.URL.Query()
 		req, err := parseQuery(query)
 		if err != nil {
-			refuse(http.StatusBadRequest, "Invalid filter", page.Sentence(err.Error()))
+			t.Render(w, r, page.Page{Title: "Changes", Section: section, Status: http.StatusBadRequest, Data: data{Query: query, Problem: page.Sentence(err.Error())}})
 			return
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), listTimeout)

@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/webui/page"
 	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cluster/capacity"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/cluster/health"
 	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -43,6 +44,8 @@ type Config struct {
 	// View returns the placement, or nil if it is not known yet.
 	View    func() *ring.View
 	History *history.History
+	// Usage counts the readers and the versions that are gone from their source.
+	Usage func(context.Context) (coverage.Result[*ringmodv1.UsageResponse], error)
 }
 
 // data is the content of the page.
@@ -62,6 +65,7 @@ type details struct {
 	Traffic  traffic
 	Capacity []capacity.Row
 	Savings  *savings
+	Usage    *ringmodv1.UsageResponse // nil if unknown
 }
 
 // HasEdges reports whether a gateway has a disk cache.
@@ -73,7 +77,9 @@ func (d *details) HasEdges() bool {
 func New(cfg Config) http.Handler {
 	t := cfg.Site.Template(files, "cluster", template.FuncMap{
 		"percent": percent, "spans": spans, "hitRatio": health.HitRatio, "duration": textfmt.Duration, "gatewayAddress": presence.GatewayAddress,
+		"cacheShare": capacity.CacheShare,
 	})
+	usage := &recentUsage{fetch: cfg.Usage}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		v := viewer.FromContext(r.Context())
 		selected, ok := findRange(r.URL.Query().Get("range"))
@@ -90,6 +96,7 @@ func New(cfg Config) http.Handler {
 				topology: newTopology(status, cfg.View()), Self: cfg.Self,
 				Gateways: gateways(status.Response, cfg.Self), Traffic: newTraffic(cfg.History, selected),
 				Capacity: capacity.Rows(status.Response, page.Size), Savings: newSavings(status.Response.GetTraffic()),
+				Usage: usage.get(r.Context()),
 			}
 		}
 		t.Render(w, r, page.Page{Title: "Cluster", Section: "cluster", Refresh: refreshInterval, Data: d})

@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/webui/history"
 	"github.com/ringmod/ringmod/gateway/webui/page"
 	"github.com/ringmod/ringmod/internal/auth/viewer"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -24,6 +25,9 @@ func get(t *testing.T, status Status, v viewer.Viewer, query string) *httptest.R
 	t.Helper()
 	status.Time = healthtest.Now
 	h := New(Config{
+		Usage: func(context.Context) (coverage.Result[*ringmodv1.UsageResponse], error) {
+			return coverage.Of(&ringmodv1.UsageResponse{Readers: 287, GoneVersions: 4}), nil
+		},
 		Site: page.NewSite(page.Config{Tokens: func(*http.Request) bool { return true }}), Self: "gw-eu", History: history.New(prometheus.NewRegistry()),
 		Status: func(context.Context) Status { return status }, View: func() *ring.View { return nil },
 	})

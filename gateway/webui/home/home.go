@@ -6,11 +6,14 @@ import (
 	"embed"
 	"html/template"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/gateway/cookies"
 	"github.com/ringmod/ringmod/gateway/setup"
 	"github.com/ringmod/ringmod/gateway/webui/page"
+	"github.com/ringmod/ringmod/gateway/webui/refusal"
 	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -35,6 +38,7 @@ type Inventory interface {
 type Config struct {
 	Site      *page.Site
 	Inventory Inventory
+	Refusals  refusal.Checker
 	// VulnDB reports whether the setup instructions include the govulncheck command.
 	VulnDB func() bool
 }
@@ -54,16 +58,15 @@ type homeData struct {
 	setup.Info
 
 	Optional []setup.Step
-	// Result is the start of the module list. It is nil if it was not requested, or if Failed.
-	Result      *ringmodv1.ListModulesResponse
-	Failed      bool
-	OnlyPrivate bool
+	// The list is the start of the modules. Its Result is nil if it was not requested, or if Failed.
+	moduleList
+	Failed, InUse bool
 }
 
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	info := setup.FromContext(r.Context())
-	if query := r.URL.Query(); query.Has(page.SignInParameter) {
-		h.signIn(w, r, info, query.Get(page.SignInParameter))
+	if query := r.URL.Query(); query.Has(cookies.SignInParameter) {
+		h.signIn(w, r, info, query.Get(cookies.SignInParameter))
 		return
 	}
 	data := homeData{Info: info, Optional: info.OptionalSteps()}
@@ -80,7 +83,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.template.Render(w, r, page.Page{Title: "Go module proxy", Section: "home", Refresh: refreshInterval, Data: data})
 }
 
-// preview lists the viewer's first private modules, or any modules if there are none.
+// preview lists the viewer's first modules. It prefers those in use, and then private ones.
 func (h *handler) preview(ctx context.Context, data *homeData) {
 	if len(viewer.FromContext(ctx).Read) == 0 {
 		data.Result = &ringmodv1.ListModulesResponse{}
@@ -88,16 +91,21 @@ func (h *handler) preview(ctx context.Context, data *homeData) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, previewTimeout)
 	defer cancel()
-	for _, private := range []bool{true, false} {
-		result, err := h.cfg.Inventory.ListModules(ctx, &ringmodv1.ListModulesRequest{Private: private, PageSize: previewSize})
+	for _, filter := range []struct{ inUse, private bool }{{true, true}, {true, false}, {false, true}, {false, false}} {
+		result, err := h.cfg.Inventory.ListModules(ctx, &ringmodv1.ListModulesRequest{InUse: filter.inUse, Private: filter.private, PageSize: previewSize})
 		if err != nil {
 			data.Result, data.Failed = nil, true
 			return
 		}
 		data.Result, _ = result.Partial() // the template shows its coverage
-		if len(data.Result.GetModules()) > 0 {
-			data.OnlyPrivate = private
-			return
+		if len(data.Result.GetModules()) == 0 {
+			continue
 		}
+		if c := data.Result.GetCoverage(); filter.inUse && c != nil { // a sample does not claim to have all modules in use
+			isLoss := func(g *ringmodv1.Gap) bool { return g.GetReason() == ringmodv1.GapReason_GAP_REASON_LOST_DOWNLOADS }
+			data.Result.Coverage = coverage.New(slices.DeleteFunc(c.GetGaps(), isLoss)...)
+		}
+		data.moduleList, data.InUse = newModuleList(ctx, h.cfg.Refusals, data.Result, filter.private), filter.inUse
+		return
 	}
 }

@@ -17,11 +17,15 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ringmod/ringmod/gateway/engine"
 	"github.com/ringmod/ringmod/gateway/setup"
 	"github.com/ringmod/ringmod/gateway/webui/page"
+	"github.com/ringmod/ringmod/gateway/webui/refusal"
 	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
+	"github.com/ringmod/ringmod/internal/cluster/purge"
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/policy"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -58,7 +62,10 @@ func storing(paths ...string) inventoryFunc {
 }
 
 func config(inventory inventoryFunc) Config {
-	return Config{Inventory: inventory, VulnDB: func() bool { return true }, Site: page.NewSite(page.Config{Tokens: func(*http.Request) bool { return true }, Base: func(*http.Request) string { return "/go" }})}
+	allow := func(_ context.Context, q engine.Query) ([]policy.Decision, error) {
+		return make([]policy.Decision, len(q.Versions)), nil
+	}
+	return Config{Inventory: inventory, Refusals: refusal.Checker{Purges: purge.NewSet(), Decide: allow}, VulnDB: func() bool { return true }, Site: page.NewSite(page.Config{Tokens: func(*http.Request) bool { return true }, Base: func(*http.Request) string { return "/go" }})}
 }
 
 func member() viewer.Viewer { return viewer.Viewer{Name: "ada", Read: []patterns.Set{{Include: "*"}}} }
@@ -82,7 +89,7 @@ func get(h http.Handler, v viewer.Viewer, target, accept string) *httptest.Respo
 
 // listed returns the modules that a page links to.
 func listed(w *httptest.ResponseRecorder) (paths []string) {
-	for _, m := range regexp.MustCompile(`href="/go/-/m/([^"]+)"`).FindAllStringSubmatch(w.Body.String(), -1) {
+	for _, m := range regexp.MustCompile(`href="/go/-/m/([^"@]+)"`).FindAllStringSubmatch(w.Body.String(), -1) {
 		paths = append(paths, m[1])
 	}
 	return paths

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway/webui/page"
+	"github.com/ringmod/ringmod/gateway/webui/render/godoc"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
@@ -29,6 +30,9 @@ var advisoryID = regexp.MustCompile(`(?i)(?:^|^https?://.*[/=])(?:((?:GO|CVE|MAL
 
 // versionedPackage matches MODULE@VERSION/PACKAGE, as in documentation URLs and stack traces.
 var versionedPackage = regexp.MustCompile(`^([^@\s]+)@(v\d[^/\s]*)(/[^@\s?#]*)`)
+
+// versionSuffix matches the end of a search for part of a path, such as cobra@v1.8.0.
+var versionSuffix = regexp.MustCompile(`\b@(latest|v\d\S*)$`)
 
 func parseQuery(text string) query {
 	if m := advisoryID.FindStringSubmatch(text); m != nil {
@@ -52,8 +56,8 @@ func parseQuery(text string) query {
 		return query{text: bare, isPath: true, pasted: bare != text}
 	}
 	name, ok := parseName(bare)
-	if !ok {
-		return query{text: text}
+	if !ok || godoc.IsStandard(bare) {
+		return query{text: versionSuffix.ReplaceAllString(text, "")}
 	}
 	// A trailing slash or "/..." asks for everything below a path.
 	q := query{text: name.Path, isPath: !name.Below && bare != name.Path+"/", pasted: true}

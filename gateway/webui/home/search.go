@@ -5,13 +5,18 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
+	"golang.org/x/mod/module"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/gateway/webui/page"
+	"github.com/ringmod/ringmod/gateway/webui/render/godoc"
+	"github.com/ringmod/ringmod/internal/auth/viewer"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -34,9 +39,11 @@ func NewSearch(cfg Config) http.Handler {
 
 // searchData is the input of search.html.
 type searchData struct {
-	Text        string // the substring that was searched for
-	OnlyPrivate bool
-	Result      *ringmodv1.ListModulesResponse
+	Text string // the substring that was searched for
+	moduleList
+	Purges []purged // that match the query
+	// Doc is the command that shows the package, if the query names one of the standard library.
+	Doc string
 	// Fetch is the command that caches the module, if the query names one.
 	Fetch string
 	// The URLs of the two filters, and of other pages if they exist.
@@ -61,20 +68,28 @@ func (s *search) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		Search: q.text, Private: private, PageSize: pageSize, PageToken: strings.ToValidUTF8(token, "?"),
 	})
 	result, _ := listed.Partial() // the template shows its coverage
-	var module string
+	var modulePath string
 	if err == nil && q.isPath && !private && token == "" {
-		module, err = s.resolve(ctx, q, result.GetModules())
+		modulePath, err = s.resolve(ctx, q, result.GetModules())
 	}
 	switch {
 	case err != nil:
 		s.fail(w, r, err)
 		return
-	case module != "":
-		page.Redirect(w, r, page.ModuleURL(base, module, q.version)+q.text[len(module):])
+	case modulePath != "" && module.Check(modulePath, q.version) == nil:
+		page.Redirect(w, r, page.ModuleURL(base, modulePath, q.version)+q.text[len(modulePath):])
+		return
+	case modulePath != "": // the page knows whether /v2 is a directory of that module
+		page.Redirect(w, r, page.ModuleURL(base, q.text, q.version))
 		return
 	}
-	data := searchData{Text: q.text, OnlyPrivate: private, Result: result, All: searchURL(base, text, false, ""), Private: searchURL(base, text, true, "")}
-	if q.isPath && strings.Contains(q.text, "/") {
+	data := searchData{Text: q.text, moduleList: newModuleList(ctx, s.cfg.Refusals, result, private), All: searchURL(base, text, false, ""), Private: searchURL(base, text, true, "")}
+	if token == "" && !private {
+		data.Purges = s.purges(ctx, q)
+	}
+	if godoc.IsStandard(q.text) {
+		data.Doc = "go doc " + q.text
+	} else if q.isPath && strings.Contains(q.text, "/") {
 		data.Fetch = "go get " + strings.TrimSuffix(q.text+"@"+q.version, "@")
 	}
 	if token != "" {
@@ -115,6 +130,33 @@ func (s *search) resolve(ctx context.Context, q query, matches []*ringmodv1.Inve
 		}
 	}
 	return "", nil
+}
+
+// purged is a purged module or version.
+type purged struct {
+	module.Version
+	Reason string
+}
+
+// purges returns the first purges that match a search and that the viewer may see.
+func (s *search) purges(ctx context.Context, q query) (found []purged) {
+	who, words := viewer.FromContext(ctx), strings.Fields(strings.ToLower(q.text))
+	if len(words) == 0 {
+		return nil
+	}
+	matching := sliceutil.Filter(s.cfg.Refusals.Purges.Named(), func(m module.Version) bool {
+		lacks := func(word string) bool { return !strings.Contains(strings.ToLower(m.Path), word) }
+		return !slices.ContainsFunc(words, lacks) || strings.HasPrefix(q.text, m.Path+"/")
+	})
+	if len(matching) == 0 && q.isPath { // it may be below a purged directory
+		matching = []module.Version{{Path: q.text, Version: q.version}}
+	}
+	for _, m := range matching {
+		if r := s.cfg.Refusals.Purge(m); r != nil && who.CanRead(m.Path) && len(found) < pageSize {
+			found = append(found, purged{m, r.Text})
+		}
+	}
+	return found
 }
 
 func searchURL(base, text string, private bool, token string) string {

@@ -51,8 +51,13 @@ func (f *fragment) lifetime() time.Duration {
 // The rules are applied before the cache is consulted.
 func (h *Handler) loadContent(ctx context.Context, v *view, statErr error) {
 	switch {
+	case v.Current.Purge != nil:
+		v.Notice = &notice{status: http.StatusGone, Title: "The content was deleted", Text: "The Users tab shows who depends on it."}
 	case v.Current.Decision.Denied:
 		v.Notice = &notice{Title: "The content is blocked", Text: "The README, documentation and source are unavailable while a rule denies this version."}
+		if !slices.Contains(v.All, v.Current) {
+			v.Notice.status = http.StatusNotFound
+		}
 	case v.RulesFailed:
 		v.Notice = &notice{
 			status: http.StatusServiceUnavailable, Title: "The content is unavailable",
@@ -66,8 +71,8 @@ func (h *Handler) loadContent(ctx context.Context, v *view, statErr error) {
 		var err error
 		if v.Content, err = h.fragment(ctx, v); err != nil {
 			v.Notice = h.failureNotice(ctx, v, err)
-		} else if err := h.cfg.Purged(v.Current.module()); err != nil { // while it was rendered
-			v.Content, v.Notice = nil, purgedNotice(err)
+		} else if r := h.cfg.Refusals.Purge(v.Current.module()); r != nil { // while it was rendered
+			v.Content, v.Notice = nil, purgedNotice(r)
 		}
 	}
 }
@@ -123,7 +128,7 @@ type docs struct {
 
 func (h *Handler) render(ctx context.Context, v *view, zipPath string) (*fragment, error) {
 	m := v.Current.module()
-	links := render.Links{Module: v.URL(), Import: v.Base + page.ModulePrefix}
+	links := render.Links{Module: v.URL(), Import: v.Base + page.ModulePrefix, Required: v.GoMod.versions()}
 	if v.Tab == tabSource {
 		source, err := h.cfg.Renderer.Source(ctx, zipPath, m, v.Name, links)
 		if err != nil {

@@ -123,3 +123,15 @@ func (h *Handler) goMod(ctx context.Context, m module.Version) (*goMod, error) {
 func contentKey(t target.Target, obj *cacheapi.Object) string {
 	return t.String() + " " + string(obj.SHA256[:])
 }
+
+// versions returns the required version of each module. g may be nil.
+func (g *goMod) versions() map[string]string {
+	if g == nil {
+		return nil
+	}
+	versions := make(map[string]string, len(g.Requires))
+	for _, r := range g.Requires {
+		versions[r.Path] = r.Version.Version
+	}
+	return versions
+}

@@ -24,3 +24,15 @@ func (h *Handler) history(ctx context.Context, m module.Version) []string {
 	}
 	return sliceutil.Map(resp.GetChanges(), func(c *ringmodv1.Change) string { return changelog.Summarize(c, m.String()) })
 }
+
+// loadRuleChange sets who added the rule that denies the current version. Rules can name any module, so few viewers see that.
+func (h *Handler) loadRuleChange(ctx context.Context, v *view) {
+	isDenied := v.Current != nil && v.Current.Decision.Denied && v.Current.Decision.Line > 0
+	if !isDenied || h.cfg.History == nil || !viewer.FromContext(ctx).SeesCauses() {
+		return
+	}
+	resp, err := h.cfg.History(ctx, changelog.OfRules(v.Path))
+	if v.RuleChange = changelog.SummarizeRule(resp.GetChanges(), v.Current.Decision.Rule); err != nil {
+		v.RuleChange = "The list of changes is unavailable."
+	}
+}

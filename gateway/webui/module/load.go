@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
 	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
@@ -30,11 +31,15 @@ const maxAuthorities = 3
 
 // load completes a view that has only its module and versions.
 func (h *Handler) load(ctx context.Context, v *view) {
-	h.lookUp(ctx, func(ctx context.Context) { h.loadRetractions(ctx, v) }, func(ctx context.Context) { h.loadLatest(ctx, v) })
+	stored := sliceutil.Filter(v.All, func(each *version) bool { return each.GetReplicas() > 0 })
+	h.lookUp(ctx,
+		func(ctx context.Context) { h.loadRetractions(ctx, v) },
+		func(ctx context.Context) { h.loadLatest(ctx, v) },
+		func(ctx context.Context) { h.loadDecisions(ctx, v, stored[:min(len(stored), versionsPerPage)]) })
 	h.selectVersion(ctx, v)
 	var shown []*version
 	if v.Tab == tabVersions {
-		first := (v.Page() - 1) * versionsPerPage
+		first := max(v.Page()-1, 0) * versionsPerPage
 		v.Rows = v.All[first:min(first+versionsPerPage, len(v.All))]
 		shown = slices.Clone(v.Rows)
 	}
@@ -60,7 +65,7 @@ func (h *Handler) load(ctx context.Context, v *view) {
 	if v.Current != nil && v.Current.GetReplicas() > 0 && h.cfg.Licenses != nil {
 		lookups = append(lookups, func(ctx context.Context) { h.loadLicenses(ctx, v) })
 	}
-	if isOverview := v.Tab == tabDocs && v.Name == ""; isOverview || v.Current == nil {
+	if isOverview := v.Tab == tabDocs && v.Name == ""; isOverview || v.Current == nil || v.Current.Purge != nil {
 		lookups = append(lookups, func(ctx context.Context) {
 			v.History = h.history(ctx, module.Version{Path: v.Path, Version: v.Version})
 		})
@@ -70,6 +75,7 @@ func (h *Handler) load(ctx context.Context, v *view) {
 	}
 	h.lookUp(ctx, lookups...)
 
+	h.lookUp(ctx, func(ctx context.Context) { h.loadRuleChange(ctx, v) }, func(ctx context.Context) { h.loadRefusedRequirements(ctx, v) })
 	coverage.Merge(v.Coverage, coverage.ForViewer(viewer.FromContext(ctx).SeesCauses(), v.Database.Gaps()...))
 	for _, each := range shown {
 		each.Vulns = v.Database.Affecting(v.Path, each.GetVersion())
@@ -111,38 +117,52 @@ func (h *Handler) loadRetractions(ctx context.Context, v *view) {
 	}
 }
 
-// selectVersion sets the newest and the current version. If the requested version is not in the
-// inventory, the page lists those that are.
+// selectVersion sets the newest and the current version. If the requested version is neither in the
+// inventory nor refused, the page lists the others.
 func (h *Handler) selectVersion(ctx context.Context, v *view) {
-	v.Newest = preferred(v.All, func(each *version) bool { return each.Retraction == nil })
-	if v.Tab != tabDocs && v.Tab != tabSource {
+	isOffered := func(each *version) bool { return each.Retraction == nil && !each.Decision.Denied }
+	readable := func(wanted func(*version) bool) *version {
+		return preferred(v.All, func(each *version) bool { return each.GetReplicas() > 0 && wanted(each) })
+	}
+	v.Newest = cmp.Or(readable(isOffered), preferred(v.All, isOffered))
+	if v.Tab != tabDocs && v.Tab != tabSource && v.Tab != tabVersions {
 		v.Name = ""
 	}
-	if v.Version = v.location.version; v.Version == "" {
-		stored := preferred(v.All, func(each *version) bool { return each.Retraction == nil && each.GetReplicas() > 0 })
-		latest := preferred(v.All, func(each *version) bool { return each.Latest && each.GetReplicas() > 0 })
-		v.Current = cmp.Or(latest, stored, v.Newest, v.All[0])
+	if v.Version = v.location.version; v.Version == "" && len(v.All) > 0 {
+		required := readable(func(each *version) bool { return each.GetVersion() == v.location.prefer })
+		latest := readable(func(each *version) bool { return each.Latest })
+		v.Current = cmp.Or(required, latest, v.Newest, preferred(v.All, func(*version) bool { return true }), v.All[0])
 		v.Version = v.Current.GetVersion()
 		return
 	}
+	requested := module.Version{Path: v.Path, Version: v.Version}
 	if i := slices.IndexFunc(v.All, func(each *version) bool { return each.GetVersion() == v.Version }); i >= 0 {
 		v.Current = v.All[i]
-		return
+	} else if h.cfg.Refusals.Check(ctx, requested) != nil {
+		v.Current = h.unstored(requested)
+	} else {
+		v.Tab, v.Name = tabVersions, ""
+		v.Notice = &notice{
+			status: http.StatusNotFound, Title: "This version is not cached", Command: "go mod download " + v.Path + "@" + cmp.Or(v.Version, "latest"),
+			Text: "A version appears here after its first download through this proxy.",
+		}
 	}
-	v.Tab, v.Name = tabVersions, ""
-	v.Notice = cmp.Or(h.refusalNotice(ctx, module.Version{Path: v.Path, Version: v.Version}), &notice{
-		status: http.StatusNotFound, Title: "This version is not cached", Command: "go mod download " + v.Path + "@" + v.Version,
-		Text: "A version appears here after its first download through this proxy.",
-	})
+}
+
+func (h *Handler) loadRefusedRequirements(ctx context.Context, v *view) {
+	if v.Tab == tabRequirements && v.GoMod != nil {
+		v.refused = h.cfg.Refusals.CheckAll(ctx, sliceutil.Map(v.GoMod.Requires, func(r requirement) module.Version { return r.Version }))
+	}
 }
 
 func (h *Handler) loadDecisions(ctx context.Context, v *view, shown []*version) {
+	shown = sliceutil.Filter(shown, func(each *version) bool { return each.Purge == nil })
 	names, stored := make([]string, len(shown)), map[string]bool{}
 	for i, each := range shown {
 		names[i], stored[each.GetVersion()] = each.GetVersion(), each.GetReplicas() > 0
 	}
 	licenses := &engine.LicenseCheck{Peek: true, Select: func(version string) bool { return stored[version] }}
-	decisions, err := h.cfg.Decide(ctx, engine.Query{Path: v.Path, Versions: names, CachedOnly: true, Licenses: licenses})
+	decisions, err := h.cfg.Refusals.Decide(ctx, engine.Query{Path: v.Path, Versions: names, CachedOnly: true, Licenses: licenses})
 	v.RulesFailed = err != nil
 	for i, d := range decisions {
 		if d.LicensesUnknown() {
@@ -183,10 +203,18 @@ func (h *Handler) loadZip(ctx context.Context, v *view) error {
 }
 
 func (h *Handler) loadUses(ctx context.Context, v *view) {
-	result, err := h.cfg.Inventory.Uses(ctx, &ringmodv1.UsesRequest{Module: v.Path, PageToken: v.location.token})
+	req := &ringmodv1.UsesRequest{Module: v.Path, Version: v.UsedVersion(), AllVersions: v.location.older, PageToken: v.location.token}
+	result, err := h.cfg.Inventory.Uses(ctx, req)
 	var covered *ringmodv1.Coverage
 	v.Uses, covered = result.Partial()
 	coverage.Merge(v.Coverage, covered)
+	used := sliceutil.Map(v.Uses.GetReaders(), func(r *ringmodv1.VersionReader) module.Version {
+		return module.Version{Path: v.Path, Version: r.GetVersion()}
+	})
+	for _, r := range v.Uses.GetRequirements() {
+		used = append(used, module.Version{Path: r.GetBy().GetPath(), Version: r.GetBy().GetVersion()}, module.Version{Path: v.Path, Version: r.GetRequires().GetVersion()})
+	}
+	v.refused = h.cfg.Refusals.CheckAll(ctx, sliceutil.Unique(used))
 	if err != nil {
 		v.Notice = &notice{status: http.StatusServiceUnavailable, Title: "The users cannot be listed", Text: page.Sentence(status.Convert(err).Message())}
 		if status.Code(err) == codes.InvalidArgument {

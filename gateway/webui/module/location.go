@@ -37,6 +37,9 @@ type location struct {
 	tab     string
 	page    int    // of versions, from 1
 	token   string // for a page of users
+	prefer  string // the version to open, if it is cached and version is empty
+	// These widen the list of users: to those of any version, and to the older versions of dependents.
+	anyVersion, older bool
 }
 
 // parseLocation returns the location in u, or the page that explains why it has none.
@@ -49,7 +52,7 @@ func parseLocation(u *url.URL) (location, *page.Message) {
 		return invalid("The address is longer than " + strconv.Itoa(maxLocation) + " bytes.")
 	}
 	query := u.Query()
-	loc := location{tab: query.Get("tab"), token: query.Get("after")}
+	loc := location{tab: query.Get("tab"), token: query.Get("after"), prefer: query.Get("prefer"), anyVersion: query.Has("any"), older: query.Has("older")}
 	loc.path, rest, _ = strings.Cut(rest, "@")
 	loc.version, loc.name, _ = strings.Cut(rest, "/")
 	if loc.version == "latest" {

@@ -21,10 +21,9 @@ import (
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/gateway/engine"
 	"github.com/ringmod/ringmod/gateway/webui/page"
+	"github.com/ringmod/ringmod/gateway/webui/refusal"
 	"github.com/ringmod/ringmod/gateway/webui/render"
-	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
@@ -73,14 +72,11 @@ type Config struct {
 	Inventory Inventory
 	Store     Store
 	Renderer  Renderer
-	// Decide evaluates the rules without recording the decisions.
-	Decide func(context.Context, engine.Query) ([]policy.Decision, error)
+	Refusals  refusal.Checker
 	// Licenses looks up the licenses of a version; see licenses.Client.Get.
 	Licenses func(context.Context, policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error)
 	// History queries the list of changes.
 	History func(context.Context, *ringmodv1.ListChangesRequest) (*ringmodv1.ListChangesResponse, error)
-	// Purged returns an error for a purged version.
-	Purged func(module.Version) error
 	// VulnDB returns the vulnerability database, without loading it from its source.
 	VulnDB func(context.Context) (*vulndb.Snapshot, error)
 	// Private reports whether a module is private, so that its records are not linked to public sites. It may be nil.
@@ -134,14 +130,16 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.message(w, r, page.Message{Status: http.StatusServiceUnavailable, Title: "The inventory is unavailable", Text: page.Sentence(status.Convert(err).Message())})
 		return
 	}
-	if v == nil {
-		m := h.absent(ctx, loc, covered)
+	if v != nil {
+		v.Base = h.cfg.Site.Base(r)
+		h.load(ctx, v)
+	}
+	if v == nil || v.lacksMajorVersion() {
+		m := absent(loc, covered)
 		m.Notes = h.history(ctx, module.Version{Path: loc.path, Version: loc.version})
 		h.message(w, r, m)
 		return
 	}
-	v.Base = h.cfg.Site.Base(r)
-	h.load(ctx, v)
 	defer h.reserveResponse(ctx, v)()
 	h.page.Render(w, r, page.Page{Title: v.title(), Section: section, Status: v.status(), Data: v})
 }
@@ -152,10 +150,11 @@ func (h *Handler) message(w http.ResponseWriter, r *http.Request, m page.Message
 }
 
 // absent explains that no visible module matches. A hidden module gets the same page as an unknown one.
-func (h *Handler) absent(ctx context.Context, loc location, covered *ringmodv1.Coverage) page.Message {
-	if loc.version != "" && viewer.FromContext(ctx).CanRead(loc.path) {
-		if n := h.refusalNotice(ctx, module.Version{Path: loc.path, Version: loc.version}); n != nil {
-			return page.Message{Status: n.status, Title: n.Title, Text: n.Text}
+func absent(loc location, covered *ringmodv1.Coverage) page.Message {
+	if loc.version != "" && len(loc.candidates()) == 0 {
+		return page.Message{
+			Status: http.StatusNotFound, Title: "No such version", Command: "go list -m -versions " + loc.path,
+			Text: loc.path + " cannot have the version " + loc.version + ", because a module's path ends with its major version from /v2 on.",
 		}
 	}
 	m := page.Message{

@@ -26,6 +26,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/engine"
 	"github.com/ringmod/ringmod/gateway/webui/page"
+	"github.com/ringmod/ringmod/gateway/webui/refusal"
 	"github.com/ringmod/ringmod/gateway/webui/render"
 	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cacheapi"
@@ -69,7 +70,7 @@ func newWorld(t *testing.T) *world {
 	w := &world{files: map[string]string{}, decisions: map[string]policy.Decision{}}
 	w.handler = New(Config{
 		Site: page.NewSite(page.Config{Tokens: func(*http.Request) bool { return true }, Base: func(*http.Request) string { return "/go" }}), Inventory: w, Store: w, Renderer: w, TempDir: t.TempDir(),
-		Decide: func(_ context.Context, q engine.Query) (all []policy.Decision, err error) {
+		Refusals: refusal.Checker{Purges: w, Decide: func(_ context.Context, q engine.Query) (all []policy.Decision, err error) {
 			if !q.CachedOnly {
 				t.Error("the rules may contact upstream")
 			}
@@ -77,18 +78,12 @@ func newWorld(t *testing.T) *world {
 				all = append(all, w.decisions[version])
 			}
 			return all, w.rulesErr
-		},
+		}},
 		Licenses: func(_ context.Context, q policy.LicenseQuery) (*ringmodv1.GetLicensesResponse, error) {
 			if !q.Peek {
 				t.Error("the lookup of licenses counts as a use")
 			}
 			return &ringmodv1.GetLicensesResponse{Licenses: w.licenses}, nil
-		},
-		Purged: func(m module.Version) error {
-			if slices.Contains(w.purged, m.String()) {
-				return &cacheapi.Error{Reason: cacheapi.Purged, Text: "leaked a key"}
-			}
-			return nil
 		},
 		VulnDB: func(context.Context) (*vulndb.Snapshot, error) {
 			if w.database == nil {
@@ -99,6 +94,21 @@ func newWorld(t *testing.T) *world {
 	})
 	t.Cleanup(w.handler.Close)
 	return w
+}
+
+func (w *world) CheckModule(m module.Version) error {
+	if slices.Contains(w.purged, m.String()) || slices.Contains(w.purged, m.Path) {
+		return &cacheapi.Error{Reason: cacheapi.Purged, Text: "leaked a key"}
+	}
+	return nil
+}
+
+func (w *world) Named() (named []module.Version) {
+	for _, name := range w.purged {
+		path, version, _ := strings.Cut(name, "@")
+		named = append(named, module.Version{Path: path, Version: version})
+	}
+	return named
 }
 
 // add stores a version. Add the versions of a module in ascending order.
@@ -218,7 +228,8 @@ func TestImportPathFindsLongestModuleAtLatestStoredVersion(t *testing.T) {
 	w.add(lib, "v1.3.0", "retract v1.3.0")
 	w.add(lib, "v1.4.0-rc.1", "")
 	w.add(lib+"/sub", "v0.1.0", "")
-	w.want(t, lib, 200, content+lib+"@v1.1.0:;", `href="/go/-/m/`+lib+`@v1.2.0"`)
+	w.want(t, lib, 200, content+lib+"@v1.1.0:;", "!Newest cached")
+	w.want(t, lib+"@v1.0.0", 200, "Newest cached is v1.1.0")
 	w.want(t, lib+"@latest/a/b", 200, content+lib+"@v1.1.0:a/b;", `id="T.M"`, `href="#T.M"`, `id="example-T.M"`, "!<b>")
 	w.want(t, lib+"/a@v1.0.0", 200, content+lib+"@v1.0.0:a;")
 	w.want(t, lib+"/sub/a", 200, content+lib+"/sub@v0.1.0:a;")
@@ -517,4 +528,37 @@ func FuzzLocationYieldsValidNames(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestLatestIsTheNewestVersionThatTheRulesAllow(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.add(lib, "v1.0.0", "module "+lib)
+	w.add(lib, "v1.2.0", "module "+lib)
+	w.files[lib+"/@v/list"] = "v1.0.0\nv1.1.0\nv1.2.0\n"
+	w.decisions["v1.2.0"] = policy.Decision{Denied: true, Kind: policy.Deny, Line: 1}
+	w.want(t, lib, http.StatusOK, content+lib+"@v1.0.0", "Latest is v1.1.0 (not cached)")
+	w.decisions["v1.1.0"] = policy.Decision{Denied: true, Kind: policy.MinAge, Line: 2} // its age is unknown
+	w.want(t, lib, http.StatusOK, content+lib+"@v1.0.0", "!Latest")
+}
+
+func TestAnotherMajorVersionIsNotADirectoryOfTheModule(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.add(lib, "v1.0.0", "module "+lib)
+	w.want(t, lib+"/v2", http.StatusOK, content+lib+"@v1.0.0:v2;")
+	w.renderErr = fs.ErrNotExist
+	w.want(t, lib+"/v5", http.StatusNotFound, "go get "+lib+"/v5@latest", "!v1.0.0")
+	w.want(t, lib+"/v5@v5.0.0", http.StatusNotFound, "go get "+lib+"/v5@v5.0.0")
+	w.want(t, lib+"@v9.9.9", http.StatusNotFound, "go list -m -versions "+lib)
+}
+
+func TestLinkToAnImportOpensTheRequiredVersionIfThatIsCached(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.add(lib, "v1.0.0", "module "+lib)
+	w.add(lib, "v1.2.0", "module "+lib)
+	for required, want := range map[string]string{"v1.0.0": "v1.0.0", "v1.1.0": "v1.2.0"} {
+		w.want(t, render.Links{Required: map[string]string{lib: required}}.Imported(lib), http.StatusOK, content+lib+"@"+want)
+	}
 }

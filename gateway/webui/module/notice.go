@@ -6,14 +6,10 @@ import (
 	"io/fs"
 	"net/http"
 
-	"golang.org/x/mod/module"
-
-	"github.com/ringmod/ringmod/gateway/engine"
-	"github.com/ringmod/ringmod/gateway/webui/page"
+	"github.com/ringmod/ringmod/gateway/webui/refusal"
 	"github.com/ringmod/ringmod/gateway/webui/render"
 	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/policy"
 )
 
 // notice replaces the content of a tab, and says why.
@@ -22,35 +18,8 @@ type notice struct {
 	status               int // zero means 200
 }
 
-func purgedNotice(err error) *notice {
-	n := &notice{status: http.StatusGone, Title: "This version was purged", Text: "An operator removed it from the cache."}
-	if e, ok := errors.AsType[*cacheapi.Error](err); ok && e.Text != "" {
-		n.Text = page.Sentence(e.Text)
-	}
-	return n
-}
-
-// refusalNotice explains why a version that is not in the inventory cannot be downloaded. It
-// returns nil unless a purge or a rule is known to prevent that.
-func (h *Handler) refusalNotice(ctx context.Context, m module.Version) *notice {
-	if err := h.cfg.Purged(m); err != nil {
-		return purgedNotice(err)
-	}
-	if module.Check(m.Path, m.Version) != nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
-	decisions, err := h.cfg.Decide(ctx, engine.Query{Path: m.Path, Versions: []string{m.Version}, CachedOnly: true})
-	if err != nil {
-		return nil
-	}
-	// A download would look up an age that is still unknown, and might then succeed.
-	d := decisions[0]
-	if !d.Denied || d.Kind == policy.MinAge && d.Until.IsZero() {
-		return nil
-	}
-	return &notice{status: http.StatusNotFound, Title: "This version is blocked", Text: d.Message(m)}
+func purgedNotice(r *refusal.Refusal) *notice {
+	return &notice{status: http.StatusGone, Title: "This version was purged", Text: r.Text}
 }
 
 func noZipNotice(v *view) *notice {
@@ -73,7 +42,7 @@ func (h *Handler) failureNotice(ctx context.Context, v *view, err error) *notice
 	n := &notice{status: http.StatusServiceUnavailable, Title: "The content is unavailable"}
 	switch {
 	case cacheapi.ReasonOf(err) == cacheapi.Purged:
-		return purgedNotice(err)
+		return purgedNotice(refusal.OfPurge(err))
 	case errors.Is(err, errNoName):
 		return &notice{status: http.StatusNotFound, Title: "Not found in this version", Text: v.Path + "@" + v.Version + " has no " + v.nameKind() + " named " + v.Name + "."}
 	case errors.Is(err, errZipTooLarge):

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/gateway/webui/refusal"
 	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
@@ -26,7 +27,9 @@ const (
 type version struct {
 	*ringmodv1.InventoryVersion
 
-	Latest     bool
+	Latest bool
+	// Purge is set if the version is purged. If the whole module is, the version may be empty.
+	Purge      *refusal.Refusal
 	Retraction *retraction
 	Decision   policy.Decision
 	Vulns      []vulndb.Match
@@ -37,6 +40,14 @@ func (v *version) module() module.Version {
 	return module.Version{Path: v.GetModule(), Version: v.GetVersion()}
 }
 
+// unstored returns a version of which the cluster has no files.
+func (h *Handler) unstored(m module.Version) *version {
+	return &version{InventoryVersion: &ringmodv1.InventoryVersion{Module: m.Path, Version: m.Version}, Purge: h.cfg.Refusals.Purge(m)}
+}
+
+// IsRefused reports whether the gateway refuses the version.
+func (v *version) IsRefused() bool { return v.Purge != nil || v.Decision.Denied }
+
 // RuleMessage returns the lines that the go command shows for the decision, if there are any.
 func (v *version) RuleMessage() []string {
 	return strings.FieldsFunc(v.Decision.Message(v.module()), func(r rune) bool { return r == '\n' })
@@ -45,7 +56,7 @@ func (v *version) RuleMessage() []string {
 // Storage describes what the cluster has of a version whose zip no node stores. Otherwise it is empty.
 func (v *version) Storage() string {
 	switch {
-	case v.GetReplicas() > 0:
+	case v.GetReplicas() > 0 || v.Purge != nil:
 		return ""
 	case v.GetArchived() && v.GetSize() > 0:
 		return "Archive only"
@@ -74,10 +85,11 @@ func (h *Handler) find(ctx context.Context, loc location) (*view, *ringmodv1.Cov
 		resp, pageCovered := result.Partial()
 		coverage.Merge(covered, pageCovered)
 		for _, each := range resp.GetVersions() {
-			// A node may not have received a purge yet.
-			if v := (&version{InventoryVersion: each}); who.CanRead(each.GetModule()) && h.cfg.Purged(v.module()) == nil {
-				byPath[each.GetModule()] = append(byPath[each.GetModule()], v)
+			v := &version{InventoryVersion: each}
+			if h.cfg.Refusals.Purge(v.module()) != nil { // a node has not received the purge yet
+				v = h.unstored(v.module())
 			}
+			byPath[each.GetModule()] = append(byPath[each.GetModule()], v)
 		}
 		req.PageToken = resp.GetNextPageToken()
 		if req.GetPageToken() == "" {
@@ -85,21 +97,31 @@ func (h *Handler) find(ctx context.Context, loc location) (*view, *ringmodv1.Cov
 		}
 	}
 	covered.Partial = covered.GetPartial() || req.GetPageToken() != ""
+	for _, m := range h.cfg.Refusals.Purges.Named() {
+		if slices.Contains(paths, m.Path) {
+			byPath[m.Path] = append(byPath[m.Path], h.unstored(m))
+		}
+	}
+	requested := module.Version{Path: loc.path, Version: loc.version}
 	for _, path := range paths {
-		if all := byPath[path]; len(all) > 0 {
-			slices.Reverse(all)
+		if all := byPath[path]; len(all) > 0 && who.CanRead(path) {
+			slices.SortStableFunc(all, func(a, b *version) int { return resolve.Compare(b.GetVersion(), a.GetVersion()) })
+			all = slices.CompactFunc(all, func(a, b *version) bool { return a.GetVersion() == b.GetVersion() })
 			return &view{location: loc, Path: path, Name: loc.nameIn(path), Tab: loc.tab, All: all, Coverage: covered}, covered, nil
 		}
+	}
+	if paths[0] == loc.path && h.cfg.Refusals.Check(ctx, requested) != nil {
+		return &view{location: loc, Path: loc.path, Name: loc.name, Tab: loc.tab, Coverage: covered}, covered, nil
 	}
 	return nil, covered, nil
 }
 
-// preferred returns the highest release that is eligible, or else the highest pre-release or
+// preferred returns the highest release that is eligible and not purged, or else the highest pre-release or
 // pseudo-version, as the go command does. all is in descending order. The result may be nil.
 func preferred(all []*version, eligible func(*version) bool) *version {
 	var best *version
 	for _, v := range all {
-		if eligible(v) && (best == nil || resolve.Stability(v.GetVersion()) > resolve.Stability(best.GetVersion())) {
+		if v.Purge == nil && eligible(v) && (best == nil || resolve.Stability(v.GetVersion()) > resolve.Stability(best.GetVersion())) {
 			best = v
 		}
 	}

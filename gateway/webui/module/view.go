@@ -12,11 +12,13 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/gateway/webui/page"
+	"github.com/ringmod/ringmod/gateway/webui/refusal"
 	"github.com/ringmod/ringmod/gateway/webui/render"
 	"github.com/ringmod/ringmod/gateway/webui/security"
 	"github.com/ringmod/ringmod/internal/auth/viewer"
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/modules/licensescan"
+	"github.com/ringmod/ringmod/internal/sliceutil"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -31,12 +33,12 @@ type view struct {
 	Coverage            *ringmodv1.Coverage
 
 	All     []*version // in descending order
-	Current *version   // nil if the requested version is not in the inventory
+	Current *version   // nil if the requested version is neither in the inventory nor refused
 	Newest  *version   // the preferred version in All; may be nil
 	Rows    []*version // the current page of All
 
-	Latest    string // the version for @latest, or "" if it is unknown
-	HasLatest bool   // Latest is in All
+	Latest       string   // the version for @latest, or "" if it is unknown
+	CachedLatest *version // Latest, if that is in All
 
 	GoMod *goMod           // of Current; nil if it cannot be read
 	Zip   *cacheapi.Object // of Current, without a body; nil if it cannot be read
@@ -49,9 +51,11 @@ type view struct {
 	// These are set if the rules could not be evaluated, or the audit's findings could not be read.
 	RulesFailed, ChangesFailed bool
 
-	History []string // see Handler.history
-	Content *fragment
-	Notice  *notice
+	History    []string                            // see Handler.history
+	RuleChange string                              // see Handler.loadRuleChange
+	refused    map[module.Version]*refusal.Refusal // of the requirements or users
+	Content    *fragment
+	Notice     *notice
 }
 
 type link struct {
@@ -101,10 +105,10 @@ func (v *view) Tabs() []link {
 		return link{text, v.urlOf(v.Version, name, tab), v.Tab == tab && (tab != tabDocs || name == v.Name)}
 	}
 	tabs, dir := []link{tab("Overview", "", tabDocs)}, ""
-	if v.Tab == tabDocs && v.Name != "" {
+	if (v.Tab == tabDocs || v.Tab == tabVersions) && v.Name != "" {
 		tabs, dir = append(tabs, tab("Documentation", v.Name, tabDocs)), v.Name
 	}
-	return append(tabs, tab("Source", dir, tabSource), tab("Versions", "", tabVersions), tab("Requirements", "", tabRequirements),
+	return append(tabs, tab("Source", dir, tabSource), tab("Versions", dir, tabVersions), tab("Requirements", "", tabRequirements),
 		tab("Users", "", tabUsers), tab("Vulnerabilities", "", tabVulnerabilities))
 }
 
@@ -145,7 +149,51 @@ func (v *view) PageURL(offset int) string {
 	if n < 1 || n > v.Pages() {
 		return ""
 	}
-	return v.urlOf(v.Version, "", tabVersions) + "&page=" + strconv.Itoa(n)
+	return v.urlOf(v.Version, v.Name, tabVersions) + "&page=" + strconv.Itoa(n)
+}
+
+// DocsAt returns the address of the documentation of the same package in another version.
+func (v *view) DocsAt(version string) string { return v.urlOf(version, v.Name, tabDocs) }
+
+// Readable returns the number of versions whose zip a node stores.
+func (v *view) Readable() int {
+	return sliceutil.Count(v.All, func(each *version) bool { return each.GetReplicas() > 0 })
+}
+
+// Refusal returns why a requirement or user is refused, or nil.
+func (v *view) Refusal(path, version string) *refusal.Refusal {
+	return v.refused[module.Version{Path: path, Version: version}]
+}
+
+// lacksMajorVersion reports whether the location is another major version of the module, rather than a directory in it.
+func (v *view) lacksMajorVersion() bool {
+	dir, _, _ := strings.Cut(strings.TrimPrefix(v.location.path, v.Path+"/"), "/")
+	_, major, ok := module.SplitPathVersion(v.Path + "/" + dir)
+	isShown := v.Content != nil || v.location.tab != tabDocs && v.location.tab != tabSource
+	return v.location.path != v.Path && ok && strings.HasPrefix(major, "/") && !isShown
+}
+
+// UsedVersion returns the version whose users are listed, or "" for any.
+func (v *view) UsedVersion() string {
+	if v.location.anyVersion {
+		return ""
+	}
+	return v.Version
+}
+
+// OlderUsers reports whether the users include the older versions of dependents.
+func (v *view) OlderUsers() bool { return v.location.older }
+
+// UsersURL returns the address of a list of users; see location.
+func (v *view) UsersURL(anyVersion, older bool) string {
+	u := v.urlOf(v.Version, "", tabUsers)
+	if anyVersion {
+		u += "&any"
+	}
+	if older {
+		u += "&older"
+	}
+	return u
 }
 
 // FirstUsers reports whether the page is the first of the users.

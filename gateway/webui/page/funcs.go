@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/ringmod/ringmod/gateway/cookies"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
@@ -17,9 +18,7 @@ import (
 const (
 	// ModulePrefix is the route of module pages.
 	ModulePrefix = "/-/m/"
-	// SignInParameter makes the home page ask for a token, and then redirect to its value. Browsers
-	// send Basic credentials only to paths below the one that asked, so it has to be the home page.
-	SignInParameter = "sign-in"
+
 	// SignInPrefix is the path of the pages that sign in with a company account.
 	SignInPrefix = "/-/sign-in/"
 )
@@ -53,8 +52,8 @@ func ModuleURL(base, path, version string) string {
 // signInURL returns the URL that asks for an account or a token, and then returns to the page of r.
 func signInURL(base string, r *http.Request, accounts bool) string {
 	next := r.URL.RequestURI()
-	if query := r.URL.Query(); r.URL.Path == "/" && query.Has(SignInParameter) {
-		next = query.Get(SignInParameter)
+	if query := r.URL.Query(); r.URL.Path == "/" && query.Has(cookies.SignInParameter) {
+		next = query.Get(cookies.SignInParameter)
 	}
 	if strings.HasPrefix(next, SignInPrefix) { // its query has the provider's code
 		next = "/"
@@ -62,7 +61,7 @@ func signInURL(base string, r *http.Request, accounts bool) string {
 	if accounts {
 		return base + SignInPrefix + "start?next=" + url.QueryEscape(next)
 	}
-	return base + "/?" + SignInParameter + "=" + url.QueryEscape(next)
+	return base + "/?" + cookies.SignInParameter + "=" + url.QueryEscape(next)
 }
 
 // Size formats a number of bytes with a binary unit, such as "28.7 MiB".

@@ -105,7 +105,7 @@ type view struct {
 	Viewer               viewer.Viewer
 	// SignIn is the URL at which an anonymous client signs in, or empty.
 	SignIn string
-	// Accounts and SignedIn are the results of Config.Account.
+	// Accounts is a result of Config.Account. SignedIn is set if the browser has an account or a static token.
 	Accounts, SignedIn bool
 }
 
@@ -115,6 +115,9 @@ func (t *Template) Render(w http.ResponseWriter, r *http.Request, p Page) {
 	v := view{Page: p, Base: s.Base(r), Version: s.cfg.Version, Style: t.style, Viewer: viewer.FromContext(r.Context())}
 	if s.cfg.Account != nil {
 		v.Accounts, v.SignedIn = s.cfg.Account(r)
+	}
+	if _, _, isStatic := r.BasicAuth(); isStatic && v.Viewer.Name != "" {
+		v.SignedIn = true
 	}
 	if s.cfg.Tokens != nil && s.cfg.Tokens(r) && v.Viewer.Name == "" {
 		v.SignIn = signInURL(v.Base, r, v.Accounts)

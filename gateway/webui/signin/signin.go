@@ -182,7 +182,7 @@ func (h *Handler) fail(w http.ResponseWriter, r *http.Request, status int, err e
 	h.cfg.Site.Message(w, r, page.Message{Status: status, Title: "Sign-in failed", Text: "Cause: " + err.Error() + ".", OfferSignIn: true})
 }
 
-// SignOut deletes the browser's token. The person stays signed in at the provider.
+// SignOut deletes the browser's token, or makes the gateway ignore a static one. The person stays signed in at the provider.
 func (h *Handler) SignOut(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.Method != http.MethodPost:
@@ -192,6 +192,9 @@ func (h *Handler) SignOut(w http.ResponseWriter, r *http.Request) {
 		h.cfg.Site.Message(w, r, page.Message{Status: http.StatusForbidden, Title: "Not signed out", Text: "The request came from another site."})
 	default:
 		jarOf(r).ClearToken(w)
+		if _, _, isStatic := r.BasicAuth(); isStatic {
+			jarOf(r).SetBasic(w, cookies.BasicSignedOut)
+		}
 		h.cfg.Site.Return(w, r, "/")
 	}
 }

@@ -25,7 +25,8 @@ import (
 //go:embed std.txt
 var standard string
 
-func isStandard(importPath string) bool {
+// IsStandard reports whether a package belongs to the standard library.
+func IsStandard(importPath string) bool {
 	for line := range strings.FieldsSeq(standard) {
 		if line == importPath {
 			return true
@@ -51,10 +52,10 @@ func (p *Package) symbolURL(importPath, symbol string) string {
 		return ""
 	case inModule && p.tree.Dirs[dir] != nil:
 		return p.links.Package(dir) + symbol
-	case !strings.Contains(importPath, ".") && isStandard(importPath):
+	case !strings.Contains(importPath, ".") && IsStandard(importPath):
 		return "https://pkg.go.dev/" + importPath + symbol
 	}
-	return p.links.Import + importPath + symbol
+	return p.links.Imported(importPath) + symbol
 }
 
 // importNames maps the names by which a file refers to packages to their import paths.

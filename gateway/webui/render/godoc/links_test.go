@@ -15,7 +15,7 @@ func TestStandardLibraryListIsComplete(t *testing.T) {
 	}
 	for importPath := range strings.FieldsSeq(string(out)) {
 		elements := strings.Split(importPath, "/")
-		if elements[0] != "vendor" && !slices.Contains(elements, "internal") && !isStandard(importPath) {
+		if elements[0] != "vendor" && !slices.Contains(elements, "internal") && !IsStandard(importPath) {
 			t.Errorf("add %s to std.txt", importPath)
 		}
 	}
