@@ -10,7 +10,9 @@ import (
 	"github.com/ringmod/ringmod/gateway/webui/history"
 	"github.com/ringmod/ringmod/gateway/webui/page"
 	"github.com/ringmod/ringmod/internal/auth/viewer"
+	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/cluster/health/healthtest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -19,6 +21,9 @@ func TestClusterPageWithAMonthOfDataPassesTheAudit(t *testing.T) {
 	site := page.NewSite(page.Config{Tokens: func(*http.Request) bool { return false }})
 	cluster := clusterpage.New(clusterpage.Config{
 		Site: site, Self: "gw-eu", History: history.New(nil), View: func() *ring.View { return nil },
+		Usage: func(context.Context) (coverage.Result[*ringmodv1.UsageResponse], error) {
+			return coverage.Of(&ringmodv1.UsageResponse{Readers: 287, GoneVersions: 4}), nil
+		},
 		Status: func(context.Context) clusterpage.Status {
 			return clusterpage.Status{Response: healthtest.AfterAMonth(), Time: healthtest.Now}
 		},

@@ -80,7 +80,7 @@ func TestPurgedAndDeniedVersionsKeepTheirPagesAndAreMarked(t *testing.T) {
 		b.wantText("#requirements", "Purged")
 
 		b.open("/-/m/"+deniedModule+"@v1.0.0?tab=users", http.StatusOK)
-		b.wantText("#rule", denialReason, gatewayName+" --rules")
+		b.wantText("#rule", denialReason)
 		b.audit()
 		b.open("/-/search?q=leaked", http.StatusOK)
 		b.wantText(".modules", "Blocked")
@@ -103,6 +103,8 @@ func TestLatestAndUsersFollowTheGatewayAndTheSelectedVersion(t *testing.T) {
 		b.follow("#user-filters a", "any version")
 		b.wantText("#required-by", privateModule)
 		b.audit()
+		b.open("/-/m/"+retryModule+"@v1.2.0", http.StatusOK)
+		b.wantText("#rule", "Broken.", gatewayName+" --rules")
 	})
 }
 

@@ -1,6 +1,7 @@
 package module
 
 import (
+	"cmp"
 	"context"
 
 	"golang.org/x/mod/module"
@@ -32,7 +33,8 @@ func (h *Handler) loadRuleChange(ctx context.Context, v *view) {
 		return
 	}
 	resp, err := h.cfg.History(ctx, changelog.OfRules(v.Path))
-	if v.RuleChange = changelog.SummarizeRule(resp.GetChanges(), v.Current.Decision.Rule); err != nil {
+	v.RuleChange = cmp.Or(changelog.SummarizeRule(resp.GetChanges(), v.Current.Decision.Rule), "No record shows who added this rule.")
+	if err != nil {
 		v.RuleChange = "The list of changes is unavailable."
 	}
 }
