@@ -30,7 +30,7 @@ func (g *Gateway) challenge(x *exchange, reason error) {
 	// The go command matches netrc entries by host and port, and uses the first (cmd/go/internal/auth).
 	if errors.Is(reason, authz.ErrUnknownToken) {
 		x.reject(http.StatusUnauthorized, what+": "+reason.Error()+": replace the token in the first 'machine "+at.Host+"' entry of ~/.netrc"+
-			", or wherever 'ringmod doctor' finds it"+hint)
+			", with 'ringmod login', or wherever 'ringmod doctor' finds it"+hint)
 		return
 	}
 	x.reject(http.StatusUnauthorized, what+": "+reason.Error()+": add 'machine "+at.Host+" login token password TOKEN' to ~/.netrc"+

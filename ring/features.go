@@ -12,6 +12,8 @@ const (
 	NewDisk Feature = 1 << 3
 	// FixesCommits marks a node that builds a private version's files from the commit in its .info.
 	FixesCommits Feature = 1 << 6
+	// KeepsCreatedTokens marks a node at which applying a file does not drop the tokens from 'ringmod token create'.
+	KeepsCreatedTokens Feature = 1 << 7
 
 	fetchLocal, fetchRemote   Feature = 1, 2
 	fetchNearest, fetchShared Feature = 1 << 4, 1 << 5

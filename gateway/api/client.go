@@ -68,6 +68,9 @@ func (c *Client) ListVersions(ctx context.Context, req *ringmodv1.ListVersionsRe
 		resp, err := ringmodv1.NewInventoryServiceClient(conn).ListVersions(ctx, req)
 		if err == nil && req.GetReader() != "" {
 			resp.Versions = catalog.KeepReader(resp.GetVersions(), req.GetReader())
+			if !viewer.FromContext(ctx).SeesCauses() { // the reader may have downloaded what the viewer cannot read
+				resp.Coverage = coverage.New(append(resp.GetCoverage().GetGaps(), &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_NO_ACCESS})...)
+			}
 		}
 		return resp, err
 	})

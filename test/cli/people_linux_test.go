@@ -62,6 +62,40 @@ func TestOneLoginSetsUpALaptopAndLogoutKeepsItsNamesPrivate(t *testing.T) {
 	}
 }
 
+func TestDoctorAndLoginExtendTheSettingsToALaterPrivateHost(t *testing.T) {
+	t.Parallel()
+	c := newCompany(t)
+	c.must("ringmod login $GW <token")
+	for host, fix := range map[string]string{"a.test": `eval "$(ringmod doctor | grep '^  *go env')"`, "b.test": "ringmod login $GW </dev/null"} {
+		c.must("go env -w GOPRIVATE=$(go env GOPRIVATE)," + host + "; " + fix)
+		if got := c.goSettings(); !strings.Contains(got["GONOPROXY"], host) || !strings.Contains(got["GONOSUMDB"], host) {
+			t.Errorf("after %s, the settings are %q", fix, got)
+		}
+	}
+	c.must("go get corp.test/lib@v1.0.0")
+}
+
+func TestLoggingOutOfTwoClustersInEitherOrderRestoresTheSettings(t *testing.T) {
+	t.Parallel()
+	c := newCompany(t)
+	open, before := systest.ServeVerifying(t, c.public, t.TempDir()).URL(), c.goSettings()
+	for _, first := range []string{"$GW", open} {
+		c.must("ringmod login $GW <token; ringmod login " + open + "; ringmod logout " + first + "; ringmod logout")
+		if got := c.goSettings(); !maps.Equal(got, before) {
+			t.Errorf("with %s first, the settings are\n%q, want\n%q", first, got, before)
+		}
+	}
+}
+
+func TestDoctorFindsARevokedTokenAlthoughPublicModulesNeedNone(t *testing.T) {
+	t.Parallel()
+	c := newCompany(t)
+	c.must(`echo 'anyone - *,!corp.test' >tokens; ringmod settings apply --auth-file tokens; ringmod login $GW <token; ringmod doctor; ringmod token revoke laptop`)
+	if out, err := c.run("ringmod doctor"); err == nil || !strings.Contains(out, "ringmod login") {
+		t.Errorf("got %v and:\n%s", err, out)
+	}
+}
+
 func TestLoginSucceedsWithAWarningIfItCannotSaveTheSettings(t *testing.T) {
 	t.Parallel()
 	c := newCompany(t)
@@ -88,6 +122,9 @@ func TestOperatorRevokesALeakedTokenAndSeesWhatItRead(t *testing.T) {
 		t.Errorf("without the admin grant: %v\n%s", err, out)
 	}
 	c.awaitOutput("RINGMOD_TOKEN=$(ringmod token create boss --admin 2>/dev/null) RINGMOD_ADDR= ringmod uses --reader laptop --gateway $GW corp.test", "1 version, 1 of them private")
+	if out, err := c.run("RINGMOD_TOKEN=$(ringmod token create narrow --admin --modules example.org 2>/dev/null) RINGMOD_ADDR= ringmod uses --reader laptop --gateway $GW"); err == nil {
+		t.Errorf("an admin who cannot read those modules got a complete result:\n%s", out)
+	}
 
 	c.public.Fault("example.com/m/@v/v1.0.0", upstreamtest.Fault{Status: http.StatusGone})
 	_, _ = c.run("ringmod audit --now example.com/m") // a finding fails it

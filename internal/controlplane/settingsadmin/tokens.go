@@ -21,6 +21,7 @@ import (
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // maxEditAttempts limits how often an edit is made while concurrent changes conflict with it.
@@ -136,6 +137,7 @@ func (e *edit) create(b basis, p *plan, tokens string) (string, error) {
 	open := presence.RunningGateways(b.reports, isOpen)
 	closesGateways := tokens == "" && len(open) > 0
 	isNameTaken := slices.ContainsFunc(access.Grants(tokens), func(l access.Line) bool { return l.Name() == e.line.Name() })
+	old := nodesThatDropTokens(b.reports)
 	p.onlyGrants = tokens != ""
 	p.mayBeRebuilt = p.mayBeRebuilt && closesGateways
 	switch {
@@ -147,6 +149,8 @@ func (e *edit) create(b basis, p *plan, tokens string) (string, error) {
 		return "", errors.New("the settings are from a backup" + unchanged + ": run 'ringmod settings apply' or 'ringmod settings confirm' first")
 	case len(b.unreachable) > 0: // a change on the other side of a partition would cancel this one
 		return "", fmt.Errorf("%s did not respond"+unchanged+": restart each node, or run 'ringmod forget' for one that is permanently lost", textfmt.List(b.unreachable))
+	case len(old) > 0:
+		return "", fmt.Errorf("applying a file at %s would revoke the token"+unchanged+": upgrade every node first", textfmt.List(old))
 	case isNameTaken && !e.isRetry:
 		return "", fmt.Errorf("the name %s is in use"+unchanged+": choose another, or revoke that token first", e.line.Name())
 	case len(tokens)+len(e.line.String()) > MaxTokens:
@@ -158,6 +162,16 @@ func (e *edit) create(b basis, p *plan, tokens string) (string, error) {
 		p.warnings = append(p.warnings, "This is the first token, so every download now needs one. To undo that, run 'ringmod settings apply --auth-file off --force'.")
 	}
 	return access.With(tokens, *e.line), nil
+}
+
+func nodesThatDropTokens(r *ringmodv1.StatusResponse) (ids []string) {
+	for _, m := range r.GetMembers() {
+		isRunningNode := m.GetMember().GetRole() == ringmodv1.Role_ROLE_NODE && m.GetReport() != nil
+		if isRunningNode && !(ring.Member{Features: m.GetMember().GetFeatures()}).Has(ring.KeepsCreatedTokens) {
+			ids = append(ids, m.GetMember().GetId())
+		}
+	}
+	return ids
 }
 
 func (e *edit) revoke(b basis, tokens string) (string, error) {
@@ -186,7 +200,7 @@ func findTokens(name string, files []string) ([]tokenHash, error) {
 			return l.Name() == name || strings.TrimRight(l.Shown()[1], ".") == strings.TrimRight(name, ".")
 		})
 		if slices.ContainsFunc(lines, func(l access.Line) bool { return hashOf(l) == tokenHash{} }) {
-			return nil, fmt.Errorf("%s names a line without a static token, so %w: remove the line from the output of 'ringmod settings show', and apply that", name, errNoToken)
+			return nil, fmt.Errorf("%s names a line without a static token, so %w: apply the token file without that line; 'ringmod settings show --json | jq -r .revision.tokens' prints the file", name, errNoToken)
 		}
 		if len(lines) > 0 {
 			return sliceutil.Map(lines, hashOf), nil

@@ -251,7 +251,7 @@ func (o *Options) Entry(id, addr string) ring.Member {
 	m := ring.Member{ID: id, Epoch: 1, State: ring.Active, Role: ring.Gateway, Region: o.Region, Zone: o.Zone, Weight: 1}
 	if o.Node {
 		m.Role, m.Weight, m.Addr = ring.Node, o.Weight, addr
-		m = m.With(ring.WholeModules | ring.FixesCommits)
+		m = m.With(ring.WholeModules | ring.FixesCommits | ring.KeepsCreatedTokens)
 		hasSource := o.Upstream != "off" || o.Archive != ""
 		if hasSource || o.Fetch != ring.FetchNearest { // a node without a source has no use for coming first
 			m = m.WithFetch(o.Fetch)

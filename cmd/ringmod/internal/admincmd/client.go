@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"sync/atomic"
 	"time"
 	"unicode"
@@ -217,7 +218,13 @@ func Call[Resp any](ctx context.Context, c *Client, send func(context.Context, *
 	defer func() { _ = conn.Close() }()
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	if resp, err = send(ctx, conn); err != nil {
+	resp, err = send(ctx, conn)
+	if _, rest, ok := strings.Cut(c.Addr, ","); ok && status.Code(err) == codes.Unimplemented { // a later one may have been upgraded
+		others := *c
+		others.Addr = rest
+		return Call(ctx, &others, send)
+	}
+	if err != nil {
 		err = conn.Explain(err)
 	}
 	return resp, err

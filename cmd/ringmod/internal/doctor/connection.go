@@ -53,6 +53,9 @@ func (c *checker) suggestSwitch() {
 	if len(c.gateways) == 0 || slices.ContainsFunc(c.gateways, func(g *gateway) bool { return !g.isDown }) {
 		return
 	}
+	if slices.ContainsFunc(c.findings, func(f Finding) bool { return f.Fix != "" }) { // the cause may be on this machine
+		return
+	}
 	text := "no gateway responds; until one does, this makes this shell bypass them, with their rules and purges"
 	private := string(goenv.Settings(c.GoEnv).Private())
 	if private == "" {

@@ -86,6 +86,7 @@ func Examine(ctx context.Context, m *Machine, module string) []Finding {
 	c.http = c.newClient()
 	c.checkProxies(ctx)
 	c.checkPrivate(module)
+	c.checkOverrides()
 	c.checkSumdb()
 	c.checkTree(ctx)
 	c.checkGoFlags()

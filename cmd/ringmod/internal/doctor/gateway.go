@@ -14,6 +14,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
+	"github.com/ringmod/ringmod/internal/auth/oidc"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -161,6 +162,18 @@ func (c *checker) checkGateway(ctx context.Context, g *gateway) {
 		c.report(Note, "GOPROXY", "", "%s is reachable, but is not a ringmod gateway", g)
 	default:
 		c.checkReady(ctx, g)
+		c.checkToken(ctx, g)
+	}
+}
+
+// checkToken finds an unknown token, which a gateway ignores in requests that need none.
+func (c *checker) checkToken(ctx context.Context, g *gateway) {
+	if g.tokenSource == "" {
+		return
+	}
+	if resp, err := c.get(ctx, g.base(), strings.TrimPrefix(oidc.SetupPath, "/")); err == nil && resp.status == http.StatusUnauthorized {
+		c.reportAuthFailure(ctx, g, resp)
+		g.tokenSource = ""
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/goenv"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/modules/privacy"
 )
 
 // publicModule stands for the public modules that a pattern should not match.
@@ -49,6 +50,21 @@ func (c *checker) checkPrivate(moduleName string) {
 	if !c.reportBroadPatterns("GONOPROXY", "makes even public modules bypass the gateway") {
 		c.report(Note, c.sourceOf("GONOPROXY"), "", "modules matching %s bypass the gateway; to find out whether one of them can use it, run 'ringmod doctor MODULE'", patterns)
 	}
+}
+
+// checkOverrides reports the patterns that were added to GOPRIVATE after GONOSUMDB had been set, and so have no effect.
+func (c *checker) checkOverrides() {
+	lacking := privacy.Patterns(c.GoEnv["GOPRIVATE"]).Without(privacy.Patterns(c.GoEnv["GONOSUMDB"]) + ",none")
+	if lacking == "" || lacking.Match(publicModule) || c.GoEnv["GONOSUMDB"] == "" {
+		return
+	}
+	var fixes []string
+	for _, name := range []string{"GONOSUMDB", "GONOPROXY"} {
+		if more := lacking.Without(privacy.Patterns(c.GoEnv[name])); more != "" {
+			fixes = append(fixes, c.setCommand(name, strings.TrimPrefix(c.GoEnv[name]+","+string(more), "none,")))
+		}
+	}
+	c.report(Note, "GOPRIVATE", strings.Join(fixes, "; "), "GONOSUMDB and GONOPROXY override it, so the names in %s can reach public hosts", lacking)
 }
 
 // database returns the name or key in GOSUMDB. The default, also for "off", is sum.golang.org.

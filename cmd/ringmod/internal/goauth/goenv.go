@@ -21,7 +21,7 @@ import (
 // address is the argument of the command, and private has the cluster's private patterns.
 func (l *Login) goSettings(a *account, address, private string) goenv.Settings {
 	patterns := validPatterns(private)
-	s := goenv.Settings{"GOPROXY": l.goProxy(a, address, len(patterns) > 0), "GONOSUMDB": withPatterns(l.GoEnv["GONOSUMDB"], patterns)}
+	s := goenv.Settings{"GOPROXY": l.goProxy(a, address, len(patterns) > 0), "GONOSUMDB": withPatterns(l.GoEnv["GONOSUMDB"], slices.Concat(patterns, l.goPrivate()))}
 	if len(patterns) == 0 {
 		delete(s, "GONOSUMDB")
 	}
@@ -41,6 +41,14 @@ func (l *Login) goSettings(a *account, address, private string) goenv.Settings {
 		}
 	}
 	return s
+}
+
+// goPrivate returns the patterns of GOPRIVATE. Those that the user adds after a login have no effect, until the next one.
+// It omits those that cover public modules, which an override may have narrowed on purpose.
+func (l *Login) goPrivate() []string {
+	return sliceutil.Filter(validPatterns(l.GoEnv["GOPRIVATE"]), func(pattern string) bool {
+		return pattern != "none" && !privacy.Patterns(pattern).Match("github.com/user/repository")
+	})
 }
 
 // settingNames lists the settings that login may change, in the order in which it prints them.
@@ -134,7 +142,7 @@ func (a *account) receivesAll(list string) bool {
 // private modules then use the gateway, and the user's others do not, because it would request them from a public proxy.
 func (l *Login) goNoProxy(a *account, proxy string, private []string) string {
 	current, served := l.GoEnv["GONOPROXY"], privacy.Patterns(strings.Join(private, ","))
-	direct := withPatterns(current, nil)
+	direct := withPatterns(current, validPatterns(string(privacy.Patterns(strings.Join(l.goPrivate(), ",")).Without(served))))
 	usedOtherProxy := l.GoEnv["GOPROXY"] != l.DefaultProxy && !slices.ContainsFunc(goenv.Split(l.GoEnv["GOPROXY"]), a.isOwn)
 	if usedOtherProxy { // it may have served the user's private modules
 		direct = withPatterns(direct, validPatterns(string(l.GoEnv.Private().Without(served))))

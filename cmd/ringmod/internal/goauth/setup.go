@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -80,6 +81,9 @@ func (l *Login) configure(ctx context.Context, a *account, s goenv.Settings, pri
 func (l *Login) restore(ctx context.Context, a *account) {
 	file, s := l.envFile(), goenv.Settings{}
 	if a.Setup == nil || file.IsOff() {
+		if slices.ContainsFunc(goenv.Split(l.GoEnv["GOPROXY"]), a.isOwn) {
+			fmt.Fprintln(l.Out, "GOPROXY still lists the gateway, because login has saved no settings.")
+		}
 		return
 	}
 	var kept []string
@@ -87,7 +91,7 @@ func (l *Login) restore(ctx context.Context, a *account) {
 		switch after, ok := a.Setup.After[name]; {
 		case ok && file.Get(name) == after:
 			s[name] = a.Setup.Before[name]
-		case ok && file.Get(name) != a.Setup.Before[name]:
+		case ok && file.Get(name) != a.Setup.Before[name] && !l.handOver(ctx, a.Setup, name):
 			kept = append(kept, name)
 		}
 	}
@@ -99,12 +103,32 @@ func (l *Login) restore(ctx context.Context, a *account) {
 		l.warn("the go command's settings were not restored (%v); to use the earlier ones in this shell, run:\n\n  %s\n", err, shell.Default().Export(pairs(s)...))
 		return
 	}
-	if len(s) > 0 {
-		fmt.Fprintln(l.Out, "Restored the go command's settings. Private modules stay private.")
+	if len(s) > 0 && len(a.Setup.Private) > 0 {
+		fmt.Fprintf(l.Out, "Restored the go command's settings. The names in %s stay private.\n", textfmt.List(a.Setup.Private))
+	} else if len(s) > 0 {
+		fmt.Fprintln(l.Out, "Restored the go command's settings.")
 	}
 	if len(kept) > 0 {
 		l.warn("these settings have changed since the login, and were not restored: %s", strings.Join(kept, ", "))
 	}
+}
+
+// handOver makes the later login that has replaced a setting of s restore what preceded s. It reports whether there is one.
+func (l *Login) handOver(ctx context.Context, s *setup, name string) (found bool) {
+	files, _ := accountFiles(l.Dir) // without any, the caller warns
+	for _, file := range files {
+		_ = file.locked(ctx, func() error {
+			later, err := file.read()
+			if err != nil || later.Setup == nil || later.Setup.After[name] == "" || later.Setup.Before[name] != s.After[name] {
+				return err
+			}
+			later.Setup.Before[name], later.Setup.Private = s.Before[name], sliceutil.Unique(append(later.Setup.Private, s.Private...))
+			err = file.write(later)
+			found = found || err == nil
+			return err
+		})
+	}
+	return found
 }
 
 // keepPrivate adds to s, the settings to restore, what keeps the cluster's private names from other proxies and the checksum database.

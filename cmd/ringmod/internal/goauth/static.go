@@ -18,6 +18,9 @@ import (
 func (l *Login) signInWithToken(ctx context.Context, a *account, gateway string) (oidc.ClientResponse, error) {
 	offer, err := requestSetup(ctx, gateway, oidc.SetupPath, "")
 	if hasStatus(err, http.StatusNotFound) || errors.Is(err, errInvalidResponse) {
+		if next := slices.Index(a.typed(), gateway) + 1; next < len(a.typed()) {
+			return l.signInWithToken(ctx, a, a.typed()[next])
+		}
 		return offer, fmt.Errorf("%s is not a ringmod gateway, or must be upgraded for this command: check the URL, or follow the steps on its home page", gateway)
 	}
 	a.Kind = openAccount
@@ -37,6 +40,9 @@ func (l *Login) signInWithToken(ctx context.Context, a *account, gateway string)
 	}
 	a.Kind = staticAccount
 	accepted, err := requestSetup(ctx, gateway, oidc.SetupPath, a.Token)
+	if hasStatus(err, http.StatusUnauthorized) { // its advice is for the go command
+		return accepted, fmt.Errorf("%s does not accept the token, which may be mistyped, expired or revoked: ask its operator for another", gateway)
+	}
 	for _, other := range without(a.typed(), gateway) {
 		if _, refusal := requestSetup(ctx, other, oidc.SetupPath, a.Token); err == nil && isRefusal(refusal) {
 			err = fmt.Errorf("%s does not accept the token of %s: list only gateways of one cluster", other, gateway)
@@ -49,13 +55,15 @@ func (l *Login) signInWithToken(ctx context.Context, a *account, gateway string)
 func (l *Login) staticToken(gateway string, isOptional bool) (string, error) {
 	token, err := gatewayclient.Flags{TokenFile: cmp.Or(l.TokenFile, l.Getenv("RINGMOD_TOKEN_FILE")), Token: l.Getenv("RINGMOD_TOKEN")}.ReadToken()
 	if err == nil && token == "" {
-		hint := ""
-		if isOptional {
+		stored, hint := l.storedToken(gateway), ""
+		if stored != "" {
+			hint = " (or nothing, to keep the stored one)"
+		} else if isOptional {
 			hint = " (or nothing, for the modules that need none)"
 		}
 		fmt.Fprintf(l.Prompts, "Token for %s%s: ", gateway, hint)
 		token, err = l.AskToken()
-		token = settings.Clean(token)
+		token = cmp.Or(settings.Clean(token), stored)
 		fmt.Fprintln(l.Prompts)
 	}
 	switch {
@@ -67,4 +75,12 @@ func (l *Login) staticToken(gateway string, isOptional bool) (string, error) {
 		return "", errors.New("the token contains a space or a control character: enter one token and nothing else")
 	}
 	return token, nil
+}
+
+// storedToken returns the static token of an earlier login for a gateway, or "".
+func (l *Login) storedToken(gateway string) string {
+	if a, err := fileFor(l.Dir, gateway).read(); err == nil && a.Kind == staticAccount {
+		return a.Token
+	}
+	return ""
 }
