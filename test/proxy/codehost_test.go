@@ -46,9 +46,9 @@ func TestPrivateRepositoryWithoutCredentialsReturns403Not404(t *testing.T) {
 		text    string
 	}{
 		{"GitLab's subgroup with a login", gitserver.GitLab, "git.example.com", true, privateLib, http.StatusOK, ""},
-		{"GitLab's subgroup without one", gitserver.GitLab, "git.example.com", false, privateLib, http.StatusForbidden, "has no credentials"},
+		{"GitLab's subgroup without one", gitserver.GitLab, "git.example.com", false, privateLib, http.StatusForbidden, "add credentials for git.example.com"},
 		{"GitHub's private repository with a login", gitserver.GitHub, "git.example.com", true, privateLib, http.StatusOK, ""},
-		{"GitHub's private repository without one", gitserver.GitHub, "git.example.com", false, privateLib + ".git", http.StatusForbidden, "has no credentials"},
+		{"GitHub's private repository without one", gitserver.GitHub, "git.example.com", false, privateLib + ".git", http.StatusForbidden, "add credentials for git.example.com"},
 		{"GitHub without the repository", gitserver.GitHub, "", false, "git.example.com/group/typo.git", http.StatusNotFound, "if it is private"},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -137,7 +137,7 @@ func (c uiClient) crawl(t *testing.T) map[string]systest.Response {
 			t.Errorf("%s links to %s, which returns %d", linkedFrom[path], path, resp.Status)
 		}
 		for _, link := range links {
-			if _, seen := linkedFrom[link]; !seen {
+			if _, seen := linkedFrom[link]; !seen && link != "/-/sign-out" { // that form is posted
 				linkedFrom[link], queue = path, append(queue, link)
 			}
 		}
