@@ -143,6 +143,9 @@ func (f *Fills) Get(ctx context.Context, req cacheapi.Request) (obj *cacheapi.Ob
 		err = fault.Prefetch(err)
 	case req.Purpose.May(purpose.CountAsUse) && err == nil:
 		f.Jobs.Metrics.Answered(req.Target.Kind, obj.Source)
+		if req.Target.Kind == target.Zip && !req.Unused { // a go.mod file alone does not show that its version is used
+			f.Files.Store.Use(req.Target.String())
+		}
 	}
 	return obj, err
 }

@@ -23,7 +23,7 @@ var arguments = map[string][]string{
 	"forget": {"n3", "--force"}, "import": {os.DevNull}, "purge": {"example.com/b@v1.0.0"}, "refresh": {"example.com/a"}, "scrub": {}, "status": {},
 	"publish": {os.DevNull, published + "@v1.0.0"}, "warm": {"example.com/a@v1.0.0"},
 	"list": {}, "replicas": {}, "rules": {"check", "example.com/a@v1.0.0"}, "uses": {"example.com/a"}, "vuln": {},
-	"rotate": {os.DevNull}, "changes": {},
+	"rotate": {os.DevNull}, "changes": {}, "token": {"list"},
 	"check": {"serve"}, // reads variables only for a server
 }
 

@@ -85,6 +85,8 @@ func (m *month) day(paths []string) (codes []string, c *ringmodv1.Capacity) {
 				m.stored[key] = true
 				storetest.Put(m.t, disks[i], name, strings.Repeat("x", monthZip), "h1:x")
 				time.Sleep(time.Second)
+			} else {
+				disks[i].Use(name)
 			}
 		}
 	}
