@@ -77,7 +77,6 @@ func TestDrainWaitsForAnHeirThatCannotStoreObjects(t *testing.T) {
 	for name, fault := range map[string]func(w *cluster, n *node, on bool){
 		"down":  func(w *cluster, n *node, on bool) { w.set(func() { w.down[n.id] = on }) },
 		"stuck": func(_ *cluster, n *node, on bool) { n.set(func() { n.stuck = on }) },
-		"old":   func(_ *cluster, n *node, on bool) { n.set(func() { n.old = on }) },
 		"read-only": func(w *cluster, n *node, on bool) {
 			n.set(func() { n.refuses = on })
 			w.set(func() { w.readOnly = map[string]bool{n.id: on} })

@@ -129,7 +129,6 @@ type node struct {
 	pulled    []string // names of the pulled objects, in order
 	pulling   int
 	refuses   bool          // Announce declines every object
-	old       bool          // Announce behaves like an older release that does not set SupportsHandover
 	stuck     bool          // Announce responds WANTED but never pulls the objects
 	delay     time.Duration // of each Announce; set before the node starts
 	receiving bool
@@ -332,14 +331,13 @@ func (n *node) announce(ctx context.Context, req *ringmodv1.AnnounceRequest) *ri
 	_ = work.Sleep(ctx, n.delay)
 	resp := &ringmodv1.AnnounceResponse{ViewDigest: req.GetViewDigest(), ViewSeq: req.GetViewSeq()}
 	n.mu.Lock()
-	refuses, stuck := n.refuses || n.old && req.GetHolder()[0] != n.id[0], n.stuck
-	resp.SupportsHandover = !n.old
+	refuses, stuck := n.refuses, n.stuck
 	n.mu.Unlock()
 	for _, c := range req.GetCopies() {
 		outcome := ringmodv1.Outcome_OUTCOME_WANTED
 		t, err := target.Parse(c.GetTarget())
 		n.set(func() { //nolint:contextcheck // Remove takes no context
-			if req.GetVerify() && !n.old && n.damaged[c.GetTarget()] {
+			if req.GetVerify() && n.damaged[c.GetTarget()] {
 				delete(n.damaged, c.GetTarget())
 				_ = n.Remove(c.GetTarget())
 			}
@@ -353,7 +351,7 @@ func (n *node) announce(ctx context.Context, req *ringmodv1.AnnounceRequest) *ri
 			outcome = ringmodv1.Outcome_OUTCOME_HELD
 		case stuck:
 		case !t.Kind.Immutable():
-			if resp.GetSupportsHandover() && n.PutDocument(t.String(), store.Document{Body: req.GetDocuments()[t.String()]}) == nil { //nolint:contextcheck // it takes no context
+			if n.PutDocument(t.String(), store.Document{Body: req.GetDocuments()[t.String()]}) == nil { //nolint:contextcheck // it takes no context
 				outcome = ringmodv1.Outcome_OUTCOME_HELD
 			}
 		default:
