@@ -47,12 +47,11 @@ type cluster struct {
 	verified bool                     // of the files that store adds
 	tables   map[string]*tabletest.DB // by node; they survive restarts
 
-	mu         sync.Mutex
-	view       *ring.View
-	nodes      map[string]*testNode
-	pulled     int  // statements in the responses to pulls
-	sent       int  // bytes in requests
-	oldRelease bool // the nodes reject a sum of digests, like release 0.8.0
+	mu     sync.Mutex
+	view   *ring.View
+	nodes  map[string]*testNode
+	pulled int // statements in the responses to pulls
+	sent   int // bytes in requests
 }
 
 type testNode struct {
@@ -157,14 +156,7 @@ func (c conn) Invoke(ctx context.Context, _ string, req, reply any, _ ...grpc.Ca
 		return status.Error(codes.Unavailable, "down")
 	}
 	request := req.(*ringmodv1.SyncAgesRequest)
-	var oldRelease bool
-	c.c.with(func() {
-		c.c.sent += proto.Size(request)
-		oldRelease = c.c.oldRelease
-	})
-	if oldRelease && len(request.GetDigests()) == 1 {
-		return status.Error(codes.InvalidArgument, "invalid digests, or too many versions")
-	}
+	c.c.with(func() { c.c.sent += proto.Size(request) })
 	resp, err := n.SyncAges(ctx, request)
 	if len(request.GetDigests()) > 0 {
 		c.c.with(func() { c.c.pulled += len(resp.GetEvidence().GetSightings()) })

@@ -8,9 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/ringmod/ringmod/internal/sys/sysfile"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/internal/work/task"
@@ -63,7 +60,7 @@ func (l *Log) needsPull(ctx context.Context, id string, passes *task.Passes) boo
 	}
 	r := l.send(ctx, []string{id}, pullTimeout, &ringmodv1.SyncAgesRequest{Digests: []uint64{ours.summary()}})[0]
 	if r.Err != nil {
-		return status.Code(r.Err) == codes.InvalidArgument // releases before 0.9.0 need all digests
+		return false
 	}
 	if r.Value.GetNextBucket() == 0 {
 		passes.Succeeded()

@@ -24,19 +24,13 @@ func TestNodesWithTheSameEvidenceSendOnlyASum(t *testing.T) {
 
 func TestMissedEvidenceIsPulledInTheNextComparison(t *testing.T) {
 	t.Parallel()
-	for name, oldRelease := range map[string]bool{"same release": false, "older release": true} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			inCluster(t, func(t *testing.T, c *cluster) {
-				t.Helper()
-				c.oldRelease = oldRelease
-				a, b := c.start("a"), c.start("b")
-				c.pass(time.Minute)
-				missed := numbered(0, 10)
-				a.receive(missed.proto(), false) // as from a push that missed b
-				c.pass(compareInterval)
-				c.wantSightings(b, 10)
-			})
-		})
-	}
+	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
+		a, b := c.start("a"), c.start("b")
+		c.pass(time.Minute)
+		missed := numbered(0, 10)
+		a.receive(missed.proto(), false) // as from a push that missed b
+		c.pass(compareInterval)
+		c.wantSightings(b, 10)
+	})
 }
