@@ -75,8 +75,8 @@ type filter struct {
 	viewer    viewer.Viewer
 	pattern   string
 	private   privacy.Patterns // must match as well, unless the module has a published version
-	search    []string         // in lower case; a path must contain each
-	exact     bool             // only dirs can match
+	search    catalog.Search
+	exact     bool // only dirs can match
 	dirs      []string
 	aliases   map[string]bool // if not nil, only paths with one of these values of patterns.Alias can match
 	version   string
@@ -94,7 +94,7 @@ func newFilter(req *ringmodv1.ScanInventoryRequest, private *privacy.Modules) (*
 		return nil, err
 	}
 	f := &filter{
-		viewer: viewer.FromProto(q.GetViewer()), pattern: pattern, private: "*", search: strings.Fields(strings.ToLower(q.GetSearch())),
+		viewer: viewer.FromProto(q.GetViewer()), pattern: pattern, private: "*", search: catalog.ParseSearch(q.GetSearch()),
 		exact: len(q.GetModules()) > 0, version: q.GetVersion(), versions: map[string]bool{}, inUse: q.GetInUse(), downloads: q.GetDownloads(),
 	}
 	f.readers, f.reader = q.GetReaders() && f.viewer.Admin, q.GetReader()
@@ -123,8 +123,7 @@ func (f *filter) matchModule(path string) bool {
 	if f.aliases != nil && !f.aliases[patterns.Alias(path)] {
 		return false
 	}
-	lacks := func(word string) bool { return !strings.Contains(strings.ToLower(path), word) }
-	return !slices.ContainsFunc(f.search, lacks) && module.MatchPrefixPatterns(f.pattern, path) && f.viewer.CanRead(path)
+	return f.search.Match(path) && module.MatchPrefixPatterns(f.pattern, path) && f.viewer.CanRead(path)
 }
 
 func (f *filter) matchVersion(m module.Version) bool {

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"net/url"
 	"path"
-	"slices"
 	"strings"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/webui/page"
 	"github.com/ringmod/ringmod/gateway/webui/render/godoc"
 	"github.com/ringmod/ringmod/internal/auth/viewer"
+	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/sliceutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -140,13 +140,12 @@ type purged struct {
 
 // purges returns the first purges that match a search and that the viewer may see.
 func (s *search) purges(ctx context.Context, q query) (found []purged) {
-	who, words := viewer.FromContext(ctx), strings.Fields(strings.ToLower(q.text))
+	who, words := viewer.FromContext(ctx), catalog.ParseSearch(q.text)
 	if len(words) == 0 {
 		return nil
 	}
 	matching := sliceutil.Filter(s.cfg.Refusals.Purges.Named(), func(m module.Version) bool {
-		lacks := func(word string) bool { return !strings.Contains(strings.ToLower(m.Path), word) }
-		return !slices.ContainsFunc(words, lacks) || strings.HasPrefix(q.text, m.Path+"/")
+		return words.Match(m.Path) || strings.HasPrefix(q.text, m.Path+"/")
 	})
 	if len(matching) == 0 && q.isPath { // it may be below a purged directory
 		matching = []module.Version{{Path: q.text, Version: q.version}}

@@ -169,7 +169,7 @@ func (v *view) Refusal(path, version string) *refusal.Refusal {
 func (v *view) lacksMajorVersion() bool {
 	dir, _, _ := strings.Cut(strings.TrimPrefix(v.location.path, v.Path+"/"), "/")
 	_, major, ok := module.SplitPathVersion(v.Path + "/" + dir)
-	isShown := v.Content != nil || v.location.tab != tabDocs && v.location.tab != tabSource
+	isShown := v.Content != nil || (v.location.tab != tabDocs && v.location.tab != tabSource)
 	return v.location.path != v.Path && ok && strings.HasPrefix(major, "/") && !isShown
 }
 

@@ -167,3 +167,6 @@ func (m *Modules) SetReady() { m.ready.Open() }
 
 // Wait blocks until SetReady has been called or ctx ends.
 func (m *Modules) Wait(ctx context.Context) error { return m.ready.Wait(ctx) }
+
+// PublicModule stands for the public modules that a client's private pattern should not match.
+const PublicModule = "github.com/user/repository"

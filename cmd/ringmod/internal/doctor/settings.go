@@ -12,9 +12,6 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 )
 
-// publicModule stands for the public modules that a pattern should not match.
-const publicModule = "github.com/user/repository"
-
 // sourceOf returns the setting that gives GONOPROXY or GONOSUMDB its value. Both default to GOPRIVATE.
 func (c *checker) sourceOf(name string) string {
 	if c.Getenv(name) == "" && c.GoEnv[name] == c.GoEnv["GOPRIVATE"] {
@@ -27,7 +24,7 @@ func (c *checker) sourceOf(name string) string {
 // whether there are any. It has no fix, because only the user knows which private modules they cover.
 func (c *checker) reportBroadPatterns(name, effect string) bool {
 	broad := slices.DeleteFunc(strings.Split(c.GoEnv[name], ","), func(pattern string) bool {
-		return !module.MatchPrefixPatterns(pattern, publicModule)
+		return !module.MatchPrefixPatterns(pattern, privacy.PublicModule)
 	})
 	if len(broad) == 0 {
 		return false
@@ -55,7 +52,7 @@ func (c *checker) checkPrivate(moduleName string) {
 // checkOverrides reports the patterns that were added to GOPRIVATE after GONOSUMDB had been set, and so have no effect.
 func (c *checker) checkOverrides() {
 	lacking := privacy.Patterns(c.GoEnv["GOPRIVATE"]).Without(privacy.Patterns(c.GoEnv["GONOSUMDB"]) + ",none")
-	if lacking == "" || lacking.Match(publicModule) || c.GoEnv["GONOSUMDB"] == "" {
+	if lacking == "" || lacking.Match(privacy.PublicModule) || c.GoEnv["GONOSUMDB"] == "" {
 		return
 	}
 	var fixes []string

@@ -47,7 +47,7 @@ func (l *Login) goSettings(a *account, address, private string) goenv.Settings {
 // It omits those that cover public modules, which an override may have narrowed on purpose.
 func (l *Login) goPrivate() []string {
 	return sliceutil.Filter(validPatterns(l.GoEnv["GOPRIVATE"]), func(pattern string) bool {
-		return pattern != "none" && !privacy.Patterns(pattern).Match("github.com/user/repository")
+		return pattern != "none" && !privacy.Patterns(pattern).Match(privacy.PublicModule)
 	})
 }
 
