@@ -68,6 +68,7 @@ type evaluation struct {
 	Module
 	Facts
 	version string // for the toolchain, its Go release as a semantic version
+	rank    int    // of version in bounds
 	recheck time.Time
 }
 
@@ -75,7 +76,7 @@ func (m Module) evaluation(version string, f Facts) evaluation {
 	if m.path == toolchainModule {
 		version = vulndb.ToolchainSemver(version)
 	}
-	return evaluation{Module: m, Facts: f, version: version}
+	return evaluation{Module: m, Facts: f, version: version, rank: m.bounds.rank(version)}
 }
 
 // before reports whether t is in the future, and notes that the decision can change then.
@@ -91,8 +92,7 @@ func (e *evaluation) selects(r *match) bool {
 	if r.versions == nil {
 		return true
 	}
-	_, ok := r.versions.find(e.version)
-	return ok && r.goVersions == (e.path == toolchainModule)
+	return r.ranks.contains(e.rank) && r.goVersions == (e.path == toolchainModule)
 }
 
 // exempt reports whether a restriction applies to the module only if a rule names it.
@@ -174,7 +174,7 @@ func (e *evaluation) denied(r *match) Decision {
 	if i.to == "" || semver.Prerelease(i.to) != "" {
 		return d
 	}
-	switch next := (evaluation{Module: e.Module, version: i.to}); {
+	switch next := (evaluation{Module: e.Module, version: i.to, rank: e.bounds.rank(i.to)}); {
 	case next.restriction(access, false) != nil:
 	case r.goVersions:
 		d.Fixed = "go" + i.to[1:]

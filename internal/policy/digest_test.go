@@ -45,7 +45,7 @@ func TestEveryKeyAndFieldAffectsTheDigest(t *testing.T) {
 	var fields []string
 	for field := range reflect.TypeFor[rule]().Fields() {
 		// These describe the layout of the file, or follow from other fields.
-		if !slices.Contains([]string{"line", "versionsText", "goVersions", "exception"}, field.Name) {
+		if !slices.Contains([]string{"line", "versionsText", "ranks", "goVersions", "exception"}, field.Name) {
 			fields = append(fields, field.Name)
 		}
 	}

@@ -78,6 +78,7 @@ func (x *index) candidates(found []*pattern, path string) []*pattern {
 type Module struct {
 	path    string
 	matches []match // in the order of Rules.rules
+	bounds  bounds
 }
 
 // match is a rule whose patterns select a module.
@@ -94,6 +95,7 @@ func (r *Rules) For(path string) Module {
 	if r == nil {
 		return m
 	}
+	m.bounds = r.bounds
 	lower, alias := strings.ToLower(path), patterns.Alias(path)
 	found := r.index.candidates(make([]*pattern, 0, 16), lower)
 	if alias != lower {

@@ -110,3 +110,19 @@ func BenchmarkParse(b *testing.B) {
 		mustParse(b, text)
 	}
 }
+
+func BenchmarkListOf5000VersionsWith2000Rules(b *testing.B) {
+	var rules []string
+	for i := range 2000 {
+		rules = append(rules, fmt.Sprintf("modules: a.com/m, versions: v1.%d.0, deny: X", 2*i))
+	}
+	r := mustParse(b, file(rules...))
+	for b.Loop() {
+		m := r.For("a.com/m")
+		for i := range 5000 {
+			version := fmt.Sprintf("v1.%d.0", i)
+			m.NeedsAge(version, Facts{})
+			m.Decide(version, Facts{})
+		}
+	}
+}

@@ -87,6 +87,7 @@ func Parse(data []byte) (*Rules, error) {
 		r.index.add(each, i)
 		each.writeDigest(hash)
 	}
+	r.bounds = rankVersions(r.rules)
 	r.digest = hex.EncodeToString(hash.Sum(nil)[:8])
 	return r, nil
 }

@@ -26,6 +26,7 @@ type Rules struct {
 	rules  []*rule // in file order, followed by the exceptions
 	count  int     // without the exceptions
 	index  index
+	bounds bounds
 	digest string
 }
 
@@ -55,6 +56,7 @@ type rule struct {
 	line             int
 	include, exclude []string
 	versions         versionSet // nil for all versions
+	ranks            rankSet    // versions, in terms of Rules.bounds
 	versionsText     string
 	goVersions       bool // versions are Go releases
 	reason           string
