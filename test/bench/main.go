@@ -35,6 +35,7 @@
 //	private    modules from git, with -modules and -tags      see repoLayouts in private.go
 //	daily      checks for updates, and go install             see dailyTasks in daily.go
 //	busy       a burst of -jobs CI jobs beside an update bot  see busyMetrics in busy.go
+//	mirrors    such a burst at mirrors that limit requests    at most 1.10 of -baseline
 //	headline   one server, and six nodes behind nginx         no slower than using upstream directly
 //
 // The daily row uses -only, -results and -render like the projects row, with names that end in the
@@ -43,6 +44,9 @@
 //
 // The busy row runs the day of test/internal/workday once for each server, whatever -runs is. -only selects
 // among busy/goproxy, busy/ringmod, busy/cluster and busy/balanced, each of which is compared with using the source directly.
+//
+// The mirrors row serves zips of -zip-size over HTTP/2, to one server. -only selects among the mirrors of
+// limitedMirrors in mirrors.go, as in mirrors/429. Its generated zips stay in memory, so use about 20 -jobs.
 //
 // The private row serves generated repositories over HTTPS, with a delay of 100 ms per request: one for
 // each module, and then a monorepo. It measures a cold go mod download, and a repeated go list -m -u all
@@ -61,7 +65,7 @@
 // The fleet and overflow rows print their method. Like the zip row, they first apply load until the
 // zip memory stops growing. With -cgroup, the overflow row runs each server under a real memory limit.
 //
-// All but busy, goproxy, growth, private, rebalance and overflow use a local upstream that delays each response and by default sends
+// All but busy, goproxy, growth, mirrors, private, rebalance and overflow use a local upstream that delays each response and by default sends
 // it at 25 MB/s. It serves a copy of the responses of the proxy in `go env GOPROXY`, stored on
 // demand in the -mirror directory, so the first run takes longer.
 //
@@ -135,6 +139,7 @@ type options struct {
 	modules   int
 	tags      int
 	jobs      int
+	zipSize   int
 }
 
 // bench holds the state that all rows (groups of measurements) share.
@@ -194,14 +199,14 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	fs.IntVar(&o.runs, "runs", 3, "runs of each side")
 	fs.DurationVar(&o.time, "time", 3*time.Second, "length of a run in the rows warm, zip, cluster, fleet and overflow")
 	fs.StringVar(&o.ringmod, "ringmod", "", "path of the ringmod program (default: build ./cmd/ringmod)")
-	fs.StringVar(&o.baseline, "baseline", "", "ringmod binary that the overflow row compares with (default: -ringmod with --zip-memory off)")
+	fs.StringVar(&o.baseline, "baseline", "", "ringmod binary that the mirrors and overflow rows compare with (default for overflow: -ringmod with --zip-memory off)")
 	fs.StringVar(&o.cgroup, "cgroup", "", "`directory` of a memory cgroup, in which the overflow and growth rows create one for each server")
 	mebibytes := fs.Uint("container", 256, "memory limit of the server in the overflow row and under -cgroup, in `MiB`")
 	fs.StringVar(&o.logLevel, "log-level", "warn", "ringmod's log level; warn is without access lines, as nginx runs here")
 	fs.StringVar(&o.profile, "profile", "", "file for a CPU profile of the rows cluster, fleet and projects; it slows ringmod down")
 	fs.StringVar(&o.mirror, "mirror", defaultMirror(), "folder that keeps real modules for the rows that are about them")
 	o.only = regexp.MustCompile("")
-	fs.Func("only", "run only the scenarios of the projects, daily, regions, distance, private, busy and growth rows whose names match this `regexp`", func(s string) (err error) {
+	fs.Func("only", "run only the scenarios of the projects, daily, regions, distance, private, busy, mirrors and growth rows whose names match this `regexp`", func(s string) (err error) {
 		o.only, err = regexp.Compile(s)
 		return err
 	})
@@ -221,7 +226,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	fs.IntVar(&o.versions, "versions", 100_000, "number of versions in the rebalance row")
 	fs.IntVar(&o.modules, "modules", 30, "number of modules in the private row")
 	fs.IntVar(&o.tags, "tags", 3000, "number of tags of all modules together in the private row")
-	fs.IntVar(&o.jobs, "jobs", 200, "number of CI jobs in the busy row; the bot lists 25 modules per job")
+	fs.IntVar(&o.jobs, "jobs", 200, "number of CI jobs in the busy and mirrors rows; the bot lists 25 modules per job")
+	fs.IntVar(&o.zipSize, "zip-size", 2<<10, "size of each zip in the mirrors row, in `KiB`")
 	fs.StringVar(&o.results, "results", "", "JSON `file` that the projects, daily, regions, distance and private rows read earlier results from and add their results to")
 	fs.BoolVar(&o.render, "render", false, "measure nothing; update the tables in NAME.md from -results NAME.json")
 	fs.BoolVar(&o.check, "check", false, "exit with 1 when a goal is missed")
@@ -349,6 +355,7 @@ func rows() []row {
 		{name: "private", run: privateRow, extra: true},
 		{name: "daily", run: dailyRow, extra: true},
 		{name: "busy", run: busyRow, extra: true},
+		{name: "mirrors", run: mirrorsRow, extra: true},
 		{name: "headline", run: headlineRow, extra: true},
 	}
 }

@@ -122,9 +122,10 @@ type hostLimits struct {
 	rate  float64 // of the cluster
 	slots int     // of each node, rounded up
 	total int     // slots of the cluster
+	wide  int     // of slots, those that only awaited requests to a proxy get
 }
 
-func (l hostLimits) zipSlots() int { return max(l.slots*3/4, 1) }
+func (l hostLimits) zipSlots() int { return max((l.slots-l.wide)*3/4, 1) + l.wide }
 
 func (c busyCluster) limits() []hostLimits {
 	rate := cmp.Or(c.hostRate, hostlimit.DefaultRate)
@@ -138,6 +139,9 @@ func (c busyCluster) limits() []hostLimits {
 		proxy.total, code.total = c.hostRequests, min(code.total, c.hostRequests)
 	}
 	proxy.slots, code.slots = (proxy.total+c.nodes-1)/c.nodes, (code.total+c.nodes-1)/c.nodes
+	if c.hostRequests == 0 && c.hostRate == 0 {
+		proxy.wide, proxy.slots, proxy.total, proxy.rate = 7*proxy.slots, 8*proxy.slots, 8*proxy.total, 4*proxy.rate
+	}
 	return []hostLimits{proxy, code}
 }
 

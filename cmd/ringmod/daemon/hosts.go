@@ -8,7 +8,8 @@ import (
 // limitHosts sets up this process's share of the cluster-wide limits for upstream hosts.
 func (b *base) limitHosts() {
 	cfg := hostlimit.Config{
-		Rate: b.ExplicitHostRate(), AtOnce: b.HostRequests, Hosts: b.LimitsByHost, ProcessLimit: b.MaxFills(), Logger: b.log,
+		Rate: b.ExplicitHostRate(), AtOnce: b.HostRequests, Hosts: b.LimitsByHost, Logger: b.log,
+		ProcessLimit: b.MaxFills(), WideLimit: b.WideHostLimit(),
 		Share: func() float64 { return hostlimit.ShareOfGateway(b.members.View()) },
 	}
 	if b.Node {

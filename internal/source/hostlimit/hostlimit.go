@@ -20,6 +20,8 @@
 //     partition. Every node gets at least one concurrent request and a nonzero rate. Only the
 //     default limits grow: those on concurrency with the number of nodes, and those of a proxy with
 //     Config.DefaultScale.
+//   - Requests for which clients wait may exceed the default limits of a proxy, by a factor of 8 for concurrency and
+//     4 for the rate. A failure while they do is not reported, but ends that for 6 hours on this node.
 //   - Requests wait for those limits in a queue per host, in which clients take turns.
 //   - Audits (see package purpose) follow robots.txt, including Crawl-delay. Client
 //     requests do not count as crawling (RFC 9309, section 1), so only the limits apply to them.
@@ -90,6 +92,9 @@ type Config struct {
 	// ProcessLimit, if not zero, is the number of concurrent requests for which this process has file descriptors.
 	// It applies to each proxy, and to all other hosts together.
 	ProcessLimit int
+	// WideLimit is the number of concurrent requests to one proxy for which this process has file descriptors and
+	// memory. If it is zero, the default limits also apply to requests for which clients wait.
+	WideLimit int
 	// Divide returns this process's part of a limit on concurrent requests. If nil, that follows from Share.
 	Divide func(total int) int
 	// Share returns this process's fraction of the limits, in (0, 1]. If nil, the share is 1.

@@ -19,8 +19,10 @@ type queue struct {
 	limits  Limits
 	isProxy atomic.Bool
 
-	slots   gate.Gate
-	tokens  *gate.Gate // its only slot belongs to the request that gets the rate limiter's next token
+	slots  gate.Gate
+	tokens *gate.Gate // its only slot belongs to the request that gets the rate limiter's next token
+	wide   wideLimit
+
 	mu      sync.Mutex
 	limiter *rate.Limiter // nil until pace creates it
 }
@@ -70,14 +72,8 @@ func (q *queue) pace(now time.Time, prefetch bool) (wait time.Duration, ok bool)
 	perSecond, _ := q.set.cfg.rate(q.kind(), q.limits)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	burst := max(int(math.Ceil(perSecond)), 1) // one second's worth of requests
-	switch limit := rate.Limit(perSecond); {
-	case q.limiter == nil:
-		q.limiter = rate.NewLimiter(limit, burst)
-	case q.limiter.Limit() != limit:
-		q.limiter.SetLimitAt(now, limit)
-		q.limiter.SetBurstAt(now, burst)
-	}
+	q.limiter = withRate(q.limiter, now, perSecond)
+	burst := q.limiter.Burst()
 	need := 1.0
 	if prefetch {
 		need += float64(burst) / 2
@@ -92,9 +88,22 @@ func (q *queue) pace(now time.Time, prefetch bool) (wait time.Duration, ok bool)
 	return max(time.Duration(missing/perSecond*float64(time.Second)), time.Millisecond), true
 }
 
+// withRate returns l, or a new limiter if l is nil, with the given rate and a burst of one second's worth of requests.
+func withRate(l *rate.Limiter, now time.Time, perSecond float64) *rate.Limiter {
+	limit, burst := rate.Limit(perSecond), max(int(math.Ceil(perSecond)), 1)
+	if l == nil {
+		return rate.NewLimiter(limit, burst)
+	}
+	if l.Limit() != limit {
+		l.SetLimitAt(now, limit)
+		l.SetBurstAt(now, burst)
+	}
+	return l
+}
+
 // QueueReport describes the requests of one process that are subject to a host's limits.
 type QueueReport struct {
-	Active, Slots int           // concurrent requests, and their limit
+	Active, Slots int           // concurrent requests, and their limit, which those under the wide limit exceed
 	Rate          float64       // limit on requests per second
 	Queued        int           // requests that wait for either limit, excluding prefetches
 	LongestWait   time.Duration // of those, unless they wait only for other requests to their own repository or module
@@ -110,7 +119,7 @@ func (q *queue) report() QueueReport {
 		slots.LongestWait = max(slots.LongestWait, slots.LongestGroupWait)
 	}
 	r := QueueReport{
-		Active: max(slots.Active-pacing, 0), Queued: slots.Queued + pacing,
+		Active: max(slots.Active-pacing, 0) + q.inExcess(), Queued: slots.Queued + pacing,
 		LongestWait: slots.LongestWait + tokens.LongestWait, RateLimited: pacing > 0,
 	}
 	var rateSetting string

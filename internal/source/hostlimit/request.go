@@ -14,14 +14,16 @@ import (
 //
 // Each attempt calls Turn before it is sent. If a host throttles it, the caller reports that with Refused, calls
 // Requeue and starts the next attempt. It reports any other response with Accepted and a failure to the Host, and
-// finally calls Leave.
+// finally calls Leave. Before it reports any failure of a proxy, it calls Overloaded.
 type Request struct {
 	host     *Host
 	large    bool
 	options  cacheapi.Options
 	deadline time.Time // of waits for a pause; if zero, see account.isHopeless
 
-	leave        func() // nil while it has no slot
+	leave        func()    // nil while it has no slot
+	ticket       *ticket   // nil unless it has a slot of a host with wide limits
+	paced        time.Time // when the last attempt passed the rate limit
 	sent         time.Time
 	refusals     int
 	firstRefusal time.Time
@@ -42,12 +44,20 @@ func (r *Request) Turn(ctx context.Context) (err error) {
 	defer r.host.addWaiting(ctx, r)()
 	err = r.awaitTurn(ctx, r.options.May(purpose.Queue))
 	r.sent = time.Now()
+	if err == nil && r.ticket != nil {
+		r.ticket.send(func() bool { return r.isAwaited(ctx) })
+	}
 	return err
 }
 
 // Accepted records that a host has responded to the last attempt without throttling it. That host may be the
 // target of a redirect.
-func (r *Request) Accepted(by *Host) { by.accept(r.options, r.sent) }
+func (r *Request) Accepted(by *Host) {
+	if r.ticket != nil {
+		r.ticket.receive()
+	}
+	by.accept(r.options, r.sent)
+}
 
 // Refused records that a host has throttled the last attempt, and returns how long r must wait. That host may
 // be the target of a redirect. The delay is zero if it names none. The text must not name a module.
@@ -92,7 +102,7 @@ func (r *Request) hasClient(ctx context.Context) bool {
 func (r *Request) Leave() {
 	if r.leave != nil {
 		r.leave()
-		r.leave = nil
+		r.leave, r.ticket = nil, nil
 	}
 }
 

@@ -148,6 +148,10 @@ func (r *Request) awaitTurn(ctx context.Context, needsSlot bool) (err error) {
 			if err != nil {
 				return err
 			}
+			if q := r.host.queue; q.hasWideLimits() {
+				r.ticket = q.newTicket(ctx, r, r.leave)
+				r.leave = r.ticket.close
+			}
 			continue
 		}
 		if err := r.awaitResumption(ctx); err != nil {
@@ -288,12 +292,13 @@ func (r *Request) awaitToken(ctx context.Context) error {
 			return nil
 		}
 		now := time.Now()
+		r.paced = now
 		wait, ok := h.queue.pace(now, prefetch)
 		isLate := !deadline.IsZero() && now.Add(wait).After(deadline)
 		switch {
 		case !ok:
 			return h.prefetchLimitError()
-		case wait == 0:
+		case wait == 0, r.ticket != nil && r.isAwaited(ctx) && h.queue.takeWideToken(now):
 			return nil
 		case isLate && !takesTurns:
 			return h.rateError(wait)

@@ -115,6 +115,7 @@ type failure struct {
 	unavailable bool            // no response, or a 503 without Retry-After
 	connected   bool            // a connection was established
 	throttled   bool            // the host is rate limiting requests
+	overloaded  bool            // see hostlimit.Request.Overloaded
 	host        *hostlimit.Host // the host that failed, which may be a redirect target or forward proxy
 }
 
@@ -143,6 +144,12 @@ func (c *Client) send(ctx context.Context, r request, header http.Header) (*http
 		if ctx.Err() != nil {
 			h.Dropped()
 			return nil, contextError(ctx, h.Name())
+		}
+		if f.overloaded || (f.unavailable && r.queue.Overloaded(0, "no response")) {
+			h.Dropped()
+			r.queue.Leave()
+			deadline = deadline.Add(time.Since(began))
+			continue
 		}
 		if f.throttled {
 			h.Dropped()
@@ -225,7 +232,7 @@ func (c *Client) attempt(ctx context.Context, r request, header http.Header) (*h
 func (c *Client) classify(ctx context.Context, r request, resp *http.Response, header http.Header, auth string, helped bool) *failure {
 	hop, _ := c.transport.hop(resp.Request)
 	f := checkResponse(r, hop, resp, header)
-	hostIsHealthy := f == nil || (!f.unavailable && !f.throttled)
+	hostIsHealthy := f == nil || (!f.unavailable && !f.throttled && !f.overloaded)
 	if hostIsHealthy {
 		r.queue.Accepted(hop.host)
 	}
@@ -263,7 +270,10 @@ func checkResponse(r request, last *hop, resp *http.Response, header http.Header
 		return nil
 	default:
 		f := statusError(name, resp)
-		if f.throttled {
+		if f.throttled || resp.StatusCode >= http.StatusInternalServerError {
+			f.overloaded = r.queue.Overloaded(f.err.RetryAfter, statusLine(resp.StatusCode))
+		}
+		if f.throttled && !f.overloaded {
 			// The body may name the module, so other requests get only the status.
 			f.err.RetryAfter = r.queue.Refused(last.host, f.err.RetryAfter, statusLine(resp.StatusCode))
 			f.err.ModuleOnly = !last.host.IsPaused()

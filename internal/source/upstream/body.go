@@ -112,12 +112,16 @@ func (b *body) advance(p []byte) {
 func (b *body) handleEnd(err error) {
 	complete := b.off == b.size || (b.size < 0 && errors.Is(err, io.EOF))
 	if complete {
+		b.queue.Completed()
 		b.fail(io.EOF)
 		return
 	}
 	if encErr := encodingError(b.src.host.Name(), err); encErr != nil {
 		b.fail(encErr)
 		return
+	}
+	if b.ctx.Err() == nil && b.queue.Overloaded(0, "connection lost") {
+		b.queue.Leave()
 	}
 	for b.err == nil {
 		if b.deadline.IsZero() {

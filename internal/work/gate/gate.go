@@ -102,6 +102,13 @@ func (g *Gate) TryEnter(ctx context.Context, large bool, o cacheapi.Options) (le
 	return leave
 }
 
+// Occupy counts a client's job that is already running, even if that exceeds the limits. Call leave exactly once.
+func (g *Gate) Occupy(client queuing.Client, large bool, group string) (leave func()) {
+	j := &job{flowKey: flowKey{client: client, large: large}, group: group}
+	g.update(func(s *scheduler) { s.count(s.flowOf(j), j, 1) })
+	return func() { g.update(func(s *scheduler) { s.remove(j) }) }
+}
+
 func (g *Gate) add(j *job) (remove func()) {
 	g.update(func(s *scheduler) { s.add(j) })
 	return func() { g.update(func(s *scheduler) { s.remove(j) }) }

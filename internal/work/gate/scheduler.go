@@ -97,22 +97,28 @@ func (c counts[K]) add(key K, n int) {
 	}
 }
 
-// add queues j.
-func (s *scheduler) add(j *job) {
+// flowOf returns the flow of j, which it creates if necessary.
+func (s *scheduler) flowOf(j *job) *flow {
 	if s.flows == nil {
 		s.flows, s.byClient, s.byGroup = map[flowKey]*flow{}, counts[queuing.Client]{}, counts[string]{}
 		s.requested = map[queuing.Client]int{}
-	}
-	if s.turns.Len() == 0 || len(s.requested) >= maxCountedClients {
-		clear(s.requested)
-	}
-	if !j.prefetch {
-		s.requested[j.client]++
 	}
 	f := s.flows[j.flowKey]
 	if f == nil {
 		f = &flow{flowKey: j.flowKey}
 		s.flows[j.flowKey] = f
+	}
+	return f
+}
+
+// add queues j.
+func (s *scheduler) add(j *job) {
+	f := s.flowOf(j)
+	if s.turns.Len() == 0 || len(s.requested) >= maxCountedClients {
+		clear(s.requested)
+	}
+	if !j.prefetch {
+		s.requested[j.client]++
 	}
 	if f.turn == nil {
 		f.turn = s.turns.PushBack(f)

@@ -39,13 +39,15 @@ type Day struct {
 	ListTime time.Duration // added for a version list
 	ZipTime  time.Duration // added for a zip
 
+	ZipSize int // in bytes
+
 	ReadInterval time.Duration // between requests for cached files
 }
 
 // Full returns the day at its full size.
 func Full() Day {
 	return Day{
-		Jobs: 200, Dependencies: 24, Lists: 5000,
+		Jobs: 200, Dependencies: 24, Lists: 5000, ZipSize: 2 << 10,
 		Latency: 50 * time.Millisecond, ListTime: time.Second, ZipTime: 3 * time.Second, ReadInterval: 500 * time.Millisecond,
 	}
 }

@@ -127,6 +127,29 @@ func (d Day) RunBurst(ctx context.Context, network Network) Result {
 	return r.result
 }
 
+// RunBurstWithDevelopers is like RunBurst, but the developers also take turns to start downloading a module,
+// at regular intervals during a period. InBurst is the mean of those downloads.
+func (d Day) RunBurstWithDevelopers(ctx context.Context, network Network, period time.Duration) Result {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	r, took := &run{day: d, network: network}, make([]time.Duration, 3*developers)
+	var downloads sync.WaitGroup
+	for i := range took {
+		downloads.Go(func() {
+			_ = work.Sleep(ctx, period*time.Duration(i+1)/time.Duration(len(took)))
+			start := time.Now()
+			r.download(ctx, firstDeveloperClient+i%developers, []string{fmt.Sprintf("%s/in-burst%d", publicHost, i)})
+			took[i] = time.Since(start)
+		})
+	}
+	r.burst(ctx)
+	downloads.Wait()
+	for _, duration := range took {
+		r.result.InBurst += duration / time.Duration(len(took))
+	}
+	return r.result
+}
+
 func (r *run) burst(ctx context.Context) {
 	start := time.Now()
 	var jobs sync.WaitGroup
@@ -189,7 +212,9 @@ func (r *run) requestHanging(ctx context.Context) {
 	defer client.CloseIdleConnections()
 	var requests sync.WaitGroup
 	for i := range hangingRequests {
-		requests.Go(func() { _ = get(ctx, client, target.MustParse(fmt.Sprintf("%s/@v/v1.%d.0.info", HangingModule, i))) })
+		requests.Go(func() {
+			_ = r.day.get(ctx, client, target.MustParse(fmt.Sprintf("%s/@v/v1.%d.0.info", HangingModule, i)))
+		})
 	}
 	requests.Wait()
 }
@@ -228,7 +253,7 @@ func (r *run) getAll(ctx context.Context, client *http.Client, concurrency int, 
 	for _, name := range names {
 		requests.Go(func() error {
 			t := target.MustParse(name)
-			err := get(ctx, client, t)
+			err := r.day.get(ctx, client, t)
 			if err != nil {
 				r.mu.Lock()
 				defer r.mu.Unlock()
@@ -241,7 +266,7 @@ func (r *run) getAll(ctx context.Context, client *http.Client, concurrency int, 
 }
 
 // get requests t, and compares a module file with that of the source.
-func get(ctx context.Context, client *http.Client, t target.Target) error {
+func (d Day) get(ctx context.Context, client *http.Client, t target.Target) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/"+t.String(), http.NoBody) // Network.Dial chooses the server
 	if err != nil {
 		return err
@@ -260,7 +285,7 @@ func get(ctx context.Context, client *http.Client, t target.Target) error {
 	case t.Kind.Sumdb():
 		return nil
 	}
-	want, err := content(t)
+	want, err := d.content(t)
 	if err == nil && !bytes.Equal(bytes.TrimSpace(body), bytes.TrimSpace(want)) { // goproxy omits the last newline of a list
 		return errors.New("wrong content")
 	}

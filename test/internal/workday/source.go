@@ -24,7 +24,6 @@ import (
 const (
 	sumdbName = "sum.example.com"
 	sumdbPath = "sumdb/" + sumdbName
-	zipSize   = 2 << 10
 )
 
 // Source is a slow module proxy and checksum database, without a limit on concurrent requests. It has
@@ -38,7 +37,7 @@ type Source struct {
 
 // NewSource returns the source of a day. Its checksum database already has the jobs' dependencies.
 func NewSource(ctx context.Context, d Day) (*Source, error) {
-	log := sumdbtest.New(sumdbName, gosum)
+	log := sumdbtest.New(sumdbName, d.gosum)
 	for i := range d.Modules() {
 		if _, err := log.Lookup(ctx, module.Version{Path: d.dependency(i), Version: Version}); err != nil {
 			return nil, err
@@ -67,7 +66,7 @@ func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Source) serveFile(w http.ResponseWriter, r *http.Request, t target.Target) {
-	data, err := content(t)
+	data, err := s.day.content(t)
 	if err != nil {
 		http.NotFound(w, r)
 		return
@@ -86,11 +85,11 @@ func (s *Source) serveFile(w http.ResponseWriter, r *http.Request, t target.Targ
 	}
 }
 
-// files memoizes content, by the name of the target.
+// files memoizes content, by the name of the target and the size of zips.
 var files sync.Map
 
 // content returns a module file. Every path directly below the two hosts is a module.
-func content(t target.Target) ([]byte, error) {
+func (d Day) content(t target.Target) ([]byte, error) {
 	switch host := path.Dir(t.Path); {
 	case host != publicHost && host != PrivateHost:
 		return nil, fs.ErrNotExist
@@ -99,24 +98,25 @@ func content(t target.Target) ([]byte, error) {
 	case t.Version != Version:
 		return nil, fs.ErrNotExist
 	}
-	if data, ok := files.Load(t.String()); ok {
+	key := fmt.Sprint(t, " ", d.ZipSize)
+	if data, ok := files.Load(key); ok {
 		return data.([]byte), nil
 	}
 	m := upstreamtest.Module{
-		Path: t.Path, Version: Version, Time: time.Date(2024, 1, 2, 3, 4, 5, 0, time.UTC), Pad: zipSize,
+		Path: t.Path, Version: Version, Time: time.Date(2024, 1, 2, 3, 4, 5, 0, time.UTC), Pad: int64(d.ZipSize),
 		Files: map[string]string{"go.mod": "module " + t.Path + "\n\ngo 1.24\n"},
 	}
 	data, err := m.File(path.Ext(t.String()))
 	if err == nil {
-		files.Store(t.String(), data)
+		files.Store(key, data)
 	}
 	return data, err
 }
 
 // gosum returns the go.sum lines of a version.
-func gosum(modulePath, version string) ([]byte, error) {
-	zip, zipErr := content(target.MustParse(modulePath + "/@v/" + version + ".zip"))
-	mod, modErr := content(target.MustParse(modulePath + "/@v/" + version + ".mod"))
+func (d Day) gosum(modulePath, version string) ([]byte, error) {
+	zip, zipErr := d.content(target.MustParse(modulePath + "/@v/" + version + ".zip"))
+	mod, modErr := d.content(target.MustParse(modulePath + "/@v/" + version + ".mod"))
 	if err := errors.Join(zipErr, modErr); err != nil {
 		return nil, err
 	}

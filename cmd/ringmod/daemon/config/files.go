@@ -3,6 +3,9 @@ package config
 import (
 	"cmp"
 	"math"
+	"os"
+
+	"github.com/ringmod/ringmod/internal/sys/sysmem"
 )
 
 const (
@@ -28,4 +31,12 @@ func (o *Options) ApplyFileLimit() {
 // MaxFills returns the number of concurrent fills: enough for two busy hosts, if the open file limit allows that.
 func (o *Options) MaxFills() int {
 	return min(2*o.HighestHostRequests(), cmp.Or(o.maxFills, math.MaxInt))
+}
+
+// WideHostLimit returns the number of concurrent requests to one proxy that the open file limit and the memory allow.
+func (o *Options) WideHostLimit() int {
+	// HTTP/2 buffers up to 4 MiB of each response that no fill is reading yet, and the heap may grow to twice that.
+	const requestMemory = 8 << 20
+	byMemory := cmp.Or(sysmem.Total(os.DirFS("/"))/requestMemory, math.MaxInt16)
+	return min(int(min(byMemory, math.MaxInt16)), cmp.Or(o.maxFills, math.MaxInt16))
 }
