@@ -14,7 +14,7 @@ import (
 // Page sizes.
 const (
 	DefaultPageSize = 100
-	MaxPageSize     = 1000
+	MaxPageSize     = 5000 // each page reads all versions of its first module, which may have thousands
 )
 
 const (

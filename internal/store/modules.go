@@ -63,16 +63,18 @@ type Version struct {
 }
 
 // Versions returns the stored versions of each escaped module path, including purged versions that
-// have not been deleted yet. The call does not count as a use for eviction.
-func (d *Disk) Versions(paths ...string) (all [][]Version, err error) {
+// have not been deleted yet. It omits the remaining paths once it has read enough versions, which must be positive.
+// The call does not count as a use for eviction.
+func (d *Disk) Versions(enough int, paths ...string) (all [][]Version, err error) {
 	if err := d.Dead(); err != nil || len(paths) == 0 {
 		return nil, err
 	}
 	err = d.index.view(func(s *snapshot) error {
-		all = make([][]Version, len(paths))
+		all = make([][]Version, 0, len(paths))
 		c := s.cursor(bucketObjects)
-		for i, path := range paths {
-			all[i] = d.versionsIn(s, c, path+"/@v/")
+		for read := 0; len(all) < len(paths) && read < enough; {
+			versions := d.versionsIn(s, c, paths[len(all)]+"/@v/")
+			all, read = append(all, versions), read+len(versions)
 		}
 		return nil
 	})

@@ -41,7 +41,7 @@ func pagesRead(t *testing.T, n int) (pages map[string]int64) {
 			"walk, per 1000 rows": func() error {
 				return d.Walk(t.Context(), "", func(Entry) bool { return true })
 			},
-			"versions": func() error { _, err := d.Versions(longPath(7)); return err },
+			"versions": func() error { _, err := d.Versions(1, longPath(7)); return err },
 			"modules":  func() error { _, err := d.ModulesFrom(longPath(7), 3); return err },
 			"scan":     func() error { _, _, err := d.Tables().Scan("rows", longPath(7), 10); return err },
 			"get":      func() error { _, err := d.Tables().Get("rows", names[:100]...); return err },

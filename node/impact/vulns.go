@@ -96,7 +96,7 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 	coverage.Merge(resp.GetCoverage(), coverage.ForViewer(q.viewer.Admin, gaps...))
 	resp.Total = cmp.Or(uint32(counted), resp.GetTotal())
 	findings, more := q.page(affected, after, size)
-	if err := s.addUsers(ctx, q.viewer, findings, resp.GetCoverage()); err != nil {
+	if err := s.addUsers(ctx, q.viewer, findings, after, resp.GetCoverage()); err != nil {
 		return nil, err
 	}
 	total := 0
@@ -262,8 +262,8 @@ func (q vulnQuery) page(affected []module.Version, after position, size int) (fi
 	return findings, false
 }
 
-// addUsers sets the last use, the readers and the dependents of sorted findings.
-func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*ringmodv1.VulnFinding, covered *ringmodv1.Coverage) error {
+// addUsers sets the last use, the readers and the dependents of the sorted findings that follow a position.
+func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*ringmodv1.VulnFinding, after position, covered *ringmodv1.Coverage) error {
 	if len(findings) == 0 {
 		return nil
 	}
@@ -279,6 +279,11 @@ func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*rin
 		byVersion[m] = append(byVersion[m], f)
 	}
 	list.Modules = slices.Compact(list.GetModules())
+	// A module can have thousands of versions before and after those of the page.
+	if module.CheckPath(after.Path) == nil && byVersion[module.Version{Path: after.Path, Version: after.Version}] == nil {
+		list.PageToken = catalog.Token(catalog.VersionsToken, after.Path, after.Version)
+	}
+	last := findings[len(findings)-1]
 	var (
 		requirements []*ringmodv1.Requirement
 		scanned      ringmodv1.Coverage
@@ -292,7 +297,7 @@ func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*rin
 		for _, f := range byVersion[module.Version{Path: used.GetModule(), Version: used.GetVersion()}] {
 			f.LastUsed, f.Readers, f.Purged = used.GetLastUsed(), used.GetReaders(), used.GetPurged()
 		}
-		return true
+		return used.GetModule() != last.GetModule() || used.GetVersion() != last.GetVersion()
 	})
 	err = cmp.Or(err, scanning.Wait())
 	coverage.Merge(covered, &scanned)

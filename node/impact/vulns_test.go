@@ -64,6 +64,26 @@ func TestVulnsSelectsAndPagesFindings(t *testing.T) {
 	expect(t, c.vulns(&ringmodv1.VulnsRequest{Versions: []*ringmodv1.ModuleVersion{unused, unused}}), "example.com/a@v1.10.5 GO-1")
 }
 
+func TestEveryPageOfVulnsNamesTheReaders(t *testing.T) {
+	t.Parallel()
+	c := vulnCluster(t)
+	for size := range uint32(4) {
+		req := &ringmodv1.VulnsRequest{PageSize: size}
+		for more := true; more; more = req.GetPageToken() != "" {
+			resp, err := c.nodes["n1"].Vulns(t.Context(), req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, f := range resp.GetFindings() {
+				if len(f.GetReaders()) == 0 {
+					t.Errorf("page size %d: no readers in %v", size, f)
+				}
+			}
+			req.PageToken = resp.GetNextPageToken()
+		}
+	}
+}
+
 func TestLaterPagesOfVulnsDoNotListAllVersionsAgain(t *testing.T) {
 	t.Parallel()
 	const modules = 60

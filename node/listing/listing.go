@@ -42,7 +42,7 @@ const (
 // Disk is a node's index. *store.Disk implements it.
 type Disk interface {
 	ModulesFrom(from string, limit int) ([]string, error)
-	Versions(paths ...string) ([][]store.Version, error)
+	Versions(enough int, paths ...string) ([][]store.Version, error)
 	FirstTimes(versions ...string) ([]int64, error)
 	Tables() table.DB
 }
@@ -160,8 +160,8 @@ func (s *Service) ListModules(ctx context.Context, req *ringmodv1.ListModulesReq
 	if _, invalid := catalog.Pattern(req.GetPattern()); err != nil || invalid != nil {
 		return nil, cmp.Or(err, invalid)
 	}
-	const versionsPerModule = 50 // few modules have more, so one round usually fills the page
-	batch := min(catalog.MaxPageSize, versionsPerModule*catalog.PageSize(req.GetPageSize()))
+	const versionsPerModule, maxRound = 50, 1000 // few modules have more, so one round usually fills the page
+	batch := min(maxRound, versionsPerModule*catalog.PageSize(req.GetPageSize()))
 	query := &ringmodv1.ListVersionsRequest{Viewer: req.GetViewer(), Pattern: req.GetPattern(), Search: req.GetSearch(), InUse: req.GetInUse(), PageSize: uint32(batch)}
 	resp := &ringmodv1.ListModulesResponse{}
 	var m *ringmodv1.InventoryModule

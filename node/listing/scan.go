@@ -158,12 +158,18 @@ func (s *scanner) scan(ctx context.Context, resp *ringmodv1.ScanInventoryRespons
 			}
 		}
 		escaped := sliceutil.Map(batch, func(m position) string { return strings.TrimSuffix(m.dir, separator) })
-		stored, err := s.cfg.Disk.Versions(escaped...)
+		stored, err := s.cfg.Disk.Versions(limit, escaped...)
 		if err != nil {
 			return position{}, err
 		}
 		for i, m := range batch {
-			versions, err := s.module(m, stored[i])
+			if len(stored) == 0 {
+				if stored, err = s.cfg.Disk.Versions(limit, escaped[i:]...); err != nil {
+					return position{}, err
+				}
+			}
+			versions, err := s.module(m, stored[0])
+			stored = stored[1:]
 			if err != nil {
 				return position{}, err
 			}

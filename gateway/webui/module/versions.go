@@ -9,7 +9,6 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/webui/refusal"
 	"github.com/ringmod/ringmod/internal/auth/viewer"
-	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/cluster/coverage"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/policy"
@@ -21,6 +20,7 @@ const (
 	versionsPerPage = 50
 	// maxListings limits the pages of the inventory that one request reads.
 	maxListings = 20
+	listingSize = 1000
 )
 
 // version is a version of the module and what is known about it.
@@ -75,7 +75,7 @@ func (h *Handler) find(ctx context.Context, loc location) (*view, *ringmodv1.Cov
 		return nil, nil, nil
 	}
 	// Hidden modules are queried like absent ones, so that a failure does not distinguish them.
-	req := &ringmodv1.ListVersionsRequest{Modules: paths, PageSize: catalog.MaxPageSize}
+	req := &ringmodv1.ListVersionsRequest{Modules: paths, PageSize: listingSize}
 	who, byPath, covered := viewer.FromContext(ctx), map[string][]*version{}, coverage.New()
 	for range maxListings {
 		result, err := h.cfg.Inventory.ListVersions(ctx, req)

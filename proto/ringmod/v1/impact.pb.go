@@ -34,7 +34,7 @@ type VulnsRequest struct {
 	// The versions to check, whether or not they are in use. Empty checks the versions in use.
 	// The limit is 20,000.
 	Versions []*ModuleVersion `protobuf:"bytes,4,rep,name=versions,proto3" json:"versions,omitempty"`
-	// The maximum number of findings. 0 means 100, and the limit is 1,000.
+	// The maximum number of findings. 0 means 100, and the limit is 5,000.
 	PageSize uint32 `protobuf:"varint,5,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The next_page_token of the previous page.
 	PageToken     string `protobuf:"bytes,6,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
@@ -416,7 +416,7 @@ type UsesRequest struct {
 	Version string `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
 	// Whether to include requirements of all versions of private modules, not only the newest.
 	AllVersions bool `protobuf:"varint,4,opt,name=all_versions,json=allVersions,proto3" json:"all_versions,omitempty"`
-	// The maximum number of uses. 0 means 100, and the limit is 1,000.
+	// The maximum number of uses. 0 means 100, and the limit is 5,000.
 	PageSize uint32 `protobuf:"varint,5,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The next_page_token of the previous page.
 	PageToken     string `protobuf:"bytes,6,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`

@@ -358,7 +358,7 @@ type ListVersionsRequest struct {
 	InUse bool `protobuf:"varint,6,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
 	// Whether to set InventoryVersion.readers. Ignored unless the viewer is an admin.
 	Readers bool `protobuf:"varint,7,opt,name=readers,proto3" json:"readers,omitempty"`
-	// The maximum number of versions. 0 means 100, and the limit is 1,000.
+	// The maximum number of versions. 0 means 100, and the limit is 5,000.
 	PageSize uint32 `protobuf:"varint,8,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The next_page_token of the previous page. Any node accepts it, at any time.
 	PageToken string `protobuf:"bytes,9,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
@@ -797,7 +797,7 @@ type ListModulesRequest struct {
 	Pattern string `protobuf:"bytes,2,opt,name=pattern,proto3" json:"pattern,omitempty"`
 	// Substrings of the module path, separated by spaces, ignoring case. Empty matches all modules.
 	Search string `protobuf:"bytes,3,opt,name=search,proto3" json:"search,omitempty"`
-	// The maximum number of modules. 0 means 100, and the limit is 1,000.
+	// The maximum number of modules. 0 means 100, and the limit is 5,000.
 	PageSize uint32 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The next_page_token of the previous page.
 	PageToken string `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
