@@ -23,7 +23,7 @@ const (
 	wideSlotsFactor, wideRateFactor = 8, 4
 	// overdueAfter is how long a zip keeps its slot while it waits for its header.
 	overdueAfter = 100 * time.Millisecond
-	// quickZipLifetime is how long a zip whose body took less time than its header shows that the link has room.
+	// quickZipLifetime is how long a quick zip shows that the link has room. See ticket.complete.
 	// Without that evidence, all zips of a burst would be sent before the first had filled a slow link.
 	quickZipLifetime = 10 * time.Second
 	// narrowFor is how long a host keeps the default limits after it has failed beyond them.
@@ -135,11 +135,13 @@ func (t *ticket) receive() {
 	}
 }
 
-// complete records the end of a response's body.
+// complete records the end of a response's body. A zip is quick if the link could have carried one for every slot
+// while it waited for its header.
 func (t *ticket) complete() {
 	t.q.wide.mu.Lock()
 	defer t.q.wide.mu.Unlock()
-	if t.large && time.Since(t.received) < t.received.Sub(t.sent) {
+	slots, _ := t.q.set.cfg.slots(Proxy, t.q.limits)
+	if t.large && time.Duration(slots)*time.Since(t.received) < t.received.Sub(t.sent) {
 		t.q.wide.quickZip = time.Now()
 	}
 }

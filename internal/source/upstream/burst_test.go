@@ -145,7 +145,7 @@ func TestOnlyAwaitedRequestsExceedTheLimitsAndOnlyTheDefaultOnes(t *testing.T) {
 	}
 }
 
-func TestZipsExceedTheDefaultLimitOnlyIfTheirHeadersTakeLongerThanTheirBodies(t *testing.T) {
+func TestZipsExceedTheDefaultLimitOnlyIfTheMirrorAndNotTheLinkIsSlow(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		header, body time.Duration
@@ -154,7 +154,7 @@ func TestZipsExceedTheDefaultLimitOnlyIfTheirHeadersTakeLongerThanTheirBodies(t 
 		{header: 2 * time.Second, body: 10 * time.Millisecond, wide: true},
 		{header: 50 * time.Millisecond, body: 10 * time.Millisecond},
 		{header: 50 * time.Millisecond, body: 5 * time.Second},
-		{header: 2 * time.Second, body: 5 * time.Second},
+		{header: 2 * time.Second, body: 200 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m := &burstMirror{header: tt.header, body: tt.body}
