@@ -5,8 +5,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
-	"log"
+	"log/slog"
 	"math"
 	"net"
 	"net/http"
@@ -152,7 +151,7 @@ func (m limitedMirror) server(source http.Handler) *httptest.Server {
 		}
 	}))
 	s.EnableHTTP2 = true
-	s.Config.ErrorLog = log.New(io.Discard, "", 0)
+	s.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	s.Config.ConnContext = func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) }
 	if m.slowLink {
 		s.Listener = slowListener{s.Listener, rate.NewLimiter(linkRate, 256<<10)}

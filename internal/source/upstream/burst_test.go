@@ -116,14 +116,14 @@ func TestOnlyAwaitedRequestsExceedTheLimitsAndOnlyTheDefaultOnes(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		cfg      hostlimit.Config
-		options  cacheapi.Options
+		prefetch bool
 		noClient bool
 		min, max int
 	}{
 		"clients":         {min: wideSlots, max: wideSlots},
 		"few descriptors": {cfg: hostlimit.Config{WideLimit: 64}, min: 64 - spareSlots, max: 64},
 		"background work": {noClient: true},
-		"prefetches":      {options: cacheapi.Options{Purpose: purpose.Prefetch, Demand: context.Background()}},
+		"prefetches":      {prefetch: true},
 		"--host-requests": {cfg: hostlimit.Config{AtOnce: hostlimit.DefaultAtOnce}},
 		"--host-rate":     {cfg: hostlimit.Config{Rate: hostlimit.DefaultRate}},
 		"--host-limits":   {cfg: hostlimit.Config{Hosts: map[string]hostlimit.Limits{burstHost: {Rate: 1000}}}},
@@ -136,7 +136,11 @@ func TestOnlyAwaitedRequestsExceedTheLimitsAndOnlyTheDefaultOnes(t *testing.T) {
 				if tt.noClient {
 					ctx = t.Context()
 				}
-				peak, _ := m.burst(ctx, t, m.client(t, hostlimit.New(tt.cfg)), ".mod", tt.options)
+				var o cacheapi.Options
+				if tt.prefetch {
+					o = cacheapi.Options{Purpose: purpose.Prefetch, Demand: t.Context()}
+				}
+				peak, _ := m.burst(ctx, t, m.client(t, hostlimit.New(tt.cfg)), ".mod", o)
 				if low, high := tt.min, cmp.Or(tt.max, hostlimit.DefaultAtOnce); peak < low || peak > high {
 					t.Errorf("%d concurrent requests, want %d to %d", peak, low, high)
 				}
