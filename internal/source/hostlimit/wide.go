@@ -199,7 +199,7 @@ func (q *queue) inExcess() int {
 }
 
 // Overloaded reports whether the wide limits may have caused the failure of the last attempt. If so, the host returns
-// to the default limits, and the caller must not report the failure, but call Leave and try again. A delay that
+// to the default limits, and the caller may call Leave and try again instead of reporting the failure. A delay that
 // the host has named holds back only r's module. The text must not name a module.
 func (r *Request) Overloaded(delay time.Duration, text string) bool {
 	if r.ticket == nil {
@@ -218,6 +218,13 @@ func (r *Request) Overloaded(delay time.Duration, text string) bool {
 		h.account(r.options.Account).hold(r.options.Group, now, now.Add(min(delay, retryafter.Max)), cause)
 	}
 	return exceeded
+}
+
+// WasOvertaken reports whether the host has responded to a request that was sent no earlier than the last attempt of r.
+func (r *Request) WasOvertaken() bool {
+	r.host.mu.Lock()
+	defer r.host.mu.Unlock()
+	return !r.host.account(r.options.Account).lastAcceptedSent.Before(r.sent)
 }
 
 // Completed records that the body of the response has been read to its end.

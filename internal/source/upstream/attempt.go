@@ -145,7 +145,7 @@ func (c *Client) send(ctx context.Context, r request, header http.Header) (*http
 			h.Dropped()
 			return nil, contextError(ctx, h.Name())
 		}
-		if f.overloaded || (f.unavailable && r.queue.Overloaded(0, "no response")) {
+		if r.isOverload(f) {
 			h.Dropped()
 			r.queue.Leave()
 			deadline = deadline.Add(time.Since(began))
@@ -175,6 +175,16 @@ func (c *Client) send(ctx context.Context, r request, header http.Header) (*http
 		}
 		n++
 	}
+}
+
+// isOverload reports whether f is put down to the wide limits, so that r returns to the queue. A timeout is not if the
+// host may hang, or if another source may answer, because r could then wait for a second one.
+func (r request) isOverload(f *failure) bool {
+	if f.overloaded || !f.unavailable || !r.queue.Overloaded(0, "no response") {
+		return f.overloaded
+	}
+	timedOut, hasAlternative := f.err.Reason == cacheapi.Slow, r.options.SkipThrottled
+	return !timedOut || (!hasAlternative && r.queue.WasOvertaken())
 }
 
 func waitError(ctx context.Context, h *hostlimit.Host, err error) error {

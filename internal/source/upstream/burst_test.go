@@ -71,12 +71,18 @@ func (m *burstMirror) admit() bool {
 	return true
 }
 
-func (m *burstMirror) client(t *testing.T, hosts *hostlimit.Hosts) *upstream.Client {
+func (m *burstMirror) listen(t *testing.T) *memconn.Listener {
 	t.Helper()
 	l := memconn.Listen(1 << 12)
 	server := &http.Server{Handler: m}
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(func() { _ = server.Close() })
+	return l
+}
+
+func (m *burstMirror) client(t *testing.T, hosts *hostlimit.Hosts) *upstream.Client {
+	t.Helper()
+	l := m.listen(t)
 	return client(t, upstream.Config{
 		List: "http://" + burstHost, Hosts: hosts, Logger: slog.New(slog.DiscardHandler),
 		Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { return l.DialContext(ctx) },
@@ -188,7 +194,7 @@ func TestRefusalOfABurstFailsNothingAndRestoresTheDefaultLimitsForHours(t *testi
 			w.Header().Set("Content-Length", strconv.Itoa(len("module "+target.MustParse(r.URL.Path[1:]).Path)))
 			_, _ = io.WriteString(w, "mod")
 		},
-		"timeout": func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
+		"timeout": hang,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -231,3 +237,56 @@ func TestFailureWithinTheDefaultLimitsKeepsTheWideOnes(t *testing.T) {
 		}
 	})
 }
+
+func TestBurstAtAHangingMirrorFailsAfterOneTimeout(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := &burstMirror{open: 64, refuse: hang}
+		hosts := hostlimit.New(hostlimit.Config{WideLimit: 1000})
+		c, start := m.client(t, hosts), time.Now()
+		var wg sync.WaitGroup
+		for i := range 200 {
+			wg.Go(func() {
+				_, err := readCtx(awaited(t), t, c, fmt.Sprintf("example.com/m%d/@v/v1.0.0.mod", i))
+				if took := time.Since(start); cacheapi.ReasonOf(err) != cacheapi.Slow || took != testTimeouts.Header {
+					t.Errorf("got %v after %v, want a timeout after %v", err, took, testTimeouts.Header)
+				}
+			})
+		}
+		wg.Wait()
+		if hosts.Reports(1)[0].Trouble == "" {
+			t.Error("the host's report has no error")
+		}
+	})
+}
+
+func TestBurstGoesToTheNextMirrorAfterOneTimeout(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		first, next := (&burstMirror{open: 63, header: time.Second, refuse: hang}).listen(t), (&burstMirror{}).listen(t)
+		c := client(t, upstream.Config{
+			List: "http://127.0.0.1|http://127.0.0.2", Hosts: hostlimit.New(hostlimit.Config{WideLimit: 1000}), Logger: slog.New(slog.DiscardHandler),
+			Dial: func(ctx context.Context, _, addr string) (net.Conn, error) {
+				if addr == "127.0.0.2:80" {
+					return next.DialContext(ctx)
+				}
+				return first.DialContext(ctx)
+			},
+		})
+		start := time.Now()
+		var wg sync.WaitGroup
+		for i := range 200 {
+			wg.Go(func() {
+				if _, err := readCtx(awaited(t), t, c, fmt.Sprintf("example.com/m%d/@v/v1.0.0.mod", i)); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		if took := time.Since(start); took >= 2*testTimeouts.Header {
+			t.Errorf("the burst took %v, with a timeout of %v", took, testTimeouts.Header)
+		}
+	})
+}
+
+func hang(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
