@@ -146,7 +146,12 @@ func (s *scanner) scan(ctx context.Context, resp *ringmodv1.ScanInventoryRespons
 				break
 			}
 			from = pastDir(dir)
-			modulePath, err := module.UnescapePath(strings.TrimSuffix(dir, separator))
+			escaped := strings.TrimSuffix(dir, separator)
+			// Unescaping validates the path, which costs more than all else in a search. The last module is the position.
+			if examined+1 < readAhead && !s.search.Match(strings.ReplaceAll(escaped, "!", "")) {
+				continue
+			}
+			modulePath, err := module.UnescapePath(escaped)
 			if err != nil {
 				continue
 			}
