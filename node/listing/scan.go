@@ -134,34 +134,11 @@ func (s *scanner) scan(ctx context.Context, resp *ringmodv1.ScanInventoryRespons
 		from = pastDir(from)
 	}
 	for batchSize := s.minBatch; ; batchSize = min(2*batchSize, maxBatch) {
-		var batch []position
-		var last position
-		end := false
-		for examined := 0; len(batch) < batchSize && examined < readAhead; examined++ {
-			dir, err := next(from)
-			if err != nil {
-				return position{}, err
-			}
-			if end = dir == ""; end {
-				break
-			}
-			from = pastDir(dir)
-			escaped := strings.TrimSuffix(dir, separator)
-			// Unescaping validates the path, which costs more than all else in a search. The last module is the position.
-			if examined+1 < readAhead && !s.search.Match(strings.ReplaceAll(escaped, "!", "")) {
-				continue
-			}
-			modulePath, err := module.UnescapePath(escaped)
-			if err != nil {
-				continue
-			}
-			last = position{path: modulePath, dir: dir}
-			if ok, err := s.selects(last); err != nil {
-				return position{}, err
-			} else if ok {
-				batch = append(batch, last)
-			}
+		batch, last, rest, err := s.nextBatch(next, from, batchSize)
+		if err != nil {
+			return position{}, err
 		}
+		from = rest
 		escaped := sliceutil.Map(batch, func(m position) string { return strings.TrimSuffix(m.dir, separator) })
 		stored, err := s.cfg.Disk.Versions(limit, escaped...)
 		if err != nil {
@@ -188,13 +165,41 @@ func (s *scanner) scan(ctx context.Context, resp *ringmodv1.ScanInventoryRespons
 				return m, nil
 			}
 		}
-		if end || ctx.Err() != nil {
+		if rest == "" || ctx.Err() != nil {
 			return position{}, ctx.Err()
 		}
 		if last.path != "" && time.Since(start) >= s.scanTime {
 			return last, nil
 		}
 	}
+}
+
+// nextBatch returns up to size selected modules from a key on, the last module that it has examined, and the key at
+// which to continue, which is empty at the end.
+func (s *scanner) nextBatch(next source, from string, size int) (batch []position, last position, rest string, err error) {
+	for examined := 0; len(batch) < size && examined < readAhead; examined++ {
+		dir, err := next(from)
+		if err != nil || dir == "" {
+			return batch, last, "", err
+		}
+		from = pastDir(dir)
+		escaped := strings.TrimSuffix(dir, separator)
+		// Unescaping validates the path, which costs more than all else in a search. The last module is the position.
+		if examined+1 < readAhead && !s.search.Match(strings.ReplaceAll(escaped, "!", "")) {
+			continue
+		}
+		modulePath, err := module.UnescapePath(escaped)
+		if err != nil {
+			continue
+		}
+		last = position{path: modulePath, dir: dir}
+		if ok, err := s.selects(last); err != nil {
+			return nil, position{}, "", err
+		} else if ok {
+			batch = append(batch, last)
+		}
+	}
+	return batch, last, from, nil
 }
 
 // selects reports whether the query covers a module. A module with a published version counts as private.
