@@ -95,6 +95,7 @@ func mirrorsRow(ctx context.Context, b *bench) (done []comparison, failed error)
 			{name: m.name + ", developer", unit: "s", atMost: developerGoal},
 			{name: m.name + ", peak RSS", unit: "MB"},
 			{name: m.name + ", peak open files"},
+			{name: m.name + ", refusals"},
 		}}
 		err := c.run(b.policy(b.runs), base, ringmodSide, func(s side, _ int) ([]float64, error) { return b.runAtMirror(ctx, m, s) })
 		done, failed = append(done, c), errors.Join(failed, err)
@@ -109,12 +110,13 @@ func (b *bench) runAtMirror(ctx context.Context, m limitedMirror, s side) ([]flo
 	if err != nil {
 		return nil, err
 	}
-	mirror := m.server(source)
+	var refusals atomic.Int64
+	mirror := m.server(source, &refusals)
 	defer mirror.Close()
 	if s.name == directSide.name {
 		mirror.Start()
 		r := day.RunBurstWithDevelopers(ctx, workday.Network{Dial: dialerFor(mirror.Listener.Addr().String())}, developerPeriod)
-		return []float64{float64(len(r.Failures)), r.Burst.Seconds(), r.InBurst.Seconds(), math.NaN(), math.NaN()}, ctx.Err()
+		return []float64{float64(len(r.Failures)), r.Burst.Seconds(), r.InBurst.Seconds(), math.NaN(), math.NaN(), float64(refusals.Load())}, ctx.Err()
 	}
 	mirror.StartTLS()
 	launcher, roots := *b, filepath.Join(b.dir, "mirror.pem")
@@ -138,16 +140,18 @@ func (b *bench) runAtMirror(ctx context.Context, m limitedMirror, s side) ([]flo
 		fmt.Fprintf(b.out, "mirrors/%s/%s: first failure: %s: %v\n", m.name, s.name, r.Failures[0].Target, r.Failures[0].Err)
 	}
 	used, err := readTree(p.pid())
-	return []float64{float64(len(r.Failures)), r.Burst.Seconds(), r.InBurst.Seconds(), used.rss, float64(peakFiles())}, errors.Join(err, ctx.Err())
+	return []float64{float64(len(r.Failures)), r.Burst.Seconds(), r.InBurst.Seconds(), used.rss, float64(peakFiles()), float64(refusals.Load())}, errors.Join(err, ctx.Err())
 }
 
-// server returns an unstarted server that limits the requests to source.
-func (m limitedMirror) server(source http.Handler) *httptest.Server {
+// server returns an unstarted server that limits the requests to source, and counts those that it refuses.
+func (m limitedMirror) server(source http.Handler, refusals *atomic.Int64) *httptest.Server {
 	var open atomic.Int64
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer open.Add(-1)
 		if n := open.Add(1); m.admit == nil || m.admit(w, r, int(n)) {
 			source.ServeHTTP(w, r)
+		} else {
+			refusals.Add(1)
 		}
 	}))
 	s.EnableHTTP2 = true

@@ -232,8 +232,13 @@ func (r *Request) awaitBackoff(ctx context.Context, h *Host) error {
 		wait, isLong := r.nextWait(h.account(r.options.Account), now)
 		h.mu.Unlock()
 		mayRecover := reach.Down != nil && now.Sub(reach.DownSince) < briefOutage
+		awaitsRecovery := err != nil && mayRecover && !r.options.IsPrefetch() && queuing.From(ctx).QueueTime() >= longWait
 		switch {
-		case err != nil && mayRecover && !r.options.IsPrefetch() && queuing.From(ctx).QueueTime() >= longWait:
+		case awaitsRecovery && r.options.SkipThrottled: // the caller returns if no other source has the file
+			down := *reach.Down
+			down.Reason, down.Err = cacheapi.Busy, ErrLeftAlone
+			return &down
+		case awaitsRecovery:
 			err = work.Sleep(ctx, outagePollInterval)
 		case err != nil, wait <= 0:
 			return err

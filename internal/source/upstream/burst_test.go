@@ -10,6 +10,8 @@ import (
 	"net/http"
 	"strconv"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -34,8 +36,9 @@ const (
 
 // burstMirror is a slow proxy that has every file.
 type burstMirror struct {
-	header, body time.Duration
-	refuse       http.HandlerFunc // if set, it handles the requests beyond 64 concurrent ones
+	header, body      time.Duration
+	closesConnections bool             // after each response
+	refuse            http.HandlerFunc // if set, it handles the requests beyond 64 concurrent ones
 
 	mu                  sync.Mutex
 	open, peak, refused int
@@ -75,6 +78,7 @@ func (m *burstMirror) listen(t *testing.T) *memconn.Listener {
 	t.Helper()
 	l := memconn.Listen(1 << 12)
 	server := &http.Server{Handler: m}
+	server.SetKeepAlivesEnabled(!m.closesConnections)
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(func() { _ = server.Close() })
 	return l
@@ -238,22 +242,44 @@ func TestFailureWithinTheDefaultLimitsKeepsTheWideOnes(t *testing.T) {
 	})
 }
 
+// fetchMods fetches the .mod files of 200 modules concurrently, and passes each result to check.
+func fetchMods(t *testing.T, c *upstream.Client, check func(took time.Duration, err error)) {
+	t.Helper()
+	start := time.Now()
+	var wg sync.WaitGroup
+	for i := range 200 {
+		wg.Go(func() {
+			_, err := readCtx(awaited(t), t, c, fmt.Sprintf("example.com/m%d/@v/v1.0.0.mod", i))
+			check(time.Since(start), err)
+		})
+	}
+	wg.Wait()
+}
+
+// fallbackClient returns a client that tries next after any failure of first.
+func fallbackClient(t *testing.T, cfg hostlimit.Config, first, next func(context.Context) (net.Conn, error)) *upstream.Client {
+	t.Helper()
+	return client(t, upstream.Config{
+		List: "http://127.0.0.1|http://127.0.0.2", Hosts: hostlimit.New(cfg), Logger: slog.New(slog.DiscardHandler),
+		Dial: func(ctx context.Context, _, addr string) (net.Conn, error) {
+			if addr == "127.0.0.2:80" {
+				return next(ctx)
+			}
+			return first(ctx)
+		},
+	})
+}
+
 func TestBurstAtAHangingMirrorFailsAfterOneTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := &burstMirror{open: 64, refuse: hang}
 		hosts := hostlimit.New(hostlimit.Config{WideLimit: 1000})
-		c, start := m.client(t, hosts), time.Now()
-		var wg sync.WaitGroup
-		for i := range 200 {
-			wg.Go(func() {
-				_, err := readCtx(awaited(t), t, c, fmt.Sprintf("example.com/m%d/@v/v1.0.0.mod", i))
-				if took := time.Since(start); cacheapi.ReasonOf(err) != cacheapi.Slow || took != testTimeouts.Header {
-					t.Errorf("got %v after %v, want a timeout after %v", err, took, testTimeouts.Header)
-				}
-			})
-		}
-		wg.Wait()
+		fetchMods(t, m.client(t, hosts), func(took time.Duration, err error) {
+			if cacheapi.ReasonOf(err) != cacheapi.Slow || took != testTimeouts.Header {
+				t.Errorf("got %v after %v, want a timeout after %v", err, took, testTimeouts.Header)
+			}
+		})
 		if hosts.Reports(1)[0].Trouble == "" {
 			t.Error("the host's report has no error")
 		}
@@ -263,30 +289,52 @@ func TestBurstAtAHangingMirrorFailsAfterOneTimeout(t *testing.T) {
 func TestBurstGoesToTheNextMirrorAfterOneTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		first, next := (&burstMirror{open: 63, header: time.Second, refuse: hang}).listen(t), (&burstMirror{}).listen(t)
-		c := client(t, upstream.Config{
-			List: "http://127.0.0.1|http://127.0.0.2", Hosts: hostlimit.New(hostlimit.Config{WideLimit: 1000}), Logger: slog.New(slog.DiscardHandler),
-			Dial: func(ctx context.Context, _, addr string) (net.Conn, error) {
-				if addr == "127.0.0.2:80" {
-					return next.DialContext(ctx)
-				}
-				return first.DialContext(ctx)
-			},
+		first, next := &burstMirror{open: 63, header: time.Second, refuse: hang}, &burstMirror{}
+		c := fallbackClient(t, hostlimit.Config{WideLimit: 1000}, first.listen(t).DialContext, next.listen(t).DialContext)
+		fetchMods(t, c, func(took time.Duration, err error) {
+			if err != nil || took >= 2*testTimeouts.Header {
+				t.Errorf("got %v after %v, with a timeout of %v", err, took, testTimeouts.Header)
+			}
 		})
-		start := time.Now()
-		var wg sync.WaitGroup
-		for i := range 200 {
-			wg.Go(func() {
-				if _, err := readCtx(awaited(t), t, c, fmt.Sprintf("example.com/m%d/@v/v1.0.0.mod", i)); err != nil {
-					t.Error(err)
+	})
+}
+
+func TestQueueWaitsForAStoppedMirrorOnlyIfTheNextOneLacksTheFiles(t *testing.T) {
+	t.Parallel()
+	const stopsAfter, returnsAfter = 3 * time.Second, 18 * time.Second
+	for name, tt := range map[string]struct {
+		next  *burstMirror
+		waits bool
+	}{
+		"has them":   {next: &burstMirror{}},
+		"lacks them": {next: &burstMirror{open: 64, refuse: http.NotFound}, waits: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				first, start := &burstMirror{header: time.Second, closesConnections: true}, time.Now()
+				l := first.listen(t)
+				dial := func(ctx context.Context) (net.Conn, error) {
+					if age := time.Since(start); age >= stopsAfter && age < returnsAfter {
+						return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+					}
+					return l.DialContext(ctx)
+				}
+				var late atomic.Int32
+				fetchMods(t, fallbackClient(t, hostlimit.Config{AtOnce: 8}, dial, tt.next.listen(t).DialContext), func(took time.Duration, err error) {
+					if err == nil && took >= returnsAfter {
+						late.Add(1)
+					}
+					if err != nil && !tt.waits {
+						t.Error(err)
+					}
+				})
+				if n := late.Load(); (tt.waits && n < 150) || (!tt.waits && n > 0) {
+					t.Errorf("%d requests succeeded after the mirror had returned", n)
 				}
 			})
-		}
-		wg.Wait()
-		if took := time.Since(start); took >= 2*testTimeouts.Header {
-			t.Errorf("the burst took %v, with a timeout of %v", took, testTimeouts.Header)
-		}
-	})
+		})
+	}
 }
 
 func hang(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
