@@ -189,11 +189,18 @@ func (q *Queue) startDue(s *source, stage int) time.Duration {
 			continue
 		}
 		j.started = true
-		s.waiting[stage] = slices.Delete(s.waiting[stage], i, i+1)
+		s.waiting[stage] = deleteNearFront(s.waiting[stage], i)
 		s.active[stage] = append(s.active[stage], j.Path)
 		q.running.Go(func() { q.run(s, stage, j) })
 	}
 	return 0
+}
+
+// deleteNearFront removes jobs[i] by moving the jobs before it. Those after it can be a whole cache's backlog.
+func deleteNearFront(jobs []*job, i int) []*job {
+	copy(jobs[1:], jobs[:i])
+	jobs[0] = nil
+	return jobs[1:]
 }
 
 func (q *Queue) run(s *source, stage int, j *job) {
