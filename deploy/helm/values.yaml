@@ -41,7 +41,7 @@ node:
 gateway:
   replicas: 2 # set to null if a HorizontalPodAutoscaler manages the count
   # Flags of 'ringmod gateway', such as public-url, web-ui and disk-cache. With shared settings, set auth-file and
-  # rules to "cluster", instead of using secrets.tokens and rules below; see docs/operate/settings.md.
+  # rules to "cluster", instead of using secrets.tokens and rules below; see docs/guides/access.md.
   settings: {}
   env: {}
   resources:
@@ -69,9 +69,9 @@ certificates:
 # Names of existing Secrets.
 secrets:
   tokens: "" # the token file, under the key "tokens"; see docs/guides/access.md
-  hooks: "" # webhook secrets, under the key "hooks"; see docs/guides/webhooks.md
+  hooks: "" # webhook secrets, under the key "hooks"; see docs/guides/private-modules.md
   credentials: "" # credentials.yaml and the files it refers to; see docs/guides/private-modules.md
-  archive: "" # environment variables such as AWS_ACCESS_KEY_ID or AZURE_STORAGE_KEY; see docs/guides/archive-stores.md
+  archive: "" # environment variables such as AWS_ACCESS_KEY_ID or AZURE_STORAGE_KEY; see docs/guides/archive.md
 
 # The text of the rules file, for the gateways of all regions; see docs/guides/rules.md.
 # Set it with --set-file rules=rules.yaml. Gateways reload changes without a restart.

@@ -23,8 +23,8 @@ func examples(t *testing.T, page string) (all []*Rules) {
 func TestReferenceShowsTheMessageOfItsExample(t *testing.T) {
 	t.Parallel()
 	m := module.Version{Path: "example.com/old/lib", Version: "v1.2.0"}
-	text := examples(t, "reference/rules.md")[0].For(m.Path).Decide(m.Version, Facts{Now: now}).Message(m)
-	if text == "" || !strings.Contains(readFile(t, "../../docs/reference/rules.md"), text) {
+	text := examples(t, "reference/files.md")[0].For(m.Path).Decide(m.Version, Facts{Now: now}).Message(m)
+	if text == "" || !strings.Contains(readFile(t, "../../docs/reference/files.md"), text) {
 		t.Errorf("the page does not show:\n%s", text)
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// changelogPage has a section for each release, newest first.
+	// changelogPage has a section for the current release.
 	changelogPage = "CHANGELOG.md"
 	// upgradesPage has the upgrade procedure. The notes of published releases name it, so it must not move.
 	upgradesPage = "docs/operate/upgrades.md"
@@ -50,7 +50,7 @@ func formatNotes(changelog, version, previous string) (string, error) {
 	var text strings.Builder
 	fmt.Fprintf(&text, "# ringmod %s\n\nFor the upgrade procedure, see `%s`. For links to details, see `%s`.\n", version, upgradesPage, changelogPage)
 	if previous != "" {
-		fmt.Fprintf(&text, "If you run a release before %s, also take the actions that the changelog lists for each release that you skip.\n", previous)
+		fmt.Fprintf(&text, "If you run a release before %s, also take the steps that the upgrade procedure lists for each release that you skip.\n", previous)
 	}
 	text.WriteString(withoutLinks(strings.ReplaceAll(section, "\n### ", "\n## ")))
 	return text.String(), nil

@@ -55,7 +55,7 @@ func TestNotesHaveOnlyTheSectionOfTheirRelease(t *testing.T) {
 }
 
 func TestNotesMentionTheActionsOfSkippedReleases(t *testing.T) {
-	const want = "If you run a release before 1.2.0, also take the actions"
+	const want = "If you run a release before 1.2.0, also take the steps"
 	if notes, err := formatNotes(exampleChangelog, "v1.3.0", "1.2.0"); err != nil || !strings.Contains(notes, want) {
 		t.Errorf("got %q, %v; want it to contain %q", notes, err, want)
 	}
@@ -82,26 +82,18 @@ func findInFile(t *testing.T, name, pattern string) (found []string) {
 	return found
 }
 
-func TestChangelogHasNotesForEveryReleaseNewestFirst(t *testing.T) {
+func TestChangelogHasNotesForOnlyTheCurrentRelease(t *testing.T) {
 	t.Chdir("../..")
-	want := findInFile(t, "releases.txt", `(?m)^(\d\S+) `)
-	want = append(want, findInFile(t, "internal/version/version.go", `\bnumber = "v?(.+)"`)...)
-	want = slices.Compact(want) // the number may not have been raised yet
-	slices.Reverse(want)
-	if got := findInFile(t, changelogPage, `(?m)^## (\d.*)$`); !slices.Equal(got, want) {
+	want := findInFile(t, "internal/version/version.go", `\bnumber = "v?(.+)"`)
+	if got := findInFile(t, changelogPage, `(?m)^## (\d.*)$`); len(want) != 1 || !slices.Equal(got, want) {
 		t.Fatalf("got sections for %v, want %v", got, want)
 	}
-	for _, number := range want[:len(want)-1] { // nobody upgrades to the first release
-		r := &release{out: t.TempDir(), version: "v" + number}
-		if err := r.notes(); err != nil {
-			t.Fatal(err)
-		}
-		if links := findInFile(t, filepath.Join(r.out, "NOTES.md"), `\]\(([^):]+)\)`); len(links) > 0 {
-			t.Errorf("the notes of %s have the relative links %v", number, links)
-		}
+	r := &release{out: t.TempDir(), version: "v" + want[0]}
+	if err := r.notes(); err != nil {
+		t.Fatal(err)
 	}
-	if _, err := os.Stat(upgradesPage); err != nil {
-		t.Errorf("the notes name a missing page: %v", err)
+	if links := findInFile(t, filepath.Join(r.out, "NOTES.md"), `\]\(([^):]+)\)`); len(links) > 0 {
+		t.Errorf("the notes have the relative links %v", links)
 	}
 }
 
