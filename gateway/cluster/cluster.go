@@ -1,5 +1,16 @@
 // Package cluster routes a gateway's requests to nodes, with failover, hedging and resumption.
-// docs/design/reads.md describes the read path and its time limits. The package guarantees:
+// The go command never retries, so one failed request would fail a build.
+//
+// A request tries, in order:
+//  1. A replica in the gateway's zone, or else its region, for a cached copy. Lists, @latest and queries skip
+//     this step, because the coordinator's copy is the freshest.
+//  2. The coordinator, which fills the object if necessary.
+//  3. After a failure, the next node by rank, and then the next region.
+//  4. For a public module, Config.Upstream.
+//
+// The nodes may only be restarting, so the client is kept waiting while they are retried (wait.go).
+//
+// The package guarantees:
 //   - A request allows only one node at a time to fill its object, even with hedging.
 //   - If a fill fails, even in mid-transfer, the replicas of all regions are searched for a copy.
 //     Exceptions include a purged object and a missing list, which fail immediately.

@@ -3,7 +3,7 @@
 // It decides the response if the latest version, or every version, is denied. Package resolve determines
 // which other versions must be omitted with the denied ones.
 //
-// It performs no I/O itself. See docs/reference/versions.md for the resulting behavior.
+// It performs no I/O itself.
 package selection
 
 import (

@@ -11,6 +11,8 @@
 //   - Exactly one Create of a name succeeds, across all processes. TryCreate tests this.
 //   - Concurrent calls of Update lose no changes.
 //
+// A bucket uses If-None-Match for Create, and If-Match for Update. A directory uses a hard link and a lock.
+//
 // A Store retries conflicts without limit and other failures only briefly. It sets no timeouts and
 // does not verify content. Callers must pass a context with a deadline and tolerate outages. Calls
 // on a hung file system ignore the context.

@@ -5,7 +5,7 @@
 // requirements, and package selection filters lists.
 //
 // It reads no clock and performs no I/O: callers supply the time, ages and vulnerabilities as
-// Facts. docs/reference/rules.md describes the file.
+// Facts. docs/reference/files.md describes the file.
 package policy
 
 import (

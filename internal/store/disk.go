@@ -88,6 +88,8 @@ type DiskConfig struct {
 //	<dir>/format          the layout version
 //	<dir>/lock            locked by the process that uses the directory
 //
+// Other packages keep their own files in the directory; docs/design/formats.md lists them.
+//
 // The object files are the source of truth. A missing or corrupt index is replaced by an empty one.
 // Each file is then verified with DiskConfig.Inspect and indexed again, either when it is opened or
 // by a background walk. Documents and tables are lost.

@@ -1,11 +1,18 @@
 // Package antientropy compares the contents of a region's nodes and pulls missing objects. It
-// copies objects whose announcements were missed; see docs/design/replication.md.
+// copies objects whose announcements were missed, and never fetches from upstream.
 //
 // A node owns the partitions of which it is a replica in View.Next. In each round, it compares each
-// of them with its partners: the other replicas in View.Next and View.Current. It does not pull:
+// of them with its partners: the other replicas in View.Next and View.Current. They exchange a digest of
+// each partition, and list its objects only if the digests differ.
+//
+// Lists and provisional copies are pulled first, during the comparison, because an outage may prevent
+// fetching them again. Kept versions come next (keep.go), and then the most recently used objects. A copy
+// keeps its date of last use, so that copying does not make it look popular. A node does not pull:
 //
 //   - objects unused for 7 days, unless they cannot be fetched again or Config.HasSpareRoom allows it;
-//   - anything while the disk is read-only or above the eviction target;
+//   - any object while the disk is read-only;
+//   - objects that are not kept while the disk is above the eviction target, or full nodes would copy and
+//     evict the same objects endlessly;
 //   - objects that Config.Declines rejects, such as recently evicted ones;
 //   - objects whose pull failed recently, with a backoff of up to 1 day.
 //
@@ -18,8 +25,11 @@
 // Comparing with a faulty peer costs at most 5 minutes per round and about 20 MiB of memory. Names
 // from peers must match the requested partition and hash, and content is verified when stored.
 //
-// With --copy all, it also pulls the objects of other regions, within the limits of a Copier. It
-// reports conflicting copies to package scrub.
+// With --copy all, a second Comparer pulls the objects of other regions, within the limits of a Copier,
+// so that a long transfer never delays a local repair. Each file crosses between regions once: the first
+// reachable, writable replica pulls it, and the others pull from that one. Documents are not copied.
+//
+// Conflicting copies are reported to package scrub.
 package antientropy
 
 import (

@@ -17,6 +17,17 @@
 // Other nodes repeat the deletion of purged files later, in case the first node fails. That must not remove a
 // version that was published again, so a lift completes the deletion and then writes a fence to the archive, which
 // nodes read before they delete.
+//
+// # Layout
+//
+// The archive must outlast the cluster, so it is always a valid GOPROXY. All other names begin with a dot:
+//
+//	.ringmod-sums/NAME.h1  the hash record of a .mod or zip; see package writeonce
+//	.ringmod-lifted/HASH   a fence: the epoch of a name's last lifted purge, in decimal
+//	.ringmod-lists/HASH    a source's last list or @latest; see document.Archived
+//	.ringmod-archive       marks a directory archive as mounted
+//	.ringmod-immutable     marks a bucket that has refused to replace a list
+//	.ringmod/              temporary files, the lock and probe objects
 package archiver
 
 import (

@@ -5,11 +5,12 @@
 // waiting for (see Keeper.Secure) immediately, then announced objects in order, then those
 // requested with Keeper.Pull. A failed pull is retried only after the next announcement.
 //
-// The backlog for one member is limited to 100,000 objects or 64 MiB of names. Beyond that it is
-// dropped, and anti-entropy must reconcile the two nodes (see Keeper.Unsynced).
+// Announcements for an unreachable member are saved as hints until it returns or is removed. The backlog
+// for one member is limited to 100,000 objects or 64 MiB of names. Beyond that it is dropped, and
+// anti-entropy must reconcile the two nodes (see Keeper.Unsynced).
 //
 // A pull never overwrites an immutable object: differing copies are logged and reported to Config.OnConflict,
-// for package scrub to resolve. Node.Take verifies pulled content. See docs/design/replication.md.
+// for package scrub to resolve. Node.Take verifies pulled content.
 //
 // [Keeper.Secure] implements --durability 2, and decides how long a download waits for its second copy.
 package copies

@@ -39,7 +39,7 @@
 //     such a login gets its own HOME, or git would send the user's netrc logins over plain HTTP and to any port.
 //   - Data fetched with a --credentials entry, including clones, serves only the modules that match
 //     the entry's pattern. Otherwise any module's go-import tag could name a private repository and expose it.
-//   - Requests obey the per-host limits of package hostlimit; see docs/operate/upstream.md.
+//   - Requests obey the per-host limits of package hostlimit.
 //   - The go-import tag for each path is stored, shared with other nodes and reused while its host
 //     is down.
 //   - A public name never uses the node's access (access.go). It gets no login and no SSH, and has its own

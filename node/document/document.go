@@ -3,7 +3,10 @@
 // Each response is cached as a document, which is fresh for a minute, although that of a private module from
 // version control is checked earlier (early.go). While its source fails, the last
 // document is served stale, however old it is. Only if upstream is disabled or lacks the module is
-// the response resolved among the stored files, by package resolve. See docs/design/outages.md.
+// the response resolved among the stored files, by package resolve.
+//
+// During an outage, a request without a last response normally fails. The stored versions are only those that
+// projects happen to require, so a list of them would make go get silently select an old one.
 //
 // The package decides how long a client waits for a source that fails or hangs, and keeps cached, archived
 // and published versions in a list that upstream returns without them.

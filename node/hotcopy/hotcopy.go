@@ -1,5 +1,5 @@
-// Package hotcopy spreads requests for popular module versions over additional nodes of a region. See
-// docs/design/reads.md.
+// Package hotcopy spreads requests for popular module versions over additional nodes of a region,
+// so that they do not overload the replicas.
 //
 // A node marks a version (its .info, .mod and .zip together) as hot if its traffic exceeds a
 // threshold. The node's responses then carry a fanout: the number of ranks over which callers may

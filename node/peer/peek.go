@@ -30,6 +30,8 @@ func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target, o cacheapi
 // formerHomes returns the nodes for PeekFormerHomes to query, omitting the region already searched.
 // A query costs a round trip, so only regions that are likely to have fetched t are included, such as those
 // that fetched for themselves while they were unreachable.
+//
+// A copy elsewhere can go unnoticed, so a file may be fetched a second time after a change of --fetch.
 func (p *Peers) formerHomes(t target.Target, searched string) []string {
 	view, partition := p.cfg.View(), ring.OfTarget(t)
 	self, ok := p.self(view)

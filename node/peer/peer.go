@@ -6,11 +6,13 @@
 // may have fetched the object in the meantime.
 //
 // An object's coordinators are normally the two best-ranked active, usable nodes of each region.
-// Nodes may briefly disagree on the first one, which at worst causes an extra fill. See
-// docs/design/fills.md for the order of coordinators and the nodes that a peek queries.
+// Nodes may briefly disagree on the first one, which at worst causes an extra fill.
 //
-// That order applies the regions' --fetch modes and the route states from package egress. The package also
-// picks the node that clones a repository for its region.
+// Their order (coordinators.go) applies the regions' --fetch modes and the route states from package egress.
+// Among equally preferred regions, it follows the partition's order of home regions, so that requests from
+// all regions meet at one node. A region with --fetch nearest instead puts itself first.
+//
+// The package also picks the node that clones a repository for its region.
 package peer
 
 import (

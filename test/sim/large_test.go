@@ -38,7 +38,11 @@ func TestSeedsConvergeCheaplyAfterAMassJoin(t *testing.T) {
 	})
 }
 
-// The test is not parallel, because it may need most of the machine's memory.
+// A node's idle traffic grows linearly with the cluster, because it compares state with every other node. The
+// times that this test logs are virtual, so they include network latency but no CPU time.
+//
+// The test is not parallel, because it may need most of the machine's memory. With -nodes 250, it takes about
+// 18 GB and 45 minutes of CPU time.
 func TestLargeClusterConvergesAndIdlesCheaply(t *testing.T) { //nolint:paralleltest // see above
 	if raced || suite.Short() {
 		t.Skip("takes minutes; run by make test-long")

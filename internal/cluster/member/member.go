@@ -1,5 +1,5 @@
 // Package member maintains cluster membership by gossip and publishes the placement as immutable
-// snapshots. Nodes and gateways both use it; see docs/design/placement.md.
+// snapshots. Nodes and gateways both use it.
 //
 // It also decides whether a new node may start a cluster, tracks the seeds that have not responded, spreads
 // the setting of 'ringmod replicas', and probes for closed gossip ports and dropped large packets. Package
@@ -7,8 +7,11 @@
 // can veto the automatic removal of a node.
 //
 // A member's entry alone determines placement; memberlist determines whether the member is up. A
-// dead member keeps its entry for Config.OutAfter. It is then marked Forgotten by a member that saw
-// it down for that whole time while at least half of the region's nodes were up.
+// restart therefore moves no data. A dead member keeps its entry for Config.OutAfter. It is then marked
+// Forgotten by a member that saw it down for that whole time while at least half of the region's nodes were up.
+//
+// Gossip takes time, so calls that read or replicate objects carry the digest and sequence number of the
+// caller's view. A member that may be behind fetches the other's table; see [Syncer].
 //
 // The local entry travels in memberlist's metadata, and the whole table (a ringmodv1.View) in each
 // push/pull. The table holds up to 4096 entries, and rejects those that fail [ring.Member.Check] or

@@ -3,6 +3,12 @@
 // The go command takes 404 as final, or falls through to the next proxy, so a wrong one hides a stored
 // module or bypasses the cache. But it also stops at any other error for a package path. Every member
 // that combines the results of several places does so with [Decide]. The package does no I/O.
+//
+// A file is absent only if every place that may have it says so: upstream, the archive and the other nodes.
+// The exception is a path that is a directory in a parent module's zip. A zip never contains a nested module,
+// so that path was a package in that version. It may have become a module since, so absence is only [Assumed],
+// and never for a path of which any version is known. During an outage, go get therefore fails for a package in
+// a directory that used to be a module, if the cluster has a version of that module.
 package absence
 
 import (

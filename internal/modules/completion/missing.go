@@ -2,7 +2,10 @@
 //
 // Each go command requests only what it needs: go mod tidy requests no .info file and no list, but go mod download and
 // go install fail without them. [Missing] names those files, a [Queue] on each node, edge and gateway with rules requests
-// them, and a [Pacer] on each node limits what that costs a source. See docs/design/outages.md.
+// them, and a [Pacer] on each node limits what that costs a source.
+//
+// Completion must not change what clients see. A list that it fetches counts as expired from the start, so it cannot
+// hide a new tag. Its failures are not cached, and do not affect the cluster's health.
 //
 // The files of a private module's latest version are kept only as a provisional copy until a client requests them, and that
 // copy is not archived. So if all nodes lose their disks while the source is down, go install can fail despite an archive.

@@ -6,7 +6,9 @@
 // the copies, so a moved tag is also refused after eviction.
 //
 // This package only prevents conflicts, and does no I/O. Package scrub chooses between copies that nodes have
-// already stored, and package writeonce decides what the archive keeps. See docs/design/fills.md.
+// already stored, and package writeonce decides what the archive keeps.
+//
+// The two sides of a network partition can still store different contents. Scrub chooses one when they reconnect.
 package content
 
 import (

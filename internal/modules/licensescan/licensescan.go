@@ -1,4 +1,4 @@
-// Package licensescan detects the licenses in a module zip. docs/reference/licenses.md says which files count.
+// Package licensescan detects the licenses in a module zip. files.go decides which files count.
 //
 // It decides whether a license file is recognized, and limits the number and size of those files. Package
 // licenses schedules detection and stores the results.

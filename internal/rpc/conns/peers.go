@@ -26,8 +26,13 @@
 // had to connect). In both cases Set.Run sends a health check within 1 s, unless another call
 // succeeds first. If that check times out, the breaker opens.
 //
-// A frozen peer (see "Failure detection" in docs/design/reads.md) also opens the breaker, until it
-// responds. Pending Get calls fail with wire.ErrSilent; later ones use their own timeouts.
+// # Frozen peers
+//
+// A caller must leave a dead node quickly without abandoning one that is only busy. A peer that sends
+// nothing while a response is pending therefore gets a health check (detector.go). If it responds, calls
+// keep their usual timeouts. If not, it is frozen, and its breaker is open until it responds. Pending Get
+// calls that are not queued fail with wire.ErrSilent; later ones use their own timeouts. A mistake costs
+// only an extra request, so the detector can be quick.
 package conns
 
 import (

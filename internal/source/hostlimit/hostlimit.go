@@ -1,6 +1,6 @@
 // Package hostlimit limits a cluster's requests to upstream hosts. It enforces rate limits, honors
-// Retry-After and robots.txt, and backs off from unreachable hosts. docs/operate/upstream.md
-// describes the limits. Package outcomes decides whether a host is unreachable.
+// Retry-After and robots.txt, and backs off from unreachable hosts. Package outcomes decides
+// whether a host is unreachable.
 //
 // # Guarantees
 //

@@ -1,5 +1,4 @@
-// Package gate shares a limited number of slots fairly among clients. docs/operate/upstream.md
-// describes what operators see.
+// Package gate shares a limited number of slots fairly among clients.
 //
 // A free slot goes to the client that is using the fewest, and equal clients take turns. Large and small jobs take
 // separate turns, so that a client's zip does not wait behind its own lists. Checksum tiles go ahead of a client's
