@@ -25,6 +25,8 @@
 //   - Update bots: a list, and then the .info of its versions, concurrently.
 //
 // Reading the imports of dependencies would not help: they name modules, but not the selected versions.
+// Except with go install, a dependency that only the main module requires cannot be predicted. A check for updates
+// is predicted from earlier checks and recent go.mod requests, so a project's first go get -u is no faster.
 //
 // CI runners that share an address and a token look like one client that is never idle. Its run restarts
 // periodically, so that one job's wrong predictions do not disable readahead for later jobs; see run.renew.

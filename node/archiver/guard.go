@@ -30,6 +30,7 @@ var (
 // guard wraps the Keeper's access to the archive. It records names in the catalog, enforces
 // read-only mode, and fails while a directory archive is unmounted, because an empty mount point
 // would report every file as absent and accept different content for it.
+// A node with an empty data directory cannot tell an empty mount point from a new archive.
 type guard struct {
 	store     archive.Store
 	catalog   *catalog

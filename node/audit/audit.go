@@ -6,6 +6,9 @@
 // sent to a public proxy. An upstream failure never counts as a change. Background audits obey
 // robots.txt (see package hostlimit); audits started by an operator do not.
 //
+// A moved tag is detected by the commit in the Origin of a .info file. It goes unnoticed if either copy of that file
+// has none, for pseudo-versions, and outside git. A deleted repository goes unnoticed if its host then asks for a login.
+//
 // A deleted or changed version is kept from eviction, like an imported one, until a [Releaser] finds it at a source.
 package audit
 

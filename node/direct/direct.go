@@ -37,6 +37,8 @@
 //     password goes only to its hosts, over HTTPS. An SSH key is used only for its host, whose host
 //     key must be known. Neither reaches other hosts, clones, environments or arguments. A command with
 //     such a login gets its own HOME, or git would send the user's netrc logins over plain HTTP and to any port.
+//     The exception is a repository outside git: the go command's ?go-get=1 request keeps the password after a
+//     redirect to a subdomain.
 //   - Data fetched with a --credentials entry, including clones, serves only the modules that match
 //     the entry's pattern. Otherwise any module's go-import tag could name a private repository and expose it.
 //   - Requests obey the per-host limits of package hostlimit.

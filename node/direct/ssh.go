@@ -18,6 +18,7 @@ import (
 
 const (
 	// maxLogins limits the cluster's pending logins at an SSH server. By default, OpenSSH drops connections from 10 on (MaxStartups).
+	// Each node may always have one, so a larger cluster can exceed the limit. It then retries the dropped connections.
 	maxLogins = 8
 	// maxLoginTime is how long a login that hangs delays the next one.
 	maxLoginTime      = 10 * time.Second

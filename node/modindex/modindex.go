@@ -4,6 +4,7 @@
 // others. A node appends a version when it first stores its zip. Readers see the entry a few
 // seconds later, after earlier entries from other nodes have arrived. An entry that arrives too
 // late, as after a network partition, gets a new time: readers may see it twice, but never miss it.
+// Entries outlive the eviction of their versions, so the index only grows.
 package modindex
 
 import (

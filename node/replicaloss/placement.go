@@ -6,6 +6,9 @@
 //
 // A node stores new modules as soon as it is active, which can be long before replication is complete in the
 // whole region. Until then, an interim placement that includes the node is checked in the same way.
+//
+// A loss goes unreported if all nodes that keep placements (see perRegion) lose their disks too, or if a new node
+// loses its disk before the first check after it became active.
 package replicaloss
 
 import (

@@ -1,6 +1,6 @@
 // Package access decides which modules a static token, an OIDC token or a signed-in person may
 // read or publish, according to the token file (--auth-file, or else the cluster's). See
-// docs/guides/access.md for the format.
+// docs/reference/files.md#token-file for the format.
 //
 // Module patterns apply to every request that names a module, including checksum lookups. Other
 // checksum database files need access to at least one module. A token is listed in the file, issued by

@@ -39,6 +39,8 @@ func (d *outageDetector) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // IsDown reports whether a recent fetch of a trusted issuer's keys found the issuer down. Unless an outage is already
 // known, it may wait for a whole fetch, because a slow issuer is not down.
+// The token endpoint is not tested. If only that fails or is rate limited, people can neither renew their tokens
+// nor get a grace period.
 func (v *Verifier) IsDown(ctx context.Context, url string) bool {
 	i := v.issuer(url)
 	if f, wasDown := i.probe(ctx); f != nil {

@@ -18,12 +18,15 @@ type Meter struct {
 }
 
 // AddUpstream counts bytes that were received from upstream.
+// These are bodies before decompression and git's packs, also of prefetches and failed transfers. Headers,
+// go-import pages, other version control systems, the archive and imports do not count.
 func (m *Meter) AddUpstream(bytes int64) { m.upstream.Add(uint64(bytes)) }
 
 // AddOtherRegion counts bytes that were received from a node of another region.
 func (m *Meter) AddOtherRegion(bytes int64) { m.otherRegion.Add(uint64(bytes)) }
 
 // AddServed counts bytes that were sent to a client. hit means that nothing was fetched for them.
+// Hits overstate the savings: a file that one gateway has prefetched is a hit at another.
 func (m *Meter) AddServed(bytes int64, hit bool) {
 	m.served.Add(uint64(bytes))
 	if hit {

@@ -6,6 +6,14 @@
 //
 // The package sets how long records are kept, and thus how long a version counts as in use. It also tracks
 // which records may have been lost, until they would have expired or an operator accepts the loss.
+//
+// These losses are not detected:
+//
+//   - the queue of a gateway that is killed, or that stops while it reaches no node;
+//   - the records that a lost region had not yet sent to the others;
+//   - later records, if all replicas get their data directories back from a copy instead of from 'ringmod restore';
+//   - all records, if every disk is lost without a writable archive or a surviving gateway that has sent some;
+//   - a record's only copy, after its gateway has restarted or the other replicas were removed.
 package usage
 
 import (

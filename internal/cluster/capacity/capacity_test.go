@@ -215,7 +215,7 @@ func TestCapacityDoesNotRiseWhenTheSmallestNodeIsDown(t *testing.T) {
 	}
 }
 
-// The figures are those of docs/deploy/sizing.md.
+// The factor, and weights in proportion to the disks, are the advice of docs/deploy/sizing.md.
 func TestRegionsThatFollowTheSizingPageFit(t *testing.T) {
 	t.Parallel()
 	const used, factor = 100, 1.5

@@ -12,6 +12,7 @@ import (
 // A node without data cannot tell a new cluster from one whose other nodes are off. It may start a
 // cluster, and takes that for the whole cluster once it has met most of its seeds. It reports the
 // rest until each has responded, is a known member or is forgotten.
+// So if most nodes lose their disks while the others are off, they act as a new cluster until those return.
 
 // founding is the state of a node that has started a cluster without hearing from all its seeds.
 type founding struct {

@@ -4,6 +4,7 @@
 // A command is recorded after it has taken effect, so a crash can lose its entry. Nodes therefore also infer
 // entries from purges, revisions and the member table. A recorded command hides the inferred entries with the same
 // event, and entries with the same command, such as the calls of one import, are listed as one.
+// Publications, imports and changes of the replication factor cannot be inferred.
 //
 // A gateway's start is an entry only if its own token file or rules are not already in use, or differ from its last entry
 // (rollouts.go). A return to an earlier file is therefore not recorded if a gateway still runs with that file, or if it

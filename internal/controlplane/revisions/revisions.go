@@ -1,7 +1,7 @@
 // Package revisions stores and replicates the shared settings: the token file, rules and URLs that gateways share,
 // and the keys for sign-in tokens. It decides which revisions are in force, what applies while they conflict, and when a
 // member knows enough to serve. Its exchanges between nodes also carry the list of changes.
-// Package settingsadmin creates revisions. docs/deploy/security.md describes what operators can rely on.
+// Package settingsadmin creates revisions. docs/guides/access.md describes what operators can rely on.
 //
 // A change needs no majority, because an operator must be able to revoke a token on either side of a partition.
 // Conflicting token files are intersected, because letting the later one win could restore a revoked token.

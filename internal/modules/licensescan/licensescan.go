@@ -2,6 +2,10 @@
 //
 // It decides whether a license file is recognized, and limits the number and size of those files. Package
 // licenses schedules detection and stores the results.
+//
+// Licenses in directories with only tests or data do not count, even if a package embeds those files. The search for
+// added restrictions (restriction.go) knows only common English phrases, so it misses others, and flags harmless ones
+// such as "free for commercial use". The date on which a license converts to an open source one is ignored.
 package licensescan
 
 import (

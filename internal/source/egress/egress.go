@@ -22,6 +22,9 @@
 // A route is also slow, for 5 minutes, if a download or version control command stalls while another such region has reported
 // no problem, even if that region has been idle. The request is canceled and fails over. It returns if no other region can
 // fetch the file.
+//
+// The links between regions are not assessed, so a region gets help even if that is slower than its own route, unless it
+// has --fetch local. A route that blocks only some files passes its probes, and each request for those fails over again.
 package egress
 
 import (

@@ -36,6 +36,8 @@
 // the host still names a delay of over 5 minutes after a pause, all requests fail without waiting, and it is tried
 // again every minute.
 //
+// The delay for one module or repository outlasts a new token and 'ringmod refresh'. Only a restart ends it early.
+//
 // An account counts as throttled in reports if it is paused, or has had nothing accepted since the host made a client
 // wait or refused two unrelated modules for over 5 minutes.
 //

@@ -4,6 +4,9 @@
 // runs "go mod download" afterwards, which fetches the rest, updates go.sum and reports errors, so
 // the result is that of the go command.
 //
+// That includes a flaw of Go 1.26.8: after a failed checksum database lookup, "go mod download" adds the hash of the
+// unverified go.mod file to go.sum, and trusts it in the next run.
+//
 // Package proxyclient selects proxies and retries requests, and package modcache writes the files and detects
 // damaged ones.
 package download

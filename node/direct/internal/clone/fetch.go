@@ -62,6 +62,7 @@ func RemoveLeftovers(dir string) {
 }
 
 // FetchedBytes returns the size of the whole and partial packs in the dir of Remote.Fetch, without the indexes that git has built.
+// It overestimates the traffic after a small change to a large file, because git adds the bases of deltas to a pack.
 func FetchedBytes(dir string) (bytes int64) {
 	files, _ := os.ReadDir(packFile(dir, ""))
 	for _, file := range files {
