@@ -72,7 +72,7 @@ func (g *Gateway) parseVanity(x *exchange, _ string) (resource, bool) {
 	case err != nil:
 		x.reject(http.StatusNotFound, "not found: invalid module path: "+err.Error())
 	case g.cfg.Ours != nil && slices.ContainsFunc(x.r.Header["Via"], func(via string) bool { return g.cfg.Ours(viaName(via)) }):
-		x.reject(http.StatusBadGateway, "cannot look up the repository of "+path+": "+host+" now points to this cluster")
+		x.reject(http.StatusBadGateway, "cannot look up the repository of "+path+": "+host+" now points to this cluster, so only cached versions are available")
 	default:
 		x.setTarget(list)
 		x.private = g.isPrivate(list)

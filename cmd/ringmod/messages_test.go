@@ -12,7 +12,7 @@ import (
 
 var (
 	messageTable = regexp.MustCompile(`(?mi)^\| ?message ?\|.*\n(\|.*\n)+`)
-	firstColumn  = regexp.MustCompile("(?m)^\\| ?(`.*?`) ?\\|")
+	firstColumn  = regexp.MustCompile(`(?m)^\|(.*?)\|`)
 	codeSpan     = regexp.MustCompile("`([^`]+)`")
 	formatVerb   = regexp.MustCompile(`%[-+#0-9.]*(\[\d\])?[a-zA-Z]`)
 )

@@ -106,7 +106,7 @@ func (h *Handler) handle(w http.ResponseWriter, r *http.Request) response {
 		return response{http.StatusBadRequest, "incomplete request body"}
 	}
 	if !h.cfg.Secrets.match(r.Context(), r.Header, body) {
-		h.log.WarnContext(r.Context(), "webhook rejected: invalid signature", "remote", r.RemoteAddr)
+		h.log.WarnContext(r.Context(), "webhook rejected: invalid signature; give the code host a secret from --hook-secret-file", "remote", r.RemoteAddr)
 		return response{http.StatusForbidden, "invalid signature: it matches no secret in --hook-secret-file"}
 	}
 	return h.handleVerified(r, body)

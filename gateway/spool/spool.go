@@ -361,7 +361,7 @@ func (ss *Spools) create(s *spool, meta *cacheapi.Object) error {
 // pause stops new spools for a while after a failure of the temporary directory. ss.mu must be held.
 func (ss *Spools) pause(cause error) {
 	if time.Now().After(ss.pausedUntil) {
-		ss.log.Warn("cannot create spool file, streaming zips without spooling", "err", cause)
+		ss.log.Warn("cannot create spool file, streaming zips without spooling: free space in TMPDIR, or change it", "err", cause)
 	}
 	ss.pausedUntil = time.Now().Add(failurePause)
 }

@@ -137,5 +137,5 @@ func (r *proofOps) WriteCache(string, []byte) {}
 func (r *proofOps) Log(msg string) { r.keeper.log.DebugContext(r.ctx, "reading proofs", "text", msg) }
 
 func (r *proofOps) SecurityError(msg string) {
-	r.keeper.log.ErrorContext(r.ctx, "archived proof conflicts with the checksum database", "err", fmt.Errorf("%s", msg))
+	r.keeper.log.ErrorContext(r.ctx, "archived proof conflicts with the checksum database: inspect the archive, unless 'ringmod status' reports the database", "err", fmt.Errorf("%s", msg))
 }

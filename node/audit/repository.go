@@ -43,10 +43,10 @@ func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 		f.Text = "the repository changed from " + f.Old + " to " + cmp.Or(now, "none")
 		if now == "" {
 			event = vanished
-			a.log.WarnContext(ctx, "module path no longer resolves to a repository, keeping cached versions", "module", root, "before", f.Old)
+			a.log.WarnContext(ctx, "module path no longer resolves to a repository, keeping cached versions: check whether its domain has changed owner", "module", root, "before", f.Old)
 			break
 		}
-		a.log.WarnContext(ctx, "module path resolves to a different repository, keeping cached versions", "module", root, "before", f.Old, "upstream", now)
+		a.log.WarnContext(ctx, "module path resolves to a different repository, keeping cached versions: check whether its domain has changed owner", "module", root, "before", f.Old, "upstream", now)
 	}
 	if err := a.cfg.Disk.PutFinding(f); err != nil {
 		a.log.WarnContext(ctx, "failed to save audit finding", "key", f.Name, "err", err)

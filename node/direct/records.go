@@ -162,6 +162,6 @@ func (r *request) fetchFromLastLocation(ctx context.Context, err error) (*upstre
 	if fallbackErr = r.explain(ctx, fallbackErr); cacheapi.ReasonOf(fallbackErr).Absent() {
 		return nil, fallbackErr
 	}
-	log.WarnContext(ctx, "last known repository also failed", "err", fallbackErr)
+	log.WarnContext(ctx, "last known repository also failed: if it is internal, add the module to --private", "err", fallbackErr)
 	return nil, err
 }

@@ -90,7 +90,7 @@ var verdicts = []verdict{
 	{reason: cacheapi.Broken, pattern: anyOf(`requires (go >= \S+) \(running`), hint: "this module is not in a git repository and requires $1 on this node; ask the proxy operator to upgrade Go"},
 	{reason: cacheapi.Broken, failsRoute: true, pattern: anyOf(
 		`CONNECT tunnel failed`, `from proxy after CONNECT`, `Could not resolve proxy`, `proxyconnect tcp`, `Proxy Authentication Required`,
-	), hint: "this node cannot reach the host through its forward proxy (HTTPS_PROXY)"},
+	), hint: "this node cannot reach the host through its forward proxy (HTTPS_PROXY); allow the host there, or add it to NO_PROXY"},
 	{
 		reason: cacheapi.Broken, failsRoute: true, pattern: anyOf(`certificate (has expired|is not yet (valid|activated))`),
 		hint: "the host's certificate has expired or is not yet valid; ask the proxy operator to check it and this node's clock",

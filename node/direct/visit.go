@@ -142,7 +142,7 @@ const unsafeInGOAUTH = " \t\n;'\""
 
 func (d *Direct) endVisit(ctx context.Context, v *visit) {
 	if err := os.RemoveAll(v.dir); err != nil {
-		d.log.ErrorContext(ctx, "failed to remove temporary credential files", "err", err)
+		d.log.ErrorContext(ctx, "failed to remove temporary credential files: secrets remain in direct/visits until the node restarts", "err", err)
 	}
 }
 

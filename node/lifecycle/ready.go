@@ -49,7 +49,7 @@ func (l *Life) updateReadiness(ctx context.Context) {
 		return
 	}
 	if reason != nil && l.sinceAdmitted() >= readyTimeout {
-		l.log.WarnContext(ctx, "readiness checks timed out, reporting ready anyway", "err", reason)
+		l.log.WarnContext(ctx, "readiness checks timed out, reporting ready anyway: check 'ringmod status' before restarting another node", "err", reason)
 		reason = nil
 	}
 	l.mu.Lock()

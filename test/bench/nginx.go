@@ -98,7 +98,7 @@ func cachingSite(upstream string) site {
 	}
 }
 
-// balancingSite returns a site that sends each client to one of two gateways, as in docs/deploy/production.md.
+// balancingSite returns a site that sends each client to one of two gateways, as in docs/deploy/networking.md#nginx.
 func balancingSite(first, second string) site {
 	return func(addr string) string {
 		return fmt.Sprintf(`upstream gateways { hash $remote_addr consistent; server %s max_fails=0; server %s max_fails=0; }

@@ -120,7 +120,7 @@ func (l *List) checkAbsent(ctx context.Context, t *table, token *oidc.Token, blo
 			continue
 		}
 		if _, logged := t.absentClaims.LoadOrStore(claim, true); !logged {
-			l.cfg.OIDC.Logger.WarnContext(ctx, "a block cannot match a person who lacks its claim",
+			l.cfg.OIDC.Logger.WarnContext(ctx, "a block cannot match a person who lacks its claim: check the claim's name, or block by sub=",
 				"claim", claim, "issuer", token.Issuer, "subject", claimText(token.Values("sub")))
 		}
 	}

@@ -278,7 +278,7 @@ func reasons() []reason {
 			code: "rules-differ", verdict: degraded, find: rulesDiffer, causes: []string{"rules-invalid"},
 			text:   "The rules of {who} {differ} from those of the other gateways[: {values}].",
 			effect: "Whether a version is refused depends on the gateway that receives the request.",
-			cure:   "Give all gateways the same --rules file, and upgrade those that do not support rules. If the difference is intended, set --own-settings on {them}. No action is needed during a rollout.",
+			cure:   "Give all gateways the same --rules file. If the difference is intended, set --own-settings on {them}. No action is needed during a rollout.",
 		}, {
 			code: "rules-without-vulndb", verdict: degraded, find: rulesWithoutVulnDB,
 			text:   "{Who} {has} rules that need the vulnerability database, but no complete copy of it[: {error}].",
@@ -328,7 +328,7 @@ func reasons() []reason {
 			code: "copy-differs", verdict: degraded, find: copyDiffers,
 			text:   "{Who} {is} running without --copy all, unlike the rest of region {region}.",
 			effect: "The region stores only a part of the other regions' versions.",
-			cure:   "Set the same --copy on all nodes of the region, and upgrade those that lack the flag.",
+			cure:   "Set the same --copy on all nodes of the region.",
 		}, {
 			code: "copy-full", verdict: degraded, find: copyFull,
 			text:   "Region {region} is too small for --copy all: {who} {has} no room[ for {missing}].",

@@ -31,7 +31,7 @@ func rotationAdvice(r *ringmodv1.Rotation) string {
 	}
 	if unknown := r.GetUnknown(); len(unknown) > 0 {
 		sentences = append(sentences, fmt.Sprintf("The keys of %s are unknown.", textfmt.List(unknown)),
-			"Start or upgrade each such member, or run `ringmod forget` if it is permanently lost.")
+			"Start each such member, or run `ringmod forget` if it is permanently lost.")
 	}
 	return strings.Join(sentences, " ")
 }

@@ -105,7 +105,7 @@ func (t *table) put(m ring.Member) error {
 	}
 	t.entriesChanged.Notify()
 	if m.Role == ring.Node && !m.State.IsTombstone() && !t.spec.Places(m) && (!known || old.Spec != m.Spec) {
-		t.log.Warn("member has different placement settings and owns no partitions", "member", m.ID)
+		t.log.Warn("member has different placement settings and owns no partitions: run the same release on all members", "member", m.ID)
 	}
 	r := t.records[m.ID]
 	if r == nil {

@@ -36,7 +36,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		Task:     "purges",
 		Exchange: k.exchange, Retry: exchangeRetryDelay, Interval: exchangeInterval, Parallel: maxExchanges, Ready: k.ready,
 		OnTimeout: func() {
-			k.log.WarnContext(ctx, "failed to sync purges with any node, serving anyway", "duration_ms", peersync.StartupTimeout.Milliseconds())
+			k.log.WarnContext(ctx, "failed to sync purges with any node, serving anyway: purged versions may be served until another node is reachable", "duration_ms", peersync.StartupTimeout.Milliseconds())
 		},
 	})
 	return group.Wait()

@@ -151,7 +151,7 @@ func (f File) Load(log *slog.Logger) (State, error) {
 	if len(damaged) > 0 {
 		s.DamagedLine = damaged[0]
 		aside := string(f) + ".damaged"
-		log.Error("tombstone file has corrupt lines; their purges are lost unless another node has them", "path", string(f), "aside", aside, "lines", len(damaged))
+		log.Error("tombstone file has corrupt lines; their purges are lost unless another node has them: check 'ringmod purge --list', and repeat missing purges", "path", string(f), "aside", aside, "lines", len(damaged))
 		if err := store.ReplaceFile(aside, b); err != nil {
 			log.Error("failed to keep a copy of the corrupt file", "path", aside, "err", err)
 		}

@@ -71,7 +71,7 @@ func (f *Follower) follow(ctx context.Context, id string) error {
 func (f *Follower) Take(ctx context.Context, tombstones []*ringmodv1.Tombstone) {
 	added, err := f.Set.learn(f.Told, decodeAll(ctx, f.Logger, tombstones))
 	if err != nil {
-		f.Logger.ErrorContext(ctx, "failed to apply some purges", "err", err)
+		f.Logger.ErrorContext(ctx, "failed to apply some purges: if there are too many, lift some or purge a common prefix", "err", err)
 	}
 	notifyPurged(f.Told, added)
 }

@@ -29,7 +29,7 @@ func (s *State) restore(ctx context.Context) snapshot {
 		return s.snapshot(nil)
 	}
 	if err != nil {
-		log.WarnContext(ctx, "ignoring the saved cluster state", "err", err)
+		log.WarnContext(ctx, "ignoring the saved cluster state, so this gateway needs a node to start serving", "err", err)
 		return s.snapshot(nil)
 	}
 	s.addSettings(settingsOf(r.message))

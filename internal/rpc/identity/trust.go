@@ -63,7 +63,7 @@ func (t *trust) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage) (Ident
 		return Identity{}, nil, err
 	}
 	if leaf.IsCA {
-		return Identity{}, nil, fmt.Errorf("the certificate of %s is a CA certificate", id)
+		return Identity{}, nil, fmt.Errorf("the certificate of %s is a CA certificate: check that --peer-cert and --peer-ca are not swapped", id)
 	}
 	options := x509.VerifyOptions{Roots: t.pool, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}}
 	for _, intermediate := range chain[1:] {

@@ -29,7 +29,7 @@ func (c *Client) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) e
 	default:
 		fix := "start the nodes that are down"
 		if slices.ContainsFunc(r.GetNodes(), func(n *ringmodv1.NodeReplicas) bool { return n.GetUp() && !n.GetAdopted() }) {
-			fix = "start or upgrade the others"
+			fix = "start the others"
 		}
 		return fmt.Errorf("the replication factor is still %d; it becomes %d when most nodes have adopted the setting: %s", r.GetReplicas(), want, fix)
 	}

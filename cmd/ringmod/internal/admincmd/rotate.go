@@ -42,7 +42,7 @@ func checkRotation(rotations []*ringmodv1.Rotation, key *clusterkey.Key) error {
 		problems = append(problems, "the current key file is not loaded on "+Sanitize(textfmt.List(behind))+": copy it there and allow 20 seconds")
 	}
 	if len(unknown) > 0 {
-		problems = append(problems, "no keys are reported by "+Sanitize(textfmt.List(unknown))+": start or upgrade those members, or remove them with 'ringmod forget'")
+		problems = append(problems, "no keys are reported by "+Sanitize(textfmt.List(unknown))+": start those members, or remove them with 'ringmod forget'")
 	}
 	if gossipDiffers {
 		problems = append(problems, "the nodes have different gossip keys: see 'ringmod status'")

@@ -263,7 +263,7 @@ func (v *dirVersion) compare(kind target.Kind, cached *ringmodv1.Copy) (err erro
 		return err
 	}
 	if err == nil && local != cached.GetH1() {
-		return fmt.Errorf("already cached with different content, which is kept: the cluster has %s, the import has %s", cached.GetH1(), local)
+		return fmt.Errorf("already cached with different content, which is kept: the cluster has %s, the import has %s; to replace it, purge the version, lift the purge and import again", cached.GetH1(), local)
 	}
 	return nil
 }
