@@ -41,14 +41,21 @@ func pages(t *testing.T) map[string]string {
 // directories.
 func goFiles(t *testing.T, suffix string, visit func(name, text string)) {
 	t.Helper()
-	err := filepath.WalkDir(repository, func(name string, entry fs.DirEntry, err error) error {
+	walkFiles(t, ".", suffix, visit)
+}
+
+// walkFiles is like goFiles for one file or directory of the repository, which may be hidden.
+func walkFiles(t *testing.T, root, suffix string, visit func(name, text string)) {
+	t.Helper()
+	root = filepath.Join(repository, root)
+	err := filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		if entry.IsDir() && name != repository && strings.HasPrefix(entry.Name(), ".") {
+		if entry.IsDir() && name != root && strings.HasPrefix(entry.Name(), ".") {
 			return filepath.SkipDir
 		}
-		if !strings.HasSuffix(name, suffix) {
+		if entry.IsDir() || !strings.HasSuffix(name, suffix) {
 			return nil
 		}
 		text, err := os.ReadFile(name)
@@ -61,10 +68,8 @@ func goFiles(t *testing.T, suffix string, visit func(name, text string)) {
 	}
 }
 
-// Relative links must resolve, and every page except the top-level README.md must be linked to.
-func TestDocLinksPointToExistingFilesAndHeadings(t *testing.T) {
-	t.Parallel()
-	all := pages(t)
+// anchorsOf returns the anchors of each page, including the empty one.
+func anchorsOf(all map[string]string) map[string]map[string]bool {
 	anchors := map[string]map[string]bool{}
 	punctuation := regexp.MustCompile(`[^\p{L}\p{N} _-]+`)
 	for name, text := range all {
@@ -73,6 +78,50 @@ func TestDocLinksPointToExistingFilesAndHeadings(t *testing.T) {
 			anchors[name][strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-")] = true
 		}
 	}
+	return anchors
+}
+
+// checkManualPaths fails the test for each path below docs/ in text whose page or heading is missing.
+func checkManualPaths(t *testing.T, anchors map[string]map[string]bool, name, text string) {
+	t.Helper()
+	for _, m := range manualPath.FindAllStringSubmatch(text, -1) {
+		if !anchors[m[1]][m[2]] {
+			t.Errorf("%s names %s, which does not exist", name, m[0])
+		}
+	}
+}
+
+var manualPath = regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\w-]+))?`)
+
+func TestSourceFilesNameOnlyExistingPagesAndHeadings(t *testing.T) {
+	t.Parallel()
+	anchors := anchorsOf(pages(t))
+	check := func(name, text string) {
+		if name != "tools/release/notes_test.go" { // its links are fixtures
+			checkManualPaths(t, anchors, name, text)
+		}
+	}
+	goFiles(t, ".go", check)
+	for _, root := range []string{"proto", "deploy", ".ci", "Makefile", ".golangci.yml"} {
+		walkFiles(t, root, "", check)
+	}
+}
+
+func TestPagesAndHeadingsThatReleasesPointToStillExist(t *testing.T) {
+	t.Parallel()
+	const file = "testdata/released_links.txt"
+	links, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkManualPaths(t, anchorsOf(pages(t)), file, string(links))
+}
+
+// Relative links must resolve, and every page except the top-level README.md must be linked to.
+func TestDocLinksPointToExistingFilesAndHeadings(t *testing.T) {
+	t.Parallel()
+	all := pages(t)
+	anchors := anchorsOf(all)
 	linked := map[string]bool{"README.md": true}
 	for name, text := range all {
 		for _, m := range regexp.MustCompile(`\]\(([^)\s]+)\)`).FindAllStringSubmatch(text, -1) {
