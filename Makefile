@@ -265,7 +265,7 @@ fmt: $(BIN)/golangci-lint $(BIN)/buf ## format Go and proto files
 # It omits the golden files that record a contract: placement, the access log and the scenarios.
 .PHONY: docs
 docs: ## update the generated sections of the manual and the expected output of ringmod status; needs only Go
-	go test -vet=off -run '^TestGeneratedSections|MatchesGolden|MatchGolden' ./cmd/ringmod ./cmd/ringmod/internal/admincmd -update
+	go test -vet=off -run '^TestGeneratedSections|MatchesGolden|MatchGolden' ./cmd/ringmod ./cmd/ringmod/internal/admincmd ./gateway ./internal/rpc/identity -update
 
 .PHONY: generate
 generate: $(BIN)/buf $(BIN)/protoc-gen-go $(BIN)/protoc-gen-go-grpc $(BIN)/helm ## generate the protobuf code, Kubernetes manifests and documentation tables

@@ -27,39 +27,129 @@ const (
 )
 
 // routeTable returns every route of the client port. The first match wins. No module path starts
-// with "-", so new routes belong under "/-/"; each needs a row in docs/reference/http-api.md.
+// with "-", so new routes belong under "/-/". 'make docs' copies them to docs/reference/http-api.md.
 func routeTable() []route {
 	return []route{
-		{path: hookPath, method: http.MethodPost, kind: kindHook, check: checkSignature},
-		{path: publish.Prefix, method: http.MethodPut, kind: kindPublish, check: checkPublish, allModules: true},
-		{path: apiPrefix, method: http.MethodPost, kind: kindAPI, check: checkEnumerate, allModules: true}, // the handler also accepts GET
-		{path: vulnDBPath, kind: kindVulnDB, check: checkValid},
-		{path: vulnDBPath + "/", kind: kindVulnDB, check: checkValid},
-		{path: oidc.ClientPath, kind: kindPage, check: checkValid, serve: (*Gateway).serveSignInClient},
-		{path: oidc.SetupPath, kind: kindPage, check: checkValid, serve: (*Gateway).serveSetup},
-		{path: oidc.TokenPath, method: http.MethodPost, kind: kindAPI, check: checkIDToken, serve: (*Gateway).serveSignInToken},
-		{path: signInPrefix, kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
-		{path: "/-/sign-out", method: http.MethodPost, kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
-		{path: "/-/static/", kind: kindUI, check: checkPublic, withoutUI: (*Gateway).serveUIDisabled},
-		{path: "/-/m/", kind: kindUI, check: checkOptional, allModules: true, withoutUI: (*Gateway).serveUIDisabled},
-		{path: "/-/search", kind: kindUI, check: checkOptional, allModules: true, withoutUI: (*Gateway).serveUIDisabled},
-		{path: "/-/cluster", kind: kindUI, check: checkOptional, live: true, withoutUI: (*Gateway).serveUIDisabled},
-		{path: "/-/security", kind: kindUI, check: checkOptional, allModules: true, live: true, withoutUI: (*Gateway).serveUIDisabled},
-		{path: "/-/changes", kind: kindUI, check: checkOptional, allModules: true, withoutUI: (*Gateway).serveUIDisabled},
-		{path: agePrefix + "DURATION", kind: kindPage, check: checkPublic, match: (*Gateway).isAgeRoot, serve: (*Gateway).serveAgeRoot},
-		{path: agePrefix, check: checkRead, parse: (*Gateway).parseObject, serve: (*Gateway).serveProxy},
-		{path: "/PACKAGE?go-get=1", kind: kindPage, check: checkRead, enabled: hasVanityHosts, match: (*Gateway).isVanity, parse: (*Gateway).parseVanity, serve: (*Gateway).serveVanity},
-		{path: "/", kind: kindUI, check: checkOptional, live: true, withoutUI: (*Gateway).servePage},
-		{path: "/favicon.ico", kind: kindUI, check: checkPublic, withoutUI: (*Gateway).serveUIDisabled},
-		{path: "/robots.txt", kind: kindPage, check: checkPublic, serve: (*Gateway).serveRobots},
-		{path: "/healthz", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveHealth},
-		{path: "/readyz", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveReady},
-		{path: "/-/available", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveAvailable},
-		{path: indexPath, kind: kindIndex, check: checkEnumerate, allModules: true, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
-		{path: privateIndexPath, kind: kindIndex, check: checkEnumerate, allModules: true, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
-		{path: athensIndexPath, kind: kindIndex, check: checkEnumerate, allModules: true, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
-		{path: "/-/", kind: kindUI, check: checkOptional, match: (*Gateway).isUnknownRoute, withoutUI: (*Gateway).serveUnknownRoute},
-		{path: "/MODULE/@v/", check: checkRead, fallback: true, parse: (*Gateway).parseObject, serve: (*Gateway).serveProxy},
+		{
+			path: hookPath, method: http.MethodPost, kind: kindHook, check: checkSignature,
+			doc: "Push webhook. `?module=PATH` refreshes additional modules.",
+		},
+		{
+			path: publish.Prefix, method: http.MethodPut, kind: kindPublish, check: checkPublish, allModules: true,
+			rest: "MODULE/@v/VERSION.zip", doc: "Publishes the zip in the request body. `?reason=` is recorded with the change.",
+		},
+		{
+			path: apiPrefix, method: http.MethodPost, kind: kindAPI, check: checkEnumerate, allModules: true, // the handler also accepts GET
+			doc: "[Inventory API](#inventory-api).",
+		},
+		{
+			path: vulnDBPath, kind: kindVulnDB, check: checkValid,
+			doc: "Vulnerability database, as the URL for `govulncheck -db`.",
+		},
+		{
+			path: vulnDBPath + "/", kind: kindVulnDB, check: checkValid,
+			doc: "Files of the vulnerability database. They need a token if it has records of private modules and the token file allows no anonymous access.",
+		},
+		{
+			path: oidc.ClientPath, kind: kindPage, check: checkValid, serve: (*Gateway).serveSignInClient,
+			doc: "The sign-in provider and client as JSON, with `gateways`, `reader` and `private` as in `/-/setup`.",
+		},
+		{
+			path: oidc.SetupPath, kind: kindPage, check: checkValid, serve: (*Gateway).serveSetup,
+			doc: "JSON for `ringmod login`: the cluster's `gateways`, whether it has `tokens` and admits `anonymous` clients, and the token's `reader` name and visible `private` patterns.",
+		},
+		{
+			path: oidc.TokenPath, method: http.MethodPost, kind: kindAPI, check: checkIDToken, serve: (*Gateway).serveSignInToken,
+			doc: "[Exchanges](#token-exchange) an ID token for a sign-in token.",
+		},
+		{
+			path: signInPrefix, kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled,
+			doc: "`start` and `callback` sign a person in to the web UI. `?next=PATH` is the page to return to.",
+		},
+		{
+			path: "/-/sign-out", method: http.MethodPost, kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled,
+			doc: "Deletes the web UI's sign-in cookies.",
+		},
+		{
+			path: "/-/static/", kind: kindUI, check: checkPublic, withoutUI: (*Gateway).serveUIDisabled,
+			doc: "Assets of the web UI.",
+		},
+		{
+			path: "/-/m/", kind: kindUI, check: checkOptional, allModules: true, withoutUI: (*Gateway).serveUIDisabled,
+			rest: "MODULE[@VERSION][/PATH]", doc: "Module, package and source pages.",
+		},
+		{
+			path: "/-/search", kind: kindUI, check: checkOptional, allModules: true, withoutUI: (*Gateway).serveUIDisabled,
+			doc: "Search page. Parameters: `q`, `private=1`, `page`.",
+		},
+		{
+			path: "/-/cluster", kind: kindUI, check: checkOptional, live: true, withoutUI: (*Gateway).serveUIDisabled,
+			doc: "Cluster page.",
+		},
+		{
+			path: "/-/security", kind: kindUI, check: checkOptional, allModules: true, live: true, withoutUI: (*Gateway).serveUIDisabled,
+			doc: "Security page.",
+		},
+		{
+			path: "/-/changes", kind: kindUI, check: checkOptional, allModules: true, withoutUI: (*Gateway).serveUIDisabled,
+			doc: "List of changes, filtered by `subject`, `kind`, `by` and `since`. Returns 403 except to an admin who can read all modules.",
+		},
+		{
+			path: agePrefix + "DURATION", kind: kindPage, check: checkPublic, match: (*Gateway).isAgeRoot, serve: (*Gateway).serveAgeRoot,
+			doc: "Explains the minimum age prefix.",
+		},
+		{
+			path: agePrefix, check: checkRead, parse: (*Gateway).parseObject, serve: (*Gateway).serveProxy,
+			rest: "DURATION/…", doc: "Any [download](#downloads), with a minimum age such as `7d` or `36h` for lists, `@latest` and branches.",
+		},
+		{
+			path: "/PACKAGE?go-get=1", kind: kindPage, check: checkRead, enabled: hasVanityHosts, match: (*Gateway).isVanity, parse: (*Gateway).parseVanity, serve: (*Gateway).serveVanity,
+			doc: "On a vanity host, the `go-import` tag. Without the query, a package page.",
+		},
+		{
+			path: "/", kind: kindUI, check: checkOptional, live: true, withoutUI: (*Gateway).servePage,
+			doc: "Home page. Returns 200 even if nodes are down. `?sign-in=PATH` returns 401 until a valid token is sent, then redirects to that page.",
+		},
+		{
+			path: "/favicon.ico", kind: kindUI, check: checkPublic, withoutUI: (*Gateway).serveUIDisabled,
+			doc: "Icon of the web UI.",
+		},
+		{
+			path: "/robots.txt", kind: kindPage, check: checkPublic, serve: (*Gateway).serveRobots,
+			doc: "Disallows all crawlers.",
+		},
+		{
+			path: "/healthz", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveHealth,
+			doc: "Liveness.",
+		},
+		{
+			path: "/readyz", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveReady,
+			doc: "Readiness.",
+		},
+		{
+			path: "/-/available", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveAvailable,
+			doc: "Health check for load balancers.",
+		},
+		{
+			path: indexPath, kind: kindIndex, check: checkEnumerate, allModules: true, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex,
+			doc: "[Module index](#module-index).",
+		},
+		{
+			path: privateIndexPath, kind: kindIndex, check: checkEnumerate, allModules: true, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex,
+			doc: "`/-/index` with `include=private`, for clients that append their own query string.",
+		},
+		{
+			path: athensIndexPath, kind: kindIndex, check: checkEnumerate, allModules: true, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex,
+			doc: "`/-/index` under the path that Athens uses.",
+		},
+		{
+			path: "/-/", kind: kindUI, check: checkOptional, match: (*Gateway).isUnknownRoute, withoutUI: (*Gateway).serveUnknownRoute,
+			doc: "Any other path returns 404, or 400 if it ends in a GOPROXY request.",
+		},
+		{
+			path: "/MODULE/@v/", check: checkRead, fallback: true, parse: (*Gateway).parseObject, serve: (*Gateway).serveProxy,
+			doc: "[Downloads](#downloads), including `/MODULE/@latest`, `/sumdb/…` and `/cached-only/…`.",
+		},
 	}
 }
 
@@ -102,6 +192,10 @@ type route struct {
 	// kind labels the request in metrics. Zero means the kind of the requested object.
 	kind  uint8
 	check check
+	// doc describes the route in the HTTP API reference, in Markdown.
+	doc string
+	// rest, if set, is the pattern that the reference shows after a prefix.
+	rest string
 
 	// enabled, if set, reports whether a gateway has the route.
 	enabled func(*Config) bool

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/gateway/api"
 	"github.com/ringmod/ringmod/gateway/hook"
 	"github.com/ringmod/ringmod/gateway/publish"
 	"github.com/ringmod/ringmod/internal/auth/access"
@@ -22,6 +23,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cacheapi"
 	"github.com/ringmod/ringmod/internal/cluster/refresh"
 	"github.com/ringmod/ringmod/internal/controlplane/gatewayconfig"
+	"github.com/ringmod/ringmod/internal/testing/golden"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -204,21 +206,22 @@ func TestHandlerWithoutARouteIsRejected(t *testing.T) {
 	}
 }
 
-func TestHTTPAPIReferenceDocumentsEveryRoute(t *testing.T) {
+func TestGeneratedSectionsOfTheAPIReferenceAreCurrent(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../docs/reference/http-api.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, route := range gateway.Routes() {
-		path := "`" + route.Path + "`"
-		if route.Path != "/" && strings.HasSuffix(route.Path, "/") {
-			path = "`" + route.Path
+	const page = "../docs/reference/http-api.md"
+	var routes, inventory strings.Builder
+	for _, r := range slices.SortedFunc(slices.Values(gateway.Routes()), func(a, b gateway.Route) int { return strings.Compare(a.Pattern, b.Pattern) }) {
+		if r.Doc == "" {
+			t.Errorf("route %s has no doc", r.Path)
 		}
-		if !slices.ContainsFunc(strings.Split(string(page), "\n"), func(row string) bool {
-			return strings.HasPrefix(row, "|"+route.Method+"|") && strings.Contains(row, path) && strings.Contains(row, "|"+route.Check+"|")
-		}) {
-			t.Errorf("no row for %s %s with check %q", route.Method, route.Path, route.Check)
+		if r.Path == api.Prefix {
+			r.Method = "GET, POST"
 		}
+		fmt.Fprintf(&routes, "|%s|`%s`|%s|%s|\n", r.Method, r.Pattern, r.Check, r.Doc)
 	}
+	for _, r := range api.Routes() {
+		fmt.Fprintf(&inventory, "|%s|`%s`|%s|\n", r.Method, r.Path, r.Doc)
+	}
+	golden.CheckSection(t, page, "routes", "|Method|Path|Check|Description|\n|-|-|-|-|\n"+routes.String())
+	golden.CheckSection(t, page, "inventory routes", "|Method|Path|Result|\n|-|-|-|\n"+inventory.String())
 }

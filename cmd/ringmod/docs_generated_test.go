@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -29,18 +28,7 @@ func TestGeneratedSectionsOfTheManualAreCurrent(t *testing.T) {
 		{"docs/reference/health-codes.md", "health", healthTable()},
 		{"docs/operate/monitoring.md", "alerts", alertTable(t)},
 	} {
-		file := filepath.Join(repository, section.page)
-		page, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		marker := "<!-- generated: " + section.name + " -->\n\n"
-		before, rest, hasStart := strings.Cut(string(page), marker)
-		_, after, hasEnd := strings.Cut(rest, "\n<!-- end -->")
-		if !hasStart || !hasEnd {
-			t.Fatalf("%s has no markers for the %s section", section.page, section.name)
-		}
-		golden.Check(t, file, before+marker+section.text+"\n<!-- end -->"+after)
+		golden.CheckSection(t, filepath.Join(repository, section.page), section.name, section.text)
 	}
 }
 

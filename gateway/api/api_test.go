@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -174,19 +173,6 @@ func TestExcessQueriesAreRefused(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestReferenceListsEveryRoute(t *testing.T) {
-	t.Parallel()
-	page, err := os.ReadFile("../../docs/reference/inventory-api.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, r := range api.Routes() {
-		if !strings.Contains(string(page), "|"+r.Method+"|`"+r.Path+"`|") {
-			t.Errorf("no row for %s %s", r.Method, r.Path)
-		}
-	}
 }
 
 func FuzzRequestCannotChangeTheViewer(f *testing.F) {

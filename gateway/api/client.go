@@ -1,5 +1,5 @@
 // Package api serves the inventory and the rules as JSON under /-/api/v1/, and provides the client through which
-// a gateway queries the nodes. See docs/reference/inventory-api.md.
+// a gateway queries the nodes. See docs/reference/http-api.md#inventory-api.
 //
 // It validates parameters, and limits the size and concurrency of a gateway's queries. Packages listing,
 // impact and engine compute the results.

@@ -18,6 +18,7 @@ const Prefix = "/-/api/v1/"
 // Route is an operation of the API. A GET route also accepts HEAD.
 type Route struct {
 	Method, Path string
+	Doc          string // describes the result in the HTTP API reference, in Markdown
 
 	parse func(*Client, *http.Request) (operation, error)
 }
@@ -31,17 +32,17 @@ func withCoverage[T coverage.Response](result coverage.Result[T], err error) (T,
 	return resp, err
 }
 
-// Routes returns every route. Each needs a row in docs/reference/inventory-api.md and requests in
-// the isolation test in test/proxy.
+// Routes returns every route. 'make docs' copies them to docs/reference/http-api.md. Each needs
+// requests in the isolation test in test/proxy.
 func Routes() []Route {
 	return []Route{
-		{http.MethodGet, Prefix + "versions", parseVersions},
-		{http.MethodGet, Prefix + "modules", parseModules},
-		{http.MethodGet, Prefix + "vulns", parseVulns},
-		{http.MethodPost, Prefix + "vulns", parseVulns},
-		{http.MethodGet, Prefix + "uses", parseUses},
-		{http.MethodPost, Prefix + "rules/check", parseCheckRules},
-		{http.MethodGet, Prefix + "rules/decisions", parseDecisions},
+		{http.MethodGet, Prefix + "versions", "Cached, archived and published versions.", parseVersions},
+		{http.MethodGet, Prefix + "modules", "One entry per module.", parseModules},
+		{http.MethodGet, Prefix + "vulns", "Vulnerabilities of the versions in use.", parseVulns},
+		{http.MethodPost, Prefix + "vulns", "Vulnerabilities of the versions in the body, whether or not they are in use.", parseVulns},
+		{http.MethodGet, Prefix + "uses", "Private modules that require a module, and clients that downloaded it.", parseUses},
+		{http.MethodPost, Prefix + "rules/check", "The rules' decisions on the versions in the body.", parseCheckRules},
+		{http.MethodGet, Prefix + "rules/decisions", "This gateway's last 200 decisions, the latest first.", parseDecisions},
 	}
 }
 

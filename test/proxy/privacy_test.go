@@ -21,7 +21,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ringmod/ringmod/gateway/api"
 	"github.com/ringmod/ringmod/internal/modules/privacy"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
@@ -54,14 +53,13 @@ var privacyCommands = map[string][]string{
 	"check": nil, "settings": nil, "token": nil,
 }
 
-// privacyRoutes lists the requests for every route, by its first name in the HTTP API reference. A
+// privacyRoutes lists the requests for every route, by its name in the HTTP API reference. A
 // route without requests is asked for as it is named.
 var privacyRoutes = map[string][]string{
-	"GET /MODULE/@v/list":                  {"/{M}/@v/list"},
-	"GET /MODULE/@latest":                  {"/{M}/@latest"},
-	"GET /MODULE/@v/VERSION.info":          {"/{M}/@v/v1.0.0.info", "/{M}/@v/main.info", "/{M}/@v/v1.0.0.mod", "/{M}/@v/v1.0.0.zip", "/{M}/@v/v1.8.0.zip"},
-	"GET /sumdb/NAME/supported":            {"/sumdb/" + systest.SumdbName + "/lookup/{M}@v1.0.0"},
-	"GET /cached-only/…":                   {"/cached-only/{M}/@v/list", "/cached-only/{M}/@v/v1.1.0.zip"},
+	"GET /MODULE/@v/…": {
+		"/{M}/@v/list", "/{M}/@latest", "/{M}/@v/v1.0.0.info", "/{M}/@v/main.info", "/{M}/@v/v1.0.0.mod", "/{M}/@v/v1.0.0.zip", "/{M}/@v/v1.8.0.zip",
+		"/sumdb/" + systest.SumdbName + "/lookup/{M}@v1.0.0", "/cached-only/{M}/@v/list", "/cached-only/{M}/@v/v1.1.0.zip",
+	},
 	"GET /-/age/DURATION/…":                {"/-/age/7d/{M}/@v/list", "/-/age/7d/{M}/@latest", "/-/age/7d/{M}/@v/v1.1.0.zip"},
 	"GET /-/age/DURATION":                  {"/-/age/7d"},
 	"GET /PACKAGE?go-get=1":                {"//{M}/pkg?go-get=1", "//{M}/pkg"},
@@ -70,19 +68,21 @@ var privacyRoutes = map[string][]string{
 	"GET /-/api/v1/vulns":                  {"/-/api/v1/vulns?pattern={M}"},
 	"GET /-/api/v1/uses":                   {"/-/api/v1/uses?module={M}"},
 	"GET /-/api/v1/rules/decisions":        {"/-/api/v1/rules/decisions?pattern={M}"},
-	"GET /-/vulndb":                        {"/-/vulndb/index/modules.json", "/-/vulndb/ID/{M}.json"},
+	"GET /-/vulndb/…":                      {"/-/vulndb/index/modules.json", "/-/vulndb/ID/{M}.json"},
 	"GET /-/search":                        {"/-/search?q={M}", "/-/search?q={M}@v1.1.0"},
 	"GET /-/m/MODULE[@VERSION][/PATH]":     {"/-/m/{M}", "/-/m/{M}@v1.0.0", "/-/m/{M}@v1.7.0/pkg", "/-/m/{M}?tab=versions"},
-	"GET /-/cluster":                       {"/-/cluster", "/-/security?pattern={M}"},
+	"GET /-/security":                      {"/-/security?pattern={M}"},
+	"GET /-/sign-in/…":                     {"/-/sign-in/start"},
 	"GET /-/changes":                       {"/-/changes?subject={M}"},
 	"GET /-/static/…":                      {"/-/static/{M}"},
 	"GET /-/…":                             {"/-/other/{M}/@v/list"},
 	"POST /-/hooks/push":                   {"/-/hooks/push?module={M}"},
 	"PUT /-/publish/MODULE/@v/VERSION.zip": {"/-/publish/{M}/@v/v1.5.0.zip"},
 
-	"GET /-/setup": nil, "GET /-/sign-in/client": nil, "GET /-/sign-in/start": nil, "POST /-/sign-in/token": nil, "POST /-/sign-out": nil,
+	"GET /-/setup": nil, "GET /-/sign-in/client": nil, "POST /-/sign-in/token": nil, "POST /-/sign-out": nil,
 	"POST /-/api/v1/vulns": nil, "POST /-/api/v1/rules/check": nil,
-	"GET /": nil, "GET /-/index": nil, "GET /healthz": nil, "GET /-/available": nil, "GET /robots.txt": nil,
+	"GET /": nil, "GET /-/cluster": nil, "GET /-/vulndb": nil, "GET /-/index": nil, "GET /-/index/private": nil, "GET /index": nil,
+	"GET /favicon.ico": nil, "GET /healthz": nil, "GET /readyz": nil, "GET /-/available": nil, "GET /robots.txt": nil,
 }
 
 func TestPrivacyTestCoversEveryCommandAndRoute(t *testing.T) {
@@ -97,20 +97,16 @@ func TestPrivacyTestCoversEveryCommandAndRoute(t *testing.T) {
 		t.Errorf("privacyCommands must list %q", commands)
 	}
 
-	// A test of package gateway checks that the reference lists every route.
+	// The reference's tables of routes are generated from the gateway's and the inventory API's.
 	reference, err := os.ReadFile("../../docs/reference/http-api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	reference, _, _ = bytes.Cut(reference, []byte("## Authentication"))
 	var routes []string
 	for _, m := range regexp.MustCompile("(?m)^\\|([A-Z]+)\\|`([^`]+)`").FindAllSubmatch(reference, -1) {
 		routes = append(routes, fmt.Sprintf("%s %s", m[1], m[2]))
 	}
-	for _, r := range api.Routes() {
-		routes = append(routes, r.Method+" "+r.Path)
-	}
-	if routes = slices.Compact(slices.Sorted(slices.Values(routes))); !slices.Equal(routes, slices.Sorted(maps.Keys(privacyRoutes))) {
+	if slices.Sort(routes); !slices.Equal(routes, slices.Sorted(maps.Keys(privacyRoutes))) {
 		t.Errorf("privacyRoutes must list %q", routes)
 	}
 }
