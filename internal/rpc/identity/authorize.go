@@ -14,112 +14,141 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-var (
-	all       = []Role{Node, Gateway, Operator}
-	members   = []Role{Node, Gateway}
-	nodes     = []Role{Node}
-	operators = []Role{Operator}
-	relays    = []Role{Node, Operator} // nodes relay operators' commands to other nodes
-)
-
-// callers lists the roles that may call each method.
-var callers = map[string][]Role{
-	ringmodv1.CacheService_Get_FullMethodName:         all,
-	ringmodv1.CacheService_GetSmall_FullMethodName:    all,
-	ringmodv1.CacheService_Stat_FullMethodName:        all,
-	ringmodv1.CacheService_ModuleIndex_FullMethodName: all,
-
-	ringmodv1.ClusterService_GetView_FullMethodName:       all,
-	ringmodv1.ClusterService_WatchView_FullMethodName:     all,
-	ringmodv1.ClusterService_ReportGateway_FullMethodName: members,
-
-	ringmodv1.PeerService_Announce_FullMethodName:          members,
-	ringmodv1.PeerService_Digests_FullMethodName:           nodes,
-	ringmodv1.PeerService_Keys_FullMethodName:              nodes,
-	ringmodv1.PeerService_Tombstones_FullMethodName:        nodes,
-	ringmodv1.PeerService_Outdate_FullMethodName:           nodes,
-	ringmodv1.PeerService_Hosts_FullMethodName:             nodes,
-	ringmodv1.PeerService_FollowModuleIndex_FullMethodName: nodes,
-	ringmodv1.PeerService_Place_FullMethodName:             nodes,
-
-	ringmodv1.EgressService_ExchangeEgress_FullMethodName: nodes,
-	ringmodv1.SeedService_ForgetSeed_FullMethodName:       nodes,
-	ringmodv1.SourceService_PingSource_FullMethodName:     nodes,
-	ringmodv1.SourceService_ListSamples_FullMethodName:    nodes,
-
-	// Status and Explain are read-only, and members relay them.
-	ringmodv1.AdminService_Status_FullMethodName:   all,
-	ringmodv1.AdminService_Explain_FullMethodName:  all,
-	ringmodv1.AdminService_Drain_FullMethodName:    relays,
-	ringmodv1.AdminService_SetState_FullMethodName: operators,
-	ringmodv1.AdminService_Replicas_FullMethodName: operators,
-	ringmodv1.AdminService_Purge_FullMethodName:    operators,
-	ringmodv1.AdminService_Purges_FullMethodName:   operators,
-	ringmodv1.AdminService_Scrub_FullMethodName:    relays,
-	ringmodv1.AdminService_Audit_FullMethodName:    relays,
-	ringmodv1.AdminService_Held_FullMethodName:     relays,
-	ringmodv1.AdminService_Import_FullMethodName:   operators,
-	ringmodv1.AdminService_Refresh_FullMethodName:  {Gateway, Node, Operator}, // a gateway sends it when it receives a push webhook
-	ringmodv1.AdminService_Publish_FullMethodName:  {Gateway, Node, Operator}, // a gateway relays an upload after checking the client's token
-
-	// Gateways filter the results of these methods to the modules that their client may read.
-	ringmodv1.InventoryService_ListVersions_FullMethodName:  all,
-	ringmodv1.InventoryService_ListModules_FullMethodName:   all,
-	ringmodv1.InventoryService_ScanInventory_FullMethodName: nodes,
-	ringmodv1.ImpactService_Vulns_FullMethodName:            all,
-	ringmodv1.ImpactService_Uses_FullMethodName:             all,
-	ringmodv1.ImpactService_Usage_FullMethodName:            all,
-	ringmodv1.ImpactService_ScanRequirements_FullMethodName: nodes,
-	ringmodv1.ImpactService_SyncFindings_FullMethodName:     nodes,
-
-	ringmodv1.UsageService_RecordUsage_FullMethodName:         members,
-	ringmodv1.UsageService_AcceptLostDownloads_FullMethodName: operators,
-
-	ringmodv1.VulnDBService_GetVulnDB_FullMethodName: all,
-	ringmodv1.VulnDBService_PutVulnDB_FullMethodName: operators,
-
-	ringmodv1.GatewayService_CheckIn_FullMethodName: members,
-
-	ringmodv1.SettingsService_ApplySettings_FullMethodName: operators,
-	ringmodv1.SettingsService_EditTokens_FullMethodName:    operators,
-	ringmodv1.SettingsService_ListTokens_FullMethodName:    operators,
-	ringmodv1.SettingsService_GetSettings_FullMethodName:   operators,
-	ringmodv1.SettingsService_SyncSettings_FullMethodName:  nodes,
-
-	ringmodv1.ChangeService_ListChanges_FullMethodName: all, // gateways show the result only to admins
-	ringmodv1.ChangeService_ReportFile_FullMethodName:  members,
-
-	ringmodv1.DailyService_SyncDaily_FullMethodName: members,
-
-	ringmodv1.BackupService_Backup_FullMethodName:  relays,
-	ringmodv1.BackupService_Restore_FullMethodName: relays,
-
-	ringmodv1.PlacementService_AcceptLostCopies_FullMethodName: operators,
-	ringmodv1.TunnelService_Tunnel_FullMethodName:              operators,
-
-	ringmodv1.BundleService_SyncTrees_FullMethodName: relays,
-
-	ringmodv1.LicenseService_GetLicenses_FullMethodName: all,
-
-	ringmodv1.AgeService_Ages_FullMethodName:       all,
-	ringmodv1.AgeService_SyncAges_FullMethodName:   nodes,
-	ringmodv1.AgeService_ExportAges_FullMethodName: relays,
-	ringmodv1.AgeService_ImportAges_FullMethodName: relays,
-
-	healthpb.Health_Check_FullMethodName: all,
-	healthpb.Health_List_FullMethodName:  all,
-	healthpb.Health_Watch_FullMethodName: all,
-
-	reflectionpb.ServerReflection_ServerReflectionInfo_FullMethodName:      all,
-	reflectionalphapb.ServerReflection_ServerReflectionInfo_FullMethodName: all,
+// permissions groups the methods by the roles that may call them. 'make docs' generates the table of
+// roles in docs/deploy/security.md from it, so a group's doc must cover each of its methods.
+var permissions = []struct {
+	doc     string
+	roles   []Role
+	methods []string
+}{
+	{
+		// Gateways filter the results to what their client may see.
+		doc:   "Read modules, the module index, the inventory, download records, vulnerabilities, ages, licenses, membership, status and the list of changes, and receive every purge with its reason and operator",
+		roles: []Role{Node, Gateway, Operator},
+		methods: []string{
+			ringmodv1.CacheService_Get_FullMethodName,
+			ringmodv1.CacheService_GetSmall_FullMethodName,
+			ringmodv1.CacheService_Stat_FullMethodName,
+			ringmodv1.CacheService_ModuleIndex_FullMethodName,
+			ringmodv1.ClusterService_GetView_FullMethodName,
+			ringmodv1.ClusterService_WatchView_FullMethodName,
+			ringmodv1.AdminService_Status_FullMethodName,
+			ringmodv1.AdminService_Explain_FullMethodName,
+			ringmodv1.InventoryService_ListVersions_FullMethodName,
+			ringmodv1.InventoryService_ListModules_FullMethodName,
+			ringmodv1.ImpactService_Vulns_FullMethodName,
+			ringmodv1.ImpactService_Uses_FullMethodName,
+			ringmodv1.ImpactService_Usage_FullMethodName,
+			ringmodv1.VulnDBService_GetVulnDB_FullMethodName,
+			ringmodv1.ChangeService_ListChanges_FullMethodName, // gateways show the result only to admins
+			ringmodv1.LicenseService_GetLicenses_FullMethodName,
+			ringmodv1.AgeService_Ages_FullMethodName,
+			healthpb.Health_Check_FullMethodName,
+			healthpb.Health_List_FullMethodName,
+			healthpb.Health_Watch_FullMethodName,
+			reflectionpb.ServerReflection_ServerReflectionInfo_FullMethodName,
+			reflectionalphapb.ServerReflection_ServerReflectionInfo_FullMethodName,
+		},
+	},
+	{
+		doc:   "Refresh, publish",
+		roles: []Role{Gateway, Node, Operator},
+		methods: []string{
+			ringmodv1.AdminService_Refresh_FullMethodName, // a gateway sends it when it receives a push webhook
+			ringmodv1.AdminService_Publish_FullMethodName, // a gateway relays an upload after checking the client's token
+		},
+	},
+	{
+		doc:   "Announce copies, report gateway status, file edits and downloads, exchange daily records, receive shared settings and signing keys",
+		roles: []Role{Node, Gateway},
+		methods: []string{
+			ringmodv1.ClusterService_ReportGateway_FullMethodName,
+			ringmodv1.PeerService_Announce_FullMethodName,
+			ringmodv1.UsageService_RecordUsage_FullMethodName,
+			ringmodv1.GatewayService_CheckIn_FullMethodName,
+			ringmodv1.ChangeService_ReportFile_FullMethodName,
+			ringmodv1.DailyService_SyncDaily_FullMethodName,
+		},
+	},
+	{
+		doc:   "Anti-entropy and other node-to-node calls",
+		roles: []Role{Node},
+		methods: []string{
+			ringmodv1.PeerService_Digests_FullMethodName,
+			ringmodv1.PeerService_Keys_FullMethodName,
+			ringmodv1.PeerService_Tombstones_FullMethodName,
+			ringmodv1.PeerService_Outdate_FullMethodName,
+			ringmodv1.PeerService_Hosts_FullMethodName,
+			ringmodv1.PeerService_FollowModuleIndex_FullMethodName,
+			ringmodv1.PeerService_Place_FullMethodName,
+			ringmodv1.EgressService_ExchangeEgress_FullMethodName,
+			ringmodv1.SeedService_ForgetSeed_FullMethodName,
+			ringmodv1.SourceService_PingSource_FullMethodName,
+			ringmodv1.SourceService_ListSamples_FullMethodName,
+			ringmodv1.InventoryService_ScanInventory_FullMethodName,
+			ringmodv1.ImpactService_ScanRequirements_FullMethodName,
+			ringmodv1.ImpactService_SyncFindings_FullMethodName,
+			ringmodv1.SettingsService_SyncSettings_FullMethodName,
+			ringmodv1.AgeService_SyncAges_FullMethodName,
+		},
+	},
+	{
+		// Nodes relay these commands of an operator to other nodes.
+		doc:   "Drain, scrub, audit, list a node's files, export and import version ages, record exports, back up and restore",
+		roles: []Role{Node, Operator},
+		methods: []string{
+			ringmodv1.AdminService_Drain_FullMethodName,
+			ringmodv1.AdminService_Scrub_FullMethodName,
+			ringmodv1.AdminService_Audit_FullMethodName,
+			ringmodv1.AdminService_Held_FullMethodName,
+			ringmodv1.BackupService_Backup_FullMethodName,
+			ringmodv1.BackupService_Restore_FullMethodName,
+			ringmodv1.BundleService_SyncTrees_FullMethodName,
+			ringmodv1.AgeService_ExportAges_FullMethodName,
+			ringmodv1.AgeService_ImportAges_FullMethodName,
+		},
+	},
+	{
+		doc:   "Purge and run `purge --list`, import modules or a vulnerability database, change a member's state, show or change the replication factor, shared settings and tokens, accept lost modules or download records, connect to one node through another",
+		roles: []Role{Operator},
+		methods: []string{
+			ringmodv1.AdminService_SetState_FullMethodName,
+			ringmodv1.AdminService_Replicas_FullMethodName,
+			ringmodv1.AdminService_Purge_FullMethodName,
+			ringmodv1.AdminService_Purges_FullMethodName,
+			ringmodv1.AdminService_Import_FullMethodName,
+			ringmodv1.UsageService_AcceptLostDownloads_FullMethodName,
+			ringmodv1.VulnDBService_PutVulnDB_FullMethodName,
+			ringmodv1.SettingsService_ApplySettings_FullMethodName,
+			ringmodv1.SettingsService_EditTokens_FullMethodName,
+			ringmodv1.SettingsService_ListTokens_FullMethodName,
+			ringmodv1.SettingsService_GetSettings_FullMethodName,
+			ringmodv1.PlacementService_AcceptLostCopies_FullMethodName,
+			ringmodv1.TunnelService_Tunnel_FullMethodName,
+		},
+	},
 }
+
+// callers maps each method in permissions to its roles.
+var callers = func() map[string][]Role {
+	roles := map[string][]Role{}
+	for _, p := range permissions {
+		for _, method := range p.methods {
+			roles[method] = p.roles
+		}
+	}
+	return roles
+}()
+
+// MayCall reports whether a role may call a method, given as /SERVICE/METHOD.
+func MayCall(role Role, method string) bool { return slices.Contains(callers[method], role) }
 
 func authorize(ctx context.Context, method string) error {
 	id, ok := Caller(ctx)
 	if !ok {
 		return status.Error(codes.Unauthenticated, "no certificate")
 	}
-	if !slices.Contains(callers[method], id.Role) {
+	if !MayCall(id.Role, method) {
 		return status.Errorf(codes.PermissionDenied, "%s may not call %s, which is for the roles %v", id, method, callers[method])
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/ringmod/ringmod/internal/testing/golden"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -32,7 +33,7 @@ func TestEveryMethodHasAnEnforcedAuthorizationRule(t *testing.T) {
 			t.Errorf("%s has a rule but does not exist", name)
 		}
 	}
-	for _, role := range all {
+	for _, role := range []Role{Node, Gateway, Operator} {
 		conn := dial(t, l, ca.member(t, Identity{"ringmod", role, "x"}.URI()).Client("n1", ring.Node))
 		for name, m := range methods {
 			allowed, ok := callers[name]
@@ -121,4 +122,34 @@ func TestNodeMayNotMakeAnOperatorsDecisions(t *testing.T) {
 			t.Errorf("a node may call %s: %v", method, got)
 		}
 	}
+}
+
+func TestOperatorMayNotActAsAMember(t *testing.T) {
+	t.Parallel()
+	reserved := strings.Fields(`Announce ReportGateway CheckIn RecordUsage ReportFile SyncDaily Digests Keys Tombstones Outdate Hosts FollowModuleIndex Place
+		ExchangeEgress ScanInventory ScanRequirements SyncFindings SyncAges PingSource ListSamples ForgetSeed SyncSettings`)
+	for method := range callers {
+		if got := MayCall(Operator, method); got == slices.Contains(reserved, path.Base(method)) {
+			t.Errorf("an operator may call %s: %v", method, got)
+		}
+	}
+}
+
+func TestGeneratedSectionsOfTheSecurityPageAreCurrent(t *testing.T) {
+	t.Parallel()
+	var table strings.Builder
+	table.WriteString("|Permission|Gateway|Node|Operator|\n|-|-|-|-|\n")
+	methods := 0
+	for _, p := range permissions {
+		methods += len(p.methods)
+		table.WriteString("|" + p.doc + "|")
+		for _, role := range []Role{Gateway, Node, Operator} {
+			table.WriteString(map[bool]string{true: "Yes|", false: "No|"}[slices.Contains(p.roles, role)])
+		}
+		table.WriteString("\n")
+	}
+	if methods != len(callers) {
+		t.Error("permissions lists a method twice")
+	}
+	golden.CheckSection(t, "../../../docs/deploy/security.md", "roles", table.String())
 }
