@@ -3,41 +3,60 @@ package main
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 )
 
-// render regenerates the tables in NAME.md from the results file NAME.json.
+// render regenerates the tables that show the results in NAME.json.
 func render(resultsFile string) error {
-	page, err := rendered(resultsFile)
+	pages, err := rendered(resultsFile)
 	if err != nil {
 		return err
 	}
-	return writeAtomically(pageOf(resultsFile), []byte(page))
+	for name, page := range pages {
+		if err := writeAtomically(name, []byte(page)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-func pageOf(resultsFile string) string { return strings.TrimSuffix(resultsFile, ".json") + ".md" }
-
-// rendered returns the contents of NAME.md for the results in NAME.json.
-func rendered(resultsFile string) (string, error) {
+// rendered returns the contents of NAME.md for the results in NAME.json, keyed by file name. For the
+// manual's results, it also returns the repository's README.md.
+func rendered(resultsFile string) (map[string]string, error) {
 	all, err := readResults(resultsFile)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	text, err := os.ReadFile(pageOf(resultsFile))
+	tables := map[string]map[string]string{strings.TrimSuffix(resultsFile, ".json") + ".md": {
+		"headline": all.headlineTable(), "servers": all.serverTable(), "private": all.privateTable(), "distance": all.distanceTable(),
+	}}
+	if root, ok := strings.CutSuffix(filepath.ToSlash(resultsFile), "docs/reference/benchmarks.json"); ok {
+		tables[root+"README.md"] = map[string]string{"figures": all.readmeTable()}
+	}
+	pages := map[string]string{}
+	for file := range tables {
+		if pages[file], err = withTables(file, tables[file]); err != nil {
+			return nil, err
+		}
+	}
+	return pages, nil
+}
+
+// withTables returns the contents of a page, with each table between the markers of its name.
+func withTables(file string, tables map[string]string) (string, error) {
+	text, err := os.ReadFile(file)
 	if err != nil {
 		return "", err
 	}
 	page := string(text)
-	tables := map[string]string{
-		"headline": all.headlineTable(), "servers": all.serverTable(), "private": all.privateTable(), "distance": all.distanceTable(),
-	}
 	for name, table := range tables {
 		begin, end := "<!-- begin generated "+name+" -->\n", "<!-- end generated "+name+" -->"
 		before, rest, _ := strings.Cut(page, begin)
 		_, after, found := strings.Cut(rest, end)
 		if !found {
-			return "", fmt.Errorf("%s: missing %q or %q", pageOf(resultsFile), begin, end)
+			return "", fmt.Errorf("%s: missing %q or %q", file, begin, end)
 		}
 		page = before + begin + "\n" + table + "\n" + end + after
 	}
@@ -57,6 +76,23 @@ func ratioCell(ours, base result) string {
 		return notMeasured
 	}
 	return fmt.Sprintf("**%.2f** (%s ÷ %s)", ours.Seconds/base.Seconds, seconds(ours.Seconds), seconds(base.Seconds))
+}
+
+// readmeTable shows the headline durations in whole seconds, for a cold and a warm cache.
+func (all results) readmeTable() string {
+	var table strings.Builder
+	table.WriteString(tableHeader("Command", "Directly", "One server", "Six nodes and two gateways behind nginx"))
+	for _, row := range []struct {
+		command command
+		label   string
+	}{{goBuild, "`go build ./...`"}, {goTidy, "`go mod tidy`"}, {goInstall, "`go install` of the tool"}, {goDownload, "`go mod download`"}} {
+		duration := func(cache setup, s side) string {
+			return fmt.Sprintf("%.0f s", all[headlineName(scenario{cache, s, row.command})].Seconds)
+		}
+		pair := func(s side) string { return duration(coldFar, s) + ", " + duration(warmLocal, s) }
+		table.WriteString(tableRow(row.label, duration(coldFar, directSide), pair(ringmodSide), pair(balancedSide)))
+	}
+	return table.String()
 }
 
 // serverTable compares the servers for a go mod download of restic.

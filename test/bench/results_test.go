@@ -16,15 +16,17 @@ const committedResults = "../../docs/reference/benchmarks.json"
 
 func TestBenchmarkPageMatchesTheCommittedResults(t *testing.T) {
 	t.Parallel()
-	want, err := rendered(committedResults)
+	pages, err := rendered(committedResults)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := os.ReadFile(pageOf(committedResults)); err != nil || string(got) != want {
-		t.Errorf("the page is out of date (error: %v); run go run ./test/bench -render -results docs/reference/benchmarks.json", err)
-	}
-	if strings.Contains(want, "| "+notMeasured) {
-		t.Error("a result that the page shows is missing")
+	for file, want := range pages {
+		if got, err := os.ReadFile(file); err != nil || string(got) != want {
+			t.Errorf("%s is out of date (error: %v); run go run ./test/bench -render -results docs/reference/benchmarks.json", file, err)
+		}
+		if strings.Contains(want, "| "+notMeasured) {
+			t.Errorf("a result that %s shows is missing", file)
+		}
 	}
 }
 
