@@ -6,7 +6,8 @@ import (
 	"os"
 )
 
-// Limit is the maximum size of one kind of file. docs/reference/limits.md lists all limits.
+// Limit is the maximum size of one kind of file. docs/reference/configuration.md#file-sizes
+// lists the limits.
 type Limit struct {
 	Bytes int64
 	Kind  string // describes the file in errors, such as "a token file"
