@@ -240,7 +240,7 @@ func blocks(t *testing.T, name, page string) []block {
 // no test runs them. Bash splits the lines into arguments, but executes no external commands.
 func TestCommandLinesInDocsHaveValidFlagsAndArguments(t *testing.T) {
 	t.Parallel()
-	const shell = `PATH=/nowhere
+	const shell = `PATH=/nowhere RINGMOD_TOKEN=secret
 ringmod() { printf '%s\0' "$@" $'\1' >&3; } # no newline: bash would write it in two, and others run behind &
 go() { case "$1 $2" in 'run ./cmd/ringmod') ringmod "${@:3}"; esac; }
 # Any other word may be a command. The bash 3.2 of macOS has no command_not_found_handle.

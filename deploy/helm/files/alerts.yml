@@ -133,7 +133,7 @@ groups:
             The nodes are running, but cannot be reached from{{ range printf `ringmod:cut_off{cluster=%q,namespace=%q,release=%q}` $labels.cluster $labels.namespace $labels.release | query }}
             {{ .Labels.instance }}{{ end }}
           cause: A firewall or a broken link separates a gateway from all nodes, or they reject its key. Private modules fail there unless it is an edge, and public ones if it cannot reach upstream.
-          cure: Check the gateway's log for connection errors, and restore its path to the nodes. Until then, take it out of the load balancer. `ringmod status` shows it as down, and omits it after 10 minutes.
+          cure: Check the gateway's log for connection errors, and restore its path to the nodes. Until then, take it out of the load balancer.
           runbook: docs/operate/troubleshooting.md#503-service-unavailable
 
       - alert: RingmodSettingsMissing
