@@ -38,8 +38,14 @@ type guide struct {
 	page     string
 }
 
-// member is a machine that runs a node or gateway.
+// member is a machine that runs a server, node or gateway.
 type member struct{ role, name, region, addr string }
+
+// machine returns the member's key in guide.machines.
+func (m member) machine() string { return m.name + " " + m.role }
+
+// ops is the operator's machine.
+const ops = "berlin developer"
 
 // guideUpstream is the fake upstream's IP address. No machine in the manual has this address.
 const guideUpstream = "198.18.0.1"
@@ -110,11 +116,11 @@ func certificatePEM(server *httptest.Server) string {
 // NAME.example.com. As on Debian, a machine resolves its own name to 127.0.1.1.
 func (g *guide) prepare() {
 	g.t.Helper()
-	g.runOn("berlin developer", `install -D "$PROGRAM" bin/ringmod; install "$PROGRAM" /usr/local/bin/ringmod`)
+	g.runOn(ops, `install -D "$PROGRAM" bin/ringmod; install "$PROGRAM" /usr/local/bin/ringmod`)
 	for name := range g.machines {
 		script := "cat >>/etc/hosts <<END\n"
 		for _, m := range g.members {
-			if name == m.name+" "+m.role {
+			if name == m.machine() {
 				m.addr = "127.0.1.1"
 			}
 			script += fmt.Sprintf("%s %[2]s.example.com %[2]s\n", m.addr, m.name)
@@ -138,16 +144,32 @@ func steps(page string) (all []step) {
 	return all
 }
 
-// follow runs each step of page on the machines that its place names.
-func (g *guide) follow(page string) {
+// installManually runs the commands of docs/deploy/install.md for a machine without the package on
+// each member.
+func (g *guide) installManually() {
 	g.t.Helper()
-	for _, s := range steps(page) {
-		if s.place == "admin" {
-			g.runOn("berlin developer", s.text)
-		} else {
-			g.runOnMembers(s.place, s.text)
-		}
+	all := steps(readPage(g.t, "deploy/install.md"))
+	i := slices.IndexFunc(all, func(s step) bool { return s.place == "all" })
+	if i < 0 {
+		g.t.Fatal("the page has no commands for a manual installation")
 	}
+	deploy, err := filepath.Abs("../../deploy")
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	g.runOnMembers("all", fmt.Sprintf("ln -s %s/bin %s .\n", g.machines[ops].Dir, deploy)+all[i].text)
+}
+
+// fakeSCP returns a script that defines an scp which writes to the members' directories.
+func (g *guide) fakeSCP() string {
+	g.t.Helper()
+	script := `scp() { local to=${!#}; cp "${@:1:$#-1}" "${roots[${to%:*}]}${to#*:}"; }
+declare -A roots
+`
+	for _, m := range g.members {
+		script += fmt.Sprintf("roots[root@%s.example.com]=%s", m.name, g.runOn(m.machine(), `echo "$ROOT"`))
+	}
+	return script
 }
 
 // runOn runs a script on the named machine and returns its output. It fails the test on error.
@@ -160,30 +182,14 @@ func (g *guide) runOn(name, text string) string {
 	return out
 }
 
-// runOnMembers calls runOnMember for each member.
+// runOnMembers runs a script on the members that have the given role, or on every member if role is "all".
 func (g *guide) runOnMembers(role, text string) {
 	g.t.Helper()
 	for _, m := range g.members {
-		g.runOnMember(m, role, text)
+		if role == m.role || role == "all" {
+			g.runOn(m.machine(), text)
+		}
 	}
-}
-
-// runOnMember runs a shell block from the manual on m, if m has the given role or role is "all". As
-// the manual instructs the reader to do, it copies only the key for the member's role.
-func (g *guide) runOnMember(m member, role, text string) {
-	g.t.Helper()
-	if role != m.role && role != "all" {
-		return
-	}
-	deploy, err := filepath.Abs("../../deploy")
-	if err != nil {
-		g.t.Fatal(err)
-	}
-	script := fmt.Sprintf(`WORKSTATION=%s
-ln -sfn "$WORKSTATION/bin" %s .
-scp() { [ "$1" != keys/%s.key ] || cp "$WORKSTATION/$1" "${2#*:}"; }
-`, g.machines["berlin developer"].Dir, deploy, m.role)
-	g.runOn(m.name+" "+m.role, script+text)
 }
 
 // build builds a program that imports example.com/name on the office's developer machine, with an
@@ -223,8 +229,10 @@ func (g *guide) fetchedOncePerRegion(regions int) int {
 func (g *guide) failovers() (n int) {
 	g.t.Helper()
 	for _, m := range g.members {
-		if p := g.machines[m.name+" "+m.role].Units["ringmod-"+m.role]; p != nil && p.Running() {
-			n += int(p.Metric("ringmod_fill_takeovers_total") + p.Metric("ringmod_cluster_failovers_total"))
+		for _, p := range g.machines[m.machine()].Units {
+			if p.Running() {
+				n += int(p.Metric("ringmod_fill_takeovers_total") + p.Metric("ringmod_cluster_failovers_total"))
+			}
 		}
 	}
 	return n
@@ -235,7 +243,7 @@ const orFailing = " || [ $? = 1 ]"
 
 // checkHealthy returns an error unless "ringmod status" reports the cluster as ok.
 func (g *guide) checkHealthy() error {
-	if out := g.runOn("berlin developer", "ringmod status"+orFailing); !strings.Contains(out, "\nok ") {
+	if out := g.runOn(ops, "ringmod status"+orFailing); !strings.Contains(out, "\nok ") {
 		return fmt.Errorf("status printed %s", out)
 	}
 	return nil
@@ -247,7 +255,7 @@ func (g *guide) checkComplete() error { return g.checkMembers("ringmod status") 
 // checkMembers runs a status command as the operator. It returns an error unless the cluster is ok,
 // each region's gateways report, and every node is active in its region and at its machine's address.
 func (g *guide) checkMembers(command string) error {
-	out := g.runOn("berlin developer", command+" --json"+orFailing)
+	out := g.runOn(ops, command+" --json"+orFailing)
 	var status ringmodv1.StatusResponse
 	if err := protojson.Unmarshal([]byte(out), &status); err != nil {
 		return fmt.Errorf("%w: %s", err, out)
@@ -262,9 +270,11 @@ func (g *guide) checkMembers(command string) error {
 		}
 	}
 	for _, m := range g.members {
-		if region := cmp.Or(m.region, "default"); m.role == "gateway" {
+		region := cmp.Or(m.region, "default")
+		if m.role != "node" {
 			want = append(want, "gateway in "+region)
-		} else {
+		}
+		if m.role != "gateway" {
 			want = append(want, m.name+" in "+region+" at "+m.addr+":8082")
 		}
 	}

@@ -3,103 +3,96 @@ package deploy
 import (
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"net/http/httptest"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
-	"time"
-
-	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/ringmod/ringmod/internal/auth/oidc/oidctest"
-	"github.com/ringmod/ringmod/internal/cluster/presence"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/testing/manual"
-	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
-	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
-	"github.com/ringmod/ringmod/test/internal/systest"
+	"github.com/ringmod/ringmod/test/wan"
 )
 
 // TestProductionGuideWorks runs the commands of docs/deploy/production.md and compares their output.
-// It then checks how that cluster copes with stopped members, a partition and blocked ports.
+// It checks how that cluster copes with stopped servers, a partition and blocked ports, adds a
+// server, and continues with the commands of docs/guides/access.md.
 func TestProductionGuideWorks(t *testing.T) {
 	t.Parallel()
 	p := newProduction(t)
-	for _, s := range steps(p.page) {
-		p.runStep(s)
-	}
+	p.follow(p.page)
 	p.eventually("a complete cluster", p.checkComplete)
-	p.signInToWebUI()
+	p.eventually("Prometheus to scrape all servers", p.hasSeries(`sum(up{job="ringmod"}) == 4`))
+	p.wantStatus("", "401")
+	p.wantStatus("ci.token", "200")
+	p.wantLoginToCoverAllServers()
+
 	fetches := p.buildUncachedModule()
-	p.loseGateways()
+	p.loseServer(fetches)
 	p.partitionOffices(fetches)
-	p.loseNodes(fetches)
+	p.loseRegion(fetches)
 	p.closePorts()
-	p.eventually("Prometheus to scrape the new node", p.hasSeries(`up{instance="l3.example.com:8081"} == 1`))
+	p.addServer()
+
+	p.follow(readPage(t, "guides/access.md"))
+	p.wantStatus("ci.token", "401")
+	p.wantStatus("ci-2.token", "200")
+	p.eventually("the revoked token's downloads", p.checkDownloadsOfCI)
+	p.wantCompanySignIn()
+	p.signInToWebUI()
 }
 
 // production is the machines and services that docs/deploy/production.md requires.
 type production struct {
 	*guide
 
-	spare      member // the node that the page adds
-	nginx      string // path of the binary
+	spare      member // a prepared server that is not on the page
 	opsShell   string // preamble of the scripts on ops
 	prometheus *harness.Prometheus
 }
 
-// ops is the operator's machine.
-const ops = "berlin developer"
+// serverUnit is the systemd unit of a server.
+const serverUnit = "ringmod"
 
-// inLisbon adapts the page's commands for a load balancer or a developer.
-var inLisbon = strings.NewReplacer("berlin", "lisbon", "lisbon", "berlin", "b1.", "l1.", "b2.", "l2.")
+// inLisbon adapts the page's commands for a developer or a job.
+var inLisbon = strings.NewReplacer("b1", "l1", "b2", "l2", "l1", "b1", "l2", "b2")
 
 func newProduction(t *testing.T) *production {
 	t.Helper()
 	harness.NeedPrometheus(t)
-	nginx, err := systest.LookForServer("nginx")
-	if err != nil {
-		gitserver.Missing(t, "nginx")
-	}
 	servers := []member{
-		{"node", "b1", "berlin", "192.0.2.1"},
-		{"node", "b2", "berlin", "192.0.2.2"},
-		{"node", "l1", "lisbon", "198.51.100.1"},
-		{"node", "l2", "lisbon", "198.51.100.2"},
+		{"server", "b1", "berlin", "192.0.2.1"},
+		{"server", "b2", "berlin", "192.0.2.2"},
+		{"server", "l1", "lisbon", "198.51.100.1"},
+		{"server", "l2", "lisbon", "198.51.100.2"},
 	}
-	p := &production{nginx: nginx, spare: member{"node", "l3", "lisbon", "198.51.100.3"}}
+	p := &production{spare: member{"server", "l3", "lisbon", "198.51.100.3"}}
 	p.guide = newGuide(t, "deploy/production.md", slices.Concat(servers, []member{
 		p.spare,
-		{"balancer", "berlin", "berlin", "192.0.2.10"},
-		{"balancer", "lisbon", "lisbon", "198.51.100.10"},
 		{"service", "git", "", "198.18.0.2"},
 		{"service", "login", "", "198.18.0.3"},
 	}))
 	p.prepare()
+	p.members = append(slices.Clone(servers), p.spare)
 	p.installPackage()
 	p.fake.Add(upstreamtest.Module{Path: "golang.org/x/text", Version: "v0.31.0"})
-	p.fake.Add(systest.VulnDBModule(time.Now().AddDate(0, 0, -3), vulndbtest.Record{ID: "GO-2026-0001", Module: "example.com/unused"}))
 	p.serveRepository()
 	issuer := oidctest.New(t, "https://login.example.com")
 	issuer.SetPerson(oidctest.Claims{"email": "developer@example.com", "email_verified": true, "groups": []string{"developers"}})
 	p.installCertificate(p.serveTLS(p.site("login service"), issuer))
-
-	p.members = slices.Clone(servers)
-	for _, m := range servers {
-		p.members = append(p.members, member{"gateway", m.name, m.region, m.addr})
-		p.machines[m.name+" gateway"] = p.machines[m.name+" node"]
-	}
+	p.members = servers
 	return p
 }
 
-// installPackage imitates the package, and gives ops an scp that writes to the servers' directories.
+// installPackage imitates the package, and gives ops an scp.
 func (p *production) installPackage() {
-	p.runOnMembers("node", p.manualInstallation())
+	p.installManually()
 	p.runOn("lisbon developer", `install "$PROGRAM" /usr/local/bin/ringmod`)
 	alerts, err := filepath.Abs("../../deploy/prometheus/alerts.yml")
 	if err != nil {
@@ -107,15 +100,7 @@ func (p *production) installPackage() {
 	}
 	p.page = strings.ReplaceAll(p.page, "/usr/share/ringmod/alerts.yml", alerts)
 	p.runOn(ops, "mkdir -p /etc/prometheus /etc/cron.daily")
-	p.opsShell = `hostname ops
-scp() { local to=${!#}; cp "${@:1:$#-1}" "${roots[${to%:*}]}${to#*:}"; }
-declare -A roots
-`
-	for _, m := range p.members {
-		if m.role == "node" {
-			p.opsShell += fmt.Sprintf("roots[root@%s.example.com]=%s", m.name, p.runOn(m.name+" node", `echo "$ROOT"`))
-		}
-	}
+	p.opsShell = "hostname ops\n" + p.fakeSCP()
 }
 
 func (p *production) serveRepository() {
@@ -138,40 +123,42 @@ func (p *production) serveRepository() {
 	}()
 }
 
-// installCertificate gives the load balancers the certificate of server, which covers *.example.com.
+// installCertificate gives the members the certificate of server, which covers *.example.com.
 func (p *production) installCertificate(server *httptest.Server) {
 	key, err := x509.MarshalPKCS8PrivateKey(server.TLS.Certificates[0].PrivateKey)
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	p.runOnMembers("balancer", fmt.Sprintf("echo '%s' >/etc/ssl/ringmod.pem; echo '%s' >/etc/ssl/ringmod.key",
+	p.runOnMembers("server", fmt.Sprintf("echo '%s' >/etc/ringmod/https.pem; umask 077; echo '%s' >/etc/ringmod/https-key.pem",
 		certificatePEM(server), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
 }
 
-func (p *production) runStep(s step) {
-	switch s.place {
-	case "admin":
-		p.runOnOps(s)
-	case "node", "gateway":
-		for _, m := range p.members {
-			p.runOnServer(m, s)
+// follow runs each step of page at its place.
+func (p *production) follow(page string) {
+	for _, s := range steps(page) {
+		switch s.place {
+		case "admin":
+			p.runOnOps(s)
+		case "server":
+			for _, m := range p.members {
+				p.runOnServer(m, s)
+			}
+		case "developer", "job":
+			p.runInOffice("berlin", s)
+			p.runInOffice("lisbon", s)
+		default:
+			p.t.Fatalf("unknown place %q", s.place)
 		}
-	case "balancer":
-		p.startBalancer("berlin", s.text)
-		p.startBalancer("lisbon", inLisbon.Replace(s.text))
-	case "developer":
-		p.runAsDeveloper("berlin", s)
-		s.text, s.output = inLisbon.Replace(s.text), inLisbon.Replace(s.output)
-		p.runAsDeveloper("lisbon", s)
-	case "grow":
-		p.runOnOps(s)
-		for _, repeated := range steps(p.page) {
-			p.runOnServer(p.spare, repeated)
-		}
-		p.members = append(p.members, p.spare)
-	default:
-		p.t.Fatalf("unknown place %q", s.place)
 	}
+}
+
+// stepsAt returns the steps of docs/deploy/production.md for one place.
+func (p *production) stepsAt(place string) []step {
+	found := slices.DeleteFunc(steps(p.page), func(s step) bool { return s.place != place })
+	if len(found) == 0 {
+		p.t.Fatalf("the page has no step at %s", place)
+	}
+	return found
 }
 
 // checkOutput returns an error if the page shows other output for s than got.
@@ -182,9 +169,9 @@ func (s step) checkOutput(got string) error {
 	return nil
 }
 
-// runOnOps repeats the commands for which the page tells the reader to wait, and runs the others once.
+// runOnOps repeats "ringmod status" until the cluster has settled, and runs other commands once.
 func (p *production) runOnOps(s step) {
-	if strings.HasPrefix(s.text, "ringmod status") || strings.HasPrefix(s.text, "promtool query") || strings.HasPrefix(s.text, "ringmod vuln") {
+	if strings.HasPrefix(s.text, "ringmod status") {
 		p.eventually("the output on the page", func() error {
 			out, err := p.machines[ops].Run(s.text)
 			if err != nil {
@@ -193,9 +180,6 @@ func (p *production) runOnOps(s step) {
 			return s.checkOutput(out)
 		})
 		return
-	}
-	if strings.Contains(s.text, "ringmod settings apply") {
-		p.eventually("all members to be listed", p.checkListed)
 	}
 	script, restart := strings.CutSuffix(s.text, "systemctl restart prometheus\n")
 	if err := s.checkOutput(p.runOn(ops, p.opsShell+script)); err != nil {
@@ -206,80 +190,198 @@ func (p *production) runOnOps(s step) {
 	}
 }
 
-// checkListed returns an error unless the status lists every member. A reader takes longer between steps than a member to join.
-func (p *production) checkListed() error {
-	out := p.runOn(ops, "ringmod status --json"+orFailing)
-	var status ringmodv1.StatusResponse
-	if err := protojson.Unmarshal([]byte(out), &status); err != nil {
-		return fmt.Errorf("%w: %s", err, out)
-	}
-	if got := len(presence.Members(&status)) + len(presence.ExpectedGateways(&status)); got != len(p.members) {
-		return fmt.Errorf("got %d members, want %d", got, len(p.members))
-	}
-	return nil
-}
-
-// runOnServer runs s if it is meant for m's role. It loads the saved firewall rules as a reboot would.
+// runOnServer runs s for m's region. It loads the saved firewall rules as a reboot would.
 func (p *production) runOnServer(m member, s step) {
 	adapt := strings.NewReplacer("region=berlin", "region="+m.region, "systemctl enable nftables", "nft -f /etc/nftables.conf")
-	p.runOnMember(m, s.place, adapt.Replace(s.text))
+	p.runOn(m.machine(), adapt.Replace(s.text))
 }
 
-// startBalancer runs script, and then nginx with the machine's /etc/nginx until the test ends.
-func (p *production) startBalancer(region, script string) {
-	name := region + " balancer"
-	p.runOn(name, strings.TrimSuffix(script, "systemctl restart nginx\n"))
-	var running sync.WaitGroup
-	p.t.Cleanup(running.Wait)
-	running.Go(func() {
-		// The PID namespace ends the workers with their master.
-		out, err := p.machines[name].Run(`mkdir /var/lib/nginx
-for dir in /run /var/log/nginx; do mount -t tmpfs tmpfs $dir; done
-exec unshare --pid --kill-child ` + p.nginx + ` -g 'daemon off;'`)
-		if p.t.Context().Err() == nil {
-			p.t.Errorf("nginx in %s exited: %v\n%s", region, err, out)
-		}
-	})
-	p.eventually("nginx in "+region, func() error {
-		if out, err := p.machines[ops].Run("curl -fsS https://" + region + ".example.com/-/available"); err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	})
-}
-
-// runAsDeveloper runs s with curl as the browser.
-func (p *production) runAsDeveloper(region string, s step) {
-	out := p.runOn(region+" developer", `printf '#!/bin/sh\nexec curl -sL -o /dev/null "$1"\n' >browser; chmod +x browser
-export BROWSER=$PWD/browser TMPDIR=$PWD GOFLAGS=-modcacherw
-`+s.text)
-	if err := s.checkOutput(out); err != nil {
+// runInOffice runs s as a developer, whose browser is curl, or as a job, which has a new home
+// directory and none of the developer's settings.
+func (p *production) runInOffice(office string, s step) {
+	if office == "lisbon" {
+		s.text, s.output = inLisbon.Replace(s.text), inLisbon.Replace(s.output)
+	}
+	script := "export TMPDIR=$PWD GOFLAGS=-modcacherw OPS=" + p.machines[ops].Dir + "\n"
+	if s.place == "job" {
+		script += `export XDG_CONFIG_HOME=$HOME/.config HOME=$(mktemp -d) GOENV=off GOMODCACHE=$(mktemp -d) RINGMOD_TOKEN=$(cat "$OPS/ci.token")
+`
+	} else {
+		script += `[ -e kim.token ] || cp "$OPS/kim.token" .
+printf '#!/bin/sh\nexec curl -sL -o /dev/null "$1"\n' >browser; chmod +x browser
+export BROWSER=$PWD/browser
+`
+	}
+	if err := s.checkOutput(p.runOn(office+" developer", script+s.text)); err != nil {
 		p.t.Error(err)
 	}
 }
 
-func (p *production) signInToWebUI() {
-	out := p.runOn("lisbon developer", "curl -sSL -c cookies -H 'Sec-Fetch-Mode: navigate' https://lisbon.example.com/-/sign-in/start")
-	if !strings.Contains(out, "developer@example.com") {
-		p.t.Errorf("the web UI does not name the person who signed in:\n%s", out)
+// wantStatus checks each server's HTTP status for a public and a private module. The requests carry
+// the token in the named file on ops, or none if the name is "".
+func (p *production) wantStatus(tokenFile, want string) {
+	p.t.Helper()
+	curl := "curl -sS -o /dev/null -w '%{http_code}' "
+	if tokenFile != "" {
+		curl += `--user "token:$(cat ` + tokenFile + `)" `
+	}
+	for _, m := range p.members {
+		for _, file := range []string{"golang.org/x/text/@v/v0.31.0.mod", "git.example.com/team/lib/@v/v1.0.0.mod"} {
+			url := "https://" + m.name + ".example.com/" + file
+			if got := p.runOn(ops, curl+url); got != want {
+				p.t.Errorf("%s with token %q: status %s, want %s", url, tokenFile, got, want)
+			}
+		}
 	}
 }
 
-// loseGateways checks that nginx hides the loss of either gateway in Berlin. Without both, builds use
-// Lisbon and an alert becomes pending.
-func (p *production) loseGateways() {
-	const unit, request = "ringmod-gateway", "curl -fsS https://berlin.example.com/readyz"
-	first, second := p.machines["b1 gateway"], p.machines["b2 gateway"]
-	first.Units[unit].Stop()
-	p.runOn(ops, request)
-	first.StartUnit(unit)
-	second.Units[unit].Stop()
-	p.runOn(ops, request)
-	first.Units[unit].Stop()
+// downloadPrivate downloads the private module into an empty module cache.
+const downloadPrivate = "GOMODCACHE=$(mktemp -d -p \"$PWD\") GOFLAGS=-modcacherw go mod download git.example.com/team/lib@v1.0.0"
+
+// wantLoginToCoverAllServers checks that each developer's GOPROXY lists the nearby servers before a
+// remote one, and that the go command has credentials for every server in the cluster's settings.
+func (p *production) wantLoginToCoverAllServers() {
+	p.t.Helper()
+	const berlin = "https://b1.example.com|https://b2.example.com|https://l1.example.com\n"
+	for office, want := range map[string]string{"berlin": berlin, "lisbon": inLisbon.Replace(berlin)} {
+		if got := p.runOn(office+" developer", "go env GOPROXY"); got != want {
+			p.t.Errorf("GOPROXY in %s is %q, want %q", office, got, want)
+		}
+		for _, server := range []string{"b1", "b2", "l1", "l2"} {
+			p.runOn(office+" developer", "GOPROXY=https://"+server+".example.com "+downloadPrivate)
+		}
+	}
+}
+
+// buildUncachedModule builds with an uncached module in both offices and checks that it is fetched
+// once in each, apart from failovers. It returns the number of upstream requests for its zip, which
+// later steps must not increase.
+func (p *production) buildUncachedModule() (fetches int) {
 	p.build("berlin", "first")
-	p.eventually("an alert for a stopped gateway", p.hasSeries(`ALERTS{instance=~"b[12].example.com:8084"} and on (instance) up == 0`))
-	first.StartUnit(unit)
-	second.StartUnit(unit)
+	p.fetchedOncePerRegion(1)
+	p.build("lisbon", "first")
+	return p.fetchedOncePerRegion(2)
+}
+
+// buildFromCache checks that an office's developer and job get cached modules, and that upstream
+// receives no further request.
+func (p *production) buildFromCache(office string, fetches int) {
+	p.t.Helper()
+	p.build(office, "first")
+	p.wantFetches("first", fetches)
+	p.runOn(office+" developer", downloadPrivate)
+	for _, s := range p.stepsAt("job") {
+		p.runInOffice(office, s)
+	}
+}
+
+// loseServer stops the first server in Berlin's GOPROXY. Builds must succeed, and an alert must
+// become pending.
+func (p *production) loseServer(fetches int) {
+	b1 := p.machines["b1 server"]
+	b1.Units[serverUnit].Stop()
+	p.buildFromCache("berlin", fetches)
+	p.eventually("an alert for a stopped server", p.hasSeries(`ALERTS{instance="b1.example.com:8081"} and on (instance) up == 0`))
+	b1.StartUnit(serverUnit)
+	p.eventually("a healthy cluster after a server's restart", p.checkHealthy)
+}
+
+// partitionOffices checks that both offices can build with cached and new modules while the link
+// between them is down.
+func (p *production) partitionOffices(fetches int) {
+	berlin, lisbon := p.office("berlin"), p.office("lisbon")
+	p.SetBoth(berlin, lisbon, wan.Path{Cut: wan.Everything})
+	for _, office := range []string{"berlin", "lisbon"} {
+		p.buildFromCache(office, fetches)
+		p.build(office, "during")
+	}
+	p.wantFetches("during", 2)
+	p.SetBoth(berlin, lisbon, wan.Path{})
+	p.eventually("a healthy cluster after the partition", p.checkHealthy)
+}
+
+// office returns the WAN sites of an office's machines.
+func (p *production) office(name string) []*wan.Site {
+	sites := []*wan.Site{p.site(name + " developer")}
+	for _, m := range p.members {
+		if m.region == name {
+			sites = append(sites, p.site(m.machine()))
+		}
+	}
+	return sites
+}
+
+// loseRegion checks that Lisbon can build with cached and new modules while its servers are stopped.
+func (p *production) loseRegion(fetches int) {
+	servers := []*harness.Machine{p.machines["l1 server"], p.machines["l2 server"]}
+	for _, m := range servers {
+		m.Units[serverUnit].Stop()
+	}
+	p.buildFromCache("lisbon", fetches)
+	p.build("lisbon", "alone")
+	p.wantFetches("alone", 1)
+	for _, m := range servers {
+		m.StartUnit(serverUnit)
+	}
+	p.eventually("a healthy cluster after a region's restart", p.checkHealthy)
+}
+
+// closePorts blocks each cluster port of one server in turn, and checks that "ringmod status" or a
+// member's log reports the problem.
+func (p *production) closePorts() {
+	complaint := regexp.MustCompile(`UDP probes failed|198.51.100.2:8083: i/o timeout`)
+	for _, port := range []string{"tcp dport 8082", "udp dport 8083", "tcp dport 8083"} {
+		before := p.countInLogs(complaint)
+		p.runOn("l2 server", "nft insert rule inet ringmod input "+port+" drop")
+		p.eventually(port+" to be reported as blocked", func() error {
+			if p.checkHealthy() == nil && p.countInLogs(complaint) == before {
+				return errors.New("neither the status nor a log reports it")
+			}
+			return nil
+		})
+		p.runOn("l2 server", "nft -f /etc/ringmod/firewall.nft")
+		p.eventually("a healthy cluster after unblocking "+port, p.checkHealthy)
+	}
+}
+
+// countInLogs counts the matches of pattern in the logs of the servers' current processes.
+func (p *production) countInLogs(pattern *regexp.Regexp) (n int) {
+	for _, m := range p.members {
+		n += len(pattern.FindAllString(p.machines[m.machine()].Units[serverUnit].Log(), -1))
+	}
+	return n
+}
+
+// addServer repeats the servers' steps on the spare machine, and changes nothing on the others.
+func (p *production) addServer() {
+	p.runOn(ops, p.opsShell+"scp keys/node.key team.token root@l3.example.com:/etc/ringmod/")
+	for _, s := range p.stepsAt("server") {
+		p.runOnServer(p.spare, s)
+	}
+	p.members = append(p.members, p.spare)
+	p.eventually("a complete cluster with a fifth server", p.checkComplete)
+	p.wantStatus("ci.token", "200")
+}
+
+func (p *production) checkDownloadsOfCI() error {
+	if out := p.runOn(ops, "ringmod uses --reader ci"); !strings.Contains(out, "git.example.com/team/lib") {
+		return fmt.Errorf("the private module is not listed: %s", out)
+	}
+	return nil
+}
+
+// wantCompanySignIn checks that the developers download with their company account, by revoking the
+// token that they used before.
+func (p *production) wantCompanySignIn() {
+	p.runOn(ops, "ringmod token revoke kim")
+	p.wantLoginToCoverAllServers()
+}
+
+func (p *production) signInToWebUI() {
+	out := p.runOn("lisbon developer", "curl -sSL -c cookies -H 'Sec-Fetch-Mode: navigate' https://l1.example.com/-/sign-in/start")
+	if !strings.Contains(out, "developer@example.com") {
+		p.t.Errorf("the web UI does not name the person who signed in:\n%s", out)
+	}
 }
 
 // hasSeries returns a check that Prometheus has a result for query.

@@ -132,25 +132,15 @@ func TestStoppingGatewayLosesNoRequestBehindTheDocumentedHAProxy(t *testing.T) {
 type balancerRecipe struct {
 	name, program string
 	config        string // complete, except for DIR
-	prefix        string // of the URL paths that it forwards
 	args          []string
 }
 
 func balancerRecipes(t *testing.T) []balancerRecipe {
 	t.Helper()
-	networking, err := os.ReadFile("../../docs/deploy/networking.md")
-	walkthrough, errWalkthrough := os.ReadFile("../../docs/deploy/production.md")
-	if err := errors.Join(err, errWalkthrough); err != nil {
-		t.Fatal(err)
-	}
-	_, site, _ := strings.Cut(fenced(string(walkthrough), "6. Start the load balancers"), "<<'END'\n")
-	site, _, _ = strings.Cut(site, "END\n")
-	nginx := func(piece string) string { return strings.Replace(systest.NginxConfig, "PIECE", piece, 1) }
-	nginxArgs := []string{"-e", "stderr", "-c"}
+	page := readPage(t, "deploy/networking.md")
 	return []balancerRecipe{
-		{"walkthrough", "nginx", nginx(site), "", nginxArgs},
-		{"nginx", "nginx", nginx(fenced(string(networking), "nginx")), "/api/go/go", nginxArgs},
-		{"HAProxy", "haproxy", fenced(string(networking), "HAProxy"), "/api/go/go", []string{"-db", "-f"}},
+		{"nginx", "nginx", strings.Replace(systest.NginxConfig, "PIECE", fenced(page, "nginx"), 1), []string{"-e", "stderr", "-c"}},
+		{"HAProxy", "haproxy", fenced(page, "HAProxy"), []string{"-db", "-f"}},
 	}
 }
 
@@ -174,14 +164,14 @@ func (r balancerRecipe) start(t *testing.T, gateways ...string) balancer {
 	}
 	cert, key := systest.Certificate(t)
 	addr, dir := reserve.Address(t), t.TempDir()
-	config := strings.NewReplacer(entry[0], entries.String(), "DIR", dir, "/var/log/nginx", dir,
+	config := strings.NewReplacer(entry[0], entries.String(), "DIR", dir,
 		"listen 443", "listen "+addr, "bind :443", "bind "+addr, "/etc/ssl/tools.all", combinePEM(t, cert, key),
-		"/etc/ssl/tools.pem", cert, "/etc/ssl/tools.key", key, "/etc/ssl/ringmod.pem", cert, "/etc/ssl/ringmod.key", key).Replace(r.config)
+		"/etc/ssl/tools.pem", cert, "/etc/ssl/tools.key", key).Replace(r.config)
 	if err := os.WriteFile(dir+"/config", []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	systest.StartProxy(t, addr, program, append(slices.Clone(r.args), dir+"/config")...)
-	return balancer{"https://" + addr + r.prefix, cert}
+	return balancer{"https://" + addr + "/api/go/go", cert}
 }
 
 type balancer struct{ url, cert string }

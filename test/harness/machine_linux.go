@@ -37,7 +37,7 @@ for dir in /etc /usr/local/bin /var/lib; do mount --bind "$ROOT$dir" "$dir"; don
 systemctl() { case $* in "enable --now "* | "restart "*) echo "${!#}" >>"$ROOT/started";; *) false; esac; }
 `
 
-// unitShell runs unit $1 with the environment, user and directories that systemd would give it.
+// unitShell runs unit $1 with the environment, user, capability and directories that systemd would give it.
 const unitShell = `unit=/etc/systemd/system/$1.service
 value() { sed -n "s/^$1=-\?//p" "$unit"; }
 user=$(value User)
@@ -48,7 +48,8 @@ for dir in $(value CacheDirectory); do CACHE_DIRECTORY=/var/lib/cache/$dir; inst
 while read -r line; do export "$line"; done < <(value Environment)
 file=$(value EnvironmentFile)
 [ ! -e "$file" ] || . "$file"
-exec setpriv --pdeathsig KILL --reuid "$user" --regid "$group" --init-groups $(value ExecStart)
+caps=-all$(value AmbientCapabilities | sed 's/^CAP_\(.*\)/,+\L\1/')
+exec setpriv --pdeathsig KILL --reuid "$user" --regid "$group" --init-groups --inh-caps "$caps" --ambient-caps "$caps" $(value ExecStart)
 `
 
 // NewMachine returns a machine on host. Its /etc is a copy of the real one, with the given files

@@ -36,9 +36,9 @@ func TestDownloadOntoAFullDiskLeavesAConsistentCache(t *testing.T) {
 	}
 }
 
-func TestCIStepsInTheDownloadGuideFillTheModuleCache(t *testing.T) {
+func TestDocumentedCIStepsWithDownloadFillTheModuleCache(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/guides/download.md")
+	page, err := os.ReadFile("../../docs/clients.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,9 +52,9 @@ exec '$0' \"\$@\"" && tar -czf release.tar.gz top`, harness.Binary(t))
 		t.Fatalf("%v: %s", err, out)
 	}
 	p := newDownloadProject(t, 1)
-	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllSubmatch(page, -1)
+	blocks := regexp.MustCompile("```yaml\n([^`]*ringmod download[^`]*)```").FindAllSubmatch(page, -1)
 	if len(blocks) != 2 {
-		t.Fatalf("the page has %d YAML blocks, want those for GitHub and GitLab", len(blocks))
+		t.Fatalf("the page has %d YAML blocks with ringmod download, want those for GitHub and GitLab", len(blocks))
 	}
 	for _, block := range blocks {
 		var steps []any
