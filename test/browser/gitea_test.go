@@ -48,7 +48,7 @@ func TestGiteaSignInWith200GroupsSurvivesGatewayLossKeyRotationAndAnOutage(t *te
 		o.retry(func(string) bool { return true }, "rotate", o.keys)
 		o.wantDownloads(companyModule, openSourceModule)
 	}
-	o.retry(func(out string) bool { return strings.Contains(out, "key: generation 2") }, "status", o.key("operator"))
+	o.retry(func(out string) bool { return strings.Contains(out, "key: generation 2") }, "status", "--verbose", o.key("operator"))
 	o.wantDownloads(companyModule, openSourceModule)
 	for _, gateway := range o.urls {
 		proxy := strings.Replace(gateway, "://", "://token:"+strings.TrimSpace(token)+"@", 1)
@@ -159,12 +159,15 @@ func (o *office) signIn() {
 	if got := strings.TrimSpace(o.goCommand.Must("env", "GONOSUMDB")); got != "git.example.com" {
 		o.t.Errorf("GONOSUMDB is %q", got)
 	}
+	if got, want := strings.TrimSpace(o.goCommand.Must("env", "GOPROXY")), o.urls["near"]+"|"+o.urls["far"]; got != want {
+		o.t.Errorf("GOPROXY is %q, want %q", got, want)
+	}
 	o.wantGroups(200)
 
 	b.open("/", http.StatusOK)
 	b.follow("a", "Sign in")
 	b.follow("button", "Authorize")
-	b.wantText("main", o.urls["near"]+"|"+o.urls["far"])
+	b.wantText("main", "ringmod login "+o.urls["near"])
 	b.open("/-/search", http.StatusOK)
 	b.wantText("header", "dev:author@example.com")
 }
