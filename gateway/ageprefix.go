@@ -9,6 +9,8 @@ import (
 	"github.com/ringmod/ringmod/internal/policy"
 )
 
+// agePrefix hides young versions. If none is old enough, the go command reports "no matching versions", or selects
+// a parent module that also has the package.
 const agePrefix = "/-/age/"
 
 // cutAge removes a leading "-/age/DURATION" from name, a path without its leading slash.

@@ -18,7 +18,8 @@ import (
 )
 
 // Listeners holds the sockets of a process. They are opened first, so that startup fails early if
-// an address is in use. Fields that the process does not need are nil.
+// an address is in use. Fields that the process does not need are nil. Unlike gRPC and gossip, the HTTP
+// and admin ports listen on any address that is set, even without TLS or tokens.
 type Listeners struct {
 	HTTP, GRPC, Admin net.Listener
 	Gossip            member.Transport

@@ -1,7 +1,8 @@
 // Package daily records, for each UTC day, the cluster's traffic and the size of the files that each region used.
 //
 // Each process counts in a [Meter], which its [Keeper] turns into records. Gateways send theirs to a node, and every
-// node stores all of them. Records can be merged in any order and any number of times.
+// node stores all of them. Records can be merged in any order and any number of times. A gateway that stops while it
+// reaches no node loses the counts that it has not sent.
 //
 // A process stores its counters under a random ID, so a restart never overwrites earlier counts, and a merge takes
 // the higher value of each. A list of all used files would grow with the cache, so a day keeps only a priority
