@@ -39,8 +39,8 @@ func TestMain(m *testing.M) {
 }
 
 // guideShell is the bash prelude for the commands of a page. It simulates one terminal: a
-// foreground server is stopped before the next one starts, while servers started with & keep
-// running. It waits until a gateway is ready, because a script, unlike a person, would continue
+// server is stopped before the next one starts, unless new_terminal comes between them.
+// It waits until a gateway is ready, because a script, unlike a person, would continue
 // before the nodes are discovered. One that requires the shared tokens is not ready before a later command.
 // The make command does only a dry run, because 'make test' would run this test recursively.
 const guideShell = `set -eu -o pipefail
@@ -49,10 +49,10 @@ make() { command make -C "$REPOSITORY" -n "$@" >/dev/null; }
 ringmod() {
 	case $1 in serve | node | gateway | dev) ;; *) "$RINGMOD" "$@"; return; esac
 	local out; out=$(mktemp "$HOME/XXXXXX")
-	[ $BASHPID != $$ ] || stop ${foreground-}
+	stop ${foreground-}
 	mkfifo "$out.in"
 	("$RINGMOD" "$@" <>"$out.in" >"$out" 2>"$out.log" & echo $! >"$out.pid")
-	[ $BASHPID != $$ ] || foreground=$(cat "$out.pid") console=$out
+	foreground=$(cat "$out.pid") console=$out
 	until grep ^ready "$out"; do
 		kill -0 "$(cat "$out.pid")" || { cat "$out.log"; exit 1; }
 		sleep 0.05
@@ -71,7 +71,6 @@ enter() {
 	echo "$1" >"$console.in"
 	while [ "$(cat "$console")" = "$before" ]; do sleep 0.05; done
 }
-ended() { for job in $(jobs -p); do wait "$job"; done; }
 answers() {
 	exec 5<>"/dev/tcp/$1"
 	printf 'GET /readyz HTTP/1.0\r\n\r\n' >&5
@@ -138,7 +137,7 @@ func runGuide(t *testing.T, runnable []block) {
 	ports, env := reserveAddresses(t, runnable)
 	script := guideShell
 	for i, b := range runnable {
-		script += fmt.Sprintf("%s\n{\n%s} >$HOME/%d.out 2>&1 </dev/null\nended\n", b.action, strings.NewReplacer(ports...).Replace(b.text), i)
+		script += fmt.Sprintf("%s\n{\n%s} >$HOME/%d.out 2>&1 </dev/null\n", b.action, strings.NewReplacer(ports...).Replace(b.text), i)
 	}
 	cmd := exec.CommandContext(t.Context(), "bash", "-c", script)
 	cmd.Dir, cmd.SysProcAttr = project, &syscall.SysProcAttr{Setpgid: true}
