@@ -42,10 +42,12 @@ func (o *operator) upgradeToEdgesAndPrivateModules() {
 			go git.Pass(conn)
 		}
 	}()
+	stop := o.forward("ringmod-node-0", "8082")
+	o.run("echo 'anyone - *' | ringmod settings apply --auth-file /dev/stdin")
+	stop()
 	o.during("rolling upgrade", func() {
 		o.run(`echo secret >team.token
 echo 'git.example.com/team: {login: ci, token: "file:team.token"}' >credentials.yaml
-echo 'anyone - *' | ringmod settings apply --auth-file /dev/stdin
 kubectl create configmap ca --from-file=` + git.CAFile + `
 helm upgrade ringmod deploy/helm --reset-then-reuse-values --set gateway.settings.disk-cache=100MiB,node.env.SSL_CERT_FILE=/ca/ca.pem \
 	--set-json 'node.volumes=[{"name": "ca", "configMap": {"name": "ca"}}],node.volumeMounts=[{"name": "ca", "mountPath": "/ca"}]'`)
