@@ -130,12 +130,12 @@ func (o *operator) during(what string, action func()) {
 	}
 }
 
-// forward forwards a pod's port to the workstation until stop is called or the test ends, and waits
+// forward forwards the first node's port to the workstation until stop is called or the test ends, and waits
 // until "ringmod status" succeeds.
-func (o *operator) forward(pod, port string) (stop func()) {
+func (o *operator) forward() (stop func()) {
 	o.t.Helper()
 	ctx, cancel := context.WithCancel(o.t.Context())
-	cmd := exec.CommandContext(ctx, "ip", "netns", "exec", "workstation", "kubectl", "port-forward", pod, port)
+	cmd := exec.CommandContext(ctx, "ip", "netns", "exec", "workstation", "kubectl", "port-forward", "ringmod-node-0", "8082")
 	stop = func() {
 		cancel()
 		_ = cmd.Wait()
@@ -215,7 +215,7 @@ func TestKubernetesGuideWorks(t *testing.T) {
 		o.follow("grow")
 		o.ready()
 	})
-	stop := o.forward("ringmod-node-0", "8082")
+	stop := o.forward()
 	o.purgeAfterAnEdgeRollout()
 	o.during("requiring tokens", func() {
 		o.run("echo 'anyone - *,!git.example.com' >tokens")
@@ -252,12 +252,12 @@ helm install ringmod deploy/helm --set settings.upstream=https://mirror.example.
 		o.follow("move")
 		o.env = append(o.env, "RINGMOD_CLUSTER_KEY_FILE=keys/operator.key")
 		o.ready()
-		stop := o.forward("ringmod-node-0", "8082")
+		stop := o.forward()
 		o.rotate(2)
 		stop()
 		o.follow("finish")
 		o.ready()
 	})
 	o.env = nil
-	o.forward("ringmod-node-0", "8082")
+	o.forward()
 }

@@ -42,7 +42,7 @@ func (o *operator) upgradeToEdgesAndPrivateModules() {
 			go git.Pass(conn)
 		}
 	}()
-	stop := o.forward("ringmod-node-0", "8082")
+	stop := o.forward()
 	o.run("echo 'anyone - *' | ringmod settings apply --auth-file /dev/stdin")
 	stop()
 	o.during("rolling upgrade", func() {
