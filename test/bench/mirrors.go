@@ -22,6 +22,7 @@ import (
 )
 
 const (
+	developerPeriod   = 9 * time.Second
 	mirrorConcurrency = 64
 	mirrorRate        = 50   // requests per second
 	linkRate          = 12e6 // bytes per second
@@ -36,15 +37,6 @@ type limitedMirror struct {
 	zipTime  time.Duration
 	// vsDirect compares with clients that use the mirror directly, instead of the baseline.
 	vsDirect bool
-}
-
-// developerPeriod returns the time over which developers arrive. On a slow link, zips finish in rounds of
-// several seconds, and a developer's wait depends on the round's phase, so the period must span several.
-func (m limitedMirror) developerPeriod(jobs int) time.Duration {
-	if m.slowLink {
-		return time.Duration(jobs) * 2 * time.Second
-	}
-	return 9 * time.Second
 }
 
 type connKey struct{}
@@ -123,7 +115,7 @@ func (b *bench) runAtMirror(ctx context.Context, m limitedMirror, s side) ([]flo
 	defer mirror.Close()
 	if s.name == directSide.name {
 		mirror.Start()
-		r := day.RunBurstWithDevelopers(ctx, workday.Network{Dial: dialerFor(mirror.Listener.Addr().String())}, m.developerPeriod(b.jobs))
+		r := day.RunBurstWithDevelopers(ctx, workday.Network{Dial: dialerFor(mirror.Listener.Addr().String())}, developerPeriod)
 		return []float64{float64(len(r.Failures)), r.Burst.Seconds(), r.InBurst.Seconds(), math.NaN(), math.NaN(), float64(refusals.Load())}, ctx.Err()
 	}
 	mirror.StartTLS()
@@ -143,7 +135,7 @@ func (b *bench) runAtMirror(ctx context.Context, m limitedMirror, s side) ([]flo
 	}
 	defer p.stop()
 	peakFiles := watchOpenFiles(ctx, p.pid())
-	r := day.RunBurstWithDevelopers(ctx, workday.Network{Dial: dialerFor(p.addr)}, m.developerPeriod(b.jobs))
+	r := day.RunBurstWithDevelopers(ctx, workday.Network{Dial: dialerFor(p.addr)}, developerPeriod)
 	if len(r.Failures) > 0 {
 		fmt.Fprintf(b.out, "mirrors/%s/%s: first failure: %s: %v\n", m.name, s.name, r.Failures[0].Target, r.Failures[0].Err)
 	}
