@@ -8,6 +8,9 @@
 // turn, the client that has requested the fewest jobs since the queue was last empty may go ahead. Only one may, so each
 // of the others still gets at least half of its turns.
 //
+// Under Limits.Wide, a crowd fills the slots for large jobs within a moment, and on a slow link none is released for many
+// seconds. So the counts outlast an empty queue, and a client that has requested little may use half of the other slots.
+//
 // With four or more slots, busy clients leave a sixteenth of them, and at least one, for newcomers. With 32 slots, a bot
 // stops at 30, and a developer's job starts immediately. A client's large jobs do not keep its small ones from these slots.
 //
@@ -45,16 +48,10 @@ type Gate struct {
 // Fixed returns a Gate whose limits never change.
 func Fixed(limits Limits) *Gate { return &Gate{Limits: func() Limits { return limits }} }
 
-// waiter is the part of a job that the scheduler does not use.
-type waiter struct {
-	arrived  time.Time
-	admitted chan struct{} // closed when the job has a slot
-}
-
 func newJob(ctx context.Context, large bool, o cacheapi.Options) *job {
 	return &job{
 		flowKey: flowKey{queuing.From(ctx).Client(), large, o.IsPrefetch()}, group: o.Group, urgent: o.Urgent,
-		waiter: waiter{time.Now(), make(chan struct{})},
+		arrived: time.Now(), admitted: make(chan struct{}),
 	}
 }
 

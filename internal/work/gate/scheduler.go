@@ -3,12 +3,10 @@ package gate
 import (
 	"container/list"
 	"iter"
+	"time"
 
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )
-
-// maxCountedClients limits scheduler.requested while the queue never empties.
-const maxCountedClients = 4096
 
 // Limits says how many jobs may run concurrently.
 type Limits struct {
@@ -16,13 +14,16 @@ type Limits struct {
 	PerGroup int // slots that one group may hold; zero means all
 	// ShortJobs means that slots are released so quickly that none need be kept free.
 	ShortJobs bool
+	// Wide means that small jobs give up their slots as soon as they start. A crowd then seldom queues before its
+	// large jobs, and the slots for small jobs are mostly free.
+	Wide bool
 }
 
 // large returns how many large jobs of clients may run. The other slots keep small jobs moving.
 func (l Limits) large() int { return max(l.Slots*3/4, 1) }
 
-// largeWithPrefetches returns how many large jobs may run if prefetches are among them.
-func (l Limits) largeWithPrefetches() int { return max(l.Slots-max(l.Slots/8, 1), 1) }
+// largeAtMost returns how many large jobs may run if those of prefetches or light clients are among them.
+func (l Limits) largeAtMost() int { return max(l.Slots-max(l.Slots/8, 1), 1) }
 
 // reserve returns how many slots busy clients and groups leave free, so that a newcomer need not wait.
 // They leave as many of the slots for large jobs.
@@ -64,23 +65,23 @@ type flow struct {
 // job is a request for a slot.
 type job struct {
 	flowKey
-	waiter
 
-	group  string
-	urgent bool
-	place  *list.Element // in its flow's queue; nil unless it is queued
+	admitted chan struct{} // closed by Gate when the job has a slot
+	arrived  time.Time
+	group    string
+	urgent   bool
+	place    *list.Element // in its flow's queue; nil unless it is queued
 }
 
 // scheduler decides which job starts next. It does no I/O, reads no clock and takes no lock.
 type scheduler struct {
 	Limits
 
-	flows    map[flowKey]*flow // those with a queued or active job
-	turns    list.List         // of the *flow values with a queued job, the least recently served first
-	byClient counts[queuing.Client]
-	byGroup  counts[string]
-	// requested counts each client's jobs, except prefetches, since the queue was last empty.
-	requested map[queuing.Client]int
+	flows     map[flowKey]*flow // those with a queued or active job
+	turns     list.List         // of the *flow values with a queued job, the least recently served first
+	byClient  counts[queuing.Client]
+	byGroup   counts[string]
+	requested demand
 
 	active          int
 	activeLarge     int // excluding prefetches
@@ -101,7 +102,6 @@ func (c counts[K]) add(key K, n int) {
 func (s *scheduler) flowOf(j *job) *flow {
 	if s.flows == nil {
 		s.flows, s.byClient, s.byGroup = map[flowKey]*flow{}, counts[queuing.Client]{}, counts[string]{}
-		s.requested = map[queuing.Client]int{}
 	}
 	f := s.flows[j.flowKey]
 	if f == nil {
@@ -114,11 +114,15 @@ func (s *scheduler) flowOf(j *job) *flow {
 // add queues j.
 func (s *scheduler) add(j *job) {
 	f := s.flowOf(j)
-	if s.turns.Len() == 0 || len(s.requested) >= maxCountedClients {
-		clear(s.requested)
+	switch {
+	case s.turns.Len() > 0:
+	case s.Wide:
+		s.requested.forgetIdle(j.arrived)
+	default:
+		s.requested.clear()
 	}
 	if !j.prefetch {
-		s.requested[j.client]++
+		s.requested.add(j.client, j.arrived)
 	}
 	if f.turn == nil {
 		f.turn = s.turns.PushBack(f)
@@ -189,14 +193,14 @@ func (s *scheduler) choose(prefetch bool) (best *flow, first *job) {
 // lightest returns a job that may start, from the flow whose client has requested the fewest, among those that take
 // turns with due. That is due and its job first, unless another client has requested fewer.
 func (s *scheduler) lightest(due *flow, first *job) (*flow, *job) {
-	best, fewest := due, s.requested[due.client]
+	best, fewest := due, s.requested.of(due.client)
 	for f := range values[*flow](&s.turns) {
 		isEqual := !f.prefetch && f.large == due.large && f.active == due.active
-		if !isEqual || s.requested[f.client] >= fewest || !s.hasRoomForFlow(f) {
+		if !isEqual || s.requested.of(f.client) >= fewest || !s.hasRoomForFlow(f) {
 			continue
 		}
 		if j := s.firstWithRoom(f); j != nil {
-			best, first, fewest = f, j, s.requested[f.client]
+			best, first, fewest = f, j, s.requested.of(f.client)
 		}
 	}
 	return best, first
@@ -223,8 +227,10 @@ func (s *scheduler) hasRoomForFlow(f *flow) bool {
 	case s.onlyReserveIsFree() && s.byClient[f.client] >= s.reserve():
 		return false
 	case f.large:
-		free := min(s.large()-s.activeLarge, s.largeWithPrefetches()-allLarge)
-		return free > s.reserve() || (free > 0 && isNewcomer)
+		spare := s.largeAtMost() - allLarge
+		free := min(s.large()-s.activeLarge, spare)
+		mayUseSpare := s.Wide && spare > 0 && s.requested.isLight(f.client)
+		return free > s.reserve() || (isNewcomer && (free > 0 || mayUseSpare))
 	}
 	return true
 }

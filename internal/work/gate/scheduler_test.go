@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )
@@ -14,10 +15,11 @@ type model struct {
 	scheduler
 
 	running []*job // oldest first
+	now     time.Time
 }
 
 func (m *model) submit(client queuing.Client, large bool, group string) *job {
-	j := &job{flowKey: flowKey{client: client, large: large}, group: group}
+	j := &job{flowKey: flowKey{client: client, large: large}, group: group, arrived: m.now}
 	m.add(j)
 	m.admit()
 	return j
@@ -68,7 +70,7 @@ func TestRandomJobsKeepTheLimitsAndLeaveNoSlotIdle(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		m := &model{scheduler: scheduler{Limits: Limits{Slots: 1 + r.IntN(40), PerGroup: 1 + r.IntN(8)}}}
+		m := &model{scheduler: scheduler{Limits: Limits{Slots: 1 + r.IntN(40), PerGroup: 1 + r.IntN(8), Wide: seed%2 == 0}}}
 		var all []*job
 		for step := 0; step < 300 || len(all) > 0; step++ {
 			if step < 300 && r.IntN(3) > 0 {
@@ -247,13 +249,13 @@ func TestCountsOfClientsAreBoundedAndEndWithTheQueue(t *testing.T) {
 	for i := range 2 * maxCountedClients {
 		m.end(m.submit(queuing.Client(2+i), false, ""))
 	}
-	if len(m.requested) > maxCountedClients {
-		t.Errorf("%d clients are counted, want at most %d", len(m.requested), maxCountedClients)
+	if len(m.requested.clients) > maxCountedClients {
+		t.Errorf("%d clients are counted, want at most %d", len(m.requested.clients), maxCountedClients)
 	}
 	m.end(m.running[0])
 	m.submit(1, false, "")
-	if len(m.requested) != 1 || m.requested[1] != 1 {
-		t.Errorf("%d clients are counted after the queue was empty, want only the new job's", len(m.requested))
+	if len(m.requested.clients) != 1 || m.requested.of(1) != 1 {
+		t.Errorf("%d clients are counted after the queue was empty, want only the new job's", len(m.requested.clients))
 	}
 }
 
@@ -270,5 +272,49 @@ func TestSmallJobDoesNotWaitForTheEndOfItsClientsLargeJob(t *testing.T) {
 	m.end(m.running[1])
 	if j.place != nil {
 		t.Error("the small job waits although a slot is free")
+	}
+}
+
+// startCrowd lets clients finish their small jobs without queuing, and then fill the slots for large jobs.
+func (m *model) startCrowd(clients int) {
+	for i := range 24 * clients {
+		m.end(m.submit(queuing.Client(1+i%clients), false, ""))
+	}
+	for i := range 16 * clients {
+		m.submit(queuing.Client(1+i/16), true, "")
+	}
+}
+
+func TestOnlyLightClientsStartLargeJobsBeyondThoseOfACrowd(t *testing.T) {
+	t.Parallel()
+	for _, wide := range []bool{false, true} {
+		for _, crowd := range []int{16, 200} {
+			m := &model{scheduler: scheduler{Limits: Limits{Slots: 48, Wide: wide}}}
+			if m.startCrowd(crowd); m.activeLarge != 36 {
+				t.Errorf("wide: %v: %d clients run %d large jobs, want 36", wide, crowd, m.activeLarge)
+			}
+			for i := range 10 {
+				m.submit(queuing.Client(1000+i), true, "")
+			}
+			if want := map[bool]int{false: 36, true: 42}[wide]; m.activeLarge != want {
+				t.Errorf("wide: %v: with light clients beside %d others, %d large jobs run, want %d", wide, crowd, m.activeLarge, want)
+			}
+		}
+	}
+}
+
+func TestClientIsLightAgainAfterAPause(t *testing.T) {
+	t.Parallel()
+	const developer = 999
+	for pause, wantStart := range map[time.Duration]bool{idleAfter / 2: false, idleAfter: true} {
+		m := &model{scheduler: scheduler{Limits: Limits{Slots: 48, Wide: true}}}
+		for range 100 {
+			m.end(m.submit(developer, false, ""))
+		}
+		m.now = m.now.Add(pause)
+		m.startCrowd(16)
+		if started := m.submit(developer, true, "").place == nil; started != wantStart {
+			t.Errorf("after a pause of %v, the job has started: %v, want %v", pause, started, wantStart)
+		}
 	}
 }
