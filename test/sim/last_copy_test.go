@@ -65,13 +65,18 @@ type lastCopyWorld struct {
 
 func runLastCopyWorld(t *testing.T, seed uint64, nodes int, test func(w *lastCopyWorld)) {
 	t.Helper()
+	runLastCopyWorldWithLimit(t, seed, nodes, lastCopyDiskLimit, test)
+}
+
+func runLastCopyWorldWithLimit(t *testing.T, seed uint64, nodes int, diskLimit int64, test func(w *lastCopyWorld)) {
+	t.Helper()
 	runStatusWorld(t, seed, func(status *statusWorld) {
 		w := &lastCopyWorld{statusWorld: status, last: map[module.Version]map[target.Kind][]byte{}}
 		w.allowImports(nil)
 		configure := w.configure
 		w.configure = func(p *process, o *config.Options, m *daemon.Machine) {
 			configure(p, o, m)
-			m.Upstream, p.m.disk.limit = withdrawingSource{m.Upstream, &w.withdrawn}, lastCopyDiskLimit
+			m.Upstream, p.m.disk.limit = withdrawingSource{m.Upstream, &w.withdrawn}, diskLimit
 		}
 		for range 2 * fillerVersions {
 			w.origin.publish(lastCopyModule)
@@ -305,9 +310,11 @@ func TestImportsThatUpstreamHasAreReleased(t *testing.T) {
 
 func TestImportsLeaveRoomForDownloads(t *testing.T) {
 	t.Parallel()
-	runLastCopyWorld(t, 1, 1, func(w *lastCopyWorld) {
+	// An eviction pass leaves a twentieth of the limit for downloads. Their checksum records, which stay, must not fill it.
+	const diskLimit = 4 * lastCopyDiskLimit
+	runLastCopyWorldWithLimit(t, 1, 1, diskLimit, func(w *lastCopyWorld) {
 		n1, imported := w.machines["n1"], w.importUntilRefused(true)
-		if size := int64(imported) * zipSizes[fillerModule]; size < lastCopyDiskLimit/2 || size > lastCopyDiskLimit*8/10 {
+		if size := int64(imported) * zipSizes[fillerModule]; size < diskLimit/2 || size > diskLimit*8/10 {
 			w.t.Fatalf("%d versions were imported", imported)
 		}
 		for i := range fillerVersions {
@@ -317,6 +324,9 @@ func TestImportsLeaveRoomForDownloads(t *testing.T) {
 			if time.Sleep(time.Second); !n1.disk.has(zip.String()) {
 				w.t.Fatalf("download %d was not cached", i)
 			}
+		}
+		if first := file(lastCopyModule, 0, ".zip"); n1.disk.has(first.String()) {
+			w.t.Error("the downloads have not filled the disk")
 		}
 		for i := range imported {
 			if zip := file(fillerModule, i, ".zip"); !n1.disk.has(zip.String()) {
