@@ -58,10 +58,17 @@ func (c *chaos) breakUpstream(name string, path wan.Path) {
 	time.Sleep(upstreamFaultTime)
 }
 
-// restoreUpstream ends the upstream fault, if there is one.
+// restoreUpstream ends the upstream fault, if there is one. For a node, that fault lasts until the end of its backoff.
 func (c *chaos) restoreUpstream() {
 	if _, broken := c.broken[upstreamFaultKey]; broken {
 		c.heal(upstreamFaultKey)
+	}
+	for _, name := range c.nodes {
+		if _, broken := c.broken[name]; !broken && regionOf(c.nodeHosts[name].site) == c.faultRegion {
+			systest.EventuallyWithin(c.t, replicationTimeout, name+" to reach upstream again", func() bool {
+				return c.cluster.Member(name).Metric("ringmod_upstream_host_state") == 0
+			})
+		}
 	}
 }
 
