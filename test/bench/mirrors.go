@@ -35,6 +35,8 @@ type limitedMirror struct {
 	admit    func(w http.ResponseWriter, r *http.Request, open int) bool
 	slowLink bool
 	zipTime  time.Duration
+	// stopsAfter, if set, is when the mirror stops. A second one follows it in --upstream.
+	stopsAfter time.Duration
 	// vsDirect compares with clients that use the mirror directly, instead of the baseline.
 	vsDirect bool
 }
@@ -68,6 +70,7 @@ func limitedMirrors() []limitedMirror {
 			}
 			return ok
 		}},
+		{name: "stopping", zipTime: slow, stopsAfter: 3 * time.Second},
 		{name: "link", slowLink: true},
 		{name: "link-late", slowLink: true, zipTime: slow},
 		{name: "slowing", zipTime: slow, vsDirect: true, admit: func(_ http.ResponseWriter, r *http.Request, open int) bool {
@@ -119,6 +122,13 @@ func (b *bench) runAtMirror(ctx context.Context, m limitedMirror, s side) ([]flo
 		return []float64{float64(len(r.Failures)), r.Burst.Seconds(), r.InBurst.Seconds(), math.NaN(), math.NaN(), float64(refusals.Load())}, ctx.Err()
 	}
 	mirror.StartTLS()
+	upstream := mirror.URL
+	if m.stopsAfter > 0 {
+		next := m.server(source, &refusals)
+		next.StartTLS()
+		defer next.Close()
+		upstream += "|" + next.URL
+	}
 	launcher, roots := *b, filepath.Join(b.dir, "mirror.pem")
 	if err := os.WriteFile(roots, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: mirror.Certificate().Raw}), 0o600); err != nil {
 		return nil, err
@@ -129,11 +139,14 @@ func (b *bench) runAtMirror(ctx context.Context, m limitedMirror, s side) ([]flo
 	}
 	data := filepath.Join(b.cache, "mirrors") // the mirror must be the limit, not the disk
 	defer os.RemoveAll(data)
-	p, err := launcher.startRingmod(ctx, serveConfig{dataDir: data, upstream: mirror.URL, sumdb: source.SumdbKey})
+	p, err := launcher.startRingmod(ctx, serveConfig{dataDir: data, upstream: upstream, sumdb: source.SumdbKey})
 	if err != nil {
 		return nil, err
 	}
 	defer p.stop()
+	if m.stopsAfter > 0 {
+		defer time.AfterFunc(m.stopsAfter, func() { _ = mirror.Config.Close() }).Stop()
+	}
 	peakFiles := watchOpenFiles(ctx, p.pid())
 	r := day.RunBurstWithDevelopers(ctx, workday.Network{Dial: dialerFor(p.addr)}, developerPeriod)
 	if len(r.Failures) > 0 {

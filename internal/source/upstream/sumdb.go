@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -20,14 +21,14 @@ import (
 // decisionTTL is how long FetchSumdb caches its choice of source for a checksum database.
 const decisionTTL = 10 * time.Minute
 
-// failedDecisionTTL replaces it once a request to that source has failed.
+// failedDecisionTTL replaces it once a request to that source, or to an earlier one, has failed.
 const failedDecisionTTL = 10 * time.Second
 
 type sumdbSource struct {
 	lock    *gate.Gate // guards the other fields: one caller finds the route while the others are queued
 	via     entry      // the GOPROXY entry that serves the database's files, or the database itself
 	expires time.Time
-	failed  atomic.Bool // a request through via has failed; needs no lock
+	failed  atomic.Bool // a request to via or an earlier entry has failed; needs no lock
 }
 
 func (c *Client) databaseEntry(base *url.URL) entry {
@@ -40,7 +41,7 @@ func (c *Client) databaseEntry(base *url.URL) entry {
 // 410, it contacts the database at the URL in the direct parameter (default https://<t.DB>). This
 // choice is cached for 10 minutes, unless it fails. An entry that refuses the request is skipped
 // only in favor of a later one. If an entry fails in another way, FetchSumdb returns the error,
-// or tries the next entry if the separator is "|". In both cases the choice is not cached.
+// or tries the next entry if the separator is "|", also after the choice.
 //
 // If t.Kind is SumdbSupported, FetchSumdb only chooses the source, and the response is empty.
 func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.URL, o cacheapi.Options) (*Response, error) {
@@ -50,16 +51,13 @@ func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.UR
 	if !c.hasAlternatives() {
 		return c.fetchRouted(ctx, t, direct, o)
 	}
-	// A throttled source fails the first attempt. The second finds another, and the last waits if there is none.
 	impatient := o
 	impatient.SkipThrottled = true
-	for range 2 {
-		resp, err := c.fetchRouted(ctx, t, direct, impatient)
-		if cacheapi.ReasonOf(err) != cacheapi.Busy || !o.May(purpose.WaitForThrottled) {
-			return resp, err
-		}
+	resp, err := c.fetchRouted(ctx, t, direct, impatient)
+	if cacheapi.ReasonOf(err) != cacheapi.Busy || !o.May(purpose.WaitForThrottled) {
+		return resp, err
 	}
-	return c.fetchRouted(ctx, t, direct, o)
+	return c.fetchRouted(ctx, t, direct, o) // no source has replaced the throttled one
 }
 
 // hasAlternatives reports whether Config.List has a "|" before another source.
@@ -72,31 +70,36 @@ func (c *Client) hasAlternatives() bool {
 	return false
 }
 
-// fetchRouted fetches t from the source that routeTo chooses, and notes if that has failed.
+// fetchRouted fetches t from the source that routeTo chooses, or else from one after a "|".
 func (c *Client) fetchRouted(ctx context.Context, t target.Target, direct *url.URL, o cacheapi.Options) (*Response, error) {
-	routed := false
-	resp, err := c.fetchSumdb(ctx, t, func() (entry, *cacheapi.Error) {
+	return c.fetchSumdb(ctx, t, o, func() (resp *Response, err *cacheapi.Error) {
 		route, err := c.routeTo(ctx, t.DB, direct, o)
-		routed = err == nil
-		return route, err
-	}, o)
-	canceled := ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded)
-	failed := err != nil && !cacheapi.ReasonOf(err).Absent()
-	if routed && failed && !canceled {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.dbs[t.DB].failed.Store(true)
-	}
-	return resp, err
+		for err == nil {
+			resp, err = c.fetchVia(ctx, route, t, o)
+			canceled := ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded)
+			if err == nil || err.Reason.Absent() || canceled {
+				break
+			}
+			c.sumdbSource(t.DB).failed.Store(true)
+			i := slices.IndexFunc(c.entries, func(e entry) bool { return e.id == route.id })
+			isRefusedPrefetch := o.IsPrefetch() && err.Reason == cacheapi.Busy
+			if i < 0 || !hasAlternative(c.entries, i) || isRefusedPrefetch || ctx.Err() != nil {
+				break
+			}
+			route, _, err = c.findRoute(ctx, t.DB, direct, c.entries[i+1:], err, o)
+		}
+		return resp, err
+	})
 }
 
 // FetchSumdbFrom fetches t directly from the checksum database at base, bypassing the upstream
 // proxies, as the go command does with GOSUMDB="KEY URL" (go/modfetch/sumdb.go, initBase).
 func (c *Client) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL, o cacheapi.Options) (*Response, error) {
-	return c.fetchSumdb(ctx, t, func() (entry, *cacheapi.Error) { return c.databaseEntry(base), nil }, o)
+	return c.fetchSumdb(ctx, t, o, func() (*Response, *cacheapi.Error) { return c.fetchVia(ctx, c.databaseEntry(base), t, o) })
 }
 
-func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (entry, *cacheapi.Error), o cacheapi.Options) (*Response, error) {
+// fetchSumdb calls fetch, unless t is imported or must not be requested.
+func (c *Client) fetchSumdb(ctx context.Context, t target.Target, o cacheapi.Options, fetch func() (*Response, *cacheapi.Error)) (*Response, error) {
 	if b := o.Import; b != nil {
 		if resp, err := fetchImported(ctx, b, t); c.Offline() || !errors.Is(err, ErrNotBrought) {
 			return resp, err
@@ -110,20 +113,21 @@ func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (e
 	case t.Path != "" && privacy.Patterns(c.cfg.Private).Match(t.Path):
 		return nil, &cacheapi.Error{Reason: cacheapi.Denied, Text: t.Path + " is private, so it is not looked up in a checksum database"}
 	}
-	var resp *Response
-	route, err := find()
-	if err == nil && t.Kind == target.SumdbSupported {
-		return &Response{Body: http.NoBody, Source: route.name}, nil
-	}
-	if err == nil {
-		resp, err = c.fetchChecksumFile(ctx, route, t, o)
-	}
+	resp, err := fetch()
 	if err != nil { // name the database, because the error's source is often a proxy
 		e := *err
 		e.Text = "checksum database " + t.DB + ": " + e.Text
 		return nil, &e
 	}
 	return resp, nil
+}
+
+// fetchVia fetches t from a source that is known to serve the database.
+func (c *Client) fetchVia(ctx context.Context, route entry, t target.Target, o cacheapi.Options) (*Response, *cacheapi.Error) {
+	if t.Kind == target.SumdbSupported {
+		return &Response{Body: http.NoBody, Source: route.name}, nil
+	}
+	return c.fetchChecksumFile(ctx, route, t, o)
 }
 
 // fetchChecksumFile has a proxy tested if it fails, so that its outage is not taken for one of the database.
@@ -135,14 +139,19 @@ func (c *Client) fetchChecksumFile(ctx context.Context, e entry, t target.Target
 	return resp, err
 }
 
-func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o cacheapi.Options) (route entry, routeErr *cacheapi.Error) {
+func (c *Client) sumdbSource(db string) *sumdbSource {
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	d := c.dbs[db]
 	if d == nil {
 		d = &sumdbSource{lock: gate.Fixed(gate.Limits{Slots: 1})}
 		c.dbs[db] = d
 	}
-	c.mu.Unlock()
+	return d
+}
+
+func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o cacheapi.Options) (route entry, routeErr *cacheapi.Error) {
+	d := c.sumdbSource(db)
 	leave, err := d.lock.Enter(ctx, false, cacheapi.Options{})
 	if err != nil {
 		return route, contextError(ctx, db)
@@ -156,24 +165,27 @@ func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o cach
 		return d.via, nil
 	}
 	o = o.Promoted() // clients may be waiting for the lock
-	route, cacheable, routeErr := c.findRoute(ctx, db, direct, o)
-	if cacheable {
-		d.failed.Store(false)
+	route, isFallback, routeErr := c.findRoute(ctx, db, direct, c.entries, nil, o)
+	if routeErr == nil {
+		d.failed.Store(isFallback)
 		d.via, d.expires = route, time.Now().Add(decisionTTL)
 	}
 	return route, routeErr
 }
 
-// findRoute chooses the source of db's files. cacheable is false if any entry failed.
-func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL, o cacheapi.Options) (route entry, cacheable bool, routeErr *cacheapi.Error) {
+// findRoute chooses the source of db's files among entries. routeErr is the failure of an entry before them, if any.
+// isFallback reports whether an entry before the chosen one has failed.
+func (c *Client) findRoute(
+	ctx context.Context, db string, direct *url.URL, entries []entry, routeErr *cacheapi.Error, o cacheapi.Options,
+) (route entry, isFallback bool, _ *cacheapi.Error) {
 	supported, err := target.ForSumdb(db, "supported")
 	if err != nil {
 		return route, false, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 	}
 	var refusal *cacheapi.Error
-	for _, e := range c.entries {
+	for _, e := range entries {
 		if e.kind == directEntry {
-			return c.databaseEntry(direct), routeErr == nil, nil
+			return c.databaseEntry(direct), routeErr != nil, nil
 		}
 		if e.kind == offEntry {
 			break
@@ -181,7 +193,7 @@ func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL, o ca
 		resp, err := c.fetchChecksumFile(ctx, e, supported, o)
 		if err == nil {
 			_ = resp.Body.Close()
-			return e, routeErr == nil, nil
+			return e, routeErr != nil, nil
 		}
 		if err.Reason == cacheapi.Denied { // as from a repository manager that does not proxy the database
 			refusal = new(*err)
@@ -197,5 +209,5 @@ func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL, o ca
 	if routeErr = cmp.Or(routeErr, refusal); routeErr != nil { // without "direct", no name may bypass a proxy that refuses
 		return route, false, routeErr
 	}
-	return c.databaseEntry(direct), true, nil
+	return c.databaseEntry(direct), false, nil
 }

@@ -40,9 +40,9 @@ func TestSumdbSourceIsChosenAsInTheGoCommand(t *testing.T) {
 		{"A,B", "403 404", "ABAB", cacheapi.Denied, "--sumdb"},
 		{"direct", "", "dd", 0, ""},
 		{"A,B", "500 200", "AA", cacheapi.Broken, "A says 500"},
-		{"A|B", "500 200", "ABbABb", 0, ""},
+		{"A|B", "500 200", "ABbb", 0, ""},
 		{"A|B", "500 404", "ABAB", cacheapi.Broken, "A says 500"},
-		{"A|direct", "500", "AdAd", 0, ""},
+		{"A|direct", "500", "Add", 0, ""},
 		{"A|off", "500", "AA", cacheapi.Broken, "A says 500"},
 		{"off", "", "", cacheapi.NotCached, "upstream is off"},
 		{"F,A", "200", "Aaa", 0, ""},
@@ -161,4 +161,19 @@ func TestFailingRouteToTheSumdbIsChosenAgain(t *testing.T) {
 			t.Errorf("%d requests for /supported, want 2", got)
 		}
 	})
+}
+
+func TestLookupFallsThroughAPipeWhenTheChosenProxyFails(t *testing.T) {
+	t.Parallel()
+	for separator, wantFailure := range map[string]bool{"|": false, ",": true} {
+		first, second := upstreamtest.New(t, mods...), upstreamtest.New(t, mods...)
+		c := client(t, upstream.Config{List: first.URL + separator + second.URL, Timeouts: upstream.Timeouts{Retry: time.Millisecond}})
+		if _, err := read(t, c, lookup); err != nil {
+			t.Fatal(err)
+		}
+		first.Fault(lookup, upstreamtest.Fault{Status: http.StatusInternalServerError})
+		if _, err := read(t, c, lookup); (err != nil) != wantFailure {
+			t.Errorf("separator %q: got error %v, want one: %v", separator, err, wantFailure)
+		}
+	}
 }
