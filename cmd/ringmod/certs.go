@@ -48,8 +48,9 @@ restart. Anyone who has ca-key.pem can impersonate any member, so do not store i
 cluster machines.
 
 --folders also creates a directory for each member (DIR/n1), with the file names that
-ringmod's systemd units expect. Copy its contents to /etc/ringmod on that member's
-machine. Directories that already exist are updated even without --folders.`,
+the systemd units ringmod-node and ringmod-gateway expect. Copy its contents to
+/etc/ringmod on that member's machine. Directories that already exist are updated
+even without --folders.`,
 		Example: "  ringmod certs certs --node n1 --node n2 --node n3 --gateway g1 --operator me\n" +
 			"  ringmod certs certs --node n4\n" +
 			"  ringmod certs certs --node n1 --renew\n" +
