@@ -136,12 +136,12 @@ func (t *ticket) receive() {
 }
 
 // complete records the end of a response's body. A zip is quick if the link could have carried one for every slot
-// while it waited for its header.
+// of the wide limit while it waited for its header.
 func (t *ticket) complete() {
 	t.q.wide.mu.Lock()
 	defer t.q.wide.mu.Unlock()
 	slots, _ := t.q.set.cfg.slots(Proxy, t.q.limits)
-	if t.large && time.Duration(slots)*time.Since(t.received) < t.received.Sub(t.sent) {
+	if t.large && time.Duration(wideSlotsFactor*slots)*time.Since(t.received) < t.received.Sub(t.sent) {
 		t.q.wide.quickZip = time.Now()
 	}
 }

@@ -165,7 +165,8 @@ func TestZipsExceedTheDefaultLimitOnlyIfTheMirrorAndNotTheLinkIsSlow(t *testing.
 		header, body time.Duration
 		wide         bool
 	}{
-		{header: 2 * time.Second, body: 10 * time.Millisecond, wide: true},
+		{header: 2 * time.Second, body: 4 * time.Millisecond, wide: true},
+		{header: 2 * time.Second, body: 10 * time.Millisecond},
 		{header: 50 * time.Millisecond, body: 10 * time.Millisecond},
 		{header: 50 * time.Millisecond, body: 5 * time.Second},
 		{header: 2 * time.Second, body: 200 * time.Millisecond},
