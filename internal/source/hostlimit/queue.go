@@ -46,7 +46,7 @@ func (q *queue) slotLimits() gate.Limits {
 	if q.kind() == Repository {
 		return gate.Limits{Slots: slots, PerGroup: slotsPerRepository}
 	}
-	return gate.Limits{Slots: slots, PerGroup: max(slots/2, slotsPerRepository), Wide: q.hasWideLimits()}
+	return gate.Limits{Slots: slots, PerGroup: max(slots/2, slotsPerRepository), Wide: q.hasWideLimits() && !q.wide.isNarrow()}
 }
 
 // warnIfChanged logs once that a limit which the operator has set cannot be applied as it is.

@@ -3,6 +3,7 @@ package hostlimit
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -38,7 +39,14 @@ type wideLimit struct {
 	limiter  *rate.Limiter    // of the requests beyond the default rate; nil until the first
 	exceeded time.Time        // when a default limit was last exceeded
 	quickZip time.Time        // see quickZipLifetime
-	narrow   time.Time        // the wide limits apply again from this time
+
+	narrowUntil atomic.Pointer[time.Time] // written with mu held
+}
+
+// isNarrow reports whether the host has failed beyond the default limits within narrowFor. It does not need w.mu.
+func (w *wideLimit) isNarrow() bool {
+	until := w.narrowUntil.Load()
+	return until != nil && time.Now().Before(*until)
 }
 
 // ticket is an open request of a queue with wide limits. wideLimit.mu guards the fields that change.
@@ -105,7 +113,7 @@ func (t *ticket) giveUpSlot(attempt int) {
 	slots := q.noteExcess()
 	room := min(wideSlotsFactor*slots, q.set.cfg.WideLimit) - slots
 	mayFillLink := t.large && time.Since(w.quickZip) > quickZipLifetime
-	if t.attempt != attempt || t.leave == nil || len(w.excess) >= room || mayFillLink || time.Now().Before(w.narrow) {
+	if t.attempt != attempt || t.leave == nil || len(w.excess) >= room || mayFillLink || w.isNarrow() {
 		return
 	}
 	if w.excess == nil {
@@ -167,7 +175,7 @@ func (q *queue) takeWideToken(now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.limiter = withRate(w.limiter, now, (wideRateFactor-1)*perSecond)
-	if now.Before(w.narrow) || !w.limiter.AllowN(now, 1) {
+	if w.isNarrow() || !w.limiter.AllowN(now, 1) {
 		return false
 	}
 	w.exceeded = now
@@ -183,8 +191,8 @@ func (t *ticket) stepDown(began time.Time) (exceeded, isFirst bool) {
 	if w.exceeded.Before(began) {
 		return false, false
 	}
-	now := time.Now()
-	isFirst, w.narrow = now.After(w.narrow), now.Add(narrowFor)
+	isFirst = !w.isNarrow()
+	w.narrowUntil.Store(new(time.Now().Add(narrowFor)))
 	for other := range w.excess { // so that nothing is sent until the host has no more than the default
 		other.reclaimSlot()
 	}

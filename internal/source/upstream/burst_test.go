@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -221,6 +222,32 @@ func TestRefusalOfABurstFailsNothingAndRestoresTheDefaultLimitsForHours(t *testi
 					t.Errorf("%d concurrent requests after 6 hours, want more than the default", peak)
 				}
 			})
+		})
+	}
+}
+
+func TestLightClientsGetNoExtraZipsFromAMirrorThatHasRefusedABurst(t *testing.T) {
+	t.Parallel()
+	for _, hasRefused := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			m := &burstMirror{body: 5 * time.Second}
+			m.refuse = func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
+			c := m.client(t, hostlimit.New(hostlimit.Config{WideLimit: 1000}))
+			if hasRefused {
+				m.burst(awaited(t), t, c, ".mod", cacheapi.Options{})
+			}
+			var wg sync.WaitGroup
+			for job, zips := range append(slices.Repeat([]int{20}, 16), 1, 1, 1) {
+				ctx, _ := queuing.Start(t.Context(), queuing.ClientNamed(strconv.Itoa(job)), nil)
+				for i := range zips {
+					wg.Go(func() { _, _ = readCtx(ctx, t, c, fmt.Sprintf("example.com/j%d/m%d/@v/v1.0.0.zip", job, i)) })
+				}
+				time.Sleep(100 * time.Millisecond)
+			}
+			wg.Wait()
+			if extra := m.peak > defaultZipSlots; extra == hasRefused {
+				t.Errorf("has refused: %v: %d concurrent zips", hasRefused, m.peak)
+			}
 		})
 	}
 }

@@ -19,6 +19,7 @@ const (
 type demand struct {
 	clients map[queuing.Client]clientDemand
 	total   int
+	scanned time.Time // by forgetIdle
 }
 
 type clientDemand struct {
@@ -40,8 +41,12 @@ func (d *demand) isLight(client queuing.Client) bool {
 	return lightDivisor*d.of(client)*len(d.clients) <= d.total
 }
 
-// forgetIdle forgets the clients that have requested nothing for idleAfter.
+// forgetIdle forgets the clients that have requested nothing for idleAfter. It looks for them at most once a second.
 func (d *demand) forgetIdle(now time.Time) {
+	if now.Sub(d.scanned) < time.Second {
+		return
+	}
+	d.scanned = now
 	for client, c := range d.clients {
 		if now.Sub(c.last) >= idleAfter {
 			d.total -= c.jobs
