@@ -157,8 +157,7 @@ func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o cach
 		return route, contextError(ctx, db)
 	}
 	defer leave()
-	isThrottled := o.SkipThrottled && d.via.source != nil && d.via.source.host.IsPaused()
-	if isThrottled || (d.failed.Load() && time.Until(d.expires) < decisionTTL-failedDecisionTTL) {
+	if d.failed.Load() && time.Until(d.expires) < decisionTTL-failedDecisionTTL {
 		d.expires = time.Time{}
 	}
 	if time.Now().Before(d.expires) {
