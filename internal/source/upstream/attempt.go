@@ -107,6 +107,7 @@ type request struct {
 	name    string // relative to src.base
 	options cacheapi.Options
 	queue   *hostlimit.Request // set by Client.get
+	rest    []entry            // see entry.rest
 }
 
 type failure struct {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"io"
+	"io/fs"
 	"net/http"
 	"strconv"
 	"strings"
@@ -86,6 +87,7 @@ func (b *body) Read(p []byte) (int, error) {
 		}
 		if err != nil && b.err == nil {
 			b.handleEnd(err)
+			b.failOver()
 		}
 		if n > 0 {
 			return n, nil
@@ -140,6 +142,31 @@ func (b *body) handleEnd(err error) {
 			return
 		}
 	}
+}
+
+// failOver continues a failed download at the proxies that would have been tried if it had failed before its first byte.
+// The error stays unless one of them has a file that begins with the bytes already returned.
+func (b *body) failOver() {
+	cause := b.err
+	if cause == nil || errors.Is(cause, io.EOF) {
+		return
+	}
+	for len(b.rest) > 1 && b.rest[1].kind == proxyEntry && b.ctx.Err() == nil {
+		if fallsThrough := b.rest[0].onError || errors.Is(b.err, fs.ErrNotExist); !fallsThrough {
+			break
+		}
+		b.rest = b.rest[1:]
+		b.src, b.options.SkipThrottled = b.rest[0].source, hasAlternative(b.rest, 0)
+		b.queue = b.src.host.NewRequest(true, b.options)
+		b.err, b.validator, b.resumes, b.deadline = nil, "", 0, time.Time{}
+		if b.resume(cause) != nil {
+			b.fail(cause)
+		}
+		if b.err == nil {
+			return
+		}
+	}
+	b.err = cause
 }
 
 func (b *body) interruptedError(err error) error {

@@ -252,3 +252,37 @@ func TestDownloadResumesAfterTwoInterruptions(t *testing.T) {
 		t.Errorf("got %q, want %q", got.String(), want)
 	}
 }
+
+func TestZipContinuesAfterAPipeIfTheNextProxyHasTheSameBytes(t *testing.T) {
+	t.Parallel()
+	differs := upstreamtest.Fault{Corrupt: func(b []byte) []byte { b[999] ^= 1; return b }}
+	for name, test := range map[string]struct {
+		list     string
+		second   upstreamtest.Fault
+		complete bool
+	}{
+		"pipe":                    {list: "A|B", complete: true},
+		"comma":                   {list: "A,B"},
+		"other bytes":             {list: "A|B", second: differs},
+		"other bytes, and a pipe": {list: "A|B|C", second: differs, complete: true},
+		"cut again":               {list: "A|B", second: upstreamtest.Fault{CutAfter: 5000, Times: 1}, complete: true},
+		"absent":                  {list: "A|B", second: upstreamtest.Fault{Status: http.StatusNotFound}},
+		"absent, and a comma":     {list: "A|B,C", second: upstreamtest.Fault{Status: http.StatusNotFound}, complete: true},
+		"refused, and a comma":    {list: "A|B,C", second: upstreamtest.Fault{Status: http.StatusForbidden}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a, b, c := upstreamtest.New(t, mods...), upstreamtest.New(t, mods...), upstreamtest.New(t, mods...)
+			a.Fault(zip, upstreamtest.Fault{CutAfter: 1000, Times: 1})
+			a.Fault(zip, upstreamtest.Fault{Status: http.StatusInternalServerError})
+			b.Fault(zip, test.second)
+			list := strings.NewReplacer("A", a.URL, "B", b.URL, "C", c.URL).Replace(test.list)
+			got, err := read(t, client(t, upstream.Config{List: list}), zip)
+			if !test.complete {
+				checkError(t, err, cacheapi.Broken, "")
+			} else if want := a.Zip("example.com/a", "v1.0.0"); err != nil || got != string(want) {
+				t.Errorf("%d bytes of %d, %v", len(got), len(want), err)
+			}
+		})
+	}
+}

@@ -143,6 +143,9 @@ func (c *Client) walk(ctx context.Context, t target.Target, v Validators, o cach
 		isPrefetch, attempt := o.IsPrefetch(), o
 		hasNext := hasAlternative(entries, i)
 		attempt.SkipThrottled = maySkip && hasNext
+		if t.Kind == target.Zip { // other files are read to their end before they are returned
+			e.rest = entries[i:]
+		}
 		resp, err := c.fetchRecorded(ctx, e, hasNext, t, v, attempt)
 		if err == nil {
 			return walked{resp: resp}
@@ -184,7 +187,7 @@ func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Val
 	case sumdbEntry:
 		return c.get(ctx, request{src: e.source, kind: t.Kind, name: t.Rest, options: o}, v)
 	default:
-		resp, err = c.get(ctx, request{src: e.source, kind: t.Kind, name: t.String(), options: o}, v)
+		resp, err = c.get(ctx, request{src: e.source, kind: t.Kind, name: t.String(), options: o, rest: e.rest}, v)
 	}
 	if err == nil {
 		resp, err = checkContent(t, resp)

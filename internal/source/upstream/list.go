@@ -39,6 +39,7 @@ type entry struct {
 
 	id    string // its place in the flags
 	route egress.Source
+	rest  []entry // during the fetch of a zip, its module's list from this entry on; see body.failOver
 }
 
 // sourceName returns the Response.Source of e's files.

@@ -16,8 +16,8 @@
 //   - If one address of a host fails, the others are tried. Redirect targets and forward proxies
 //     have their own errors and backoff.
 //   - Requests obey the per-host limits of package hostlimit. Connection errors, 408, 502, 503
-//     and 504 are retried within Timeouts.Retry, and an interrupted body is resumed. Package hostlimit
-//     decides how long a throttled request waits.
+//     and 504 are retried within Timeouts.Retry, and an interrupted body is resumed, a zip also at a
+//     proxy after "|". Package hostlimit decides how long a throttled request waits.
 //   - Private module paths are never sent to a checksum database. They are sent to an HTTP or HTTPS
 //     entry of Config.List only if Config.Unproxied allows it.
 //
