@@ -78,7 +78,8 @@ func (a *account) failsRequests(now time.Time) bool {
 // holdOf returns the hold of a module, if it is in effect.
 func (a *account) holdOf(group string, now time.Time) (_ moduleHold, ok bool) {
 	hold := a.holds[group]
-	return hold, hold.until.After(now)
+	isLifted := hold.isOverload && a.acceptsOthers(hold)
+	return hold, hold.until.After(now) && !isLifted
 }
 
 // acceptsOthers reports whether a request has succeeded since the host began to refuse the held module.

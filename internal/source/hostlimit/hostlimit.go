@@ -21,7 +21,8 @@
 //     default limits grow: those on concurrency with the number of nodes, and those of a proxy with
 //     Config.DefaultScale.
 //   - Requests for which clients wait may exceed the default limits of a proxy, by a factor of 8 for concurrency and
-//     4 for the rate. A failure while they do is not reported, but ends that for 6 hours on this node.
+//     4 for the rate. A failure while they do is not reported, but ends that for 6 hours on this node. A delay
+//     that it names holds back the module until the host accepts a later request, and for at most a minute.
 //   - Requests wait for those limits in a queue per host, in which clients take turns.
 //   - Audits (see package purpose) follow robots.txt, including Crawl-delay. Client
 //     requests do not count as crawling (RFC 9309, section 1), so only the limits apply to them.

@@ -156,6 +156,18 @@ type moduleHold struct {
 	cause *cacheapi.Error
 	since time.Time // the module has been refused from then on
 	until time.Time
+	// isOverload means that the wide limits may have caused the refusal. The hold then ends early if the host accepts others.
+	isOverload bool
+}
+
+// holdForOverload is like hold, for a refusal under the wide limits.
+func (a *account) holdForOverload(group string, now time.Time, delay time.Duration, cause *cacheapi.Error) {
+	if old, isHeld := a.holdOf(group, now); isHeld && !old.isOverload {
+		return
+	}
+	if until := now.Add(min(delay, maxPause)); a.hold(group, now, until, cause) {
+		a.holds[group] = moduleHold{cause: cause, since: now, until: until, isOverload: true}
+	}
 }
 
 // hold holds a module's requests back until the given time. It reports false if there are too many holds.
@@ -171,7 +183,7 @@ func (a *account) hold(group string, now, until time.Time, cause *cacheapi.Error
 	if exists && now.Sub(old.until) < quietPeriod {
 		next.since = old.since
 	}
-	if old.until.After(until) {
+	if _, isHeld := a.holdOf(group, now); isHeld && old.until.After(until) {
 		next.until = old.until
 	}
 	a.holds[group] = next

@@ -258,15 +258,18 @@ func (r *Request) awaitBackoff(ctx context.Context, h *Host) error {
 // nextWait returns how long r waits for a pause or hold before it checks them again, and whether
 // the cache should answer without the host meanwhile.
 func (r *Request) nextWait(a *account, now time.Time) (wait time.Duration, isLong bool) {
-	until, giveUp := a.until, a.since.Add(maxThrottleWait)
+	until, recheck := a.until, a.since.Add(maxThrottleWait)
 	if hold, isHeld := a.holdOf(r.options.Group, now); isHeld {
 		isLong = hold.until.Sub(hold.since) > briefPause
 		if !a.isPaused(now) {
-			until, giveUp = hold.until, a.giveUpAt(hold)
+			until, recheck = hold.until, a.giveUpAt(hold)
+			if hold.isOverload {
+				recheck = now.Add(outagePollInterval)
+			}
 		}
 	}
-	if giveUp.After(now) && giveUp.Before(until) {
-		until = giveUp
+	if recheck.After(now) && recheck.Before(until) {
+		until = recheck
 	}
 	return until.Sub(now), isLong
 }

@@ -9,7 +9,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/source/retryafter"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 )
 
@@ -221,9 +220,8 @@ func (r *Request) Overloaded(delay time.Duration, text string) bool {
 	if exceeded && delay > 0 && r.options.Group != "" {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		now := time.Now()
 		cause := &cacheapi.Error{Reason: cacheapi.Busy, Source: h.name, Text: text, ModuleOnly: true}
-		h.account(r.options.Account).hold(r.options.Group, now, now.Add(min(delay, retryafter.Max)), cause)
+		h.account(r.options.Account).holdForOverload(r.options.Group, time.Now(), delay, cause)
 	}
 	return exceeded
 }

@@ -226,6 +226,25 @@ func TestRefusalOfABurstFailsNothingAndRestoresTheDefaultLimitsForHours(t *testi
 	}
 }
 
+func TestLongDelayForABurstEndsOnceTheMirrorAcceptsLaterRequests(t *testing.T) {
+	t.Parallel()
+	took := map[string]time.Duration{}
+	for _, delay := range []string{"1", "50", "600"} {
+		synctest.Test(t, func(t *testing.T) {
+			m := &burstMirror{header: time.Second, refuse: func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Retry-After", delay)
+				w.WriteHeader(http.StatusTooManyRequests)
+			}}
+			start := time.Now()
+			m.burst(awaited(t), t, m.client(t, hostlimit.New(hostlimit.Config{WideLimit: 1000})), ".mod", cacheapi.Options{})
+			took[delay] = time.Since(start)
+		})
+		if took[delay] > took["1"]+2*time.Second {
+			t.Errorf("the burst took %v with Retry-After: %s, and %v with 1", took[delay], delay, took["1"])
+		}
+	}
+}
+
 func TestLightClientsGetNoExtraZipsFromAMirrorThatHasRefusedABurst(t *testing.T) {
 	t.Parallel()
 	for _, hasRefused := range []bool{false, true} {
