@@ -21,14 +21,36 @@ import (
 // decisionTTL is how long FetchSumdb caches its choice of source for a checksum database.
 const decisionTTL = 10 * time.Minute
 
-// failedDecisionTTL replaces it once a request to that source, or to an earlier one, has failed.
+// failedDecisionTTL replaces it once a request to that source has failed, or if an earlier source has failed without a timeout.
+// After a timeout, another try would cost clients as long again.
 const failedDecisionTTL = 10 * time.Second
 
 type sumdbSource struct {
-	lock    *gate.Gate // guards the other fields: one caller finds the route while the others are queued
-	via     entry      // the GOPROXY entry that serves the database's files, or the database itself
-	expires time.Time
-	failed  atomic.Bool // a request to via or an earlier entry has failed; needs no lock
+	lock  *gate.Gate // one caller finds the route while the others are queued
+	route atomic.Pointer[sumdbRoute]
+}
+
+// sumdbRoute is a choice of source for a checksum database.
+type sumdbRoute struct {
+	via    entry // the GOPROXY entry that serves the database's files, or the database itself
+	chosen time.Time
+	failed atomic.Bool // see failedDecisionTTL
+}
+
+// newRoute chooses via. earlier is the failure of an entry before it, if any.
+func newRoute(via entry, earlier *cacheapi.Error) *sumdbRoute {
+	r := &sumdbRoute{via: via, chosen: time.Now()}
+	r.failed.Store(earlier != nil && earlier.Reason != cacheapi.Slow)
+	return r
+}
+
+// current returns the chosen route, or nil if there is none or it has expired.
+func (d *sumdbSource) current() *sumdbRoute {
+	r := d.route.Load()
+	if r == nil || time.Since(r.chosen) >= decisionTTL || (r.failed.Load() && time.Since(r.chosen) >= failedDecisionTTL) {
+		return nil
+	}
+	return r
 }
 
 func (c *Client) databaseEntry(base *url.URL) entry {
@@ -74,19 +96,22 @@ func (c *Client) hasAlternatives() bool {
 func (c *Client) fetchRouted(ctx context.Context, t target.Target, direct *url.URL, o cacheapi.Options) (*Response, error) {
 	return c.fetchSumdb(ctx, t, o, func() (resp *Response, err *cacheapi.Error) {
 		route, err := c.routeTo(ctx, t.DB, direct, o)
-		for err == nil {
-			resp, err = c.fetchVia(ctx, route, t, o)
+		for isFallback := false; err == nil; isFallback = true {
+			resp, err = c.fetchVia(ctx, route.via, t, o)
+			if err == nil && isFallback && !route.failed.Load() {
+				c.sumdbSource(t.DB).route.Store(route)
+			}
 			canceled := ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded)
 			if err == nil || err.Reason.Absent() || canceled {
 				break
 			}
-			c.sumdbSource(t.DB).failed.Store(true)
-			i := slices.IndexFunc(c.entries, func(e entry) bool { return e.id == route.id })
+			route.failed.Store(true)
+			i := slices.IndexFunc(c.entries, func(e entry) bool { return e.id == route.via.id })
 			isRefusedPrefetch := o.IsPrefetch() && err.Reason == cacheapi.Busy
 			if i < 0 || !hasAlternative(c.entries, i) || isRefusedPrefetch || ctx.Err() != nil {
 				break
 			}
-			route, _, err = c.findRoute(ctx, t.DB, direct, c.entries[i+1:], err, o)
+			route, err = c.findRoute(ctx, t.DB, direct, c.entries[i+1:], err, o)
 		}
 		return resp, err
 	})
@@ -150,41 +175,38 @@ func (c *Client) sumdbSource(db string) *sumdbSource {
 	return d
 }
 
-func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o cacheapi.Options) (route entry, routeErr *cacheapi.Error) {
+func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL, o cacheapi.Options) (*sumdbRoute, *cacheapi.Error) {
 	d := c.sumdbSource(db)
+	if route := d.current(); route != nil {
+		return route, nil
+	}
 	leave, err := d.lock.Enter(ctx, false, cacheapi.Options{})
 	if err != nil {
-		return route, contextError(ctx, db)
+		return nil, contextError(ctx, db)
 	}
 	defer leave()
-	if d.failed.Load() && time.Until(d.expires) < decisionTTL-failedDecisionTTL {
-		d.expires = time.Time{}
+	if route := d.current(); route != nil {
+		return route, nil
 	}
-	if time.Now().Before(d.expires) {
-		return d.via, nil
-	}
-	o = o.Promoted() // clients may be waiting for the lock
-	route, isFallback, routeErr := c.findRoute(ctx, db, direct, c.entries, nil, o)
+	route, routeErr := c.findRoute(ctx, db, direct, c.entries, nil, o.Promoted()) // clients may be waiting for the lock
 	if routeErr == nil {
-		d.failed.Store(isFallback)
-		d.via, d.expires = route, time.Now().Add(decisionTTL)
+		d.route.Store(route)
 	}
 	return route, routeErr
 }
 
 // findRoute chooses the source of db's files among entries. routeErr is the failure of an entry before them, if any.
-// isFallback reports whether an entry before the chosen one has failed.
 func (c *Client) findRoute(
 	ctx context.Context, db string, direct *url.URL, entries []entry, routeErr *cacheapi.Error, o cacheapi.Options,
-) (route entry, isFallback bool, _ *cacheapi.Error) {
+) (*sumdbRoute, *cacheapi.Error) {
 	supported, err := target.ForSumdb(db, "supported")
 	if err != nil {
-		return route, false, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
+		return nil, &cacheapi.Error{Reason: cacheapi.Malformed, Text: err.Error(), Err: err}
 	}
 	var refusal *cacheapi.Error
 	for _, e := range entries {
 		if e.kind == directEntry {
-			return c.databaseEntry(direct), routeErr != nil, nil
+			return newRoute(c.databaseEntry(direct), routeErr), nil
 		}
 		if e.kind == offEntry {
 			break
@@ -192,7 +214,7 @@ func (c *Client) findRoute(
 		resp, err := c.fetchChecksumFile(ctx, e, supported, o)
 		if err == nil {
 			_ = resp.Body.Close()
-			return e, routeErr != nil, nil
+			return newRoute(e, routeErr), nil
 		}
 		if err.Reason == cacheapi.Denied { // as from a repository manager that does not proxy the database
 			refusal = new(*err)
@@ -201,12 +223,12 @@ func (c *Client) findRoute(
 			routeErr = err
 			fallsThrough := e.onError || isNotFoundStatus(err)
 			if !fallsThrough || ctx.Err() != nil {
-				return route, false, err
+				return nil, err
 			}
 		}
 	}
 	if routeErr = cmp.Or(routeErr, refusal); routeErr != nil { // without "direct", no name may bypass a proxy that refuses
-		return route, false, routeErr
+		return nil, routeErr
 	}
-	return c.databaseEntry(direct), false, nil
+	return newRoute(c.databaseEntry(direct), nil), nil
 }

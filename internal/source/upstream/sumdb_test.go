@@ -1,6 +1,8 @@
 package upstream_test
 
 import (
+	"context"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
+	"github.com/ringmod/ringmod/internal/source/hostlimit"
 	"github.com/ringmod/ringmod/internal/source/upstream"
 	"github.com/ringmod/ringmod/internal/source/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/internal/target"
@@ -176,4 +179,29 @@ func TestLookupFallsThroughAPipeWhenTheChosenProxyFails(t *testing.T) {
 			t.Errorf("separator %q: got error %v, want one: %v", separator, err, wantFailure)
 		}
 	}
+}
+
+func TestLookupsWaitOnlyOnceForAProxyThatHangsBeforeAPipe(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		first, dialFirst := inMemory(t)
+		_, dialNext := inMemory(t)
+		c := fallbackClient(t, hostlimit.Config{},
+			func(ctx context.Context) (net.Conn, error) { return dialFirst(ctx, "", "") },
+			func(ctx context.Context) (net.Conn, error) { return dialNext(ctx, "", "") })
+		if _, err := read(t, c, lookup); err != nil {
+			t.Fatal(err)
+		}
+		first.Reset()
+		first.Fault("sumdb/", upstreamtest.Fault{DelayHeader: time.Hour})
+		for range 3 {
+			if _, err := read(t, c, lookup); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Minute)
+		}
+		if got := first.Requests(); len(got) != 1 {
+			t.Errorf("the hanging proxy got %v, want one request", got)
+		}
+	})
 }
