@@ -30,7 +30,19 @@ func (v *version) compare(w *version) int {
 		}
 		return 1
 	}
-	return cmp.Or(cmp.Compare(v.class, w.class), cmp.Compare(v.score, w.score))
+	return cmp.Or(cmp.Compare(v.class, w.class), cmp.Compare(v.rank(), w.rank()))
+}
+
+// ziplessBonus makes a version without a zip count as 16 times as much used. Evicting it frees little, although the go
+// command needs it for module graphs and retractions, and a gateway reports its uses only once a minute.
+const ziplessBonus = 4
+
+// rank orders the versions of one class.
+func (v *version) rank() float64 {
+	if slices.Contains(v.suffixes, "zip") {
+		return v.score
+	}
+	return v.score + ziplessBonus
 }
 
 // maxCandidates bounds the memory of an eviction pass. A larger excess takes several passes.

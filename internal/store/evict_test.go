@@ -190,6 +190,29 @@ func TestFrequentlyReadVersionsSurviveEviction(t *testing.T) {
 	}
 }
 
+func TestVersionWithoutAZipOutlastsZipsThatAreUsedALittleMore(t *testing.T) {
+	t.Parallel()
+	const latest, size = "example.com/tool/@v/v1.1.0", 200_000
+	d := openLimited(t, t.TempDir(), 10*size)
+	for _, kind := range []string{".info", ".mod"} {
+		if err := commit(t, d, latest+kind, "x"); err != nil {
+			t.Fatal(err)
+		}
+		d.Use(latest + kind)
+	}
+	name := func(i int) string { return fmt.Sprintf("example.com/m%d/@v/v1.0.0", i) }
+	for i := range 20 {
+		for range 5 {
+			d.Use(name(i) + ".zip")
+		}
+		commitVersion(t, d, name(i), size)
+	}
+	waitForEviction(t, d)
+	if small, oldest := countObjects(t, d, latest), countObjects(t, d, name(0)); small != 2 || oldest != 0 {
+		t.Errorf("%d files without a zip and %d of the oldest other version are left, want 2 and 0", small, oldest)
+	}
+}
+
 func TestEvictionRemovesPublicBeforePrivateVersionsAndKeepsSumdbTiles(t *testing.T) {
 	t.Parallel()
 	const size = 100_000
