@@ -139,16 +139,31 @@ func (w *lastCopyWorld) importLastCopy(m module.Version, files map[target.Kind][
 	w.last[m] = files
 }
 
+// cache downloads a version, and reports whether its first replica, which audits it, still has it once it is replicated.
+func (w *lastCopyWorld) cache(m module.Version) bool {
+	w.t.Helper()
+	zip, _ := target.ForVersion(m, target.Zip)
+	first := w.replicasOf(zip)[0]
+	var names []string
+	for _, kind := range versionFiles {
+		t, _ := target.ForVersion(m, kind)
+		_, err := w.read(first, t)
+		w.must(err)
+		names = append(names, t.String())
+	}
+	time.Sleep(10 * time.Second)
+	return !slices.ContainsFunc(names, func(name string) bool { return !first.disk.has(name) })
+}
+
 // withdrawCached downloads a version, deletes it upstream, and audits the cluster.
 func (w *lastCopyWorld) withdrawCached(m module.Version, files map[target.Kind][]byte) {
 	w.t.Helper()
 	w.logEvent("%s is cached, withdrawn and audited", m)
-	for _, kind := range versionFiles {
-		t, _ := target.ForVersion(m, kind)
-		_, err := w.read(w.replicasOf(t)[0], t)
-		w.must(err)
+	for attempt := 1; !w.cache(m); attempt++ { // its own zip can start an eviction, in which it is the least used version
+		if attempt == 3 {
+			w.t.Fatalf("%s does not stay cached", m)
+		}
 	}
-	time.Sleep(10 * time.Second)
 	w.withdrawn.Store(m, true)
 	for _, at := range w.members(ring.Node) {
 		stream, err := w.admin(at).Audit(w.t.Context(), &ringmodv1.AuditRequest{Modules: []string{m.Path}, Now: true, Local: true})

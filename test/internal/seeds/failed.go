@@ -58,6 +58,9 @@ var failed = map[string][]failure{
 		{624712, "rebuilt nodes confirmed a revocation before one of the gateways had returned"},
 		{624695, "rebuilt nodes confirmed a revocation before any gateway had returned"},
 	},
+	"TestSeedsKeepTheLastCopy": {
+		{624819, "a version was evicted before upstream had withdrawn it (test/sim)"},
+	},
 	"TestGoSelectsTheBestAllowedVersion": {
 		{113, "a version was promoted past one that retracts itself"},
 		{294, "a version was promoted past one that retracts itself"},
