@@ -268,6 +268,7 @@ func TestZipContinuesAfterAPipeIfTheNextProxyHasTheSameBytes(t *testing.T) {
 		"cut again":               {list: "A|B", second: upstreamtest.Fault{CutAfter: 5000, Times: 1}, complete: true},
 		"absent":                  {list: "A|B", second: upstreamtest.Fault{Status: http.StatusNotFound}},
 		"absent, and a comma":     {list: "A|B,C", second: upstreamtest.Fault{Status: http.StatusNotFound}, complete: true},
+		"false 404, and a comma":  {list: "A|B,C", second: upstreamtest.Fault{Status: http.StatusNotFound, Body: "fetch timed out"}, complete: true},
 		"refused, and a comma":    {list: "A|B,C", second: upstreamtest.Fault{Status: http.StatusForbidden}},
 	} {
 		t.Run(name, func(t *testing.T) {

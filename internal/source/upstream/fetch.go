@@ -155,8 +155,7 @@ func (c *Client) walk(ctx context.Context, t target.Target, v Validators, o cach
 		}
 		w.err = worse(w.err, err)
 		w.skipped = w.skipped || (attempt.SkipThrottled && err.Reason == cacheapi.Busy && o.May(purpose.WaitForThrottled))
-		fallsThrough := e.onError || isNotFoundStatus(err)
-		if !fallsThrough || ctx.Err() != nil {
+		if !e.fallsThrough(err) || ctx.Err() != nil {
 			return w
 		}
 	}
@@ -167,6 +166,11 @@ func (c *Client) walk(ctx context.Context, t target.Target, v Validators, o cach
 // hasAlternative reports whether another source is tried after any failure of entries[i].
 func hasAlternative(entries []entry, i int) bool {
 	return entries[i].onError && i+1 < len(entries) && entries[i+1].kind != offEntry
+}
+
+// fallsThrough reports whether the next entry is tried after e has failed with err.
+func (e entry) fallsThrough(err *cacheapi.Error) bool {
+	return e.onError || isNotFoundStatus(err)
 }
 
 // isNotFoundStatus reports whether err is a 404 or 410, including one whose body reports a failure.

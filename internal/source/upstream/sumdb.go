@@ -221,8 +221,7 @@ func (c *Client) findRoute(
 			refusal.Text += "; if this proxy does not serve the database, set --sumdb '" + db + " " + direct.Redacted() + "' to use it directly, keeping any +KEY after its name"
 		} else if !err.Reason.Absent() {
 			routeErr = err
-			fallsThrough := e.onError || isNotFoundStatus(err)
-			if !fallsThrough || ctx.Err() != nil {
+			if !e.fallsThrough(err) || ctx.Err() != nil {
 				return nil, err
 			}
 		}
