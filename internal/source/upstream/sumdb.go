@@ -98,11 +98,12 @@ func (c *Client) fetchRouted(ctx context.Context, t target.Target, direct *url.U
 		route, err := c.routeTo(ctx, t.DB, direct, o)
 		for isFallback := false; err == nil; isFallback = true {
 			resp, err = c.fetchVia(ctx, route.via, t, o)
-			if err == nil && isFallback && !route.failed.Load() {
+			isAnswered := err == nil || err.Reason.Absent()
+			if isAnswered && isFallback && !route.failed.Load() {
 				c.sumdbSource(t.DB).route.Store(route)
 			}
 			canceled := ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded)
-			if err == nil || err.Reason.Absent() || canceled {
+			if isAnswered || canceled {
 				break
 			}
 			route.failed.Store(true)

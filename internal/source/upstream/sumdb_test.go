@@ -183,25 +183,35 @@ func TestLookupFallsThroughAPipeWhenTheChosenProxyFails(t *testing.T) {
 
 func TestLookupsWaitOnlyOnceForAProxyThatHangsBeforeAPipe(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		first, dialFirst := inMemory(t)
-		_, dialNext := inMemory(t)
-		c := fallbackClient(t, hostlimit.Config{},
-			func(ctx context.Context) (net.Conn, error) { return dialFirst(ctx, "", "") },
-			func(ctx context.Context) (net.Conn, error) { return dialNext(ctx, "", "") })
-		if _, err := read(t, c, lookup); err != nil {
-			t.Fatal(err)
-		}
-		first.Reset()
-		first.Fault("sumdb/", upstreamtest.Fault{DelayHeader: time.Hour})
-		for range 3 {
-			if _, err := read(t, c, lookup); err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(time.Minute)
-		}
-		if got := first.Requests(); len(got) != 1 {
-			t.Errorf("the hanging proxy got %v, want one request", got)
-		}
-	})
+	for name, isAbsent := range map[string]bool{"found at the next": false, "absent at the next": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				first, dialFirst := inMemory(t)
+				next, dialNext := inMemory(t)
+				c := fallbackClient(t, hostlimit.Config{},
+					func(ctx context.Context) (net.Conn, error) { return dialFirst(ctx, "", "") },
+					func(ctx context.Context) (net.Conn, error) { return dialNext(ctx, "", "") })
+				if _, err := read(t, c, lookup); err != nil {
+					t.Fatal(err)
+				}
+				first.Reset()
+				first.Fault("sumdb/", upstreamtest.Fault{DelayHeader: time.Hour})
+				if isAbsent {
+					next.Fault(lookup, upstreamtest.Fault{Status: http.StatusNotFound})
+				}
+				for range 3 {
+					if _, err := read(t, c, lookup); isAbsent {
+						checkError(t, err, cacheapi.NotFound, "")
+					} else if err != nil {
+						t.Fatal(err)
+					}
+					time.Sleep(time.Minute)
+				}
+				if got := first.Requests(); len(got) != 1 {
+					t.Errorf("the hanging proxy got %v, want one request", got)
+				}
+			})
+		})
+	}
 }
