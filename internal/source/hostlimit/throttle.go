@@ -165,20 +165,17 @@ func (a *account) holdForOverload(group string, now time.Time, delay time.Durati
 	if old, isHeld := a.holdOf(group, now); isHeld && !old.isOverload {
 		return
 	}
-	if until := now.Add(min(delay, maxPause)); a.hold(group, now, until, cause) {
-		a.holds[group] = moduleHold{cause: cause, since: now, until: until, isOverload: true}
+	if a.hasRoomToHold(group, now) {
+		a.holds[group] = moduleHold{cause: cause, since: now, until: now.Add(min(delay, maxPause)), isOverload: true}
 	}
 }
 
 // hold holds a module's requests back until the given time. It reports false if there are too many holds.
 func (a *account) hold(group string, now, until time.Time, cause *cacheapi.Error) bool {
-	if len(a.holds) >= maxHeldModules {
-		a.dropHolds(now)
-	}
-	old, exists := a.holds[group]
-	if !exists && len(a.holds) >= maxHeldModules {
+	if !a.hasRoomToHold(group, now) {
 		return false
 	}
+	old, exists := a.holds[group]
 	next := moduleHold{cause: cause, since: now, until: until}
 	if exists && now.Sub(old.until) < quietPeriod {
 		next.since = old.since
@@ -188,6 +185,15 @@ func (a *account) hold(group string, now, until time.Time, cause *cacheapi.Error
 	}
 	a.holds[group] = next
 	return true
+}
+
+// hasRoomToHold reports whether a hold of group stays within maxHeldModules, after dropping old holds if necessary.
+func (a *account) hasRoomToHold(group string, now time.Time) bool {
+	if len(a.holds) >= maxHeldModules {
+		a.dropHolds(now)
+	}
+	_, exists := a.holds[group]
+	return exists || len(a.holds) < maxHeldModules
 }
 
 // dropHolds forgets the holds that ended long ago.
