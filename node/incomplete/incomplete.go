@@ -124,7 +124,7 @@ func (k *Tracker) Backlog() int {
 func (k *Tracker) Run(ctx context.Context) {
 	q := completion.NewQueue(completion.Config{Holdings: k.cfg.Node.Holdings, Fetch: k.fetch, Source: k.cfg.Source, Done: k.done, Log: k.cfg.Log})
 	k.queue.Set(q)
-	k.logTableError(ctx, errors.Join(k.deleteOldTable(), k.queueDue(nil)))
+	k.logTableError(ctx, k.queueDue(nil))
 	passes := task.Periodic(ctx, "version-completion")
 	for delay := firstPass; work.Sleep(ctx, work.Jitter(delay, 0.2)) == nil; delay = passInterval {
 		k.logTableError(ctx, passes.Record(errors.Join(k.findIncomplete(ctx), k.queueDue(q))))
@@ -138,18 +138,6 @@ func (k *Tracker) fetch(ctx context.Context, item completion.Item, t target.Targ
 		return nil
 	}
 	return k.cfg.Node.Fetch(ctx, item, t)
-}
-
-// deleteOldTable deletes the private versions that release 0.7.0 was going to make permanent.
-func (k *Tracker) deleteOldTable() error {
-	const name = "latest-versions"
-	for {
-		rows, next, err := k.cfg.Tables.Scan(name, "", pageRows)
-		deletions := sliceutil.Map(rows, func(r table.Row) table.Change { return table.Delete(name, r.Key) })
-		if err := errors.Join(err, table.ApplyInBatches(k.cfg.Tables, deletions)); err != nil || next == "" || len(rows) == 0 {
-			return err
-		}
-	}
 }
 
 func (k *Tracker) save(ctx context.Context, items []target.Target) {
