@@ -150,7 +150,8 @@ func (b *body) failOver() {
 	if cause == nil || errors.Is(cause, io.EOF) {
 		return
 	}
-	for len(b.rest) > 1 && b.rest[1].kind == proxyEntry && b.rest[0].fallsThrough(asError(b.err)) && b.ctx.Err() == nil {
+	isProxyNext := func() bool { return len(b.rest) > 1 && b.rest[1].kind == proxyEntry }
+	for isProxyNext() && b.rest[0].fallsThrough(asError(b.err)) && b.ctx.Err() == nil {
 		b.rest = b.rest[1:]
 		b.src, b.options.SkipThrottled = b.rest[0].source, hasAlternative(b.rest, 0)
 		b.queue = b.src.host.NewRequest(true, b.options)
@@ -205,12 +206,12 @@ func (b *body) resume(err error) error {
 	_ = b.rc.Close()
 	resp, err := b.requestRest(err) //nolint:bodyclose // the body becomes b.rc, which b.fail closes
 	if err != nil {
-		const changed = "file changed during the download: %s"
-		switch e := asError(err); { // the file existed a moment ago, so this must not be reported as "not found" or "denied"
-		case e.Reason.Absent():
-			err = broken(e.Source, errFalseNotFound, changed, e.Text)
-		case e.Reason == cacheapi.Denied:
-			err = broken(e.Source, e, changed, e.Text)
+		if e := asError(err); e.Reason.Absent() || e.Reason == cacheapi.Denied { // the file existed a moment ago, so this must not be reported as "not found" or "denied"
+			cause := error(e)
+			if e.Reason.Absent() && b.kind == target.Zip { // for failOver
+				cause = errFalseNotFound
+			}
+			err = broken(e.Source, cause, "file changed during the download: %s", e.Text)
 		}
 		b.fail(err)
 		return nil

@@ -287,3 +287,16 @@ func TestZipContinuesAfterAPipeIfTheNextProxyHasTheSameBytes(t *testing.T) {
 		})
 	}
 }
+
+func TestListThatVanishesInMidBodyIsAFailureOfItsProxy(t *testing.T) {
+	t.Parallel()
+	const list = "example.com/a/@v/list"
+	a, b := upstreamtest.New(t, mods...), upstreamtest.New(t, mods...)
+	a.Fault(list, upstreamtest.Fault{CutAfter: 3, Times: 1})
+	a.Fault(list, upstreamtest.Fault{Status: http.StatusNotFound})
+	_, err := read(t, client(t, upstream.Config{List: a.URL + "," + b.URL}), list)
+	checkError(t, err, cacheapi.Broken, "")
+	if cacheapi.Details(err).Mistyped {
+		t.Errorf("%v is marked as a mistyped path", err)
+	}
+}

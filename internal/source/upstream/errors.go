@@ -255,8 +255,8 @@ func oneLine(s string) string {
 	return textfmt.Line(strings.ToValidUTF8(s[:end], ""), maxText)
 }
 
-// errFalseNotFound is wrapped by the error for a 404 or 410 whose body reports a failure, or that follows a part of the
-// file. The next GOPROXY entry is tried as after any 404, but the file is not considered absent.
+// errFalseNotFound is wrapped by the error for a 404 or 410 whose body reports a failure, or that follows a part of a
+// zip. The next GOPROXY entry is tried as after any 404, but the file is not considered absent.
 var errFalseNotFound = errors.New("not-found response that reports an upstream failure")
 
 // failurePhrases appear in the 404 responses of module proxies that could not determine whether a
