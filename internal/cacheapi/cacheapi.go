@@ -56,6 +56,8 @@ type Request struct {
 	// Unused keeps a hit from delaying the eviction of the object, as for a read that copies or inspects it.
 	// A purpose without purpose.CountAsUse has the same effect. It does not pass between members.
 	Unused bool
+	// OmitZip makes another member send only the header of a zip. The Body is then empty.
+	OmitZip bool
 	// Hops counts the nodes that have forwarded the request. Nodes forward only if Hops is 0.
 	Hops int
 	// Refresh is the number of the module's latest refresh order that the caller knows of (see
@@ -83,6 +85,11 @@ type Request struct {
 
 // IsPrefetch reports whether the request has low priority until a client joins it.
 func (r Request) IsPrefetch() bool { return !r.Purpose.May(purpose.KeepPriority) }
+
+// IsHeaderOnly reports whether another member responds to the request without data.
+func (r Request) IsHeaderOnly() bool {
+	return r.Target.Kind == target.Zip && (r.OmitZip || !r.Purpose.May(purpose.ReceiveZip))
+}
 
 // VCSOptions say how to read from a git repository.
 type VCSOptions struct {

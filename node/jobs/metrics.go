@@ -48,7 +48,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		supplies:   count("ringmod_fill_supplies_total", "Objects filled, by kind and origin: peer (a replica in the region), home (a coordinator), archive or upstream.", "kind", "origin"),
 		ahead:      count("ringmod_readahead_fills_total", "Fills started by readahead, by kind and result (ok, refused, failed).", "kind", "result"),
 		forwards:   count("ringmod_fill_forwards_total", "Requests forwarded to coordinators, by result: ok, trouble (the coordinator failed) or the error reason it returned.", "result"),
-		Takeovers:  count("ringmod_fill_takeovers_total", "Fills and refreshes that failed over from a coordinator.").WithLabelValues(),
+		Takeovers:  count("ringmod_fill_takeovers_total", "Fills and refreshes that failed over from a coordinator, or from a stalled fetch to another region's copy.").WithLabelValues(),
 		Duplicates: count("ringmod_fill_duplicates_total", "Fills whose object was already stored when they completed.").WithLabelValues(),
 	}
 	m.Queued = to.NewGauge(prometheus.GaugeOpts{Name: "ringmod_readahead_fills_waiting", Help: "Number of queued readahead fills."})

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,6 +44,8 @@ type world struct {
 	mu    sync.Mutex
 	nodes map[string]*process
 	disks map[string]*store.Disk
+
+	crossed atomic.Int64 // bytes that members have received in response from other regions
 }
 
 // process is one node of a simulated cluster.
@@ -65,7 +68,14 @@ func newWorld(t testing.TB, files map[string][]byte) *world {
 // connect returns the connections from the member with ID self to the nodes in view.
 func (w *world) connect(self string, view *ring.View) *conns.Set {
 	region, _, _ := strings.Cut(self, "-")
-	set := conns.New(conns.Config{Self: self, Region: region, View: ringtest.Static(view), Dial: w.dial})
+	dial := func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := w.dial(ctx, addr)
+		if err != nil || strings.HasPrefix(addr, region+"-") {
+			return conn, err
+		}
+		return countedConn{conn, &w.crossed}, nil
+	}
+	set := conns.New(conns.Config{Self: self, Region: region, View: ringtest.Static(view), Dial: dial})
 	w.t.Cleanup(w.background(set.Run))
 	return set
 }
@@ -78,6 +88,19 @@ func (w *world) dial(ctx context.Context, addr string) (net.Conn, error) {
 		return nil, fmt.Errorf("no node listens at %s", addr)
 	}
 	return m.listener.DialContext(ctx)
+}
+
+// countedConn adds the bytes that are read from it to read.
+type countedConn struct {
+	net.Conn
+
+	read *atomic.Int64
+}
+
+func (c countedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.read.Add(int64(n))
+	return n, err
 }
 
 // start runs a node with the given view, reusing its disk if it ran before. If the change function

@@ -24,7 +24,7 @@ func anyCopy(*cacheapi.Object) bool { return true }
 // PeekFormerHomes is like Peek, but searches the other regions that may have fetched t before this
 // node became the coordinator for t.
 func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target, o cacheapi.Options) (*cacheapi.Object, error) {
-	return p.peekAt(ctx, t, anyCopy, func() (near, far []string) { return nil, p.formerHomes(t, o.Searched) })
+	return p.peekAt(ctx, cacheapi.Request{Target: t}, anyCopy, func() (near, far []string) { return nil, p.formerHomes(t, o.Searched) })
 }
 
 // formerHomes returns the nodes for PeekFormerHomes to query, omitting the region already searched.
@@ -64,7 +64,7 @@ func (p *Peers) PeekSame(ctx context.Context, t target.Target, sum [32]byte) (*c
 
 // peek queries the nodes that may have t. lookup is as in cacheapi.Options.
 func (p *Peers) peek(ctx context.Context, t, lookup target.Target, accept func(*cacheapi.Object) bool) (*cacheapi.Object, error) {
-	return p.peekAt(ctx, t, accept, func() (near, far []string) {
+	return p.peekAt(ctx, cacheapi.Request{Target: t}, accept, func() (near, far []string) {
 		if p.searchesAllRegions(t) {
 			far = p.remoteHolders(t)
 		}
@@ -74,9 +74,9 @@ func (p *Peers) peek(ctx context.Context, t, lookup target.Target, accept func(*
 
 // peekAt concurrently queries the selected nodes of this region (near) and of others (far). It
 // returns the first acceptable copy of an immutable object, or the most recent copy of a document.
-func (p *Peers) peekAt(ctx context.Context, t target.Target, accept func(*cacheapi.Object) bool, selectNodes func() (near, far []string)) (*cacheapi.Object, error) {
+func (p *Peers) peekAt(ctx context.Context, req cacheapi.Request, accept func(*cacheapi.Object) bool, selectNodes func() (near, far []string)) (*cacheapi.Object, error) {
 	near, far := selectNodes()
-	start, ids := time.Now(), slices.Concat(near, far)
+	t, start, ids := req.Target, time.Now(), slices.Concat(near, far)
 	maxTimeout := peekTimeout
 	if len(ids) > len(near) {
 		maxTimeout = farPeekTimeout
@@ -92,7 +92,7 @@ func (p *Peers) peekAt(ctx context.Context, t target.Target, accept func(*cachea
 			if i >= len(near) {
 				timeout = farPeekTimeout
 			}
-			a.obj, a.err = p.peekNode(ctx, id, t, timeout)
+			a.obj, a.err = p.peekNode(ctx, id, req, timeout)
 			if a.err == nil && i >= len(near) {
 				a.obj.Source = cacheapi.Region
 			}
@@ -115,7 +115,7 @@ func (p *Peers) peekAt(ctx context.Context, t target.Target, accept func(*cachea
 		}
 	}
 	if best == nil && time.Since(start) > maxTimeout+suspendThreshold && ctx.Err() == nil {
-		return p.peekAt(ctx, t, accept, selectNodes) // this process was suspended, and other nodes may have fetched t in the meantime
+		return p.peekAt(ctx, req, accept, selectNodes) // this process was suspended, and other nodes may have fetched t in the meantime
 	}
 	if best == nil {
 		return nil, &cacheapi.Error{Reason: cacheapi.NotCached, Text: "no other node in the region has " + t.Describe()}
@@ -141,9 +141,10 @@ func (a *peekResult) discard() {
 	a.cancel()
 }
 
-func (p *Peers) peekNode(ctx context.Context, id string, t target.Target, timeout time.Duration) (obj *cacheapi.Object, err error) {
-	defer work.Recover(ctx, p.cfg.Logger, "peeking at a node", &err, "key", t.String(), "peer", id)
-	return p.cfg.Nodes.Get(ctx, id, cacheapi.Request{Target: t, Mode: cacheapi.Peek, Hops: 1}, wire.Options{First: timeout})
+func (p *Peers) peekNode(ctx context.Context, id string, req cacheapi.Request, timeout time.Duration) (obj *cacheapi.Object, err error) {
+	defer work.Recover(ctx, p.cfg.Logger, "peeking at a node", &err, "key", req.Target.String(), "peer", id)
+	req.Mode, req.Hops = cacheapi.Peek, 1
+	return p.cfg.Nodes.Get(ctx, id, req, wire.Options{First: timeout})
 }
 
 // holders returns the region's other usable nodes that may have t:

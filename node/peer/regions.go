@@ -30,7 +30,17 @@ func (r regions) IsSourceUnavailable(t target.Target) bool {
 }
 
 func (r regions) Peek(ctx context.Context, t target.Target) (*cacheapi.Object, error) {
-	return r.peers.peekAt(ctx, t, anyCopy, func() (near, far []string) { return r.peers.holders(t, target.Target{}), r.peers.remoteHolders(t) })
+	return r.peek(ctx, cacheapi.Request{Target: t})
+}
+
+func (r regions) HasCopy(ctx context.Context, t target.Target) bool {
+	return cacheapi.Discard(r.peek(ctx, cacheapi.Request{Target: t, OmitZip: true})) == nil
+}
+
+func (r regions) peek(ctx context.Context, req cacheapi.Request) (*cacheapi.Object, error) {
+	return r.peers.peekAt(ctx, req, anyCopy, func() (near, far []string) {
+		return r.peers.holders(req.Target, target.Target{}), r.peers.remoteHolders(req.Target)
+	})
 }
 
 func (r regions) Compare(id string, t target.Target) int {

@@ -122,7 +122,7 @@ func (r copies) fetch(ctx context.Context, t target.Target, o cacheapi.Options) 
 		data, err = r.direct(ctx, t, o)
 		mayPeek := !o.Relay && (o.Import == nil || t.Kind == target.SumdbTile)
 		if cacheapi.ReasonOf(err) == cacheapi.NotCached && mayPeek { // offline, but another region may have imported it
-			if obj, err := r.peers.peekAt(ctx, t, anyCopy, func() (near, far []string) { return nil, r.peers.remoteHolders(t) }); err == nil {
+			if obj, err := r.peers.peekAt(ctx, cacheapi.Request{Target: t}, anyCopy, func() (near, far []string) { return nil, r.peers.remoteHolders(t) }); err == nil {
 				return cacheapi.ReadAtMost(obj, nil, upstream.Limit(t.Kind))
 			}
 		}
@@ -166,7 +166,7 @@ func (p *Peers) likelyCopyOf(ctx context.Context, t target.Target, o cacheapi.Op
 	if len(nodes) == 0 || nodes[0].ID == p.cfg.Self {
 		return nil, false
 	}
-	obj, err := p.peekNode(ctx, nodes[0].ID, t, peekTimeout)
+	obj, err := p.peekNode(ctx, nodes[0].ID, cacheapi.Request{Target: t}, peekTimeout)
 	data, err := cacheapi.ReadAtMost(obj, err, upstream.Limit(t.Kind))
 	return data, err == nil
 }

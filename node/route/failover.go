@@ -104,7 +104,7 @@ type Failover struct {
 	Peers     Peers  // nil without a cluster
 	NoSource  bool   // this node has neither an upstream nor an archive
 	Offline   bool   // this node has no upstream, so unresponsive nodes are tried a second time
-	OnFailure func() // called when another node is skipped or fails; may be nil
+	OnFailure func() // called when another node is skipped or fails, or a fetch is interrupted for a copy; may be nil
 	// IsAwaited, if set, reports whether a client of this node waits for the result. Only then is an
 	// attempt abandoned for another region. It may be called concurrently.
 	IsAwaited func() bool
@@ -112,6 +112,12 @@ type Failover struct {
 }
 
 func (f Failover) isAwaited() bool { return f.IsAwaited != nil && f.IsAwaited() }
+
+func (f Failover) count() {
+	if f.OnFailure != nil {
+		f.OnFailure()
+	}
+}
 
 // Attempt gets an object from one coordinator.
 type Attempt func(context.Context, Coordinator) error
@@ -277,12 +283,6 @@ func (a *attempts) wasTried(c Coordinator) bool {
 
 // is reports whether c and other are the same node.
 func (c Coordinator) is(other Coordinator) bool { return (c.Self && other.Self) || c.ID == other.ID }
-
-func (a *attempts) count() {
-	if a.OnFailure != nil {
-		a.OnFailure()
-	}
-}
 
 func (a *attempts) record(ctx context.Context, c Coordinator, kind failure, err error) {
 	a.tried = append(a.tried, c)

@@ -24,6 +24,8 @@ type Regions interface {
 	IsSourceUnavailable(t target.Target) bool
 	// Peek is like Peers.Peek, but searches all regions.
 	Peek(ctx context.Context, t target.Target) (*cacheapi.Object, error)
+	// HasCopy reports whether Peek would find a copy, without moving a zip.
+	HasCopy(ctx context.Context, t target.Target) bool
 	// Compare orders the region of a node and this one by their hash for t, on which all nodes agree. The
 	// result is negative if that region comes first, and zero if it is this one or the node is unknown.
 	Compare(id string, t target.Target) int
@@ -72,7 +74,7 @@ func (f Failover) OrCopy(ctx context.Context, fetch Fetch) error {
 	}
 	if fetch.IsForwarded || !regions.IsSourceUnavailable(t) {
 		isStalled := watchProgress(queuing.From(ctx), fetch.Progress)
-		hasCopy := sync.OnceValue(func() bool { return cacheapi.Discard(regions.Peek(ctx, t)) == nil })
+		hasCopy := sync.OnceValue(func() bool { return regions.HasCopy(ctx, t) })
 		err := hang.Run(ctx, f.Log, func(ctx context.Context) bool {
 			isDelayed := isStalled() || queuing.From(ctx).ThrottledBy() != "" || regions.IsSourceUnavailable(t)
 			return isDelayed && f.isAwaited() && hasCopy()
@@ -86,6 +88,7 @@ func (f Failover) OrCopy(ctx context.Context, fetch Fetch) error {
 		if !isInterrupted {
 			return err
 		}
+		f.count()
 	}
 	if usedCopy() {
 		return nil

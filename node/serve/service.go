@@ -127,7 +127,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 		return err
 	}
 	defer obj.Body.Close()
-	if !parsed.Purpose.May(purpose.ReceiveZip) && parsed.Target.Kind == target.Zip {
+	if parsed.IsHeaderOnly() {
 		s.recordUse(parsed, obj.Size)
 		return out.header(headerOf(obj, parsed.Target.Kind), false)
 	}
@@ -243,7 +243,8 @@ func parseGet(req *ringmodv1.GetRequest) (cacheapi.Request, error) {
 	return cacheapi.Request{
 		Target: t, Purpose: wire.PurposeOf(req), Mode: modeOf(req.GetMode()), Hops: wire.MaxHops - int(req.GetHops()), Refresh: req.GetRefresh(),
 		Scope: scopeOf(req.GetScope()), FromRepository: req.GetFromRepository(), Revalidate: req.GetRevalidate(), Private: req.GetPrivate(),
-		Provisional: req.GetProvisional(), VCS: cacheapi.VCSOptions{Commit: req.GetCommit(), OnlyCloned: req.GetOnlyCloned(), IsEarly: req.GetEarly()},
+		Provisional: req.GetProvisional(), OmitZip: req.GetOmitZip(),
+		VCS: cacheapi.VCSOptions{Commit: req.GetCommit(), OnlyCloned: req.GetOnlyCloned(), IsEarly: req.GetEarly()},
 		// A request for a specific SHA-256 must wait, because an unfinished fill has no digest yet.
 		Whole: req.GetWhole() || len(req.GetWantSha256()) > 0,
 	}, nil

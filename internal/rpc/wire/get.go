@@ -17,8 +17,6 @@ import (
 	"google.golang.org/grpc/connectivity"
 
 	"github.com/ringmod/ringmod/internal/cacheapi"
-	"github.com/ringmod/ringmod/internal/cacheapi/purpose"
-	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work/queuing"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -65,7 +63,7 @@ type Resume struct {
 
 // Get requests an object from the node at cc and returns once the header arrives. The caller must
 // close the body: an io.ReadSeeker if the whole object was in the header, or a *Body if streamed.
-// The body of a prefetched zip is empty. With Options.Resume, the body has only the remaining
+// The body is empty if req.IsHeaderOnly. With Options.Resume, the body has only the remaining
 // bytes, but Size is still the total.
 //
 // The operation of ctx counts as queued while the node reports that the request is.
@@ -87,8 +85,8 @@ func Get(ctx context.Context, cc grpc.ClientConnInterface, req cacheapi.Request,
 	if err != nil {
 		return nil, s.fail(err)
 	}
-	obj.Unverified = obj.Stale && req.Target.Kind.Immutable()                  // a provisional copy
-	if !req.Purpose.May(purpose.ReceiveZip) && req.Target.Kind == target.Zip { // the header has the size of the zip, but no data follows
+	obj.Unverified = obj.Stale && req.Target.Kind.Immutable() // a provisional copy
+	if req.IsHeaderOnly() {                                   // the header has the size of the zip, but no data follows
 		_ = obj.Body.Close()
 		obj.Body = http.NoBody
 	}
@@ -100,7 +98,7 @@ func request(req cacheapi.Request, o Options) *ringmodv1.GetRequest {
 	r := &ringmodv1.GetRequest{
 		ViewDigest: t.GetViewDigest(), ViewSeq: t.GetViewSeq(), RequestId: t.GetRequestId(), CallerRegion: t.GetCallerRegion(),
 		Freshness: t.GetFreshness(),
-		Target:    req.Target.String(), Whole: req.Whole, Mode: modeOf(req.Mode), Refresh: req.Refresh,
+		Target:    req.Target.String(), Whole: req.Whole, OmitZip: req.OmitZip, Mode: modeOf(req.Mode), Refresh: req.Refresh,
 		FromRepository: req.FromRepository, Revalidate: req.Revalidate, Private: req.Private, Provisional: req.Provisional,
 		Commit: req.VCS.Commit, OnlyCloned: req.VCS.OnlyCloned, Early: req.VCS.IsEarly,
 		Hops:   uint32(min(max(MaxHops-req.Hops, 0), MaxHops)), // the wire field counts the remaining hops

@@ -458,7 +458,9 @@ type GetRequest struct {
 	OnlyCloned bool `protobuf:"varint,24,opt,name=only_cloned,json=onlyCloned,proto3" json:"only_cloned,omitempty"`
 	// With from_repository, whether the caller still has a fresh response, so that the
 	// receiver may reuse its listing of the repository's refs even for a query.
-	Early         bool `protobuf:"varint,25,opt,name=early,proto3" json:"early,omitempty"`
+	Early bool `protobuf:"varint,25,opt,name=early,proto3" json:"early,omitempty"`
+	// Whether to send only the header of a zip, without data.
+	OmitZip       bool `protobuf:"varint,26,opt,name=omit_zip,json=omitZip,proto3" json:"omit_zip,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -664,6 +666,13 @@ func (x *GetRequest) GetOnlyCloned() bool {
 func (x *GetRequest) GetEarly() bool {
 	if x != nil {
 		return x.Early
+	}
+	return false
+}
+
+func (x *GetRequest) GetOmitZip() bool {
+	if x != nil {
+		return x.OmitZip
 	}
 	return false
 }
@@ -2048,7 +2057,7 @@ var File_ringmod_v1_cache_proto protoreflect.FileDescriptor
 const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/cache.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16ringmod/v1/error.proto\"\xfe\x05\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16ringmod/v1/error.proto\"\x99\x06\n" +
 	"\n" +
 	"GetRequest\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12$\n" +
@@ -2085,7 +2094,8 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\x06commit\x18\x17 \x01(\tR\x06commit\x12\x1f\n" +
 	"\vonly_cloned\x18\x18 \x01(\bR\n" +
 	"onlyCloned\x12\x14\n" +
-	"\x05early\x18\x19 \x01(\bR\x05early\"-\n" +
+	"\x05early\x18\x19 \x01(\bR\x05early\x12\x19\n" +
+	"\bomit_zip\x18\x1a \x01(\bR\aomitZip\"-\n" +
 	"\tFreshnessJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03R\amax_ageR\vallow_stale\"\xd3\x01\n" +
 	"\vGetResponse\x12,\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.ringmod.v1.HeaderH\x00R\x06header\x122\n" +

@@ -86,8 +86,8 @@ func ServeUnverified(t *testing.T, fake *upstreamtest.Server, flags ...string) *
 	return harness.Serve(t, append([]string{"--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error"}, flags...)...)
 }
 
-// Stalls returns how often the running members have failed over, either from a coordinator or from
-// a node that stopped responding while its connections stayed open. Each failover may cause a
+// Stalls returns how often the running members have failed over: from a coordinator, from a stalled fetch to another
+// region's copy, or from a node that stopped responding while its connections stayed open. Each failover may cause a
 // duplicate upstream request, because the abandoned node may already have sent one.
 func Stalls(c *harness.Cluster) (n int) {
 	for _, p := range c.Running() {
