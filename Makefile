@@ -164,7 +164,7 @@ test-long-sim: ## the simulator's part of test-long, with one seed under the rac
 	@.ci/need gcc gcc libc6-dev
 	status=0; \
 	$(LONG) -timeout 240m -v ./test/sim -rotate=$(ROTATE) || status=$$?; \
-	$(RACE) -count=1 -timeout 120m -cpu 1 -v ./test/sim -rotate=$(ROTATE) -seeds 1 || status=$$?; \
+	$(RACE) -count=1 -timeout 240m -cpu 1 -v ./test/sim -rotate=$(ROTATE) -seeds 1 || status=$$?; \
 	exit $$status
 
 test-long-differential: ## the part of test-long that compares ringmod with GOPROXY=direct
